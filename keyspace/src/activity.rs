@@ -21,6 +21,8 @@ pub struct Activity {
     /// Whether anything is noted. The owner of the keyspace must then reset the notes regularly.
     pub is_on: bool,
     positions: Vec<u64>,
+    /// Those of the `positions` that matter to clients that wait.
+    awaitable: Vec<u64>,
     has_flushed: bool,
     has_news: bool,
     /// The positions of the keys of pops that wait for room for their deliveries.
@@ -38,6 +40,12 @@ impl Activity {
         &self.positions
     }
 
+    /// Like [`positions`](Self::positions), for the lists, sorted sets and streams alone, also if a
+    /// stream was removed. A position may be repeated.
+    pub fn awaitable_positions(&self) -> &[u64] {
+        &self.awaitable
+    }
+
     /// Whether a database was flushed. Its keys are not among the positions.
     pub fn has_flushed(&self) -> bool {
         self.has_flushed
@@ -51,6 +59,7 @@ impl Activity {
     /// Forgets all notes, except which pops wait for room.
     pub fn reset(&mut self) {
         self.positions.clear();
+        self.awaitable.clear();
         self.has_flushed = false;
         self.has_news = false;
     }
@@ -60,6 +69,16 @@ impl Activity {
         if self.is_on {
             self.positions.push(key.position());
             self.has_news |= value.is_some_and(|value| value.kind == Kind::Stream);
+        }
+        if value.is_some_and(|it| matches!(it.kind, Kind::List | Kind::SortedSet | Kind::Stream)) {
+            self.note_awaitable(key);
+        }
+    }
+
+    /// Notes that clients may wait for the written `key`.
+    pub(crate) fn note_awaitable(&mut self, key: &Key) {
+        if self.is_on && self.awaitable.last() != Some(&key.position()) {
+            self.awaitable.push(key.position());
         }
     }
 
@@ -83,6 +102,7 @@ impl Activity {
     /// Counts the keys of the refused pops as written, if `room` is more than one of them has found.
     pub(crate) fn note_room(&mut self, room: Room) {
         if room > self.room_at_refusal {
+            self.awaitable.extend(&self.refused);
             self.positions.extend(mem::take(&mut self.refused));
             self.room_at_refusal = Room::Any;
             self.has_news = true;

@@ -3,6 +3,8 @@
 //! Every peer makes the same messages as it applies an entry, and hands them to its own subscribers.
 //! They are no part of the state. A script or a transaction that is rolled back takes its messages back.
 
+use serde::{Deserialize, Serialize};
+
 use crate::bytes::Bytes;
 use crate::key::Kind;
 
@@ -14,7 +16,7 @@ const LETTERS: &[u8] = b"g$lshzxetdnKEm";
 const ALL_CLASSES: &[u8] = b"g$lshzxetd";
 
 /// A message for the subscribers of a channel.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Message {
     /// The channel.

@@ -146,6 +146,9 @@ impl Keyspace {
             self.tree.set_counting(true);
         }
         let old = self.tree.put(key, value);
+        if old.was_stream {
+            self.activity.note_awaitable(key);
+        }
         if old.deadline == new_deadline {
             return old.collection_number;
         }
@@ -391,7 +394,11 @@ impl Keyspace {
     fn remove_expired(&mut self, key: &Key) {
         self.activity.note_write(key, None);
         self.note_written(key);
-        if let Some(number) = self.tree.put(key, None).collection_number {
+        let old = self.tree.put(key, None);
+        if old.was_stream {
+            self.activity.note_awaitable(key);
+        }
+        if let Some(number) = old.collection_number {
             self.discard_chunks(key, number);
         }
         if !self.is_foreign(key.slot()) {

@@ -8,6 +8,9 @@ use crate::service::messages::REQUEST_BYTES_MAX;
 /// The callback that receives the result of a request.
 pub type Done = Box<dyn FnOnce(Result<Answers, ExecuteError>) + Send>;
 
+/// The callback of [`Store::catch_up`](crate::resp::Store::catch_up).
+pub type CaughtUp = Box<dyn FnOnce(Result<(), ExecuteError>) + Send>;
+
 /// Why a request to [`crate::LocalClient::execute`] got no answers.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ExecuteError {

@@ -56,6 +56,7 @@ pub use status::{MemberRole, MemberStatus, NodeRole, NodeStatus};
 #[doc(hidden)]
 pub mod sharding {
     pub use crate::machine::sharded::{ShardCall, ShardState};
+    pub use crate::service::group::{GroupClient, Sighting, Standing};
     pub use oarlock_keyspace::commands::{Merge, Scope};
     pub use oarlock_keyspace::key::{CHUNKS, DELIVERIES, Key, Kind};
     pub use oarlock_keyspace::{

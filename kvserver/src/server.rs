@@ -2,7 +2,7 @@
 //! call, and the client that this process's front end uses.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -178,10 +178,8 @@ impl KvServer {
             machine.set_shard_state(shard_state);
         }
 
-        if let Some(first) = &extras.first_group {
-            machine.set_listeners(Arc::clone(&first.inner.node.listeners));
-        }
-
+        let first = extras.first_group.as_ref().map(|first| &first.inner.node);
+        let journal = first.map(|first| machine.join_listeners(Arc::clone(&first.listeners)));
         let listeners = machine.listeners();
         let gauges = machine.gauges();
         let key_counts = Arc::clone(&machine.key_counts);
@@ -202,8 +200,8 @@ impl KvServer {
         let replicated = Replicated::open_in(me, cluster, persister, machine, replicated_options)?;
 
         let raft = replicated.raft().clone();
-        let turns = match &extras.first_group {
-            Some(first) => Arc::clone(&first.inner.node.turns),
+        let turns = match first {
+            Some(first) => Arc::clone(&first.turns),
             None => TurnKeeper::new(me, raft.clone()),
         };
         let node = Node {
@@ -216,6 +214,8 @@ impl KvServer {
             level,
             level_keeper,
             listeners,
+            journal,
+            on_new_leader: OnceLock::new(),
             timekeeper,
             turns,
             group: extras.group_number,
@@ -319,6 +319,9 @@ impl Inner {
         self.node.replicated.raft().kill();
         self.client.close();
         self.service.waits.close();
+        if let Some(journal) = &self.node.journal {
+            journal.close();
+        }
         self.threads.lock().drain(..).for_each(crate::join);
     }
 }

@@ -160,12 +160,12 @@ impl MemberStatus {
         };
 
         // A node knows its own address better than the configuration does.
-        let told = client_addrs.get(&id).map(String::as_str);
+        let told = client_addrs.get(&id.node()).map(String::as_str);
         let client_addr = if id == raft.id { told.or(configured) } else { configured.or(told) };
 
         let progress = raft.peers.iter().find(|peer| peer.id == id);
         Self {
-            id,
+            id: id.node(),
             role: MemberRole::of(id, &raft.configuration),
             peer_addr: peer_addr.map(str::to_owned),
             client_addr: client_addr.map(str::to_owned),
@@ -184,12 +184,14 @@ impl NodeStatus {
         client_addrs: &BTreeMap<PeerId, String>,
     ) -> Self {
         let member_ids = raft.configuration.members().into_iter();
-        let members = member_ids.map(|id| MemberStatus::new(id, &raft, client_addrs)).collect();
+        let mut members: Vec<_> =
+            member_ids.map(|id| MemberStatus::new(id, &raft, client_addrs)).collect();
+        members.sort_by_key(|member| member.id);
         Self {
-            id: raft.id,
+            id: raft.id.node(),
             role: raft.role.into(),
             term: raft.term,
-            leader: raft.leader,
+            leader: raft.leader.map(PeerId::node),
             commit_index: raft.commit_index,
             last_applied: raft.last_applied,
             last_index: raft.last_index,

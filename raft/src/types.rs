@@ -18,9 +18,44 @@ pub type Index = u64;
 )]
 pub struct PeerId(pub u64);
 
+/// A node may leave a group and join it again, and then needs another id there. Its first id is that
+/// of the node, and counts as *generation* 0. A later one has a mark, the generation and the node.
+#[doc(hidden)]
+impl PeerId {
+    const NODE_BITS: u32 = 32;
+    const GENERATION_BITS: u32 = 14;
+    const MARK_SHIFT: u32 = Self::NODE_BITS + Self::GENERATION_BITS;
+    const MARK: u64 = 0x2_A5A5;
+
+    /// The id of this node in `generation`; `None` if node or generation is too high for that.
+    pub fn in_generation(self, generation: u16) -> Option<Self> {
+        let node = self.node();
+        let generation = u64::from(generation);
+        if generation == 0 {
+            return Some(node);
+        }
+        let fits = node.0 >> Self::NODE_BITS == 0 && generation >> Self::GENERATION_BITS == 0;
+        fits.then_some(Self(
+            Self::MARK << Self::MARK_SHIFT | generation << Self::NODE_BITS | node.0,
+        ))
+    }
+
+    /// The node on which this peer runs.
+    #[must_use]
+    pub fn node(self) -> Self {
+        if self.generation() == 0 { self } else { Self(self.0 % (1 << Self::NODE_BITS)) }
+    }
+
+    /// How many peers of its group the node has had before this one.
+    pub fn generation(self) -> u16 {
+        let generation = (self.0 >> Self::NODE_BITS) % (1 << Self::GENERATION_BITS);
+        if self.0 >> Self::MARK_SHIFT == Self::MARK { generation as u16 } else { 0 }
+    }
+}
+
 impl fmt::Display for PeerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+        self.node().0.fmt(f)
     }
 }
 

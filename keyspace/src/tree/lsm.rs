@@ -98,6 +98,7 @@ struct UndoLog {
 pub(crate) struct Overwritten {
     pub(crate) deadline: Option<u64>,
     pub(crate) collection_number: Option<u64>,
+    pub(crate) was_stream: bool,
 }
 
 /// What the memtable held before one write.
@@ -159,6 +160,7 @@ impl LsmTree {
         let overwritten = Overwritten {
             deadline: old_value.and_then(|value| value.deadline),
             collection_number: old_value.and_then(Value::collection_number),
+            was_stream: old_value.is_some_and(|value| value.kind == crate::key::Kind::Stream),
         };
 
         if let Some(undo_log) = &mut self.undo_log {

@@ -52,7 +52,7 @@ impl Feeds {
         FeedUser { feeds: Arc::clone(self), key }
     }
 
-    pub(super) fn are_open(&self) -> bool {
+    pub(crate) fn are_open(&self) -> bool {
         self.are_open.load(Ordering::SeqCst)
     }
 

@@ -1,14 +1,16 @@
 //! The way from a node's appliers to its clients that wait for data, or subscribe to messages.
 //!
-//! Such a client is known to its own node only. Every node applies the log of every group, so each
-//! node sees all writes, and no entry or snapshot has to mention a waiter or a subscriber.
+//! Such a client is known to its own node only, so no entry or snapshot has to mention it. Every node
+//! applies the log of the first group. Of the other groups it reads a [`journal`]: that of its own
+//! member, or else that of the leader.
 
 pub(crate) mod feeds;
+pub(crate) mod journal;
 pub(crate) mod waiters;
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 
 use oarlock_keyspace::commands::{Attempt, AwaitedKey, Finding, WaitingCall};
@@ -25,6 +27,8 @@ pub struct Listeners {
     waiters: Mutex<Waiters<Waker>>,
     /// Saves the appliers the lock while no client waits.
     has_waiters: AtomicBool,
+    /// How many waits have begun.
+    waits: AtomicU64,
     pub(crate) feeds: Arc<Feeds>,
 }
 
@@ -40,15 +44,20 @@ impl Listeners {
         self.has_waiters.load(Ordering::SeqCst) || self.feeds.are_open()
     }
 
+    /// How many waits have begun so far.
+    pub(crate) fn waits(&self) -> u64 {
+        self.waits.load(Ordering::Relaxed)
+    }
+
     /// The number of keys that calls wait for in a way that meets `condition`.
     pub(crate) fn count_keys(&self, condition: fn(&AwaitedKey) -> bool) -> usize {
         self.waiters.lock().count_keys(condition)
     }
 
     /// Hands on the messages of an entry.
-    pub(crate) fn on_messages(&self, messages: Vec<Message>) {
+    pub(crate) fn on_messages(&self, messages: &Arc<[Message]>) {
         if !messages.is_empty() && self.feeds.are_open() {
-            self.feeds.send(&Broadcast::Messages(messages.into()));
+            self.feeds.send(&Broadcast::Messages(Arc::clone(messages)));
         }
     }
 
@@ -72,6 +81,16 @@ impl Listeners {
             waiters.on_write(*position, |key| key.supply(keyspace), Waker::wake_by_ref);
         }
         keyspace.activity = activity;
+    }
+
+    /// Wakes the waiters of the keys at `positions`, which a group on other nodes has written.
+    pub(crate) fn on_distant_writes(&self, positions: &[u64]) {
+        if !positions.is_empty() && self.has_waiters.load(Ordering::SeqCst) {
+            let mut waiters = self.waiters.lock();
+            for position in positions {
+                waiters.on_distant_write(*position, Waker::wake_by_ref);
+            }
+        }
     }
 
     /// Lets every waiter ask the leader, because this node's state may not show all writes. If there is
@@ -101,6 +120,7 @@ impl Waiter {
         let mut waiters = listeners.waiters.lock();
         let (id, attempt) = waiters.join(call, expects_data, waker);
         listeners.has_waiters.store(true, Ordering::SeqCst);
+        listeners.waits.fetch_add(1, Ordering::Relaxed);
         drop(waiters);
         (Self { listeners, id, has_taken: false }, attempt)
     }

@@ -180,16 +180,16 @@ impl<B> Waiters<B> {
         for line in self.lines.get_mut(&position).into_iter().flatten() {
             line.supply = supply(&line.key);
             let attempt = if line.key.is_supply_exact() { Attempt::Take } else { Attempt::Probe };
+            line.call(line.supply, attempt, &mut self.by_id, &mut ring);
+        }
+    }
 
-            let mut left = line.supply;
-            for id in &line.waiters {
-                if left == 0 {
-                    break;
-                }
-                let waiter = self.by_id.get_mut(id).expect("a waiter leaves all its lines");
-                waiter.call(attempt, &mut ring);
-                left = left.saturating_sub(waiter.takes);
-            }
+    /// The key at `position` has been written, and this node cannot see its supply. Calls the first
+    /// waiter for a probe. If that one takes data, its write calls the next.
+    pub(super) fn on_distant_write(&mut self, position: u64, mut ring: impl FnMut(&B)) {
+        for line in self.lines.get_mut(&position).into_iter().flatten() {
+            line.supply = 0;
+            line.call(1, Attempt::Probe, &mut self.by_id, &mut ring);
         }
     }
 
@@ -202,6 +202,26 @@ impl<B> Waiters<B> {
         waiters.sort_unstable_by_key(|(id, _)| **id);
         for (_, waiter) in waiters {
             waiter.call(Attempt::Probe, &mut ring);
+        }
+    }
+}
+
+impl Line {
+    /// Calls the oldest waiters, as many as it takes to use up `supply`.
+    fn call<B>(
+        &self,
+        mut supply: usize,
+        attempt: Attempt,
+        by_id: &mut HashMap<WaiterId, Waiter<B>>,
+        ring: &mut impl FnMut(&B),
+    ) {
+        for id in &self.waiters {
+            if supply == 0 {
+                break;
+            }
+            let waiter = by_id.get_mut(id).expect("a waiter leaves all its lines");
+            waiter.call(attempt, ring);
+            supply = supply.saturating_sub(waiter.takes);
         }
     }
 }

@@ -4,8 +4,10 @@ use std::mem;
 use std::sync::Arc;
 
 use oarlock_keyspace::Keyspace;
+use oarlock_raft::Index;
 
 use crate::listeners::Listeners;
+use crate::listeners::journal::{Journal, News};
 
 /// A follower stays prompt for this many entries after its last listener has left. A worker leaves
 /// with each job, and comes back for the next.
@@ -15,6 +17,10 @@ const WATCHED_ENTRIES: u32 = 1000;
 #[derive(Debug, Default)]
 pub(super) struct Audience {
     pub(super) listeners: Arc<Listeners>,
+    /// Every group but the first has a journal, and its messages reach the listeners through that.
+    pub(super) journal: Option<Arc<Journal>>,
+    /// What the present entry has done so far, for the journal.
+    news: News,
     /// Whether listeners of other nodes may be waiting for one of the last entries.
     has_news: bool,
     watched_entries_left: u32,
@@ -32,9 +38,31 @@ impl Audience {
         keyspace.note_room_for_deliveries();
         let messages = keyspace.take_messages();
         self.has_news |= keyspace.activity.has_news() || !messages.is_empty();
-        self.listeners.on_messages(messages);
+        if self.journal.is_some() {
+            self.news.messages.extend((!messages.is_empty()).then(|| messages.into()));
+            self.news.positions.extend(keyspace.activity.awaitable_positions());
+            self.news.has_flushed |= keyspace.activity.has_flushed();
+        } else if !messages.is_empty() {
+            self.listeners.on_messages(&messages.into());
+        }
         self.listeners.on_entry(keyspace);
         keyspace.activity.reset();
+    }
+
+    /// Ends the reports on the entry at `index`.
+    pub(super) fn end_entry(&mut self, index: Index) {
+        if let Some(journal) = &self.journal {
+            journal.append(News { index, ..mem::take(&mut self.news) });
+        }
+    }
+
+    /// Reports that a snapshot, which ends at `index`, has replaced the state.
+    pub(super) fn skip_to(&self, index: Index) {
+        self.listeners.wake_all();
+        match &self.journal {
+            Some(journal) => journal.skip_to(index),
+            None => self.listeners.on_gap("this node has skipped entries by installing a snapshot"),
+        }
     }
 
     /// See [`StateMachine::take_news`](oarlock_raft::StateMachine::take_news).

@@ -8,6 +8,7 @@ use oarlock_keyspace::key::{DEADLINES, DELIVERIES, SCRIPTS};
 use oarlock_keyspace::tree::totals::Totals;
 use oarlock_keyspace::{DATABASES, Level, Settings};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 /// Numbers about the state, which other threads can read without asking the state machine.
 ///
@@ -97,7 +98,7 @@ fn slow_log_micros(settings: &Settings) -> u64 {
 }
 
 /// How many keys a peer has. Like the [`Gauges`], these numbers are for display only.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct KeyCounts {
     /// The number of keys in each database.

@@ -30,6 +30,7 @@ pub use gauges::{Gauges, KeyCounts};
 pub(crate) use gauges::{PublishedLevel, PublishedSettings};
 
 use crate::listeners::Listeners;
+use crate::listeners::journal::Journal;
 use crate::service::messages::Request;
 use crate::sessions::table::{Admission, Limits, Refused, SessionTable};
 use audience::Audience;
@@ -149,9 +150,10 @@ impl KvMachine {
         Arc::clone(&self.audience.listeners)
     }
 
-    /// Shares the listeners of another group of the same node.
-    pub(crate) fn set_listeners(&mut self, listeners: Arc<Listeners>) {
+    /// Shares the listeners of the node's first group, and begins to write a journal.
+    pub(crate) fn join_listeners(&mut self, listeners: Arc<Listeners>) -> Arc<Journal> {
         self.audience.listeners = listeners;
+        Arc::clone(self.audience.journal.insert(Arc::default()))
     }
 
     /// The numbers that other threads can read.
@@ -162,7 +164,9 @@ impl KvMachine {
     /// Executes the request in the entry at `index`. A request that was executed before gets the answers
     /// that its session remembers.
     pub fn apply_at(&mut self, index: u64, request: Request) -> ApplyResult {
-        self.apply_request(index, request, None)
+        let result = self.apply_request(index, request, None);
+        self.audience.end_entry(index);
+        result
     }
 
     /// Like [`apply_at`](Self::apply_at), for the request that is encoded as `entry`. Long keys and
@@ -173,7 +177,9 @@ impl KvMachine {
         entry: &Payload,
     ) -> Result<ApplyResult, CodecError> {
         let request = decode_request(entry)?;
-        Ok(self.apply_request(index, request, Some(&Arc::new(entry.clone()))))
+        let result = self.apply_request(index, request, Some(&Arc::new(entry.clone())));
+        self.audience.end_entry(index);
+        Ok(result)
     }
 
     fn apply_request<B: AsRef<[u8]>>(
@@ -262,16 +268,16 @@ impl KvMachine {
     /// the state as it was.
     pub fn replace_by(&mut self, bytes: &[u8]) -> Result<(), String> {
         let content = Snapshot::new(SnapshotMeta::default(), Arc::new(bytes.to_vec()));
-        self.replace(snapshot::decode(&content, self.limits)?)
+        self.replace(snapshot::decode(&content, self.limits)?, 0)
     }
 
     /// Like [`replace_by`](Self::replace_by), for a snapshot that storage has verified. Keys and values
     /// are read in place, and not copied.
     pub fn replace_by_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), String> {
-        self.replace(snapshot::open(snapshot, self.limits)?)
+        self.replace(snapshot::open(snapshot, self.limits)?, snapshot.meta.last_included.index)
     }
 
-    fn replace(&mut self, mut state: snapshot::State) -> Result<(), String> {
+    fn replace(&mut self, mut state: snapshot::State, index: u64) -> Result<(), String> {
         if let Some(shard_state) = &mut self.shard_state {
             shard_state.restore(&state.extension)?;
             state.keyspace.set_sharding(shard_state.sharding());
@@ -280,8 +286,7 @@ impl KvMachine {
         self.sessions = state.sessions;
         self.keyspace = state.keyspace;
         self.keyspace.activity.is_on = true;
-        self.audience.listeners.wake_all();
-        self.audience.listeners.on_gap("this node has skipped entries by installing a snapshot");
+        self.audience.skip_to(index);
         self.extension = state.extension;
         self.has_frozen = false;
         self.publish();

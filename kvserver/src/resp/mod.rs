@@ -75,17 +75,14 @@ use oarlock_rpc::promise;
 
 #[expect(deprecated, reason = "`Store::line` makes one")]
 use crate::deprecated::RequestLine;
-pub use crate::error::Done;
 use crate::error::ExecuteError;
+pub use crate::error::{CaughtUp, Done};
 use crate::listeners::Listeners;
 use crate::machine::KeyCounts;
 use crate::service::client::LocalClient;
 use crate::service::level::report::LevelReport;
 use crate::status::NodeStatus;
 use oarlock_keyspace::{Answers, Batch, Level, Op, Settings};
-
-/// The callback of [`Store::catch_up`].
-pub type CaughtUp = Box<dyn FnOnce(Result<(), ExecuteError>) + Send>;
 
 /// The store, as the front end uses it.
 ///

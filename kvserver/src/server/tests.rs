@@ -265,6 +265,8 @@ pub(crate) fn client_with_ends(
         group: 0,
         level_keeper: Arc::clone(&node.level_keeper),
         listeners: Arc::clone(&node.listeners),
+        journal: None,
+        on_new_leader: std::sync::OnceLock::new(),
         timekeeper: Arc::clone(&node.timekeeper),
         client_addrs: Mutex::default(),
     });

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{ReplySlot, Service, UnknownMethod};
 
+use crate::service::group::relay::{KV_NEWS, Question};
 use crate::service::level::report::KV_LEVEL;
 use crate::service::messages::{KV_CLOCK, KV_REQUEST, KV_STATUS, KvCall};
 use crate::service::node::{Node, Route};
@@ -46,6 +47,10 @@ impl Service for KvService {
                 Err(error) => {
                     log::warn!(target: "CLNT", "ignored the call {method}, which cannot be read: {error}");
                 }
+            }
+        } else if method == KV_NEWS.name {
+            if let Ok(question) = codec::decode::<Question>(args) {
+                question.serve(&self.node, reply);
             }
         } else if method == KV_STATUS.name {
             answer(reply, self.node.status());

@@ -6,7 +6,9 @@
 //! | `clock`, `timekeeper` | the node's time, with which the leader stamps requests |
 //! | `level` | how the members agree on the level of the store |
 //! | `node` | submits a request to the local peer, or sends it to the leader |
-//! | `pending`, `client` | the client inside a node, which the Redis front end uses |
+//! | `pending`, `requester` | retry a request until it is answered |
+//! | `client` | the client inside a node, which the Redis front end uses |
+//! | `group` | the same for each further group, wherever its replicas are |
 //! | `read_index` | how a node learns what it must apply to have caught up |
 //! | `turns` | when a request may work for long |
 //! | `waits` | tells the clerks that wait for data when to try again |
@@ -16,6 +18,7 @@
 pub(crate) mod clerk;
 pub(crate) mod client;
 pub(crate) mod clock;
+pub(crate) mod group;
 pub(crate) mod handler;
 pub(crate) mod level;
 pub(crate) mod lock;
@@ -23,6 +26,7 @@ pub(crate) mod messages;
 pub(crate) mod node;
 mod pending;
 mod read_index;
+mod requester;
 pub(crate) mod timekeeper;
 pub(crate) mod turns;
 pub(crate) mod waits;

@@ -2,7 +2,7 @@
 //! here blocks or retries.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::{Answer, Batch, Op, OpError};
@@ -12,6 +12,7 @@ use oarlock_rpc::{Completion, End};
 use parking_lot::Mutex;
 
 use crate::listeners::Listeners;
+use crate::listeners::journal::Journal;
 use crate::machine::{
     ApplyResult, Gauges, KeyCounts, KvMachine, PublishedLevel, PublishedSettings,
 };
@@ -26,8 +27,8 @@ use crate::status::NodeStatus;
 
 /// Where a request goes.
 pub(crate) enum Route {
-    /// To this peer, which believes that it leads.
-    Here,
+    /// To this peer of the same process, which believes that it leads.
+    Here(Arc<Node>),
     /// To the leader behind this end.
     Peer(Arc<dyn End>),
     /// No leader is known, or this peer has no end to it.
@@ -49,6 +50,10 @@ pub(crate) struct Node {
     pub(crate) level: Arc<PublishedLevel>,
     pub(crate) level_keeper: Arc<LevelKeeper>,
     pub(crate) listeners: Arc<Listeners>,
+    /// Present in every group but the first.
+    pub(crate) journal: Option<Arc<Journal>>,
+    /// The leader watcher calls this whenever a new leader is known.
+    pub(crate) on_new_leader: OnceLock<Box<dyn Fn() + Send + Sync>>,
     pub(crate) timekeeper: Arc<Timekeeper>,
     pub(crate) turns: Arc<TurnKeeper>,
     /// The number of the group, or 0 for the first.
@@ -59,9 +64,9 @@ pub(crate) struct Node {
 
 impl Node {
     /// Where requests go if `leader` leads.
-    pub(crate) fn route_to(&self, leader: Option<PeerId>) -> Route {
+    pub(crate) fn route_to(self: &Arc<Self>, leader: Option<PeerId>) -> Route {
         match leader {
-            Some(leader) if leader == self.me => Route::Here,
+            Some(leader) if leader == self.me => Route::Here(Arc::clone(self)),
             Some(leader) => (self.end_to)(leader).map_or(Route::Nowhere, Route::Peer),
             None => Route::Nowhere,
         }

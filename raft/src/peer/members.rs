@@ -61,7 +61,7 @@ impl Members {
             }
             change_log.log_changes(shared);
             let Some(wanted) = wanted else {
-                log::info!(target: "CONF", "this node was removed from its cluster");
+                log::info!(target: "CONF", "this node was removed from its {}", what_was_left());
                 shared.stop(Stopped::removed());
                 break;
             };
@@ -96,5 +96,14 @@ impl Members {
         let are_all_connected = self.connected.len() == wanted.len();
         self.retry_at = (!are_all_connected).then(|| Shared::now() + RETRY_INTERVAL);
         self.known = wanted;
+    }
+}
+
+/// A node that leaves one of several groups may stay in its cluster.
+fn what_was_left() -> &'static str {
+    if oarlock_sync::log_scope::group().is_some_and(|group| group > 1) {
+        "group"
+    } else {
+        "cluster"
     }
 }

@@ -175,7 +175,7 @@ impl Rules {
 
     /// Handles the end of the connection from `peer`. If `peer` leads, this peer campaigns early.
     pub(crate) fn on_hang_up(&mut self, peer: PeerId, now: Instant) {
-        if self.raw_leader() != Some(peer) || self.is_leader() {
+        if self.raw_leader().map(PeerId::node) != Some(peer.node()) || self.is_leader() {
             return;
         }
         crate::trace!(self, "VOTE", "S{peer}, which leads, has hung up");

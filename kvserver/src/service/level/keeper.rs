@@ -240,8 +240,11 @@ impl LevelKeeper {
             LevelSource::FirstGroup { level, raft } => {
                 // The level is read first: a member that joined later has been checked against it.
                 let agreed = level.get();
-                for member in raft.configuration().members() {
-                    round.hear(member, agreed);
+                let nodes = raft.configuration();
+                for member in status.configuration.members() {
+                    if nodes.is_member(member.node()) {
+                        round.hear(member, agreed);
+                    }
                 }
             }
         }

@@ -1,0 +1,267 @@
+//! What the latest entries of a group mean for waiters and subscribers, on whichever node these are.
+//!
+//! Every member writes the same journal, so a reader can go on at another member from the index that it
+//! has reached. A member remembers no reader. It only holds a question until there is news.
+
+use std::collections::VecDeque;
+use std::mem;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::Message;
+use oarlock_raft::Index;
+use oarlock_rpc::codec::{self, Wire};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+/// A question without news is answered after this time, so that the reader knows that its source lives.
+pub(crate) const HOLD: Duration = Duration::from_millis(500);
+
+/// The journal keeps news for this long, and no more than this many bytes besides the latest entry.
+const AGE_MAX: Duration = Duration::from_secs(5);
+const BYTES_MAX: usize = 16 << 20;
+
+/// A bulletin ends with the entry that takes it past this size.
+const BULLETIN_BYTES: usize = 1 << 20;
+
+/// About how much memory a piece of news or a message takes, besides its contents.
+const OVERHEAD_BYTES: usize = 96;
+
+/// What one entry has done.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct News {
+    pub(crate) index: Index,
+    /// The messages that it has published, in their order.
+    pub(crate) messages: Vec<Arc<[Message]>>,
+    /// The positions of the written keys for which clients may wait.
+    pub(crate) positions: Vec<u64>,
+    pub(crate) has_flushed: bool,
+}
+
+impl News {
+    fn is_empty(&self) -> bool {
+        self.messages.is_empty() && self.positions.is_empty() && !self.has_flushed
+    }
+
+    fn bytes(&self) -> usize {
+        let of_message = |it: &Message| OVERHEAD_BYTES + it.channel.len() + it.payload.len();
+        let of_messages: usize = self.messages.iter().flat_map(|it| &**it).map(of_message).sum();
+        OVERHEAD_BYTES + of_messages + size_of_val(&*self.positions)
+    }
+}
+
+/// All news of the entries after the index `after`, up to and including `through`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Bulletin {
+    /// It is above the reader's index if the journal does not reach back that far.
+    pub(crate) after: Index,
+    pub(crate) through: Index,
+    pub(crate) news: Vec<Arc<News>>,
+    /// Whether the member has applied entries after `through`.
+    pub(crate) is_cut_short: bool,
+}
+
+impl Wire for Bulletin {
+    const MAX_BYTES: usize = codec::MAX_BYTES;
+}
+
+/// Takes a bulletin. It runs on the applier, and must not block.
+pub(crate) type Reader = Box<dyn FnOnce(Bulletin) + Send>;
+
+/// The journal of one member.
+#[derive(Default)]
+pub(crate) struct Journal {
+    /// No other lock is taken under this one, and no reader is called.
+    state: Mutex<State>,
+}
+
+impl std::fmt::Debug for Journal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Journal").finish_non_exhaustive()
+    }
+}
+
+#[derive(Default)]
+struct State {
+    /// `news` is complete for the entries after this one, up to `applied`.
+    after: Index,
+    applied: Index,
+    news: VecDeque<(Instant, Arc<News>)>,
+    bytes: usize,
+    held: Vec<Question>,
+}
+
+struct Question {
+    after: Index,
+    since: Instant,
+    reader: Reader,
+}
+
+impl Journal {
+    /// Records an entry that the member has applied.
+    pub(crate) fn append(&self, news: News) {
+        let mut state = self.state.lock();
+        state.applied = news.index;
+        if news.is_empty() {
+            return;
+        }
+
+        let index = news.index;
+        while state.bytes > BYTES_MAX {
+            state.forget_oldest();
+        }
+        state.bytes += news.bytes();
+        state.news.push_back((Instant::now(), Arc::new(news)));
+        drop(state);
+        self.answer(|question| question.after < index);
+    }
+
+    /// Begins anew behind a snapshot that ends at `index`.
+    pub(crate) fn skip_to(&self, index: Index) {
+        let mut state = self.state.lock();
+        let held = mem::take(&mut state.held);
+        *state = State { after: index, applied: index, held, ..State::default() };
+        drop(state);
+        self.answer(|question| question.after < index);
+    }
+
+    /// Whether the journal has all news after `index` that the member has applied.
+    pub(crate) fn reaches_back_to(&self, index: Index) -> bool {
+        self.state.lock().after <= index
+    }
+
+    /// The news after the entry `after`. Without one, the bulletin only tells where the journal ends.
+    pub(crate) fn read(&self, after: Option<Index>) -> Bulletin {
+        self.state.lock().bulletin(after)
+    }
+
+    /// Like [`read`](Self::read), as soon as there is news, and after [`HOLD`] at the latest.
+    pub(crate) fn follow(&self, after: Option<Index>, reader: Reader) {
+        let mut state = self.state.lock();
+        let latest = state.news.back().map_or(state.after, |(_, news)| news.index);
+        if let Some(after) = after.filter(|after| latest <= *after) {
+            return state.held.push(Question { after, since: Instant::now(), reader });
+        }
+        let bulletin = state.bulletin(after);
+        drop(state);
+        reader(bulletin);
+    }
+
+    /// Forgets old news, and answers the questions that have been held long enough.
+    pub(crate) fn expire(&self, now: Instant) {
+        let mut state = self.state.lock();
+        while state.news.front().is_some_and(|(time, _)| *time + AGE_MAX <= now) {
+            state.forget_oldest();
+        }
+        drop(state);
+        self.answer(|question| question.since + HOLD <= now);
+    }
+
+    /// Drops the held questions, because the member has stopped.
+    pub(crate) fn close(&self) {
+        let held = mem::take(&mut self.state.lock().held);
+        drop(held);
+    }
+
+    fn answer(&self, is_due: impl Fn(&Question) -> bool) {
+        let mut state = self.state.lock();
+        let due: Vec<Question> = state.held.extract_if(.., |question| is_due(question)).collect();
+        let answer = |question: Question| (question.reader, state.bulletin(Some(question.after)));
+        let answers: Vec<_> = due.into_iter().map(answer).collect();
+        drop(state);
+
+        for (reader, bulletin) in answers {
+            reader(bulletin);
+        }
+    }
+}
+
+impl State {
+    fn forget_oldest(&mut self) {
+        if let Some((_, news)) = self.news.pop_front() {
+            self.bytes -= news.bytes();
+            self.after = news.index;
+        }
+    }
+
+    fn bulletin(&self, after: Option<Index>) -> Bulletin {
+        let after = after.filter(|after| *after >= self.after).unwrap_or(self.applied);
+        let mut bulletin =
+            Bulletin { after, through: self.applied, news: Vec::new(), is_cut_short: false };
+
+        let begin = self.news.partition_point(|(_, news)| news.index <= after);
+        let mut bytes = 0;
+        for (_, news) in self.news.range(begin..) {
+            if bytes > BULLETIN_BYTES {
+                bulletin.through = news.index - 1;
+                bulletin.is_cut_short = true;
+                break;
+            }
+            bytes += news.bytes();
+            bulletin.news.push(Arc::clone(news));
+        }
+        bulletin
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Receiver, channel};
+
+    use super::*;
+
+    fn written(index: Index, positions: usize) -> News {
+        News { index, positions: vec![7; positions], ..News::default() }
+    }
+
+    fn follow(journal: &Journal, after: Index) -> Receiver<Bulletin> {
+        let (sender, receiver) = channel();
+        journal.follow(Some(after), Box::new(move |bulletin| _ = sender.send(bulletin)));
+        receiver
+    }
+
+    fn span(bulletin: &Bulletin) -> (Index, Vec<Index>, Index) {
+        (bulletin.after, bulletin.news.iter().map(|news| news.index).collect(), bulletin.through)
+    }
+
+    #[test]
+    fn a_question_is_held_until_there_is_news_for_it_or_its_time_is_over() {
+        let journal = Journal::default();
+        let level_reader = follow(&journal, 0);
+        let reader_ahead = follow(&journal, 5);
+        journal.append(written(1, 0));
+        assert!(level_reader.try_recv().is_err());
+
+        journal.append(written(2, 1));
+        assert_eq!(span(&level_reader.try_recv().unwrap()), (0, vec![2], 2));
+        assert!(reader_ahead.try_recv().is_err());
+
+        journal.expire(Instant::now() + HOLD);
+        assert_eq!(span(&reader_ahead.try_recv().unwrap()), (5, vec![], 2));
+    }
+
+    #[test]
+    fn a_reader_learns_that_news_was_forgotten_or_skipped() {
+        let journal = Journal::default();
+        journal.append(written(3, 1));
+        journal.expire(Instant::now() + AGE_MAX);
+        journal.append(written(4, 1));
+        assert_eq!(span(&journal.read(Some(3))), (3, vec![4], 4));
+        assert_eq!(span(&journal.read(Some(2))), (4, vec![], 4));
+
+        let reader = follow(&journal, 4);
+        journal.skip_to(9);
+        assert_eq!(span(&reader.try_recv().unwrap()), (9, vec![], 9));
+    }
+
+    #[test]
+    fn much_news_comes_in_several_bulletins_and_takes_bounded_memory() {
+        let journal = Journal::default();
+        (1..=40).for_each(|index| journal.append(written(index, BULLETIN_BYTES / 8)));
+        assert!(!journal.reaches_back_to(20));
+
+        let bulletin = journal.read(Some(30));
+        assert_eq!(span(&bulletin), (30, vec![31], 31));
+        assert!(bulletin.is_cut_short && !journal.read(Some(39)).is_cut_short);
+    }
+}

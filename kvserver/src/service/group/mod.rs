@@ -1,0 +1,100 @@
+//! A node's client of a group other than the first, whether or not the node has a member of it.
+//!
+//! The client outlasts the node's members. So a request, a waiter or a subscriber notices nothing when
+//! a replica arrives at this node or leaves it.
+//!
+//! | module | job |
+//! |---|---|
+//! | `whereabouts` | where the group's leader is |
+//! | `relay` | brings the group's news to the waiters and subscribers of this node |
+
+pub(crate) mod relay;
+mod whereabouts;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Instant;
+
+use oarlock_keyspace::{Batch, Op};
+
+use self::relay::Relay;
+use self::whereabouts::Whereabouts;
+pub use self::whereabouts::{Sighting, Standing};
+use super::client::LocalClient;
+use super::node::EndTo;
+use super::read_index;
+use super::requester::Requester;
+use crate::error::{CaughtUp, Done};
+use crate::machine::PublishedLevel;
+
+/// Executes operations at one group. Any number of threads may do so at once.
+pub struct GroupClient {
+    whereabouts: Arc<Whereabouts>,
+    requester: Requester,
+    relay: Arc<Relay>,
+    /// The level of the first group, to which this group rises by itself.
+    level: Arc<PublishedLevel>,
+}
+
+impl GroupClient {
+    /// Starts a client of `group` at the node whose client of the first group is `first`. `end_to` gives
+    /// the way to a replica of the group on another node.
+    pub fn start(group: u64, first: &LocalClient, end_to: EndTo) -> io::Result<Self> {
+        let timeout = first.requester.attempts.request_timeout;
+        let whereabouts = Arc::new(Whereabouts::new(group, end_to));
+        let guide = Box::new(Arc::clone(&whereabouts));
+        let requester = Requester::start(format!("group{group}-requests"), guide, timeout)?;
+        let relay = Relay::new(Arc::clone(&whereabouts), first.listeners(), timeout);
+        Ok(Self { whereabouts, requester, relay, level: Arc::clone(&first.node.level) })
+    }
+
+    /// Tells the client of this node's member of the group, or that there is none.
+    pub fn set_member(&self, member: Option<(&LocalClient, Standing)>) {
+        if let Some((client, _)) = member {
+            client.node.on_new_leader.get_or_init(|| {
+                let attempts = Arc::downgrade(&self.requester.attempts);
+                Box::new(move || attempts.upgrade().iter().for_each(|it| it.requests.retry_all()))
+            });
+        }
+        self.whereabouts.set_member(member.map(|(it, standing)| (Arc::clone(&it.node), standing)));
+    }
+
+    /// Tells the client what the other nodes say of the group.
+    pub fn hear(&self, sighting: Sighting) {
+        if self.whereabouts.hear(sighting) {
+            self.requester.attempts.requests.retry_all();
+        }
+    }
+
+    /// Keeps the group's news flowing. The owner must call this several times a second.
+    pub fn tend(&self, now: Instant) {
+        self.relay.tend(now);
+    }
+
+    /// Like [`LocalClient::execute_shared`], or without a `batch` like [`LocalClient::execute_with`].
+    pub fn execute(&self, mut ops: Vec<Op>, batch: Option<Batch>, done: Done) {
+        ops.extend(batch.filter(|_| self.level.get() >= Batch::LEVEL).map(Op::Batch));
+        self.requester.attempts.execute(ops, done);
+    }
+
+    /// Calls `done` once this node's listeners have the news of every write that the group has answered
+    /// before this call.
+    pub fn catch_up(&self, done: CaughtUp) {
+        let relay = Arc::clone(&self.relay);
+        self.execute(
+            vec![read_index::question()],
+            None,
+            Box::new(move |result| match result.and_then(|it| read_index::from_answers(&it)) {
+                Ok(entry) => relay.catch_up(entry, done),
+                Err(error) => done(Err(error)),
+            }),
+        );
+    }
+
+    /// Fails all pending requests, and rejects further ones. A second call does nothing.
+    pub fn close(&self) {
+        self.requester.close();
+        self.whereabouts.set_member(None);
+        self.relay.close();
+    }
+}

@@ -1,0 +1,251 @@
+//! Brings the news of one group to the waiters and subscribers of this node.
+//!
+//! The relay reads the journal of this node's member if that is sound, and else the leader's. It passes
+//! on each entry once and in order, whichever member it came from. If no journal reaches back far enough,
+//! it tells the subscribers of the gap. While the node has no listeners, it reads nothing.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use oarlock_raft::{EntryId, Index, PeerId};
+use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc::{Completion, Method, ReplySlot};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::whereabouts::{Standing, Whereabouts};
+use crate::error::{CaughtUp, ExecuteError};
+use crate::listeners::Listeners;
+use crate::listeners::journal::{Bulletin, HOLD};
+use crate::service::node::{Node, Route};
+use crate::service::requester::Guide as _;
+
+/// The method that takes a [`Question`], and replies with a [`Bulletin`].
+pub(crate) const KV_NEWS: Method = Method::urgent("Kv.News");
+
+/// The relay goes on for this long after the last listener has left. A worker leaves with each job.
+const LINGER: Duration = Duration::from_secs(60);
+
+/// A question that has had no answer for this long is asked again.
+const QUESTION_TIMEOUT: Duration = HOLD.saturating_mul(3);
+
+/// Asks a member for the news after an index, or else for the index at which its journal ends.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Question {
+    after: Option<Index>,
+    /// With an entry, the member answers once it has applied that entry. Otherwise it waits for news.
+    through: Option<EntryId>,
+}
+
+impl Wire for Question {}
+
+impl Question {
+    /// Lets `node` answer the question of another node.
+    pub(crate) fn serve(self, node: &Node, reply: ReplySlot) {
+        self.ask_here(node, move |it| reply.complete(it.and_then(|it| codec::encode(&it).ok())));
+    }
+
+    /// A member without a leader gives no bulletin, because it may be missing news. If the member
+    /// stops, `done` may be dropped.
+    fn ask_here(self, node: &Node, done: impl FnOnce(Option<Bulletin>) + Send + 'static) {
+        let journal = node.journal.clone().filter(|_| node.replicated.raft().hears_leader());
+        match (journal, self.through) {
+            (None, _) => done(None),
+            (Some(journal), None) => journal.follow(self.after, Box::new(|it| done(Some(it)))),
+            (Some(journal), Some(entry)) => node.replicated.read_from_with(entry, move |machine| {
+                done(machine.ok().map(|_| journal.read(self.after)));
+            }),
+        }
+    }
+
+    fn ask(self, route: &Route, done: impl FnOnce(Option<Bulletin>) + Send + 'static) {
+        match route {
+            Route::Here(node) => self.ask_here(node, done),
+            Route::Peer(end) => {
+                let args = codec::encode(&self).expect("a question is three numbers");
+                let decode = |bytes: Vec<u8>| codec::decode(&bytes).ok();
+                end.start(KV_NEWS, args, Completion::new(move |it| done(it.and_then(decode))));
+            }
+            Route::Nowhere => done(None),
+        }
+    }
+}
+
+/// The member whose journal is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Source {
+    /// This node's member, because it is sound.
+    Own,
+    /// This node's member, because it leads.
+    OwnLeader,
+    Other(Option<PeerId>),
+}
+
+pub(super) struct Relay {
+    whereabouts: Arc<Whereabouts>,
+    listeners: Arc<Listeners>,
+    /// The listeners are cut off when no member has answered for this long.
+    silence_max: Duration,
+    /// The listeners are called under this lock, so that they get the entries in order.
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The listeners have the news of all entries up to this one. `None` while nothing is read.
+    cursor: Option<Index>,
+    /// When the node last had listeners, and how many waits had begun by then.
+    used_at: Option<Instant>,
+    waits: u64,
+    /// The question that waits for news, and when it was asked.
+    question: Option<(Source, Instant)>,
+    /// When a member last answered, until the listeners are cut off.
+    heard_at: Option<Instant>,
+    /// Whether the last bulletin came from another node.
+    is_distant: bool,
+    is_closed: bool,
+}
+
+impl Relay {
+    pub(super) fn new(
+        whereabouts: Arc<Whereabouts>,
+        listeners: Arc<Listeners>,
+        request_timeout: Duration,
+    ) -> Arc<Self> {
+        let silence_max = request_timeout.saturating_add(HOLD);
+        Arc::new(Self { whereabouts, listeners, silence_max, state: Mutex::default() })
+    }
+
+    /// Begins or ends reading, changes the source, and notices when the group falls silent.
+    pub(super) fn tend(self: &Arc<Self>, now: Instant) {
+        if let Some(journal) = self.whereabouts.member().and_then(|(node, _)| node.journal.clone())
+        {
+            journal.expire(now);
+        }
+
+        let mut state = self.state.lock();
+        let waits = self.listeners.waits();
+        if std::mem::replace(&mut state.waits, waits) != waits || self.listeners.is_in_use() {
+            state.used_at = Some(now);
+        }
+        if state.used_at.is_none_or(|used_at| used_at + LINGER <= now) {
+            *state = State { waits, is_closed: state.is_closed, ..State::default() };
+            return;
+        }
+        if state.heard_at.take_if(|at| now.duration_since(*at) > self.silence_max).is_some() {
+            self.listeners.wake_all();
+            self.listeners.on_gap("this node reaches no leader of one of the groups");
+        }
+        drop(state);
+        self.follow(now);
+    }
+
+    pub(super) fn close(&self) {
+        self.state.lock().is_closed = true;
+    }
+
+    /// Calls `done` once the listeners have the news up to `entry`.
+    pub(super) fn catch_up(self: &Arc<Self>, entry: EntryId, done: CaughtUp) {
+        self.state.lock().used_at = Some(Instant::now());
+        let after = self.cursor();
+        let (source, route) = self.source(after);
+        let relay = Arc::clone(self);
+        Question { after, through: Some(entry) }.ask(&route, move |bulletin| {
+            let Some(bulletin) = bulletin else {
+                let reason = "the leader of one of the groups has changed".to_owned();
+                return done(Err(ExecuteError::NoLeader { reason }));
+            };
+            let is_whole = relay.accept(source, after, &bulletin) && !bulletin.is_cut_short;
+            if !is_whole {
+                return relay.catch_up(entry, done);
+            }
+            relay.follow(Instant::now());
+            done(Ok(()));
+        });
+    }
+
+    /// A subscriber catches up with all groups first. So if there is one and nothing was read, the group
+    /// is younger than the subscriber, and all its messages are due.
+    fn cursor(&self) -> Option<Index> {
+        let mut state = self.state.lock();
+        state.cursor = state.cursor.or(self.listeners.feeds.are_open().then_some(0));
+        state.cursor
+    }
+
+    /// The member to ask for the news after `cursor`.
+    fn source(&self, cursor: Option<Index>) -> (Source, Route) {
+        if let Some((node, Standing::Sound)) = self.whereabouts.member()
+            && let Some(journal) = &node.journal
+            && cursor.is_none_or(|cursor| journal.reaches_back_to(cursor))
+        {
+            return (Source::Own, Route::Here(node));
+        }
+        match self.whereabouts.route() {
+            (_, route @ Route::Here(_)) => (Source::OwnLeader, route),
+            ((_, leader), route) => (Source::Other(leader), route),
+        }
+    }
+
+    /// Asks for the next news, unless the right member has that question already.
+    fn follow(self: &Arc<Self>, now: Instant) {
+        let after = self.cursor();
+        let (source, route) = self.source(after);
+
+        let mut state = self.state.lock();
+        let is_asked = state
+            .question
+            .is_some_and(|(asked, at)| asked == source && now < at + QUESTION_TIMEOUT);
+        if is_asked || state.used_at.is_none() || state.is_closed {
+            return;
+        }
+        let question = Some((source, now));
+        state.question = question;
+        drop(state);
+
+        let relay = Arc::downgrade(self);
+        Question { after, through: None }.ask(&route, move |bulletin| {
+            let Some(relay) = relay.upgrade() else { return };
+            let is_latest =
+                relay.state.lock().question.take_if(|it| Some(*it) == question).is_some();
+            // After a failure the next question waits for `tend`.
+            if let Some(bulletin) = bulletin.filter(|_| is_latest) {
+                relay.accept(source, after, &bulletin);
+                relay.follow(Instant::now());
+            }
+        });
+    }
+
+    /// Passes on the news that `source` has given to a question for those `after` an index. Returns
+    /// false if the bulletin is of no use, and the question must be asked again.
+    fn accept(&self, source: Source, after: Option<Index>, bulletin: &Bulletin) -> bool {
+        let mut state = self.state.lock();
+        let is_distant = matches!(source, Source::Other(_));
+        let was_distant = std::mem::replace(&mut state.is_distant, is_distant);
+        state.heard_at = Some(Instant::now());
+
+        match state.cursor {
+            Some(cursor) if bulletin.after <= cursor => {
+                // The member on this node wakes the waiters itself.
+                let wakes = is_distant || was_distant;
+                for news in bulletin.news.iter().filter(|news| news.index > cursor) {
+                    news.messages.iter().for_each(|it| self.listeners.on_messages(it));
+                    if wakes && news.has_flushed {
+                        self.listeners.wake_all();
+                    } else if wakes {
+                        self.listeners.on_distant_writes(&news.positions);
+                    }
+                }
+                state.cursor = Some(cursor.max(bulletin.through));
+                return true;
+            }
+            // The leader may have what this node's member has skipped.
+            Some(_) if after.is_none() || source == Source::Own => return false,
+            Some(_) => self.listeners.on_gap("this node has fallen behind one of the groups"),
+            None => {}
+        }
+
+        state.cursor = Some(bulletin.through);
+        self.listeners.wake_all();
+        true
+    }
+}

@@ -1,0 +1,150 @@
+//! Where the leader of a group is.
+//!
+//! A sound member on this node knows that from Raft. Without one, the node goes by what other nodes
+//! report and by the hints in their replies, and else tries the replicas in turn.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use oarlock_raft::{Index, PeerId, Term};
+use parking_lot::Mutex;
+
+use crate::error::ExecuteError;
+use crate::service::node::{EndTo, Node, Route};
+use crate::service::pending::Leader;
+use crate::service::requester::Guide;
+
+/// Whether a node can rely on its own member of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Standing {
+    /// The member votes and will stay, so it hears of every leader.
+    Sound,
+    /// The member is catching up, is leaving, or has lost its data.
+    Doubtful,
+}
+
+/// What the nodes report of a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Sighting {
+    /// The replica that leads, and its term.
+    pub leader: Option<(Term, PeerId)>,
+    /// The replicas that may lead.
+    pub replicas: Vec<PeerId>,
+    /// An index that the group has applied.
+    pub applied: Index,
+}
+
+pub(super) struct Whereabouts {
+    group: u64,
+    end_to: EndTo,
+    /// No lock of Raft is taken under this one.
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    member: Option<(Arc<Node>, Standing)>,
+    sighting: Sighting,
+    /// The replica that is asked next, if the member is not sound.
+    presumed_leader: Option<PeerId>,
+    /// How many replicas were tried without a hint.
+    guesses: usize,
+}
+
+impl Whereabouts {
+    pub(super) fn new(group: u64, end_to: EndTo) -> Self {
+        Self { group, end_to, state: Mutex::default() }
+    }
+
+    pub(super) fn set_member(&self, member: Option<(Arc<Node>, Standing)>) {
+        let former = std::mem::replace(&mut self.state.lock().member, member);
+        // Dropping a peer waits for its threads, so no lock may be held.
+        drop(former);
+    }
+
+    pub(super) fn member(&self) -> Option<(Arc<Node>, Standing)> {
+        self.state.lock().member.clone()
+    }
+
+    fn sound_member(&self) -> Option<Arc<Node>> {
+        self.member().filter(|(_, standing)| *standing == Standing::Sound).map(|(node, _)| node)
+    }
+
+    /// Takes the latest `sighting`. Returns whether it names a new leader.
+    pub(super) fn hear(&self, sighting: Sighting) -> bool {
+        let mut state = self.state.lock();
+        let new_leader = sighting.leader.filter(|_| sighting.leader != state.sighting.leader);
+        if let Some((_, leader)) = new_leader {
+            state.presumed_leader = Some(leader);
+        }
+        state.sighting = sighting;
+        new_leader.is_some()
+    }
+
+    /// The way to `replica`, unless a call would be lost. The caller of a lost call cannot know that it
+    /// was not executed.
+    fn route_to(&self, state: &State, replica: PeerId) -> Option<Route> {
+        match &state.member {
+            Some((node, _)) if node.me == replica => Some(Route::Here(Arc::clone(node))),
+            _ => (self.end_to)(replica).filter(|end| end.is_connected()).map(Route::Peer),
+        }
+    }
+}
+
+impl Guide for Arc<Whereabouts> {
+    fn route(&self) -> (Leader, Route) {
+        if let Some(member) = self.sound_member() {
+            return member.route();
+        }
+
+        let mut state = self.state.lock();
+        let term = state.sighting.leader.map_or(0, |(term, _)| term);
+        let replicas = &state.sighting.replicas;
+        let in_turn = replicas.iter().cycle().skip(state.guesses % replicas.len().max(1));
+        let mut candidates = state.presumed_leader.iter().chain(in_turn.take(replicas.len()));
+        let found = candidates.find_map(|&it| Some((it, self.route_to(&state, it)?)));
+
+        let (leader, route) = found.unzip();
+        state.presumed_leader = leader;
+        ((term, leader), route.unwrap_or(Route::Nowhere))
+    }
+
+    fn on_miss(&self, (_, asked): Leader, hint: Option<PeerId>) -> bool {
+        if self.sound_member().is_some() {
+            return false;
+        }
+
+        let mut state = self.state.lock();
+        let hint = hint.filter(|it| Some(*it) != asked && self.route_to(&state, *it).is_some());
+        if state.presumed_leader == asked {
+            state.presumed_leader = hint;
+            state.guesses += usize::from(hint.is_none());
+        }
+        hint.is_some()
+    }
+
+    fn applied(&self) -> Index {
+        let of_member = self.sound_member().map_or(0, |member| member.applied());
+        self.state.lock().sighting.applied.max(of_member)
+    }
+
+    fn why_unanswered(&self, asked: Option<PeerId>, timeout: Duration) -> ExecuteError {
+        let group = self.group;
+        let reason = match self.sound_member().map(|it| it.why_unanswered(asked, timeout)) {
+            Some(ExecuteError::NoLeader { reason }) => format!("in group {group}, {reason}"),
+            Some(error) => return error,
+            None => {
+                let Sighting { leader, replicas, .. } = self.state.lock().sighting.clone();
+                if asked.is_some() && asked == leader.map(|(_, leader)| leader) {
+                    return ExecuteError::Busy;
+                }
+                let nodes: Vec<_> = replicas.iter().map(|it| format!("n{it}")).collect();
+                let nodes = nodes.join(", ");
+                format!("no replica of group {group} ({nodes}) leads; see `oarlock health`")
+            }
+        };
+        ExecuteError::NoLeader { reason }
+    }
+}

@@ -1,0 +1,191 @@
+//! Sends a request to the leader of a group, and retries it until it is answered or times out.
+//!
+//! The caller's thread sends the first attempt. The thread that receives the answers delivers them:
+//! the applier if this node leads, and otherwise the network's reader. A retry thread sends further
+//! attempts and abandons requests that time out.
+
+use std::io;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use oarlock_keyspace::Op;
+use oarlock_raft::{Index, PeerId};
+use parking_lot::Mutex;
+
+use crate::error::{Done, ExecuteError};
+use crate::service::messages::KvReply;
+use crate::service::node::{Node, Route};
+use crate::service::pending::{
+    Attempt, DueRequest, Leader, PendingId, PendingRequest, PendingRequests, RETRY_PAUSE,
+};
+use crate::sessions::request_ids::RequestIds;
+
+/// An error message calls a member silent if it has not answered the leader for this long, or for
+/// half of the request time-out.
+const SILENT_AFTER: Duration = Duration::from_secs(1);
+
+/// Knows where the leader of a group is. No method may block.
+pub(super) trait Guide: Send + Sync {
+    /// The leader, and the way to it.
+    fn route(&self) -> (Leader, Route);
+
+    /// Learns that the attempt at `asked` has not reached a leader, and that its reply has named
+    /// `hint`. Returns whether the next attempt is likely to succeed at once.
+    fn on_miss(&self, asked: Leader, hint: Option<PeerId>) -> bool {
+        let _ = (asked, hint);
+        false
+    }
+
+    /// An index that the group has applied, as high as is known.
+    fn applied(&self) -> Index;
+
+    /// The error for a request that has timed out. `asked` is the leader that still has it.
+    fn why_unanswered(&self, asked: Option<PeerId>, timeout: Duration) -> ExecuteError;
+}
+
+/// A member knows the leader from Raft.
+impl Guide for Arc<Node> {
+    fn route(&self) -> (Leader, Route) {
+        let (term, leader) = self.replicated.leader();
+        ((term, leader), self.route_to(leader))
+    }
+
+    fn applied(&self) -> Index {
+        self.replicated.status().last_applied
+    }
+
+    fn why_unanswered(&self, asked: Option<PeerId>, timeout: Duration) -> ExecuteError {
+        let status = self.status();
+        let silent_after = SILENT_AFTER.min(timeout / 2);
+
+        // A leader drops replies while too many are unsent, so a lost reply says little about it.
+        let is_connected = matches!(self.route(), (_, Route::Peer(end)) if end.is_connected());
+        let is_in_touch = is_connected && self.replicated.raft().hears_leader();
+        let in_touch = if is_in_touch { status.leader } else { asked.map(PeerId::node) };
+        if status.is_leader_busy(in_touch, silent_after) {
+            return ExecuteError::Busy;
+        }
+        ExecuteError::NoLeader { reason: status.why_no_leader(silent_after) }
+    }
+}
+
+/// The handle of the retry thread. Dropping it fails all pending requests.
+pub(super) struct Requester {
+    pub(super) attempts: Arc<Attempts>,
+    retry_thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+/// The state that the callers and the retry thread share.
+pub(super) struct Attempts {
+    guide: Box<dyn Guide>,
+    pub(super) requests: PendingRequests,
+    ids: Arc<RequestIds>,
+    pub(super) request_timeout: Duration,
+}
+
+impl Requester {
+    /// Starts the retry thread, with this `name`. It abandons a request after `request_timeout`.
+    pub(super) fn start(
+        name: String,
+        guide: Box<dyn Guide>,
+        request_timeout: Duration,
+    ) -> io::Result<Self> {
+        let requests = PendingRequests::default();
+        let ids = Arc::new(RequestIds::new());
+        let attempts = Arc::new(Attempts { guide, requests, ids, request_timeout });
+        let retry_thread = thread::Builder::new().name(name).spawn({
+            let attempts = Arc::clone(&attempts);
+            move || attempts.run_retries()
+        })?;
+        Ok(Self { attempts, retry_thread: Mutex::new(Some(retry_thread)) })
+    }
+
+    /// Fails all pending requests, and rejects further ones. A second call does nothing.
+    pub(super) fn close(&self) {
+        self.attempts.requests.close();
+        let Some(thread) = self.retry_thread.lock().take() else { return };
+        // A callback may drop the last reference to its client on the retry thread itself.
+        if thread.thread().id() != thread::current().id() {
+            crate::join(thread);
+        }
+    }
+}
+
+impl Drop for Requester {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+impl Attempts {
+    /// Executes `ops` at most once, and passes the result to `done`.
+    pub(super) fn execute(self: &Arc<Self>, ops: Vec<Op>, done: Done) {
+        let request = PendingRequest::new(ops, done);
+        if !request.is_read_only {
+            self.ids.begin(|| self.guide.applied());
+        }
+        if let Some(id) = self.requests.add(request, self.request_timeout) {
+            self.attempt(id);
+        }
+    }
+
+    /// Sends a request to the leader, unless an attempt is in flight to that leader. If no leader
+    /// is known or no request id is free, schedules a retry instead.
+    fn attempt(self: &Arc<Self>, id: PendingId) {
+        // The request is already pending, so it is retried if the leader changes after this line.
+        let (leader, route) = self.guide.route();
+        if matches!(route, Route::Nowhere) {
+            return self.requests.retry(id, RETRY_PAUSE);
+        }
+
+        match self.requests.begin_attempt(id, leader, &self.ids) {
+            Some(Attempt::Send(call, attempt)) => {
+                // A reply that never comes must not keep the peer alive, which the guide owns.
+                let attempts = Arc::downgrade(self);
+                let on_reply = move |reply| {
+                    if let Some(attempts) = attempts.upgrade() {
+                        attempts.on_reply(id, attempt, leader, reply);
+                    }
+                };
+                match route {
+                    Route::Peer(end) => Node::execute_there(&*end, &call, on_reply),
+                    Route::Here(node) => node.execute_here(call, move |it| on_reply(Some(it))),
+                    Route::Nowhere => unreachable!("no attempt begins without a route"),
+                }
+            }
+            Some(Attempt::NoRequestId) => self.requests.retry(id, RETRY_PAUSE),
+            Some(Attempt::InFlight) | None => {}
+        }
+    }
+
+    fn on_reply(&self, id: PendingId, attempt: u32, asked: Leader, reply: Option<KvReply>) {
+        let has_better_route = match reply {
+            Some(KvReply::NotLeader { leader }) => self.guide.on_miss(asked, leader),
+            None | Some(KvReply::Stopped { .. }) => self.guide.on_miss(asked, None),
+            Some(_) => false,
+        };
+        self.requests.on_reply(id, attempt, reply);
+        if has_better_route {
+            self.requests.retry(id, Duration::ZERO);
+        }
+    }
+
+    /// The body of the retry thread. When the requester closes, it fails all pending requests.
+    fn run_retries(self: &Arc<Self>) {
+        while let Some(due) = self.requests.wait_for_due() {
+            match due {
+                DueRequest::Retry(id) => self.attempt(id),
+                DueRequest::GiveUp(request) if request.lacks_request_id() && self.ids.is_full() => {
+                    request.give_up(|| ExecuteError::Busy);
+                }
+                DueRequest::GiveUp(request) => {
+                    let asked = request.awaited_leader();
+                    request.give_up(|| self.guide.why_unanswered(asked, self.request_timeout));
+                }
+            }
+        }
+
+        self.requests.take_all().for_each(|request| request.give_up(|| ExecuteError::Stopped));
+    }
+}
