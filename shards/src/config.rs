@@ -20,6 +20,9 @@ const ADDRESS_BYTES_MAX: usize = 300;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GroupId(pub u64);
 
+/// The group that every cluster of nodes starts with. It holds the controller, and cannot be removed.
+pub const FIRST: GroupId = GroupId(1);
+
 impl fmt::Display for GroupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "group {}", self.0)
@@ -140,6 +143,32 @@ impl Config {
         }
 
         Ok(Self { num: self.num + 1, shards: self.shards, runs: runs_of(owners), groups })
+    }
+
+    /// The next configuration, in which the new group `heir` at `servers` has the shards of `old`.
+    pub(crate) fn with_heir(&self, old: GroupId, heir: GroupId, servers: Vec<String>) -> Self {
+        let mut next = self.with_num(self.num + 1);
+        next.groups.remove(&old);
+        next.groups.insert(heir, servers);
+        next.runs.values_mut().filter(|owner| **owner == old).for_each(|owner| *owner = heir);
+        next
+    }
+
+    /// A copy with the number `num`.
+    pub(crate) fn with_num(&self, num: u64) -> Self {
+        Self { num, ..self.clone() }
+    }
+
+    /// A copy in which the shards that `stays` selects have their owners in `former`. It has the groups
+    /// of `former`, and those of its own that are left with a shard.
+    pub(crate) fn partly_undone(&self, former: &Self, stays: impl Fn(u16) -> bool) -> Self {
+        let owner = |shard| if stays(shard) { former.owner(shard) } else { self.owner(shard) };
+        let runs = runs_of((0..self.shards).map(owner).collect());
+
+        let mut groups = self.groups.clone();
+        groups.retain(|group, _| runs.values().any(|owner| owner == group));
+        groups.extend(former.groups.clone());
+        Self { runs, groups, ..*self }
     }
 
     /// Whether both configurations have the same groups and owners. Addresses are not compared.

@@ -9,8 +9,10 @@
 //! The crate can be used in two ways:
 //!
 //! - As in the labs, each group runs on servers of its own. The example below shows this.
-//! - [`node`] runs all groups on every node, behind the Redis front end. The program `oarlock`
-//!   does that.
+//! - [`node`] places the groups on the nodes of a cluster, behind the Redis front end. The program
+//!   `oarlock` does that.
+//!
+//! Both run the same state machine of a group, the same rules for configurations and the same migrator.
 //!
 //! ```
 //! use std::sync::Arc;
@@ -79,6 +81,7 @@ mod mistake;
 pub mod node;
 mod placement;
 mod remote;
+mod replicas;
 mod service;
 mod sessions;
 mod slots;
@@ -103,12 +106,22 @@ pub use slots::{SLOTS, Slots};
 #[doc(hidden)]
 pub mod rules {
     pub use crate::clerk::routes::Routes;
+    pub use crate::controller::cluster::{ClusterController, Course, Oversight};
     pub use crate::controller::machine::{ControllerCommand, ControllerOutput};
     pub use crate::group::messages::{
         Command, MoveProgress, Output, Release, Request, Response, Step,
     };
-    pub use crate::migrator::migration::Migration;
+    pub use crate::migrator::migration::{Goal, Migration};
     pub use crate::node::stepped::NodeGroup;
+    pub use crate::replicas::census::{
+        Census, Figures, NodeReport, REPORT_LIFETIME, ReplicaReport,
+    };
+    pub use crate::replicas::duties::{Activity, Held, HostDuty, LeaderDuty, change_at_level_one};
+    pub use crate::replicas::plan::{Action, Plan, Wait};
+    pub use crate::replicas::planner::{PATIENCE, Situation};
+    pub use crate::replicas::roster::{
+        Founding, Lineup, ON_ROSTER, ProcessId, Roster, RosterStep, decode_voters, encode_voters,
+    };
     pub use crate::service::Served;
     pub use crate::sessions::{Numbering, RequestId};
 

@@ -2,7 +2,7 @@
 //!
 //! Configurations are carried out strictly one after the other. So a shard is always at one of two
 //! known groups, and a group that gets a step of one configuration knows that all moves of earlier
-//! configurations are done.
+//! configurations are done. All controllers begin and settle their configurations by the rules here.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,9 @@ use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Config, GroupId};
-use crate::slots::Slots;
+use crate::error::Error;
+use crate::mistake::mistake;
+use crate::slots::{SlotSet, Slots};
 
 /// Adjacent shards with the same old and new owner share one move, up to this many. Larger moves
 /// would need fewer log entries, but the old group would track more dirty keys during the copy.
@@ -71,6 +73,41 @@ impl Placement {
             }
         }
         moves
+    }
+
+    /// Begins the moves towards `next`. Fails if another change is under way, or has come first.
+    pub(crate) fn begin(&mut self, next: Config) -> Result<(), Error> {
+        if self.next.is_some() || next.num() != self.settled.num() + 1 {
+            return Err(Error::Superseded);
+        }
+        self.next = Some(next);
+        Ok(())
+    }
+
+    /// Records that all moves of configuration `num` are done. A late report from an old migrator is
+    /// ignored.
+    pub(crate) fn settle(&mut self, num: u64) {
+        if let Some(next) = self.next.take_if(|it| it.num() == num || mistake!(SettlesAnyConfig)) {
+            self.settled = next;
+        }
+    }
+
+    /// Where the shards are once the moves `kept` are withdrawn, and all others are done.
+    pub(crate) fn halted(&self, kept: &[Move]) -> Config {
+        let Some(next) = &self.next else { return self.settled.clone() };
+        let mut slots = SlotSet::default();
+        for slot_move in kept {
+            slots.set(&slot_move.slots, true);
+        }
+        next.partly_undone(&self.settled, |shard| slots.contains(next.slots_of(shard).start))
+    }
+
+    /// The moves among the withdrawn ones `kept` whose new groups must discard what they have got. A new
+    /// group that has got no slot is deleted instead, so it need not answer.
+    #[doc(hidden)]
+    pub fn to_discard(&self, kept: &[Move]) -> Vec<Move> {
+        let halted = self.halted(kept);
+        kept.iter().filter(|it| halted.groups().contains_key(&it.to)).cloned().collect()
     }
 
     /// The groups of both configurations, in ascending order.

@@ -13,7 +13,7 @@ pub type Slots = Range<u16>;
 
 /// A set of slots, stored as the ascending *boundaries* of its ranges: `[2, 5, 9, 10]` stands for
 /// `2..5` and `9..10`. A slot is in the set if an odd number of boundaries lie at or below it.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SlotSet(Vec<u16>);
 
 impl SlotSet {

@@ -12,6 +12,7 @@ use oarlock_kvserver::NodeRole;
 use oarlock_raft::memory;
 use oarlock_rpc::Denial;
 use oarlock_rpc::tcp::{Identity, TcpEnd};
+use oarlock_shards::node::REPLICAS_MAX;
 
 use super::group;
 use super::member::change::{self, tell_addresses};
@@ -38,6 +39,11 @@ pub(crate) struct Args {
     /// `oarlock group`.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
     groups: u16,
+    /// Keep each group on this many nodes, so that more nodes hold more data. Without it, a new cluster
+    /// has every group on every node.
+    #[arg(long, num_args = 0..=1, default_missing_value = "3",
+          value_parser = clap::value_parser!(u8).range(1..=i64::from(REPLICAS_MAX)))]
+    replicas: Option<u8>,
     /// The directory for the data of all nodes; created if it does not exist.
     #[arg(long, default_value = "oarlock-data")]
     dir: PathBuf,
@@ -75,6 +81,11 @@ const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let stop_requests = signals::stop_requests().context("cannot listen for signals")?;
     let node_memory_bytes = node_memory_bytes(args)?;
+    if let Some(replicas) = args.replicas.filter(|replicas| u64::from(*replicas) > args.nodes) {
+        bail!(
+            "{replicas} replicas need as many nodes: give --nodes {replicas}, or fewer --replicas"
+        );
+    }
     let connector = args.access.connector()?;
     let mut file = ClusterFile::open_or_create(&args.dir, args.nodes)?;
     let first_address = format!("127.0.0.1:{}/127.0.0.1:{}", args.peer_port, args.client_port);
@@ -105,7 +116,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         }
         cluster.carry_out_replacements(&args.dir, &members, &mut file)?;
         cluster.tell_addresses(&members);
-        if cluster.grow(args.groups, &stop_requests)? {
+        if cluster.grow(args, &stop_requests)? {
             say(cluster.introduction(args.client_port, &args.access));
             cluster.monitor(&stop_requests)?;
         }
@@ -237,14 +248,16 @@ impl Cluster {
         Ok(())
     }
 
-    /// Adds groups until there are `count`. Returns `false` if a stop request interrupted that.
-    fn grow(&self, count: u16, stop_requests: &Receiver<()>) -> anyhow::Result<bool> {
-        let Some(leader) = self.leader_addr().filter(|_| count > 1) else { return Ok(true) };
+    /// Makes the groups that `args` ask for. Returns `false` if a stop request interrupted that.
+    fn grow(&self, args: &Args, stop_requests: &Receiver<()>) -> anyhow::Result<bool> {
+        let has_groups = args.groups > 1 || args.replicas.is_some();
+        let Some(leader) = self.leader_addr().filter(|_| has_groups) else { return Ok(true) };
         let goes_on = Cell::new(true);
-        let table = group::grow_to(leader, &self.connector, count, &|time| {
-            goes_on.set(stop_requests.recv_timeout(time).is_err());
-            goes_on.get()
-        });
+        let table =
+            group::grow_to(leader, &self.connector, (args.groups, args.replicas), &|time| {
+                goes_on.set(stop_requests.recv_timeout(time).is_err());
+                goes_on.get()
+            });
         if goes_on.get() {
             say(table?);
         }

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{Change, Config, GroupId, set_servers};
 use crate::error::Error;
-use crate::mistake::mistake;
 use crate::placement::Placement;
 use crate::service::Served;
 use crate::sessions::{Refusal, RequestId, SESSIONS_MAX, Sessions};
@@ -125,13 +124,10 @@ impl Controller {
             .unwrap_or_else(ControllerOutput::Refused)
     }
 
-    /// Marks configuration `num` as settled. A late report from an old migrator is ignored.
     fn settle(&mut self, num: u64) {
-        if let Some(next) = self.next()
-            && (next.num() == num || mistake!(SettlesAnyConfig))
-        {
-            self.settled = next.num() as usize;
-        }
+        let mut placement = self.placement();
+        placement.settle(num);
+        self.settled = placement.settled.num() as usize;
     }
 
     /// Sets the number of shards, unless a change has already been made.

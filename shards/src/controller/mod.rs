@@ -1,11 +1,14 @@
 //! The controller stores the configurations, and runs the migrator when they change.
 //!
-//! It comes in the two forms that the labs have had:
+//! Its rules are those of [`Config`](crate::Config) and [`Placement`](crate::Placement). The forms here
+//! differ in where they keep their state:
 //!
-//! - a replicated service of its own (`machine`, `server`, `clerk`), as until 2024;
-//! - a library that keeps its state in a key-value store (`stored`), as since 2025.
+//! - in the first group of a cluster of nodes (`cluster`), as the program does;
+//! - in a replicated service of its own (`machine`, `server`, `clerk`), as the labs did until 2024;
+//! - in a key-value store (`stored`), as the labs do since 2025.
 
 pub(crate) mod clerk;
+pub(crate) mod cluster;
 pub(crate) mod machine;
 pub(crate) mod server;
 pub(crate) mod stored;

@@ -117,6 +117,7 @@ fn migrate_while_leading(
             connect,
             retries: retries.for_next_request(),
             is_outdated: &is_outdated,
+            is_withdrawn: &|| false,
         };
         if migrator.run() && replicated.submit(&ControllerCommand::Settle(next.num())).is_ok() {
             log::info!(target: "MOVE", "the moves of configuration {} are done", next.num());

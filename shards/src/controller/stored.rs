@@ -76,8 +76,8 @@ impl StoredController {
 
         // Propose `next`, unless another change is under way or has been made.
         let mut may_have_won = false;
-        if stored.placement.next.is_none() && next.num() == settled.num() + 1 {
-            stored.placement.next = Some(next.with_servers_of(settled));
+        let proposed = next.with_servers_of(settled);
+        if stored.placement.begin(proposed).is_ok() {
             match self.save(&stored.placement, stored.version, deadline) {
                 Ok(()) => {
                     stored.version += 1;
@@ -126,7 +126,8 @@ impl StoredController {
         while let Some(next) = stored.placement.next.clone()
             && stored.placement.settled.num() == begun.placement.settled.num()
         {
-            let finished = Placement { settled: next, next: None };
+            let mut finished = stored.placement.clone();
+            finished.settle(next.num());
             if self.migrate(&stored, deadline)
                 && self.save(&finished, stored.version, deadline).is_ok()
             {
@@ -151,6 +152,7 @@ impl StoredController {
             connect: &self.connect,
             retries: Retries::until(deadline),
             is_outdated: &is_outdated,
+            is_withdrawn: &|| false,
         };
         migrator.run()
     }

@@ -45,6 +45,8 @@ enum StepFormat {
     Delete(u32),
     Export(Cursor, u32, Release),
     Install(Box<Page>),
+    Withdraw,
+    Discard(u32),
 }
 
 impl From<&Step> for StepFormat {
@@ -62,6 +64,8 @@ impl From<&Step> for StepFormat {
             }
             Step::Install(ref page) => Self::Install(page.clone()),
             Step::Delete { page_bytes } => Self::Delete(page_bytes),
+            Step::Withdraw => Self::Withdraw,
+            Step::Discard { page_bytes } => Self::Discard(page_bytes),
         }
     }
 }
@@ -79,6 +83,8 @@ impl From<StepFormat> for Step {
             StepFormat::InstallStrings(page) => Self::Install(page.into_page()),
             StepFormat::Install(page) => Self::Install(page),
             StepFormat::Delete(page_bytes) => Self::Delete { page_bytes },
+            StepFormat::Withdraw => Self::Withdraw,
+            StepFormat::Discard(page_bytes) => Self::Discard { page_bytes },
         }
     }
 }
@@ -92,6 +98,7 @@ enum ProgressFormat {
     Refused(String),
     Exported(Box<Page>),
     Wants(Cursor),
+    Kept,
 }
 
 impl From<&MoveProgress> for ProgressFormat {
@@ -105,6 +112,7 @@ impl From<&MoveProgress> for ProgressFormat {
             MoveProgress::Wants(from) => Self::Wants(from.clone()),
             MoveProgress::Arrived => Self::Arrived,
             MoveProgress::Done => Self::Done,
+            MoveProgress::Kept => Self::Kept,
             MoveProgress::Refused(reason) => Self::Refused(reason.clone()),
         }
     }
@@ -119,6 +127,7 @@ impl From<ProgressFormat> for MoveProgress {
             ProgressFormat::Wants(from) => Self::Wants(from),
             ProgressFormat::Arrived => Self::Arrived,
             ProgressFormat::Done => Self::Done,
+            ProgressFormat::Kept => Self::Kept,
             ProgressFormat::Refused(reason) => Self::Refused(reason),
         }
     }
@@ -134,6 +143,7 @@ enum PhaseFormat {
     Leaving(DirtyKeys<Key>, bool),
     Deleting(Key),
     Arriving(Cursor),
+    Kept,
 }
 
 impl From<&Phase> for PhaseFormat {
@@ -154,6 +164,7 @@ impl From<&Phase> for PhaseFormat {
             Phase::Arriving(from) if from.fits_level_one() => Self::ArrivingStrings(from.into()),
             Phase::Arriving(from) => Self::Arriving(from.clone()),
             Phase::Arrived => Self::Arrived,
+            Phase::Kept => Self::Kept,
         }
     }
 }
@@ -173,6 +184,7 @@ impl From<PhaseFormat> for Phase {
             PhaseFormat::ArrivingStrings(from) => Self::Arriving(from.into()),
             PhaseFormat::Arriving(from) => Self::Arriving(from),
             PhaseFormat::Arrived => Self::Arrived,
+            PhaseFormat::Kept => Self::Kept,
         }
     }
 }

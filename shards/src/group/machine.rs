@@ -1,7 +1,7 @@
-//! A group's state machine: the store of `oarlock-kvserver`, behind a check that the group owns
-//! the slot of each request.
+//! A group in the form of the labs: a [`GroupState`] and its store, behind the messages of a
+//! [`Clerk`](crate::Clerk).
 //!
-//! Ownership and sessions are saved as an extension of the store's snapshot. So a group's snapshots
+//! The group's state is saved as an extension of the store's snapshot. So a group's snapshots
 //! work like the store's: they are written in the background and in parts, and are read in place.
 
 use oarlock_kvserver::sharding::Key;
@@ -13,12 +13,11 @@ use serde::{Deserialize, Serialize};
 use crate::config::GroupId;
 use crate::dirty_keys::DirtyKeys;
 use crate::group::messages::{Command, MoveProgress, Output, Request, Response};
-use crate::group::ownership::Ownership;
-use crate::group::pages::GroupData;
+use crate::group::state::GroupState;
 use crate::group::versioned;
 use crate::mistake::mistake;
 use crate::service::Served;
-use crate::sessions::{SESSIONS_MAX, Sessions};
+use crate::sessions::SESSIONS_MAX;
 use crate::slots::SLOTS;
 
 /// The state of a group.
@@ -34,8 +33,7 @@ pub struct Group {
 /// The part of a group's state that is not in the store.
 #[derive(Debug, Serialize, Deserialize)]
 struct SnapshotExtension {
-    ownership: Ownership,
-    sessions: Sessions,
+    state: GroupState,
     /// Whether the group has applied its first command.
     is_bootstrapped: bool,
 }
@@ -54,24 +52,21 @@ impl Group {
     /// To shard its keys later, let it join a controller as that controller's first and only group.
     pub fn standalone(group: GroupId) -> Self {
         let mut group = Self::new(group);
-        group.extension.ownership.owned.set(&(0..SLOTS), true);
+        group.extension.state.ownership.owned.set(&(0..SLOTS), true);
         group
     }
 
     /// A group with a small session table, so that tests reach eviction with few clients.
     #[doc(hidden)]
     pub fn with_sessions_max(group: GroupId, sessions_max: usize) -> Self {
-        let extension = SnapshotExtension {
-            ownership: Ownership::new(group),
-            sessions: Sessions::new(sessions_max),
-            is_bootstrapped: false,
-        };
+        let state = GroupState::new(group, sessions_max);
+        let extension = SnapshotExtension { state, is_bootstrapped: false };
         Self { store: KvMachine::default(), extension }
     }
 
     /// Whether the group serves `slot`.
     pub fn owns(&self, slot: u16) -> bool {
-        self.extension.ownership.owned.contains(slot)
+        self.extension.state.ownership.owned.contains(slot)
     }
 
     /// The group's keys and values. During a move, these include keys that the group does not
@@ -94,32 +89,30 @@ impl Group {
             Err(rejection) => return rejection,
         };
 
-        if let Some(dirty_keys) = self.extension.ownership.dirty_keys_of(slot) {
-            for key in request.keys().unwrap_or_default() {
-                dirty_keys.mark(&Key::new(0, key, None));
-            }
+        // The stamps of dirty keys are in the cursors of another group, so a log must always replay to
+        // the same ones: each key of a request counts as changed.
+        for key in request.keys().unwrap_or_default() {
+            self.extension.state.note(&Key::new(0, key, None));
         }
 
-        let store = &mut self.store;
-        match request {
-            Request::Read(ops) => Response::Answers(store.read(&ops)),
-            Request::Write(id, ops) => {
-                let sessions = &mut self.extension.sessions;
-                match sessions.execute_once(id, slot, || store.execute_at(index, &ops)) {
-                    Ok(answers) => Response::Answers(answers),
-                    Err(refusal) => Response::Refused(refusal),
-                }
-            }
+        let (ops, id) = match request {
+            Request::Read(ops) => return self.answer_reads(slot, ops),
+            Request::Write(id, ops) => (ops, Some(id)),
             Request::PutVersioned { key, value, version } => {
-                match versioned::put(store.value(&key), &value, version) {
-                    Ok(stored) => {
-                        let put = Op::Put { key, value: stored.into() };
-                        Response::Answers(store.execute_at(index, &[put]))
-                    }
-                    Err(error) => Response::Failed(error),
+                match versioned::put(self.store.value(&key), &value, version) {
+                    Ok(stored) => (vec![Op::Put { key, value: stored.into() }], None),
+                    Err(error) => return Response::Failed(error),
                 }
             }
-        }
+        };
+        let entry = (&mut self.store, index);
+        let answers = self.extension.state.write(entry, in_slot(slot, ops), None, id);
+        answers.map_or_else(Response::Refused, Response::Answers)
+    }
+
+    fn answer_reads(&self, slot: u16, ops: Vec<Op>) -> Response {
+        let read = |ops: &[Op]| self.store.read(ops);
+        Response::Answers(self.extension.state.read(read, in_slot(slot, ops), None))
     }
 
     fn encoded_extension(&self) -> Vec<u8> {
@@ -134,7 +127,7 @@ impl Group {
 
         if mistake!(ForgetsChangedKeys) {
             for slot in 0..SLOTS {
-                if let Some(dirty_keys) = extension.ownership.dirty_keys_of(slot) {
+                if let Some(dirty_keys) = extension.state.ownership.dirty_keys_of(slot) {
                     *dirty_keys = DirtyKeys::default();
                 }
             }
@@ -145,13 +138,17 @@ impl Group {
     }
 }
 
+fn in_slot(slot: u16, ops: Vec<Op>) -> Vec<(u16, Op)> {
+    ops.into_iter().map(|op| (slot, op)).collect()
+}
+
 impl Served for Group {
     const METHOD: &'static str = "Group.Call";
 
     fn founding(&self) -> Command {
         // A new group owns either all slots or none.
         let is_standalone = self.owns(0);
-        Command::Found(self.extension.ownership.group, is_standalone)
+        Command::Found(self.extension.state.ownership.group, is_standalone)
     }
 
     fn is_read(command: &Command) -> bool {
@@ -163,7 +160,7 @@ impl Served for Group {
             unreachable!("{command:?} is not a read")
         };
         Output::Response(match self.admit(request) {
-            Ok(_) => Response::Answers(self.store.read(ops)),
+            Ok(slot) => self.answer_reads(slot, ops.clone()),
             Err(rejection) => rejection,
         })
     }
@@ -180,16 +177,15 @@ impl StateMachine for Group {
         match command {
             Command::Found(group, is_standalone) => {
                 if is_first_command {
-                    self.extension.ownership.group = group;
-                    self.extension.ownership.owned.set(&(0..SLOTS), is_standalone);
+                    self.extension.state.ownership.group = group;
+                    self.extension.state.ownership.owned.set(&(0..SLOTS), is_standalone);
                 }
                 Output::Progress(MoveProgress::Done)
             }
             Command::Request(request) => Output::Response(self.execute(index, request)),
             Command::Step(slot_move, step) => {
-                let SnapshotExtension { ownership, sessions, .. } = &mut self.extension;
-                let data = GroupData { index, store: &mut self.store, sessions };
-                Output::Progress(ownership.apply_step(&slot_move, step, data))
+                let entry = (&mut self.store, index);
+                Output::Progress(self.extension.state.apply_step(entry, &slot_move, step))
             }
         }
     }

@@ -145,6 +145,13 @@ pub enum Step {
         /// The approximate total size of the keys to delete.
         page_bytes: u32,
     },
+    /// Tells the old group to keep the slots, unless it has released them.
+    Withdraw,
+    /// Tells the new group to delete a page of keys, once the old group has kept the slots.
+    Discard {
+        /// The approximate total size of the keys to delete.
+        page_bytes: u32,
+    },
 }
 
 /// Whether the old group gives up the slots when it exports a page.
@@ -171,6 +178,8 @@ pub enum MoveProgress {
     Done,
     /// The step does not fit the group's state, for the given reason. It has no effect.
     Refused(String),
+    /// The move is withdrawn, and the old group keeps the slots. The new group may have keys to discard.
+    Kept,
 }
 
 /// A position in the data of a move. Every page that is not empty advances it.

@@ -7,12 +7,17 @@
 //! | `Export` that releases | `Leaving`, released | | neither |
 //! | `Install` of the last page | | `Arrived` | the new group |
 //! | `Delete` | `Deleting`, in the end `Left` | | the new group |
+//! | `Withdraw`, before the release | `Kept` | | the old group |
+//! | `Discard` | | `Deleting`, in the end `Left` | the old group |
 //!
 //! **One owner.** The old group marks a page as the last only after it has released the slots, and
 //! the new group takes ownership only with the last page.
 //!
 //! **Nothing is lost.** The new group accepts only the page that begins at its cursor, so it cannot
 //! miss a page. A migrator sends `Delete` only after it has heard that the slots have arrived.
+//!
+//! **The old group decides a withdrawal.** It either keeps the slots or releases them, and never both. A
+//! migrator sends `Discard` only after it has heard that they were kept.
 //!
 //! **Late and repeated steps are harmless.** A phase never goes back, and steps of earlier
 //! configurations are ignored. All progress is recorded in the logs of the two groups. So a
@@ -37,14 +42,16 @@ use crate::slots::{SLOTS, SlotSet, Slots};
 pub(super) enum Phase {
     /// The old group exports pages, and tracks the records that have changed since the move began.
     Leaving { dirty_keys: DirtyKeys<Key>, is_released: bool },
-    /// The old group has deleted its records up to and including `through`.
+    /// The group has deleted its records up to and including `through`.
     Deleting { through: Key },
-    /// The old group has deleted all records of the slots.
+    /// The group has deleted all records of the slots.
     Left,
     /// The new group has installed the pages up to this cursor.
     Arriving(Cursor),
     /// The new group has installed the last page, and serves the slots.
     Arrived,
+    /// The move was withdrawn, and the old group goes on serving the slots.
+    Kept,
 }
 
 /// This group's side of one move.
@@ -128,8 +135,8 @@ impl Ownership {
         mut data: GroupData<'_>,
     ) -> MoveProgress {
         let recipient = match step {
-            Step::Create | Step::Install(_) => Some(slot_move.to),
-            Step::Export { .. } | Step::Delete { .. } => slot_move.from,
+            Step::Create | Step::Install(_) | Step::Discard { .. } => Some(slot_move.to),
+            Step::Export { .. } | Step::Delete { .. } | Step::Withdraw => slot_move.from,
         };
         if recipient != Some(self.group) {
             let reason = format!("this server is of {}; check the addresses", self.group);
@@ -164,6 +171,8 @@ impl Ownership {
             }
             (Step::Install(page), _) => state.install(*page, &mut self.owned, &mut data),
             (Step::Delete { page_bytes }, _) => state.delete(page_bytes, &mut data),
+            (Step::Withdraw, _) => state.withdraw(),
+            (Step::Discard { page_bytes }, _) => state.discard(page_bytes, &mut data),
         }
     }
 
@@ -199,6 +208,8 @@ impl Ownership {
             Step::Install(_) if self.owned.contains_none(slots) => {
                 Phase::Arriving(Cursor::default())
             }
+            Step::Withdraw if self.owned.contains_all(slots) => Phase::Kept,
+            Step::Discard { .. } if self.owned.contains_none(slots) => Phase::Left,
             _ => {
                 return Err(format!(
                     "{} owns other slots than the controller believes: \
@@ -231,7 +242,7 @@ impl Ownership {
 
 impl MoveState {
     fn is_finished(&self) -> bool {
-        matches!(self.phase, Phase::Left | Phase::Arrived)
+        matches!(self.phase, Phase::Left | Phase::Arrived | Phase::Kept)
     }
 
     /// At the old group: exports a page, and removes the slots from `owned` if `release` says so.
@@ -308,14 +319,42 @@ impl MoveState {
             Phase::Deleting { through } => Some(through.clone()),
             _ => return wrong_phase(),
         };
+        self.delete_page(after, page_bytes, data).unwrap_or(MoveProgress::Arrived)
+    }
 
-        if let Some(through) = data.delete(&self.slots, after, page_bytes) {
-            self.phase = Phase::Deleting { through };
-            MoveProgress::Arrived
-        } else {
-            self.phase = Phase::Left;
-            MoveProgress::Done
+    /// At the old group: keeps the slots, unless they are released. Then the move goes on.
+    fn withdraw(&mut self) -> MoveProgress {
+        match self.phase {
+            Phase::Leaving { is_released: true, .. } => MoveProgress::Wants(Cursor::default()),
+            Phase::Leaving { .. } | Phase::Kept => {
+                self.phase = Phase::Kept;
+                MoveProgress::Kept
+            }
+            Phase::Deleting { .. } => MoveProgress::Arrived,
+            _ => wrong_phase(),
         }
+    }
+
+    /// At the new group: deletes the next page of the records that have come in vain.
+    fn discard(&mut self, page_bytes: u32, data: &mut GroupData<'_>) -> MoveProgress {
+        let after = match &self.phase {
+            Phase::Arriving(_) => None,
+            Phase::Deleting { through } => Some(through.clone()),
+            _ => return wrong_phase(),
+        };
+        self.delete_page(after, page_bytes, data).unwrap_or(MoveProgress::Kept)
+    }
+
+    /// Deletes the page of records that begins `after` a key. Returns `Done` if it was the last.
+    fn delete_page(
+        &mut self,
+        after: Option<Key>,
+        page_bytes: u32,
+        data: &mut GroupData<'_>,
+    ) -> Option<MoveProgress> {
+        let through = data.delete(&self.slots, after, page_bytes);
+        self.phase = through.map_or(Phase::Left, |through| Phase::Deleting { through });
+        self.is_finished().then_some(MoveProgress::Done)
     }
 }
 

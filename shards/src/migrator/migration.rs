@@ -11,6 +11,18 @@ use crate::placement::{Move, Placement};
 /// backlog, but the move ends.
 const STALLS_MAX: u32 = 8;
 
+/// What a migration does with each of its moves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Goal {
+    /// Carries the move out.
+    Finish,
+    /// Lets the old group keep the slots, or finishes the move if it is too late for that.
+    Withdraw,
+    /// Deletes what a withdrawn move has brought to the new group.
+    Discard,
+}
+
 /// All moves from one group to another, carried out one after the other.
 ///
 /// Migrations do not wait for each other, so a group that is down holds up only its own moves.
@@ -18,6 +30,9 @@ const STALLS_MAX: u32 = 8;
 pub struct Migration {
     /// The moves that are not done yet. The first is the current one.
     moves: VecDeque<Move>,
+    goal: Goal,
+    /// The moves that were withdrawn.
+    kept: Vec<Move>,
     /// The size of a page, until a stall makes pages grow.
     page_bytes: u32,
     /// The next step of the current move; `None` until its first step has been answered.
@@ -62,15 +77,30 @@ impl CatchUp {
 impl Migration {
     /// The migrations that lead to the next configuration: one for each pair of old and new owner.
     pub fn all(placement: &Placement, page_bytes: u32) -> Vec<Self> {
+        Self::of(placement.moves(), Goal::Finish, page_bytes)
+    }
+
+    /// The migrations that bring `moves` to their `goal`.
+    pub fn of(moves: Vec<Move>, goal: Goal, page_bytes: u32) -> Vec<Self> {
         let mut by_groups: BTreeMap<_, VecDeque<Move>> = BTreeMap::new();
-        for slot_move in placement.moves() {
+        for slot_move in moves {
             by_groups.entry((slot_move.from, slot_move.to)).or_default().push_back(slot_move);
         }
 
-        by_groups
-            .into_values()
-            .map(|moves| Self { moves, page_bytes, step: None, catch_up: CatchUp::new() })
-            .collect()
+        let migration = |moves| Self {
+            moves,
+            goal,
+            kept: Vec::new(),
+            page_bytes,
+            step: None,
+            catch_up: CatchUp::new(),
+        };
+        by_groups.into_values().map(migration).collect()
+    }
+
+    /// The moves whose slots have stayed at their old group so far.
+    pub fn kept(&self) -> &[Move] {
+        &self.kept
     }
 
     /// The next command, and the group to send it to; `None` once all moves are done. The caller
@@ -79,6 +109,10 @@ impl Migration {
         let current = self.moves.front()?;
         let (group, step) = match (current.from, &self.step) {
             (None, _) => (current.to, Step::Create),
+            _ if self.goal == Goal::Discard => {
+                (current.to, Step::Discard { page_bytes: self.page_bytes })
+            }
+            (Some(from), None) if self.goal == Goal::Withdraw => (from, Step::Withdraw),
             // The first export never releases the slots, because the new group may be down.
             (Some(from), None) => (from, self.export(Cursor::default(), Release::No)),
             (Some(_), Some(step @ Step::Install(_))) => (current.to, step.clone()),
@@ -100,8 +134,10 @@ impl Migration {
             }
             MoveProgress::Wants(cursor) => Some(self.export(cursor, self.catch_up.release())),
             MoveProgress::Arrived => Some(Step::Delete { page_bytes: self.page_bytes }),
-            MoveProgress::Done => {
-                self.moves.pop_front();
+            MoveProgress::Kept if self.goal == Goal::Discard => None,
+            MoveProgress::Done | MoveProgress::Kept => {
+                let is_kept = matches!(progress, MoveProgress::Kept);
+                self.kept.extend(self.moves.pop_front().filter(|_| is_kept));
                 self.catch_up = CatchUp::new();
                 None
             }

@@ -16,8 +16,8 @@ use crate::config::GroupId;
 use crate::error::Error;
 use crate::group::machine::Group;
 use crate::group::messages::{Command, Output};
-use crate::migrator::migration::Migration;
-use crate::placement::Placement;
+use crate::migrator::migration::{Goal, Migration};
+use crate::placement::{Move, Placement};
 use crate::remote::{Connect, Remote, Retries};
 
 /// The size of a page. Clients wait while any page is applied, and while the last page travels.
@@ -40,11 +40,27 @@ pub(crate) struct Migrator<'a> {
     /// Tells whether the controller has a newer placement. The migrator asks whenever a step
     /// fails: the group may have new addresses, or may have left after another migrator finished.
     pub(crate) is_outdated: &'a (dyn Fn() -> bool + Sync),
+    /// Tells whether the change has been withdrawn since the migrator began. It is asked after each
+    /// step, so it must be quick.
+    pub(crate) is_withdrawn: &'a (dyn Fn() -> bool + Sync),
 }
 
 impl Migrator<'_> {
     /// Runs all migrations in parallel. Returns whether all of them finished.
     pub(crate) fn run(&self) -> bool {
+        self.run_all(self.placement.moves(), Goal::Finish).is_some()
+    }
+
+    /// Withdraws all moves that can still be withdrawn, and finishes the others. Returns the former,
+    /// unless the migrator has had to give up.
+    pub(crate) fn withdraw(&self) -> Option<Vec<Move>> {
+        let kept = self.run_all(self.placement.moves(), Goal::Withdraw)?;
+        self.run_all(self.placement.to_discard(&kept), Goal::Discard)?;
+        Some(kept)
+    }
+
+    /// Brings `moves` to their `goal`, and returns those that were withdrawn.
+    fn run_all(&self, moves: Vec<Move>, goal: Goal) -> Option<Vec<Move>> {
         thread::scope(|scope| {
             let spawn = |migration| {
                 thread::Builder::new()
@@ -54,24 +70,31 @@ impl Migrator<'_> {
                         log::warn!(target: "MOVE", "cannot start a migration's thread: {error}");
                     })
             };
-            let migrations = Migration::all(self.placement, PAGE_BYTES);
+            let migrations = Migration::of(moves, goal, PAGE_BYTES);
             let threads: Vec<_> = migrations.into_iter().map(spawn).collect();
 
-            threads
-                .into_iter()
-                .all(|spawned| spawned.is_ok_and(|thread| matches!(thread.join(), Ok(Ok(())))))
+            let mut kept = Vec::new();
+            for thread in threads {
+                kept.extend(thread.ok()?.join().ok()?.ok()?);
+            }
+            Some(kept)
         })
     }
 
-    fn run_migration(&self, mut migration: Migration) -> Result<(), Error> {
+    fn run_migration(&self, mut migration: Migration) -> Result<Vec<Move>, Error> {
         let mut remotes = BTreeMap::new();
         while let Some((group, command)) = migration.call() {
             let remote = remotes.entry(group).or_insert_with(|| {
                 Remote::of_group(self.connect, group, self.placement.servers(group))
             });
             self.send_step(&mut migration, group, remote, &command)?;
+
+            // A change may be withdrawn at any step, and its migrator then makes room for the next.
+            if (self.is_withdrawn)() {
+                return Err(Error::Superseded);
+            }
         }
-        Ok(())
+        Ok(migration.kept().to_vec())
     }
 
     /// Sends `command` until `group` accepts it, and advances `migration` by the answer. Fails if

@@ -7,19 +7,22 @@
 //! |---|---|
 //! | the name of the original method | its length |
 //! | the length of that name | 1 |
-//! | the number of the group, little-endian | 8 |
+//! | the number of the group, little-endian | 6 |
+//! | the generation of the replica that is called, little-endian | 2 |
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use oarlock_kvserver::{KV_REQUEST, KvReply};
 use oarlock_raft::{Connect, PeerId};
-use oarlock_rpc::{Completion, End, Method, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc::{Completion, End, Method, ReplySlot, Service, UnknownMethod, codec};
 use parking_lot::Mutex;
 
 use super::local_groups::LocalGroups;
 use crate::config::GroupId;
 
 const MEMBER_CALL: &str = "Member.Call";
+const GROUP_BITS: u32 = 48;
 
 /// The end to one node, shared by all groups but the first. The end inside is replaced when the
 /// node gets a new address.
@@ -46,14 +49,20 @@ impl Links {
         Arc::new(Self { dialer, by_peer: Mutex::default() })
     }
 
-    /// The link to `peer`. Dials `address` only if no group has an end to that peer.
-    fn link_to(&self, peer: PeerId, address: &str) -> Option<Arc<Link>> {
+    /// The end to `replica` of `group`, if any group has a connection to its node.
+    pub(super) fn end_to(&self, group: GroupId, replica: PeerId) -> Option<Arc<dyn End>> {
+        let link = self.link_to(replica.node(), None)?;
+        Some(Arc::new(GroupEnd { group, generation: replica.generation(), link }))
+    }
+
+    /// The link to the node `peer`. Dials `address` only if no group has an end to that node.
+    fn link_to(&self, peer: PeerId, address: Option<&str>) -> Option<Arc<Link>> {
         let mut by_peer = self.by_peer.lock();
         let existing = by_peer.get(&peer);
 
         let end = match existing.and_then(|connection| connection.end.upgrade()) {
             Some(end) => end,
-            None => self.dialer.connect(peer, address)?,
+            None => self.dialer.connect(peer, address?)?,
         };
         let link = match existing.and_then(|connection| connection.link.upgrade()) {
             Some(link) => link,
@@ -94,20 +103,21 @@ pub(super) struct GroupLinks {
 
 impl Connect for GroupLinks {
     fn connect(&self, peer: PeerId, address: &str) -> Option<Arc<dyn End>> {
-        let link = self.links.link_to(peer, address)?;
-        Some(Arc::new(GroupEnd { group: self.group, link }))
+        let link = self.links.link_to(peer.node(), Some(address))?;
+        Some(Arc::new(GroupEnd { group: self.group, generation: peer.generation(), link }))
     }
 }
 
 /// The sending side: adds the trailer to each call of one group.
 struct GroupEnd {
     group: GroupId,
+    generation: u16,
     link: Arc<Link>,
 }
 
 impl End for GroupEnd {
     fn start(&self, method: Method, mut args: Vec<u8>, done: Completion) {
-        append_trailer(&mut args, self.group, method.name);
+        append_trailer(&mut args, (self.group, self.generation), method.name);
         let end = Arc::clone(&self.link.lock());
         end.start(Method { name: MEMBER_CALL, lane: method.lane }, args, done);
     }
@@ -117,19 +127,23 @@ impl End for GroupEnd {
     }
 }
 
-fn append_trailer(args: &mut Vec<u8>, group: GroupId, method: &str) {
+fn append_trailer(args: &mut Vec<u8>, (group, generation): (GroupId, u16), method: &str) {
     let name_len = [method.len() as u8];
+    let replica = group.0 | u64::from(generation) << GROUP_BITS;
     // A single `extend` grows the arguments, which may be long, at most once.
-    args.extend(method.bytes().chain(name_len).chain(group.0.to_le_bytes()));
+    args.extend(method.bytes().chain(name_len).chain(replica.to_le_bytes()));
 }
 
-/// Splits a received call into its group, its original method, and its arguments.
-fn split_trailer(bytes: &[u8]) -> Option<(GroupId, &str, &[u8])> {
-    let (rest, group) = bytes.split_last_chunk()?;
+/// Splits a received call into its group and generation, its original method, and its arguments.
+fn split_trailer(bytes: &[u8]) -> Option<((GroupId, u16), &str, &[u8])> {
+    let (rest, replica) = bytes.split_last_chunk()?;
     let (name_len, rest) = rest.split_last()?;
     let args_len = rest.len().checked_sub(usize::from(*name_len))?;
     let (args, name) = rest.split_at(args_len);
-    Some((GroupId(u64::from_le_bytes(*group)), str::from_utf8(name).ok()?, args))
+
+    let replica = u64::from_le_bytes(*replica);
+    let group = GroupId(replica % (1 << GROUP_BITS));
+    Some(((group, (replica >> GROUP_BITS) as u16), str::from_utf8(name).ok()?, args))
 }
 
 /// The receiving side: hands each call to this node's member of the group in its trailer.
@@ -140,15 +154,20 @@ pub(super) struct MemberService {
 impl Service for MemberService {
     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
         let call = split_trailer(args).filter(|_| method == MEMBER_CALL);
-        let Some((group, original_method, args)) = call else {
+        let Some(((group, generation), original_method, args)) = call else {
             return Err(UnknownMethod(method.to_owned()));
         };
 
-        match self.groups.services(group) {
-            Some(services) => services.handle(original_method, args, reply),
-            // The group does not run here yet, or not any more. The caller gets no reply.
-            None => Ok(()),
+        match self.groups.services(group, generation) {
+            Some(services) => return services.handle(original_method, args, reply),
+            // The replica does not run here yet, or not any more. Without a reply, a client could not
+            // know that its request was not executed.
+            None if original_method == KV_REQUEST.name => {
+                reply.complete(codec::encode(&KvReply::NotLeader { leader: None }).ok());
+            }
+            None => {}
         }
+        Ok(())
     }
 
     fn hung_up(&self, peer: u64) {

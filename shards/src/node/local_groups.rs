@@ -1,56 +1,104 @@
-//! The members of groups that run on this node, and calls to a group through its local member.
+//! This node's members of groups, its client of each group, and what it knows of the other nodes.
 //!
-//! The local member's client finds the group's leader and retries the call there, under a session
-//! that lets the call take effect only once.
+//! A client finds its group's leader and retries a call there, under a session that lets the call take
+//! effect only once. It does not depend on a member on this node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use oarlock_kvserver::resp::{CaughtUp, Store};
-use oarlock_kvserver::{Answer, Answers, Batch, ExecuteError, KvServer, LocalClient, Op};
+use oarlock_kvserver::sharding::{GroupClient, Standing};
+use oarlock_kvserver::{Answer, Answers, Batch, ExecuteError, KvServer, Level, LocalClient, Op};
 use oarlock_raft::{Configuration, PeerId};
 use oarlock_rpc::{Router, codec};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
-use super::messages::{FIRST, ShardCommand, ShardOutput};
-use super::view::SharedView;
-use crate::config::GroupId;
+use super::host::Host;
+use super::messages::{ShardCommand, ShardOutput};
+use super::view::{SharedView, View};
+use crate::config::{FIRST, GroupId};
+use crate::replicas::census::{Census, Figures};
+use crate::replicas::plan::Plan;
+use crate::replicas::planner::Situation;
 
 /// The error for a call that may or may not have taken effect.
 pub(super) const UNKNOWN_RESULT: ExecuteError = ExecuteError::UnknownResult { id: None, term: 0 };
 
-/// This node's member of each group.
 pub(super) struct LocalGroups {
-    /// This node's id, which is the same in all groups.
+    /// This node's id, which is also that of its member of the first group.
     pub(super) me: PeerId,
+    pub(super) host: Host,
     pub(super) first: KvServer,
     pub(super) first_client: Arc<LocalClient>,
     /// The members of all other groups. Only the supervisor adds and removes them.
-    others: RwLock<BTreeMap<GroupId, Member>>,
+    members: RwLock<BTreeMap<GroupId, Member>>,
+    /// The clients of all other groups. Only the surveyor changes them.
+    pub(super) clients: RwLock<BTreeMap<GroupId, Client>>,
     pub(super) view: Arc<SharedView>,
+    pub(super) census: Mutex<Census>,
 }
 
-struct Member {
-    server: KvServer,
-    /// The RPC services that `server` offers to its peers.
+/// A replica that runs on this node.
+#[derive(Clone)]
+pub(super) struct Member {
+    pub(super) id: PeerId,
+    pub(super) server: KvServer,
+    /// The RPC services that `server` offers to other nodes.
     services: Arc<Router>,
 }
 
+/// The way to a group.
+#[derive(Clone)]
+pub(super) struct Client {
+    pub(super) calls: Arc<GroupClient>,
+    /// The client knows only replicas of the bootstrap that began with this generation.
+    pub(super) first_generation: u16,
+    /// Whether the client relies on this node's member.
+    pub(super) standing: Standing,
+}
+
 impl LocalGroups {
-    pub(super) fn new(me: PeerId, first: KvServer, view: Arc<SharedView>) -> Self {
-        Self { me, first_client: first.client(), first, others: RwLock::default(), view }
+    pub(super) fn new(me: PeerId, host: Host, first: KvServer, view: Arc<SharedView>) -> Self {
+        Self {
+            me,
+            host,
+            first_client: first.client(),
+            first,
+            members: RwLock::default(),
+            clients: RwLock::default(),
+            view,
+            census: Mutex::default(),
+        }
     }
 
-    /// Registers `server` as this node's member of `group`.
-    pub(super) fn insert(&self, group: GroupId, server: KvServer) {
+    /// Registers `server` as the replica `id` of `group`.
+    pub(super) fn insert(&self, group: GroupId, id: PeerId, server: KvServer) {
         let services = Arc::new(server.services());
-        self.others.write().insert(group, Member { server, services });
+        self.members.write().insert(group, Member { id, server, services });
     }
 
     /// Unregisters the member of `group`, and returns it so that the caller can kill it.
     pub(super) fn remove(&self, group: GroupId) -> Option<KvServer> {
-        let member = self.others.write().remove(&group)?;
+        let member = self.members.write().remove(&group)?;
         Some(member.server)
+    }
+
+    /// The member of `group`, which is not the first, if it runs on this node.
+    pub(super) fn member(&self, group: GroupId) -> Option<Member> {
+        self.members.read().get(&group).cloned()
+    }
+
+    /// The services of the member of `group`, if that is of this `generation`.
+    pub(super) fn services(&self, group: GroupId, generation: u16) -> Option<Arc<Router>> {
+        let members = self.members.read();
+        let member = members.get(&group).filter(|member| member.id.generation() == generation)?;
+        Some(Arc::clone(&member.services))
+    }
+
+    /// The members of all groups except the first.
+    pub(super) fn members(&self) -> BTreeMap<GroupId, Member> {
+        self.members.read().clone()
     }
 
     /// The member of `group`, if it runs on this node.
@@ -58,23 +106,30 @@ impl LocalGroups {
         if group == FIRST {
             return Some(self.first.clone());
         }
-        self.others.read().get(&group).map(|member| member.server.clone())
+        self.member(group).map(|member| member.server)
     }
 
     /// The members of all groups except the first.
     pub(super) fn other_servers(&self) -> Vec<KvServer> {
-        self.others.read().values().map(|member| member.server.clone()).collect()
+        self.members.read().values().map(|member| member.server.clone()).collect()
     }
 
-    /// The services for peers of `group`, which is not the first group.
-    pub(super) fn services(&self, group: GroupId) -> Option<Arc<Router>> {
-        self.others.read().get(&group).map(|member| Arc::clone(&member.services))
+    /// The member of `group`, if it runs on this node and knows the group's present state.
+    pub(super) fn sound_server(&self, group: GroupId) -> Option<KvServer> {
+        let is_sound = |client: &Client| client.standing == Standing::Sound;
+        self.server(group)
+            .filter(|_| group == FIRST || self.clients.read().get(&group).is_some_and(is_sound))
     }
 
-    /// The leader of `group`, as far as the local member knows.
+    /// The node that leads `group`, as far as this node knows.
     pub(super) fn leader(&self, group: GroupId) -> Option<PeerId> {
-        let (_term, leader) = self.server(group)?.replicated().leader();
-        leader
+        let leader = if let Some(server) = self.sound_server(group) {
+            server.replicated().leader().1
+        } else {
+            let view = self.view.get();
+            self.census.lock().leader(group, view.lineup(group), Instant::now()).map(|it| it.id)
+        };
+        leader.map(PeerId::node)
     }
 
     /// Whether this node leads `group`.
@@ -82,9 +137,51 @@ impl LocalGroups {
         self.leader(group) == Some(self.me)
     }
 
+    /// The state of the store of `group`: at this node's member, or else at the replica that is furthest.
+    pub(super) fn figures(&self, group: GroupId) -> Option<Figures> {
+        let view = self.view.get();
+        if let Some(server) = self.sound_server(group) {
+            return Some(figures_of(&server, &view, group));
+        }
+        let census = self.census.lock();
+        let replicas = census.replicas(group, view.lineup(group), Instant::now());
+        replicas.into_iter().map(|it| &it.figures).max_by_key(|figures| figures.applied).cloned()
+    }
+
+    /// The figures of all groups except the first, as far as they are known.
+    pub(super) fn figures_of_others(&self) -> Vec<Figures> {
+        self.view.get().groups().into_iter().skip(1).filter_map(|it| self.figures(it)).collect()
+    }
+
     /// The nodes of the cluster, which are the members of the first group.
     pub(super) fn cluster_members(&self) -> Configuration {
         self.first.replicated().raft().configuration()
+    }
+
+    /// Whether all nodes know the roster, so that the controller can look after the replicas.
+    pub(super) fn can_steer(&self) -> bool {
+        self.first.level() >= Level::TWO
+    }
+
+    /// Lets `judge` look at all that this node knows of the replicas.
+    pub(super) fn look<T>(&self, judge: impl FnOnce(Situation<'_>) -> T) -> T {
+        let census = self.census.lock().clone();
+        judge(Situation {
+            controller: &self.view.get().controller,
+            nodes: &self.cluster_members(),
+            census: &census,
+            replace_after: self.host.options.replace_after,
+            now: Instant::now(),
+        })
+    }
+
+    /// What the controller does next, according to `situation`.
+    pub(super) fn plan(&self, situation: Situation<'_>) -> Plan {
+        if self.can_steer() { situation.plan() } else { Plan::default() }
+    }
+
+    fn client(&self, group: GroupId) -> Option<Arc<GroupClient>> {
+        self.clients.read().get(&group).map(|client| Arc::clone(&client.calls))
     }
 
     /// See [`Store::catch_up`]. The first group goes first, since it knows which other groups there are.
@@ -94,9 +191,8 @@ impl LocalGroups {
             let Some(groups) = groups.upgrade().filter(|_| result.is_ok()) else {
                 return done(result.and(Err(ExecuteError::Stopped)));
             };
-            let others = groups.view.get().groups().into_iter().filter(|group| *group != FIRST);
-            let clients = others.map(|group| Some(groups.server(group)?.client()));
-            if let Some(clients) = clients.collect() {
+            let others = groups.view.get().open_groups().into_iter().skip(1);
+            if let Some(clients) = others.map(|group| groups.client(group)).collect() {
                 return catch_up_in_turn(clients, done);
             }
             let reason = "a group is starting on this node".to_owned();
@@ -107,7 +203,7 @@ impl LocalGroups {
     /// Sends `command` to `group`, and returns without waiting.
     ///
     /// `done` gets the result within a bounded time. It may run on the calling thread, and must not
-    /// block. The error is `Stopped` if the group does not run on this node.
+    /// block. The error is `Stopped` if this node has no client of the group.
     pub(super) fn call(
         &self,
         group: GroupId,
@@ -125,19 +221,46 @@ impl LocalGroups {
         batch: Option<Batch>,
         done: impl FnOnce(Result<ShardOutput, ExecuteError>) + Send + 'static,
     ) {
-        let Some(server) = self.server(group) else { return done(Err(ExecuteError::Stopped)) };
         let Ok(bytes) = codec::encode(command) else { return done(Err(ExecuteError::TooLarge)) };
-
-        let op = Op::Sharded { writes: !command.is_read(), call: bytes.into() };
+        let ops = vec![Op::Sharded { writes: !command.is_read(), call: bytes.into() }];
         let done = |answers: Result<Answers, _>| done(answers.and_then(decode_output));
-        match batch {
-            Some(batch) => server.client().execute_shared(vec![op], batch, done),
-            None => server.client().execute_with(vec![op], done),
+
+        match (self.client(group), batch) {
+            (Some(client), batch) => client.execute(ops, batch, Box::new(done)),
+            (None, Some(batch)) if group == FIRST => {
+                self.first_client.execute_shared(ops, batch, done)
+            }
+            (None, None) if group == FIRST => self.first_client.execute_with(ops, done),
+            (None, _) => done(Err(ExecuteError::Stopped)),
         }
+    }
+
+    /// Like [`call`](Self::call) to the first group, and waits for the result.
+    pub(super) fn ask_controller(
+        &self,
+        command: &ShardCommand,
+    ) -> Result<ShardOutput, ExecuteError> {
+        let (promise, awaited) = oarlock_rpc::promise();
+        self.call(FIRST, command, |result| promise.keep(result));
+        awaited.wait().unwrap_or(Err(ExecuteError::Stopped))
     }
 }
 
-fn catch_up_in_turn(mut clients: Vec<Arc<LocalClient>>, done: CaughtUp) {
+/// The figures of `server`, which is this node's member of `group`.
+pub(super) fn figures_of(server: &KvServer, view: &View, group: GroupId) -> Figures {
+    let client = server.client();
+    let status = server.status();
+    Figures {
+        applied: status.last_applied,
+        level: server.level(),
+        settings_changes: client.settings_changes(),
+        owned: view.owned.get(&group).cloned().unwrap_or_default(),
+        data_bytes: status.data_bytes,
+        counts: client.key_counts(),
+    }
+}
+
+fn catch_up_in_turn(mut clients: Vec<Arc<GroupClient>>, done: CaughtUp) {
     let Some(client) = clients.pop() else { return done(Ok(())) };
     client.catch_up(Box::new(move |result| match result {
         Ok(()) => catch_up_in_turn(clients, done),

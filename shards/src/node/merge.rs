@@ -22,10 +22,9 @@ use oarlock_raft::{
 };
 use oarlock_storage::inspect::Scratch;
 
-use super::messages::FIRST;
-use super::shard_state::{GroupShardState, GroupState};
+use super::shard_state::{GroupShardState, NodeGroupState};
 use super::view::SharedView;
-use crate::config::GroupId;
+use crate::config::{FIRST, GroupId};
 use crate::dirty_keys::DirtyKeys;
 use crate::group::messages::Cursor;
 use crate::group::pages::{GroupData, PAGE_BYTES_MAX};
@@ -39,7 +38,7 @@ const DELETIONS_MAX: usize = 64;
 /// The state of a group after all entries of its log were applied, committed or not.
 pub struct Replayed {
     store: KvMachine,
-    state: GroupState,
+    state: NodeGroupState,
     /// The last applied entry, and the group's members at that entry.
     meta: SnapshotMeta,
     /// The snapshot from which the store reads. The next one may keep parts of it.
@@ -71,7 +70,7 @@ impl MergePlan {
     fn new(first: &Replayed, others: &[Replayed]) -> Self {
         let mut plan = Self { to_copy: vec![SlotSet::default(); others.len()], ..Self::default() };
         for slot in 0..SLOTS {
-            let claim_of = |group: &Replayed| group.state.ownership.claim_to(slot);
+            let claim_of = |group: &Replayed| group.state.group.ownership.claim_to(slot);
             let best_claim = others.iter().chain([first]).filter_map(claim_of).max();
 
             let slots = slot..slot + 1;
@@ -130,7 +129,7 @@ impl Replayed {
             }
             (group, slots.ranges().collect())
         };
-        Ok(config.groups().keys().copied().map(slots_of).collect())
+        Ok(config.groups().keys().copied().chain([FIRST]).map(slots_of).collect())
     }
 
     /// The group's keys.
@@ -156,7 +155,7 @@ impl Replayed {
             meta = snapshot.meta.clone();
         }
 
-        let state = GroupState::from_extension(&store.current_extension())?;
+        let state = NodeGroupState::from_extension(&store.current_extension())?;
         let mut replayed = Self { store, state, meta, base: snapshot.cloned() };
         for Entry { id, tag, data } in entries {
             match EntryKind::from_tag(*tag) {
@@ -172,7 +171,7 @@ impl Replayed {
             replayed.save_if_short(scratch.map(Arc::as_ref))?;
         }
 
-        replayed.state = GroupState::from_extension(&replayed.store.current_extension())?;
+        replayed.state = NodeGroupState::from_extension(&replayed.store.current_extension())?;
         Ok(replayed)
     }
 

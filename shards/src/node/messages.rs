@@ -1,6 +1,8 @@
 //! The commands that nodes send to the shard state of a group, and the calls that `oarlock group`
 //! sends to a node.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use oarlock_kvserver::{Answer, Answers, Op, REQUEST_BYTES_MAX, Settings};
 use oarlock_raft::PeerId;
 use oarlock_rpc::Method;
@@ -8,14 +10,13 @@ use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
 
 use crate::config::GroupId;
+use crate::controller::cluster::GroupChange;
 use crate::error::Error;
 use crate::group::messages::{MoveProgress, Step};
 use crate::placement::{Move, Placement};
+use crate::replicas::roster::RosterStep;
 use crate::sessions::RequestId;
 use crate::slots::{SlotSet, Slots};
-
-/// The group that every cluster starts with. It holds the controller, and cannot be removed.
-pub const FIRST: GroupId = GroupId(1);
 
 /// A command for the shard state of a group.
 ///
@@ -31,7 +32,7 @@ pub(super) enum ShardCommand {
     /// Applies one step of a move.
     Step(Move, Step),
     /// First group only: changes the configuration, if configuration `settled` is still the latest.
-    /// Groups that the change adds start with the given `members`, written `id=address`.
+    /// Groups that the change adds get `members` as their addresses.
     Change { settled: u64, change: GroupChange, members: Vec<String> },
     /// First group only: reports that all moves of the configuration with this number are done.
     Settle(u64),
@@ -39,6 +40,13 @@ pub(super) enum ShardCommand {
     Placement,
     /// From level 2 on: passes the first group's settings on to another group.
     AdoptSettings(Settings),
+    /// First group only, from level 2 on: changes the roster, if it still has this `version`.
+    Steer { version: u64, step: RosterStep },
+    /// First group only, from level 2 on: withdraws the change that follows configuration `settled`.
+    Withdraw { settled: u64, reason: String },
+    /// First group only, from level 2 on: reports that the moves `kept` of configuration `num` are
+    /// withdrawn, and that its other moves are done.
+    SettleWithdrawn { num: u64, kept: Vec<Move> },
 }
 
 impl ShardCommand {
@@ -48,9 +56,7 @@ impl ShardCommand {
             Self::Ops { ops, .. } => ops.iter().all(|(_, op)| op.is_read()),
             Self::Broadcast(op) => op.is_read(),
             Self::Placement => true,
-            Self::Step(..) | Self::Change { .. } | Self::Settle(_) | Self::AdoptSettings(_) => {
-                false
-            }
+            _ => false,
         }
     }
 }
@@ -99,18 +105,6 @@ impl Wire for ShardOutput {
 /// The RPC method that takes a [`GroupsCall`].
 pub const GROUPS_CALL: Method = Method::urgent("Groups.Call");
 
-/// A change of the groups that an operator asks for.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum GroupChange {
-    /// Adds this many groups. They get numbers that no group has had before.
-    Add(u16),
-    /// Moves the group's slots to the other groups, and then deletes its directories.
-    Remove(GroupId),
-    /// Moves the slots to the group.
-    Move(Slots, GroupId),
-}
-
 /// Asks a node for a [`Report`], and optionally for a change first.
 ///
 /// The number beside the change is [`Report::settled`] from an earlier report. The change fails
@@ -151,3 +145,30 @@ pub struct GroupReport {
     /// The number of keys in the group's store. A key that is moving may count in both groups.
     pub keys: u64,
 }
+
+/// The RPC method that asks a node for an [`Overview`].
+pub const GROUPS_OVERVIEW: Method = Method::urgent("Groups.Overview");
+
+/// Where the replicas are and what the controller waits for, as far as one node knows.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Overview {
+    /// Like [`Report::settled`], as far as this node has applied the controller's log.
+    pub settled: u64,
+    /// How many replicas each group is to have; `None` if every node is to have one.
+    pub replicas: Option<u8>,
+    /// For each group but the first, the nodes on which it is to have replicas.
+    pub nodes_of: BTreeMap<GroupId, BTreeSet<PeerId>>,
+    /// The zones of the nodes that have one.
+    pub zones: BTreeMap<PeerId, String>,
+    /// The nodes that are being drained.
+    pub leaving: BTreeSet<PeerId>,
+    /// Whether no replica is on its way, and no node is being drained.
+    pub is_at_rest: bool,
+    /// A sentence for each thing that is under way, or is waited for.
+    pub waits: Vec<String>,
+    /// The number of the configuration that was withdrawn last, and the reason.
+    pub withdrawn: Option<(u64, String)>,
+}
+
+impl Wire for Overview {}

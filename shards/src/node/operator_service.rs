@@ -2,19 +2,29 @@
 //! groups.
 
 use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
 
+use oarlock_kvserver::{KV_STATUS, Level, NodeStatus};
+use oarlock_raft::PeerId;
 use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
 
+use super::host::check_memory;
 use super::local_groups::LocalGroups;
 use super::messages::{
-    FIRST, GROUPS_CALL, GroupChange, GroupReport, GroupsCall, GroupsReply, Report, ShardCommand,
-    ShardOutput,
+    GROUPS_CALL, GROUPS_OVERVIEW, GroupReport, GroupsCall, GroupsReply, Overview, Report,
+    ShardCommand, ShardOutput,
 };
-use super::supervisor::membership::encode_voters;
-use super::supervisor::memory;
 use super::view::View;
+use crate::config::FIRST;
+use crate::controller::cluster::{ClusterController, Course, GroupChange};
 use crate::error::Error;
 use crate::placement::Placement;
+use crate::replicas::plan::Wait;
+use crate::replicas::roster::{ON_ROSTER, encode_voters};
+
+/// How long the nodes may take to say that they are there, before a group is added.
+const ROLL_CALL_TIMEOUT: Duration = Duration::from_millis(1500);
 
 pub(super) struct OperatorService {
     pub(super) groups: Arc<LocalGroups>,
@@ -22,47 +32,122 @@ pub(super) struct OperatorService {
 
 impl Service for OperatorService {
     fn handle(&self, method: &str, args: &[u8], slot: ReplySlot) -> Result<(), UnknownMethod> {
+        if method == GROUPS_OVERVIEW.name {
+            slot.complete(codec::encode(&overview(&self.groups)).ok());
+            return Ok(());
+        }
         if method != GROUPS_CALL.name {
             return Err(UnknownMethod(method.to_owned()));
         }
-        let Ok(GroupsCall(change)) = codec::decode(args) else { return Ok(()) };
-
-        // Only this node's memory is known here. The nodes of a cluster usually have the same.
-        if let Some((_, GroupChange::Add(count))) = change {
-            let groups = self.groups.view.get().groups().len() + usize::from(count);
-            if let Err(reason) = memory::check(self.groups.me, groups) {
-                slot.complete(codec::encode(&GroupsReply(Err(Error::Invalid(reason)))).ok());
-                return Ok(());
-            }
-        }
-
-        let command = match change {
-            None => ShardCommand::Placement,
-            Some((settled, change)) => {
-                let members = encode_voters(&self.groups.cluster_members());
-                ShardCommand::Change { settled, change, members }
-            }
-        };
 
         let groups = Arc::clone(&self.groups);
-        self.groups.call(FIRST, &command, move |result| {
-            let report = match result {
-                Ok(ShardOutput::Placement(placement)) => Ok(report(&groups, placement)),
-                Ok(ShardOutput::Failed(error)) => Err(error),
-                Ok(_) => Err(Error::UnknownResult),
-                Err(error) => Err(Error::timed_out(error.may_have_taken_effect())),
-            };
-            slot.complete(codec::encode(&GroupsReply(report)).ok());
-        });
+        match codec::decode(args) {
+            Ok(GroupsCall(None)) => pass_on(groups, &ShardCommand::Placement, slot),
+            // The checks wait for other nodes, which a connection's thread must not do. If no thread can
+            // be started, the caller gets no reply.
+            Ok(GroupsCall(Some((settled, change)))) => {
+                let thread = thread::Builder::new().name("groups-change".to_owned());
+                _ = thread.spawn(move || begin_change(groups, settled, change, slot));
+            }
+            Err(_) => {}
+        }
         Ok(())
     }
 }
 
-/// Combines the controller's current `placement` with the state of this node's members.
+fn begin_change(groups: Arc<LocalGroups>, settled: u64, change: GroupChange, slot: ReplySlot) {
+    if let Err(reason) = check(&groups, &change) {
+        return slot.complete(codec::encode(&GroupsReply(Err(Error::Invalid(reason)))).ok());
+    }
+    let members = if groups.can_steer() {
+        vec![ON_ROSTER.to_owned()]
+    } else {
+        encode_voters(&groups.cluster_members())
+    };
+    pass_on(groups, &ShardCommand::Change { settled, change, members }, slot);
+}
+
+/// Sends `command` to the controller, and replies with a report.
+fn pass_on(groups: Arc<LocalGroups>, command: &ShardCommand, slot: ReplySlot) {
+    Arc::clone(&groups).call(FIRST, command, move |result| {
+        let report = match result {
+            Ok(ShardOutput::Placement(placement)) => Ok(report(&groups, placement)),
+            Ok(ShardOutput::Failed(error)) => Err(error),
+            Ok(_) => Err(Error::UnknownResult),
+            Err(error) => Err(Error::timed_out(error.may_have_taken_effect())),
+        };
+        slot.complete(codec::encode(&GroupsReply(report)).ok());
+    });
+}
+
+/// Fails, with a sentence for the operator, if the nodes cannot carry out `change` now.
+fn check(groups: &LocalGroups, change: &GroupChange) -> Result<(), String> {
+    let view = groups.view.get();
+    let with_slots = view.controller.placement.groups();
+    let mut roster = view.controller.oversight.roster.clone();
+    if matches!(change, GroupChange::Replicas(_) | GroupChange::Cancel) && !groups.can_steer() {
+        groups.first_client.check_level(Level::TWO)?;
+        return Err("the cluster is rising to level 2; try again".to_owned());
+    }
+    let new_groups = match *change {
+        GroupChange::Add(count) => usize::from(count),
+        GroupChange::Replicas(replicas) => {
+            roster.replicas = replicas;
+            usize::from(replicas.is_some() && with_slots.contains(&FIRST))
+        }
+        _ => return Ok(()),
+    };
+
+    // Only this node's memory is known here. The nodes of a cluster usually have the same.
+    let hosts = groups.cluster_members().voters() - &roster.leaving;
+    let replicas = roster.replicas_among(hosts.len());
+    let all_replicas = (view.groups().len() - 1 + new_groups) * replicas;
+    check_memory(groups.me, 1 + all_replicas.div_ceil(hosts.len().max(1)))?;
+    if new_groups == 0 {
+        return Ok(());
+    }
+
+    let obstacles = roll_call(groups, hosts.iter().copied());
+    if hosts.len() - obstacles.len() >= replicas {
+        return Ok(());
+    }
+    Err(format!(
+        "a new group needs {replicas} sound nodes, but {}. Nothing was changed",
+        obstacles.join("; ")
+    ))
+}
+
+/// Asks `nodes` how they are. Returns a sentence for each that cannot take a replica.
+fn roll_call(groups: &LocalGroups, nodes: impl Iterator<Item = PeerId>) -> Vec<String> {
+    let deadline = Instant::now() + ROLL_CALL_TIMEOUT;
+    let ends = groups.first.replicated().raft().ends();
+    let ask = |node| (node, ends.get(&node).map(|end| end.call(KV_STATUS, Vec::new())));
+    let calls: Vec<_> = nodes.map(ask).collect();
+
+    let mut obstacles = Vec::new();
+    for (node, call) in calls {
+        let reply = call.and_then(|call| call.wait_until(deadline).ok().flatten());
+        let status: Option<NodeStatus> = reply.and_then(|bytes| codec::decode(&bytes).ok());
+        obstacles.extend(match status.or_else(|| (node == groups.me).then(|| groups.first.status())) {
+            None => Some(format!(
+                "node {node} does not answer (start it, or if it is gone for good, type `oarlock \
+                 member remove {node}`)"
+            )),
+            Some(status) if status.trouble.is_some() => {
+                Some(format!("node {node} has lost its data (see `oarlock health`)"))
+            }
+            Some(status) => (!status.has_room).then(|| format!("the disk of node {node} is full")),
+        });
+    }
+    obstacles
+}
+
+/// Combines the controller's current `placement` with what this node knows of the groups.
 fn report(groups: &LocalGroups, placement: Placement) -> Report {
     let settled = placement.settled.num();
     let moves = placement.moves();
-    let view = View { placement: Some(placement), ..View::clone(&groups.view.get()) };
+    let controller = Arc::new(ClusterController { placement, ..ClusterController::new() });
+    let view = View { controller, owned: groups.view.get().owned.clone(), ..View::default() };
 
     let mut arrived_slots = 0;
     let mut moving_slots = 0;
@@ -80,7 +165,7 @@ fn report(groups: &LocalGroups, placement: Placement) -> Report {
             group,
             leader: groups.leader(group),
             slots: owned_ranges.map(|(slots, _)| slots.clone()).collect(),
-            keys: groups.server(group).map_or(0, |server| server.status().keys),
+            keys: groups.figures(group).map_or(0, |figures| figures.counts.keys.iter().sum()),
         }
     };
 
@@ -89,4 +174,42 @@ fn report(groups: &LocalGroups, placement: Placement) -> Report {
         moving: view.is_moving().then_some((arrived_slots, moving_slots)),
         groups: view.groups().into_iter().map(report_group).collect(),
     }
+}
+
+/// What this node knows of the replicas.
+pub(super) fn overview(groups: &LocalGroups) -> Overview {
+    groups.look(|situation| {
+        let ClusterController { placement, oversight, .. } = situation.controller;
+        let plan = groups.plan(situation);
+
+        let course = match oversight.course {
+            Course::Forward => None,
+            Course::Withdrawing | Course::Halting => Some("the change is being withdrawn"),
+            Course::Returning => Some("the slots of a withdrawn change are going back"),
+        };
+        let mut waits = Vec::from_iter(course.map(str::to_owned));
+        waits.extend(plan.action.as_ref().map(ToString::to_string));
+        waits.extend(plan.waits.iter().map(Wait::to_string));
+        if !groups.can_steer() {
+            let groups_without_leader =
+                placement.groups().into_iter().filter(|it| groups.leader(*it).is_none());
+            waits.extend(groups_without_leader.map(|group| Wait::Leader(group).to_string()));
+        }
+
+        let zone_of = |node| Some((node, situation.census.zone(node)?.to_owned()));
+        let nodes_of = |group| match oversight.roster.groups.get(&group) {
+            Some(lineup) => (group, lineup.nodes()),
+            None => (group, situation.nodes.voters().clone()),
+        };
+        Overview {
+            settled: placement.settled.num(),
+            replicas: oversight.roster.replicas,
+            nodes_of: situation.controller.groups().into_iter().skip(1).map(nodes_of).collect(),
+            zones: situation.nodes.members().into_iter().filter_map(zone_of).collect(),
+            leaving: oversight.roster.leaving.clone(),
+            is_at_rest: plan.is_at_rest(),
+            waits,
+            withdrawn: oversight.withdrawn.clone(),
+        }
+    })
 }

@@ -10,6 +10,8 @@
 //! A *broadcast*, such as `DBSIZE`, goes to all groups. It gets a round of its own, after the
 //! operations before it have been answered.
 
+pub(super) mod clerk_service;
+mod replies;
 mod store;
 
 use std::collections::BTreeMap;
@@ -25,11 +27,11 @@ use oarlock_kvserver::{Answer, Answers, Batch, ExecuteError, Op, OpError, Reques
 use oarlock_rpc::codec;
 use parking_lot::Mutex;
 
+use self::replies::merge;
 use super::local_groups::{LocalGroups, UNKNOWN_RESULT};
-use super::messages::{FIRST, ShardCommand, ShardOutput};
-use super::replies::merge;
+use super::messages::{ShardCommand, ShardOutput};
 use super::view::View;
-use crate::config::GroupId;
+use crate::config::{FIRST, GroupId};
 use crate::sessions::RequestId;
 use crate::slots::SlotSet;
 
@@ -296,7 +298,7 @@ impl PendingRequest {
             self.call(group, command, vec![position])
         };
         let is_on_settings = self.ops[position].scope == Scope::Settings;
-        let groups = if is_on_settings { vec![FIRST] } else { view.groups() };
+        let groups = if is_on_settings { vec![FIRST] } else { view.open_groups() };
         groups.into_iter().map(call_to).collect()
     }
 
@@ -333,7 +335,7 @@ impl PendingRequest {
                 self.broadcast_answers.push((owned, answer));
             }
             Ok(_) => self.fail(UNKNOWN_RESULT),
-            // The group does not run on this node yet, or not any more. The next round tries again.
+            // This node has no client of the group yet, or none any more. The next round tries again.
             Err(ExecuteError::Stopped) => {}
             Err(error) => self.fail(error),
         }

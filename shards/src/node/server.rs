@@ -4,27 +4,31 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use oarlock_kvserver::resp::Store;
 use oarlock_kvserver::{KvExtras, KvOptions, KvServer, Level};
-use oarlock_raft::{Cluster, OpenError, PeerId};
+use oarlock_raft::{Change, ChangeError, ChangeState, Cluster, Configuration, OpenError, PeerId};
 use oarlock_storage::{DiskOptions, Persister};
 use parking_lot::Mutex;
 
-use super::clerk_service::ClerkService;
+use super::host::{Host, PlacementOptions};
 use super::links::{Links, MemberService};
 use super::local_groups::LocalGroups;
-use super::messages::FIRST;
-use super::operator_service::OperatorService;
+use super::messages::Overview;
+use super::operator_service::{OperatorService, overview};
 use super::router::Router;
+use super::router::clerk_service::ClerkService;
 use super::shard_state::GroupShardState;
-use super::supervisor::Supervisor;
+use super::supervisor;
 use super::supervisor::directories::group_dirs;
-use super::supervisor::membership::{LEADERSHIP_TRANSFER_TIMEOUT, change_to_follow};
+use super::supervisor::hosting::{Alarm, Hosting, Workshop};
+use super::supervisor::leading::LEADERSHIP_TRANSFER_TIMEOUT;
+use super::surveyor::{CensusService, Surveyor};
 use super::view::SharedView;
-use crate::config::GroupId;
+use crate::config::{FIRST, GroupId};
 
 /// A running node of the Redis store. Dropping it kills the node.
 pub struct ShardedNode {
@@ -34,6 +38,7 @@ pub struct ShardedNode {
     dir: PathBuf,
     /// Receives the supervisor's reason when a group cannot go on.
     failures: Receiver<String>,
+    alarm: Arc<Alarm>,
     /// Dropping this sender stops the `threads`.
     stop: Mutex<Option<Sender<()>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -51,11 +56,12 @@ impl ShardedNode {
         dir: &Path,
         disk: DiskOptions,
     ) -> Result<Self, OpenError> {
-        Self::open_with(cluster, persister, options, dir, disk, KvExtras::default())
+        let extras = KvExtras::default();
+        Self::open_with(cluster, persister, options, dir, disk, extras, PlacementOptions::default())
     }
 
-    /// Like [`open`](Self::open), with further options for the first group. The other groups follow
-    /// the level of the first.
+    /// Like [`open`](Self::open), with further options for the first group, and for the placement
+    /// of the others. These follow the level of the first.
     pub fn open_with(
         cluster: Cluster,
         persister: Box<dyn Persister>,
@@ -63,30 +69,28 @@ impl ShardedNode {
         dir: &Path,
         disk: DiskOptions,
         mut extras: KvExtras,
+        placement: PlacementOptions,
     ) -> Result<Self, OpenError> {
         let me = PeerId(disk.node_id);
         let (wake_supervisor, wakeups) = bounded(1);
-        let view = SharedView::new(wake_supervisor);
+        let (wake_surveyor, surveyor_wakeups) = bounded(1);
+        let view = SharedView::new(vec![wake_supervisor, wake_surveyor]);
 
         let links = Links::new(cluster.connect);
         let cluster = Cluster { initial: cluster.initial, connect: links.clone() };
         extras.shard_state = Some(GroupShardState::new(FIRST, Arc::clone(&view)));
         let open = || KvServer::open_with(me, cluster, persister, options.clone(), extras);
         let first = oarlock_sync::log_scope::within(Some(FIRST.0), open)?;
-        let groups = Arc::new(LocalGroups::new(me, first, view));
+        let groups = Arc::new(LocalGroups::new(me, Host::new(placement), first, view));
 
         let (round_sender, next_rounds) = unbounded();
         let router = Router { groups: Arc::clone(&groups), next_rounds: round_sender };
 
-        let (on_failure, failures) = bounded(1);
-        let supervisor = Supervisor {
-            groups: Arc::clone(&groups),
-            links,
-            dir: dir.to_owned(),
-            disk,
-            options,
-            on_failure,
-        };
+        let (reasons, failures) = bounded(1);
+        let alarm = Arc::new(Alarm { reasons, is_lasting: false.into() });
+        let surveyor = Surveyor::new(Arc::clone(&groups), Arc::clone(&links));
+        let workshop = Workshop { links, dir: dir.to_owned(), disk, options };
+        let hosting = Hosting::new(Arc::clone(&groups), workshop, Arc::clone(&alarm));
 
         let (stop_sender, stop) = bounded(0);
         let node = Self {
@@ -94,11 +98,16 @@ impl ShardedNode {
             router: router.clone(),
             dir: dir.to_owned(),
             failures,
+            alarm,
             stop: Mutex::new(Some(stop_sender)),
             threads: Mutex::default(),
         };
         let supervisor_stop = stop.clone();
-        node.spawn("groups-supervisor", move || supervisor.run(&wakeups, &supervisor_stop))?;
+        node.spawn("groups-supervisor", move || {
+            supervisor::run(hosting, &wakeups, &supervisor_stop)
+        })?;
+        let surveyor_stop = stop.clone();
+        node.spawn("groups-surveyor", move || surveyor.run(&surveyor_wakeups, &surveyor_stop))?;
         node.spawn("groups-router", move || router.run(&next_rounds, &stop))?;
         Ok(node)
     }
@@ -117,6 +126,16 @@ impl ShardedNode {
     /// This node's member of `group`, if it is running.
     pub fn member_of(&self, group: GroupId) -> Option<KvServer> {
         self.groups.server(group)
+    }
+
+    /// The node that leads `group`, as far as this node knows.
+    pub fn leader_of(&self, group: GroupId) -> Option<PeerId> {
+        self.groups.leader(group)
+    }
+
+    /// Where the replicas are, and what the controller waits for, as far as this node knows.
+    pub fn overview(&self) -> Overview {
+        overview(&self.groups)
     }
 
     /// The level of each group that runs on this node.
@@ -150,30 +169,45 @@ impl ShardedNode {
     /// The RPC services for other nodes.
     pub fn to_peers(&self) -> oarlock_rpc::Router {
         let members = MemberService { groups: Arc::clone(&self.groups) };
-        self.first().services().with("Member", Arc::new(members))
+        let census = CensusService { groups: Arc::clone(&self.groups) };
+        self.first().services().with("Member", Arc::new(members)).with("Census", Arc::new(census))
     }
 
     /// Whether any group but the first may hold keys. This also looks at the node's directory,
     /// because a node that has just started may not have applied the placement yet.
     pub fn has_other_groups(&self) -> bool {
         let view = self.groups.view.get();
-        view.groups().len() > 1 || group_dirs(&self.dir).keys().any(|group| !view.has_left(*group))
+        let has_left = |group: &GroupId| view.controller.has_left(*group);
+        view.groups().len() > 1 || !group_dirs(&self.dir).keys().all(has_left)
     }
 
-    /// Whether every group that this node knows of has started here.
-    pub fn runs_all_groups(&self) -> bool {
-        self.groups.view.get().groups().into_iter().all(|group| self.groups.server(group).is_some())
-    }
-
-    /// Whether every group has finished adopting the voters of the first group.
-    pub fn groups_have_same_members(&self) -> bool {
-        let cluster_members = self.groups.cluster_members();
-        let has_followed = |group| {
-            let Some(server) = self.groups.server(group) else { return false };
-            let members = server.replicated().raft().configuration();
-            !members.is_joint() && change_to_follow(&cluster_members, &members).is_none()
+    /// The members of each group but the first. Returns `None` unless all of them have a leader, and
+    /// this node is sure to know all groups.
+    pub fn members_of_led_groups(&self) -> Option<Vec<Configuration>> {
+        let members_of = |group| match self.groups.sound_server(group) {
+            Some(server) => {
+                let raft = server.replicated().raft();
+                raft.hears_leader().then(|| raft.configuration())
+            }
+            None => self.groups.look(|situation| situation.members(group).cloned()),
         };
-        self.groups.view.get().groups().into_iter().skip(1).all(has_followed)
+        let is_current = self.groups.host.is_current();
+        let others = self.groups.view.get().open_groups().into_iter().skip(1);
+        is_current.then(|| others.map(members_of).collect())?
+    }
+
+    /// Takes the next step of a change of the cluster's nodes, and returns at once. Only the leader of
+    /// the first group can do that.
+    ///
+    /// A node that is removed first gives up its replicas, and leaves even if the caller does not ask
+    /// again. The change is done when the replicas of all groups have come to rest.
+    pub fn pursue_change(&self, change: &Change) -> Result<ChangeState, ChangeError> {
+        self.groups.pursue_change(change)
+    }
+
+    /// Whether every group has finished following the last change of the cluster's nodes.
+    pub fn groups_have_same_members(&self) -> bool {
+        self.groups.have_groups_followed()
     }
 
     /// Tells a node that the first group has removed whether other groups still need its vote.
@@ -181,20 +215,17 @@ impl ShardedNode {
     /// Returns `None` if the node is no longer a running member of any other group. Otherwise
     /// returns whether at least one of those groups has a leader.
     pub fn is_needed(&self) -> Option<bool> {
-        let mut has_leader = None;
-        for server in self.groups.other_servers() {
-            let member = server.replicated();
-            if member.raft().stopped().is_none() {
-                let (_term, leader) = member.leader();
-                *has_leader.get_or_insert(false) |= leader.is_some();
-            }
-        }
-        has_leader
+        self.groups.is_needed()
     }
 
     /// Receives the reason when a group other than the first cannot go on at this node.
     pub fn failed(&self) -> &Receiver<String> {
         &self.failures
+    }
+
+    /// Whether a group has failed because its directory is unusable, so that a restart would fail too.
+    pub fn has_unusable_directory(&self) -> bool {
+        self.alarm.is_lasting.load(Ordering::SeqCst)
     }
 
     /// Transfers the leadership of all groups but the first to other nodes, in parallel. Call this

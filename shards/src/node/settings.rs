@@ -12,8 +12,8 @@ use oarlock_kvserver::{Answer, Settings};
 use parking_lot::Mutex;
 
 use super::local_groups::LocalGroups;
-use super::messages::{FIRST, ShardCommand, ShardOutput};
-use crate::config::GroupId;
+use super::messages::{ShardCommand, ShardOutput};
+use crate::config::{FIRST, GroupId};
 use crate::slots::SlotSet;
 
 /// Holds back the first group's answer. Each call to another group has a reference, and the last one
@@ -40,16 +40,16 @@ impl LocalGroups {
         let held = Arc::new(HeldAnswer(Mutex::new(Some(Box::new(send)))));
 
         let command = ShardCommand::AdoptSettings(settings);
-        for group in self.view.get().groups().into_iter().filter(|group| *group != FIRST) {
+        for group in self.view.get().open_groups().into_iter().filter(|group| *group != FIRST) {
             let held = Arc::clone(&held);
             self.call(group, &command, move |_| drop(held));
         }
     }
 
-    /// Whether this node's member of `group` has the settings of its member of the first group.
+    /// Whether `group` is known to have the settings of this node's member of the first group.
     pub(super) fn has_settings_of_first(&self, group: GroupId) -> bool {
-        let own = self.server(group).map(|server| server.client().settings());
-        !self.first_client.settings().is_newer_than(&own.unwrap_or_default())
+        let changes = self.figures(group).map_or(0, |figures| figures.settings_changes);
+        changes >= self.first_client.settings_changes()
     }
 
     /// Passes the settings on to `group` if it has missed a change. Does not wait.

@@ -1,5 +1,5 @@
-//! The shard state: the part of a group's state machine that decides which operations reach the
-//! store, and that applies the steps of moves. Like the store, it depends on the log alone.
+//! The shard state: puts a [`GroupState`] in front of a node's store, and the controller too if the
+//! group is the first. Like the store, it depends on the log alone.
 //!
 //! A move must preserve three things besides keys and values:
 //!
@@ -11,24 +11,21 @@
 use std::iter;
 use std::sync::Arc;
 
-use oarlock_kvserver::sharding::{
-    CHUNKS, CURSORS_PER_SLOT, Key, Scope, ShardCall, ShardState, Sharding, scope_of,
-};
-use oarlock_kvserver::{Answer, Answers, Batch, Bytes, KvMachine, Op, OpError, key_slot};
+use oarlock_kvserver::sharding::{Key, Scope, ShardCall, ShardState, Sharding, scope_of};
+use oarlock_kvserver::{Answer, Answers, Batch, KvMachine, Op, OpError, key_slot};
 use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
 
-use super::controller::ControllerState;
-use super::messages::{FIRST, ShardCommand, ShardOutput};
+use super::messages::{ShardCommand, ShardOutput};
 use super::view::SharedView;
-use crate::config::GroupId;
+use crate::config::{FIRST, GroupId};
+use crate::controller::cluster::{ClusterController, Oversight};
 use crate::error::Error;
 use crate::group::messages::{MoveProgress, Step};
-use crate::group::ownership::Ownership;
-use crate::group::pages::GroupData;
+use crate::group::state::GroupState;
 use crate::mistake::mistake;
 use crate::placement::Move;
-use crate::sessions::{RequestId, SESSIONS_MAX, Sessions};
+use crate::sessions::SESSIONS_MAX;
 use crate::slots::{SLOTS, SlotSet};
 
 /// Each group numbers its watches within a range of its own, which is this many bits wide. So the
@@ -38,54 +35,68 @@ const WATCH_BITS: u32 = 44;
 /// The shard state of one member of a group. The member's store calls it for every `Op::Sharded`.
 #[derive(Debug)]
 pub(super) struct GroupShardState {
-    state: GroupState,
+    state: NodeGroupState,
     /// Where changes of ownership and placement are published to the other threads of the node.
     view: Arc<SharedView>,
 }
 
 /// The replicated part of the shard state, which is saved as an extension of the store's snapshot.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct GroupState {
-    pub(super) ownership: Ownership,
-    /// The sessions of clerks. A node's router needs no session here: it retries at the same group
-    /// until it has an answer, and a session of that group's store deduplicates the retries.
-    sessions: Sessions,
+pub(super) struct NodeGroupState {
+    pub(super) group: GroupState,
     /// The fencing number of a log entry is the entry's index plus this offset.
     pub(super) index_offset: u64,
     /// Used in the first group only.
-    pub(super) controller: ControllerState,
+    pub(super) controller: ClusterController,
 }
 
-impl Wire for GroupState {}
+impl Wire for NodeGroupState {}
 
-impl GroupState {
+/// Begins the extension of a first group whose controller has an [`Oversight`]. Then follow the length
+/// of the encoded oversight in 4 bytes, that oversight, and the extension of level 1.
+const WITH_OVERSIGHT: u8 = NodeGroupState::SCHEMA + 1;
+
+impl NodeGroupState {
     /// The state of a new group. The first group owns all slots, and any other group none.
     fn new(group: GroupId) -> Self {
-        let mut ownership = Ownership::new(group);
-        ownership.owned.set(&(0..SLOTS), group == FIRST);
-        Self {
-            ownership,
-            sessions: Sessions::new(SESSIONS_MAX),
-            index_offset: 0,
-            controller: ControllerState::new(),
-        }
+        let mut state = GroupState::new(group, SESSIONS_MAX);
+        state.ownership.owned.set(&(0..SLOTS), group == FIRST);
+        Self { group: state, index_offset: 0, controller: ClusterController::new() }
     }
 
     /// Encodes the state as a snapshot extension. The extension is empty if the cluster has never
     /// been sharded, so that its snapshots equal those of a store without a shard state.
     fn to_extension(&self) -> Vec<u8> {
-        if self.ownership.group == FIRST && self.controller.is_initial() && self.index_offset == 0 {
+        if self.group.ownership.group == FIRST
+            && self.controller.is_initial()
+            && self.index_offset == 0
+        {
             return Vec::new();
         }
-        codec::of_state(|| codec::encode(self)).expect("a state has no size limit")
+        let state = codec::of_state(|| codec::encode(self)).expect("a state has no size limit");
+        if self.controller.oversight == Oversight::default() {
+            return state;
+        }
+        let oversight = codec::encode(&self.controller.oversight).expect("a roster is small");
+        let len = (oversight.len() as u32).to_le_bytes();
+        [&[WITH_OVERSIGHT][..], &len, &oversight, &state].concat()
     }
 
     /// The inverse of [`to_extension`](Self::to_extension).
     pub(super) fn from_extension(extension: &[u8]) -> Result<Self, String> {
-        if extension.is_empty() {
-            return Ok(Self::new(FIRST));
-        }
-        codec::of_state(|| codec::decode(extension)).map_err(|error| error.to_string())
+        let rest = match extension {
+            [] => return Ok(Self::new(FIRST)),
+            [WITH_OVERSIGHT, rest @ ..] => rest,
+            _ => return codec::of_state(|| codec::decode(extension)).map_err(|it| it.to_string()),
+        };
+
+        let (oversight, state) = rest
+            .split_first_chunk()
+            .and_then(|(len, rest)| rest.split_at_checked(u32::from_le_bytes(*len) as usize))
+            .ok_or("the controller's state is cut short")?;
+        let mut state = Self::from_extension(state)?;
+        state.controller.oversight = codec::decode(oversight).map_err(|it| it.to_string())?;
+        Ok(state)
     }
 
     /// Applies the command in the log entry at `index`.
@@ -98,17 +109,30 @@ impl GroupState {
     ) -> ShardOutput {
         match command {
             ShardCommand::Ops { ops, request_id } => {
-                self.apply_ops(store, index, ops, batch, request_id)
+                let answers = self.group.write((store, index), ops, batch, request_id);
+                answers.map_or(ShardOutput::Failed(Error::UnknownResult), ShardOutput::Answers)
             }
             ShardCommand::Broadcast(op) => self.apply_broadcast(store, index, op, batch),
             ShardCommand::Step(slot_move, step) => {
                 ShardOutput::Progress(self.apply_step(store, index, &slot_move, step))
             }
             ShardCommand::Change { settled, change, members } => {
-                match self.controller.begin_change(store, settled, change, &members) {
-                    Ok(()) => self.placement(),
-                    Err(error) => ShardOutput::Failed(error),
-                }
+                let other_database = store.keyspace().other_database();
+                let result =
+                    self.controller.begin_change(settled, change, &members, other_database);
+                self.placement_unless(result)
+            }
+            ShardCommand::Withdraw { settled, reason } => {
+                let result = self.controller.withdraw(settled, reason);
+                self.placement_unless(result)
+            }
+            ShardCommand::Steer { version, step } => {
+                let result = self.controller.steer(version, step);
+                self.placement_unless(result)
+            }
+            ShardCommand::SettleWithdrawn { num, kept } => {
+                self.controller.settle_withdrawn(num, &kept);
+                ShardOutput::Progress(MoveProgress::Done)
             }
             ShardCommand::Settle(num) => {
                 self.controller.settle(num);
@@ -126,28 +150,8 @@ impl GroupState {
         ShardOutput::Placement(self.controller.placement.clone())
     }
 
-    fn apply_ops(
-        &mut self,
-        store: &mut KvMachine,
-        index: u64,
-        ops: Vec<(u16, Op)>,
-        batch: Option<&Batch>,
-        request_id: Option<RequestId>,
-    ) -> ShardOutput {
-        let owned = &self.ownership.owned;
-        let first_slot = ops.first().map(|(slot, _)| *slot);
-        let execute = || execute_owned(owned, ops, batch, |ops| store.execute_at(index, ops));
-
-        // Only the owner of the slot records a clerk's request in its session. Elsewhere the
-        // request is not executed, and the router will send it again with the same id.
-        let answers = match (request_id, first_slot) {
-            (Some(id), Some(slot)) if owned.contains(slot) => {
-                self.sessions
-                    .try_once(id, slot, execute, |answers| is_postponed_trial(batch, answers))
-            }
-            _ => Ok(execute()),
-        };
-        answers.map_or(ShardOutput::Failed(Error::UnknownResult), ShardOutput::Answers)
+    fn placement_unless(&self, result: Result<(), Error>) -> ShardOutput {
+        result.map_or_else(ShardOutput::Failed, |()| self.placement())
     }
 
     fn apply_broadcast(
@@ -158,7 +162,7 @@ impl GroupState {
         batch: Option<&Batch>,
     ) -> ShardOutput {
         // During a move, a flush would miss the keys that are on their way to the other group.
-        if scope_of(&op) == Ok(Scope::AllKeys) && self.ownership.moving().next().is_some() {
+        if scope_of(&op) == Ok(Scope::AllKeys) && self.group.ownership.moving().next().is_some() {
             let answer = Answer::Error(OpError::NotRouted);
             return ShardOutput::Broadcast { owned: SlotSet::default(), answer };
         }
@@ -168,7 +172,7 @@ impl GroupState {
         if store.settings().is_newer_than(&settings_before) {
             return ShardOutput::Configured { answer, settings: store.settings().clone() };
         }
-        ShardOutput::Broadcast { owned: self.ownership.owned.clone(), answer }
+        ShardOutput::Broadcast { owned: self.group.ownership.owned.clone(), answer }
     }
 
     /// Applies a step of a move, and keeps fencing numbers and watches correct across the move.
@@ -184,16 +188,15 @@ impl GroupState {
             self.index_offset = self.index_offset.max(offset_needed);
         }
 
-        let was_owner = self.ownership.owned.contains(slot_move.slots.start);
-        let data = GroupData { index, store, sessions: &mut self.sessions };
-        let mut progress = self.ownership.apply_step(slot_move, step, data);
-        let is_owner = self.ownership.owned.contains(slot_move.slots.start);
+        let was_owner = self.group.ownership.owned.contains(slot_move.slots.start);
+        let mut progress = self.group.apply_step((store, index), slot_move, step);
+        let is_owner = self.group.ownership.owned.contains(slot_move.slots.start);
 
         if let MoveProgress::Exported(page) = &mut progress {
             page.fencing_number = index.saturating_add(self.index_offset);
         }
         if was_owner != is_owner {
-            let first_watch_number = (self.ownership.group.0 - 1) << WATCH_BITS;
+            let first_watch_number = (self.group.ownership.group.0 - 1) << WATCH_BITS;
             store.reset_watches(slot_move.slots.clone(), first_watch_number);
         }
         progress
@@ -202,10 +205,12 @@ impl GroupState {
     /// Corrects the store's `answer` to the broadcast read `op`. During a move the store also holds
     /// keys that the group does not serve, and those must be neither counted nor listed.
     fn hide_foreign_keys(&self, store: &KvMachine, op: &Op, answer: &mut Answer) {
-        let owned = &self.ownership.owned;
+        let owned = &self.group.ownership.owned;
         match (op, answer) {
             (Op::DbSize, Answer::Integer(count)) => {
-                for slots in self.ownership.moving().filter(|slots| owned.contains_none(slots)) {
+                for slots in
+                    self.group.ownership.moving().filter(|slots| owned.contains_none(slots))
+                {
                     let records = store.keyspace().moving_records(slots.clone(), None);
                     let foreign_keys = records.map_while(|(key, _)| key.of_client()).count() as u64;
                     *count -= foreign_keys.cast_signed();
@@ -219,62 +224,15 @@ impl GroupState {
     }
 }
 
-/// Passes the operations whose slots are `owned` to `execute`, and returns an answer for each of
-/// `ops`. An operation on any other slot is answered with `NotRouted`.
-fn execute_owned(
-    owned: &SlotSet,
-    ops: Vec<(u16, Op)>,
-    batch: Option<&Batch>,
-    execute: impl FnOnce(&[Op]) -> Answers,
-) -> Answers {
-    let slots: Vec<u16> = ops.iter().map(|(slot, _)| *slot).collect();
-    let mut owned_ops: Vec<Op> =
-        ops.into_iter().filter(|(slot, _)| owned.contains(*slot)).map(|(_, op)| op).collect();
-    if let Some(batch) = batch {
-        let positions: Vec<usize> =
-            (0..slots.len()).filter(|at| owned.contains(slots[*at])).collect();
-        owned_ops.push(Op::Batch(batch.select(&positions)));
-    }
-
-    let owned_answers = execute(&owned_ops);
-    let mut owned_answers = owned_answers.iter().cloned();
-    let answer_for = |slot| {
-        let answer = if owned.contains(slot) { owned_answers.next() } else { None };
-        match answer {
-            Some(Answer::Page { cursor, keys }) => clip_scan_page(owned, slot, cursor, keys),
-            Some(answer) => answer,
-            None => Answer::Error(OpError::NotRouted),
-        }
-    };
-    Answers(slots.into_iter().map(answer_for).collect())
-}
-
 /// The request for a single operation.
 fn alone(op: Op, batch: Option<&Batch>) -> Vec<Op> {
     iter::once(op).chain(batch.cloned().map(Op::Batch)).collect()
 }
 
-/// Limits a page of `SCAN` to the owned range that contains `slot`, where the page began. If the
-/// page reached the end of that range, its cursor points to the next slot, whose owner continues
-/// the scan.
-fn clip_scan_page(owned: &SlotSet, slot: u16, cursor: u64, mut keys: Vec<Bytes>) -> Answer {
-    let end = owned.ranges().find(|slots| slots.contains(&slot)).map_or(SLOTS, |slots| slots.end);
-    keys.retain(|key| key_slot(key) < end);
-
-    // Cursor 0 means that a scan is finished, so after the last slot the cursor wraps to 0.
-    let is_within_range = (1..u64::from(end) * CURSORS_PER_SLOT).contains(&cursor);
-    let cursor = if is_within_range { cursor } else { u64::from(end % SLOTS) * CURSORS_PER_SLOT };
-    Answer::Page { cursor, keys }
-}
-
-fn is_postponed_trial(batch: Option<&Batch>, answers: &[Answer]) -> bool {
-    batch.is_some_and(|batch| batch.is_postponed_trial(answers))
-}
-
 /// Wraps `output` into the answer to an `Op::Sharded`. The postponement of a trial stays unwrapped,
 /// because the store and its leader act on it.
 fn encode_output(output: &ShardOutput, batch: Option<&Batch>) -> Answer {
-    if is_postponed_trial(batch, output.answers()) {
+    if batch.is_some_and(|batch| batch.is_postponed_trial(output.answers())) {
         return Answer::Error(OpError::NeedsTurn);
     }
     match codec::encode(output) {
@@ -286,32 +244,29 @@ fn encode_output(output: &ShardOutput, batch: Option<&Batch>) -> Answer {
 impl GroupShardState {
     /// The shard state of a new member of `group`.
     pub(super) fn new(group: GroupId, view: Arc<SharedView>) -> Box<Self> {
-        Box::new(Self { state: GroupState::new(group), view })
+        Box::new(Self { state: NodeGroupState::new(group), view })
     }
 
     /// The shard state of a first group into which all other groups have been merged.
     pub(super) fn of_merged(index_offset: u64, view: Arc<SharedView>) -> Box<Self> {
-        Box::new(Self { state: GroupState { index_offset, ..GroupState::new(FIRST) }, view })
+        Box::new(Self {
+            state: NodeGroupState { index_offset, ..NodeGroupState::new(FIRST) },
+            view,
+        })
     }
 
-    /// Copies the group's slots into the node's view. The first group also copies its placement,
-    /// and wakes the supervisor if the placement has changed.
+    /// Copies the group's slots into the node's view. The first group also copies its controller's
+    /// state, and wakes its watchers if that has changed.
     fn publish(&self) {
-        let GroupState { ownership, controller, .. } = &self.state;
-        let mut is_new_placement = false;
-        self.view.update(|view| {
-            view.owned.insert(ownership.group, ownership.owned.clone());
-
-            is_new_placement =
-                ownership.group == FIRST && view.placement.as_ref() != Some(&controller.placement);
-            if is_new_placement {
-                view.placement = Some(controller.placement.clone());
-                view.last_group = controller.last_group;
-            }
-        });
-
-        if is_new_placement {
-            self.view.wake_supervisor();
+        let NodeGroupState { group: GroupState { ownership, .. }, controller, .. } = &self.state;
+        let view = self.view.get();
+        if view.owned.get(&ownership.group) != Some(&ownership.owned) {
+            self.view
+                .update(|view| _ = view.owned.insert(ownership.group, ownership.owned.clone()));
+        }
+        if ownership.group == FIRST && *view.controller != *controller {
+            self.view.update(|view| view.controller = Arc::new(controller.clone()));
+            self.view.wake_watchers();
         }
     }
 }
@@ -339,10 +294,10 @@ impl ShardState for GroupShardState {
             return Answer::Nil;
         };
 
-        let owned = &self.state.ownership.owned;
+        let owned = &self.state.group.ownership.owned;
         let output = match command {
             ShardCommand::Ops { ops, .. } => {
-                ShardOutput::Answers(execute_owned(owned, ops, call.batch, read))
+                ShardOutput::Answers(self.state.group.read(read, ops, call.batch))
             }
             ShardCommand::Broadcast(op) => {
                 let mut answer = read(&alone(op.clone(), call.batch))[0].clone();
@@ -357,20 +312,16 @@ impl ShardState for GroupShardState {
 
     fn note(&mut self, keys: &[Key]) {
         for key in keys {
-            if key.space() == CHUNKS && mistake!(MissesChangedChunks) {
-                continue;
-            }
-            if let Some(dirty_keys) = self.state.ownership.dirty_keys_of(key.slot()) {
-                dirty_keys.mark(key);
-            }
+            self.state.group.note(key);
         }
     }
 
     fn sharding(&self) -> Sharding {
-        let GroupState { ownership, controller, index_offset, .. } = &self.state;
+        let NodeGroupState { group: GroupState { ownership, .. }, controller, index_offset } =
+            &self.state;
         let foreign_slots = ownership.foreign().filter(|_| !mistake!(ChangesForeignSlots));
         Sharding {
-            is_on: ownership.group != FIRST || controller.placement.groups().len() > 1,
+            is_on: ownership.group != FIRST || controller.groups().len() > 1,
             index_offset: *index_offset,
             slots_held: ownership.slots_held(),
             foreign_slots: foreign_slots.cloned().collect(),
@@ -382,10 +333,10 @@ impl ShardState for GroupShardState {
     }
 
     fn restore(&mut self, extension: &[u8]) -> Result<(), String> {
-        let group = self.state.ownership.group;
-        let state = GroupState::from_extension(extension)?;
-        if state.ownership.group != group {
-            return Err(format!("it is of {}, not of {group}", state.ownership.group));
+        let group = self.state.group.ownership.group;
+        let state = NodeGroupState::from_extension(extension)?;
+        if state.group.ownership.group != group {
+            return Err(format!("it is of {}, not of {group}", state.group.ownership.group));
         }
 
         self.state = state;

@@ -1,52 +1,70 @@
 //! This node's view of the placement, and of the slots that each group owns.
 //!
-//! The view holds what the local members have applied, so it may lag behind the groups' leaders. It
+//! The view may lag behind the groups' leaders. It
 //! only decides which group the router asks first; a group rejects slots that it does not own.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
 
-use super::messages::FIRST;
-use crate::config::GroupId;
+use crate::config::{FIRST, GroupId};
+use crate::controller::cluster::ClusterController;
 use crate::placement::Placement;
+use crate::replicas::roster::{Lineup, ON_ROSTER};
 use crate::slots::{SLOTS, SlotSet, Slots};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct View {
-    /// The controller's placement. Until the first group publishes one, that group owns all slots.
-    pub(super) placement: Option<Placement>,
-    /// The highest number that any group has had.
-    pub(super) last_group: u64,
-    /// The slots that each group owns, according to its local member.
+    /// The controller's state, as far as this node has applied it.
+    pub(super) controller: Arc<ClusterController>,
+    /// The slots that each group owns, according to its member on this node or else its leader.
     pub(super) owned: BTreeMap<GroupId, SlotSet>,
     /// Computed at its first use after a change of the view.
     pub(super) slot_counts: OnceLock<BTreeMap<GroupId, usize>>,
 }
 
 impl View {
-    /// The groups of the settled and the next configuration, in ascending order.
+    /// The first group, and those of the settled and the next configuration, in ascending order.
     pub(super) fn groups(&self) -> Vec<GroupId> {
-        self.placement.as_ref().map_or_else(|| vec![FIRST], Placement::groups)
+        self.controller.groups()
+    }
+
+    /// The groups without those that are still being bootstrapped, and so have no slots.
+    pub(super) fn open_groups(&self) -> Vec<GroupId> {
+        self.groups().into_iter().filter(|group| self.is_open(*group)).collect()
+    }
+
+    /// Whether `group` may be given slots.
+    pub(super) fn is_open(&self, group: GroupId) -> bool {
+        match self.lineup(group) {
+            Some(lineup) => lineup.founding.is_none(),
+            None => self.controller.placement.servers(group) != [ON_ROSTER],
+        }
+    }
+
+    /// The replicas that `group` is to have, unless it follows the first group as at level 1.
+    pub(super) fn lineup(&self, group: GroupId) -> Option<&Lineup> {
+        self.controller.oversight.roster.groups.get(&group)
+    }
+
+    /// Whether no group follows the first group as at level 1.
+    pub(super) fn is_steered(&self) -> bool {
+        let is_steered = |group| self.lineup(group).is_some() || !self.is_open(group);
+        self.groups().into_iter().skip(1).all(is_steered)
     }
 
     /// Whether the moves of a change are under way.
     pub(super) fn is_moving(&self) -> bool {
-        self.placement.as_ref().is_some_and(|placement| placement.next.is_some())
-    }
-
-    /// Whether `group` has left for good. Even a lagging view never says so wrongly, because group
-    /// numbers are not reused.
-    pub(super) fn has_left(&self, group: GroupId) -> bool {
-        group.0 <= self.last_group && !self.groups().contains(&group)
+        self.controller.placement.next.is_some()
     }
 
     /// The two groups that may own `slot`, the likelier one first. Both are the same group unless
     /// the slot is moving.
     pub(super) fn possible_owners(&self, slot: u16) -> [GroupId; 2] {
-        let Some(Placement { settled, next }) = &self.placement else { return [FIRST; 2] };
+        let Placement { settled, next } = &self.controller.placement;
         let old = settled.owner(slot).unwrap_or(FIRST);
         let new = next.as_ref().and_then(|next| next.owner(slot)).unwrap_or(old);
 
@@ -83,6 +101,34 @@ impl View {
     }
 }
 
+/// How often a thread looks at the cluster. One step of a change leads to the next, so it looks more
+/// often while slots move, and for a while after the controller's state has changed.
+#[derive(Default)]
+pub(super) struct Pace {
+    seen: Option<(Arc<ClusterController>, Instant)>,
+}
+
+impl Pace {
+    const QUICK: Duration = Duration::from_millis(50);
+    const QUICK_FOR: Duration = Duration::from_secs(3);
+    const MOVING: Duration = Duration::from_millis(100);
+    const SLOW: Duration = Duration::from_millis(500);
+
+    /// The time until the next look, given the present `view`.
+    pub(super) fn interval(&mut self, view: &View) -> Duration {
+        self.seen.take_if(|(seen, _)| !Arc::ptr_eq(seen, &view.controller));
+        let (_, since) =
+            self.seen.get_or_insert_with(|| (Arc::clone(&view.controller), Instant::now()));
+        if since.elapsed() < Self::QUICK_FOR {
+            Self::QUICK
+        } else if view.is_moving() {
+            Self::MOVING
+        } else {
+            Self::SLOW
+        }
+    }
+}
+
 /// The current [`View`]. The groups' appliers update it, and all other threads read it.
 #[derive(Debug)]
 pub(super) struct SharedView {
@@ -90,19 +136,19 @@ pub(super) struct SharedView {
     view: Mutex<Arc<View>>,
     /// Whether the view has several groups. With one group, a request never takes the lock.
     is_sharded: AtomicBool,
-    wake_supervisor: Sender<()>,
+    /// The threads that act on the controller's state.
+    watchers: Vec<Sender<()>>,
 }
 
 impl SharedView {
-    pub(super) fn new(wake_supervisor: Sender<()>) -> Arc<Self> {
+    pub(super) fn new(watchers: Vec<Sender<()>>) -> Arc<Self> {
         let is_sharded = AtomicBool::new(false);
-        Arc::new(Self { view: Mutex::default(), is_sharded, wake_supervisor })
+        Arc::new(Self { view: Mutex::default(), is_sharded, watchers })
     }
 
     /// A view without a supervisor, for a state machine that runs outside a node.
     pub(super) fn unwatched() -> Arc<Self> {
-        let (sender, _) = crossbeam_channel::bounded(1);
-        Self::new(sender)
+        Self::new(Vec::new())
     }
 
     pub(super) fn get(&self) -> Arc<View> {
@@ -122,8 +168,10 @@ impl SharedView {
         self.is_sharded.store(view.groups().len() > 1, Ordering::Relaxed);
     }
 
-    /// Tells the supervisor that the placement has changed. Never blocks.
-    pub(super) fn wake_supervisor(&self) {
-        _ = self.wake_supervisor.try_send(());
+    /// Tells the supervisor and the surveyor to look at once. Never blocks.
+    pub(super) fn wake_watchers(&self) {
+        for watcher in &self.watchers {
+            _ = watcher.try_send(());
+        }
     }
 }

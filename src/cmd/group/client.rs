@@ -8,8 +8,9 @@ use oarlock_rpc::{Denial, End as _, codec};
 use oarlock_shards::Error;
 use oarlock_shards::node::{GROUPS_CALL, GroupChange, GroupsCall, GroupsReply, Report};
 
+use super::state::{Goal, State};
 use crate::cmd::shared::access::Connector;
-use crate::cmd::shared::node_messages::likely_cause;
+use crate::cmd::shared::node_messages::{ask_overview, likely_cause};
 use crate::cmd::shared::process::exit::{NoAnswer, UnknownResult};
 use crate::cmd::shared::process::output::remark;
 
@@ -40,37 +41,58 @@ impl<'a> GroupsClient<'a> {
     }
 
     /// The current state of the groups.
-    pub(super) fn report(&self) -> anyhow::Result<Report> {
-        self.call(&GroupsCall(None))
+    pub(super) fn state(&self) -> anyhow::Result<State> {
+        let report = self.call(&GroupsCall(None))?;
+        Ok(self.complete(report))
     }
 
-    /// Waits for any moves that the `latest` report shows, makes `change`, and waits for its moves.
-    pub(super) fn change(&self, latest: Report, change: GroupChange) -> anyhow::Result<Report> {
-        let settled = self.wait_for_moves(Some(latest))?.settled;
-        let begun = self.call(&GroupsCall(Some((settled, change))))?;
-        self.wait_for_moves(Some(begun)).map_err(|error| {
-            UnknownResult(format!("the change continues without this command: {error:#}")).into()
-        })
+    fn complete(&self, report: Report) -> State {
+        State { report, overview: ask_overview(&self.end, Instant::now() + CALL_TIMEOUT) }
     }
 
-    /// Polls the node until no slots move, and prints the progress meanwhile. Returns at once if
-    /// the `latest` report shows no moves.
-    pub(super) fn wait_for_moves(&self, mut latest: Option<Report>) -> anyhow::Result<Report> {
+    /// Makes `change`, provided that `before` is still the state. Does not wait for its moves.
+    pub(super) fn begin(&self, before: &State, change: GroupChange) -> anyhow::Result<State> {
+        let report = self.call(&GroupsCall(Some((before.report.settled, change))))?;
+        Ok(self.complete(report))
+    }
+
+    /// Waits for the change that has led from the state `before` to `begun`. Fails if it is withdrawn.
+    pub(super) fn finish(&self, before: &State, begun: State, goal: Goal) -> anyhow::Result<State> {
+        let is_of_slots = begun.report.moving.is_some();
+        let after = self.wait_for(goal, Some(begun)).map_err(|error| {
+            UnknownResult(format!("the change continues without this command: {error:#}"))
+        })?;
+        match after.overview.as_ref().and_then(|overview| overview.withdrawn.as_ref()) {
+            Some((num, why)) if is_of_slots && *num == before.report.settled + 1 => {
+                bail!("the change was withdrawn, because {why}; see `oarlock group list`")
+            }
+            _ => Ok(after),
+        }
+    }
+
+    /// Polls the node until `goal` is reached, and prints the progress meanwhile. Returns at once if it
+    /// is reached in the `latest` state.
+    pub(super) fn wait_for(&self, goal: Goal, mut latest: Option<State>) -> anyhow::Result<State> {
         let mut answered_at = Instant::now();
         let mut printed_at = Instant::now();
+        let mut printed: Vec<String> = Vec::new();
         loop {
-            if let Some(report) = latest.take() {
-                let Some((arrived, total)) = report.moving else { return Ok(report) };
-                if printed_at.elapsed() >= PRINT_INTERVAL {
-                    remark(format_args!("{arrived} of {total} slots have moved"));
+            if let Some(state) = latest.take() {
+                if state.has_reached(goal) {
+                    return Ok(state);
+                }
+                let progress = state.progress();
+                if printed_at.elapsed() >= PRINT_INTERVAL && progress != printed {
+                    progress.iter().filter(|line| !printed.contains(line)).for_each(remark);
+                    printed = progress;
                     printed_at = Instant::now();
                 }
             }
 
             ensure!((self.pause)(POLL_INTERVAL), "interrupted");
-            match self.report() {
-                Ok(report) => {
-                    latest = Some(report);
+            match self.state() {
+                Ok(state) => {
+                    latest = Some(state);
                     answered_at = Instant::now();
                 }
                 Err(error) if error.is::<Denial>() || answered_at.elapsed() > SILENCE_MAX => {

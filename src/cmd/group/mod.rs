@@ -1,17 +1,19 @@
 //! `oarlock group`: shows the groups of a cluster, and changes them.
 
 mod client;
+mod state;
 
 use std::thread;
 use std::time::Duration;
 
-use oarlock_shards::node::{GroupChange, GroupReport, Report};
+use anyhow::ensure;
+use oarlock_shards::node::{GroupChange, REPLICAS_MAX};
 use oarlock_shards::{GroupId, SLOTS, Slots};
 
 use self::client::GroupsClient;
-use super::shared::access::{ADDR_VARIABLE, Access, Connector, one_address};
+use self::state::{Goal, State};
+use super::shared::access::{ADDR_VARIABLE, Access, AnyNode, Connector};
 use super::shared::process::output::{remark, write};
-use super::shared::process::table::aligned;
 
 /// What `group add` tells the operator of a cluster with one group.
 const SEVERAL_GROUPS_WARNING: &str = "\
@@ -23,7 +25,7 @@ To go back, run `oarlock group remove N` for each group except group 1.";
 
 /// Show or change the groups that a cluster's keys are divided among.
 ///
-/// Each group has a leader and a log of its own, and a member on every node. With several groups,
+/// Each group has a leader and a log of its own, and replicas on all nodes or on some. With several groups,
 /// the rules of Redis Cluster apply: there is database 0 only, and the keys of one command, script
 /// or transaction need the same {tag}. Clients are served while slots move. A change continues if
 /// this command is interrupted.
@@ -31,16 +33,16 @@ To go back, run `oarlock group remove N` for each group except group 1.";
 pub(crate) struct Args {
     #[command(subcommand)]
     action: Action,
-    /// The client address of any node.
-    #[arg(long, global = true, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001", value_parser = one_address)]
-    addr: String,
+    /// The client address of any node, or of several with commas between them.
+    #[arg(long, global = true, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001")]
+    addr: AnyNode,
     #[command(flatten)]
     access: Access,
 }
 
 #[derive(clap::Subcommand)]
 enum Action {
-    /// Show each group with its leader, its keys and its slots.
+    /// Show each group with its leader, its keys and its slots, and what a change waits for.
     List,
     /// Add a group, and give all groups an equal share of the slots.
     Add,
@@ -57,6 +59,16 @@ enum Action {
         /// The group's number.
         group: u64,
     },
+    /// Keep each group on some of the nodes only, so that more nodes hold more data. Group 1 stays on
+    /// every node, and gives its slots to a new group.
+    Replicas {
+        /// How many replicas each group has, or `all` for one on every node.
+        #[arg(value_name = "NUMBER|all", value_parser = parse_replicas)]
+        count: Replicas,
+    },
+    /// Withdraw the change that is under way: slots that have moved go back, and a node that is being
+    /// drained stays. Run it again while slots go back to leave them where they are.
+    Cancel,
 }
 
 /// Parses a single slot, or an inclusive range such as `100-199`.
@@ -68,72 +80,97 @@ fn parse_slots(text: &str) -> Result<Slots, String> {
     }
 }
 
+/// A number of replicas, or with `None` one on every node.
+#[derive(Clone, Copy)]
+struct Replicas(Option<u8>);
+
+fn parse_replicas(text: &str) -> Result<Replicas, String> {
+    match text.parse() {
+        Ok(count @ 1..=REPLICAS_MAX) => Ok(Replicas(Some(count))),
+        _ if text == "all" => Ok(Replicas(None)),
+        _ => Err(format!("expected a number from 1 to {REPLICAS_MAX}, such as 3, or `all`")),
+    }
+}
+
 pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     let change = match args.action {
         Action::List => None,
         Action::Add => Some(GroupChange::Add(1)),
         Action::Remove { group } => Some(GroupChange::Remove(GroupId(group))),
         Action::Move { slots, group } => Some(GroupChange::Move(slots, GroupId(group))),
+        Action::Replicas { count } => Some(GroupChange::Replicas(count.0)),
+        Action::Cancel => Some(GroupChange::Cancel),
     };
 
-    let client = GroupsClient::connect(&args.addr, &args.access.connector()?, &sleep)?;
-    let mut report = client.report()?;
+    let access = &args.access;
+    let connector =
+        if change.is_some() { access.connector()? } else { access.anonymous_connector()? };
+    let client = GroupsClient::connect(args.addr.choose(&connector), &connector, &sleep)?;
+    let mut state = client.state()?;
     if let Some(change) = change {
-        report = client.wait_for_moves(Some(report))?;
-        // The warning comes first, because the change continues if this command is interrupted.
-        if matches!(change, GroupChange::Add(_)) && report.groups.len() == 1 {
-            remark(SEVERAL_GROUPS_WARNING);
-        }
-        report = client.change(report, change)?;
+        state = make(&client, state, change, true)?;
     }
-    Ok(write(table(&report).as_bytes())?)
+    Ok(write(state.table().as_bytes())?)
 }
 
-/// Adds groups until the cluster at `addr` has `count` of them, and returns their table.
+/// Makes `change`, as soon as the one that is under way in the state `latest` has ended, and waits for it.
+fn make(
+    client: &GroupsClient<'_>,
+    latest: State,
+    change: GroupChange,
+    warns: bool,
+) -> anyhow::Result<State> {
+    let is_new = matches!(change, GroupChange::Replicas(_) | GroupChange::Cancel);
+    ensure!(
+        !is_new || latest.overview.is_some(),
+        "the node runs version 0.1.0, which cannot do that; upgrade all nodes first"
+    );
+    if let GroupChange::Cancel = change {
+        let begun = client.begin(&latest, change)?;
+        return client.wait_for(Goal::SlotsAtRest, Some(begun));
+    }
+
+    let goal = match change {
+        GroupChange::Replicas(replicas) => Goal::ReplicasAtRest(replicas),
+        _ => Goal::SlotsAtRest,
+    };
+    let before = client.wait_for(Goal::SlotsAtRest, Some(latest))?;
+    let begun = client.begin(&before, change)?;
+    // The warning does not wait for the moves, because they continue if this command is interrupted.
+    if warns && before.report.groups.len() == 1 && begun.report.groups.len() > 1 {
+        remark(SEVERAL_GROUPS_WARNING);
+        if goal != Goal::SlotsAtRest {
+            remark("Before that, run `oarlock group replicas all`.");
+        }
+    }
+    client.finish(&before, begun, goal)
+}
+
+/// Adds groups until the cluster at `addr` has `count` of them for its slots, each with `replicas` if
+/// that is given. Returns their table.
 ///
 /// `pause` waits for the given time, and returns `false` if the user has asked to stop.
 pub(crate) fn grow_to(
     addr: &str,
     connector: &Connector,
-    count: u16,
+    (count, replicas): (u16, Option<u8>),
     pause: &dyn Fn(Duration) -> bool,
 ) -> anyhow::Result<String> {
     let client = GroupsClient::connect(addr, connector, pause)?;
-    let mut report = client.wait_for_moves(None)?;
-
-    let missing = count.saturating_sub(report.groups.len() as u16);
-    if missing > 0 {
-        report = client.change(report, GroupChange::Add(missing))?;
+    let mut state = client.wait_for(Goal::SlotsAtRest, None)?;
+    if replicas.is_some() && replicas != state.replicas() {
+        state = make(&client, state, GroupChange::Replicas(replicas), false)?;
     }
-    Ok(table(&report))
+
+    let missing = count.saturating_sub(state.groups_for_slots() as u16);
+    if missing > 0 {
+        state = make(&client, state, GroupChange::Add(missing), false)?;
+    }
+    Ok(state.table())
 }
 
 /// A pause that cannot be interrupted.
 fn sleep(time: Duration) -> bool {
     thread::sleep(time);
     true
-}
-
-/// A row for each group, followed by the progress of the moves if any are under way.
-fn table(report: &Report) -> String {
-    let rows: Vec<_> = report.groups.iter().map(row).collect();
-    let table = aligned(["group", "leader", "keys", "slots", "which"], &rows);
-    match report.moving {
-        Some((arrived, total)) => format!("{table}{arrived} of {total} slots have moved\n"),
-        None => table,
-    }
-}
-
-fn row(report: &GroupReport) -> [String; 5] {
-    let leader = report.leader.map_or_else(|| "-".to_owned(), |leader| leader.to_string());
-    let slot_count: usize = report.slots.iter().map(ExactSizeIterator::len).sum();
-    let ranges: Vec<_> =
-        report.slots.iter().map(|slots| format!("{}-{}", slots.start, slots.end - 1)).collect();
-    [
-        report.group.0.to_string(),
-        leader,
-        report.keys.to_string(),
-        slot_count.to_string(),
-        ranges.join(" "),
-    ]
 }

@@ -1,6 +1,9 @@
 //! The command line of `oarlock serve`.
 
 use std::path::PathBuf;
+use std::time::Duration;
+
+use oarlock_shards::node::PlacementOptions;
 
 use super::{discovery, settings, tls};
 use crate::cmd::backup::schedule::ScheduleArgs;
@@ -105,6 +108,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "LEVEL", value_parser = level::parse)]
     pub(super) hold_level: Option<u32>,
     #[command(flatten)]
+    pub(super) placement: PlacementArgs,
+    #[command(flatten)]
     pub(super) log: LogArgs,
     #[command(flatten)]
     pub(super) backups: ScheduleArgs,
@@ -113,4 +118,36 @@ pub(crate) struct Args {
     pub(super) stop_with_stdin: bool,
     #[command(flatten)]
     pub(super) tls: tls::TlsArgs,
+}
+
+// The flags for clusters whose groups are on some nodes only: see `oarlock group replicas`.
+#[derive(clap::Args)]
+pub(super) struct PlacementArgs {
+    /// The name of this node's rack or data centre. The replicas of a group go to different zones, as far
+    /// as there are enough.
+    #[arg(long, value_name = "NAME", value_parser = check_zone)]
+    zone: Option<String>,
+    /// Make the replicas of a node anew on other nodes once it has not answered for this long. Only
+    /// after `oarlock group replicas`, and only if a node is to spare.
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = discovery::parse_time)]
+    replace_after: Duration,
+}
+
+impl PlacementArgs {
+    pub(super) fn options(&self) -> PlacementOptions {
+        let mut options = PlacementOptions::default();
+        options.zone.clone_from(&self.zone);
+        options.replace_after = self.replace_after;
+        options
+    }
+}
+
+fn check_zone(name: &str) -> Result<String, String> {
+    const BYTES_MAX: usize = 63;
+
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    if is_plain && (1..=BYTES_MAX).contains(&name.len()) {
+        return Ok(name.to_ascii_lowercase());
+    }
+    Err(format!("a zone has 1 to {BYTES_MAX} letters, digits, dots, hyphens and underscores"))
 }

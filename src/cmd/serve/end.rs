@@ -3,7 +3,7 @@
 use std::io::Read as _;
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use crossbeam_channel::{Receiver, bounded, never, select, tick};
 use oarlock_kvserver::KvServer;
 use oarlock_raft::{LeadershipTransferError, Stopped};
@@ -12,6 +12,7 @@ use oarlock_storage::DiskPersister;
 
 use super::args::Args;
 use super::saved_users::SavedUsers;
+use crate::cmd::shared::process::exit::UselessToRestart;
 
 /// How long a stopping leader tries to transfer its leadership. A transfer that can succeed takes
 /// far less.
@@ -61,7 +62,11 @@ pub(super) fn wait_for_end(
                 failed = never();
             }
             recv(dismissals) -> why => return Err(why?),
-            recv(groups.failed()) -> why => bail!(why?),
+            recv(groups.failed()) -> why => {
+                let why = why?;
+                ensure!(!groups.has_unusable_directory(), UselessToRestart(why));
+                bail!(why);
+            }
             recv(directory_check) -> _ => {
                 if matches!(DiskPersister::read_identity(&args.dir), Ok(None)) {
                     bail!("{dir} was removed, moved away or unmounted while the node ran: it has stopped");

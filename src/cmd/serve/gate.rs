@@ -8,7 +8,7 @@ use oarlock_kvserver::{KV_REQUEST, KV_STATUS, KvReply};
 use oarlock_raft::ChangeError;
 use oarlock_rpc::tcp::{Admission, Caller};
 use oarlock_rpc::{Denial, Method, ReplySlot, Service, UnknownMethod, codec};
-use oarlock_shards::node::{GROUPS_CALL, GroupsCall, GroupsReply};
+use oarlock_shards::node::{GROUPS_CALL, GROUPS_OVERVIEW, GroupsCall, GroupsReply};
 
 use crate::cmd::backup;
 use crate::cmd::health::calls::HEALTH;
@@ -19,7 +19,8 @@ use crate::cmd::shared::node_messages::{
 };
 
 /// The calls that only tell how the cluster is. A node that joins makes them too, and has no user.
-const OPEN_CALLS: [Method; 6] = [CLUSTER, CLUSTER_LEVELS, GROUP, HEALTH, LEVELS, KV_STATUS];
+const OPEN_CALLS: [Method; 7] =
+    [CLUSTER, CLUSTER_LEVELS, GROUP, GROUPS_OVERVIEW, HEALTH, LEVELS, KV_STATUS];
 
 const ADMIN_CALLS: [(Method, AdminRight); 7] = [
     (CHANGE, AdminRight::Member),

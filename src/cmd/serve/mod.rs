@@ -154,6 +154,7 @@ fn open_groups(
         &args.dir,
         disk,
         kv_extras(args),
+        args.placement.options(),
     )?))
 }
 

@@ -19,7 +19,6 @@ pub(crate) use self::connector::Connector;
 use self::credentials::{USER_VARIABLE, credentials};
 pub(crate) use self::local_cluster::ClusterAccess;
 pub(crate) use self::node_tls::NodeTls;
-use super::member::check_address;
 
 /// The variable for every tool's `--addr`: one address, or several with commas between them.
 pub(crate) const ADDR_VARIABLE: &str = "OARLOCK_ADDR";
@@ -70,14 +69,5 @@ impl Access {
     fn tls_files(&self) -> Option<TlsFiles> {
         let files = TlsFiles::new(self.tls_cert.clone(), self.tls_key.clone(), self.tls_ca.clone());
         (self.tls || files != TlsFiles::default()).then_some(files)
-    }
-}
-
-/// Parses the `--addr` of a tool that asks one node. Of a list in [`ADDR_VARIABLE`] it takes the first.
-pub(crate) fn one_address(text: &str) -> Result<String, String> {
-    let is_inherited = std::env::var_os(ADDR_VARIABLE).is_some_and(|list| list == text);
-    match text.split_once(',') {
-        Some((first, _)) if is_inherited => check_address(first),
-        _ => check_address(text),
     }
 }

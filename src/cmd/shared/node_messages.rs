@@ -10,8 +10,9 @@ use oarlock_kvserver::{Level, LevelReport, MemberRole, NodeStatus};
 use oarlock_raft::{Change, ChangeError, ChangeState};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::tcp::TcpEnd;
-use oarlock_rpc::{Denial, End as _, Method};
+use oarlock_rpc::{Denial, End, Method};
 use oarlock_shards::GroupId;
+use oarlock_shards::node::{GROUPS_OVERVIEW, Overview};
 use serde::{Deserialize, Serialize};
 
 use super::process::exit::NoAnswer;
@@ -143,6 +144,12 @@ pub(crate) fn ask_status(end: &TcpEnd, deadline: Instant) -> Result<Option<Clust
     let question = codec::encode(&Ask).expect("an empty question fits");
     let bytes = end.call(CLUSTER, question).reply_until(deadline)?;
     Ok(bytes.and_then(|bytes| codec::decode(&bytes).ok()))
+}
+
+/// Asks the node at `end` where the replicas are. A node of the first release does not say.
+pub(crate) fn ask_overview(end: &dyn End, deadline: Instant) -> Option<Overview> {
+    let bytes = end.call(GROUPS_OVERVIEW, Vec::new()).wait_until(deadline).ok()??;
+    codec::decode(&bytes).ok()
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread;
 
 use oarlock_kvserver::{KV_STATUS, KvServer, MemberStatus, NodeStatus};
-use oarlock_raft::{Change, ChangeError, ChangeState, PeerId, Peers, Raft, Stopped};
+use oarlock_raft::{Change, ChangeError, ChangeState, PeerId, Peers, Raft};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod};
 use oarlock_shards::node::ShardedNode;
@@ -196,18 +196,7 @@ impl NodeService {
 /// Advances a membership change by one step, or forwards it to the leader.
 fn advance_change(groups: &ShardedNode, request: ChangeRequest, reply: ReplySlot) {
     let raft = groups.first().replicated().raft();
-    let outcome = match raft.pursue_change(&request.change) {
-        // The other groups copy the first group's membership. The change is done when all have.
-        Ok(ChangeState::Done(members)) if !groups.groups_have_same_members() => {
-            Ok(ChangeState::Committing(members))
-        }
-        Err(ChangeError::Stopped(why))
-            if why == Stopped::removed().0 && groups.is_needed().is_some() =>
-        {
-            Ok(ChangeState::Committing(raft.configuration()))
-        }
-        outcome => outcome,
-    };
+    let outcome = groups.pursue_change(&request.change);
 
     if let Err(ChangeError::NotLeader { leader: Some(leader) }) = outcome
         && !request.forwarded

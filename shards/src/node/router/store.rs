@@ -1,5 +1,6 @@
-//! The router as the front end's [`Store`]: all groups of this node as one.
+//! The router as the front end's [`Store`]: all groups as one.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,8 @@ use oarlock_kvserver::{Batch, KeyCounts, Level, LevelReport, Listeners, NodeStat
 use oarlock_raft::PeerId;
 
 use super::{Atomicity, Router};
-use crate::node::messages::FIRST;
+use crate::config::FIRST;
+use crate::replicas::census::Figures;
 use crate::slots::Slots;
 
 impl Store for Router {
@@ -49,19 +51,17 @@ impl Store for Router {
     /// The status of the first group, with the keys and bytes of all groups.
     fn status(&self) -> NodeStatus {
         let mut status = self.groups.first.status();
-        for server in self.groups.other_servers() {
-            let other = server.status();
-            status.keys += other.keys;
-            status.data_bytes += other.data_bytes;
+        for figures in self.groups.figures_of_others() {
+            status.keys += figures.counts.keys[0];
+            status.data_bytes += figures.data_bytes;
         }
         status
     }
 
     fn key_counts(&self) -> KeyCounts {
         let mut counts = self.groups.first_client.key_counts();
-        for server in self.groups.other_servers() {
+        for Figures { counts: other, .. } in self.groups.figures_of_others() {
             // The other groups have database 0 only.
-            let other = server.client().key_counts();
             counts.keys[0] += other.keys[0];
             counts.expiring[0] += other.expiring[0];
             counts.expired += other.expired;
@@ -78,6 +78,10 @@ impl Store for Router {
 
     fn check_level(&self, needed: Level) -> Result<(), String> {
         self.groups.first_client.check_level(needed)?;
+        if self.groups.first.level() >= needed && self.groups.view.get().is_steered() {
+            // A replica that is being copied is at level 1, and its group is not.
+            return Ok(());
+        }
         self.groups.other_servers().iter().try_for_each(|other| other.client().check_level(needed))
     }
 
@@ -97,7 +101,9 @@ impl Store for Router {
 
         // Every node accepts every command, so any node can stand in for a missing leader.
         let leader_of = |group| groups.leader(group).or(groups.leader(FIRST)).unwrap_or(groups.me);
-        let ranges = groups.view.get().ranges();
-        Some(ranges.into_iter().map(|(slots, group)| (slots, leader_of(group))).collect())
+        let view = groups.view.get();
+        let leaders: BTreeMap<_, _> =
+            view.groups().into_iter().map(|it| (it, leader_of(it))).collect();
+        Some(view.ranges().into_iter().map(|(slots, group)| (slots, leaders[&group])).collect())
     }
 }

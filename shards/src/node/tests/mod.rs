@@ -15,10 +15,11 @@ use oarlock_raft::{Entry, EntryId, EntryKind};
 use oarlock_rpc::codec;
 
 use super::merge::{Merged, Replayed};
-use super::messages::{FIRST, GroupChange, ShardCommand, ShardOutput};
+use super::messages::{ShardCommand, ShardOutput};
 use super::shard_state::GroupShardState;
 use super::view::SharedView;
-use crate::config::GroupId;
+use crate::config::{FIRST, GroupId};
+use crate::controller::cluster::GroupChange;
 use crate::group::messages::{Command, Release, Step};
 use crate::group::pages::PAGE_BYTES_MAX;
 use crate::migrator::migration::Migration;

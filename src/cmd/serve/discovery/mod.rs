@@ -26,4 +26,5 @@ mod survey;
 mod tests;
 
 pub(crate) use list::Flags;
+pub(super) use list::parse_time;
 pub(super) use start::{Discovery, Given, Rejoin};

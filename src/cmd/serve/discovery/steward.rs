@@ -184,8 +184,11 @@ impl Steward {
         };
 
         let retired = configuration.retired();
-        if retired.len() > self.memory.released.len() && self.runs_all_groups() {
-            let released = retired.iter().filter(|&&node| self.is_spared(node, &configuration));
+        if retired.len() > self.memory.released.len()
+            && let Some(groups) = self.groups.members_of_led_groups()
+        {
+            let released =
+                retired.iter().filter(|&&it| self.is_spared(it, &configuration, &groups));
             let released: Vec<u64> = released.map(|node| node.0).collect();
             self.memory.released.extend(released);
         }
@@ -198,33 +201,21 @@ impl Steward {
         self.desk.update(|report| report.rulings = Some(rulings));
     }
 
-    /// Whether each other group has removed the retired `node` too, or has a majority among the `first`
+    /// Whether each of the other `groups` has removed the retired `node` too, or has a majority among the `first`
     /// group's voters that answer. A group may be unable to remove it before the node has joined anew.
-    fn is_spared(&self, node: PeerId, first: &Configuration) -> bool {
+    fn is_spared(&self, node: PeerId, first: &Configuration, groups: &[Configuration]) -> bool {
         let status = self.raft().status();
-        let is_present = |voter: PeerId| {
+        let is_present = |replica: PeerId| {
+            let voter = replica.node();
             let mut peers = status.peers.iter();
             let answers = peers.any(|peer| peer.id == voter && peer.last_contact < SILENT_AFTER);
             first.is_voter(voter) && (voter == status.id || answers)
         };
-        self.other_groups().all(|group| {
-            let members = group.configuration();
-            group.hears_leader() && (!members.is_voter(node) || members.has_majority(is_present))
+        groups.iter().all(|members| {
+            let has_vote =
+                members.members().into_iter().any(|it| it.node() == node && members.is_voter(it));
+            !has_vote || members.has_majority(is_present)
         })
-    }
-
-    fn other_groups(&self) -> impl Iterator<Item = Raft> {
-        let servers = self.groups.levels().into_keys().skip(1);
-        let servers = servers.filter_map(|group| self.groups.member_of(group));
-        servers.map(|server| server.replicated().raft().clone())
-    }
-
-    /// Whether all groups have started here. A leader that has just started must first apply its log
-    /// to know them, and the read waits for that.
-    fn runs_all_groups(&self) -> bool {
-        let read =
-            self.groups.first().replicated().read_until(|_| (), Instant::now() + STEP_TIMEOUT);
-        read.is_ok() && self.groups.runs_all_groups()
     }
 
     /// Takes the next step of a change, if one is due. Returns whether one was.
@@ -244,8 +235,7 @@ impl Steward {
         let seats = configuration.members().into_iter().map(seat_of).collect();
         // Only a silent voter can leave, so the groups are not asked while all members answer.
         let are_led = status.peers.iter().any(|peer| peer.last_contact >= SILENT_AFTER)
-            && self.runs_all_groups()
-            && self.other_groups().all(|group| group.hears_leader());
+            && self.groups.members_of_led_groups().is_some();
         let situation = Situation {
             cluster: self.place.cluster,
             seats: &seats,

@@ -13,16 +13,16 @@ use std::sync::Arc;
 use oarlock_kvserver::{Answer, ExecuteError, KV_REQUEST, KvCall, KvReply, Op, OpError, Request};
 use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
 
-use super::router::{Atomicity, Router};
+use super::{Atomicity, Router};
 use crate::sessions::Numbering;
 
 /// A longer reply cannot be a rejection, so it is passed on without being decoded.
 const REJECTION_BYTES_MAX: usize = 64;
 
-pub(super) struct ClerkService {
+pub(in crate::node) struct ClerkService {
     /// The first group's own service for clerks.
-    pub(super) first: Arc<dyn Service>,
-    pub(super) router: Router,
+    pub(in crate::node) first: Arc<dyn Service>,
+    pub(in crate::node) router: Router,
 }
 
 impl Service for ClerkService {

@@ -1,0 +1,279 @@
+//! The controller of a cluster of nodes. It is part of the first group's replicated state.
+//!
+//! It keeps only the current placement, and accepts one change at a time. Each slot is a shard of its
+//! own. From level 2 on it also keeps the [`Roster`], and a change can be withdrawn: the moves halt, and
+//! the slots that have moved go back in a further configuration.
+
+use oarlock_rpc::codec::Wire;
+use serde::{Deserialize, Serialize};
+
+use crate::config::{Change, Config, FIRST, GroupId};
+use crate::error::Error;
+use crate::placement::{Move, Placement};
+use crate::replicas::roster::{REPLICAS_MAX, Roster, RosterStep};
+use crate::slots::{SLOTS, Slots};
+
+/// Each replica costs its node a dozen threads and a log.
+const GROUPS_MAX: usize = 64;
+/// The number of the configuration in which the first group has joined, and nothing else happened.
+const INITIAL_CONFIG_NUM: u64 = 1;
+/// A group needs an address to join, but nodes never use that of the first group.
+const ALL_NODES: &str = "all nodes";
+
+/// A change of the groups that an operator asks for.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum GroupChange {
+    /// Adds this many groups. They get numbers that no group has had before.
+    Add(u16),
+    /// Moves the group's slots to the other groups, and then deletes its directories.
+    Remove(GroupId),
+    /// Moves the slots to the group.
+    Move(Slots, GroupId),
+    /// From level 2 on: gives each group this many replicas, or with `None` one on every node. The first
+    /// group stays on every node, so with a number a new group takes its slots.
+    Replicas(Option<u8>),
+    /// From level 2 on: withdraws the change of slots that is under way, and keeps the nodes that are
+    /// being drained.
+    Cancel,
+}
+
+/// The controller's state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterController {
+    /// Where the slots are.
+    pub placement: Placement,
+    /// The highest number that any group has had. Numbers are never reused.
+    pub last_group: u64,
+    /// A snapshot stores this apart, because level 1 has no place for it.
+    #[serde(skip)]
+    pub oversight: Oversight,
+}
+
+/// The part of the controller's state that only level 2 has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Oversight {
+    /// Where the replicas are to be.
+    pub roster: Roster,
+    /// What becomes of the moves that are under way.
+    pub course: Course,
+    /// The number of the configuration that was withdrawn last, and the reason.
+    pub withdrawn: Option<(u64, String)>,
+}
+
+impl Wire for Oversight {}
+
+/// What becomes of the moves that are under way.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Course {
+    /// They are carried out.
+    #[default]
+    Forward,
+    /// They halt, and the slots that have moved will go back.
+    Withdrawing,
+    /// They take back the slots of a withdrawn change.
+    Returning,
+    /// They halt, and the slots stay where they are.
+    Halting,
+}
+
+impl Course {
+    /// Whether the migrator is to withdraw the moves.
+    pub fn withdraws(self) -> bool {
+        matches!(self, Self::Withdrawing | Self::Halting)
+    }
+}
+
+impl Default for ClusterController {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl ClusterController {
+    /// The state of a new cluster, in which the first group owns all slots.
+    pub fn new() -> Self {
+        let settled = Config::new(SLOTS)
+            .and_then(|empty| empty.changed(&Change::join(FIRST, [ALL_NODES])))
+            .expect("the first group can join an empty configuration");
+        let placement = Placement { settled, next: None };
+        Self { placement, last_group: FIRST.0, oversight: Oversight::default() }
+    }
+
+    /// All groups, in ascending order. The first is among them even if no configuration has it.
+    pub fn groups(&self) -> Vec<GroupId> {
+        let others = self.placement.groups().into_iter().filter(|group| *group != FIRST);
+        [FIRST].into_iter().chain(others).collect()
+    }
+
+    /// Whether `group` has left for good. Even a lagging state never says so wrongly, because group
+    /// numbers are not reused.
+    pub fn has_left(&self, group: GroupId) -> bool {
+        group.0 <= self.last_group && !self.groups().contains(&group)
+    }
+
+    /// Whether no change has ever been accepted.
+    pub(crate) fn is_initial(&self) -> bool {
+        self.placement.settled.num() == INITIAL_CONFIG_NUM
+            && self.placement.next.is_none()
+            && self.oversight == Oversight::default()
+    }
+
+    /// Makes `change`, provided that configuration `settled` is the latest. New groups get `members` as
+    /// their addresses. `other_database` is a database besides 0 in which the first group has keys.
+    pub(crate) fn begin_change(
+        &mut self,
+        settled: u64,
+        change: GroupChange,
+        members: &[String],
+        other_database: Option<u8>,
+    ) -> Result<(), Error> {
+        if let GroupChange::Cancel = change {
+            return self.cancel(settled);
+        }
+        if self.placement.next.is_some() || self.placement.settled.num() != settled {
+            return Err(Error::Superseded);
+        }
+        if let Some(db) = other_database {
+            return Err(Error::Invalid(format!(
+                "database {db} holds keys, and several groups have only database 0; \
+                 move or delete them first"
+            )));
+        }
+
+        if let Some(next) = self.next_config(&change, members)? {
+            self.last_group = next.groups().keys().map(|it| it.0).fold(self.last_group, u64::max);
+            self.placement.begin(next)?;
+        }
+        if let GroupChange::Replicas(count) = change {
+            self.oversight.roster.set_replicas(count);
+        }
+        Ok(())
+    }
+
+    /// The configuration that an operator's `change` leads to, if it concerns the slots.
+    fn next_config(
+        &self,
+        change: &GroupChange,
+        members: &[String],
+    ) -> Result<Option<Config>, Error> {
+        let settled = &self.placement.settled;
+        let groups = settled.groups();
+        let changed = |change| settled.changed(&change).map(Some);
+        let invalid = |reason: &str| Err(Error::Invalid(reason.to_owned()));
+        let join = |count| {
+            let new_groups = (self.last_group + 1..).take(count).map(GroupId);
+            Change::Join(new_groups.map(|group| (group, members.to_vec())).collect())
+        };
+
+        match *change {
+            GroupChange::Add(count) if groups.len() + usize::from(count) > GROUPS_MAX => {
+                invalid(&format!("there may be at most {GROUPS_MAX} groups"))
+            }
+            GroupChange::Add(count) => changed(join(count.into())),
+            GroupChange::Remove(FIRST) => {
+                invalid(&format!("{FIRST} keeps the list of groups, and stays"))
+            }
+            GroupChange::Remove(group) if groups.keys().ne([&group]) => {
+                changed(Change::Leave(vec![group]))
+            }
+            GroupChange::Remove(group) if self.oversight.roster.replicas.is_none() => {
+                Ok(Some(settled.with_heir(group, FIRST, vec![ALL_NODES.to_owned()])))
+            }
+            GroupChange::Remove(group) => invalid(&format!(
+                "{group} has all slots; to give them back to {FIRST}, which is on every node, first \
+                 type `oarlock group replicas all`"
+            )),
+            GroupChange::Move(_, FIRST) if !groups.contains_key(&FIRST) => {
+                invalid(&format!("{FIRST} only keeps the list of groups; choose another"))
+            }
+            GroupChange::Move(ref slots, to) => {
+                changed(Change::MoveRange { shards: slots.clone(), to })
+            }
+            GroupChange::Replicas(Some(count)) if !(1..=REPLICAS_MAX).contains(&count) => {
+                invalid(&format!("a group may have 1 to {REPLICAS_MAX} replicas"))
+            }
+            GroupChange::Replicas(Some(_)) if groups.contains_key(&FIRST) => {
+                let heir = GroupId(self.last_group + 1);
+                Ok(Some(settled.with_heir(FIRST, heir, members.to_vec())))
+            }
+            GroupChange::Replicas(_) | GroupChange::Cancel => Ok(None),
+        }
+    }
+
+    fn cancel(&mut self, settled: u64) -> Result<(), Error> {
+        if self.placement.next.is_some() {
+            self.withdraw(settled, "`oarlock group cancel` was run".to_owned())?;
+        } else if self.oversight.roster.leaving.is_empty() {
+            return Err(Error::Invalid("no change is under way".to_owned()));
+        }
+        self.oversight.roster.keep_all_nodes();
+        Ok(())
+    }
+
+    /// Withdraws the change that follows configuration `settled`, for this `reason`.
+    pub(crate) fn withdraw(&mut self, settled: u64, reason: String) -> Result<(), Error> {
+        let next = self.placement.next.as_ref().filter(|next| next.num() == settled + 1);
+        let num = next.ok_or(Error::Superseded)?.num();
+
+        let oversight = &mut self.oversight;
+        match oversight.course {
+            Course::Forward => {
+                oversight.course = Course::Withdrawing;
+                oversight.withdrawn = Some((num, reason));
+                // The slots of the first group stay on every node, and so then do all others.
+                if self.placement.settled.groups().contains_key(&FIRST) {
+                    oversight.roster.set_replicas(None);
+                }
+            }
+            Course::Returning => oversight.course = Course::Halting,
+            Course::Withdrawing | Course::Halting => {}
+        }
+        Ok(())
+    }
+
+    /// Takes a `step` that was planned from the roster with this `version`.
+    pub(crate) fn steer(&mut self, version: u64, step: RosterStep) -> Result<(), Error> {
+        let is_of_former_group = step.group().is_some_and(|it| !self.groups().contains(&it));
+        if version != self.oversight.roster.version || is_of_former_group {
+            return Err(Error::Superseded);
+        }
+        self.oversight.roster.apply(step);
+        Ok(())
+    }
+
+    /// Records that all moves of configuration `num` are done. A migrator that does not know of a
+    /// withdrawal may take a withdrawn move for done, so its report is ignored.
+    pub(crate) fn settle(&mut self, num: u64) {
+        if !self.oversight.course.withdraws() {
+            self.placement.settle(num);
+            self.tidy_up();
+        }
+    }
+
+    /// Records that the moves `kept` of configuration `num` are withdrawn, and that the others are done.
+    pub(crate) fn settle_withdrawn(&mut self, num: u64, kept: &[Move]) {
+        let is_next = self.placement.next.as_ref().is_some_and(|next| next.num() == num);
+        if !is_next || !self.oversight.course.withdraws() {
+            return;
+        }
+
+        let halted = self.placement.halted(kept);
+        let former = self.placement.settled.with_num(num + 1);
+        let must_return =
+            self.oversight.course == Course::Withdrawing && !halted.has_same_assignment(&former);
+        self.placement = Placement { settled: halted, next: must_return.then_some(former) };
+        self.oversight.course = Course::Returning;
+        self.tidy_up();
+    }
+
+    /// Forgets the course of moves that are over, and the groups that have left.
+    fn tidy_up(&mut self) {
+        if self.placement.next.is_none() {
+            self.oversight.course = Course::Forward;
+        }
+        let groups = self.groups();
+        self.oversight.roster.groups.retain(|group, _| groups.contains(group));
+    }
+}

@@ -1,0 +1,146 @@
+//! Changes the nodes of a cluster with several groups.
+//!
+//! A node joins the first group first, and the planner then gives it replicas. It leaves the first group
+//! last: it is marked as leaving, the planner drains it, and then removes it.
+
+use oarlock_raft::{Change, ChangeError, ChangeState, Configuration, PeerId, Stopped};
+
+use super::local_groups::LocalGroups;
+use super::messages::ShardCommand;
+use crate::config::FIRST;
+use crate::replicas::duties::change_at_level_one;
+use crate::replicas::planner::Situation;
+use crate::replicas::roster::RosterStep;
+
+impl LocalGroups {
+    /// See [`ShardedNode::pursue_change`](super::ShardedNode::pursue_change).
+    pub(super) fn pursue_change(&self, change: &Change) -> Result<ChangeState, ChangeError> {
+        let raft = self.first.replicated().raft();
+        let nodes = self.cluster_members();
+        let removes_voter = change.remove.iter().any(|node| nodes.voters().contains(node));
+        if removes_voter && self.leads(FIRST) {
+            // Until then this node may not know that there are other groups.
+            if !self.host.is_current() {
+                return Ok(ChangeState::Committing(nodes));
+            }
+            if self.view.is_sharded()
+                && self.can_steer()
+                && let Some(state) = self.look(|situation| self.drain(situation, change))
+            {
+                return state;
+            }
+        }
+
+        let changes_voters = !change.add.is_empty() || !change.remove.is_empty();
+        match raft.pursue_change(change) {
+            Ok(ChangeState::Done(nodes)) if changes_voters && !self.have_groups_followed() => {
+                Ok(ChangeState::Committing(nodes))
+            }
+            Err(ChangeError::Stopped(why))
+                if why == Stopped::removed().0 && self.is_needed().is_some() =>
+            {
+                Ok(ChangeState::Committing(nodes))
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Takes the next step of a `change` that removes voters. Returns `None` if the first group may make
+    /// the change at once.
+    fn drain(
+        &self,
+        situation: Situation<'_>,
+        change: &Change,
+    ) -> Option<Result<ChangeState, ChangeError>> {
+        let nodes = situation.nodes;
+        if let Err(error) = change.check(nodes) {
+            return Some(Err(error));
+        }
+
+        // A broken node is replaced in one step, so that the first group never needs more votes.
+        let leaving = &change.remove & nodes.voters();
+        let are_all_led = situation
+            .controller
+            .groups()
+            .into_iter()
+            .skip(1)
+            .all(|it| situation.members(it).is_some());
+        if !change.add.is_empty() && are_all_led && !leaving.iter().any(|it| situation.is_fit(*it))
+        {
+            return None;
+        }
+
+        let additions = Change { remove: &change.remove - &leaving, ..change.clone() };
+        match self.first.replicated().raft().pursue_change(&additions) {
+            Ok(ChangeState::Done(_)) => {}
+            unfinished => return Some(unfinished),
+        }
+
+        let roster = situation.roster();
+        if !leaving.is_subset(&roster.leaving) {
+            if let Err(error) = self.check_majority(nodes, |node| {
+                leaving.contains(node) || roster.leaving.contains(node)
+            }) {
+                return Some(Err(error));
+            }
+            let step = RosterStep::Drain(leaving);
+            self.call(FIRST, &ShardCommand::Steer { version: roster.version, step }, drop);
+        }
+        Some(Ok(ChangeState::Committing(nodes.clone())))
+    }
+
+    /// Fails unless most of the voters that stay answer this leader.
+    fn check_majority(
+        &self,
+        nodes: &Configuration,
+        leaves: impl Fn(&PeerId) -> bool,
+    ) -> Result<(), ChangeError> {
+        let staying: Vec<PeerId> =
+            nodes.voters().iter().copied().filter(|it| !leaves(it)).collect();
+        let census = self.census.lock();
+        let now = std::time::Instant::now();
+        let voters = staying.len();
+        let reachable =
+            staying.into_iter().filter(|node| census.report(*node, now).is_some()).count();
+        match voters {
+            0 => Err(ChangeError::NoVoters),
+            _ if reachable > voters / 2 => Ok(()),
+            _ => Err(ChangeError::Unreachable { voters, reachable }),
+        }
+    }
+
+    /// Whether the other groups have finished following the last change of the nodes.
+    pub(super) fn have_groups_followed(&self) -> bool {
+        if self.can_steer() {
+            return self.look(|situation| {
+                let is_unheard = |node: &PeerId| situation.census.is_unheard(*node);
+                let has_census =
+                    !self.view.is_sharded() || !situation.nodes.voters().iter().any(is_unheard);
+                has_census && situation.plan().is_at_rest()
+            });
+        }
+
+        let nodes = self.cluster_members();
+        let has_followed = |group| {
+            let Some(server) = self.server(group) else { return false };
+            let members = server.replicated().raft().configuration();
+            !members.is_joint() && change_at_level_one(&nodes, &members).is_none()
+        };
+        self.view.get().groups().into_iter().skip(1).all(has_followed)
+    }
+
+    /// See [`ShardedNode::is_needed`](super::ShardedNode::is_needed).
+    pub(super) fn is_needed(&self) -> Option<bool> {
+        let view = self.view.get();
+        let mut has_leader = None;
+        for (group, member) in self.members() {
+            let replicated = member.server.replicated();
+            // A drained node's replicas are removed already, though they may not know.
+            let is_drained = view.lineup(group).is_some_and(|it| it.has_dropped(member.id));
+            if replicated.raft().stopped().is_none() && !is_drained {
+                *has_leader.get_or_insert(false) |= replicated.leader().1.is_some();
+            }
+        }
+        has_leader
+    }
+}

@@ -1,0 +1,237 @@
+//! The surveyor thread keeps the census, and tells this node's clients of the groups where their leaders
+//! are. It waits for no call, so a node that hangs delays nothing. With a single group it sleeps.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, after, never, select};
+use oarlock_kvserver::sharding::{GroupClient, Sighting, Standing};
+use oarlock_raft::{Change, ChangeState, HealthIssue, PeerId};
+use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod, codec};
+use parking_lot::Mutex;
+
+use super::links::Links;
+use super::local_groups::{Client, LocalGroups, Member, figures_of};
+use super::view::{Pace, View};
+use crate::config::GroupId;
+use crate::replicas::census::{Census, NodeReport, ReplicaReport};
+
+/// Asks a node for its [`NodeReport`].
+const REPORT: Method = Method::urgent("Census.Report");
+
+/// How often the clients are tended. The first waiter on a node may be woken this much later.
+const TEND_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The client of a group that has left stays for this long, for the requests that it still has.
+const CLIENT_LINGER: Duration = Duration::from_secs(5);
+
+pub(super) struct Surveyor {
+    groups: Arc<LocalGroups>,
+    links: Arc<Links>,
+    /// The nodes that have a question. Their answers so arrive in order.
+    asked: Arc<Mutex<BTreeSet<PeerId>>>,
+    /// The clients of groups that have left, and when they did.
+    departed: Vec<(Instant, Client)>,
+}
+
+impl Surveyor {
+    pub(super) fn new(groups: Arc<LocalGroups>, links: Arc<Links>) -> Self {
+        Self { groups, links, asked: Arc::default(), departed: Vec::new() }
+    }
+
+    /// Works periodically and at each of the `wakeups`, until `stop` is closed.
+    pub(super) fn run(mut self, wakeups: &Receiver<()>, stop: &Receiver<()>) {
+        let mut pace = Pace::default();
+        let mut asked_at: Option<Instant> = None;
+        loop {
+            let view = self.groups.view.get();
+            let interval = pace.interval(&view);
+            let is_sharded = view.groups().len() > 1;
+            if !is_sharded {
+                *self.groups.census.lock() = Census::default();
+            } else if asked_at.is_none_or(|at| at.elapsed() >= interval) {
+                asked_at = Some(Instant::now());
+                self.ask_all();
+            }
+            self.tend_clients(&view);
+
+            let has_work = is_sharded || !self.departed.is_empty();
+            let next = if has_work { after(interval.min(TEND_INTERVAL)) } else { never() };
+            select! {
+                recv(wakeups) -> _ => {}
+                recv(next) -> _ => {}
+                recv(stop) -> _ => break,
+            }
+        }
+
+        let clients = std::mem::take(&mut *self.groups.clients.write()).into_values();
+        for client in clients.chain(self.departed.into_iter().map(|(_, client)| client)) {
+            client.calls.close();
+        }
+    }
+
+    fn ask_all(&self) {
+        let groups = &self.groups;
+        let nodes = groups.cluster_members();
+        let own = own_report(groups);
+        let mut census = groups.census.lock();
+        census.expect(&nodes, Instant::now());
+        census.hear(groups.me, Some(own), Instant::now());
+        drop(census);
+
+        for (node, end) in groups.first.replicated().raft().ends() {
+            if !self.asked.lock().insert(node) {
+                continue;
+            }
+            let groups = Arc::downgrade(groups);
+            let asked = Arc::clone(&self.asked);
+            let on_reply = move |reply: Option<Vec<u8>>| {
+                let report = reply.and_then(|bytes| codec::decode(&bytes).ok());
+                if let Some(groups) = groups.upgrade() {
+                    groups.census.lock().hear(node, report, Instant::now());
+                }
+                asked.lock().remove(&node);
+            };
+            end.start(REPORT, Vec::new(), Completion::new(on_reply));
+        }
+    }
+
+    /// Gives each group a client, tells it what is known of the group, and closes the clients of groups
+    /// that have left.
+    fn tend_clients(&mut self, view: &View) {
+        let now = Instant::now();
+        let groups = view.groups();
+        let is_outdated = |group: &GroupId, client: &mut Client| {
+            !groups.contains(group) || client.first_generation != first_generation(view, *group)
+        };
+        self.groups.clients.write().retain(|group, client| {
+            let must_go = is_outdated(group, client);
+            self.departed.extend(must_go.then(|| (now, client.clone())));
+            !must_go
+        });
+        for (_, client) in self.departed.extract_if(.., |(since, _)| *since + CLIENT_LINGER <= now)
+        {
+            client.calls.close();
+        }
+
+        for group in groups.into_iter().skip(1) {
+            match self.client(view, group) {
+                Ok(client) => self.tend(view, group, client, now),
+                Err(error) => log::warn!(target: "MOVE", "no client of {group}: {error}"),
+            }
+        }
+    }
+
+    fn client(&self, view: &View, group: GroupId) -> std::io::Result<Client> {
+        if let Some(client) = self.groups.clients.read().get(&group) {
+            return Ok(client.clone());
+        }
+        let links = Arc::clone(&self.links);
+        let end_to = Box::new(move |replica| links.end_to(group, replica));
+        let calls = Arc::new(GroupClient::start(group.0, &self.groups.first_client, end_to)?);
+        let first_generation = first_generation(view, group);
+        Ok(Client { calls, first_generation, standing: Standing::Doubtful })
+    }
+
+    fn tend(&self, view: &View, group: GroupId, mut client: Client, now: Instant) {
+        let member =
+            self.groups.member(group).filter(|it| it.id.generation() >= client.first_generation);
+        client.standing =
+            member.as_ref().map_or(Standing::Doubtful, |it| standing(view, group, it));
+        let local = member.map(|member| member.server.client());
+        client.calls.set_member(local.as_deref().map(|local| (local, client.standing)));
+
+        let lineup = view.lineup(group);
+        let census = self.groups.census.lock().clone();
+        let leader = census.leader(group, lineup, now);
+        let mut sighting = Sighting::default();
+        sighting.leader = leader.map(|leader| (leader.term, leader.id));
+        sighting.applied = leader.map_or(0, |leader| leader.figures.applied);
+        let mut replicas: BTreeSet<PeerId> =
+            census.replicas(group, lineup, now).iter().map(|replica| replica.id).collect();
+        match lineup {
+            Some(lineup) => replicas.extend(&lineup.wanted),
+            None if view.is_open(group) => replicas.extend(self.groups.cluster_members().voters()),
+            None => {}
+        }
+        sighting.replicas = replicas.into_iter().collect();
+        client.calls.hear(sighting);
+
+        if let Some(owned) = leader.map(|leader| &leader.figures.owned)
+            && local.is_none()
+            && view.owned.get(&group) != Some(owned)
+        {
+            self.groups.view.update(|view| _ = view.owned.insert(group, owned.clone()));
+        }
+        if view.is_open(group) {
+            client.calls.tend(now);
+        }
+        self.groups.clients.write().insert(group, client);
+    }
+}
+
+fn first_generation(view: &View, group: GroupId) -> u16 {
+    view.lineup(group).map_or(0, |lineup| lineup.first_generation)
+}
+
+fn standing(view: &View, group: GroupId, member: &Member) -> Standing {
+    let status = member.server.replicated().status();
+    let stays = view.lineup(group).is_none_or(|lineup| !lineup.has_dropped(member.id));
+    let counts = status.configuration.voters().contains(&member.id) && status.trouble.is_none();
+    let runs = member.server.replicated().raft().stopped().is_none();
+    if stays && counts && runs { Standing::Sound } else { Standing::Doubtful }
+}
+
+fn own_report(groups: &LocalGroups) -> NodeReport {
+    // The version is read first. It promises that the members below are not older.
+    let view = groups.view.get();
+    let members = groups.members().into_iter();
+    let running =
+        members.filter(|(_, member)| member.server.replicated().raft().stopped().is_none());
+    let replicas =
+        running.map(|(group, it)| (group, report_of(groups, &view, group, &it))).collect();
+
+    let first = groups.first.replicated().status();
+    NodeReport {
+        process: groups.host.process,
+        zone: groups.host.options.zone.clone(),
+        is_fit: first.has_room && first.trouble.is_none() && !groups.host.has_lacked_room(),
+        roster_version: view.controller.oversight.roster.version,
+        replicas,
+    }
+}
+
+fn report_of(groups: &LocalGroups, view: &View, group: GroupId, member: &Member) -> ReplicaReport {
+    let replicated = member.server.replicated();
+    let status = replicated.status();
+    if !status.has_room && !status.configuration.is_voter(member.id) {
+        groups.host.note_room(false);
+    }
+
+    let state = replicated.raft().pursue_change(&Change::default());
+    ReplicaReport {
+        id: member.id,
+        term: status.term,
+        leads: status.leader == Some(member.id),
+        is_settled: matches!(&state, Ok(ChangeState::Done(members)) if *members == status.configuration),
+        members: status.configuration,
+        is_lost: status.trouble == Some(HealthIssue::LostMemory),
+        figures: figures_of(&member.server, view, group),
+    }
+}
+
+/// Answers the surveyors of the other nodes.
+pub(super) struct CensusService {
+    pub(super) groups: Arc<LocalGroups>,
+}
+
+impl Service for CensusService {
+    fn handle(&self, method: &str, _: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+        if method != REPORT.name {
+            return Err(UnknownMethod(method.to_owned()));
+        }
+        reply.complete(codec::encode(&own_report(&self.groups)).ok());
+        Ok(())
+    }
+}

@@ -1,0 +1,73 @@
+//! Chooses nodes for replicas: first by zones, and then by how many replicas each node has.
+//!
+//! Each move of a replica lowers either the number of replicas that share a zone with another of their
+//! group, or else the difference between two nodes. So the moves end.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oarlock_raft::PeerId;
+
+use super::census::Census;
+use super::roster::Roster;
+
+/// The zones and the loads of the nodes.
+pub(super) struct Allocation<'a> {
+    census: &'a Census,
+    /// How many replicas are wanted on each node.
+    loads: BTreeMap<PeerId, usize>,
+}
+
+impl<'a> Allocation<'a> {
+    pub(super) fn new(roster: &Roster, census: &'a Census) -> Self {
+        let mut loads = BTreeMap::new();
+        for replica in roster.groups.values().flat_map(|lineup| &lineup.wanted) {
+            *loads.entry(replica.node()).or_default() += 1;
+        }
+        Self { census, loads }
+    }
+
+    /// What a replica on `node` costs a group that is on `nodes`: how many of the others share its zone,
+    /// and how many replicas of other groups the node has.
+    fn cost(&self, node: PeerId, nodes: &BTreeSet<PeerId>) -> (usize, usize) {
+        let zone = self.census.zone(node);
+        let is_neighbour = |it: &&PeerId| **it != node && self.census.zone(**it) == zone;
+        let neighbours = if zone.is_some() { nodes.iter().filter(is_neighbour).count() } else { 0 };
+
+        let load = self.loads.get(&node).copied().unwrap_or(0);
+        (neighbours, load.saturating_sub(nodes.contains(&node).into()))
+    }
+
+    /// The best of the `spare` nodes for a further replica of a group that is on `nodes`.
+    pub(super) fn best(
+        &self,
+        spare: &BTreeSet<PeerId>,
+        nodes: &BTreeSet<PeerId>,
+    ) -> Option<PeerId> {
+        spare.iter().copied().min_by_key(|node| self.cost(*node, nodes))
+    }
+
+    /// The one of its `nodes` that a group does best without.
+    pub(super) fn worst(&self, nodes: &BTreeSet<PeerId>) -> Option<PeerId> {
+        nodes.iter().copied().max_by_key(|node| self.cost(*node, nodes))
+    }
+
+    /// The spare node to which a group on `nodes` should move a replica, if that is an improvement, and
+    /// what that gains: in zones, and in load.
+    pub(super) fn improvement(
+        &self,
+        spare: &BTreeSet<PeerId>,
+        nodes: &BTreeSet<PeerId>,
+    ) -> Option<(PeerId, (usize, usize))> {
+        let gain = |new: PeerId| {
+            let mut with_new = nodes.clone();
+            with_new.insert(new);
+            let (new_neighbours, _) = self.cost(new, &with_new);
+            let (_, new_load) = self.cost(new, nodes);
+            let (neighbours, load) = nodes.iter().map(|old| self.cost(*old, &with_new)).max()?;
+
+            let gain = (neighbours.checked_sub(new_neighbours)?, load.saturating_sub(new_load));
+            (gain > (0, 0)).then_some((new, gain))
+        };
+        spare.iter().rev().copied().filter_map(gain).max_by_key(|(_, gain)| *gain)
+    }
+}

@@ -1,0 +1,162 @@
+//! The census: what each node has last said of itself and of its replicas.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use oarlock_kvserver::{KeyCounts, Level};
+use oarlock_raft::{Configuration, Index, PeerId, Term};
+use oarlock_rpc::codec::Wire;
+use serde::{Deserialize, Serialize};
+
+use super::roster::{Lineup, ProcessId};
+use crate::config::GroupId;
+use crate::slots::SlotSet;
+
+/// A report counts for this long. Nodes ask each other four times as often.
+pub const REPORT_LIFETIME: Duration = Duration::from_secs(2);
+
+/// What a node says of itself.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct NodeReport {
+    /// Its present process.
+    pub process: ProcessId,
+    /// Nodes of one zone may fail together. A node without one is a zone of its own.
+    pub zone: Option<String>,
+    /// Whether it can take a replica: it has not lost its directory, and its disk has room.
+    pub is_fit: bool,
+    /// The version of the roster that it has applied.
+    pub roster_version: u64,
+    /// Its replicas, but for that of the first group.
+    pub replicas: BTreeMap<GroupId, ReplicaReport>,
+}
+
+impl Wire for NodeReport {}
+
+/// What a node says of one of its replicas.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ReplicaReport {
+    /// Its id in the group.
+    pub id: PeerId,
+    /// Its term.
+    pub term: Term,
+    /// Whether it leads in that term.
+    pub leads: bool,
+    /// The latest configuration in its log.
+    pub members: Configuration,
+    /// Whether it leads, and `members` is committed and not joint.
+    pub is_settled: bool,
+    /// Whether it has lost its data, so that it will never count in a majority again.
+    pub is_lost: bool,
+    /// What no rule here depends on.
+    pub figures: Figures,
+}
+
+/// The state of a replica's store.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Figures {
+    pub(crate) applied: Index,
+    pub(crate) level: Level,
+    pub(crate) settings_changes: u64,
+    pub(crate) owned: SlotSet,
+    pub(crate) data_bytes: u64,
+    pub(crate) counts: KeyCounts,
+}
+
+/// The latest reports of all nodes.
+#[derive(Clone, Debug, Default)]
+pub struct Census(BTreeMap<PeerId, Contact>);
+
+#[derive(Clone, Debug)]
+struct Contact {
+    /// When the node last answered, or else when it was first expected to.
+    heard_at: Instant,
+    report: Option<Arc<NodeReport>>,
+    /// Whether a question has failed since that report.
+    has_failed: bool,
+}
+
+impl Census {
+    /// Expects reports from `nodes` from now on, and forgets all others.
+    pub fn expect(&mut self, nodes: &Configuration, now: Instant) {
+        self.0.retain(|node, _| nodes.is_member(*node));
+        for node in nodes.members() {
+            self.0.entry(node).or_insert(Contact {
+                heard_at: now,
+                report: None,
+                has_failed: false,
+            });
+        }
+    }
+
+    /// Takes the answer of `node`, or notes that none has come.
+    pub fn hear(&mut self, node: PeerId, report: Option<NodeReport>, now: Instant) {
+        let Some(contact) = self.0.get_mut(&node) else { return };
+        contact.has_failed = report.is_none();
+        if let Some(report) = report {
+            contact.report = Some(Arc::new(report));
+            contact.heard_at = now;
+        }
+    }
+
+    /// Whether no question to `node` has ended yet, with an answer or without.
+    pub fn is_unheard(&self, node: PeerId) -> bool {
+        self.0.get(&node).is_none_or(|contact| contact.report.is_none() && !contact.has_failed)
+    }
+
+    /// For how long `node` has not answered.
+    pub fn silence(&self, node: PeerId, now: Instant) -> Duration {
+        self.0.get(&node).map_or(Duration::ZERO, |it| now.saturating_duration_since(it.heard_at))
+    }
+
+    /// The report of `node`, if that node answers.
+    pub fn report(&self, node: PeerId, now: Instant) -> Option<&NodeReport> {
+        let contact = self.0.get(&node).filter(|contact| !contact.has_failed)?;
+        contact.report.as_deref().filter(|_| self.silence(node, now) < REPORT_LIFETIME)
+    }
+
+    /// The zone of `node`, even if it is silent now.
+    pub fn zone(&self, node: PeerId) -> Option<&str> {
+        self.0.get(&node)?.report.as_ref()?.zone.as_deref()
+    }
+
+    /// The report of `replica`, if its node answers and has it.
+    pub fn replica(&self, group: GroupId, replica: PeerId, now: Instant) -> Option<&ReplicaReport> {
+        self.report(replica.node(), now)?.replicas.get(&group).filter(|it| it.id == replica)
+    }
+
+    /// The reports of all replicas of `group` whose nodes answer.
+    pub fn replicas<'a>(
+        &'a self,
+        group: GroupId,
+        lineup: Option<&Lineup>,
+        now: Instant,
+    ) -> Vec<&'a ReplicaReport> {
+        let replicas =
+            self.0.keys().filter_map(|node| self.report(*node, now)?.replicas.get(&group));
+        replicas.filter(|it| !lineup.is_some_and(|lineup| lineup.has_abandoned(it.id))).collect()
+    }
+
+    /// The report of the leader of `group`.
+    pub fn leader(
+        &self,
+        group: GroupId,
+        lineup: Option<&Lineup>,
+        now: Instant,
+    ) -> Option<&ReplicaReport> {
+        let leaders = self.replicas(group, lineup, now).into_iter().filter(|it| it.leads);
+        leaders.max_by_key(|it| it.term)
+    }
+
+    /// The committed members of `group`, if its leader knows `lineup` and so adds no dropped replica.
+    pub fn settled_members(
+        &self,
+        group: GroupId,
+        lineup: &Lineup,
+        now: Instant,
+    ) -> Option<&Configuration> {
+        let leader = self.leader(group, Some(lineup), now).filter(|leader| leader.is_settled)?;
+        let knows_lineup = self.report(leader.id.node(), now)?.roster_version >= lineup.version;
+        knows_lineup.then_some(&leader.members)
+    }
+}

@@ -1,0 +1,172 @@
+//! What each node does to bring its own replicas, and the groups that it leads, in line with the roster.
+//!
+//! A node must take these steps only after it has applied what the first group had committed when the
+//! node started. Before that, it may be replaying a roster that wants replicas which it has deleted.
+
+use oarlock_raft::{Change, Configuration, PeerId};
+
+use super::planner::Situation;
+use super::roster::{Lineup, ProcessId, decode_voters};
+use crate::config::GroupId;
+
+/// A replica that has a directory on this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Held {
+    /// Its id.
+    pub id: PeerId,
+    /// What it does.
+    pub activity: Activity,
+}
+
+/// What a held replica does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Activity {
+    /// It was not started, because its log is empty. It may have to take part in a bootstrap.
+    Dormant,
+    /// It runs.
+    Running,
+    /// It has stopped, because its group has removed it.
+    Removed,
+}
+
+/// What a node does with its directory of a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum HostDuty {
+    /// Starts a replica, and creates its directory if there is none.
+    Start {
+        /// The replica's id.
+        id: PeerId,
+        /// The voters until the log names them. A replica without them waits for a leader.
+        initial: Configuration,
+        /// Whether the replica may bootstrap the group with those voters.
+        may_found: bool,
+    },
+    /// Stops the replica, and deletes its directory.
+    Delete,
+}
+
+/// What the leader of a group does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LeaderDuty {
+    /// Takes the next step of this change of members.
+    Change(Change),
+    /// Removes this learner for good.
+    Retire(PeerId),
+    /// Passes the leadership to this voter.
+    HandOver(PeerId),
+}
+
+impl Situation<'_> {
+    /// What the node `me` does about `group`, of which it has `held`. The node runs `process`.
+    pub fn host_duty(
+        &self,
+        (me, process): (PeerId, ProcessId),
+        group: GroupId,
+        held: Option<Held>,
+    ) -> Option<HostDuty> {
+        let must_start = held.is_none_or(|held| held.activity == Activity::Dormant);
+        let Some(lineup) = self.roster().groups.get(&group) else {
+            return self.start_at_level_one(me, group).filter(|_| must_start);
+        };
+
+        let wanted = lineup.replica_on(me);
+        if let Some(held) = held.filter(|held| Some(held.id) != wanted) {
+            // The planner wants a new replica on a node only when the group has let the former go.
+            let is_spent = wanted.is_some()
+                || held.activity == Activity::Removed
+                || lineup.has_abandoned(held.id);
+            let members = self.census.settled_members(group, lineup, self.now);
+            let is_let_go = members.is_some_and(|members| !members.is_member(held.id));
+            return (is_spent || is_let_go).then_some(HostDuty::Delete);
+        }
+
+        let id = wanted.filter(|_| must_start)?;
+        let may_found = lineup.founding.as_ref().is_some_and(|founding| {
+            founding.founder == me && founding.processes.get(&me) == Some(&process)
+        });
+        let founder = may_found.then(|| (id, self.address_of(id)));
+        let initial = Configuration::of_voters_at(founder.into_iter().collect());
+        Some(HostDuty::Start { id, initial, may_found })
+    }
+
+    /// At level 1 every node has a replica, and the nodes of that time bootstrap a new group together.
+    fn start_at_level_one(&self, me: PeerId, group: GroupId) -> Option<HostDuty> {
+        let placement = &self.controller.placement;
+        let voters = decode_voters(placement.servers(group))?;
+        let initial = if voters.is_voter(me) { voters } else { Configuration::default() };
+        let may_found = !placement.settled.groups().contains_key(&group);
+        Some(HostDuty::Start { id: me, initial, may_found })
+    }
+
+    fn address_of(&self, replica: PeerId) -> String {
+        self.nodes.address(replica.node()).unwrap_or_default().to_owned()
+    }
+
+    /// What the replica `me` does as the leader of `group`, whose latest configuration is `members`.
+    /// `can_lead` tells whether a voter answers and has nearly the whole log.
+    pub fn leader_duty(
+        &self,
+        me: PeerId,
+        group: GroupId,
+        members: &Configuration,
+        can_lead: impl Fn(PeerId) -> bool,
+    ) -> Option<LeaderDuty> {
+        let Some(lineup) = self.roster().groups.get(&group) else {
+            return change_at_level_one(self.nodes, members).map(LeaderDuty::Change);
+        };
+        if lineup.has_abandoned(me) || members.is_joint() {
+            return None;
+        }
+
+        if let Some(learner) = members.learners().iter().find(|it| lineup.has_dropped(**it)) {
+            return Some(LeaderDuty::Retire(*learner));
+        }
+        // A leader that removed itself would leave its clients waiting for an election.
+        let mut successors = members.voters().intersection(&lineup.wanted).copied();
+        if lineup.has_dropped(me)
+            && let Some(successor) = successors.find(|voter| can_lead(*voter))
+        {
+            return Some(LeaderDuty::HandOver(successor));
+        }
+        self.change_towards(lineup, me, members).map(LeaderDuty::Change)
+    }
+
+    fn change_towards(
+        &self,
+        lineup: &Lineup,
+        me: PeerId,
+        members: &Configuration,
+    ) -> Option<Change> {
+        let address = |it| members.address(it).map_or_else(|| self.address_of(it), str::to_owned);
+        let missing = lineup.wanted.difference(members.voters()).copied();
+        let add =
+            missing.filter(|it| !members.is_retired(*it)).map(|it| (it, address(it))).collect();
+
+        let voters = members.voters().iter().copied();
+        let remove = voters.filter(|voter| *voter != me && lineup.has_dropped(*voter)).collect();
+        Some(Change { add, remove, ..Change::default() }).filter(|it| *it != Change::default())
+    }
+}
+
+/// The change that gives a `group` of level 1 the voters of the `first` group. Returns `None` if no
+/// change is needed, or if the first group is in the middle of a change itself.
+///
+/// The change only adds nodes that the group has never retired, and only removes nodes that the
+/// first group has retired. So a node whose copy of the first group lags cannot undo a change.
+pub fn change_at_level_one(first: &Configuration, group: &Configuration) -> Option<Change> {
+    if first.is_joint() {
+        return None;
+    }
+
+    let is_missing = |peer: &PeerId| !group.is_voter(*peer) && !group.is_retired(*peer);
+    let address = |peer| group.address(peer).or(first.address(peer)).unwrap_or_default().to_owned();
+    let missing = first.voters().iter().copied().filter(is_missing);
+    let add = missing.map(|peer| (peer, address(peer))).collect();
+    let remove = group.members().into_iter().filter(|&peer| first.is_retired(peer)).collect();
+
+    let change = Change { add, remove, ..Change::default() };
+    (change != Change::default()).then_some(change)
+}

@@ -1,0 +1,69 @@
+//! Spreads the leaders of the groups over the nodes, as evenly as their replicas allow.
+//!
+//! The result depends on no node's health, so all nodes with the same roster agree on it.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use oarlock_raft::PeerId;
+
+use super::planner::Situation;
+use crate::config::{FIRST, GroupId};
+
+impl Situation<'_> {
+    /// The node that should lead each group. The first group stays with `first_leader`, and counts only
+    /// if it has slots.
+    pub fn preferred_leaders(&self, first_leader: PeerId) -> BTreeMap<GroupId, PeerId> {
+        let has_slots = self.controller.placement.groups().contains(&FIRST);
+        let mut nodes: Vec<PeerId> =
+            (self.nodes.voters() - &self.roster().leaving).into_iter().collect();
+        let start = nodes.iter().position(|node| has_slots && *node == first_leader);
+        nodes.rotate_left(start.unwrap_or(0));
+
+        let mut dealer = Dealer::default();
+        for group in self.controller.placement.groups() {
+            let candidates =
+                nodes.iter().copied().filter(|node| match self.roster().groups.get(&group) {
+                    _ if group == FIRST => *node == first_leader,
+                    lineup => lineup.is_none_or(|lineup| lineup.replica_on(*node).is_some()),
+                });
+            dealer.deal(group, candidates.collect());
+        }
+        dealer.leaders
+    }
+}
+
+#[derive(Default)]
+struct Dealer {
+    candidates: BTreeMap<GroupId, Vec<PeerId>>,
+    leaders: BTreeMap<GroupId, PeerId>,
+}
+
+impl Dealer {
+    /// Gives `group` to one of its `candidates`. If that makes the nodes more even, this candidate passes
+    /// one of its groups on to another node, which may do the same.
+    fn deal(&mut self, group: GroupId, candidates: Vec<PeerId>) {
+        self.candidates.insert(group, candidates);
+
+        // Each node that could get one group more, with the group that it would get, the nearest first.
+        let mut reached: Vec<(PeerId, GroupId)> = Vec::new();
+        let mut to_pass_on = VecDeque::from([group]);
+        while let Some(group) = to_pass_on.pop_front() {
+            for &node in &self.candidates[&group] {
+                if reached.iter().all(|(known, _)| *known != node) {
+                    reached.push((node, group));
+                    to_pass_on.extend(self.led_by(node));
+                }
+            }
+        }
+
+        let mut next = reached.iter().min_by_key(|(node, _)| self.led_by(*node).count());
+        while let Some(&(node, group)) = next {
+            let former = self.leaders.insert(group, node);
+            next = reached.iter().find(|(node, _)| Some(*node) == former);
+        }
+    }
+
+    fn led_by(&self, node: PeerId) -> impl Iterator<Item = GroupId> {
+        self.leaders.iter().filter(move |(_, leader)| **leader == node).map(|(group, _)| *group)
+    }
+}

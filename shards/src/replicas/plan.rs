@@ -1,0 +1,110 @@
+//! What the planner does next and what it waits for, and the words for both.
+
+use std::fmt;
+
+use oarlock_raft::PeerId;
+
+use super::roster::RosterStep;
+use crate::config::GroupId;
+
+/// The result of one look at the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// The next thing to do.
+    pub action: Option<Action>,
+    /// What else keeps the cluster from being as the roster wants it.
+    pub waits: Vec<Wait>,
+}
+
+/// A step of the first group's leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Action {
+    /// Changes the roster.
+    Steer(RosterStep),
+    /// Withdraws the change of slots, because a new group waits for this silent node.
+    Withdraw(PeerId),
+    /// Removes a drained node from the first group.
+    Release(PeerId),
+}
+
+/// Something that only time or an operator can change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Wait {
+    /// The group has no leader.
+    Leader(GroupId),
+    /// The group's replica on this node does not vote yet.
+    Copy(GroupId, PeerId),
+    /// The group has yet to commit a change of its members.
+    Members(GroupId),
+    /// The group gets a replica when other copies are done.
+    Turn(GroupId),
+    /// The group needs this node, which does not answer.
+    Silent(GroupId, PeerId),
+    /// The group needs this node, which cannot take a replica.
+    Unfit(GroupId, PeerId),
+    /// The leaving node still has replicas.
+    Drain(PeerId),
+}
+
+impl Plan {
+    /// Whether no replica is on its way. Nodes may be missing.
+    pub fn is_at_rest(&self) -> bool {
+        let is_for_node = |wait: &Wait| matches!(wait, Wait::Silent(..) | Wait::Unfit(..));
+        self.action.is_none() && self.waits.iter().all(is_for_node)
+    }
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Steer(RosterStep::Found(group, founding)) => {
+                let nodes: Vec<_> = founding.processes.keys().map(ToString::to_string).collect();
+                write!(f, "{group} is founded on the nodes {}", nodes.join(","))
+            }
+            Self::Steer(RosterStep::Open(group)) => write!(f, "{group} is ready for its slots"),
+            Self::Steer(RosterStep::Adopt(group, _)) => {
+                write!(f, "the controller looks after the replicas of {group}")
+            }
+            Self::Steer(RosterStep::Add(group, node)) => {
+                write!(f, "{group} gets a replica on node {node}")
+            }
+            Self::Steer(RosterStep::Drop(group, replica)) => {
+                write!(f, "{group} gives up its replica on node {replica}")
+            }
+            Self::Steer(RosterStep::Drain(_)) => write!(f, "nodes begin to leave"),
+            Self::Steer(RosterStep::Forget(node)) => write!(f, "node {node} has left"),
+            Self::Withdraw(node) => {
+                write!(f, "a new group needs node {node}, which does not answer")
+            }
+            Self::Release(node) => write!(f, "node {node} has no replica left, and is removed"),
+        }
+    }
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Leader(group) => {
+                write!(f, "{group} waits for a leader: most of its replicas must run")
+            }
+            Self::Copy(group, node) => write!(f, "{group} is being copied to node {node}"),
+            Self::Members(group) => write!(f, "{group} is changing its members"),
+            Self::Turn(group) => write!(f, "{group} gets a replica when other copies are done"),
+            Self::Silent(group, node) => write!(
+                f,
+                "{group} waits for node {node}, which does not answer: start it, or type \
+                 `oarlock member remove {node}`"
+            ),
+            Self::Unfit(group, node) => write!(
+                f,
+                "{group} waits for node {node}, whose disk is full or was lost: see `oarlock health`"
+            ),
+            Self::Drain(node) => write!(
+                f,
+                "node {node} leaves once it has no replica; `oarlock group cancel` keeps it"
+            ),
+        }
+    }
+}

@@ -1,0 +1,353 @@
+//! The planner compares the roster with the census, and chooses one step. For each group it tries these,
+//! in this order:
+//!
+//! 1. Bootstrap a new group, or take over one of level 1.
+//! 2. Drop a replica that is of no use: it has lost its data, or its copy cannot end.
+//! 3. Add a replica, if too few are on nodes that stay.
+//! 4. Drop a replica, if there are enough without it.
+//!
+//! When no group needs any of that, it adds a replica where that spreads them better. Rule 4 then drops
+//! the worst one.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use oarlock_raft::{Configuration, PeerId};
+
+use super::allocation::Allocation;
+use super::census::Census;
+use super::plan::{Action, Plan, Wait};
+use super::roster::{Founding, Lineup, Roster, RosterStep, decode_voters};
+use crate::config::GroupId;
+use crate::controller::cluster::{ClusterController, Course};
+
+/// A copy or a bootstrap is given up if its node has been silent for this long.
+pub const PATIENCE: Duration = Duration::from_secs(10);
+
+/// All that a node's decisions about replicas depend on.
+#[derive(Clone, Copy, Debug)]
+pub struct Situation<'a> {
+    /// The controller's state, as far as this node has applied it.
+    pub controller: &'a ClusterController,
+    /// The members of the first group.
+    pub nodes: &'a Configuration,
+    /// What the nodes have said.
+    pub census: &'a Census,
+    /// The replicas of a node that has been silent for this long are made anew on others.
+    pub replace_after: Duration,
+    /// The time.
+    pub now: Instant,
+}
+
+/// What one group needs: an action, nothing, or something that must be waited for.
+type Need = Result<Option<Action>, Wait>;
+
+#[expect(clippy::unnecessary_wraps, reason = "it abbreviates the most frequent `Need`")]
+fn steer(step: RosterStep) -> Need {
+    Ok(Some(Action::Steer(step)))
+}
+
+impl Situation<'_> {
+    /// The next step, and what is waited for. Only for a cluster at level 2.
+    pub fn plan(&self) -> Plan {
+        let planner = Planner::new(*self);
+        let groups = self.controller.groups().into_iter().skip(1);
+        let of_groups = groups.map(|group| planner.tend(group));
+        let of_nodes = self.roster().leaving.iter().map(|node| planner.drain(*node));
+
+        let mut plan = Plan::default();
+        for need in of_groups.chain(of_nodes) {
+            match need {
+                Ok(action) => plan.action = plan.action.or(action),
+                Err(wait) => plan.waits.push(wait),
+            }
+        }
+        if plan.is_at_rest() && self.controller.placement.next.is_none() {
+            plan.action = planner.balance().map(Action::Steer);
+        }
+        plan
+    }
+
+    /// The replicas that are wanted.
+    pub fn roster(&self) -> &Roster {
+        &self.controller.oversight.roster
+    }
+
+    /// The members of `group` according to its leader, if it has one.
+    pub fn members(&self, group: GroupId) -> Option<&Configuration> {
+        let leader = self.census.leader(group, self.roster().groups.get(&group), self.now)?;
+        Some(&leader.members)
+    }
+
+    /// Whether `node` answers, and can take a replica.
+    pub fn is_fit(&self, node: PeerId) -> bool {
+        self.census.report(node, self.now).is_some_and(|report| report.is_fit)
+    }
+
+    fn answers(&self, node: PeerId) -> bool {
+        self.census.report(node, self.now).is_some()
+    }
+
+    fn is_silent_for(&self, node: PeerId, time: Duration) -> bool {
+        !self.answers(node) && self.census.silence(node, self.now) >= time
+    }
+
+    /// Why `node` cannot take a replica of `group` now.
+    fn wait_for(&self, group: GroupId, node: PeerId) -> Wait {
+        if self.answers(node) { Wait::Unfit(group, node) } else { Wait::Silent(group, node) }
+    }
+}
+
+struct Planner<'a> {
+    at: Situation<'a>,
+    roster: &'a Roster,
+    allocation: Allocation<'a>,
+    /// The nodes that stay in the cluster.
+    hosts: BTreeSet<PeerId>,
+    /// How many replicas each group is to have.
+    replicas: usize,
+    /// The nodes that are receiving a copy.
+    receivers: BTreeSet<PeerId>,
+}
+
+impl<'a> Planner<'a> {
+    fn new(at: Situation<'a>) -> Self {
+        let roster = &at.controller.oversight.roster;
+        let hosts = at.nodes.voters() - &roster.leaving;
+
+        let mut receivers = BTreeSet::new();
+        for (group, lineup) in roster.groups.iter().filter(|(_, it)| it.founding.is_none()) {
+            let Some(members) = at.members(*group) else { continue };
+            receivers.extend(lineup.wanted.difference(members.voters()).map(|it| it.node()));
+        }
+
+        let replicas = roster.replicas_among(hosts.len());
+        Self {
+            at,
+            roster,
+            allocation: Allocation::new(roster, at.census),
+            hosts,
+            replicas,
+            receivers,
+        }
+    }
+
+    fn tend(&self, group: GroupId) -> Need {
+        let Some(lineup) = self.roster.groups.get(&group) else {
+            if decode_voters(self.at.controller.placement.servers(group)).is_none() {
+                return self.found(group, &Lineup::default());
+            }
+            let members = self.at.members(group).ok_or(Wait::Leader(group))?;
+            return steer(RosterStep::Adopt(group, members.members()));
+        };
+        if let Some(founding) = &lineup.founding {
+            return self.finish_founding(group, lineup, founding);
+        }
+
+        let members = self.at.members(group).ok_or(Wait::Leader(group))?;
+        if let Some(replica) = self.useless_replica(group, lineup, members) {
+            return steer(RosterStep::Drop(group, replica));
+        }
+        if let Some(replica) = lineup.wanted.difference(members.voters()).next() {
+            return Err(Wait::Copy(group, replica.node()));
+        }
+
+        let members = self.at.census.settled_members(group, lineup, self.at.now);
+        let members = members.ok_or(Wait::Members(group))?;
+        let need = self.resize(group, lineup, members);
+        let is_settled = members.members() == lineup.wanted;
+        if is_settled || matches!(need, Ok(Some(_))) { need } else { Err(Wait::Members(group)) }
+    }
+
+    /// Chooses the first replicas of `group`.
+    fn found(&self, group: GroupId, former: &Lineup) -> Need {
+        if self.at.controller.oversight.course.withdraws() {
+            return Ok(None);
+        }
+
+        let mut spare = self.hosts.clone();
+        spare.retain(|node| self.at.is_fit(*node) && former.next_replica_on(*node).is_some());
+        if spare.len() < self.replicas {
+            let missing = self.hosts.difference(&spare).copied();
+            let node = missing.max_by_key(|node| self.at.census.silence(*node, self.at.now));
+            let node = node.expect("there are no more replicas than hosts");
+            let is_hopeless = self.at.is_silent_for(node, PATIENCE)
+                && self.at.controller.oversight.course == Course::Forward;
+            return if is_hopeless {
+                Ok(Some(Action::Withdraw(node)))
+            } else {
+                Err(self.at.wait_for(group, node))
+            };
+        }
+
+        let mut nodes = BTreeSet::new();
+        while nodes.len() < self.replicas {
+            nodes.extend(self.allocation.best(&(&spare - &nodes), &nodes));
+        }
+        let process_of = |&node| Some((node, self.at.census.report(node, self.at.now)?.process));
+        let processes = nodes.iter().filter_map(process_of).collect();
+        let founder = nodes.iter().cycle().nth(group.0 as usize % nodes.len().max(1));
+        let founding = founder.map(|&founder| Founding { founder, processes });
+        Ok(founding.map(|founding| Action::Steer(RosterStep::Found(group, founding))))
+    }
+
+    /// Ends the bootstrap once all replicas vote, or begins it again if a node has failed it.
+    fn finish_founding(&self, group: GroupId, lineup: &Lineup, founding: &Founding) -> Need {
+        let Situation { census, now, .. } = self.at;
+        let voters = census.settled_members(group, lineup, now).map(Configuration::voters);
+        let has_storage = |replica: &&PeerId| {
+            let report = census.replica(group, **replica, now);
+            voters.is_some_and(|voters| voters.contains(replica))
+                && report.is_some_and(|it| !it.is_lost && it.members.is_member(it.id))
+        };
+        let Some(missing) = lineup.wanted.iter().find(|replica| !has_storage(replica)) else {
+            return steer(RosterStep::Open(group));
+        };
+
+        let goes_on = |(node, process): (&PeerId, &u64)| {
+            let report = census.report(*node, now).filter(|_| self.hosts.contains(node));
+            report.is_some_and(|report| report.is_fit && report.process == *process)
+        };
+        if founding.processes.iter().all(goes_on) {
+            return Err(Wait::Copy(group, missing.node()));
+        }
+        self.found(group, lineup)
+    }
+
+    /// A replica that the group will never be able to count on.
+    fn useless_replica(
+        &self,
+        group: GroupId,
+        lineup: &Lineup,
+        members: &Configuration,
+    ) -> Option<PeerId> {
+        let is_useless = |&replica: &PeerId| {
+            let node = replica.node();
+            let report = self.at.census.replica(group, replica, self.at.now);
+            let cannot_copy = !self.hosts.contains(&node)
+                || self.at.is_silent_for(node, PATIENCE)
+                || (self.at.answers(node) && !self.at.is_fit(node));
+            report.is_some_and(|report| report.is_lost)
+                || members.is_retired(replica)
+                || (cannot_copy && !members.is_voter(replica))
+        };
+        // A leader at level 1 may have added a member after the group was taken over.
+        let is_stray = |it: &PeerId| !lineup.wanted.contains(it) && !lineup.has_dropped(*it);
+
+        let useless = lineup.wanted.iter().copied().find(is_useless);
+        let useless = useless.filter(|_| lineup.wanted.len() > 1);
+        useless.or_else(|| members.members().into_iter().find(is_stray))
+    }
+
+    /// The nodes that stay, and that have nothing of a group.
+    fn free_hosts(&self, lineup: &Lineup, members: &Configuration) -> BTreeSet<PeerId> {
+        let taken: BTreeSet<PeerId> =
+            members.members().union(&lineup.wanted).map(|replica| replica.node()).collect();
+        let free = self.hosts.difference(&taken).copied();
+        free.filter(|node| lineup.next_replica_on(*node).is_some()).collect()
+    }
+
+    fn spare_hosts(&self, lineup: &Lineup, members: &Configuration) -> BTreeSet<PeerId> {
+        let mut spare = self.free_hosts(lineup, members);
+        spare.retain(|node| self.at.is_fit(*node));
+        spare
+    }
+
+    /// Adds or drops a replica of a group all of whose wanted replicas vote.
+    fn resize(&self, group: GroupId, lineup: &Lineup, members: &Configuration) -> Need {
+        let is_overdue = |node: &PeerId| {
+            self.roster.replicas.is_some() && self.at.is_silent_for(*node, self.at.replace_after)
+        };
+        let nodes = lineup.nodes();
+        let leaving = &nodes - &self.hosts;
+        let (overdue, staying): (BTreeSet<PeerId>, BTreeSet<PeerId>) =
+            nodes.intersection(&self.hosts).partition(|node| is_overdue(node));
+
+        if staying.len() >= self.replicas {
+            let silent = staying.iter().copied().find(|node| !self.at.answers(*node));
+            let surplus = silent.or_else(|| self.allocation.worst(&staying));
+            let surplus = surplus.filter(|_| staying.len() > self.replicas);
+            let victim = self.first_to_go(&(&leaving | &overdue)).or(surplus);
+            return victim.map_or(Ok(None), |node| self.drop_from(group, lineup, node));
+        }
+
+        if let Some(node) = self.allocation.best(&self.spare_hosts(lineup, members), &staying) {
+            // A drain is not urgent, so it leaves the clients as much as it can.
+            let is_drain = staying.len()
+                + leaving.iter().filter(|it| self.at.answers(**it)).count()
+                >= self.replicas;
+            let must_wait =
+                self.receivers.contains(&node) || (is_drain && !self.receivers.is_empty());
+            return if must_wait {
+                Err(Wait::Turn(group))
+            } else {
+                steer(RosterStep::Add(group, node))
+            };
+        }
+
+        let free = self.free_hosts(lineup, members);
+        let may_return =
+            |node: &&PeerId| !self.at.answers(**node) && !self.at.is_silent_for(**node, PATIENCE);
+        match (free.iter().find(may_return), self.first_to_go(&leaving)) {
+            (None, Some(node)) if !staying.is_empty() => self.drop_from(group, lineup, node),
+            (awaited, _) => {
+                let awaited = awaited.or(free.first()).or(overdue.first());
+                awaited.map_or(Ok(None), |node| Err(self.at.wait_for(group, *node)))
+            }
+        }
+    }
+
+    /// A silent node goes first, so that the others keep a majority.
+    fn first_to_go(&self, nodes: &BTreeSet<PeerId>) -> Option<PeerId> {
+        nodes.iter().copied().min_by_key(|node| self.at.answers(*node))
+    }
+
+    /// Drops the replica on `node`, provided that most of the others answer.
+    fn drop_from(&self, group: GroupId, lineup: &Lineup, node: PeerId) -> Need {
+        let others = lineup.nodes().into_iter().filter(|other| *other != node);
+        let (present, silent): (Vec<PeerId>, Vec<PeerId>) =
+            others.partition(|other| self.at.answers(*other));
+        match (lineup.replica_on(node), silent.first()) {
+            (Some(replica), _) if present.len() > silent.len() => {
+                steer(RosterStep::Drop(group, replica))
+            }
+            (_, silent) => silent.map_or(Ok(None), |node| Err(Wait::Silent(group, *node))),
+        }
+    }
+
+    /// Lets the leaving `node` go once no group counts on it.
+    fn drain(&self, node: PeerId) -> Need {
+        if !self.at.nodes.is_member(node) {
+            return steer(RosterStep::Forget(node));
+        }
+
+        let does_without = |group: GroupId| {
+            let Some(lineup) = self.roster.groups.get(&group) else {
+                return decode_voters(self.at.controller.placement.servers(group)).is_none();
+            };
+            let members = self.at.census.settled_members(group, lineup, self.at.now);
+            let has_let_go =
+                members.is_some_and(|it| it.members().iter().all(|it| it.node() != node));
+            // A group that the node has never been part of does without it even without a leader.
+            !lineup.has_had(node) || (lineup.replica_on(node).is_none() && has_let_go)
+        };
+        let is_drained = self.at.controller.groups().into_iter().skip(1).all(does_without);
+        if is_drained { Ok(Some(Action::Release(node))) } else { Err(Wait::Drain(node)) }
+    }
+
+    /// The replica whose addition begins the most useful move, if any move is of use.
+    fn balance(&self) -> Option<RosterStep> {
+        let improvement = |(&group, lineup): (&GroupId, &Lineup)| {
+            let nodes = lineup.nodes();
+            let is_whole =
+                nodes.len() == self.replicas && nodes.iter().all(|it| self.at.answers(*it));
+            let members =
+                self.at.members(group).filter(|_| is_whole && lineup.founding.is_none())?;
+            let spare = self.spare_hosts(lineup, members);
+            let (node, gain) = self.allocation.improvement(&spare, &nodes)?;
+            Some((gain, RosterStep::Add(group, node)))
+        };
+        let best = self.roster.groups.iter().filter_map(improvement).max_by_key(|(gain, _)| *gain);
+        best.map(|(_, step)| step)
+    }
+}

@@ -1,0 +1,105 @@
+//! The state of the groups as `oarlock group` sees it, and shows it.
+
+use std::collections::BTreeSet;
+
+use oarlock_raft::PeerId;
+use oarlock_shards::node::{GroupReport, Overview, Report};
+
+use crate::cmd::shared::process::table::aligned;
+
+/// What a command waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Goal {
+    /// No slots move.
+    SlotsAtRest,
+    /// Neither do replicas, and the node that is asked knows that this many are wanted.
+    ReplicasAtRest(Option<u8>),
+}
+
+pub(super) struct State {
+    pub(super) report: Report,
+    /// The node's own view, which may be older than the report.
+    pub(super) overview: Option<Overview>,
+}
+
+impl State {
+    pub(super) fn has_reached(&self, goal: Goal) -> bool {
+        let has_followed = |overview: &Overview| match goal {
+            _ if overview.settled < self.report.settled => false,
+            Goal::SlotsAtRest => true,
+            Goal::ReplicasAtRest(replicas) => overview.is_at_rest && overview.replicas == replicas,
+        };
+        self.report.moving.is_none() && self.overview.as_ref().is_none_or(has_followed)
+    }
+
+    /// How many replicas each group is to have; `None` if every node has one.
+    pub(super) fn replicas(&self) -> Option<u8> {
+        self.overview.as_ref()?.replicas
+    }
+
+    /// How many groups have slots, or may be given some.
+    pub(super) fn groups_for_slots(&self) -> usize {
+        let is_controller_alone = self.replicas().is_some();
+        self.report.groups.len() - usize::from(is_controller_alone)
+    }
+
+    /// A line for each thing that is under way or is waited for.
+    pub(super) fn progress(&self) -> Vec<String> {
+        let of_slots =
+            self.report.moving.map(|(done, all)| format!("{done} of {all} slots have moved"));
+        let waits = self.overview.iter().flat_map(|overview| overview.waits.iter().cloned());
+        of_slots.into_iter().chain(waits).collect()
+    }
+
+    /// A row for each group, followed by what is under way.
+    pub(super) fn table(&self) -> String {
+        let groups = self.report.groups.iter();
+        let mut text = match self.overview.as_ref().filter(|it| it.replicas.is_some()) {
+            None => {
+                let rows: Vec<_> = groups.map(row).collect();
+                aligned(["group", "leader", "keys", "slots", "which"], &rows)
+            }
+            Some(overview) => {
+                let with_nodes = |report: &GroupReport| {
+                    let [group, leader, keys, slots, which] = row(report);
+                    let nodes = overview.nodes_of.get(&report.group);
+                    let nodes = nodes.map_or_else(|| "all".to_owned(), |it| listed(it, overview));
+                    [group, leader, keys, slots, nodes, which]
+                };
+                let rows: Vec<_> = groups.map(with_nodes).collect();
+                aligned(["group", "leader", "keys", "slots", "nodes", "which"], &rows)
+            }
+        };
+
+        let may_cancel = self.report.moving.is_some() && self.overview.is_some();
+        let hint = may_cancel.then(|| "`oarlock group cancel` withdraws the change".to_owned());
+        for line in self.progress().into_iter().chain(hint) {
+            text += &line;
+            text.push('\n');
+        }
+        text
+    }
+}
+
+fn row(report: &GroupReport) -> [String; 5] {
+    let leader = report.leader.map_or_else(|| "-".to_owned(), |leader| leader.to_string());
+    let slot_count: usize = report.slots.iter().map(ExactSizeIterator::len).sum();
+    let ranges: Vec<_> =
+        report.slots.iter().map(|slots| format!("{}-{}", slots.start, slots.end - 1)).collect();
+    [
+        report.group.0.to_string(),
+        leader,
+        report.keys.to_string(),
+        slot_count.to_string(),
+        ranges.join(" "),
+    ]
+}
+
+/// The `nodes`, each with its zone if it has one: `1(a),4(b)`.
+fn listed(nodes: &BTreeSet<PeerId>, overview: &Overview) -> String {
+    let named = |node: &PeerId| match overview.zones.get(node) {
+        Some(zone) => format!("{node}({zone})"),
+        None => node.to_string(),
+    };
+    nodes.iter().map(named).collect::<Vec<_>>().join(",")
+}
