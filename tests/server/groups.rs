@@ -17,13 +17,13 @@ use crate::processes::{Nodes, Start, oarlock, run, run_err, run_ok, wait_for};
 const KEYS: usize = 500;
 
 /// Sends the Redis command in `line`, whose arguments are separated by spaces.
-fn query<T: FromRedisValue>(redis: &mut Connection, line: &str) -> RedisResult<T> {
+pub(crate) fn query<T: FromRedisValue>(redis: &mut Connection, line: &str) -> RedisResult<T> {
     redis::Cmd::new().arg(line.split(' ').collect::<Vec<_>>()).query(redis)
 }
 
 /// Sends a Redis command that must succeed.
 #[track_caller]
-fn execute(redis: &mut Connection, line: &str) {
+pub(crate) fn execute(redis: &mut Connection, line: &str) {
     query::<()>(redis, line).unwrap();
 }
 
@@ -34,21 +34,21 @@ fn assert_refused(redis: &mut Connection, line: &str, reason: &str) {
 }
 
 /// Runs the subcommand in `line` against node `id`. It must succeed; returns its output.
-fn run_at(nodes: &Nodes, id: usize, line: &str) -> String {
+pub(crate) fn run_at(nodes: &Nodes, id: usize, line: &str) -> String {
     let addr = nodes.client_addr(id);
     run_ok(&line.split(' ').chain(["--addr", &addr]).collect::<Vec<_>>())
 }
 
 /// Runs the subcommand in `line` against node `id`. It must fail, and mention `reason`.
 #[track_caller]
-fn assert_fails_at(nodes: &Nodes, id: usize, line: &str, reason: &str) {
+pub(crate) fn assert_fails_at(nodes: &Nodes, id: usize, line: &str, reason: &str) {
     let addr = nodes.client_addr(id);
     let error = run_err(&line.split(' ').chain(["--addr", &addr]).collect::<Vec<_>>());
     assert!(error.contains(reason), "{line}: {error}");
 }
 
 /// Three nodes with one group, in which `key N` has the value N.
-fn filled_cluster() -> Nodes {
+pub(crate) fn filled_cluster() -> Nodes {
     let nodes = Nodes::start();
     let pairs: Vec<_> = (0..KEYS).map(|number| (format!("key {number}"), number)).collect();
     let () = nodes.redis(nodes.leader()).mset(&pairs).unwrap();
@@ -58,7 +58,7 @@ fn filled_cluster() -> Nodes {
 /// Waits until all groups serve, and checks that `GET`, `SCAN` and `KEYS` find each key of
 /// [`filled_cluster`] exactly once.
 #[track_caller]
-fn check_keys(redis: &mut Connection) {
+pub(crate) fn check_keys(redis: &mut Connection) {
     let mut gets = redis::pipe();
     for number in 0..KEYS {
         gets.get(format!("key {number}"));
@@ -109,7 +109,7 @@ fn fencing_number(nodes: &Nodes, id: usize) -> u64 {
 }
 
 /// Stops the clients of a test, even if the test panics.
-struct SetOnDrop<'a>(&'a AtomicBool);
+pub(crate) struct SetOnDrop<'a>(pub(crate) &'a AtomicBool);
 
 impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {
@@ -168,7 +168,7 @@ fn check_jobs(redis: &mut Connection, numbers: Range<usize>) {
 }
 
 /// Waits until `INFO` has `line`.
-fn wait_for_info(redis: &mut Connection, line: &str) {
+pub(crate) fn wait_for_info(redis: &mut Connection, line: &str) {
     let has_line = |info: String| info.lines().any(|found| found == line).then_some(());
     wait_for(line, || has_line(query(redis, "INFO").ok()?));
 }
@@ -234,6 +234,7 @@ fn the_rules_of_redis_cluster_apply_only_while_there_are_several_groups() {
     // There is database 0 only.
     assert_refused(in_database_3, "GET a", "database 0 only");
     assert_refused(redis, "MOVE a 1", "database 0 only");
+    assert_refused(redis, "SELECT 1", "database 0 only");
 
     // A command, a script and a transaction must each stay within one slot.
     assert_refused(redis, "MSET a 1 b 2", "{tag}");
@@ -250,6 +251,13 @@ fn the_rules_of_redis_cluster_apply_only_while_there_are_several_groups() {
     assert_eq!(query(redis, &format!("EVALSHA {hash} 1 b")), Ok(1));
     execute(redis, "FLUSHALL");
     assert_eq!(query(redis, "DBSIZE"), Ok(0));
+
+    // A script that `EVAL` has cached in one group follows its hash to another.
+    let seven = "bc70ae583496ef68242126e5f723b4224435af02";
+    assert_refused(redis, &format!("EVALSHA {seven} 1 b"), "No matching script");
+    execute(redis, "EVAL return(7) 1 a");
+    let transaction = redis::pipe().atomic().cmd("EVALSHA").arg(seven).arg(1).arg("b").query(redis);
+    assert_eq!(transaction, Ok((7,)));
 
     run_at(nodes, 1, "group remove 2");
     wait_for("a command may span slots again", || query::<()>(redis, "MSET a 1 b 2").ok());

@@ -22,6 +22,7 @@
 //! - `bench`: `oarlock bench`, on a cluster, and on a store that forgets.
 //! - `garbage`: arbitrary bytes on a node's ports.
 //! - `groups`: several groups, and slots that move between them.
+//! - `placement`: groups that are on some nodes only, and replicas that come and go.
 //! - `health`: `oarlock health`, the HTTP address, the console, the slow log, and the alert rules.
 //! - `levels`: a node holds the level back, and the cluster rises when it lets go.
 //! - `listeners`: clients that wait for a list or subscribe, while leaders die and slots move.
@@ -58,6 +59,7 @@ mod members;
 mod memory;
 mod migration;
 mod mistakes;
+mod placement;
 mod ports;
 mod processes;
 mod scripts;

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oarlock_kvserver::{Answer, Answers, Op, REQUEST_BYTES_MAX, Settings};
+use oarlock_kvserver::{Answer, Answers, Bytes, Op, REQUEST_BYTES_MAX, Settings};
 use oarlock_raft::PeerId;
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::{self, Wire};
@@ -47,6 +47,8 @@ pub(super) enum ShardCommand {
     /// First group only, from level 2 on: reports that the moves `kept` of configuration `num` are
     /// withdrawn, and that its other moves are done.
     SettleWithdrawn { num: u64, kept: Vec<Move> },
+    /// From level 2 on: asks for the source of the script with this hash.
+    Script(Bytes),
 }
 
 impl ShardCommand {
@@ -55,7 +57,7 @@ impl ShardCommand {
         match self {
             Self::Ops { ops, .. } => ops.iter().all(|(_, op)| op.is_read()),
             Self::Broadcast(op) => op.is_read(),
-            Self::Placement => true,
+            Self::Placement | Self::Script(_) => true,
             _ => false,
         }
     }
@@ -80,6 +82,8 @@ pub(super) enum ShardOutput {
     Failed(Error),
     /// The first group's answer to a command that has changed its settings to these.
     Configured { answer: Answer, settings: Settings },
+    /// The answer to `Script`.
+    Script(Option<Bytes>),
 }
 
 impl ShardOutput {

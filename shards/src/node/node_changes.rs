@@ -89,7 +89,7 @@ impl LocalGroups {
         Some(Ok(ChangeState::Committing(nodes.clone())))
     }
 
-    /// Fails unless most of the voters that stay answer this leader.
+    /// Fails unless most of the voters that stay answer this leader, and are sound.
     fn check_majority(
         &self,
         nodes: &Configuration,
@@ -100,8 +100,10 @@ impl LocalGroups {
         let census = self.census.lock();
         let now = std::time::Instant::now();
         let voters = staying.len();
-        let reachable =
-            staying.into_iter().filter(|node| census.report(*node, now).is_some()).count();
+        let reachable = staying
+            .into_iter()
+            .filter(|node| census.report(*node, now).is_some_and(|it| it.is_fit))
+            .count();
         match voters {
             0 => Err(ChangeError::NoVoters),
             _ if reachable > voters / 2 => Ok(()),

@@ -12,9 +12,10 @@
 
 pub(super) mod clerk_service;
 mod replies;
+mod scripts;
 mod store;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use oarlock_rpc::codec;
 use parking_lot::Mutex;
 
 use self::replies::merge;
+use self::scripts::{Hash, KnownScripts, Supply};
 use super::local_groups::{LocalGroups, UNKNOWN_RESULT};
 use super::messages::{ShardCommand, ShardOutput};
 use super::view::View;
@@ -51,6 +53,7 @@ pub(super) struct Router {
     pub(super) groups: Arc<LocalGroups>,
     /// Leads to the router thread, which starts every round of a request but the first.
     pub(super) next_rounds: Sender<NextRound>,
+    pub(super) scripts: Arc<KnownScripts>,
 }
 
 /// Which operations of a request belong together.
@@ -88,6 +91,8 @@ struct PendingRequest {
     /// Whether any write of the request may have taken effect.
     may_have_written: bool,
     misses: Misses,
+    /// The scripts that were looked for on behalf of this request.
+    sought: BTreeSet<(GroupId, Hash)>,
     done: Option<Done>,
 }
 
@@ -153,6 +158,7 @@ impl Router {
             error: None,
             may_have_written: false,
             misses: Misses::default(),
+            sought: BTreeSet::new(),
             done: Some(done),
         });
     }
@@ -181,7 +187,7 @@ impl Router {
     }
 
     /// Sends the next unanswered operations of `request`. Ends the request if there are none.
-    fn start_round(&self, request: PendingRequest) {
+    fn start_round(&self, mut request: PendingRequest) {
         let Some(first) = request.ops.iter().position(|op| op.answer.is_none()) else { return };
 
         let view = self.groups.view.get();
@@ -189,6 +195,11 @@ impl Router {
             Some(_) => request.calls_to_owners(&view),
             None => request.broadcast_calls(first, &view),
         };
+        let missing = &self.missing_scripts(&calls) - &request.sought;
+        if !missing.is_empty() {
+            request.sought.extend(&missing);
+            return self.supply(missing, request);
+        }
         let last = calls.iter().filter_map(|call| call.positions.last().copied()).max();
 
         let round = Arc::new(Round {
@@ -199,14 +210,45 @@ impl Router {
         for GroupCall { group, command, positions, batch } in calls {
             let round = Arc::clone(&round);
             let groups = Arc::clone(&self.groups);
-            let record = move |result| match result {
+            let scripts = Arc::clone(&self.scripts);
+            let record = move |result: Result<ShardOutput, _>| match result {
                 Ok(ShardOutput::Configured { answer, settings }) => {
                     let record = move |output| round.record(&positions, Ok(output));
                     groups.spread_settings(settings, answer, record);
                 }
-                other => round.record(&positions, other),
+                other => {
+                    scripts.check(group, other.as_ref().map_or(&[], ShardOutput::answers));
+                    round.record(&positions, other);
+                }
             };
             self.groups.call_shared(group, &command, batch, record);
+        }
+    }
+
+    /// The scripts that `calls` name by their hashes, and that their groups are not known to have.
+    fn missing_scripts(&self, calls: &[GroupCall]) -> BTreeSet<(GroupId, Hash)> {
+        let mut missing = BTreeSet::new();
+        for GroupCall { group, command, .. } in calls {
+            let ShardCommand::Ops { ops, .. } = command else { continue };
+            let hashes = ops.iter().filter_map(|(_, op)| scripts::called_by(op));
+            missing.extend(
+                hashes.filter(|it| !self.scripts.contains(*group, *it)).map(|it| (*group, it)),
+            );
+        }
+        // Level 1 has no way to ask a group for a script.
+        missing.retain(|_| self.groups.can_steer());
+        missing
+    }
+
+    /// Brings the `missing` scripts to their groups, in a round that answers no operation of `request`.
+    fn supply(&self, missing: BTreeSet<(GroupId, Hash)>, request: PendingRequest) {
+        let request = Mutex::new(Some(request));
+        let round =
+            Arc::new(Round { request, positions: 0..0, next_rounds: self.next_rounds.clone() });
+        for (group, hash) in missing {
+            let groups = Arc::clone(&self.groups);
+            let known = Arc::clone(&self.scripts);
+            Supply { groups, known, group, hash, _waiting: Arc::clone(&round) as _ }.begin();
         }
     }
 

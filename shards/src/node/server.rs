@@ -84,7 +84,11 @@ impl ShardedNode {
         let groups = Arc::new(LocalGroups::new(me, Host::new(placement), first, view));
 
         let (round_sender, next_rounds) = unbounded();
-        let router = Router { groups: Arc::clone(&groups), next_rounds: round_sender };
+        let router = Router {
+            groups: Arc::clone(&groups),
+            next_rounds: round_sender,
+            scripts: Arc::default(),
+        };
 
         let (reasons, failures) = bounded(1);
         let alarm = Arc::new(Alarm { reasons, is_lasting: false.into() });

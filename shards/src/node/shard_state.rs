@@ -139,6 +139,7 @@ impl NodeGroupState {
                 ShardOutput::Progress(MoveProgress::Done)
             }
             ShardCommand::Placement => self.placement(),
+            ShardCommand::Script(hash) => script_in(store, &hash),
             ShardCommand::AdoptSettings(settings) => {
                 store.adopt_settings(settings);
                 ShardOutput::Progress(MoveProgress::Done)
@@ -224,6 +225,10 @@ impl NodeGroupState {
     }
 }
 
+fn script_in(store: &KvMachine, hash: &[u8]) -> ShardOutput {
+    ShardOutput::Script(store.keyspace().script(hash).map(Into::into))
+}
+
 /// The request for a single operation.
 fn alone(op: Op, batch: Option<&Batch>) -> Vec<Op> {
     iter::once(op).chain(batch.cloned().map(Op::Batch)).collect()
@@ -304,6 +309,7 @@ impl ShardState for GroupShardState {
                 self.state.hide_foreign_keys(store, &op, &mut answer);
                 ShardOutput::Broadcast { owned: owned.clone(), answer }
             }
+            ShardCommand::Script(hash) => script_in(store, &hash),
             // The only other read is `Placement`.
             _ => self.state.placement(),
         };

@@ -223,11 +223,13 @@ impl<'a> Planner<'a> {
     ) -> Option<PeerId> {
         let is_useless = |&replica: &PeerId| {
             let node = replica.node();
-            let report = self.at.census.replica(group, replica, self.at.now);
+            // The directory of a node that has lost all may be merely unmounted. It counts again when it
+            // is back, so its replica is kept until another can be made.
+            let can_replace = self.at.is_fit(node) || !self.spare_hosts(lineup, members).is_empty();
             let cannot_copy = !self.hosts.contains(&node)
                 || self.at.is_silent_for(node, PATIENCE)
                 || (self.at.answers(node) && !self.at.is_fit(node));
-            report.is_some_and(|report| report.is_lost)
+            (self.is_lost(group, replica) && can_replace)
                 || members.is_retired(replica)
                 || (cannot_copy && !members.is_voter(replica))
         };
@@ -237,6 +239,10 @@ impl<'a> Planner<'a> {
         let useless = lineup.wanted.iter().copied().find(is_useless);
         let useless = useless.filter(|_| lineup.wanted.len() > 1);
         useless.or_else(|| members.members().into_iter().find(is_stray))
+    }
+
+    fn is_lost(&self, group: GroupId, replica: PeerId) -> bool {
+        self.at.census.replica(group, replica, self.at.now).is_some_and(|report| report.is_lost)
     }
 
     /// The nodes that stay, and that have nothing of a group.
@@ -297,21 +303,21 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// A silent node goes first, so that the others keep a majority.
+    /// A broken node goes first, so that the others keep a majority.
     fn first_to_go(&self, nodes: &BTreeSet<PeerId>) -> Option<PeerId> {
-        nodes.iter().copied().min_by_key(|node| self.at.answers(*node))
+        nodes.iter().copied().min_by_key(|node| self.at.is_fit(*node))
     }
 
-    /// Drops the replica on `node`, provided that most of the others answer.
+    /// Drops the replica on `node`, provided that most of the others answer and count.
     fn drop_from(&self, group: GroupId, lineup: &Lineup, node: PeerId) -> Need {
-        let others = lineup.nodes().into_iter().filter(|other| *other != node);
-        let (present, silent): (Vec<PeerId>, Vec<PeerId>) =
-            others.partition(|other| self.at.answers(*other));
-        match (lineup.replica_on(node), silent.first()) {
-            (Some(replica), _) if present.len() > silent.len() => {
+        let others = lineup.wanted.iter().copied().filter(|other| other.node() != node);
+        let (present, absent): (Vec<PeerId>, Vec<PeerId>) =
+            others.partition(|it| self.at.answers(it.node()) && !self.is_lost(group, *it));
+        match (lineup.replica_on(node), absent.first()) {
+            (Some(replica), _) if present.len() > absent.len() => {
                 steer(RosterStep::Drop(group, replica))
             }
-            (_, silent) => silent.map_or(Ok(None), |node| Err(Wait::Silent(group, *node))),
+            (_, absent) => absent.map_or(Ok(None), |it| Err(self.at.wait_for(group, it.node()))),
         }
     }
 

@@ -1,1 +1,223 @@
+//! The planner in a cluster whose groups do at once what the roster wants. The simulation has the rest.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use oarlock_raft::{Configuration, PeerId};
+
+use super::census::{Census, NodeReport, ReplicaReport};
+use super::plan::{Action, Plan, Wait};
+use super::planner::{PATIENCE, Situation};
+use super::roster::{Lineup, ON_ROSTER, RosterStep};
+use crate::config::GroupId;
+use crate::controller::cluster::{ClusterController, GroupChange};
+
+const REPLACE_AFTER: Duration = Duration::from_secs(60);
+
+struct World {
+    controller: ClusterController,
+    /// The nodes, with their zones.
+    nodes: BTreeMap<PeerId, Option<String>>,
+    silent: BTreeSet<PeerId>,
+    silent_for: Duration,
+    /// How many replicas were added to groups that were open.
+    copies: usize,
+}
+
+impl World {
+    /// A cluster with a node in each of `zones`, where `-` is no zone.
+    fn new(zones: &str, groups: u16, replicas: u8) -> Self {
+        let mut world = Self {
+            controller: ClusterController::new(),
+            nodes: BTreeMap::new(),
+            silent: BTreeSet::new(),
+            silent_for: Duration::ZERO,
+            copies: 0,
+        };
+        zones.chars().for_each(|zone| world.add_node(zone));
+        for change in [GroupChange::Replicas(Some(replicas)), GroupChange::Add(groups - 1)] {
+            let settled = world.begin(change);
+            world.come_to_rest();
+            world.controller.settle(settled + 1);
+        }
+        world.come_to_rest();
+        world.copies = 0;
+        world
+    }
+
+    fn add_node(&mut self, zone: char) {
+        let id = self.nodes.keys().last().map_or(1, |last| last.0 + 1);
+        self.nodes.insert(PeerId(id), (zone != '-').then(|| zone.to_string()));
+    }
+
+    fn begin(&mut self, change: GroupChange) -> u64 {
+        let settled = self.controller.placement.settled.num();
+        self.controller.begin_change(settled, change, &[ON_ROSTER.to_owned()], None).unwrap();
+        settled
+    }
+
+    fn report_of(&self, node: PeerId) -> NodeReport {
+        let roster = &self.controller.oversight.roster;
+        let mut replicas = BTreeMap::new();
+        for (&group, lineup) in &roster.groups {
+            let Some(id) = lineup.replica_on(node) else { continue };
+            let leads =
+                lineup.wanted.iter().find(|it| !self.silent.contains(&it.node())) == Some(&id);
+            let members = Configuration::of_voters(lineup.wanted.clone());
+            let report =
+                ReplicaReport { id, leads, members, is_settled: leads, ..Default::default() };
+            replicas.insert(group, report);
+        }
+        let zone = self.nodes[&node].clone();
+        NodeReport { process: 1, zone, is_fit: true, roster_version: roster.version, replicas }
+    }
+
+    fn look<T>(&self, judge: impl FnOnce(Situation<'_>) -> T) -> T {
+        let nodes = &Configuration::of_voters(self.nodes.keys().copied());
+        let before = Instant::now();
+        let now = before + self.silent_for;
+        let census = &mut Census::default();
+        census.expect(nodes, before);
+        for &node in self.nodes.keys() {
+            census.hear(node, Some(self.report_of(node)), before);
+            census.hear(node, (!self.silent.contains(&node)).then(|| self.report_of(node)), now);
+        }
+        let controller = &self.controller;
+        judge(Situation { controller, nodes, census, replace_after: REPLACE_AFTER, now })
+    }
+
+    /// Takes all steps that are due, and returns the last plan.
+    fn come_to_rest(&mut self) -> Plan {
+        for _ in 0..1000 {
+            let plan = self.look(|situation| situation.plan());
+            match plan.action.clone() {
+                Some(Action::Steer(step)) => self.steer(step),
+                Some(Action::Release(node)) => _ = self.nodes.remove(&node),
+                Some(Action::Withdraw(_)) | None => return plan,
+            }
+        }
+        panic!("the planner does not come to rest");
+    }
+
+    fn steer(&mut self, step: RosterStep) {
+        self.copies += usize::from(matches!(step, RosterStep::Add(..)));
+        self.controller.steer(self.controller.oversight.roster.version, step).unwrap();
+    }
+
+    fn nodes_of_groups(&self) -> Vec<BTreeSet<PeerId>> {
+        self.controller.oversight.roster.groups.values().map(Lineup::nodes).collect()
+    }
+
+    /// How often each node is among `nodes`.
+    fn tally(&self, nodes: &[PeerId]) -> Vec<usize> {
+        self.nodes.keys().map(|node| nodes.iter().filter(|it| *it == node).count()).collect()
+    }
+
+    fn loads(&self) -> Vec<usize> {
+        self.tally(&self.nodes_of_groups().into_iter().flatten().collect::<Vec<_>>())
+    }
+
+    fn leads(&self) -> Vec<usize> {
+        let leaders = self.look(|situation| situation.preferred_leaders(PeerId(1)));
+        self.tally(&leaders.into_values().collect::<Vec<_>>())
+    }
+}
+
+fn spread(counts: &[usize]) -> usize {
+    counts.iter().max().unwrap() - counts.iter().min().unwrap()
+}
+
+#[test]
+fn replicas_and_leaders_are_even_within_one_as_nodes_join_and_leave() {
+    for groups in [1, 2, 5, 6, 7, 16] {
+        let mut world = World::new("---", groups, 3);
+        for node in (4..=9).chain((4..=9).rev()).map(PeerId) {
+            if world.nodes.contains_key(&node) {
+                world.steer(RosterStep::Drain([node].into()));
+            } else {
+                world.add_node('-');
+            }
+            assert_eq!(world.come_to_rest(), Plan::default());
+
+            let case = format!("{groups} groups on {:?}", world.nodes_of_groups());
+            assert!(world.nodes_of_groups().iter().all(|nodes| nodes.len() == 3), "{case}");
+            assert!(spread(&world.loads()) <= 1 && spread(&world.leads()) <= 1, "{case}");
+        }
+        assert_eq!(world.nodes.len(), 3);
+    }
+}
+
+#[test]
+fn three_new_nodes_cost_no_more_copies_than_they_get_replicas() {
+    let mut world = World::new("---", 6, 3);
+    (0..3).for_each(|_| world.add_node('-'));
+    world.come_to_rest();
+    assert_eq!((world.loads(), world.leads(), world.copies), (vec![3; 6], vec![1; 6], 9));
+}
+
+#[test]
+fn no_two_replicas_share_a_zone_once_there_are_enough_zones_even_if_nodes_are_uneven_then() {
+    let mut world = World::new("aabb", 6, 3);
+    world.add_node('c');
+    world.come_to_rest();
+    for nodes in world.nodes_of_groups() {
+        let zones: BTreeSet<_> = nodes.iter().map(|node| &world.nodes[node]).collect();
+        assert_eq!(zones.len(), 3, "{nodes:?}");
+    }
+    assert_eq!(world.loads(), [3, 3, 3, 3, 6]);
+}
+
+#[test]
+fn a_silent_node_loses_its_replicas_after_the_stated_time_and_only_to_a_spare_node() {
+    let mut world = World::new("---", 4, 3);
+    world.silent.insert(PeerId(2));
+    world.silent_for = REPLACE_AFTER;
+    assert_eq!(world.come_to_rest().waits[0], Wait::Silent(GroupId(2), PeerId(2)));
+    assert_eq!(world.loads(), [4, 4, 4]);
+
+    world.add_node('-');
+    world.silent_for = REPLACE_AFTER / 2;
+    world.come_to_rest();
+    assert_eq!(world.loads(), [4, 4, 4, 0]);
+
+    world.silent_for = REPLACE_AFTER;
+    world.come_to_rest();
+    assert_eq!(world.loads(), [4, 0, 4, 4]);
+
+    // It returns with ids that its groups have not retired.
+    world.silent.clear();
+    world.come_to_rest();
+    assert_eq!(world.loads(), [3, 3, 3, 3]);
+    let lineups = world.controller.oversight.roster.groups.values();
+    assert!(lineups.filter_map(|it| it.replica_on(PeerId(2))).all(|id| id.generation() == 1));
+}
+
+#[test]
+fn a_new_group_waits_for_a_silent_node_and_is_then_withdrawn() {
+    let mut world = World::new("---", 2, 3);
+    world.silent.insert(PeerId(3));
+    let settled = world.begin(GroupChange::Add(1));
+    assert_eq!(world.come_to_rest().waits, [Wait::Silent(GroupId(4), PeerId(3))]);
+
+    world.silent_for = PATIENCE;
+    assert_eq!(world.come_to_rest().action, Some(Action::Withdraw(PeerId(3))));
+    world.controller.withdraw(settled, "a test".to_owned()).unwrap();
+    let moves = world.controller.placement.moves();
+    assert_eq!(world.controller.placement.to_discard(&moves), []);
+
+    world.controller.settle_withdrawn(settled + 1, &moves);
+    assert!(world.controller.placement.next.is_none() && world.controller.has_left(GroupId(4)));
+}
+
+#[test]
+fn a_node_is_not_drained_while_its_groups_need_it_for_a_majority() {
+    let mut world = World::new("---", 2, 3);
+    world.silent.insert(PeerId(3));
+    world.steer(RosterStep::Drain([PeerId(2)].into()));
+    assert!(world.come_to_rest().waits.contains(&Wait::Drain(PeerId(2))));
+    assert_eq!(world.loads(), [2, 2, 2]);
+
+    world.begin(GroupChange::Cancel);
+    world.silent.clear();
+    assert_eq!((world.come_to_rest(), world.loads()), (Plan::default(), vec![2, 2, 2]));
+}

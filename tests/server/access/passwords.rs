@@ -25,7 +25,7 @@ fn every_tool_gives_the_password_and_ends_at_once_if_it_is_wrong() {
         "put k v",
         "get k",
         "append k w",
-        "group list",
+        "group move 0 1",
         "lock name -- true",
         "backup copy",
         "bench --clients 2 --keys 5 --seconds 0.05 --warmup 0",
@@ -35,7 +35,7 @@ fn every_tool_gives_the_password_and_ends_at_once_if_it_is_wrong() {
         assert_done(&tool(line).output().unwrap());
     }
 
-    for line in ["health", "status", "member list"] {
+    for line in ["health", "status", "member list", "group list"] {
         let mut wrong = tool(line);
         let mut missing = tool(line);
         for command in

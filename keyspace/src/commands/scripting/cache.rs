@@ -23,14 +23,16 @@ pub(super) enum Origin {
     Load = 1,
 }
 
-/// The source of the script with this hash, in any case of letters.
-pub(super) fn get<'a>(data: &'a Database<'_>, hash: &[u8]) -> Option<&'a [u8]> {
-    let mut hash: [u8; HASH_DIGITS] = hash.try_into().ok()?;
-    hash.make_ascii_lowercase();
+impl Keyspace {
+    /// The source of the cached script with this hash, in any case of letters.
+    pub fn script(&self, hash: &[u8]) -> Option<&[u8]> {
+        let mut hash: [u8; HASH_DIGITS] = hash.try_into().ok()?;
+        hash.make_ascii_lowercase();
 
-    let value = data.keyspace().get(&Key::new(SCRIPTS, &hash, None))?;
-    let (_origin, source) = value.bytes.split_first()?;
-    Some(source)
+        let value = self.get(&Key::new(SCRIPTS, &hash, None))?;
+        let (_origin, source) = value.bytes.split_first()?;
+        Some(source)
+    }
 }
 
 /// Caches a script. If it is cached already, only `SCRIPT LOAD` after `EVAL` changes anything.

@@ -143,7 +143,7 @@ pub(crate) fn declares_growth(data: &Database<'_>, command: &DataCommand, script
 
     let source = match command.name {
         "eval" => script,
-        "evalsha" => cache::get(data, script).unwrap_or_default(),
+        "evalsha" => data.keyspace().script(script).unwrap_or_default(),
         _ => return false,
     };
     let beginning = source.get(..SEARCHED_BYTES_MAX).unwrap_or(source);
@@ -182,7 +182,7 @@ fn script_load(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
 /// `SCRIPT EXISTS sha1 [sha1 …]`
 fn script_exists(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
-    let is_cached = |hash: &Bytes| Reply::integer(cache::get(&context.data, hash).is_some());
+    let is_cached = |hash: &Bytes| Reply::integer(context.data.keyspace().script(hash).is_some());
     Ok(Reply::Array(args.rest().iter().map(is_cached).collect()))
 }
 

@@ -30,7 +30,7 @@ pub(super) fn from_source(
     let source = args.take()?;
     let mut input = parse_input(context, args)?;
     let script = compile(context, source)?;
-    input.is_cached = cache::get(&context.data, script.hash().as_bytes()).is_some();
+    input.is_cached = context.data.keyspace().script(script.hash().as_bytes()).is_some();
     if access == Access::ReadWrite {
         cache::insert(&mut context.data, script.hash(), source, Origin::Eval);
     }
@@ -46,7 +46,7 @@ pub(super) fn from_hash(
     let hash = args.take()?;
     let mut input = parse_input(context, args)?;
     input.is_cached = true;
-    let Some(source) = cache::get(&context.data, hash) else {
+    let Some(source) = context.data.keyspace().script(hash) else {
         return Err(CommandError::with_code("NOSCRIPT", "No matching script. Please use EVAL."));
     };
     if lacks_steps_to_compile(context, source, true) {

@@ -114,7 +114,11 @@ fn echo(_: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
 /// `SELECT db`
 fn select(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    context.state.db = args.take_database()?;
+    let db = args.take_database()?;
+    if db != 0 && context.front.store.slot_leaders().is_some() {
+        return Err(CommandError::new(oarlock_keyspace::OpError::NeedsOneGroup.to_string()));
+    }
+    context.state.db = db;
     Ok(Reply::ok())
 }
 

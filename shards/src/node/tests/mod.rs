@@ -2,6 +2,7 @@
 
 mod collections;
 mod level_one;
+mod withdrawals;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

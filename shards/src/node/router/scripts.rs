@@ -1,0 +1,100 @@
+//! Brings a script to a group before the group gets an `EVALSHA` for it.
+//!
+//! `EVAL` caches a script only in the group of its keys, and a new group has none. But a client that has
+//! sent a script once counts on it, and within a transaction it cannot recover from `NOSCRIPT`.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use oarlock_kvserver::resp::Protocol;
+use oarlock_kvserver::{Answer, Bytes, Op};
+use parking_lot::Mutex;
+
+use crate::config::GroupId;
+use crate::node::local_groups::LocalGroups;
+use crate::node::messages::{ShardCommand, ShardOutput};
+
+/// With this many known scripts the router forgets them all.
+const KNOWN_MAX: usize = 64 << 10;
+
+/// The SHA-1 of a script, in small hexadecimal digits.
+pub(super) type Hash = [u8; 40];
+
+/// The script that `op` calls by its hash.
+pub(super) fn called_by(op: &Op) -> Option<Hash> {
+    let [name, hash, ..] = op.words()? else { return None };
+    let is_call = name.eq_ignore_ascii_case(b"evalsha") || name.eq_ignore_ascii_case(b"evalsha_ro");
+    let mut hash = Hash::try_from(&**hash).ok().filter(|_| is_call)?;
+    hash.make_ascii_lowercase();
+    Some(hash)
+}
+
+/// The scripts that each group was found to have.
+#[derive(Default)]
+pub(in crate::node) struct KnownScripts(Mutex<HashSet<(GroupId, Hash)>>);
+
+impl KnownScripts {
+    pub(super) fn contains(&self, group: GroupId, hash: Hash) -> bool {
+        self.0.lock().contains(&(group, hash))
+    }
+
+    /// Forgets the scripts of `group` if one of its `answers` says that it has lost one.
+    pub(super) fn check(&self, group: GroupId, answers: &[Answer]) {
+        if answers.iter().any(|it| matches!(it, Answer::Reply(it) if it.starts_with(b"-NOSCRIPT")))
+        {
+            self.0.lock().retain(|(known, _)| *known != group);
+        }
+    }
+
+    fn insert(&self, group: GroupId, hash: Hash) {
+        let mut known = self.0.lock();
+        if known.len() >= KNOWN_MAX {
+            known.clear();
+        }
+        known.insert((group, hash));
+    }
+}
+
+/// The search for one script. It ends by being dropped, whether or not the script was found.
+pub(super) struct Supply {
+    pub(super) groups: Arc<LocalGroups>,
+    pub(super) known: Arc<KnownScripts>,
+    /// The group that needs the script.
+    pub(super) group: GroupId,
+    pub(super) hash: Hash,
+    /// What waits for the end.
+    pub(super) _waiting: Arc<dyn Send + Sync>,
+}
+
+impl Supply {
+    /// Asks the group itself first, and then the others that have a leader.
+    pub(super) fn begin(self) {
+        let mut sources = self.groups.view.get().open_groups();
+        sources.retain(|it| *it != self.group && self.groups.leader(*it).is_some());
+        sources.push(self.group);
+        self.ask_last_of(sources);
+    }
+
+    fn ask_last_of(self, mut sources: Vec<GroupId>) {
+        let Some(source) = sources.pop() else { return };
+        let command = ShardCommand::Script(self.hash[..].into());
+        Arc::clone(&self.groups).call(source, &command, move |result| match result {
+            Ok(ShardOutput::Script(Some(_))) if source == self.group => {
+                self.known.insert(self.group, self.hash);
+            }
+            Ok(ShardOutput::Script(Some(script))) => self.load(script),
+            Err(_) if source == self.group => {}
+            _ => self.ask_last_of(sources),
+        });
+    }
+
+    fn load(self, script: Bytes) {
+        let words = vec!["SCRIPT".into(), "LOAD".into(), script];
+        let load = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
+        Arc::clone(&self.groups).call(self.group, &ShardCommand::Broadcast(load), move |result| {
+            if result.is_ok() {
+                self.known.insert(self.group, self.hash);
+            }
+        });
+    }
+}

@@ -1,0 +1,148 @@
+//! Groups whose replicas are on some of the nodes, and come and go.
+
+use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use redis::{Commands as _, Connection, FromRedisValue as _};
+
+use crate::groups::{SetOnDrop, assert_fails_at, check_keys, filled_cluster, query, run_at};
+use crate::processes::{Nodes, oarlock, wait_for};
+
+/// The nodes among the first `count` that have a directory of `group`.
+fn holders(nodes: &Nodes, count: usize, group: u64) -> Vec<usize> {
+    (1..=count).filter(|id| nodes.dir_of(*id).join(format!("group-{group}")).exists()).collect()
+}
+
+fn wait_for_holders(nodes: &Nodes, count: usize, group: u64, expected: &[usize]) {
+    let what = format!("group {group} is on {expected:?}");
+    wait_for(&what, || (holders(nodes, count, group) == expected).then_some(()));
+}
+
+/// Until `done`, pushes and publishes one number after the other in a transaction, and checks that a
+/// blocked client and a subscriber at the same node get each. Returns how many there were.
+fn pass_numbers(nodes: &Nodes, id: usize, done: &AtomicBool) -> usize {
+    let name = format!("numbers {id}");
+    let [mut producer, mut worker, mut subscriber] = [id; 3].map(|id| nodes.redis(id));
+    let mut subscriber = subscriber.as_pubsub();
+    subscriber.subscribe(&name).unwrap();
+    subscriber.set_read_timeout(Some(crate::processes::PATIENCE)).unwrap();
+
+    let pop = redis::cmd("BLPOP").arg(&name).arg(30).get_packed_command();
+    let mut pass = |number: usize| {
+        worker.send_packed_command(&pop).unwrap();
+        // The worker is asleep once a later read has been answered, more often than not.
+        assert_eq!(producer.llen(&name), Ok(0));
+        let mut transaction = redis::pipe();
+        transaction
+            .atomic()
+            .rpush(&name, number)
+            .publish(&name, number)
+            .exec(&mut producer)
+            .unwrap();
+
+        let popped = <(String, usize)>::from_redis_value(worker.recv_response().unwrap());
+        assert_eq!(popped.unwrap().1, number, "node {id}");
+        assert_eq!(subscriber.get_message().unwrap().get_payload(), Ok(number), "node {id}");
+    };
+    (0..usize::MAX).take_while(|_| !done.load(Ordering::SeqCst)).map(&mut pass).count()
+}
+
+#[test]
+fn clients_at_every_node_notice_nothing_while_replicas_come_and_go() {
+    let mut nodes = filled_cluster();
+    let table = run_at(&nodes, 2, "group replicas 1");
+    assert!(table.contains("16384  1      0-16383"), "{table}");
+    assert_eq!(holders(&nodes, 3, 2), [1]);
+    let new = nodes.start_joining();
+
+    let nodes = &nodes;
+    let done = &AtomicBool::new(false);
+    thread::scope(|scope| {
+        let stop_clients = SetOnDrop(done);
+        let clients = [2, 3].map(|id| scope.spawn(move || pass_numbers(nodes, id, done)));
+
+        run_at(nodes, 3, "group replicas all");
+        assert_eq!(holders(nodes, 3, 2), [1, 2, 3]);
+        run_at(nodes, 3, "group replicas 1");
+        wait_for_holders(nodes, 3, 2, &[1]);
+
+        // The nodes 2 and 3 get second replicas of the group, and the only old one is drained.
+        run_at(nodes, 2, &format!("member add {}", nodes.member(new)));
+        run_at(nodes, 2, "member remove 1");
+        run_at(nodes, 2, "group replicas 2");
+        assert_eq!(holders(nodes, 4, 2).last(), Some(&3));
+
+        drop(stop_clients);
+        for client in clients {
+            assert!(client.join().unwrap() > 10);
+        }
+    });
+
+    let redis = &mut nodes.redis(new);
+    check_keys(redis);
+    assert_eq!(query(redis, "EVAL return(redis.call('incr',KEYS[1])) 1 n"), Ok(1));
+    assert_eq!(run_at(nodes, new, "get n").trim(), "1");
+}
+
+fn is_at_rest(nodes: &Nodes, id: usize) -> bool {
+    run_at(nodes, id, "group list")
+        .lines()
+        .all(|line| line.starts_with(char::is_numeric) || line.contains("which"))
+}
+
+fn wait_until_served(redis: &mut Connection) {
+    wait_for("group 2 serves", || query::<()>(redis, "SET a 1").ok());
+}
+
+#[test]
+fn a_lost_replica_is_made_anew_and_a_change_that_cannot_end_is_refused_or_withdrawn() {
+    let mut nodes = filled_cluster();
+    run_at(&nodes, 1, "group add");
+
+    nodes.terminate(3);
+    assert_fails_at(&nodes, 1, "group add", "node 3 does not answer");
+    assert_fails_at(&nodes, 1, "group cancel", "no change is under way");
+
+    // A damaged replica stops its node, as a damaged first group does.
+    let folder = nodes.dir_of(3).join("group-2");
+    let files = fs::read_dir(&folder).unwrap().flatten();
+    files.for_each(|file| fs::write(file.path(), [0xff; 4096]).unwrap());
+    nodes.start_node(3);
+    assert_eq!(wait_for("node 3 stops", || nodes.ended(3)).code(), Some(3));
+    assert!(nodes.last_words(3).contains("group 2: "));
+
+    // The group then does without another node, so the new replica votes.
+    fs::remove_dir_all(&folder).unwrap();
+    nodes.start_node(3);
+    let logs =
+        |nodes: &Nodes| [1, 2, 3].map(|id| fs::read_to_string(nodes.log_of(id)).unwrap()).concat();
+    wait_for("a new replica", || {
+        logs(&nodes).contains("group 2 gets a replica on node 3").then_some(())
+    });
+    wait_for("the copy ends", || (1..=3).all(|id| is_at_rest(&nodes, id)).then_some(()));
+    nodes.terminate(2);
+    wait_until_served(&mut nodes.redis(1));
+
+    // A file is in the way of the next group's directory.
+    nodes.start_node(2);
+    fs::write(nodes.dir_of(2).join("group-3"), "").unwrap();
+    wait_until_served(&mut nodes.redis(2));
+    wait_for("node 1 reaches node 2", || {
+        nodes.status(1)?["members"][1]["status"].as_object().map(drop)
+    });
+    let mut adding = oarlock(["group", "add", "--addr", &nodes.client_addr(1)]);
+    thread::scope(|scope| {
+        let added = scope.spawn(|| adding.output().unwrap());
+        let list = || run_at(&nodes, 3, "group list");
+        wait_for("the list says why", || list().contains("group 3 waits for node 2").then_some(()));
+        let table = run_at(&nodes, 3, "group cancel");
+        assert_eq!(table.lines().count(), 3, "{table}");
+
+        let added = added.join().unwrap();
+        assert!(
+            !added.status.success() && String::from_utf8_lossy(&added.stderr).contains("withdrawn")
+        );
+    });
+    check_keys(&mut nodes.redis(2));
+}
