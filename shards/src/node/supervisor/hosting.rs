@@ -44,6 +44,18 @@ enum StartError {
     Open(#[from] OpenError),
 }
 
+impl StartError {
+    /// Whether the next start would fail in the same way.
+    fn is_lasting(&self) -> bool {
+        match self {
+            Self::Storage(it) => {
+                matches!(it, StorageError::Damaged { .. } | StorageError::Foreign { .. })
+            }
+            Self::Open(it) => !matches!(it, OpenError::Thread(_)),
+        }
+    }
+}
+
 /// The way by which the node learns that it has to stop.
 pub(in crate::node) struct Alarm {
     pub(in crate::node) reasons: Sender<String>,
@@ -102,28 +114,18 @@ impl Hosting {
     /// Starts the replicas that have a log. Their groups may need them before the first group has a
     /// leader.
     pub(super) fn start_stored_replicas(&mut self) {
-        for (group, dir) in group_dirs(&self.workshop.dir) {
-            match self.start_stored(group) {
-                Ok(()) => {}
-                Err(error) => {
-                    let is_lasting = matches!(
-                        error,
-                        StartError::Storage(
-                            StorageError::Damaged { .. } | StorageError::Foreign { .. }
-                        )
-                    ) || matches!(&error, StartError::Open(it) if !matches!(it, OpenError::Thread(_)));
-                    self.alarm.is_lasting.fetch_or(is_lasting, Ordering::SeqCst);
+        for (group, dir) in group_dirs(&self.workshop.dir).into_iter().filter(|(_, it)| it.is_dir())
+        {
+            let Err(error) = self.start_stored(group) else { continue };
+            self.alarm.is_lasting.fetch_or(error.is_lasting(), Ordering::SeqCst);
 
-                    let cure = format!(
-                        "\nOnly this replica is affected. While most others of {group} run, move {} away \
-                         and start the node again: the replica is then made anew",
-                        dir.display()
-                    );
-                    let is_damaged =
-                        matches!(error, StartError::Storage(StorageError::Damaged { .. }));
-                    self.fail(format!("{group}: {error}{}", if is_damaged { &cure } else { "" }));
-                }
-            }
+            let cure = format!(
+                "\nOnly this replica is affected. While most others of {group} run, move {} away and \
+                 start the node again: the replica is then made anew",
+                dir.display()
+            );
+            let is_damaged = matches!(error, StartError::Storage(StorageError::Damaged { .. }));
+            self.fail(format!("{group}: {error}{}", if is_damaged { &cure } else { "" }));
         }
     }
 
@@ -273,8 +275,8 @@ impl Hosting {
         self.groups.view.wake_watchers();
 
         let dir = group_dir(&self.workshop.dir, group);
-        match remove_group_dir(&self.workshop.dir, &dir) {
-            Err(error) if dir.exists() => {
+        match dir.is_dir().then(|| remove_group_dir(&self.workshop.dir, &dir)) {
+            Some(Err(error)) if dir.exists() => {
                 log::warn!(target: "MOVE", "cannot remove {}: {error}", dir.display());
                 self.dormant.insert(group, id);
                 self.failed_at.insert(group, Instant::now());
