@@ -1,4 +1,4 @@
-//! Copies all groups of a node into a directory, and checks the result.
+//! Copies all groups of a cluster into a directory, and checks the result.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,8 +24,8 @@ pub(crate) struct Copied {
 /// copies. The backup fails in that case.
 pub(crate) fn copy(source: &Source<'_>, incomplete: &Incomplete) -> anyhow::Result<Copied> {
     rehearse(incomplete)?;
-    if let Some(number) = incomplete.pinned() {
-        source.release(number);
+    if let Some(pin) = incomplete.pinned() {
+        source.release(pin);
     }
 
     let dir = incomplete.join("data");

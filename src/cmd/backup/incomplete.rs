@@ -10,9 +10,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 
+use super::message::Pin;
+
 pub(super) const SUFFIX: &str = ".incomplete";
 
-/// The locked file. It holds the number under which the node has pinned its state.
+/// The locked file. It holds the number under which a node has pinned its state, and then that node's
+/// id if it is a donor, or else 0.
 const LOCK: &str = "oarlock-backup.lock";
 
 /// Dropping this value removes the directory.
@@ -64,14 +67,19 @@ impl Incomplete {
         self.path.join(name)
     }
 
-    /// The number of the state that a killed maker has left pinned at its node.
-    pub(super) fn pinned(&self) -> Option<u64> {
-        let mut bytes = [0; size_of::<u64>()];
-        self.lock.read_exact_at(&mut bytes, 0).ok().map(|()| u64::from_le_bytes(bytes))
+    /// The state that a killed maker has left pinned at a node.
+    pub(super) fn pinned(&self) -> Option<Pin> {
+        let word_at = |offset| {
+            let mut bytes = [0; size_of::<u64>()];
+            self.lock.read_exact_at(&mut bytes, offset).ok().map(|()| u64::from_le_bytes(bytes))
+        };
+        let donor = word_at(size_of::<u64>() as u64).filter(|&donor| donor != 0);
+        Some(Pin { number: word_at(0)?, donor })
     }
 
-    pub(super) fn note_pinned(&self, number: u64) -> io::Result<()> {
-        self.lock.write_all_at(&number.to_le_bytes(), 0)
+    pub(super) fn note_pinned(&self, pin: Pin) -> io::Result<()> {
+        let words = [pin.number, pin.donor.unwrap_or(0)].map(u64::to_le_bytes);
+        self.lock.write_all_at(words.as_flattened(), 0)
     }
 
     /// Renames `built`, which is durable, to the destination.

@@ -15,6 +15,60 @@ pub(crate) const BEGIN_GROUP: Method = Method::urgent("Node.BackupGroup");
 /// Fetches one piece of a backup. The same piece may be fetched again.
 pub(crate) const PIECE: Method = Method::bulk("Node.BackupPiece");
 
+/// Passes a call on to another node, which has a group that this node lacks. The reply is that node's.
+pub(crate) const RELAY: Method = Method::bulk("Node.BackupRelay");
+
+/// A call for the node `donor`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Relay {
+    pub(crate) donor: u64,
+    pub(crate) call: DonorCall,
+}
+
+/// The calls that can be relayed.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum DonorCall {
+    Begin(BeginGroup),
+    Piece(PieceRequest),
+}
+
+impl DonorCall {
+    /// The method and the arguments by which the donor is called.
+    pub(super) fn encode(&self) -> (Method, Vec<u8>) {
+        match self {
+            Self::Begin(begin) => (BEGIN_GROUP, encode(begin)),
+            Self::Piece(request) => (PIECE, encode(request)),
+        }
+    }
+
+    /// Like [`encode`](Self::encode), for the node that relays the call if there is a `donor`.
+    pub(super) fn encode_for(self, donor: Option<u64>) -> (Method, Vec<u8>) {
+        match donor {
+            Some(donor) => (RELAY, encode(&Relay { donor, call: self })),
+            None => self.encode(),
+        }
+    }
+}
+
+pub(super) fn encode(question: &impl Wire) -> Vec<u8> {
+    codec::encode(question).expect("a few numbers fit")
+}
+
+/// A state that a node has pinned for a backup.
+#[derive(Clone, Copy)]
+pub(super) struct Pin {
+    /// That node, unless it is the one that is asked.
+    pub(super) donor: Option<u64>,
+    pub(super) number: u64,
+}
+
+impl Pin {
+    /// The call for the piece at `position`.
+    pub(super) fn call_for(self, position: Position) -> (Method, Vec<u8>) {
+        DonorCall::Piece(PieceRequest { number: self.number, position }).encode_for(self.donor)
+    }
+}
+
 /// The backup must contain all entries up to the index `at_least`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Begin {
@@ -87,6 +141,7 @@ pub(crate) enum Piece {
     Refused(String),
 }
 
+impl Wire for Relay {}
 impl Wire for Begin {}
 impl Wire for BeginGroup {}
 impl Wire for BeginReply {}

@@ -6,6 +6,7 @@
 
 mod attempt;
 mod copy;
+mod coverage;
 pub(crate) mod disk_error;
 pub(crate) mod groups;
 mod incomplete;
@@ -15,8 +16,8 @@ mod serving;
 mod source;
 
 pub(crate) use attempt::Attempt;
-pub(crate) use message::{BEGIN, BEGIN_GROUP, Begin, BeginGroup, PIECE};
-pub(crate) use serving::Backups;
+pub(crate) use message::{BEGIN, BEGIN_GROUP, Begin, BeginGroup, PIECE, RELAY, Relay};
+pub(crate) use serving::{Backups, relay};
 pub(crate) use source::NO_NODE;
 
 use std::path::{Path, PathBuf};
@@ -48,8 +49,8 @@ pub(crate) struct Args {
 // The node that is copied.
 #[derive(clap::Args)]
 pub(crate) struct NodeArgs {
-    /// The client address of the node to copy, preferably a follower. It keeps serving clients. Of
-    /// several, the first that answers is copied.
+    /// The client address of the node to copy, preferably a follower. It keeps serving clients, and
+    /// fetches the groups that it lacks from other nodes. Of several, the first that answers is copied.
     #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001")]
     addr: AnyNode,
     /// Give up if the copy takes longer than this [default: 1h].
@@ -71,7 +72,7 @@ impl NodeArgs {
             let (end, cluster) = source::connect(addr, &connector)?;
             let end = Arc::clone(attempt.node.get_or_init(|| end));
             let source = Source::new(end, self.timeout.unwrap_or(TIME_LIMIT), &tell);
-            source.report_wait(&cluster);
+            source.report_wait(&cluster, None);
             let copied = copy::copy(&source, &attempt.incomplete)?;
             tell("reading the copy again");
             copy::verify(&copied.dir).map(|()| copied)

@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
-use oarlock_raft::CommittedState;
+use oarlock_raft::{CommittedState, PeerId};
 use oarlock_rpc::ReplySlot;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_shards::GroupId;
@@ -17,7 +17,7 @@ use oarlock_shards::node::{FIRST, ShardedNode};
 use oarlock_storage::Entry;
 use parking_lot::Mutex;
 
-use super::message::{BeginReply, Contents, Piece, PieceRequest, Position, SnapshotHead};
+use super::message::{BeginReply, Contents, Piece, PieceRequest, Position, Relay, SnapshotHead};
 
 /// The size of a piece. A piece of the log is larger if a single entry is.
 const PIECE_BYTES: usize = 1 << 20;
@@ -68,8 +68,11 @@ impl Backups {
         let Some(member) = node.member_of(group.unwrap_or(FIRST)) else {
             return Some(BeginReply::Behind);
         };
-        let Some(committed) = member.replicated().raft().committed_state(at_least).ok()? else {
-            return Some(BeginReply::Behind);
+        let committed = match member.replicated().raft().committed_state(at_least) {
+            Ok(Some(committed)) => committed,
+            Err(_) if group.is_none_or(|group| group == FIRST) => return None,
+            // A replica that its group has removed has stopped, too.
+            _ => return Some(BeginReply::Behind),
         };
         if group.is_none() && node.has_other_groups() {
             return Some(BeginReply::SeveralGroups);
@@ -108,6 +111,14 @@ impl Backups {
             let why = "the node was started again meanwhile, or was not asked for a minute";
             answer(reply, &Piece::Refused(why.to_owned()));
         }
+    }
+}
+
+/// Passes a call on to its donor. This node keeps nothing of it.
+pub(crate) fn relay(node: &ShardedNode, Relay { donor, call }: &Relay, reply: ReplySlot) {
+    if let Some(end) = node.first().replicated().raft().end_to(PeerId(*donor)) {
+        let (method, args) = call.encode();
+        end.start(method, args, reply);
     }
 }
 

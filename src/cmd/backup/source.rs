@@ -1,31 +1,32 @@
 //! The maker's side of a backup: fetches one group's snapshot and log from a node, and writes
-//! them into a directory.
+//! them into a directory. If the node lacks the group, it relays the calls to a *donor* that has it.
 
 use std::cell::RefCell;
+use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use oarlock::storage::inspect::Copy;
 use oarlock::storage::{Identity, SnapshotMeta};
-use oarlock_kvserver::MemberRole;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::tcp::{self, TcpEnd};
-use oarlock_rpc::{Denial, End, Method};
+use oarlock_rpc::{End, Method};
 use oarlock_shards::GroupId;
-use oarlock_shards::node::{GROUPS_CALL, GroupsCall, GroupsReply, Report};
+use oarlock_shards::node::{FIRST, GROUPS_CALL, GroupsCall, GroupsReply, Report};
 
+use super::coverage::{Obstacle, donors, has_leader, needed_index};
 use super::incomplete::Incomplete;
 use super::message::{
-    BEGIN, BEGIN_GROUP, Begin, BeginGroup, BeginReply, Contents, PIECE, Piece, PieceRequest,
-    Position, SnapshotHead,
+    BEGIN, Begin, BeginGroup, BeginReply, Contents, DonorCall, Piece, Pin, Position, SnapshotHead,
+    encode,
 };
 use crate::cmd::shared::access::Connector;
 use crate::cmd::shared::node_messages;
 use crate::cmd::shared::node_messages::{
-    Ask, AskGroup, CLUSTER, ClusterStatus, GROUP, MemberReport,
+    Ask, AskGroup, CLUSTER, ClusterStatus, GROUP, ask_overview,
 };
 use crate::cmd::shared::process::exit::NoAnswer;
 
@@ -38,6 +39,10 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 const LAG_MAX: Duration = Duration::from_secs(20);
 /// How long one piece may take, perhaps over a slow link.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a donor may fail to answer, before its group is begun again.
+const DONOR_SILENCE_MAX: Duration = Duration::from_secs(10);
+/// How often the copy of one group may break off.
+const BREAKS_MAX: usize = 5;
 /// The pause before a request is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -45,6 +50,16 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 pub(super) const TIME_LIMIT: Duration = Duration::from_secs(3600);
 /// How often the node is asked whether slots still move.
 const MOVES_INTERVAL: Duration = Duration::from_millis(200);
+/// A change counts as stuck when no slot has arrived for this long.
+const STUCK_AFTER: Duration = Duration::from_secs(5);
+
+/// How the report begins while slots move.
+pub(super) const WAITING_FOR_MOVE: &str = "waiting for a move";
+
+/// A node cannot send the rest of the state that it has pinned.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct BrokenOff(String);
 
 /// Connects to the node at the client address `addr`. Also returns what the node says of its cluster.
 pub(super) fn connect(
@@ -62,22 +77,11 @@ pub(super) fn connect(
     Ok((Arc::new(TcpEnd::connect(options.insist_on(asked))?), cluster))
 }
 
-/// Lets the node at `end` release the state that it has pinned under `number`. If this request is lost,
-/// the node does so after a minute.
-pub(super) fn release(end: &dyn End, number: u64) {
-    let request = PieceRequest { number, position: Position::End };
-    drop(ask_until::<_, Piece>(end, PIECE, &request, Instant::now() + STATUS_TIMEOUT));
-}
-
-fn ask_until<Q: Wire, A: Wire>(
-    end: &dyn End,
-    method: Method,
-    question: &Q,
-    deadline: Instant,
-) -> Result<Option<A>, Denial> {
-    let args = codec::encode(question).expect("a few numbers fit");
-    let bytes = end.call(method, args).reply_until(deadline)?;
-    Ok(bytes.and_then(|bytes| codec::decode(&bytes).ok()))
+/// Lets a node release the state that it has pinned. If this request is lost, the node does so after a
+/// minute.
+pub(super) fn release(end: &dyn End, pin: Pin) {
+    let (method, args) = pin.call_for(Position::End);
+    drop(end.call(method, args).reply_until(Instant::now() + STATUS_TIMEOUT));
 }
 
 /// The node that is copied.
@@ -100,10 +104,18 @@ impl<'a> Source<'a> {
     /// Waits until no slots move, and returns the report of the groups.
     pub(super) fn groups_at_rest(&self) -> anyhow::Result<Report> {
         let mut answered_at = Instant::now();
+        let mut progress = (0, Instant::now());
         loop {
-            if let Some(GroupsReply(Ok(report))) = self.ask(GROUPS_CALL, &GroupsCall(None))? {
+            let call = (GROUPS_CALL, encode(&GroupsCall(None)));
+            if let Some(GroupsReply(Ok(report))) = self.ask(call)? {
                 let Some((arrived, total)) = report.moving else { return Ok(report) };
-                self.report(format!("waiting for a move: {arrived} of {total} slots have arrived"));
+                if arrived != progress.0 {
+                    progress = (arrived, Instant::now());
+                }
+                let waits = self.waits_of_change(progress.1.elapsed() >= STUCK_AFTER);
+                self.report(format!(
+                    "{WAITING_FOR_MOVE}: {arrived} of {total} slots have arrived{waits}"
+                ));
                 answered_at = Instant::now();
             } else {
                 self.report("waiting for the node to reach a leader");
@@ -115,9 +127,20 @@ impl<'a> Source<'a> {
         }
     }
 
+    /// What a change of slots waits for, and the way out, as the end of a sentence.
+    fn waits_of_change(&self, is_stuck: bool) -> String {
+        match ask_overview(&*self.end, Instant::now() + STATUS_TIMEOUT) {
+            Some(mut overview) if is_stuck || !overview.waits.is_empty() => {
+                overview.waits.push("`oarlock group cancel` withdraws the change".to_owned());
+                format!("; {}", overview.waits.join("; "))
+            }
+            _ => String::new(),
+        }
+    }
+
     /// See [`release`].
-    pub(super) fn release(&self, number: u64) {
-        release(&*self.end, number);
+    pub(super) fn release(&self, pin: Pin) {
+        release(&*self.end, pin);
     }
 
     /// Copies into `dir` every write that `group` has answered by now. Without a `group` it copies
@@ -128,88 +151,144 @@ impl<'a> Source<'a> {
         dir: &Path,
         incomplete: &Incomplete,
     ) -> anyhow::Result<Option<Contents>> {
-        let Some(contents) = self.begin(group)? else { return Ok(None) };
-        let noted = incomplete.note_pinned(contents.number).map_err(anyhow::Error::from);
-        let copied = noted.and_then(|()| self.copy_pieces(&contents, group, dir));
-        self.release(contents.number);
-        copied.map(|()| Some(contents))
+        let mut failed = Vec::new();
+        loop {
+            let Some((pin, contents)) = self.begin(group, &failed)? else { return Ok(None) };
+            let noted = incomplete.note_pinned(pin).map_err(anyhow::Error::from);
+            let copied = noted.and_then(|()| self.copy_pieces(pin, &contents, group, dir));
+            self.release(pin);
+
+            let may_repeat = further(group).is_some() && failed.len() < BREAKS_MAX;
+            match copied {
+                Err(error) if may_repeat && error.is::<BrokenOff>() => {
+                    failed.push(pin.donor);
+                    fs::remove_dir_all(dir)?;
+                }
+                copied => return copied.map(|()| Some(contents)),
+            }
+        }
     }
 
-    /// Begins the backup at the node, as soon as the node has committed every answered write.
-    fn begin(&self, group: Option<GroupId>) -> anyhow::Result<Option<Contents>> {
-        let deadline = Instant::now() + LAG_MAX;
+    /// Begins the backup at a node, as soon as that has committed every answered write. The donors
+    /// that have `failed` are asked last.
+    fn begin(
+        &self,
+        group: Option<GroupId>,
+        failed: &[Option<u64>],
+    ) -> anyhow::Result<Option<(Pin, Contents)>> {
+        let mut deadline = Instant::now() + LAG_MAX;
         loop {
             let cluster = self.status(group)?;
-            self.report_wait(&cluster);
-            let needed = needed_index(&cluster);
-            let has_leader = has_leader(&cluster);
-
+            self.report_wait(&cluster, group);
             // The required index may belong to an uncommitted entry that is discarded later, so
             // compute it anew from time to time.
+            let needed = needed_index(&cluster);
             let recompute_at = deadline.min(Instant::now() + LAG_MAX / 10);
-            while let Ok(at_least) = needed
-                && Instant::now() < recompute_at
-            {
-                let begun = match group {
-                    None => self.ask(BEGIN, &Begin { at_least }),
-                    Some(group) => self.ask(BEGIN_GROUP, &BeginGroup { group, at_least }),
-                };
-                match begun? {
-                    Some(BeginReply::Ready(contents)) => return Ok(Some(contents)),
-                    Some(BeginReply::Behind) => thread::sleep(RETRY_PAUSE),
+            let mut candidates = candidates(&cluster, group);
+            candidates.sort_by_key(|donor| failed.contains(donor));
+
+            let mut is_passing = needed == Err(Obstacle::Changing) && has_leader(&cluster);
+            for (nth, &donor) in candidates.iter().enumerate() {
+                let Ok(at_least) = needed else { break };
+                // The others have had their time while the first was waited for.
+                let until = if nth == 0 { recompute_at } else { Instant::now() };
+                match self.begin_at(donor, group, at_least, until)? {
+                    Some(BeginReply::Ready(contents)) => {
+                        return Ok(Some((Pin { donor, number: contents.number }, contents)));
+                    }
                     Some(BeginReply::SeveralGroups) => return Ok(None),
+                    Some(BeginReply::Busy) if further(group).is_some() => {
+                        self.report(format!("waiting for another backup{}", in_group(group)));
+                        is_passing = true;
+                    }
                     Some(BeginReply::Busy) => bail!(
                         "a backup of that node is under way, or was broken off less than a minute ago; ask another"
                     ),
                     // Without a leader the node cannot tell who may make a backup.
-                    None if !has_leader => break,
-                    None => bail!("no answer; has the node stopped?"),
+                    None if donor.is_none() && has_leader(&cluster) => {
+                        bail!("no answer; has the node stopped?")
+                    }
+                    None | Some(BeginReply::Behind) => {}
                 }
             }
 
+            if is_passing {
+                deadline = Instant::now() + LAG_MAX;
+            }
             if Instant::now() >= deadline {
-                needed?;
-                ensure!(has_leader, "the node cannot reach a leader; see `oarlock health`");
-                bail!("the node is behind the others; ask another, with --addr");
+                return Err(why_not_begun(&cluster, group));
             }
             thread::sleep(RETRY_PAUSE);
         }
     }
 
-    /// Tells what a backup waits for while the node reports `cluster`.
-    pub(super) fn report_wait(&self, cluster: &ClusterStatus) {
-        self.report(match needed_index(cluster) {
-            Err(obstacle) => format!("waiting, because {}", obstacle.cause),
+    /// Asks one node to begin, and asks again `until` that time while it is behind.
+    fn begin_at(
+        &self,
+        donor: Option<u64>,
+        group: Option<GroupId>,
+        at_least: u64,
+        until: Instant,
+    ) -> anyhow::Result<Option<BeginReply>> {
+        loop {
+            let call = match group {
+                None => (BEGIN, encode(&Begin { at_least })),
+                Some(group) => DonorCall::Begin(BeginGroup { group, at_least }).encode_for(donor),
+            };
+            let reply = self.call(call)?;
+            // A state that the node has pinned must be returned, so that it is released.
+            if !matches!(reply, Some(BeginReply::Ready(_))) {
+                self.check_time()?;
+            }
+            if !matches!(reply, Some(BeginReply::Behind)) || Instant::now() >= until {
+                return Ok(reply);
+            }
+            thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    /// Tells what a backup waits for while the node reports `cluster` of `group`.
+    pub(super) fn report_wait(&self, cluster: &ClusterStatus, group: Option<GroupId>) {
+        let waiting = match needed_index(cluster) {
+            Err(obstacle) => format!("waiting, because {}", obstacle.cause()),
             Ok(_) if has_leader(cluster) => {
                 "waiting for the node to have all answered writes".into()
             }
             Ok(_) => "waiting for the node to reach a leader".into(),
-        });
+        };
+        self.report(waiting + &in_group(further(group)));
     }
 
     fn status(&self, group: Option<GroupId>) -> anyhow::Result<ClusterStatus> {
         let Some(group) = group else {
             return self
-                .ask(CLUSTER, &Ask)?
+                .ask((CLUSTER, encode(&Ask)))?
                 .with_context(|| NoAnswer("no answer; is a node running there?".to_owned()));
         };
-        self.ask(GROUP, &AskGroup(group))?
-            .with_context(|| format!("{group} does not run at that node; ask another, with --addr"))
+        self.ask((GROUP, encode(&AskGroup(group))))?
+            .with_context(|| format!("no answer about {group}; ask another node, with --addr"))
     }
 
     /// Makes one call; `None` if no answer comes. Fails once the backup's time is over.
-    fn ask<Q: Wire, A: Wire>(&self, method: Method, question: &Q) -> anyhow::Result<Option<A>> {
+    fn ask<A: Wire>(&self, call: (Method, Vec<u8>)) -> anyhow::Result<Option<A>> {
+        let answer = self.call(call)?;
+        self.check_time().map(|()| answer)
+    }
+
+    fn call<A: Wire>(&self, (method, args): (Method, Vec<u8>)) -> anyhow::Result<Option<A>> {
         let deadline = self.deadline.min(Instant::now() + PIECE_TIMEOUT);
-        let answer = ask_until(&*self.end, method, question, deadline)?;
-        let limit = humantime::format_duration(self.time_limit);
-        // A state that the node has pinned must be returned, so that it is released.
-        let has_pinned = answer.is_some() && [BEGIN.name, BEGIN_GROUP.name].contains(&method.name);
+        let bytes = self.end.call(method, args).reply_until(deadline)?;
+        Ok(bytes.and_then(|bytes| codec::decode(&bytes).ok()))
+    }
+
+    fn check_time(&self) -> anyhow::Result<()> {
         ensure!(
-            has_pinned || Instant::now() < self.deadline,
-            "it has not ended within its time limit of {limit}, and was {}",
+            Instant::now() < self.deadline,
+            "it has not ended within its time limit of {}, and was {}",
+            humantime::format_duration(self.time_limit),
             self.doing.borrow()
         );
-        Ok(answer)
+        Ok(())
     }
 
     fn report(&self, doing: impl Into<String>) {
@@ -220,6 +299,7 @@ impl<'a> Source<'a> {
 
     fn copy_pieces(
         &self,
+        pin: Pin,
         contents: &Contents,
         group: Option<GroupId>,
         dir: &Path,
@@ -236,7 +316,7 @@ impl<'a> Source<'a> {
             while writer.len_bytes() < *bytes {
                 let [done, all] = [writer.len_bytes(), *bytes].map(|bytes| bytes.div_ceil(1 << 20));
                 self.report(format!("copying the snapshot{of_group}: {done} of {all} MiB"));
-                match self.piece(contents.number, Position::Snapshot(writer.len_bytes()))? {
+                match self.piece(pin, Position::Snapshot(writer.len_bytes()))? {
                     Piece::Content(content) if !content.is_empty() => writer.write(&content)?,
                     other => bail!("expected more of the snapshot, got {other:?}"),
                 }
@@ -250,7 +330,7 @@ impl<'a> Source<'a> {
                 "copying the log{of_group}: entry {last} of {}",
                 contents.last_index
             ));
-            match self.piece(contents.number, Position::Log(last + 1))? {
+            match self.piece(pin, Position::Log(last + 1))? {
                 Piece::Entries(entries)
                     if entries.first().is_some_and(|first| first.id.index == last + 1) =>
                 {
@@ -264,16 +344,57 @@ impl<'a> Source<'a> {
     }
 
     /// Fetches a piece, and repeats the request if no answer comes.
-    fn piece(&self, number: u64, position: Position) -> anyhow::Result<Piece> {
+    fn piece(&self, pin: Pin, position: Position) -> anyhow::Result<Piece> {
         // Long enough for one more attempt after a lost answer.
-        let deadline = Instant::now() + PIECE_TIMEOUT + LAG_MAX;
+        let patience = pin.donor.map_or(PIECE_TIMEOUT + LAG_MAX, |_| DONOR_SILENCE_MAX);
+        let deadline = Instant::now() + patience;
+        let broken_off = |why: &str| match pin.donor {
+            Some(donor) => BrokenOff(format!("the copy from node {donor} has broken off: {why}")),
+            None => BrokenOff(why.to_owned()),
+        };
         loop {
-            match self.ask(PIECE, &PieceRequest { number, position })? {
-                Some(Piece::Refused(why)) => bail!("{why}"),
+            match self.ask(pin.call_for(position))? {
+                Some(Piece::Refused(why)) => bail!(broken_off(&why)),
                 Some(piece) => return Ok(piece),
-                None if Instant::now() >= deadline => bail!("the node has stopped answering"),
+                None if Instant::now() >= deadline => {
+                    bail!(broken_off("the node has stopped answering"))
+                }
                 None => thread::sleep(RETRY_PAUSE),
             }
+        }
+    }
+}
+
+/// `group`, unless it is the first, of which every node has a replica.
+fn further(group: Option<GroupId>) -> Option<GroupId> {
+    group.filter(|group| *group != FIRST)
+}
+
+/// Names `group` at the end of a report.
+fn in_group(group: Option<GroupId>) -> String {
+    group.map_or_else(String::new, |group| format!(" ({group})"))
+}
+
+/// The nodes that may be copied, the best first. `None` stands for the node that is asked.
+fn candidates(cluster: &ClusterStatus, group: Option<GroupId>) -> Vec<Option<u64>> {
+    if further(group).is_none() {
+        return vec![None];
+    }
+    donors(cluster).into_iter().map(|node| (node != cluster.asked).then_some(node)).collect()
+}
+
+fn why_not_begun(cluster: &ClusterStatus, group: Option<GroupId>) -> anyhow::Error {
+    match (needed_index(cluster), further(group)) {
+        (Err(obstacle), None) => anyhow!("{}; {}", obstacle.cause(), obstacle.cure()),
+        (Err(obstacle), Some(group)) => {
+            anyhow!("{group}: {}; see `oarlock health`", obstacle.cause())
+        }
+        (Ok(_), None) if has_leader(cluster) => {
+            anyhow!("the node is behind the others; ask another, with --addr")
+        }
+        (Ok(_), None) => anyhow!("the node cannot reach a leader; see `oarlock health`"),
+        (Ok(_), Some(group)) => {
+            anyhow!("no replica of {group} has all answered writes; see `oarlock health`")
         }
     }
 }
@@ -291,61 +412,9 @@ fn check_room(dir: &Path, needed: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn has_leader(cluster: &ClusterStatus) -> bool {
-    let own = cluster.members.iter().find(|member| member.id == cluster.asked);
-    own.and_then(|own| own.status.as_ref()?.leader).is_some()
-}
-
-/// The index that a backup must reach.
-fn needed_index(cluster: &ClusterStatus) -> Result<u64, Obstacle> {
-    let last_index = |member: &MemberReport| Some(member.status.as_ref()?.last_index);
-    let members = cluster.members.iter().map(|member| (member.role, last_index(member)));
-    answered_through(&members.collect::<Vec<_>>())
-}
-
-/// Why it is not known which writes were answered.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("{cause}; {cure}")]
-struct Obstacle {
-    cause: &'static str,
-    cure: &'static str,
-}
-
-/// An index that covers every write answered so far, given each member's role and last index
-/// (`None` if it did not answer).
-///
-/// An answered write is on a majority of the voters, and any two majorities share a node. So the
-/// highest last index among a majority covers it.
-fn answered_through(members: &[(MemberRole, Option<u64>)]) -> Result<u64, Obstacle> {
-    let voters = || members.iter().filter(|(role, _)| *role != MemberRole::Learner);
-    if voters().any(|(role, _)| *role != MemberRole::Voter) {
-        let cure = "try again when that is done";
-        return Err(Obstacle { cause: "the members are being changed", cure });
-    }
-
-    let last_indexes = || voters().filter_map(|(_, last_index)| *last_index);
-    if 2 * last_indexes().count() <= voters().count() {
-        let cure = "you can copy a stopped node's directory instead";
-        return Err(Obstacle { cause: "no majority of the nodes answers", cure });
-    }
-    Ok(last_indexes().max().unwrap_or(0))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_majority_of_voters_knows_of_everything_that_was_answered() {
-        use MemberRole::{Joining, Learner, Voter};
-        let through = |members: &[_]| answered_through(members).map_err(|error| error.to_string());
-        assert_eq!(through(&[(Voter, Some(7)), (Voter, Some(9)), (Voter, None)]), Ok(9));
-        let few = through(&[(Voter, Some(7)), (Voter, None), (Voter, None), (Learner, Some(9))]);
-        assert!(few.unwrap_err().contains("no majority"));
-        let changing = through(&[(Voter, Some(7)), (Voter, Some(7)), (Joining, Some(7))]);
-        assert!(changing.unwrap_err().contains("being changed"));
-        assert!(through(&[]).is_err(), "a node of no cluster");
-    }
 
     #[test]
     fn a_backup_does_not_begin_without_room() {

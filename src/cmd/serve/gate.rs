@@ -22,7 +22,7 @@ use crate::cmd::shared::node_messages::{
 const OPEN_CALLS: [Method; 7] =
     [CLUSTER, CLUSTER_LEVELS, GROUP, GROUPS_OVERVIEW, HEALTH, LEVELS, KV_STATUS];
 
-const ADMIN_CALLS: [(Method, AdminRight); 7] = [
+const ADMIN_CALLS: [(Method, AdminRight); 8] = [
     (CHANGE, AdminRight::Member),
     (ADMIT, AdminRight::Member),
     (REACH, AdminRight::Member),
@@ -30,6 +30,7 @@ const ADMIN_CALLS: [(Method, AdminRight); 7] = [
     (backup::BEGIN, AdminRight::Backup),
     (backup::BEGIN_GROUP, AdminRight::Backup),
     (backup::PIECE, AdminRight::Backup),
+    (backup::RELAY, AdminRight::Backup),
 ];
 
 /// Decides what `caller` gets of `all` calls.

@@ -20,8 +20,11 @@ use super::process::exit::NoAnswer;
 /// Asks a node for its own status, and for that of every member that answers the node.
 pub(crate) const CLUSTER: Method = Method::urgent("Node.Cluster");
 
-/// Like [`CLUSTER`], for the members of one group.
+/// Like [`CLUSTER`], for the members of one group. The node need not be among them.
 pub(crate) const GROUP: Method = Method::urgent("Node.Group");
+
+/// Asks a node for the [`NodeStatus`] of its replica of a group, if it has one.
+pub(crate) const REPLICA: Method = Method::urgent("Node.Replica");
 
 /// Asks a node for its [`NodeLevels`].
 pub(crate) const LEVELS: Method = Method::urgent("Node.Levels");

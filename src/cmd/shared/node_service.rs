@@ -5,15 +5,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread;
 
-use oarlock_kvserver::{KV_STATUS, KvServer, MemberStatus, NodeStatus};
+use oarlock_kvserver::{KV_STATUS, KvServer, Level, MemberStatus, NodeStatus};
 use oarlock_raft::{Change, ChangeError, ChangeState, PeerId, Peers, Raft};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod};
-use oarlock_shards::node::ShardedNode;
+use oarlock_shards::GroupId;
+use oarlock_shards::node::{FIRST, ShardedNode};
 
 use super::node_messages::{
     Ask, AskGroup, CHANGE, CLUSTER, CLUSTER_LEVELS, ChangeReply, ChangeRequest, ClusterLevels,
-    ClusterStatus, GROUP, LEVELS, MemberReport, NodeLevels,
+    ClusterStatus, GROUP, LEVELS, MemberReport, NodeLevels, REPLICA,
 };
 use crate::cmd::backup::{self, Backups, Begin, BeginGroup};
 use crate::cmd::health::calls::{HEALTH, REPORT};
@@ -37,10 +38,13 @@ impl Service for NodeService {
         if method == CLUSTER.name {
             self.gather(&self.server, reply);
         } else if method == GROUP.name {
-            let group = codec::decode(args).ok();
-            if let Some(member) = group.and_then(|AskGroup(group)| self.groups.member_of(group)) {
-                self.gather(&member, reply);
+            if let Ok(AskGroup(group)) = codec::decode(args) {
+                self.gather_group(group, reply);
             }
+        } else if method == REPLICA.name {
+            let group = codec::decode(args).ok();
+            let status = group.and_then(|AskGroup(group)| self.replica_status(group));
+            reply.complete(status.and_then(|status| codec::encode(&status).ok()));
         } else if method == REPORT.name {
             self.monitor.answer_report(reply);
         } else if method == HEALTH.name {
@@ -76,6 +80,10 @@ impl Service for NodeService {
         } else if method == backup::PIECE.name {
             if let Ok(request) = codec::decode(args) {
                 self.backups.piece(request, reply);
+            }
+        } else if method == backup::RELAY.name {
+            if let Ok(relay) = codec::decode::<backup::Relay>(args) {
+                backup::relay(&self.groups, &relay, reply);
             }
         } else {
             return Err(UnknownMethod(method.to_owned()));
@@ -161,28 +169,58 @@ impl NodeService {
     /// or timed out.
     fn gather(&self, member: &KvServer, reply: ReplySlot) {
         let own = member.status();
-        let mut cluster = ClusterStatus {
+        let cluster = self.cluster_without_members();
+        let peers = member.replicated().raft().ends();
+        ask_all(&peers, KV_STATUS, &Ask, move |mut statuses: BTreeMap<u64, NodeStatus>| {
+            let members = own.members.clone();
+            statuses.insert(cluster.asked, own);
+            answer_status(cluster, &members, statuses, reply);
+        });
+    }
+
+    /// Like [`gather`](Self::gather), for a `group` of which this node may have no replica, or an
+    /// outdated one. The members are those of the replica that is furthest.
+    fn gather_group(&self, group: GroupId, reply: ReplySlot) {
+        // At level 1 every node has a replica, and other nodes may not know the call.
+        if (group == FIRST || self.server.level() < Level::TWO)
+            && let Some(member) = self.groups.member_of(group)
+        {
+            return self.gather(&member, reply);
+        }
+        let Some(nodes) = self.groups.overview().nodes_of.remove(&group) else { return };
+
+        // A replica that is no longer wanted votes until its group has removed it.
+        let own = self.replica_status(group);
+        let cluster = self.cluster_without_members();
+        ask_all(&self.raft().ends(), REPLICA, &AskGroup(group), move |mut statuses| {
+            statuses.extend(own.map(|own| (cluster.asked, own)));
+            let wanted = statuses.values().filter(|it| nodes.contains(&it.id));
+            let placed = wanted.filter(|it| !it.members.is_empty());
+            let furthest = placed.max_by_key(|it| (it.commit_index, it.last_index));
+            let members = furthest.map(|it| it.members.clone()).unwrap_or_default();
+            answer_status(cluster, &members, statuses, reply);
+        });
+    }
+
+    fn replica_status(&self, group: GroupId) -> Option<NodeStatus> {
+        let member = self.groups.member_of(group)?;
+        member.replicated().raft().stopped().is_none().then(|| member.status())
+    }
+
+    fn cluster_without_members(&self) -> ClusterStatus {
+        ClusterStatus {
             asked: self.me.0,
             cluster_id: self.cluster_id,
-            members: own.members.iter().map(report).collect(),
+            members: Vec::new(),
             retired: self.raft().configuration().retired().iter().map(|id| id.0).collect(),
-        };
-
-        let peers = member.replicated().raft().ends();
-        ask_all(&peers, KV_STATUS, move |mut statuses: BTreeMap<u64, NodeStatus>| {
-            statuses.insert(cluster.asked, own);
-            for member in &mut cluster.members {
-                member.status = statuses.remove(&member.id);
-            }
-            reply.complete(codec::encode(&cluster).ok());
-        });
+        }
     }
 
     /// Like [`gather`](Self::gather), for the nodes' levels.
     fn gather_levels(&self, reply: ReplySlot) {
         let me = self.me.0;
         let own = self.levels();
-        ask_all(&self.raft().ends(), LEVELS, move |mut levels| {
+        ask_all(&self.raft().ends(), LEVELS, &Ask, move |mut levels| {
             levels.insert(me, own);
             reply.complete(codec::encode(&ClusterLevels(levels)).ok());
         });
@@ -209,21 +247,30 @@ fn advance_change(groups: &ShardedNode, request: ChangeRequest, reply: ReplySlot
     reply.complete(codec::encode(&ChangeReply(outcome)).ok());
 }
 
-fn report(member: &MemberStatus) -> MemberReport {
-    MemberReport {
+/// Replies with `cluster`, its `members`, and their `statuses`.
+fn answer_status(
+    mut cluster: ClusterStatus,
+    members: &[MemberStatus],
+    mut statuses: BTreeMap<u64, NodeStatus>,
+    reply: ReplySlot,
+) {
+    let report = |member: &MemberStatus| MemberReport {
         id: member.id.0,
         role: member.role,
         peer_addr: member.peer_addr.clone(),
         client_addr: member.client_addr.clone(),
-        status: None,
-    }
+        status: statuses.remove(&member.id.0),
+    };
+    cluster.members = members.iter().map(report).collect();
+    reply.complete(codec::encode(&cluster).ok());
 }
 
 /// Calls `method` at all `peers` at once. When the last call has ended, `done` gets the answers by
-/// the ids of their peers.
+/// the ids of their nodes.
 fn ask_all<T: Wire + Send + 'static>(
     peers: &Peers,
     method: Method,
+    question: &impl Wire,
     done: impl FnOnce(BTreeMap<u64, T>) + Send + 'static,
 ) {
     let gathering = Gathering { answers: BTreeMap::new(), done: Some(Box::new(done)) };
@@ -231,10 +278,10 @@ fn ask_all<T: Wire + Send + 'static>(
 
     for (&peer, end) in peers {
         let gathering = Arc::clone(&gathering);
-        let args = codec::encode(&Ask).expect("an empty question fits");
+        let args = codec::encode(question).expect("a few numbers fit");
         let on_reply = Completion::new(move |bytes| {
             if let Some(answer) = bytes.and_then(|bytes| codec::decode(&bytes).ok()) {
-                gathering.lock().answers.insert(peer.0, answer);
+                gathering.lock().answers.insert(peer.node().0, answer);
             }
         });
         end.start(method, args, on_reply);

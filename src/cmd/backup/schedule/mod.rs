@@ -1,12 +1,13 @@
 //! Backups on a schedule: the flags of `oarlock serve`, and the thread that makes them.
 //!
-//! The thread copies its own node through the calls that `oarlock backup` uses, without a connection.
+//! The thread copies the cluster from its own node, through the calls that `oarlock backup` uses, without a connection.
 //! No other thread touches the backups' disk or waits for this one, so a disk that is full, gone or
 //! hanging does not stop the node.
 
 mod shelf;
 mod turn;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -25,7 +26,7 @@ use self::turn::{Activity, STANDING, Standing};
 use super::copy::copy;
 use super::disk_error::for_tool;
 use super::incomplete::Incomplete;
-use super::source::{Source, TIME_LIMIT};
+use super::source::{Source, TIME_LIMIT, WAITING_FOR_MOVE};
 
 const HEADING: &str = "Backups";
 
@@ -37,6 +38,8 @@ const MISSED_CHECKS_MAX: u32 = 3;
 
 /// After a failure a node leaves backups to the others for this long, or for one period.
 const FAILURE_PAUSE: Duration = Duration::from_secs(60);
+/// How often the log tells of a backup that waits for a move.
+const WAIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// A check that takes this long hangs at the disk.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(30);
 
@@ -265,10 +268,23 @@ impl Maker {
         let began = Instant::now();
         let time = unix_seconds();
         let path = self.shelf.path_at(time);
-        self.shelf.prepare(&self.data)?;
+        let groups = self.groups.slot_counts();
+        let with_slots = groups.iter().filter(|(_, slots)| **slots > 0);
+        let here = with_slots.clone().filter(|(it, _)| self.groups.member_of(**it).is_some());
+        let times_larger = with_slots.count().div_ceil(here.count().max(1));
+        self.shelf.prepare(&self.data, times_larger.max(1) as u64)?;
+
+        let warned_at = Cell::new(began);
+        let tell = |doing: &str| {
+            let is_due = warned_at.get().elapsed() >= WAIT_WARNING_INTERVAL;
+            if is_due && doing.starts_with(WAITING_FOR_MOVE) {
+                log::warn!("the scheduled backup is {doing}");
+                warned_at.set(Instant::now());
+            }
+        };
 
         let incomplete = Incomplete::begin(&path)?;
-        let copied = copy(&Source::new(Arc::clone(&self.own_end), time_max, &|_| ()), &incomplete)?;
+        let copied = copy(&Source::new(Arc::clone(&self.own_end), time_max, &tell), &incomplete)?;
         verify_apart(&copied.dir)?;
         incomplete.put_in_place(&copied.dir)?;
         self.schedule.state.lock().standing.newest = Some(time);

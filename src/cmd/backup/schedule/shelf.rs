@@ -42,8 +42,8 @@ impl Shelf {
     }
 
     /// Removes what killed nodes have left, and checks that a backup cannot fill the disk of the node's
-    /// directory `data`.
-    pub(super) fn prepare(&self, data: &Path) -> anyhow::Result<()> {
+    /// directory `data`. All groups are about `times_larger` than those in that directory.
+    pub(super) fn prepare(&self, data: &Path, times_larger: u64) -> anyhow::Result<()> {
         let dir = self.dir.display();
         // A directory that is made here could hide that its disk is not mounted.
         let own = self
@@ -60,7 +60,7 @@ impl Shelf {
             && let Ok(system) = rustix::fs::statvfs(data)
         {
             let free = system.f_bavail.saturating_mul(system.f_frsize);
-            let needed = 2 * bytes_in(data);
+            let needed = 2 * times_larger * bytes_in(data);
             ensure!(
                 free >= needed || system.f_blocks == 0,
                 "{dir} is on the disk of the node's data, where {} MiB are free; a backup begins there only with {} MiB",

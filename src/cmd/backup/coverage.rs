@@ -1,0 +1,124 @@
+//! Decides from the status of a group's replicas which of them may be copied, and up to which index.
+
+use oarlock_kvserver::{MemberRole, MemberStatus, NodeStatus};
+
+use crate::cmd::shared::node_messages::{ClusterStatus, MemberReport};
+
+/// Why it is not known which writes were answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    Changing,
+    NoMajority,
+}
+
+impl Obstacle {
+    pub(super) fn cause(self) -> &'static str {
+        match self {
+            Self::Changing => "the members are being changed",
+            Self::NoMajority => "no majority of the nodes answers",
+        }
+    }
+
+    pub(super) fn cure(self) -> &'static str {
+        match self {
+            Self::Changing => "try again when that is done",
+            Self::NoMajority => "you can copy a stopped node's directory instead",
+        }
+    }
+}
+
+/// Whether the node that was asked knows a leader. Without a replica, it relies on the others.
+pub(super) fn has_leader(cluster: &ClusterStatus) -> bool {
+    let knows_leader = |it: &MemberReport| it.status.as_ref().is_some_and(|it| it.leader.is_some());
+    match cluster.members.iter().find(|member| member.id == cluster.asked) {
+        Some(own) if own.role != MemberRole::Learner => knows_leader(own),
+        _ => cluster.members.iter().any(knows_leader),
+    }
+}
+
+/// The nodes with a sound replica: first the one that was asked, and last the leader.
+pub(super) fn donors(cluster: &ClusterStatus) -> Vec<u64> {
+    let voters = cluster.members.iter().filter(|member| member.role == MemberRole::Voter);
+    let mut sound: Vec<&NodeStatus> = voters.filter_map(sound_status).collect();
+    sound.sort_by_key(|it| (it.id.0 != cluster.asked, it.leader == Some(it.id)));
+    sound.iter().map(|status| status.id.0).collect()
+}
+
+fn sound_status(member: &MemberReport) -> Option<&NodeStatus> {
+    member.status.as_ref().filter(|status| status.trouble.is_none())
+}
+
+/// The index that a backup must reach.
+pub(super) fn needed_index(cluster: &ClusterStatus) -> Result<u64, Obstacle> {
+    let roles: Vec<_> = cluster.members.iter().map(|member| (member.id, member.role)).collect();
+    let witness = |member| {
+        let status = sound_status(member)?;
+        let role = |it: &MemberStatus| (it.id.0, it.role);
+        let agrees = voters(status.members.iter().map(role)).eq(voters(roles.iter().copied()));
+        Some(Witness { last_index: status.last_index, agrees })
+    };
+    answered_through(&cluster.members.iter().map(|it| (it.role, witness(it))).collect::<Vec<_>>())
+}
+
+fn voters<T>(
+    members: impl Iterator<Item = (T, MemberRole)>,
+) -> impl Iterator<Item = (T, MemberRole)> {
+    members.filter(|(_, role)| *role != MemberRole::Learner)
+}
+
+/// What a replica has answered.
+#[derive(Clone, Copy)]
+struct Witness {
+    last_index: u64,
+    /// Whether its log names the same voters as the status does.
+    agrees: bool,
+}
+
+/// An index that covers every write answered so far, given each member's role and answer.
+///
+/// An answered write is on a majority of the voters, and any two majorities share a node. So the
+/// highest last index among a majority covers it. That majority must know of no other voters: replicas
+/// that the group has left behind may be a majority of its former ones.
+fn answered_through(members: &[(MemberRole, Option<Witness>)]) -> Result<u64, Obstacle> {
+    let voters = || members.iter().filter(|(role, _)| *role != MemberRole::Learner);
+    let witnesses = || voters().filter_map(|(_, witness)| *witness);
+    let is_majority = |count: usize| 2 * count > voters().count();
+
+    if voters().any(|(role, _)| *role != MemberRole::Voter) {
+        return Err(Obstacle::Changing);
+    }
+    if !is_majority(witnesses().count()) {
+        return Err(Obstacle::NoMajority);
+    }
+    if !is_majority(witnesses().filter(|witness| witness.agrees).count()) {
+        return Err(Obstacle::Changing);
+    }
+    Ok(witnesses().map(|witness| witness.last_index).max().unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use MemberRole::{Joining, Learner, Voter};
+
+    use super::*;
+
+    #[test]
+    fn a_majority_of_voters_knows_of_everything_that_was_answered() {
+        let at = |last_index| Some(Witness { last_index, agrees: true });
+        assert_eq!(answered_through(&[(Voter, at(7)), (Voter, at(9)), (Voter, None)]), Ok(9));
+
+        let few = [(Voter, at(7)), (Voter, None), (Voter, None), (Learner, at(9))];
+        assert_eq!(answered_through(&few), Err(Obstacle::NoMajority));
+        let joint = [(Voter, at(7)), (Voter, at(7)), (Joining, at(7))];
+        assert_eq!(answered_through(&joint), Err(Obstacle::Changing));
+        assert!(answered_through(&[]).is_err(), "a node of no cluster");
+    }
+
+    #[test]
+    fn a_majority_of_former_voters_is_not_believed() {
+        let at = |last_index, agrees| (Voter, Some(Witness { last_index, agrees }));
+        let left_behind = [at(7, true), at(8, false), (Voter, None)];
+        assert_eq!(answered_through(&left_behind), Err(Obstacle::Changing));
+        assert_eq!(answered_through(&[at(9, true), at(9, true), at(7, false)]), Ok(9));
+    }
+}
