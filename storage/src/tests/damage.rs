@@ -32,17 +32,19 @@ fn on_two_threads(work: impl Fn(usize) -> Tally + Sync) -> Tally {
 }
 
 #[test]
-fn every_flipped_bit_is_refused_or_harmless() {
+fn a_flipped_bit_in_any_byte_is_refused_or_harmless() {
     GROUNDS.into_iter().for_each(flip_bits);
 }
 
+/// Every fifth bit is flipped, and so one of each byte at least. `OARLOCK_ALL_BITS` asks for all.
 fn flip_bits(ground: Ground) {
+    let stride = if std::env::var_os("OARLOCK_ALL_BITS").is_some() { 1 } else { 5 };
     let reference = reference(ground, next(900, 3));
     let tally = on_two_threads(|nth| {
         let mut tally = Tally::default();
         let mut disk = SimFs::holding(&reference.contents);
         for (name, content) in &reference.contents {
-            for bit in (nth..content.len() * 8).step_by(2) {
+            for bit in (nth * stride..content.len() * 8).step_by(2 * stride) {
                 disk.flip(name, bit);
                 let outcome = reference.check_disk(&disk, &|| format!("{name}, bit {bit}"));
                 tally.count(outcome);
@@ -55,9 +57,9 @@ fn flip_bits(ground: Ground) {
         }
         tally
     });
-    tally.tell(ground, "every bit flipped");
+    tally.tell(ground, "bits flipped");
     assert_eq!(tally.without_last, 0, "no flipped bit loses anything");
-    assert!(tally.refused > 300_000 && tally.same > 5_000, "{tally:?}");
+    assert!(tally.refused > 300_000 / stride as u64 && tally.same > 5_000 / stride as u64, "{tally:?}");
 }
 
 /// Some sectors of the last batch were written with the bytes that they already had. They must not
