@@ -2,9 +2,10 @@
 //!
 //! `cargo bench --bench clusters -- [PART …] [--rounds N] [--write] [--test]`
 //!
-//! [`PARTS`] lists the parts; without a name all of them run. `stages` needs `--features stages`.
+//! [`PARTS`] lists the parts; without a name all of them run, and `placement` stands for every
+//! `placement/…`. `stages` needs `--features stages`.
 //! `--write` puts each table into `docs/performance.md`. `--test` runs everything once, briefly.
-//! Data goes below `target/`, or into `OARLOCK_BENCH_DIR`.
+//! Data goes below `target/`, or into `OARLOCK_BENCH_DIR`. `OARLOCK` names another program to measure.
 //!
 //! The load and the servers share the machine. A virtual machine may run at half its speed for a
 //! minute, so compared systems take turns of one second, and each figure is the median of 15 rounds.
@@ -39,7 +40,10 @@ const PARTS: &[Part] = &[
     ("bullmq", parts::queues::bullmq::beside_redis),
     ("workers", parts::queues::delay::to_a_waiting_worker),
     ("collections", parts::queues::sizes::small_and_large),
-    ("groups", parts::groups::tables),
+    ("groups", parts::groups::migration::tables),
+    ("groups/puts", parts::groups::puts::four_against_one),
+    ("placement/shares", parts::groups::shares::six_against_three),
+    ("placement/resize", parts::groups::resize::to_six_and_back),
     ("distance", parts::distance::far_apart),
     ("state", parts::state::tables),
     #[cfg(feature = "stages")]
@@ -70,8 +74,9 @@ fn main() {
         dir: dir.path().to_owned(),
     };
 
-    let runs_all = !PARTS.iter().any(|(name, _)| has(name));
-    for &(name, run) in PARTS.iter().filter(|(name, _)| runs_all || has(name)) {
+    let is_named = |name: &str| has(name) || name.split_once('/').is_some_and(|(it, _)| has(it));
+    let runs_all = !PARTS.iter().any(|(name, _)| is_named(name));
+    for &(name, run) in PARTS.iter().filter(|(name, _)| runs_all || is_named(name)) {
         let machine = document::machine();
         let table = format!("{machine}\n\n{}", run(&plan));
         println!("{table}");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::fs::{DirEntry, OpenOptions};
+use std::fs::{DirEntry, Metadata, OpenOptions};
 use std::iter;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -15,10 +15,12 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::delay_proxy::DelayProxy;
 use super::null_server;
 use super::procfs::{self, Resident};
-use super::system::{System, zookeeper_program};
+use super::system::{System, oarlock_program, zookeeper_program};
 
 /// How long a new cluster may take to answer.
 const READY_WITHIN: Duration = Duration::from_secs(60);
+/// The `--timeout` of `oarlock member`.
+const CHANGE_SECONDS_MAX: &str = "600";
 
 /// A running cluster. Dropping it kills the nodes and removes their directories.
 pub(crate) struct Nodes {
@@ -28,6 +30,8 @@ pub(crate) struct Nodes {
     peer_ports: Vec<u16>,
     /// ZooKeeper holds its elections on separate ports.
     election_ports: Vec<u16>,
+    /// How many nodes have bootstrapped the cluster. The others have joined it.
+    founders: usize,
     /// `None` for a node that is stopped.
     children: Vec<Option<Child>>,
     /// Delays the traffic between nodes. It has one port for each ordered pair of nodes.
@@ -72,8 +76,17 @@ impl Nodes {
         let proxy = proxy.transpose().expect("the delay proxy starts");
 
         let children = (0..size).map(|_| None).collect();
-        let mut nodes =
-            Self { system, dir, client_ports, peer_ports, election_ports, children, proxy, flags };
+        let mut nodes = Self {
+            system,
+            dir,
+            client_ports,
+            peer_ports,
+            election_ports,
+            founders: size,
+            children,
+            proxy,
+            flags,
+        };
         (0..size).for_each(|node| nodes.start_node(node));
         nodes.wait_until_ready();
         nodes
@@ -99,6 +112,37 @@ impl Nodes {
         self.children[node] = Some(command.spawn().expect("the node starts"));
     }
 
+    /// Starts a further Oarlock node, and waits until `oarlock member add` has made it a member.
+    pub(crate) fn add_member(&mut self) {
+        let node = self.children.len();
+        let ports = free_ports(2);
+        self.client_ports.push(ports[0]);
+        self.peer_ports.push(ports[1]);
+        self.children.push(None);
+        self.start_node(node);
+
+        let member = format!("{}=127.0.0.1:{}/{}", node + 1, ports[1], self.addr(node));
+        self.operate(&["member", "add", &member, "--timeout", CHANGE_SECONDS_MAX]);
+    }
+
+    /// Removes the last Oarlock node with `oarlock member remove`, and then stops it.
+    pub(crate) fn remove_member(&mut self) {
+        let id = self.children.len();
+        self.operate(&["member", "remove", &id.to_string(), "--timeout", CHANGE_SECONDS_MAX]);
+        self.end(id - 1, Signal::TERM);
+        self.children.pop();
+        self.client_ports.pop();
+        self.peer_ports.pop();
+    }
+
+    /// Runs a subcommand of `oarlock` at the first node. It must succeed.
+    pub(crate) fn operate(&self, args: &[&str]) {
+        let output = oarlock_program().args(args).args(["--addr", &self.addr(0)]).output();
+        let output = output.expect("the program starts");
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "`oarlock {}` failed: {error}", args.join(" "));
+    }
+
     /// Stops all Oarlock nodes and restarts them with the extra arguments `flags`.
     pub(crate) fn start_again_with(&mut self, flags: &[&str]) {
         self.flags = flags.iter().map(ToString::to_string).collect();
@@ -118,7 +162,7 @@ impl Nodes {
 
     fn oarlock(&self, node: usize) -> Command {
         let address = |port: u16| format!("127.0.0.1:{port}");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_oarlock"));
+        let mut command = oarlock_program();
         command.args(["serve", "--id", &(node + 1).to_string(), "--dir"]);
         command.arg(self.dir.join(node.to_string()));
         command.args(["--client-addr", &address(self.client_ports[node])]);
@@ -127,7 +171,11 @@ impl Nodes {
         command.env("OARLOCK_STAGES", self.stages_of(node));
         // Behind the proxy the lists of peers differ, so the cluster id cannot be derived from them.
         command.args(["--cluster-id", "7"]);
-        for other in (0..self.peer_ports.len()).filter(|&other| other != node) {
+        if node >= self.founders {
+            command.args(["--join", &self.addr(0)]);
+            return command;
+        }
+        for other in (0..self.founders).filter(|&other| other != node) {
             let port = self.port_from(node, other);
             command.args(["--peer", &format!("{}={}", other + 1, address(port))]);
         }
@@ -184,7 +232,7 @@ impl Nodes {
     /// The `oarlock bench` command for this cluster. Its clients are spread over all nodes, unless
     /// `flags` has an `--addr`.
     pub(crate) fn bench_command(&self, flags: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_oarlock"));
+        let mut command = oarlock_program();
         // Without `--keep`, the removal of the keys would count as load.
         command.args(["bench", "--json", "--keep"]).args(flags);
         if !flags.contains(&"--addr") {
@@ -225,7 +273,12 @@ impl Nodes {
 
     /// The processor time that all nodes have used so far.
     pub(crate) fn cpu(&self) -> Duration {
-        self.children.iter().flatten().map(|child| procfs::cpu_time(child.id())).sum()
+        self.cpu_of_each().into_iter().sum()
+    }
+
+    /// The processor time that each running node has used so far.
+    pub(crate) fn cpu_of_each(&self) -> Vec<Duration> {
+        self.children.iter().flatten().map(|child| procfs::cpu_time(child.id())).collect()
     }
 
     /// The resident memory of the largest node.
@@ -242,31 +295,28 @@ impl Nodes {
 
     /// Whether an Oarlock node is writing a snapshot, judged by its temporary file.
     pub(crate) fn are_writing_snapshots(&self) -> bool {
-        let mut files = (0..self.children.len()).flat_map(|node| self.snapshot_files(node));
+        let dirs = (0..self.children.len()).flat_map(|node| self.replica_dirs(node));
+        let mut files = dirs.flat_map(|dir| snapshot_files(&dir));
         files.any(|file| file.file_name().to_string_lossy().ends_with(".tmp"))
     }
 
-    /// The size of an Oarlock node's newest snapshot: of its file, and of the files that it builds on.
-    /// The node must be idle.
+    /// The size of the newest snapshots of an Oarlock node's replicas. The node must be idle.
     pub(crate) fn snapshot_bytes(&self, node: usize) -> u64 {
-        let mut files = BTreeMap::new();
-        for file in self.snapshot_files(node) {
-            // The node may be removing an old file.
-            if let Ok(report) = inspect_snapshot(&file.path())
-                && let (Some(last), Ok(metadata)) = (report.last_included, file.metadata())
-            {
-                files.insert(last.index, (metadata.len(), report.below));
-            }
-        }
-
-        let newest = files.values().next_back();
-        let chain = iter::successors(newest, |(_, below)| below.map(|id| &files[&id.index]));
-        chain.map(|(bytes, _)| bytes).sum()
+        self.replica_dirs(node).iter().map(|dir| newest_snapshot_bytes(dir)).sum()
     }
 
-    fn snapshot_files(&self, node: usize) -> impl Iterator<Item = DirEntry> {
-        let files = std::fs::read_dir(self.dir.join(node.to_string())).into_iter().flatten();
-        files.flatten().filter(|file| file.file_name().to_string_lossy().starts_with("snapshot-"))
+    /// The size of all files of an Oarlock node.
+    pub(crate) fn directory_bytes(&self, node: usize) -> u64 {
+        let entries = self.replica_dirs(node).into_iter().flat_map(|dir| entries_of(&dir));
+        let files = entries.filter_map(|entry| entry.metadata().ok()).filter(Metadata::is_file);
+        files.map(|file| file.len()).sum()
+    }
+
+    /// A node's directory, which holds the first group, and the folders of the further groups.
+    fn replica_dirs(&self, node: usize) -> Vec<PathBuf> {
+        let dir = self.dir.join(node.to_string());
+        let folders = entries_of(&dir).into_iter().map(|entry| entry.path());
+        folders.filter(|path| path.is_dir()).chain([dir.clone()]).collect()
     }
 
     /// Waits until no node has written a snapshot for a second.
@@ -322,9 +372,36 @@ impl Drop for Nodes {
     }
 }
 
+/// The size of the newest snapshot in `dir`: of its file, and of the files that it builds on.
+fn newest_snapshot_bytes(dir: &Path) -> u64 {
+    let mut files = BTreeMap::new();
+    for file in snapshot_files(dir) {
+        // The node may be removing an old file.
+        if let Ok(report) = inspect_snapshot(&file.path())
+            && let (Some(last), Ok(metadata)) = (report.last_included, file.metadata())
+        {
+            files.insert(last.index, (metadata.len(), report.below));
+        }
+    }
+
+    let newest = files.values().next_back();
+    let chain = iter::successors(newest, |(_, below)| below.map(|id| &files[&id.index]));
+    chain.map(|(bytes, _)| bytes).sum()
+}
+
+fn snapshot_files(dir: &Path) -> Vec<DirEntry> {
+    let mut files = entries_of(dir);
+    files.retain(|file| file.file_name().to_string_lossy().starts_with("snapshot-"));
+    files
+}
+
+fn entries_of(dir: &Path) -> Vec<DirEntry> {
+    std::fs::read_dir(dir).into_iter().flatten().flatten().collect()
+}
+
 /// The index and the term of the leader, according to the node at `addr`.
 fn leadership_seen_by(addr: &str) -> Option<(usize, u64)> {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_oarlock"));
+    let mut command = oarlock_program();
     let status = command.args(["status", "--json", "--addr", addr]).output().ok()?;
     let status: serde_json::Value = serde_json::from_slice(&status.stdout).ok()?;
     let members = status["members"].as_array()?;

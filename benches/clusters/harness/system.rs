@@ -39,7 +39,7 @@ impl System {
     /// The name and version, such as `etcd 3.4.23`, or `None` if the store is not installed.
     pub(crate) fn version(self) -> Option<String> {
         let mut command = match self {
-            Self::Oarlock => Command::new(env!("CARGO_BIN_EXE_oarlock")),
+            Self::Oarlock => oarlock_program(),
             Self::Etcd => Command::new("etcd"),
             Self::ZooKeeper => zookeeper_program("org.apache.zookeeper.version.VersionInfoMain"),
             Self::Redis => Command::new("redis-server"),
@@ -59,6 +59,12 @@ impl System {
         // ZooKeeper and Redis describe their build after the version.
         Some(line.split(' ').take(2).collect::<Vec<_>>().join(" "))
     }
+}
+
+/// The command that runs the program under test: this build's, or the one that `OARLOCK` names.
+pub(crate) fn oarlock_program() -> Command {
+    let named = std::env::var_os("OARLOCK");
+    Command::new(named.unwrap_or_else(|| env!("CARGO_BIN_EXE_oarlock").into()))
 }
 
 /// The command that runs one of ZooKeeper's main classes, with the class path of Debian's scripts.

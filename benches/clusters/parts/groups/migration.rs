@@ -1,24 +1,21 @@
 //! Several groups: how long writes wait while a third of the slots move, and what idle groups cost.
 
 use std::fmt::Write as _;
-use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use oarlock_kvserver::key_slot;
-use oarlock_rpc::tcp::{EndOptions, TcpEnd};
-use oarlock_rpc::{End as _, codec};
 use oarlock_shards::Slots;
-use oarlock_shards::node::{GROUPS_CALL, GroupsCall, GroupsReply};
 use redis::{Commands as _, Connection};
 
 use crate::document::{grouped, median};
+use crate::harness::groups::Groups;
 use crate::harness::nodes::Nodes;
 use crate::harness::system::System;
+use crate::harness::writers::{CLIENTS, connect, fill};
 use crate::plan::Plan;
 
-const CLIENTS: usize = 64;
 /// The number of slots that change their owner together.
 const SLOTS_A_MIGRATION: u16 = 256;
 const POLL_EVERY: Duration = Duration::from_millis(20);
@@ -64,17 +61,7 @@ fn all_rounds(plan: &Plan) -> Duration {
 }
 
 fn add_group(nodes: &Nodes) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_oarlock"));
-    command.args(["group", "add", "--addr", &nodes.addr(0)]).stderr(Stdio::null());
-    assert!(
-        command.output().expect("the program starts").status.success(),
-        "`oarlock group add` failed"
-    );
-}
-
-fn connect(nodes: &Nodes, client: usize) -> Connection {
-    let client = redis::Client::open(format!("redis://{}/", nodes.addr(client % 3)));
-    client.and_then(|client| client.get_connection()).expect("the node listens")
+    nodes.operate(&["group", "add"]);
 }
 
 /// The processor time of three nodes with `groups` idle groups, in percent of one core.
@@ -101,7 +88,7 @@ fn measure_migration(plan: &Plan, keys: usize, value_bytes: usize) -> String {
     let is_over = &AtomicBool::new(false);
     let (writes, changes, began, ended) = thread::scope(|scope| {
         let clients: Vec<_> = (0..CLIENTS)
-            .map(|client| connect(nodes, client))
+            .map(|client| connect(&nodes.addr(client % 3)))
             .map(|redis| scope.spawn(move || write_until(is_over, redis, keys, value)))
             .collect();
         thread::sleep(all_rounds(plan));
@@ -137,16 +124,6 @@ fn measure_migration(plan: &Plan, keys: usize, value_bytes: usize) -> String {
     )
 }
 
-/// Sets every key once.
-fn fill(nodes: &Nodes, keys: usize, value: &[u8]) {
-    let mut redis = connect(nodes, 0);
-    for batch in 0..keys / 1000 {
-        let mut pipeline = redis::pipe();
-        (0..1000).for_each(|key| _ = pipeline.set(batch * 1000 + key, value));
-        pipeline.exec(&mut redis).expect("the writes succeed");
-    }
-}
-
 /// Sets random keys until `is_over` is set.
 fn write_until(
     is_over: &AtomicBool,
@@ -171,16 +148,13 @@ fn longest_wait_ms(writes: &[TimedWrite], counts: impl Fn(&TimedWrite) -> bool) 
 
 /// Polls a node until `is_done`, and records when the third group gets which slots.
 fn watch_owners(nodes: &Nodes, is_done: impl Fn() -> bool) -> Vec<OwnerChange> {
-    let end = TcpEnd::connect(EndOptions::client(nodes.addr(0))).expect("the address is valid");
+    let groups = Groups::of(nodes);
     let mut changes: Vec<OwnerChange> = Vec::new();
     let mut previous_poll = Instant::now();
     loop {
         let is_last = is_done();
         let this_poll = Instant::now();
-        let request = codec::encode(&GroupsCall(None)).expect("the request can be encoded");
-        let reply = end.call(GROUPS_CALL, request).wait().expect("the node answers");
-        let GroupsReply(report) = codec::decode(&reply).expect("the reply can be decoded");
-        let report = report.expect("the first group has a leader");
+        let report = groups.report();
 
         // Split each range of the third group into the batches in which its slots migrated.
         for range in report.groups.iter().skip(2).flat_map(|group| &group.slots) {

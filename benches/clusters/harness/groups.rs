@@ -1,0 +1,125 @@
+//! Gives a cluster several groups, and asks where their leaders and replicas are.
+
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use oarlock_rpc::tcp::{EndOptions, TcpEnd};
+use oarlock_rpc::{End as _, codec};
+use oarlock_shards::node::{GROUPS_CALL, GroupChange, GroupsCall, GroupsReply, Report};
+use oarlock_shards::{Error, SLOTS};
+
+use super::nodes::Nodes;
+use super::system::{System, oarlock_program};
+
+/// How long slots may take to move, and leaders to spread.
+const SETTLED_WITHIN: Duration = Duration::from_secs(120);
+const POLL_EVERY: Duration = Duration::from_millis(100);
+
+/// Starts `size` nodes whose slots are divided among `count` groups. Each group has `replicas`, or
+/// else one on every node.
+pub(crate) fn start(size: usize, count: u16, replicas: Option<u8>, dir: &Path) -> Nodes {
+    let nodes = Nodes::start(System::Oarlock, size, dir);
+    if let Some(replicas) = replicas {
+        nodes.operate(&["group", "replicas", &replicas.to_string()]);
+    }
+
+    let groups = Groups::of(&nodes);
+    if count > 1 {
+        // Slots move only once if all groups come in one change, which `oarlock group` does not offer.
+        let settled = groups.report().settled;
+        let add = GroupsCall(Some((settled, GroupChange::Add(count - 1))));
+        groups.call(&add).expect("the groups are added");
+    }
+    groups.wait_until_even(size, count.into());
+    nodes
+}
+
+/// A connection to the first node.
+pub(crate) struct Groups(TcpEnd);
+
+impl Groups {
+    pub(crate) fn of(nodes: &Nodes) -> Self {
+        Self(TcpEnd::connect(EndOptions::client(nodes.addr(0))).expect("the address is valid"))
+    }
+
+    /// The state of the groups. Waits for an election if need be.
+    pub(crate) fn report(&self) -> Report {
+        let deadline = Instant::now() + SETTLED_WITHIN;
+        loop {
+            match self.call(&GroupsCall(None)) {
+                Err(Error::NotExecuted) if Instant::now() < deadline => thread::sleep(POLL_EVERY),
+                report => return report.expect("the first group has a leader"),
+            }
+        }
+    }
+
+    fn call(&self, call: &GroupsCall) -> Result<Report, Error> {
+        let request = codec::encode(call).expect("the request can be encoded");
+        let reply = self.0.call(GROUPS_CALL, request).wait().expect("the node answers");
+        let GroupsReply(report) = codec::decode(&reply).expect("the reply can be decoded");
+        report
+    }
+
+    /// For each slot, the index of the node that leads its group.
+    pub(crate) fn leaders_of_slots(&self) -> Vec<usize> {
+        let mut leaders = vec![0; SLOTS.into()];
+        for group in self.report().groups {
+            for slot in group.slots.into_iter().flatten() {
+                let leader = group.leader.expect("every group has a leader");
+                leaders[usize::from(slot)] = leader.0 as usize - 1;
+            }
+        }
+        leaders
+    }
+
+    /// Waits until `count` groups have their slots, and none of `size` nodes leads more than its share.
+    fn wait_until_even(&self, size: usize, count: usize) {
+        let deadline = Instant::now() + SETTLED_WITHIN;
+        loop {
+            let report = self.report();
+            let with_slots = report.groups.iter().filter(|group| !group.slots.is_empty());
+            let leaders: Vec<_> = with_slots.filter_map(|group| group.leader).collect();
+            let led_by = |node| leaders.iter().filter(|leader| *leader == node).count();
+            let is_even = leaders.iter().all(|node| led_by(node) <= count.div_ceil(size));
+            if report.moving.is_none() && leaders.len() == count && is_even {
+                return;
+            }
+            assert!(Instant::now() < deadline, "the groups do not settle: {report:?}");
+            thread::sleep(POLL_EVERY);
+        }
+    }
+}
+
+/// What one node holds of the groups that have slots.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Holdings {
+    pub(crate) replicas: usize,
+    pub(crate) leaders: usize,
+    /// The size of the keys and values.
+    pub(crate) data_bytes: u64,
+}
+
+/// The holdings of each node, according to `oarlock health`.
+pub(crate) fn holdings(nodes: &Nodes) -> Vec<Holdings> {
+    let health = oarlock_program()
+        .args(["health", "--json", "--addr", &nodes.addr(0)])
+        .output()
+        .expect("the program starts");
+    let health: serde_json::Value =
+        serde_json::from_slice(&health.stdout).expect("`oarlock health` prints JSON");
+    let number = |value: &serde_json::Value| value.as_u64().expect("the field is a number");
+
+    let mut all = vec![Holdings::default(); nodes.addrs().count()];
+    let groups = health["groups"].as_array().expect("the groups are a list");
+    for group in groups.iter().filter(|group| number(&group["slots"]) > 0) {
+        for member in group["members"].as_array().expect("the members are a list") {
+            // The answer may still name a node that has just been removed.
+            let Some(node) = all.get_mut(number(&member["node"]) as usize - 1) else { continue };
+            node.replicas += 1;
+            node.leaders += usize::from(group["leader"] == member["node"]);
+            node.data_bytes += number(&group["data_bytes"]);
+        }
+    }
+    all
+}

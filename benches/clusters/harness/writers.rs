@@ -1,0 +1,72 @@
+//! Redis clients in this process, for the loads that `oarlock bench` does not make.
+
+use std::sync::Barrier;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use oarlock_kvserver::key_slot;
+use redis::{Commands as _, Connection};
+
+use super::groups::Groups;
+use super::nodes::Nodes;
+use crate::plan::Plan;
+
+pub(crate) const CLIENTS: usize = 64;
+pub(crate) const VALUE_BYTES: usize = 256;
+/// How many commands go into one pipeline.
+pub(crate) const PIPELINE: usize = 1000;
+
+pub(crate) fn connect(addr: &str) -> Connection {
+    let client = redis::Client::open(format!("redis://{addr}/"));
+    client.and_then(|client| client.get_connection()).expect("the node listens")
+}
+
+/// Sets the keys from 0 to below `keys`.
+pub(crate) fn fill(nodes: &Nodes, keys: usize, value: &[u8]) {
+    let mut redis = connect(&nodes.addr(0));
+    for first in (0..keys).step_by(PIPELINE) {
+        let mut pipeline = redis::pipe();
+        (first..keys.min(first + PIPELINE)).for_each(|key| _ = pipeline.set(key, value));
+        pipeline.exec(&mut redis).expect("the writes succeed");
+    }
+}
+
+/// One turn of puts.
+pub(crate) struct Turn {
+    pub(crate) per_second: f64,
+    /// Each node's processor time, divided by the puts of the whole cluster, in microseconds.
+    pub(crate) node_us: Vec<f64>,
+}
+
+/// Has cluster clients set random keys for one turn. Each put goes to the leader of its slot.
+pub(crate) fn put_at_leaders(plan: &Plan, nodes: &Nodes, keys: usize) -> Turn {
+    let leaders = &Groups::of(nodes).leaders_of_slots();
+    let connect_to_all = |_| nodes.addrs().map(|addr| connect(&addr)).collect();
+    let mut clients: Vec<Vec<Connection>> = (0..CLIENTS).map(connect_to_all).collect();
+    let time = Duration::from_secs_f64(plan.seconds);
+    let all_are_ready = &Barrier::new(CLIENTS);
+
+    let put = move |connections: &mut Vec<Connection>| {
+        all_are_ready.wait();
+        let ends = Instant::now() + time;
+        let mut puts = 0;
+        while Instant::now() < ends {
+            let key = fastrand::usize(..keys).to_string();
+            let redis = &mut connections[leaders[usize::from(key_slot(key.as_bytes()))]];
+            let () = redis.set(&key, &[b'v'; VALUE_BYTES][..]).expect("no client sees an error");
+            puts += 1;
+        }
+        puts
+    };
+
+    let cpu_before = nodes.cpu_of_each();
+    let puts: u32 = thread::scope(|scope| {
+        let threads: Vec<_> = clients.iter_mut().map(|it| scope.spawn(move || put(it))).collect();
+        threads.into_iter().map(|thread| thread.join().expect("no put fails")).sum()
+    });
+    let used = nodes.cpu_of_each().into_iter().zip(cpu_before);
+    let used = used.map(|(after, before)| after.saturating_sub(before));
+
+    let node_us = used.map(|time| time.as_secs_f64() * 1e6 / f64::from(puts)).collect();
+    Turn { per_second: f64::from(puts) / plan.seconds, node_us }
+}

@@ -1,0 +1,7 @@
+//! Clusters with several groups, on every node or placed on some.
+
+pub(crate) mod migration;
+pub(crate) mod puts;
+pub(crate) mod resize;
+mod scale;
+pub(crate) mod shares;

@@ -1,0 +1,42 @@
+//! The puts of four groups on three nodes, beside those of one group.
+
+use std::fmt::Write as _;
+
+use crate::document::{grouped, median};
+use crate::harness::groups;
+use crate::harness::load::{closed_loop, measure};
+use crate::harness::nodes::Nodes;
+use crate::harness::writers::put_at_leaders;
+use crate::plan::Plan;
+
+/// As many as [`closed_loop`] has.
+const KEYS: usize = 1000;
+
+/// Returns a row for clients that stay at one node, and one for cluster clients.
+pub(crate) fn four_against_one(plan: &Plan) -> String {
+    let count = if plan.is_test { 2 } else { 4 };
+    let one = groups::start(3, 1, None, &plan.dir);
+    let several = groups::start(3, count, None, &plan.dir);
+
+    let plain = |nodes: &Nodes| measure(plan, nodes, &closed_loop("64", "0")).per_second("set");
+    let at_leaders = |nodes: &Nodes| put_at_leaders(plan, nodes, KEYS).per_second;
+    let loads: [(&str, &dyn Fn(&Nodes) -> f64); 2] =
+        [("spread over the nodes", &plain), ("at the leader of each slot", &at_leaders)];
+
+    let mut table = format!(
+        "| 64 clients | puts a second, one group | {count} groups | ratio |\n|---|---|---|---|\n"
+    );
+    for (name, rate) in loads {
+        let rounds: Vec<_> = (0..plan.rounds).map(|_| (rate(&one), rate(&several))).collect();
+        let median_of =
+            |figure: fn(&(f64, f64)) -> f64| median(rounds.iter().map(figure).collect());
+        _ = writeln!(
+            table,
+            "| {name} | {} | {} | {:.2} |",
+            grouped(median_of(|(one, _)| *one)),
+            grouped(median_of(|(_, several)| *several)),
+            median_of(|(one, several)| several / one),
+        );
+    }
+    table
+}
