@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use oarlock_keyspace::commands::DATA_COMMANDS;
 use oarlock_keyspace::users::{DEFAULT_USER, Denial, PasswordHash, User};
@@ -14,6 +15,10 @@ use super::server_state::denials::Refusal;
 use super::server_state::users::{Login, Proof, Review};
 use crate::service::messages::{KV_REQUEST, KvCall};
 use crate::service::waits::messages::{KV_WAIT, Step, WaitCall};
+
+/// How long a login waits for the leader. A tool gives up a handshake after two seconds, and a leader
+/// that has just lost its majority answers later than that.
+const LOGIN_WAIT_MAX: Duration = Duration::from_millis(750);
 
 /// Who a visitor says it is.
 #[derive(Clone, Copy, Debug)]
@@ -66,9 +71,9 @@ impl Visitor {
         Self { front, name: name.to_owned(), proof, address, login: Mutex::default() }
     }
 
-    /// Fails unless the visitor is a user.
+    /// Fails unless the visitor is a user. If the leader does not answer soon, the users are unknown.
     pub fn check_login(&self) -> Result<(), NotAllowed> {
-        self.user().map(drop)
+        self.user(Some(Instant::now() + LOGIN_WAIT_MAX)).map(drop)
     }
 
     /// Fails unless the visitor's user has `right`.
@@ -105,32 +110,35 @@ impl Visitor {
 
     /// As for a Redis client, a refusal stands only once the users have been read from the leader.
     fn decide<T>(&self, check: impl Fn(&User) -> Result<T, Denial>) -> Result<T, NotAllowed> {
-        if let Ok(allowed) = check(&*self.user()?) {
+        if let Ok(allowed) = check(&*self.user(None)?) {
             return Ok(allowed);
         }
-        self.read_users();
+        self.read_users(None);
 
-        let user = self.user()?;
+        let user = self.user(None)?;
         check(&user).map_err(|denial| {
             self.record(Refusal::of_command(user.name(), &denial, false));
             NotAllowed::NoRight(denial.describe(&user))
         })
     }
 
-    fn user(&self) -> Result<Arc<User>, NotAllowed> {
-        if !self.front.users.are_current() && !self.read_users() {
+    fn user(&self, deadline: Option<Instant>) -> Result<Arc<User>, NotAllowed> {
+        if !self.front.users.are_current() && !self.read_users(deadline) {
             return Err(NotAllowed::UsersUnknown);
         }
         if let Some(user) = self.log_in() {
             return Ok(user);
         }
         if !matches!(self.proof, Proof::None)
-            && self.read_users()
+            && self.read_users(deadline)
             && let Some(user) = self.log_in()
         {
             return Ok(user);
         }
 
+        if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+            return Err(NotAllowed::UsersUnknown);
+        }
         if !matches!(self.proof, Proof::Password(_)) {
             return Err(NotAllowed::NeedsPassword);
         }
@@ -154,8 +162,8 @@ impl Visitor {
     }
 
     /// Returns whether the leader has answered.
-    fn read_users(&self) -> bool {
-        self.front.store.status().leader.is_some() && self.front.users.read_now().is_ok()
+    fn read_users(&self, deadline: Option<Instant>) -> bool {
+        self.front.store.status().leader.is_some() && self.front.users.read_now(deadline).is_ok()
     }
 
     fn record(&self, refusal: Refusal) {

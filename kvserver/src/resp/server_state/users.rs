@@ -5,8 +5,8 @@
 //! *reads* the users from the leader, and trusts that answer for a second. A login that was granted
 //! without either is checked again.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::users::{DEFAULT_USER, PasswordHash, RESCUE_USER, User, Users};
@@ -233,10 +233,18 @@ impl KnownUsers {
         true
     }
 
-    /// Reads the users from the leader, and blocks meanwhile.
-    pub(in crate::resp) fn read_now(self: &Arc<Self>) -> Result<(), ExecuteError> {
+    /// Reads the users from the leader, and blocks meanwhile, until `deadline` at the latest.
+    pub(in crate::resp) fn read_now(
+        self: &Arc<Self>,
+        deadline: Option<Instant>,
+    ) -> Result<(), ExecuteError> {
         let (op, read) = self.begin_read();
-        let answers = self.store.execute(vec![op])?;
+        let (sender, receiver) = mpsc::sync_channel(1);
+        self.store.execute_with(vec![op], Box::new(move |result| drop(sender.send(result))));
+
+        let left =
+            deadline.map_or(Duration::MAX, |it| it.saturating_duration_since(Instant::now()));
+        let answers = receiver.recv_timeout(left).unwrap_or(Err(ExecuteError::Busy))?;
         if self.end_read(read, &answers[0]) { Ok(()) } else { Err(ExecuteError::Busy) }
     }
 
