@@ -74,9 +74,13 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     let source = args.source.source()?;
     let target =
         Target::find(args.servers.access.connector()?, args.servers.addrs(), args.timeout)?;
-    target.check_rights()?;
     let state = StateDir::open(&args.state_dir)?;
     let earlier = state.bookmark()?;
+    target.check_rights().context(if earlier.is_some() {
+        "the interrupted import cannot go on yet; its keys stay, and the same command goes on with it"
+    } else {
+        "this import has not begun"
+    })?;
     let (files, write_counts) = read(&source, (&state, earlier.as_ref()), &target, progress)?;
 
     if let Some(db) = source.only_db() {
@@ -92,7 +96,7 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
         let cure = "With --replace, the source's keys overwrite those of the same names, and the others stay";
         ensure!(
             args.check,
-            "database {db} of the cluster has {count} keys, so nothing was imported. {cure}"
+            "database {db} of the cluster has {count} keys, so this import has not begun. {cure}"
         );
         report.print(format_args!("note: database {db} of the cluster has {count} keys. {cure}"));
     }

@@ -78,7 +78,7 @@ impl Target {
         ];
         let commands = lines.map(Command::of_text);
         let checked = self.session().execute(0, &commands);
-        checked.map(drop).context("nothing was imported")
+        checked.map(drop)
     }
 
     /// The reply to `INFO memory`; `None` if the user lacks the right, which an import does not need.

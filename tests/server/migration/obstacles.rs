@@ -37,6 +37,16 @@ fn a_check_foresees_maxmemory_and_the_share_of_each_group() {
     // The same keys fit again only by replacing themselves.
     let (code, said) = check_with("210k");
     assert!(code == 0 && said.contains("They may not fit"), "{said}");
+
+    // An import that has filled the cluster is repeated. It must not deny the keys that it has written.
+    query::<()>(&mut redis, "FLUSHALL");
+    query::<()>(&mut redis, "CONFIG SET maxmemory 1");
+    assert_eq!(outcome(&mut import_at(&nodes, 1, "keys.rdb")).0, 1);
+    // This fills the other group too, in which the import probes its rights.
+    query::<()>(&mut redis, "SET {oarlock-import}filler x");
+    let (code, said) = outcome(&mut import_at(&nodes, 1, "keys.rdb"));
+    assert!(code == 1 && said.contains("CONFIG SET maxmemory"), "{said}");
+    assert!(said.contains("its keys stay"), "{said}");
 }
 
 #[test]
