@@ -3,11 +3,11 @@ groups:
   - name: oarlock
     rules:
       - alert: OarlockNoLeader
-        expr: max by (job, group) (oarlock_has_leader) == 0
+        expr: count by (job) (max by (job, group) (oarlock_has_leader) == 0)
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "No node reaches a leader of group {{ $labels.group }}."
+          summary: "No node reaches a leader in {{ $value }} of the groups."
           description: "Run `oarlock health`, which says what to do."
 
       - alert: OarlockWritesRefused
@@ -18,6 +18,22 @@ groups:
           summary: "Too many disks are full, and writes are refused."
           description: "Free space on the full disks, or enlarge them."
 
+      - alert: OarlockMaxmemoryReached
+        expr: max by (job) (oarlock_finding{kind="maxmemory_reached"})
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "The data has reached maxmemory, and writes are refused."
+          description: "Delete keys, or raise the limit with CONFIG SET maxmemory."
+
+      - alert: OarlockNoNodeStarted
+        expr: max by (job) (oarlock_starting) unless on (job) oarlock_node_info
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The nodes that run are starting or waiting, and none serves."
+          description: "Their /readyz says what they wait for."
+
       - alert: OarlockAllNodesDown
         expr: max by (job) (up{job=~"oarlock.*"}) == 0
         for: 1m
@@ -26,9 +42,30 @@ groups:
           summary: "Prometheus reaches no node of the cluster."
           description: "Check that the nodes run, with --http-addr."
 
-      # A node that is cut off finds all others dead, so only ready nodes count.
+      - alert: OarlockNodeDown
+        expr: up{job=~"oarlock.*"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Prometheus does not reach {{ $labels.instance }}."
+          description: "Check that the node runs, with --http-addr. If it has left the cluster, take it off the targets."
+
+      # A cluster of one or two nodes can never spare one.
+      - alert: OarlockNoNodeToSpare
+        expr: max by (job) (oarlock_may_stop_one_more) == 0 and on (job) oarlock_voters >= 3
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "One more fault may cost the cluster its majority."
+          description: "Run `oarlock health`, which says what to do."
+
+      # A node that is cut off finds all others dead, so only ready nodes count, as long as there is one.
       - alert: OarlockNodeDead
-        expr: max by (job, node) (oarlock_finding{kind="dead_node"} and on (job, instance) oarlock_ready == 1)
+        expr: |
+          max by (job, node) (
+            (oarlock_finding{kind="dead_node"} and on (job, instance) oarlock_ready == 1)
+            or (oarlock_finding{kind="dead_node"} unless on (job) oarlock_ready == 1)
+          )
         for: 1m
         labels: { severity: warning }
         annotations:

@@ -11,14 +11,16 @@ tests:
         values: 1 1 0x20
       - series: 'oarlock_has_leader{job="oarlock",instance="b",group="2"}'
         values: 0x22
+      - series: 'oarlock_has_leader{job="oarlock",instance="a",group="3"}'
+        values: 1 1 0x20
     alert_rule_test:
       - { alertname: OarlockNoLeader, eval_time: 2m }
       - alertname: OarlockNoLeader
         eval_time: 3m
         exp_alerts:
-          - exp_labels: { job: "oarlock", severity: "critical", group: "2" }
+          - exp_labels: { job: "oarlock", severity: "critical" }
             exp_annotations:
-              summary: "No node reaches a leader of group 2."
+              summary: "No node reaches a leader in 2 of the groups."
               description: "Run `oarlock health`, which says what to do."
 
   - interval: 1m
@@ -224,3 +226,92 @@ tests:
             exp_annotations:
               summary: "The newest backup is older than two periods."
               description: "The nodes' logs say why their backups fail."
+
+  # A second node dies, and the last one is no longer ready.
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_finding{job="oarlock",instance="a",kind="dead_node",severity="warning",node="3"}'
+        values: 1x20
+      - series: 'oarlock_finding{job="oarlock",instance="a",kind="dead_node",severity="warning",node="2"}'
+        values: _ _ _ 1x17
+      - series: 'oarlock_ready{job="oarlock",instance="a"}'
+        values: 1 1 1 0x17
+    alert_rule_test:
+      - { alertname: OarlockNodeDead, eval_time: 30s }
+      - alertname: OarlockNodeDead
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "warning", node: "2" }
+            exp_annotations:
+              summary: "Node 2 does not answer."
+              description: "Run `oarlock health`, which says what to do."
+          - exp_labels: { job: "oarlock", severity: "warning", node: "3" }
+            exp_annotations:
+              summary: "Node 3 does not answer."
+              description: "Run `oarlock health`, which says what to do."
+
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_finding{job="oarlock",instance="a",kind="maxmemory_reached",severity="critical"}'
+        values: _ _ 1x20
+    alert_rule_test:
+      - { alertname: OarlockMaxmemoryReached, eval_time: 2m }
+      - alertname: OarlockMaxmemoryReached
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "critical" }
+            exp_annotations:
+              summary: "The data has reached maxmemory, and writes are refused."
+              description: "Delete keys, or raise the limit with CONFIG SET maxmemory."
+
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_starting{job="oarlock",instance="a",reason="no_leader"}'
+        values: 1x20
+      - series: 'oarlock_node_info{job="oarlock",instance="b",node="2"}'
+        values: 1 1 1 stale
+    alert_rule_test:
+      - { alertname: OarlockNoNodeStarted, eval_time: 2m }
+      - alertname: OarlockNoNodeStarted
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "critical" }
+            exp_annotations:
+              summary: "The nodes that run are starting or waiting, and none serves."
+              description: "Their /readyz says what they wait for."
+
+  - interval: 1m
+    input_series:
+      - series: 'up{job="oarlock",instance="a"}'
+        values: 0x20
+      - series: 'up{job="oarlock",instance="b"}'
+        values: 1x20
+    alert_rule_test:
+      - { alertname: OarlockNodeDown, eval_time: 1m }
+      - alertname: OarlockNodeDown
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "warning", instance: "a" }
+            exp_annotations:
+              summary: "Prometheus does not reach a."
+              description: "Check that the node runs, with --http-addr. If it has left the cluster, take it off the targets."
+
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_may_stop_one_more{job="oarlock",instance="a"}'
+        values: 0x20
+      - series: 'oarlock_voters{job="oarlock",instance="a",group="1"}'
+        values: 3x20
+      - series: 'oarlock_may_stop_one_more{job="oarlock-single",instance="b"}'
+        values: 0x20
+      - series: 'oarlock_voters{job="oarlock-single",instance="b",group="1"}'
+        values: 1x20
+    alert_rule_test:
+      - { alertname: OarlockNoNodeToSpare, eval_time: 9m }
+      - alertname: OarlockNoNodeToSpare
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "warning" }
+            exp_annotations:
+              summary: "One more fault may cost the cluster its majority."
+              description: "Run `oarlock health`, which says what to do."

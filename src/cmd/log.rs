@@ -3,13 +3,14 @@
 
 use std::io::{BufWriter, ErrorKind, Write, stdout};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::bail;
 use oarlock::storage::inspect::{self, Record, Repaired, Salvage};
 use oarlock::storage::{DiskPersister, Identity};
 use oarlock_kvserver::{Level, Op, Request};
-use oarlock_raft::{EntryKind, PeerId, adopt_history, first_of_new_cluster};
+use oarlock_raft::{EntryKind, PeerId, first_of_new_cluster};
 use oarlock_rpc::codec;
 use oarlock_shards::node::group_dirs;
 
@@ -212,8 +213,7 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
     let snapshot = salvage.snapshot.as_ref().map(|snapshot| &snapshot.meta);
     let new = (PeerId(first.id), first.address());
     let entry = first_of_new_cluster(former, snapshot, &salvage.entries, new)?;
-    let snapshot = salvage.snapshot.as_mut().map(|snapshot| &mut snapshot.meta);
-    adopt_history(&entry, snapshot, &mut salvage.entries)?;
+    replace_configurations(&mut salvage, &entry.data);
     salvage.current_term = entry.id.term;
     salvage.entries.push(entry);
 
@@ -233,9 +233,11 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
     }
     Ok(say(format_args!(
         "{} is node {}'s now, the only one of cluster {}. Start it:\n\n  {} serve --id {} --dir {} --client-addr \
-         {client_addr} --peer-addr {} --join {client_addr}\n\nAdd the flags for TLS and the secret, if the nodes \
-         had them. A node with --members starts with its usual command line instead. Then let new nodes join \
-         it. {}",
+         {client_addr} --peer-addr {} --join {client_addr}\n\nAdd the flags for TLS, the secret and \
+         --password-file, if the nodes had them. That password is not in the data: without the flag, clients \
+         need none. A node with --members starts with its usual command line instead.\n\nDo this on one machine \
+         only, because each run makes another cluster. Stop the nodes that are to join this one, empty their \
+         directories, and then let them join. {}",
         dir.display(),
         first.id,
         identity.cluster_id,
@@ -249,6 +251,18 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
             "No node of the old cluster must be started again."
         },
     ))?)
+}
+
+/// Gives the whole history the new cluster's `configuration`. A node that joins gets the history first.
+/// It would otherwise take the old members for its own, and dial their addresses.
+fn replace_configurations(salvage: &mut Salvage, configuration: &[u8]) {
+    if let Some(snapshot) = &mut salvage.snapshot {
+        snapshot.meta.configuration = configuration.into();
+    }
+    let entries = salvage.entries.iter_mut();
+    for entry in entries.filter(|entry| entry.tag == EntryKind::Configuration.tag()) {
+        entry.data = Arc::<[u8]>::from(configuration).into();
+    }
 }
 
 /// An id for the new cluster. It depends on the time, so that two clusters started from copies of

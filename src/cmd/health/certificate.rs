@@ -2,16 +2,56 @@
 
 use std::time::{Duration, SystemTime};
 
-use super::finding::{Finding, Kind};
+use super::finding::{Finding, Kind, capitalized};
 use super::monitor::{Gauge, Notes};
 
-const WARNING_PERIOD: Duration = Duration::from_secs(14 * 24 * 3600);
+/// From this long before an [`Expiry`], the health and the log warn of it.
+pub(crate) const WARNING_PERIOD: Duration = Duration::from_secs(14 * 24 * 3600);
 
-/// Adds to the `notes` of node `me`, whose certificate `expires_at` that time.
-pub(crate) fn note(me: u64, expires_at: SystemTime, now: SystemTime, notes: &mut Notes) {
+/// The first end among the certificates that a node's TLS needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Expiry {
+    pub(crate) at: SystemTime,
+    pub(crate) of: Holder,
+}
+
+/// Whose certificate expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Holder {
+    Node,
+    /// An authority that follows the node's certificate in `--tls-cert`.
+    Intermediate,
+    /// An authority in `--tls-ca`.
+    Authority,
+}
+
+impl Holder {
+    pub(crate) fn noun(self) -> &'static str {
+        match self {
+            Self::Node => "certificate",
+            Self::Intermediate => "intermediate authority",
+            Self::Authority => "certificate authority",
+        }
+    }
+
+    /// What to do, as a clause.
+    pub(crate) fn cure(self) -> &'static str {
+        match self {
+            Self::Node | Self::Intermediate => "renew its files, --tls-cert and --tls-key",
+            Self::Authority => {
+                "add a new authority to --tls-ca and to all clients, and then let it sign the \
+                 certificates of nodes and clients"
+            }
+        }
+    }
+}
+
+/// Adds to the `notes` of node `me`, whose TLS has this `expiry`.
+pub(crate) fn note(me: u64, expiry: Expiry, now: SystemTime, notes: &mut Notes) {
+    let expires_at = expiry.at;
     notes.gauges.push(Gauge {
         name: "certificate_expiry_timestamp_seconds",
-        help: "When the certificate for TLS expires",
+        help: "When the certificate for TLS expires, or its authority if that is earlier",
         value: expires_at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64(),
     });
 
@@ -21,9 +61,9 @@ pub(crate) fn note(me: u64, expires_at: SystemTime, now: SystemTime, notes: &mut
         Err(_) => (Kind::CertificateExpired, "has expired"),
     };
     let end = humantime::format_rfc3339_seconds(expires_at.max(SystemTime::UNIX_EPOCH));
-    let sentence = format!("The certificate of node {me} {verb} at {end}.");
+    let sentence = format!("The {} of node {me} {verb} at {end}.", expiry.of.noun());
     let cure =
-        "Replace the files of --tls-cert and --tls-key. The node takes them without a restart.";
+        format!("{}. The node takes new files without a restart.", capitalized(expiry.of.cure()));
     notes.findings.push(Finding::new(kind, sentence, cure));
 }
 
@@ -46,7 +86,7 @@ mod tests {
         let end = SystemTime::UNIX_EPOCH + 10 * WARNING_PERIOD;
         let kind_at = |now| {
             let mut notes = Notes::default();
-            note(1, end, now, &mut notes);
+            note(1, Expiry { at: end, of: Holder::Node }, now, &mut notes);
             notes.findings.first().map(|finding| finding.kind)
         };
         let second = Duration::from_secs(1);

@@ -17,7 +17,7 @@ pub(crate) mod certificate;
 pub(crate) mod finding;
 pub(crate) mod monitor;
 mod peers;
-mod picture;
+pub(crate) mod picture;
 mod rules;
 mod trends;
 

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use super::assessment::Health;
 use super::finding::Finding;
 use super::peers::Peers;
-use super::picture::{Contact, MemberReport, NodeReport, Picture, Resources};
+use super::picture::{Contact, Listing, MemberReport, NodeReport, Picture, Resources};
 use super::rules::assess;
 use super::trends::Trends;
 
@@ -44,6 +44,7 @@ pub(crate) struct Notes {
     /// This node's `/metrics` shows these.
     pub(crate) gauges: Vec<Gauge>,
     pub(crate) resources: Resources,
+    pub(crate) listing: Option<Listing>,
 }
 
 /// A metric without labels.
@@ -151,6 +152,11 @@ impl Monitor {
         assess(&picture)
     }
 
+    /// The setting `maxmemory`, as far as this node has applied it.
+    pub(crate) fn maxmemory(&self) -> u64 {
+        self.groups.store().settings().maxmemory()
+    }
+
     pub(crate) fn notes(&self) -> Notes {
         self.notes.lock().clone()
     }
@@ -176,7 +182,7 @@ impl Monitor {
 
     fn own_report(&self) -> NodeReport {
         let member = |(group, server): (u64, KvServer)| (group, report_of(&server));
-        let Notes { findings, resources, .. } = self.notes();
+        let Notes { findings, resources, listing, .. } = self.notes();
         NodeReport {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             is_stopping: self.is_stopping.load(Ordering::Relaxed),
@@ -184,6 +190,8 @@ impl Monitor {
             members: self.local_members().into_iter().map(member).collect(),
             resources: Some(resources),
             findings,
+            maxmemory: self.maxmemory(),
+            listing,
         }
     }
 

@@ -1,6 +1,6 @@
 //! What a node knows of all members of all groups: the input of the assessment.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +26,22 @@ pub(crate) struct NodeReport {
     pub(crate) resources: Option<Resources>,
     /// What only this node can find.
     pub(crate) findings: Vec<Finding>,
+    /// The setting `maxmemory`, as far as the node has applied it. 0 means no limit.
+    pub(crate) maxmemory: u64,
+    /// `None` if the node runs without `--members`.
+    pub(crate) listing: Option<Listing>,
+}
+
+/// What a node with `--members` knows of its list.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Listing {
+    /// The listed peer addresses. `None` if the last look-up has failed.
+    pub(crate) addresses: Option<BTreeSet<String>>,
+    /// How many nodes it expects.
+    pub(crate) expect: usize,
+    /// The listed addresses at which a node of another cluster answers.
+    pub(crate) strangers: BTreeSet<String>,
 }
 
 /// What a node says of its member of one group.

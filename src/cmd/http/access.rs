@@ -12,17 +12,19 @@ struct Login {
     password: Vec<u8>,
 }
 
-/// Fails unless a request of `client` with this header `Authorization` may see the console.
+/// Fails unless a request of `client` with this header `Authorization` may see the console. A
+/// password counts before the name in the client's certificate.
 pub(super) fn check(
     front: &Arc<FrontEnd>,
     authorization: Option<&[u8]>,
+    certificate_name: Option<&str>,
     client: SocketAddr,
 ) -> Result<(), NotAllowed> {
     let login = authorization.and_then(Login::parse);
     let claim = match &login {
         Some(Login { user, password }) if user.is_empty() => Claim::Password("default", password),
         Some(Login { user, password }) => Claim::Password(user, password),
-        None => Claim::None,
+        None => certificate_name.map_or(Claim::None, Claim::Certificate),
     };
     Visitor::new(Arc::clone(front), claim, client.to_string()).check(AdminRight::Console)
 }

@@ -35,7 +35,7 @@ pub(super) fn state(health: &Health, history: &[Sample], slow: Option<&[SlowComm
         json!({
             "age": entry.at.elapsed().unwrap_or_default().as_secs(),
             "took": entry.took.as_secs_f64(),
-            "words": entry.words.iter().map(|word| readable(word)).collect::<Value>(),
+            "words": entry.words.iter().map(|word| delimited(word)).collect::<Value>(),
             "client": readable(entry.client_name.as_bytes()),
             "address": entry.client_addr,
         })
@@ -45,13 +45,22 @@ pub(super) fn state(health: &Health, history: &[Sample], slow: Option<&[SlowComm
 }
 
 pub(super) fn queues(longest: &Longest) -> Response {
-    let describe = |queue: &Queue| json!({ "db": queue.db, "key": readable(&queue.key), "type": queue.kind.name(), "len": queue.len });
+    let describe = |queue: &Queue| json!({ "db": queue.db, "key": delimited(&queue.key), "type": queue.kind.name(), "len": queue.len });
     let queues: Value = longest.queues.iter().map(describe).collect();
     json_response(&json!({ "queues": queues, "coverage": longest.coverage }))
 }
 
 fn json_response(value: &Value) -> Response {
     Response::ok("application/json", value.to_string().into_bytes())
+}
+
+/// A key or an argument as text. It is in quotes if its ends would not be clear otherwise.
+fn delimited(bytes: &[u8]) -> String {
+    let text = readable(bytes);
+    if text.is_empty() || text.contains(' ') || text.starts_with('"') {
+        return format!("\"{}\"", text.replace('"', "\\\""));
+    }
+    text
 }
 
 /// Any bytes as text. Bytes that are no UTF-8, and characters that are invisible or reorder their
@@ -84,5 +93,11 @@ mod tests {
     fn no_byte_of_a_key_is_hidden() {
         assert_eq!(readable("größe:\"1\"".as_bytes()), "größe:\"1\"");
         assert_eq!(readable(b"a\n\xff\xe2\x80\xaez"), r"a\n\xff\u{202e}z");
+    }
+
+    #[test]
+    fn the_empty_key_and_keys_with_spaces_are_in_quotes() {
+        let keys = ["a", "", " a  b ", r#""""#].map(|key| delimited(key.as_bytes()));
+        assert_eq!(keys, ["a", r#""""#, r#"" a  b ""#, r#""\"\"""#]);
     }
 }

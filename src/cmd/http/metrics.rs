@@ -29,8 +29,13 @@ struct Scrape {
     health: Health,
     notes: Notes,
     front: FrontEndFigures,
+    maxmemory: u64,
     members: Vec<LocalMember>,
 }
+
+/// The numbers of a node that does not serve yet, for this reason.
+#[derive(Debug)]
+struct Starting(&'static str);
 
 /// This node's member of one group.
 #[derive(Debug)]
@@ -63,11 +68,20 @@ pub(super) fn scrape(monitor: &Monitor, front: FrontEndFigures) -> Response {
         health: monitor.health(),
         notes: monitor.notes(),
         front,
+        maxmemory: monitor.maxmemory(),
         members: members.collect(),
     };
+    respond(scrape)
+}
 
+/// The response of a node that does not serve yet, for this `reason`.
+pub(super) fn of_starting_node(reason: &'static str) -> Response {
+    respond(Starting(reason))
+}
+
+fn respond(collector: impl Collector) -> Response {
     let mut registry = Registry::with_prefix("oarlock");
-    registry.register_collector(Box::new(scrape));
+    registry.register_collector(Box::new(collector));
     let mut body = String::new();
     text::encode(&mut body, &registry).expect("writing to a string cannot fail");
     Response::ok(CONTENT_TYPE, with_full_counter_names(&body).into_bytes())
@@ -89,6 +103,12 @@ fn with_full_counter_names(encoded: &str) -> String {
     text
 }
 
+impl Collector for Starting {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        Output(encoder).readiness(false, Some(self.0))
+    }
+}
+
 impl Collector for Scrape {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut out = Output(encoder);
@@ -106,7 +126,7 @@ impl Scrape {
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let identity = vec![("node", node.to_string()), ("version", version)];
         out.gauges("node_info", "This node's id and version", [(identity, 1)])?;
-        out.gauge("ready", "1 if this node should get clients", readiness.is_ready.into())?;
+        out.readiness(readiness.is_ready, None)?;
         let may_stop = verdict.may_stop_one_more.into();
         out.gauge("may_stop_one_more", "1 if any one node may be stopped", may_stop)?;
 
@@ -232,6 +252,11 @@ impl Scrape {
             resident,
         )?;
         out.gauge("memory_limit_bytes", "The memory that the node may use", memory::limit().bytes)?;
+        out.gauge(
+            "maxmemory_bytes",
+            "The limit of all keys and values; 0 if none",
+            self.maxmemory,
+        )?;
         out.gauge("disk_size_bytes", "The size of the node's file system", resources.disk_bytes)?;
         out.gauge(
             "disk_free_bytes",
@@ -249,6 +274,13 @@ fn of_group(group: u64) -> Labels {
 }
 
 impl Output<'_> {
+    /// The metrics that a node has before it serves too. `starting` is the reason why it does not yet.
+    fn readiness(&mut self, is_ready: bool, starting: Option<&str>) -> fmt::Result {
+        self.gauge("ready", "1 if this node should get clients", is_ready.into())?;
+        let series = starting.map(|reason| (vec![("reason", reason.to_owned())], 1));
+        self.gauges("starting", "1 while this node does not serve yet", series)
+    }
+
     fn gauge(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
         self.single(name, help, Value::Gauge(value))
     }

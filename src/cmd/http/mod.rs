@@ -2,8 +2,9 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `connections`, `message` | a small HTTP server, with its limits |
+//! | `connections`, `encrypted`, `message` | a small HTTP server, with its limits |
 //! | `routes`, `access` | which path shows what, and to whom |
+//! | `startup` | what a node waits for before it serves |
 //! | `metrics` | the numbers for Prometheus |
 //! | `console`, `page` | the console's data and files |
 //! | `history`, `queues` | the charts' samples, and the search for the longest queues |
@@ -11,27 +12,30 @@
 mod access;
 mod connections;
 mod console;
+mod encrypted;
 mod history;
 mod message;
 mod metrics;
 mod queues;
 mod routes;
+mod startup;
 
-use std::io::{self, Write as _};
+use std::io;
 use std::sync::Arc;
 use std::thread;
 
 use anyhow::{Context as _, anyhow};
 use crossbeam_channel::{Sender, bounded};
 use oarlock_kvserver::resp::FrontEnd;
-use oarlock_rpc::tcp::rustls::{self, ServerConnection};
-use oarlock_rpc::tcp::{Accepting, Listener, TlsServer};
+use oarlock_rpc::tcp::{Accepting, Listener, TlsAcceptor as _, TlsServer};
 
 use self::connections::TimedSocket;
+use self::encrypted::Encrypted;
 use self::history::History;
-use self::message::{Request, exchange};
+use self::message::exchange;
 use self::queues::QueueFinder;
 use self::routes::{Routes, RunningNode};
+pub(crate) use self::startup::Startup;
 use super::health::monitor::Monitor;
 use super::shared::member::check_address;
 
@@ -54,7 +58,11 @@ pub(crate) struct HttpServer {
 
 impl HttpArgs {
     /// Begins to answer at the address, if one is given. With `tls` the console needs HTTPS.
-    pub(crate) fn open(&self, tls: Option<Arc<TlsServer>>) -> anyhow::Result<Option<HttpServer>> {
+    pub(crate) fn open(
+        &self,
+        tls: Option<Arc<TlsServer>>,
+        startup: &Arc<Startup>,
+    ) -> anyhow::Result<Option<HttpServer>> {
         let Some(address) = &self.http_addr else { return Ok(None) };
         let listener = Listener::bind(address).map_err(|error| {
             anyhow!(
@@ -65,7 +73,7 @@ impl HttpArgs {
         let scheme = if tls.is_some() { "https" } else { "http" };
         log::info!("the console and the metrics are at {scheme}://{}/", listener.local_addr()?);
 
-        let routes = Arc::new(Routes::default());
+        let routes = Arc::new(Routes { startup: Arc::clone(startup), ..Routes::default() });
         let served = Arc::clone(&routes);
         let accepting =
             connections::accept(listener, move |socket| serve(socket, &served, tls.as_deref()))?;
@@ -80,17 +88,17 @@ fn serve(socket: &mut TimedSocket, routes: &Routes, tls: Option<&TlsServer>) -> 
     const HANDSHAKE: u8 = 0x16;
 
     let client = socket.client_addr()?;
-    let respond = |request: &Request| routes.respond(request, client);
-    let Some(tls) = tls else { return exchange(socket, respond) };
+    let Some(tls) = tls else {
+        return exchange(socket, |request| routes.respond(request, client, None));
+    };
     if socket.peek_byte()? != HANDSHAKE {
         return exchange(socket, |request| routes.respond_without_console(request));
     }
 
-    let mut session = ServerConnection::new(tls.config()).map_err(io::Error::other)?;
-    let mut stream = rustls::Stream::new(&mut session, socket);
-    exchange(&mut stream, respond)?;
-    stream.conn.send_close_notify();
-    stream.flush()
+    let mut stream = Encrypted::accept(socket, tls.begin()?)?;
+    let name = stream.certificate_name();
+    exchange(&mut stream, |request| routes.respond(request, client, name.as_deref()))?;
+    stream.end()
 }
 
 impl HttpServer {

@@ -8,6 +8,7 @@ use oarlock_kvserver::resp::{FrontEnd, NotAllowed};
 use super::history::History;
 use super::message::{Request, Response};
 use super::queues::QueueFinder;
+use super::startup::Startup;
 use super::{access, console, metrics};
 use crate::cmd::health::monitor::Monitor;
 
@@ -17,6 +18,7 @@ const UNAVAILABLE: &str = "503 Service Unavailable";
 pub(super) struct Routes {
     /// Empty while the node starts.
     pub(super) node: OnceLock<Arc<RunningNode>>,
+    pub(super) startup: Arc<Startup>,
 }
 
 /// All that the paths show.
@@ -28,9 +30,20 @@ pub(super) struct RunningNode {
 }
 
 impl Routes {
-    pub(super) fn respond(&self, request: &Request, client: SocketAddr) -> Response {
+    /// `certificate_name` is the common name in the certificate of `client`, if it has shown one.
+    pub(super) fn respond(
+        &self,
+        request: &Request,
+        client: SocketAddr,
+        certificate_name: Option<&str>,
+    ) -> Response {
         self.respond_with(request, |node| {
-            match access::check(&node.front, request.authorization.as_deref(), client) {
+            match access::check(
+                &node.front,
+                request.authorization.as_deref(),
+                certificate_name,
+                client,
+            ) {
                 Ok(()) => node.console(&request.path),
                 Err(NotAllowed::UsersUnknown) => node.console_without_keys(&request.path),
                 Err(refusal) => ask_for_login(&refusal),
@@ -53,7 +66,8 @@ impl Routes {
     ) -> Response {
         match (&*request.path, self.node.get()) {
             ("/livez", _) => Response::text("200 OK", "The node runs."),
-            (_, None) => Response::text(UNAVAILABLE, "The node is starting."),
+            ("/metrics", None) => metrics::of_starting_node(self.startup.wait().reason),
+            (_, None) => Response::text(UNAVAILABLE, &self.startup.wait().sentence),
             ("/readyz", Some(node)) => node.readiness(&request.query),
             ("/metrics", Some(node)) => metrics::scrape(&node.monitor, node.front.figures()),
             (_, Some(node)) => console(node),

@@ -5,12 +5,14 @@ use oarlock_rpc::tcp::Secret;
 use super::args::Args;
 use super::discovery::{Discovery, Given};
 use super::end::parent_end;
+use crate::cmd::http::Startup;
 
 /// Fills in the id and the addresses in `args`. With `--members` an empty node waits here until it
 /// has a place in a cluster.
 pub(super) fn settle(
     args: &mut Args,
     secret: Option<&Secret>,
+    startup: &Startup,
 ) -> anyhow::Result<Option<Discovery>> {
     if !args.discovery.is_given() {
         let required = "clap requires it without --members";
@@ -29,6 +31,7 @@ pub(super) fn settle(
         secret: secret.cloned(),
         hold_level: args.hold_level,
         may_bootstrap: !(args.no_bootstrap || args.founded),
+        startup,
         parent_ended: parent_end(args)?,
     })?;
     args.id = found.id;

@@ -72,7 +72,7 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     let mut tls = Tls::load(&args.tls)?;
 
     let mut monitoring = Monitoring::open(&args.http, tls.server())?;
-    let mut discovery = identity::settle(&mut args, secret.as_ref())?;
+    let mut discovery = identity::settle(&mut args, secret.as_ref(), &monitoring.startup)?;
     logging::name_node(args.id, !group_dirs(&args.dir).is_empty());
     let list = MemberList::new(own_member(&args), args.listen_host.clone(), &args.peers)?;
     let site = site_options(&args, &list, secret.clone(), password.as_deref())?;
@@ -97,7 +97,9 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     let bound_for_clients = client_listener.local_addrs()?;
     let bound_for_peers = peer_listener.local_addrs()?;
     let (peer_server, dismissals) = match discovery {
-        Some(discovery) => discovery.run(&groups, peer_listener, Arc::new(to_peers))?,
+        Some(discovery) => {
+            discovery.run(&groups, &node.monitor, peer_listener, Arc::new(to_peers))?
+        }
         None => (peer_listener.serve(Arc::new(to_peers))?, crossbeam_channel::never()),
     };
 
@@ -106,8 +108,8 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     allow_own_passwords(&args, &front, rescue_password.as_deref());
     let (other, rpc_server) =
         rpc_on_client_address(identity, to_clients, room.rpc_connections, Arc::clone(&front));
+    tls.watch(&list.client_addrs(args.id, &args.client_addr)[&site.id], &node.monitor);
     monitoring.start(&node.monitor, &front, &args)?;
-    tls.watch_host(&list.client_addrs(args.id, &args.client_addr)[&site.id], &node.monitor);
     let unguarded = tls.without_client_certificates(&bound_for_clients)?;
     let resp_tls = tls.start(&front, &rpc_server, groups.first())?;
     let resp = RespListener::start_with_tls(client_listener, front.clone(), Some(other), resp_tls)?;

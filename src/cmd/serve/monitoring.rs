@@ -1,21 +1,19 @@
 //! Starts the parts that let an operator watch a node: its monitor of health, and its HTTP address.
 
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use anyhow::Context as _;
 use oarlock_kvserver::resp::FrontEnd;
 use oarlock_rpc::tcp::TlsServer;
 
 use super::args::Args;
-use crate::cmd::health::certificate;
 use crate::cmd::health::monitor::{Monitor, Watching};
-use crate::cmd::http::{HttpArgs, HttpServer};
+use crate::cmd::http::{HttpArgs, HttpServer, Startup};
 
 /// Dropping this value closes the HTTP address, and ends the threads.
 pub(super) struct Monitoring {
     http: Option<HttpServer>,
-    tls: Option<Arc<TlsServer>>,
+    pub(super) startup: Arc<Startup>,
     watching: Option<Watching>,
 }
 
@@ -23,7 +21,8 @@ impl Monitoring {
     /// Opens the HTTP address. Its probes answer from now on, while the node may still wait for the
     /// other nodes, or read its directory.
     pub(super) fn open(args: &HttpArgs, tls: Option<Arc<TlsServer>>) -> anyhow::Result<Self> {
-        Ok(Self { http: args.open(tls.clone())?, tls, watching: None })
+        let startup = Arc::default();
+        Ok(Self { http: args.open(tls, &startup)?, startup, watching: None })
     }
 
     /// Begins to watch the cluster, and to show its health.
@@ -33,13 +32,6 @@ impl Monitoring {
         front: &Arc<FrontEnd>,
         args: &Args,
     ) -> anyhow::Result<()> {
-        if let Some(tls) = self.tls.clone() {
-            let me = monitor.node();
-            monitor.add_source(move |notes| {
-                certificate::note(me, tls.expires_at(), SystemTime::now(), notes);
-            });
-        }
-
         monitor.set_has_member_list(args.discovery.is_given());
         let watching = monitor.watch(front, args.dir.clone());
         self.watching = Some(watching.context("cannot start the thread that watches the health")?);

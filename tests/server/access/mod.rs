@@ -1,6 +1,7 @@
 //! Passwords and TLS, for Redis clients and for the program's own commands.
 
 mod certificates;
+mod console;
 mod denials;
 mod files;
 mod passwords;

@@ -3,6 +3,8 @@
 mod settings;
 
 use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
 
@@ -199,11 +201,23 @@ fn a_directory_of_another_cluster_is_refused_and_left_as_it_is() {
 #[test]
 fn a_node_without_the_secret_takes_no_part() {
     let mut machines = Machines::new();
+    let http = format!("127.0.0.1:{}", free_ports(1)[0]);
     machines.start(0, &["--secret-file", "secret"]);
-    machines.start(1, &[]);
+    machines.start(1, &["--http-addr", &http]);
     let refused = format!("No answer from {}: refused by the remote", machines.address(0));
     machines.wait_for_line(1, &refused);
     assert!(machines.log(1).contains("expected a secret"));
+
+    for (path, words) in
+        [("readyz", &*refused), ("metrics", r#"starting{reason="silent_nodes"} 1"#)]
+    {
+        wait_for(words, || {
+            let mut socket = TcpStream::connect(&http).ok()?;
+            socket.write_all(format!("GET /{path} HTTP/1.1\r\n\r\n").as_bytes()).ok()?;
+            let mut page = String::new();
+            socket.read_to_string(&mut page).ok().filter(|_| page.contains(words))
+        });
+    }
 }
 
 #[test]
@@ -245,4 +259,39 @@ fn a_client_port_among_the_members_is_named() {
     machines.wait_for_line(1, &named);
     machines.wait_for_line(3, "it is an address for clients");
     empty.wait().unwrap();
+}
+
+#[test]
+fn copies_that_were_restored_on_each_machine_are_named_and_the_last_never_serves() {
+    let mut machines = Machines::new();
+    machines.start_all();
+    machines.settled();
+    for machine in 0..3 {
+        machines.kill(machine);
+        let dir = machines.data(machine).display().to_string();
+        let first =
+            format!("1{machine}={}/{}", machines.address(machine), machines.address(machine + 3));
+        run_ok(&["log", "new-cluster", &dir, &first]);
+
+        // A node that joins would dial each member that the history names.
+        let old_member = machines.address((machine + 1) % 3).into_bytes();
+        let salvage = oarlock::storage::inspect::Salvage::read(&machines.data(machine)).unwrap();
+        let names_it = |data: &[u8]| data.windows(old_member.len()).any(|it| it == old_member);
+        let is_configuration = |tag| tag == oarlock_raft::EntryKind::Configuration.tag();
+        assert!(!salvage.entries.iter().any(|it| is_configuration(it.tag) && names_it(&it.data)));
+    }
+
+    for machine in 0..2 {
+        machines.start(machine, &[]);
+        machines.wait_for_line(machine, "serves clients on");
+    }
+    let health = run(&["health", "--addr", &machines.address(4)]).stdout;
+    let health = String::from_utf8_lossy(&health);
+    assert!(health.contains("another cluster") && health.contains("only 1 of the 3"), "{health}");
+
+    machines.start(2, &[]);
+    let status = wait_for("its end", || machines.children[2].as_mut()?.try_wait().unwrap());
+    assert_eq!(status.code(), Some(3));
+    let log = machines.log(2);
+    assert!(log.contains("was restored") && !log.contains("serves clients on"), "{log}");
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use oarlock_kvserver::{MemberRole, SLOTS};
 
+use super::{listing, maxmemory};
 use crate::cmd::health::assessment::{Group, Member, State};
 use crate::cmd::health::finding::{Finding, Kind, Severity, capitalized, listed};
 use crate::cmd::health::picture::{FIRST, Picture};
@@ -42,6 +43,8 @@ pub(super) fn all(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
     }
 
     findings.extend(stuck_move(picture));
+    findings.extend(maxmemory::findings(picture, groups));
+    findings.extend(listing::findings(picture, groups));
     if groups.iter().all(|group| group.member(picture.me).is_none()) {
         findings.push(not_a_member(picture));
     }
@@ -165,6 +168,10 @@ impl Fault<'_> {
                 let me = self.picture.me;
                 let cure = "Start it, or mend the network to it.";
                 let dead = finding(format!("has not answered node {me} for {seconds} s"), cure);
+                let unlisted = listing::cure_of_unlisted(self.picture, self.all_groups, node);
+                if let Some(cure) = unlisted.filter(|_| self.has_leaders()) {
+                    return Finding { cure, ..dead };
+                }
                 let verb = format!(
                     " If it is gone for good, shrink the cluster with `oarlock member remove {node}`; \
                      or start"

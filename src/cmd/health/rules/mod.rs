@@ -5,6 +5,8 @@
 //! waits until a fault has lasted for a moment.
 
 mod findings;
+mod listing;
+mod maxmemory;
 #[cfg(test)]
 mod tests;
 

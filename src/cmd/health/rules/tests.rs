@@ -7,7 +7,7 @@ use oarlock_raft::PeerId;
 
 use super::*;
 use crate::cmd::health::finding::{Finding, Kind};
-use crate::cmd::health::picture::{Contact, MemberReport, NodeReport};
+use crate::cmd::health::picture::{Contact, Listing, MemberReport, NodeReport};
 
 const LONG: Duration = Duration::from_secs(100);
 
@@ -15,7 +15,7 @@ fn status(node: u64, members: &[u64]) -> NodeStatus {
     let member = |id: &u64| MemberStatus {
         id: PeerId(*id),
         role: MemberRole::Voter,
-        peer_addr: None,
+        peer_addr: Some(format!("m{id}:1")),
         client_addr: None,
         match_index: None,
         last_contact: None,
@@ -230,4 +230,53 @@ fn each_dead_node_gets_a_successor_of_its_own_or_may_be_removed() {
         assert!(cure.contains(&format!("`oarlock member remove {node}`")), "{cure}");
     }
     assert_eq!(findings.len(), 2);
+}
+
+#[test]
+fn a_group_near_its_share_of_maxmemory_is_a_warning_and_beyond_it_critical() {
+    let mut picture = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
+    member(&mut picture, 1, 2).data_bytes = 5000;
+    assert_eq!(kinds(&picture), []);
+
+    report(&mut picture, 1).maxmemory = 2000;
+    let near = vec![(Kind::MaxmemoryNear, None)];
+    let reached = vec![(Kind::MaxmemoryReached, None)];
+    for (bytes, expected) in [(900, vec![]), (901, near.clone()), (1000, near), (1001, reached)] {
+        member(&mut picture, 1, 2).data_bytes = bytes;
+        assert_eq!(kinds(&picture), expected, "{bytes}");
+        assert_eq!(assess(&picture).serves_all_keys(), bytes <= 1000);
+    }
+    assert_eq!(assess(&picture).findings[0].groups, [2]);
+}
+
+/// A list of the first `count` machines.
+fn listing(count: u64, expect: usize) -> Listing {
+    let addresses = Some((1..=count).map(|id| format!("m{id}:1")).collect());
+    Listing { addresses, expect, ..Listing::default() }
+}
+
+#[test]
+fn a_listed_node_of_another_cluster_and_a_lack_of_voters_are_found() {
+    let mut picture = cluster(&[&[1, 2]]);
+    report(&mut picture, 1).listing = Some(listing(2, 2));
+    assert_eq!(kinds(&picture), []);
+
+    let strangers = ["m3:1".to_owned()].into();
+    report(&mut picture, 2).listing = Some(Listing { strangers, ..listing(3, 3) });
+    assert_eq!(kinds(&picture), [(Kind::ForeignNode, None), (Kind::TooFewVoters, None)]);
+}
+
+#[test]
+fn a_dead_node_that_no_node_lists_need_not_be_started() {
+    let cure_with = |listings: [Listing; 3]| {
+        let mut picture = cluster(&[&[1, 2, 3, 4]]);
+        picture.nodes.insert(4, Contact::Silent(LONG));
+        for (node, listing) in (1..).zip(listings) {
+            report(&mut picture, node).listing = Some(listing);
+        }
+        assess(&picture).findings[0].cure.clone()
+    };
+    assert!(cure_with([3, 3, 3].map(|it| listing(it, 3))).contains("the leader removes it"));
+    assert!(cure_with([3, 3, 3].map(|it| listing(it, 4))).contains("stays a member"));
+    assert!(cure_with([3, 3, 4].map(|it| listing(it, 3))).starts_with("Start it"));
 }

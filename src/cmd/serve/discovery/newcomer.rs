@@ -11,6 +11,7 @@ use super::record::Record;
 use super::report::{Place, Report, peer_of};
 use super::rules::{Circumstances, Obstacle, Step, step_of_empty};
 use super::survey::{Desk, Survey};
+use crate::cmd::http::Startup;
 use crate::cmd::shared::process::program;
 
 /// The pause between two rounds at first, and once the node has waited for `EAGER_FOR`.
@@ -25,6 +26,7 @@ pub(super) struct Newcomer<'a> {
     pub(super) record: &'a mut Record,
     pub(super) desk: &'a Desk,
     pub(super) survey: Survey,
+    pub(super) startup: &'a Startup,
 }
 
 impl Newcomer<'_> {
@@ -43,7 +45,12 @@ impl Newcomer<'_> {
             let is_plan_overdue = stepped_at.elapsed() >= self.flags.remove_after;
             let circumstances =
                 Circumstances { may_bootstrap: self.may_bootstrap, is_plan_overdue };
-            match step_of_empty(&own, &answers, circumstances) {
+            let step = step_of_empty(&own, &answers, circumstances);
+            if !matches!(step, Step::Wait(_)) {
+                self.startup.set_advancing();
+                notice.due(None);
+            }
+            match step {
                 Step::Agree(plan) => self.record.change(|standing| standing.agreed.push(plan))?,
                 Step::Want(cluster) => {
                     log::info!("this node is empty, and asks to join cluster {cluster}");
@@ -58,6 +65,7 @@ impl Newcomer<'_> {
                     if let Some((obstacle, error)) = notice.due(Some((obstacle, look_up_error))) {
                         let why = error.clone().unwrap_or_else(|| self.explain(obstacle, &own));
                         log::warn!("this node is empty, and waits: {why}");
+                        self.startup.set_waiting(obstacle.name(), &why);
                     }
                     thread::sleep(if stepped_at.elapsed() < EAGER_FOR {
                         PAUSE_EAGER
@@ -126,7 +134,8 @@ impl Newcomer<'_> {
                     clusters.iter().map(|(id, address)| format!("{address} of cluster {id}"));
                 let each = each.collect::<Vec<_>>().join(", ");
                 format!(
-                    "the listed nodes are of different clusters: {each}. List those of one only"
+                    "the listed nodes are of different clusters: {each}. List those of one only. \
+                     If one was restored, stop the others and empty their directories"
                 )
             }
             Obstacle::NoLeader(cluster) => format!(

@@ -85,6 +85,24 @@ pub(super) enum Obstacle {
     Number,
 }
 
+impl Obstacle {
+    /// A word for the label of a metric.
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Self::NotListed => "not_listed",
+            Self::Silent(_) => "silent_nodes",
+            Self::TooFew(_) => "too_few_nodes",
+            Self::Agreement => "no_agreement",
+            Self::FoundersGone => "founders_gone",
+            Self::NoCluster | Self::KnowsCluster(_) => "no_cluster",
+            Self::Clusters(_) => "several_clusters",
+            Self::NoLeader(_) => "no_leader",
+            Self::Level(_) => "level",
+            Self::Number => "no_number",
+        }
+    }
+}
+
 /// What an empty node knows beside the reports.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Circumstances {
@@ -215,7 +233,8 @@ pub(super) enum Verdict {
     Released,
     /// The node has founded a void plan. It sets its directory aside.
     Void,
-    /// Most listed nodes are of this other cluster, and none is of the node's own. It stops.
+    /// Most listed nodes are of other clusters, such as this one, and the node's own cluster does not
+    /// have most of the expected nodes. It stops.
     Foreign { cluster: u64, address: String },
 }
 
@@ -226,9 +245,8 @@ pub(super) fn verdict_on(own: &Report, answers: &Answers) -> Option<Verdict> {
     let cluster_of = |report: &Report| report.standing.place.map(|place| place.cluster);
     let others = || answers.values().filter(|other| other.standing.directory != me.directory);
 
-    let mut fellows = others().filter(|other| cluster_of(other) == Some(place.cluster)).peekable();
-    let is_alone = fellows.peek().is_none();
-    if fellows.filter_map(|it| it.rulings.as_ref()).any(|it| it.released.contains(&place.node)) {
+    let fellows = || others().filter(|other| cluster_of(other) == Some(place.cluster));
+    if fellows().filter_map(|it| it.rulings.as_ref()).any(|it| it.released.contains(&place.node)) {
         return Some(Verdict::Released);
     }
 
@@ -239,12 +257,20 @@ pub(super) fn verdict_on(own: &Report, answers: &Answers) -> Option<Verdict> {
         return Some(Verdict::Void);
     }
 
-    let listed = own.listed.as_ref().filter(|_| is_alone)?;
-    let cluster_at = |address: &String| cluster_of(answers.get(address)?);
-    listed.iter().find_map(|address| {
-        let cluster = cluster_at(address).filter(|&cluster| cluster != place.cluster)?;
-        let count = listed.iter().filter(|other| cluster_at(other) == Some(cluster)).count();
-        let is_majority = 2 * count > listed.len().max(own.expect);
-        is_majority.then(|| Verdict::Foreign { cluster, address: address.clone() })
-    })
+    // A wrong list must not stop a cluster that works.
+    let fellows: BTreeSet<_> = fellows().map(|fellow| fellow.standing.directory).collect();
+    if !fellows.is_empty() && 2 * (fellows.len() + 1) > own.expect {
+        return None;
+    }
+
+    // The founder of a void plan gives up by itself.
+    let is_void = |other: &Standing| other.founded().is_some_and(|plan| supersedes(me, plan));
+    let listed = own.listed.as_ref()?;
+    let foreign = |address: &String| {
+        let other = answers.get(address).filter(|other| !is_void(&other.standing))?;
+        let cluster = cluster_of(other).filter(|&cluster| cluster != place.cluster)?;
+        Some(Verdict::Foreign { cluster, address: address.clone() })
+    };
+    let is_majority = 2 * listed.iter().filter_map(foreign).count() > listed.len().max(own.expect);
+    listed.iter().find_map(foreign).filter(|_| is_majority)
 }

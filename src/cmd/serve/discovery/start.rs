@@ -23,8 +23,11 @@ use super::notice::Notice;
 use super::record::{Record, Store};
 use super::redirect::Redirects;
 use super::report::{Place, Report};
+use super::rules::Obstacle;
 use super::steward::{Dismissal, Memory, Steward};
 use super::survey::{Desk, Survey};
+use crate::cmd::health::monitor::Monitor;
+use crate::cmd::http::Startup;
 use crate::cmd::shared::member::{Member, address_for_others};
 use crate::cmd::shared::process::exit::UselessToRestart;
 use crate::cmd::shared::process::signals;
@@ -42,6 +45,8 @@ pub(crate) struct Given<'a> {
     pub(crate) secret: Option<Secret>,
     pub(crate) hold_level: Option<u32>,
     pub(crate) may_bootstrap: bool,
+    /// Is told what the node waits for.
+    pub(crate) startup: &'a Startup,
     /// Gets a message when the program that started this node has ended.
     pub(crate) parent_ended: Receiver<()>,
 }
@@ -83,7 +88,7 @@ impl Rejoin {
 impl Discovery {
     /// Finds this node's addresses and its place. An empty node waits here until it has one.
     pub(crate) fn settle(given: Given<'_>) -> anyhow::Result<Self> {
-        let Given { flags, dir, listen_host, secret, .. } = given;
+        let Given { flags, dir, listen_host, secret, startup, .. } = given;
         flags.check()?;
         let is_starting = exit_on_stop_request(given.parent_ended)?;
 
@@ -91,7 +96,7 @@ impl Discovery {
             Some(address) => {
                 address_for_others(address).map_err(|why| anyhow!("--peer-addr: {why}"))?
             }
-            None => find_own_address(flags)?,
+            None => find_own_address(flags, startup)?,
         };
         let client_addr = match given.client_addr {
             Some(address) => address.to_owned(),
@@ -126,7 +131,8 @@ impl Discovery {
             let survey = Survey::new(secret.clone());
             let may_bootstrap = given.may_bootstrap;
             let record = &mut record;
-            Newcomer { flags, dir, may_bootstrap, record, desk: &desk, survey }.find_place()?
+            Newcomer { flags, dir, may_bootstrap, record, desk: &desk, survey, startup }
+                .find_place()?
         };
 
         Ok(Self {
@@ -164,12 +170,16 @@ impl Discovery {
     pub(crate) fn run(
         self,
         groups: &Arc<ShardedNode>,
+        monitor: &Monitor,
         listener: SiteListener,
         to_peers: Arc<dyn Service>,
     ) -> anyhow::Result<(TcpServer, Receiver<anyhow::Error>)> {
         let server = listener.serve_with_clients(to_peers, self.desk.clone())?;
         let Self { id, cluster_id, dir, mut record, .. } = self;
-        let steward = Steward {
+        let desk = Arc::clone(&self.desk);
+        monitor.add_source(move |notes| notes.listing = Some(desk.listing()));
+
+        let mut steward = Steward {
             flags: self.flags,
             place: Place { cluster: cluster_id, node: id },
             groups: Arc::clone(groups),
@@ -179,21 +189,27 @@ impl Discovery {
             memory: Memory::default(),
         };
 
+        let mut explain = move |dismissal| {
+            match dismissal {
+            Dismissal::SetAside(why) => {
+                log::warn!("node {id} sets its directory aside, and joins anew: {why}");
+                record.mark(Store::Leaving).err().unwrap_or_else(|| Rejoin.into())
+            }
+            Dismissal::Foreign { cluster, address } => UselessToRestart(format!(
+                "{} holds node {id} of cluster {cluster_id}, but most listed nodes are of other \
+                 clusters, such as {address} of cluster {cluster}. Correct the list; or, to join that \
+                 cluster as a new node, name an empty --dir; or, if this directory was restored and is \
+                 the one to keep, stop the others and empty their directories",
+                dir.display()
+            ))
+            .into(),
+        }
+        };
+        steward.check_if_alone().map_err(&mut explain)?;
+
         let (sender, dismissals) = bounded(1);
         let body = move || {
-            let reason = match steward.run() {
-                Dismissal::SetAside(why) => {
-                    log::warn!("node {id} sets its directory aside, and joins anew: {why}");
-                    record.mark(Store::Leaving).err().unwrap_or_else(|| Rejoin.into())
-                }
-                Dismissal::Foreign { cluster, address } => UselessToRestart(format!(
-                    "{} holds node {id} of cluster {cluster_id}, but most listed nodes, such as \
-                     {address}, are of cluster {cluster}. Correct the list; or, to join that cluster \
-                     as a new node, name an empty --dir",
-                    dir.display()
-                ))
-                .into(),
-            };
+            let reason = explain(steward.run());
             // Sending fails only if the node is already stopping.
             let _ = sender.send(reason);
         };
@@ -219,12 +235,15 @@ fn exit_on_stop_request(parent_ended: Receiver<()>) -> anyhow::Result<Sender<()>
 }
 
 /// This machine's address in the list. A name or a file may get it later than the node starts.
-fn find_own_address(flags: &Flags) -> anyhow::Result<String> {
+fn find_own_address(flags: &Flags, startup: &Startup) -> anyhow::Result<String> {
     let mut notice = Notice::default();
     loop {
         let why = match flags.look_up() {
             Ok(listed) => match own_among(&listed)? {
-                Some(address) => return Ok(address),
+                Some(address) => {
+                    startup.set_advancing();
+                    return Ok(address);
+                }
                 None => format!(
                     "this machine has none of the members' addresses ({}). List it; or, if the others \
                      reach it by an address that it does not have itself, give that as --peer-addr, \
@@ -235,6 +254,7 @@ fn find_own_address(flags: &Flags) -> anyhow::Result<String> {
             Err(error) => format!("{error:#}"),
         };
         ensure!(flags.may_change(), why);
+        startup.set_waiting(Obstacle::NotListed.name(), &why);
         notice.set(Some(format!("this node waits for its address: {why}")));
         thread::sleep(LOOK_UP_PAUSE);
     }

@@ -31,7 +31,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) enum Dismissal {
     /// The directory is to be set aside, for this reason.
     SetAside(&'static str),
-    /// Most listed nodes are of this other cluster.
+    /// Most listed nodes are of other clusters, such as this one.
     Foreign { cluster: u64, address: String },
 }
 
@@ -77,6 +77,16 @@ impl Steward {
                 Err(dismissal) => return dismissal,
             }
         }
+    }
+
+    /// Makes one round before the node serves, if it is the only voter of a cluster that should have
+    /// more. A restored node is that, and would take writes before the thread could stop it.
+    pub(super) fn check_if_alone(&mut self) -> Result<(), Dismissal> {
+        if self.raft().configuration().voters().len() != 1 || self.flags.expect() == 1 {
+            return Ok(());
+        }
+        self.desk.refresh_list(&self.flags);
+        self.round().map(drop)
     }
 
     fn raft(&self) -> &Raft {
@@ -140,6 +150,7 @@ impl Steward {
     /// Follows the members that have moved, and warns of listed nodes of other clusters.
     fn learn_from(&mut self, own: &Report, answers: &Answers) {
         let mut strangers = Vec::new();
+        let mut of_strangers = BTreeSet::new();
         self.memory.leaders.clear();
         for (address, report) in answers {
             let Some(Place { cluster, node }) = report.standing.place else { continue };
@@ -147,6 +158,7 @@ impl Steward {
                 self.redirects.point(PeerId(node), peer_of(&report.address));
                 self.memory.leaders.extend(report.leader.clone());
             } else if own.listed.as_ref().is_some_and(|listed| listed.contains(address)) {
+                of_strangers.insert(address.clone());
                 strangers.push(format!(
                     "the listed node at {address} is of cluster {cluster}, not of {}, and is \
                      ignored: take it off the list, or start it with an empty directory",
@@ -154,6 +166,7 @@ impl Steward {
                 ));
             }
         }
+        self.desk.set_strangers(of_strangers);
         self.memory.of_strangers.set((!strangers.is_empty()).then(|| strangers.join("; ")));
     }
 

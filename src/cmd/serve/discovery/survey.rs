@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::list::Flags;
 use super::report::{Answers, Report, peer_of};
+use crate::cmd::health::picture::Listing;
 use crate::cmd::shared::node_messages::serves_clients;
 
 /// Takes the caller's [`Report`], and replies with the receiver's.
@@ -33,11 +34,17 @@ pub(super) struct Desk {
     report: Mutex<Report>,
     /// The peer addresses of recent callers that may be missing from this node's list.
     callers: Mutex<BTreeMap<String, Instant>>,
+    /// The listed addresses at which a node of another cluster has answered in the last round.
+    strangers: Mutex<BTreeSet<String>>,
 }
 
 impl Desk {
     pub(super) fn new(report: Report) -> Arc<Self> {
-        Arc::new(Self { report: Mutex::new(report), callers: Mutex::default() })
+        Arc::new(Self {
+            report: Mutex::new(report),
+            callers: Mutex::default(),
+            strangers: Mutex::default(),
+        })
     }
 
     pub(super) fn report(&self) -> Report {
@@ -53,6 +60,16 @@ impl Desk {
         let listed = flags.look_up();
         self.report.lock().listed = listed.as_ref().ok().cloned();
         listed.err().map(|error| format!("{error:#}"))
+    }
+
+    pub(super) fn set_strangers(&self, strangers: BTreeSet<String>) {
+        *self.strangers.lock() = strangers;
+    }
+
+    /// What the node's health needs to know of the list.
+    pub(super) fn listing(&self) -> Listing {
+        let Report { listed, expect, .. } = self.report();
+        Listing { addresses: listed, expect, strangers: self.strangers.lock().clone() }
     }
 
     pub(super) fn callers(&self) -> BTreeSet<String> {

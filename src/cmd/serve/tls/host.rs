@@ -33,7 +33,7 @@ impl Host {
 
     /// Checks the current certificate of `server`, and warns if it lacks the host.
     pub(super) fn check(&self, server: &TlsServer) {
-        let is_missing = self.shown_by(server).is_some_and(|shown| {
+        let is_missing = shown_by(server).is_some_and(|shown| {
             let parsed = shown.end_entity_cert().and_then(ParsedCertificate::try_from);
             parsed.is_ok_and(|parsed| verify_server_name(&parsed, &self.name).is_err())
         });
@@ -48,21 +48,24 @@ impl Host {
             );
         }
     }
+}
 
-    /// The certificate that `server` shows to a client of this host. Its settings give that out only for
-    /// a client's hello, and its files may have changed since it has read them.
-    fn shown_by(&self, server: &TlsServer) -> Option<Arc<CertifiedKey>> {
-        let config = server.config();
-        let client = ClientConfig::builder_with_provider(Arc::clone(config.crypto_provider()))
-            .with_safe_default_protocol_versions()
-            .ok()?
-            .with_root_certificates(RootCertStore::empty())
-            .with_no_client_auth();
-        let mut hello = Vec::new();
-        ClientConnection::new(client.into(), self.name.clone()).ok()?.write_tls(&mut hello).ok()?;
+/// The certificate that `server` shows to every client. Its settings give that out only for
+/// a client's hello, and its files may have changed since it has read them.
+pub(super) fn shown_by(server: &TlsServer) -> Option<Arc<CertifiedKey>> {
+    let config = server.config();
+    let client = ClientConfig::builder_with_provider(Arc::clone(config.crypto_provider()))
+        .with_safe_default_protocol_versions()
+        .ok()?
+        .with_root_certificates(RootCertStore::empty())
+        .with_no_client_auth();
+    let mut hello = Vec::new();
+    ClientConnection::new(client.into(), ServerName::try_from("localhost").ok()?)
+        .ok()?
+        .write_tls(&mut hello)
+        .ok()?;
 
-        let mut acceptor = Acceptor::default();
-        acceptor.read_tls(&mut hello.as_slice()).ok()?;
-        config.cert_resolver.resolve(acceptor.accept().ok()??.client_hello())
-    }
+    let mut acceptor = Acceptor::default();
+    acceptor.read_tls(&mut hello.as_slice()).ok()?;
+    config.cert_resolver.resolve(acceptor.accept().ok()??.client_hello())
 }

@@ -2,6 +2,7 @@
 //! certificate and the other members' addresses current.
 
 mod addresses;
+mod expiry;
 mod host;
 mod renewal;
 
@@ -20,7 +21,7 @@ use oarlock_rpc::tcp::{Listener, TcpServer, TlsFiles, TlsServer};
 
 use self::addresses::TlsAddress;
 use self::host::Host;
-use self::renewal::Renewal;
+use self::renewal::{Renewal, Validity};
 use crate::cmd::health::certificate;
 use crate::cmd::health::monitor::Monitor;
 use crate::cmd::shared::access::NodeTls;
@@ -64,6 +65,7 @@ impl TlsArgs {
 /// The TLS of a node, which may have none. Dropping it ends its thread.
 pub(super) struct Tls {
     server: Option<Arc<TlsServer>>,
+    validity: Option<Arc<Validity>>,
     addr: Option<String>,
     listener: Option<Listener>,
     requires_certificates: bool,
@@ -77,7 +79,9 @@ impl Tls {
     /// Reads and checks the files.
     pub(super) fn load(args: &TlsArgs) -> anyhow::Result<Self> {
         let server = args.certificate.load()?.map(Arc::new);
+        let authorities = args.certificate.files().and_then(|files| files.authorities);
         Ok(Self {
+            validity: server.as_ref().map(|server| Arc::new(Validity::new(server, authorities))),
             server,
             addr: args.tls_addr.clone(),
             listener: None,
@@ -111,13 +115,18 @@ impl Tls {
         })
     }
 
-    /// Lets the log and `monitor` tell if the certificate lacks the host that clients with TLS are told.
+    /// Lets `monitor` tell of the expiry, and if the certificate lacks the host that clients with TLS are told.
     /// `client_addr` is what the other clients are told. Call this before [`start`](Self::start).
-    pub(super) fn watch_host(&mut self, client_addr: &str, monitor: &Monitor) {
-        let told = self.addr.as_deref().unwrap_or(client_addr);
-        let Some(host) = Host::of(told).filter(|_| self.server.is_some()) else { return };
-        let host = Arc::clone(self.host.insert(Arc::new(host)));
+    pub(super) fn watch(&mut self, client_addr: &str, monitor: &Monitor) {
+        let Some(validity) = self.validity.clone() else { return };
         let me = monitor.node();
+        monitor.add_source(move |notes| {
+            certificate::note(me, validity.expiry(), SystemTime::now(), notes);
+        });
+
+        let told = self.addr.as_deref().unwrap_or(client_addr);
+        let Some(host) = Host::of(told) else { return };
+        let host = Arc::clone(self.host.insert(Arc::new(host)));
         monitor.add_source(move |notes| {
             notes.findings.extend(host.missing().map(|host| certificate::lacks_host(me, &host)));
         });
@@ -144,8 +153,10 @@ impl Tls {
         rpc: &Arc<TcpServer>,
         first_group: &KvServer,
     ) -> anyhow::Result<Option<RespTls>> {
-        let Some(server) = self.server() else { return Ok(None) };
-        let mut renewal = Renewal::new(Arc::clone(&server), self.host.clone());
+        let Some((server, validity)) = self.server().zip(self.validity.clone()) else {
+            return Ok(None);
+        };
+        let mut renewal = Renewal::new(Arc::clone(&server), validity, self.host.clone());
         if let Some(addr) = &self.addr {
             log::info!("clients can use TLS on {addr}; {}", renewal.validity());
             front.set_tls_addr(first_group.status().id, TlsAddress::of(Some(addr)).0);

@@ -1,20 +1,43 @@
 //! Takes renewed files for TLS, and tells the log of them and of a certificate that is about to expire.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use humantime::format_rfc3339_seconds;
 use oarlock_rpc::tcp::{TlsError, TlsServer};
+use parking_lot::Mutex;
 
+use super::expiry;
 use super::host::Host;
+use crate::cmd::health::certificate::{Expiry, WARNING_PERIOD};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// From this long before its end, the log warns of a certificate once a day.
-const WARNING_PERIOD: Duration = DAY.saturating_mul(14);
+/// The expiry of the files that are in use.
+pub(super) struct Validity {
+    authorities: Option<PathBuf>,
+    expiry: Mutex<Expiry>,
+}
+
+impl Validity {
+    pub(super) fn new(server: &TlsServer, authorities: Option<PathBuf>) -> Self {
+        Self { expiry: Mutex::new(expiry::of(server, authorities.as_deref())), authorities }
+    }
+
+    pub(super) fn expiry(&self) -> Expiry {
+        *self.expiry.lock()
+    }
+
+    fn update(&self, server: &TlsServer) {
+        let expiry = expiry::of(server, self.authorities.as_deref());
+        *self.expiry.lock() = expiry;
+    }
+}
 
 pub(super) struct Renewal {
     server: Arc<TlsServer>,
+    validity: Arc<Validity>,
     host: Option<Arc<Host>>,
     /// The last error that was logged, if the files have not changed since.
     logged: Option<TlsError>,
@@ -24,27 +47,42 @@ pub(super) struct Renewal {
 
 impl Renewal {
     /// Begins with the current certificate of `server`, and checks that it names `host`.
-    pub(super) fn new(server: Arc<TlsServer>, host: Option<Arc<Host>>) -> Self {
+    pub(super) fn new(
+        server: Arc<TlsServer>,
+        validity: Arc<Validity>,
+        host: Option<Arc<Host>>,
+    ) -> Self {
         if let Some(host) = &host {
             host.check(&server);
         }
-        Self { warns_at: server.expires_at() - WARNING_PERIOD, server, host, logged: None }
+        Self {
+            warns_at: validity.expiry().at - WARNING_PERIOD,
+            server,
+            validity,
+            host,
+            logged: None,
+        }
     }
 
     /// A clause for the log.
     pub(super) fn validity(&self) -> String {
-        format!("the certificate is valid until {}", self.end())
+        format!("the {} is valid until {}", self.validity.expiry().of.noun(), self.end())
     }
 
     fn end(&self) -> impl std::fmt::Display {
-        format_rfc3339_seconds(self.server.expires_at())
+        format_rfc3339_seconds(self.validity.expiry().at)
     }
 
     /// Reads the files, and logs what has changed.
     pub(super) fn look(&mut self, now: SystemTime) {
         match self.server.renew() {
             Ok(true) => {
-                *self = Self::new(Arc::clone(&self.server), self.host.take());
+                self.validity.update(&self.server);
+                *self = Self::new(
+                    Arc::clone(&self.server),
+                    Arc::clone(&self.validity),
+                    self.host.take(),
+                );
                 log::info!("took the renewed files for TLS; {}", self.validity());
             }
             Err(error) if self.logged.as_ref() != Some(&error) => {
@@ -58,13 +96,15 @@ impl Renewal {
         if now < self.warns_at {
             return;
         }
-        let expires_at = self.server.expires_at();
+        let Expiry { at: expires_at, of } = self.validity.expiry();
+        let noun = of.noun();
+        let cure = of.cure();
         if now < expires_at {
-            log::warn!("the certificate for TLS expires at {}; renew its files", self.end());
+            log::warn!("the {noun} for TLS expires at {}; {cure}", self.end());
             self.warns_at = expires_at.min(now + DAY);
         } else {
             log::error!(
-                "the certificate for TLS expired at {}, so no client can connect; renew its files",
+                "the {noun} for TLS expired at {}, so clients cannot connect; {cure}",
                 self.end()
             );
             self.warns_at = now + DAY;

@@ -112,3 +112,20 @@ fn a_silent_voter_stays_while_it_is_listed_or_a_look_up_fails() {
     assert_eq!(decide(Some(3), 4, true), None, "four are expected");
     assert_eq!(decide(Some(3), 3, false), None, "another group may need it");
 }
+
+#[test]
+fn a_node_stops_if_most_listed_nodes_are_of_other_clusters_even_of_different_ones() {
+    // Machine 0 is judged. Each listed machine is of the given cluster, and 0 means empty.
+    let stops = |clusters: &[u64], expect| {
+        let of_cluster = |(at, &cluster): (usize, &u64)| {
+            let mut report = report(at, &[], None);
+            report.standing.place = (cluster > 0).then_some(Place { cluster, node: at as u64 + 1 });
+            Report { listed: Some((0..clusters.len()).map(address).collect()), expect, ..report }
+        };
+        let reports: Vec<_> = clusters.iter().enumerate().map(of_cluster).collect();
+        matches!(verdict_on(&reports[0], &answers(&reports)), Some(Verdict::Foreign { .. }))
+    };
+    assert!(stops(&[7, 8, 8], 3) && stops(&[7, 8, 9], 3) && stops(&[7, 7, 8, 8, 9], 5));
+    assert!(!stops(&[7, 8, 0], 3) && !stops(&[7, 7, 8], 3));
+    assert!(!stops(&[7, 7, 8, 8, 8], 3), "a name has come to stand for a second cluster too");
+}

@@ -159,6 +159,7 @@ impl World {
         if own.standing.place.is_some() {
             match verdict_on(&own, &answers) {
                 Some(Verdict::Released | Verdict::Void) => self.set_aside(at),
+                Some(Verdict::Foreign { .. }) => self.stop_as_foreign(at),
                 _ if own.rulings.is_some() => self.lead(&answers),
                 _ => {}
             }
@@ -191,6 +192,14 @@ impl World {
         assert!(!self.cluster.as_ref().is_some_and(is_needed), "{place:?} is set aside");
         self.swap_disk(at, true);
         self.machines[at].disk.wants = Some(place.cluster);
+    }
+
+    /// All directories here are of one bootstrap, so only the founder of a void plan is foreign.
+    fn stop_as_foreign(&mut self, at: usize) {
+        let place = self.machines[at].disk.place.unwrap();
+        let is_of_cluster = self.cluster.as_ref().is_some_and(|it| it.id == place.cluster);
+        assert!(!is_of_cluster, "{place:?} is taken for a stranger");
+        self.crash(at);
     }
 
     /// Lets time pass, bootstraps a plan that a majority has founded, and elects a leader.

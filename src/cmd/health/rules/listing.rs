@@ -1,0 +1,68 @@
+//! Compares the members of the cluster with the lists of the nodes that run with `--members`.
+
+use std::collections::BTreeSet;
+
+use oarlock_kvserver::MemberRole;
+
+use crate::cmd::health::assessment::Group;
+use crate::cmd::health::finding::{Finding, Kind};
+use crate::cmd::health::picture::{FIRST, Listing, Picture};
+
+pub(super) fn findings(picture: &Picture, groups: &[Group]) -> impl Iterator<Item = Finding> {
+    foreign_nodes(picture).into_iter().chain(too_few_voters(picture, groups))
+}
+
+/// The cure for the dead `node`, if no node lists it any more.
+pub(super) fn cure_of_unlisted(picture: &Picture, groups: &[Group], node: u64) -> Option<String> {
+    let mut members = picture.statuses(FIRST).flat_map(|status| &status.members);
+    let address = members.find(|member| member.id.0 == node)?.peer_addr.as_ref()?;
+    let lacks_it = |it: &Listing| it.addresses.as_ref().is_some_and(|all| !all.contains(address));
+    let expected = expected(picture).filter(|_| listings(picture).all(lacks_it))?;
+
+    Some(if voters(groups) > expected {
+        "It is no longer listed, so the leader removes it once it has been silent for \
+         --remove-after. To keep it, list it again and start it."
+            .to_owned()
+    } else {
+        format!(
+            "It is no longer listed, but stays a member, because {expected} nodes are expected. List \
+             and start a new node, which takes its place; or list this one again and start it."
+        )
+    })
+}
+
+fn foreign_nodes(picture: &Picture) -> Option<Finding> {
+    let strangers = listings(picture).flat_map(|listing| &listing.strangers);
+    let strangers: BTreeSet<&str> = strangers.map(String::as_str).collect();
+    let addresses = Vec::from_iter(strangers).join(" and at ");
+    let sentence = format!(
+        "A listed node belongs to another cluster, at {addresses}. Its clients see other data."
+    );
+    let cure = "Take it off the list; or stop it, and start it with an empty directory, so that it \
+                joins this cluster. Restore a backup on one machine only.";
+    (!addresses.is_empty()).then(|| Finding::new(Kind::ForeignNode, sentence, cure))
+}
+
+fn too_few_voters(picture: &Picture, groups: &[Group]) -> Option<Finding> {
+    let expected = expected(picture)?;
+    let voters = voters(groups);
+    let sentence = format!("The cluster has only {voters} of the {expected} expected voters.");
+    let cure = "Start the other listed nodes with empty directories. They join by themselves, or \
+                their logs say what they wait for.";
+    (1..expected).contains(&voters).then(|| Finding::new(Kind::TooFewVoters, sentence, cure))
+}
+
+fn listings(picture: &Picture) -> impl Iterator<Item = &Listing> {
+    picture.reports().filter_map(|(_, report)| report.listing.as_ref())
+}
+
+/// The most nodes that any node expects. `None` if no node has a list.
+fn expected(picture: &Picture) -> Option<usize> {
+    listings(picture).map(|listing| listing.expect).max()
+}
+
+/// The number of the first group's voters; 0 if this node knows no member yet.
+fn voters(groups: &[Group]) -> usize {
+    let members = groups.iter().filter(|group| group.id == FIRST).flat_map(|group| &group.members);
+    members.filter(|member| member.role != MemberRole::Learner).count()
+}

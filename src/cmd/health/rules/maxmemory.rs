@@ -1,0 +1,38 @@
+//! The findings for data that nears or exceeds the setting `maxmemory`. Each group has a share of that
+//! limit, by its slots.
+
+use oarlock_kvserver::SLOTS;
+
+use crate::cmd::health::assessment::Group;
+use crate::cmd::health::finding::{Finding, Kind, Severity, listed};
+use crate::cmd::health::picture::Picture;
+
+/// A group is near its share above this many hundredths of it.
+const NEAR_PERCENT: u128 = 90;
+
+/// At most one finding for the groups that are beyond their shares, and one for those near them.
+pub(super) fn findings(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
+    let limit = picture.report(picture.me).map_or(0, |own| own.maxmemory);
+    let exceeds = |group: &Group, percent: u128| {
+        let share = u128::from(limit) * group.slots as u128 / u128::from(SLOTS);
+        limit > 0 && group.slots > 0 && u128::from(group.data_bytes) * 100 > share * percent
+    };
+    let filled = groups.iter().filter(|group| exceeds(group, NEAR_PERCENT));
+    let (full, near): (Vec<&Group>, Vec<&Group>) = filled.partition(|group| exceeds(group, 100));
+
+    let finding = |kind, affected: &[&Group], extent: &str, effect: &str| {
+        let ids: Vec<u64> = affected.iter().map(|group| group.id).collect();
+        let (data, bound) = match groups.len() {
+            1 => ("The data".to_owned(), "maxmemory"),
+            _ => (format!("The data of {}", listed("group", &ids)), "a group's share of maxmemory"),
+        };
+        let sentence = format!("{data} takes more than {extent}{bound} ({limit} bytes): {effect}.");
+        let cure = "Delete keys, or raise the limit with CONFIG SET maxmemory.";
+        (!ids.is_empty()).then(|| Finding { groups: ids, ..Finding::new(kind, sentence, cure) })
+    };
+    let reached = finding(Kind::MaxmemoryReached, &full, "", "writes that add to it are refused");
+    let reached = reached.map(|finding| Finding { severity: Severity::Critical, ..finding });
+    let extent = format!("{NEAR_PERCENT} % of ");
+    let near = finding(Kind::MaxmemoryNear, &near, &extent, "writes may soon be refused");
+    reached.into_iter().chain(near).collect()
+}

@@ -1,0 +1,32 @@
+//! What a node waits for before it serves, for `/readyz` and `/metrics`.
+
+use parking_lot::Mutex;
+
+/// The state of a node that does not serve yet.
+#[derive(Debug, Default)]
+pub(crate) struct Startup(Mutex<Option<Wait>>);
+
+#[derive(Clone, Debug)]
+pub(super) struct Wait {
+    /// The label of the metric `oarlock_starting`.
+    pub(super) reason: &'static str,
+    pub(super) sentence: String,
+}
+
+impl Startup {
+    /// Notes that the node waits. `reason` is a word for a label, and `why` the clause of the log.
+    pub(crate) fn set_waiting(&self, reason: &'static str, why: &str) {
+        let end = if why.ends_with('?') { "" } else { "." };
+        *self.0.lock() = Some(Wait { reason, sentence: format!("The node waits: {why}{end}") });
+    }
+
+    /// Notes that the node no longer waits for other nodes.
+    pub(crate) fn set_advancing(&self) {
+        *self.0.lock() = None;
+    }
+
+    pub(super) fn wait(&self) -> Wait {
+        let opening = || Wait { reason: "opening", sentence: "The node is starting.".to_owned() };
+        self.0.lock().clone().unwrap_or_else(opening)
+    }
+}

@@ -1,0 +1,128 @@
+//! Finds out when a node's TLS stops working: at the end of its certificate, or of an authority.
+//!
+//! Of the authorities in `--tls-ca`, those count that have signed the node's certificate. If none has,
+//! all count. Of those that count, the last end decides. So an old authority beside a new one is no
+//! reason to warn once the node's certificate is of the new one.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use oarlock_rpc::tcp::TlsServer;
+use rustls::client::verify_server_cert_signed_by_trust_anchor as verify;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, Error, RootCertStore};
+
+use super::host::shown_by;
+use crate::cmd::health::certificate::{Expiry, Holder};
+
+/// The first end for `server`, whose authorities are in the file `authorities`.
+pub(super) fn of(server: &TlsServer, authorities: Option<&Path>) -> Expiry {
+    let own = Expiry { at: server.expires_at(), of: Holder::Node };
+    let Some(shown) = shown_by(server) else { return own };
+    let Some((leaf, intermediates)) = shown.cert.split_first() else { return own };
+
+    let algorithms = server.config().crypto_provider().signature_verification_algorithms.all;
+    let has_signed = |authority: &&CertificateDer<'_>| {
+        let mut roots = RootCertStore::empty();
+        let leaf = roots.add((*authority).clone()).and_then(|()| ParsedCertificate::try_from(leaf));
+        leaf.and_then(|it| verify(&it, &roots, intermediates, UnixTime::now(), algorithms)).is_ok()
+    };
+    let all = authorities.map(read).unwrap_or_default();
+    let signers: Vec<_> = all.iter().filter(has_signed).cloned().collect();
+    let counted = if signers.is_empty() { all } else { signers };
+    let ends: Option<Vec<_>> = counted.iter().map(end_of).collect();
+    let last = ends.into_iter().flatten().max().map(|at| Expiry { at, of: Holder::Authority });
+
+    let between = intermediates.iter().filter_map(end_of);
+    between.map(|at| Expiry { at, of: Holder::Intermediate }).chain(last).fold(own, Expiry::min)
+}
+
+/// The certificates in a file that the server has accepted. None for a pipe, which it has emptied.
+fn read(path: &Path) -> Vec<CertificateDer<'static>> {
+    let bytes = path.is_file().then(|| fs::read(path).ok()).flatten().unwrap_or_default();
+    // Dropping all but ASCII undoes byte-order marks and UTF-16.
+    let text: String =
+        bytes.into_iter().filter(|it| (1..0x80).contains(it)).map(char::from).collect();
+    let text = text.replace("-----BEGIN", "\n-----BEGIN");
+    let lines: Vec<&str> = text.lines().map(str::trim).collect();
+    CertificateDer::pem_slice_iter(lines.join("\n").as_bytes()).flatten().collect()
+}
+
+/// When `certificate` ends. rustls tells that only in its error for a later time, and not for X.509
+/// version 1.
+fn end_of(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
+    let parsed = ParsedCertificate::try_from(certificate).ok()?;
+    let end_of_time = UnixTime::since_unix_epoch(Duration::MAX);
+    match verify(&parsed, &RootCertStore::empty(), &[], end_of_time, &[]) {
+        Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
+            Some(SystemTime::UNIX_EPOCH + Duration::from_secs(not_after.as_secs()))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use oarlock_rpc::tcp::{ClientCertificates, TlsFiles};
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+
+    use super::*;
+
+    type Authority = CertifiedIssuer<'static, KeyPair>;
+
+    fn params(last_year: i32) -> CertificateParams {
+        let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
+        params.distinguished_name.push(DnType::CommonName, last_year.to_string());
+        params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
+        params
+    }
+
+    fn authority(last_year: i32, parent: Option<&Authority>) -> Authority {
+        let mut params = params(last_year);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let key = KeyPair::generate().unwrap();
+        match parent {
+            Some(parent) => CertifiedIssuer::signed_by(params, key, parent).unwrap(),
+            None => CertifiedIssuer::self_signed(params, key).unwrap(),
+        }
+    }
+
+    /// What ends first at a node whose certificate from `signer` ends in 2300, and in which year.
+    fn first_end(signer: &Authority, chain: &str, bundle: &[&Authority]) -> (Holder, String) {
+        let dir = tempfile::tempdir().unwrap();
+        let save = |name: &str, text: String| {
+            fs::write(dir.path().join(name), text).unwrap();
+            Some(dir.path().join(name))
+        };
+        let key = KeyPair::generate().unwrap();
+        let own = params(2300).signed_by(&key, signer).unwrap();
+        let as_saved =
+            |it: &&Authority| ["\u{feff}", it.pem().trim()].concat().replace('\n', "\r\n");
+        let ca = save("ca", bundle.iter().map(as_saved).collect());
+        let files = TlsFiles::new(
+            save("crt", own.pem() + chain),
+            save("key", key.serialize_pem()),
+            ca.clone(),
+        );
+
+        let server = TlsServer::load(files, ClientCertificates::Required).unwrap();
+        let expiry = of(&server, ca.as_deref());
+        (expiry.of, humantime::format_rfc3339(expiry.at).to_string()[..4].to_owned())
+    }
+
+    #[test]
+    fn an_authority_counts_unless_a_later_one_has_taken_its_place() {
+        let [old, other, new] = [2100, 2200, 2400].map(|year| authority(year, None));
+        let end = |holder, year: &str| (holder, year.to_owned());
+        assert_eq!(first_end(&old, "", &[&old]), end(Holder::Authority, "2100"));
+        assert_eq!(first_end(&old, "", &[&old, &new]), end(Holder::Authority, "2100"));
+        assert_eq!(first_end(&new, "", &[&old, &new]), end(Holder::Node, "2300"));
+        assert_eq!(first_end(&new, "", &[&other, &old]), end(Holder::Authority, "2200"));
+
+        let between = authority(2150, Some(&new));
+        assert_eq!(first_end(&between, &between.pem(), &[&new]), end(Holder::Intermediate, "2150"));
+    }
+}
