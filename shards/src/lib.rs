@@ -112,11 +112,12 @@ pub mod rules {
         Command, MoveProgress, Output, Release, Request, Response, Step,
     };
     pub use crate::migrator::migration::{Goal, Migration};
-    pub use crate::node::stepped::NodeGroup;
+    pub use crate::node::stepped::{GroupView, NodeGroup, ShardRequest};
     pub use crate::replicas::census::{
         Census, Figures, NodeReport, REPORT_LIFETIME, ReplicaReport,
     };
     pub use crate::replicas::duties::{Activity, Held, HostDuty, LeaderDuty, change_at_level_one};
+    pub use crate::replicas::leaders::{is_caught_up, successor_on};
     pub use crate::replicas::plan::{Action, Plan, Wait};
     pub use crate::replicas::planner::{PATIENCE, Situation};
     pub use crate::replicas::roster::{

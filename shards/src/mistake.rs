@@ -29,7 +29,7 @@ thread_local! {
 /// Declares the enum `Mistake` together with the list of its variants.
 macro_rules! mistakes {
     ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
-        /// A deliberate bug in the moving of shards.
+        /// A deliberate bug in the moving of shards, or in the placing of replicas.
         #[cfg(feature = "mistakes")]
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Mistake {
@@ -43,7 +43,12 @@ macro_rules! mistakes {
 
             /// Whether the bug shows only in groups that have collections.
             pub fn needs_collections(self) -> bool {
-                self as usize >= Self::MissesChangedChunks as usize
+                self as usize >= Self::MissesChangedChunks as usize && !self.needs_nodes()
+            }
+
+            /// Whether the bug shows only where the controller places groups on nodes.
+            pub fn needs_nodes(self) -> bool {
+                self as usize >= Self::NeverBootstrapsAgain as usize
             }
 
             /// Switches `mistake` on for the calling thread, and all other bugs off.
@@ -74,7 +79,7 @@ mistakes! {
     /// A group loses its dirty keys when it restores a snapshot.
     ForgetsChangedKeys,
 
-    // The bugs from here on need collections.
+    // The next bugs need collections.
     /// The old group does not send a chunk again that has changed during the copy.
     MissesChangedChunks,
     /// The old group deletes the keys of slots that have left, and not their chunks.
@@ -85,4 +90,26 @@ mistakes! {
     ReusesNumbers,
     /// A group expires collections and returns deliveries in slots of which it has only a part.
     ChangesForeignSlots,
+
+    // The bugs from here on need nodes.
+    /// The planner never begins a bootstrap again that a node has failed.
+    NeverBootstrapsAgain,
+    /// A new group gets slots as soon as it has a leader.
+    OpensBeforeAllVote,
+    /// Replicas without a log may bootstrap a group that exists.
+    AnyReplicaBootstraps,
+    /// A node that is removed leaves the first group without a drain.
+    LeavesFirstGroupFirst,
+    /// The planner does not replace a replica that has lost its data.
+    KeepsLostReplicas,
+    /// A node deletes a dropped replica before the group has committed its removal.
+    DeletesBeforeRemoval,
+    /// The old group answers a withdrawal by keeping slots that it has released.
+    KeepsReleasedSlots,
+    /// The controller accepts the report of a migrator that does not know of the withdrawal.
+    SettlesWithdrawnChange,
+    /// A leader removes each voter that its own copy of the roster does not want.
+    LaggingRosterRemoves,
+    /// A new replica gets the id that a dropped one had on its node.
+    WantsDroppedIdAgain,
 }

@@ -3,8 +3,14 @@
 use std::time::{Duration, Instant};
 
 use super::{Rules, SnapshotReason};
+use crate::configuration::Configuration;
 
 impl Rules {
+    /// The latest configuration that this peer knows to be committed.
+    pub(crate) fn committed_configuration(&self) -> &Configuration {
+        self.configurations.at(self.commit_index)
+    }
+
     /// When this peer campaigns unless something happens, and its random time-out.
     pub(crate) fn election_timer(&self) -> (Instant, Duration) {
         (self.election_timer.deadline, self.election_timer.timeout)

@@ -355,6 +355,18 @@ impl<M: StateMachine> Peer<M> {
         successor.is_some()
     }
 
+    /// Like [`crate::Raft::transfer_leadership_to`], without waiting.
+    pub fn transfer_leadership_to(&mut self, successor: PeerId, until: Instant, now: Instant) {
+        self.rules.begin_leadership_transfer(Some(successor), until, now);
+        self.settle(now);
+    }
+
+    /// As [`crate::Raft::retire_learner`].
+    pub fn retire_learner(&mut self, learner: PeerId, now: Instant) {
+        self.rules.retire_learner(learner, now);
+        self.settle(now);
+    }
+
     /// Stops, as after a storage error: every caller that waits is told.
     pub fn stop(mut self, error: &StorageError) {
         self.served.end(&Stopped(error.to_string()));

@@ -55,6 +55,11 @@ impl<M: StateMachine> Peer<M> {
         self.rules.configuration()
     }
 
+    /// The configuration at its `commit_index`.
+    pub fn committed_configuration(&self) -> &Configuration {
+        self.rules.committed_configuration()
+    }
+
     /// The last entry its snapshot covers, or will when it is on disk.
     pub fn base(&self) -> EntryId {
         self.rules.log().base()

@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{Change, Config, FIRST, GroupId};
 use crate::error::Error;
+use crate::mistake::mistake;
 use crate::placement::{Move, Placement};
-use crate::replicas::roster::{REPLICAS_MAX, Roster, RosterStep};
+use crate::replicas::roster::{ON_ROSTER, REPLICAS_MAX, Roster, RosterStep};
 use crate::slots::{SLOTS, Slots};
 
 /// Each replica costs its node a dozen threads and a log.
@@ -111,6 +112,20 @@ impl ClusterController {
     /// numbers are not reused.
     pub fn has_left(&self, group: GroupId) -> bool {
         group.0 <= self.last_group && !self.groups().contains(&group)
+    }
+
+    /// Whether `group` may be given slots, because its bootstrap is over.
+    pub fn is_open(&self, group: GroupId) -> bool {
+        match self.oversight.roster.groups.get(&group) {
+            Some(lineup) => lineup.founding.is_none(),
+            None => self.placement.servers(group) != [ON_ROSTER],
+        }
+    }
+
+    /// Whether a migrator has work that it may begin. A withdrawal waits for no bootstrap.
+    pub fn may_migrate(&self) -> bool {
+        let are_all_open = || self.groups().into_iter().all(|group| self.is_open(group));
+        self.placement.next.is_some() && (self.oversight.course.withdraws() || are_all_open())
     }
 
     /// Whether no change has ever been accepted.
@@ -246,7 +261,7 @@ impl ClusterController {
     /// Records that all moves of configuration `num` are done. A migrator that does not know of a
     /// withdrawal may take a withdrawn move for done, so its report is ignored.
     pub(crate) fn settle(&mut self, num: u64) {
-        if !self.oversight.course.withdraws() {
+        if !self.oversight.course.withdraws() || mistake!(SettlesWithdrawnChange) {
             self.placement.settle(num);
             self.tidy_up();
         }

@@ -325,7 +325,9 @@ impl MoveState {
     /// At the old group: keeps the slots, unless they are released. Then the move goes on.
     fn withdraw(&mut self) -> MoveProgress {
         match self.phase {
-            Phase::Leaving { is_released: true, .. } => MoveProgress::Wants(Cursor::default()),
+            Phase::Leaving { is_released: true, .. } if !mistake!(KeepsReleasedSlots) => {
+                MoveProgress::Wants(Cursor::default())
+            }
             Phase::Leaving { .. } | Phase::Kept => {
                 self.phase = Phase::Kept;
                 MoveProgress::Kept

@@ -10,10 +10,11 @@ use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
 
 use crate::config::GroupId;
-use crate::controller::cluster::GroupChange;
+use crate::controller::cluster::{ClusterController, GroupChange};
 use crate::error::Error;
 use crate::group::messages::{MoveProgress, Step};
 use crate::placement::{Move, Placement};
+use crate::replicas::plan::Action;
 use crate::replicas::roster::RosterStep;
 use crate::sessions::RequestId;
 use crate::slots::{SlotSet, Slots};
@@ -52,6 +53,18 @@ pub(super) enum ShardCommand {
 }
 
 impl ShardCommand {
+    /// The command for an `action` that was planned from the state `controller`; `None` if the action is
+    /// a change of the first group's members.
+    pub(super) fn of_action(controller: &ClusterController, action: &Action) -> Option<Self> {
+        let version = controller.oversight.roster.version;
+        let settled = controller.placement.settled.num();
+        match action {
+            Action::Steer(step) => Some(Self::Steer { version, step: step.clone() }),
+            Action::Withdraw(_) => Some(Self::Withdraw { settled, reason: action.to_string() }),
+            Action::Release(_) => None,
+        }
+    }
+
     /// Whether the command changes nothing, and so needs no log entry.
     pub(super) fn is_read(&self) -> bool {
         match self {

@@ -21,7 +21,7 @@
 //! | `links` | lets all groups share one connection between two nodes |
 //! | `operator_service` | answers `oarlock group` |
 //! | `merge` | merges the groups of a backup into one, for a new cluster |
-//! | `stepped` | one group without a node, for the simulation |
+//! | `stepped` | groups without a node, for the simulation |
 
 mod host;
 mod links;

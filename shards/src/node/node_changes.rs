@@ -3,14 +3,13 @@
 //! A node joins the first group first, and the planner then gives it replicas. It leaves the first group
 //! last: it is marked as leaving, the planner drains it, and then removes it.
 
-use oarlock_raft::{Change, ChangeError, ChangeState, Configuration, PeerId, Stopped};
+use oarlock_raft::{Change, ChangeError, ChangeState, Stopped};
 
 use super::local_groups::LocalGroups;
 use super::messages::ShardCommand;
 use crate::config::FIRST;
 use crate::replicas::duties::change_at_level_one;
 use crate::replicas::planner::Situation;
-use crate::replicas::roster::RosterStep;
 
 impl LocalGroups {
     /// See [`ShardedNode::pursue_change`](super::ShardedNode::pursue_change).
@@ -23,8 +22,7 @@ impl LocalGroups {
             if !self.host.is_current() {
                 return Ok(ChangeState::Committing(nodes));
             }
-            if self.view.is_sharded()
-                && self.can_steer()
+            if self.can_steer()
                 && let Some(state) = self.look(|situation| self.drain(situation, change))
             {
                 return state;
@@ -52,74 +50,24 @@ impl LocalGroups {
         situation: Situation<'_>,
         change: &Change,
     ) -> Option<Result<ChangeState, ChangeError>> {
-        let nodes = situation.nodes;
-        if let Err(error) = change.check(nodes) {
-            return Some(Err(error));
-        }
-
-        // A broken node is replaced in one step, so that the first group never needs more votes.
-        let leaving = &change.remove & nodes.voters();
-        let are_all_led = situation
-            .controller
-            .groups()
-            .into_iter()
-            .skip(1)
-            .all(|it| situation.members(it).is_some());
-        if !change.add.is_empty() && are_all_led && !leaving.iter().any(|it| situation.is_fit(*it))
-        {
-            return None;
-        }
-
-        let additions = Change { remove: &change.remove - &leaving, ..change.clone() };
-        match self.first.replicated().raft().pursue_change(&additions) {
-            Ok(ChangeState::Done(_)) => {}
-            unfinished => return Some(unfinished),
-        }
-
-        let roster = situation.roster();
-        if !leaving.is_subset(&roster.leaving) {
-            if let Err(error) = self.check_majority(nodes, |node| {
-                leaving.contains(node) || roster.leaving.contains(node)
-            }) {
-                return Some(Err(error));
+        let before = situation.before_drain(change).transpose()?;
+        Some(before.and_then(|before| {
+            let state = self.first.replicated().raft().pursue_change(&before)?;
+            if !matches!(state, ChangeState::Done(_)) {
+                return Ok(state);
             }
-            let step = RosterStep::Drain(leaving);
-            self.call(FIRST, &ShardCommand::Steer { version: roster.version, step }, drop);
-        }
-        Some(Ok(ChangeState::Committing(nodes.clone())))
-    }
-
-    /// Fails unless most of the voters that stay answer this leader, and are sound.
-    fn check_majority(
-        &self,
-        nodes: &Configuration,
-        leaves: impl Fn(&PeerId) -> bool,
-    ) -> Result<(), ChangeError> {
-        let staying: Vec<PeerId> =
-            nodes.voters().iter().copied().filter(|it| !leaves(it)).collect();
-        let census = self.census.lock();
-        let now = std::time::Instant::now();
-        let voters = staying.len();
-        let reachable = staying
-            .into_iter()
-            .filter(|node| census.report(*node, now).is_some_and(|it| it.is_fit))
-            .count();
-        match voters {
-            0 => Err(ChangeError::NoVoters),
-            _ if reachable > voters / 2 => Ok(()),
-            _ => Err(ChangeError::Unreachable { voters, reachable }),
-        }
+            if let Some(step) = situation.begin_drain(change)? {
+                let version = situation.roster().version;
+                self.call(FIRST, &ShardCommand::Steer { version, step }, drop);
+            }
+            Ok(ChangeState::Committing(situation.nodes.clone()))
+        }))
     }
 
     /// Whether the other groups have finished following the last change of the nodes.
     pub(super) fn have_groups_followed(&self) -> bool {
         if self.can_steer() {
-            return self.look(|situation| {
-                let is_unheard = |node: &PeerId| situation.census.is_unheard(*node);
-                let has_census =
-                    !self.view.is_sharded() || !situation.nodes.voters().iter().any(is_unheard);
-                has_census && situation.plan().is_at_rest()
-            });
+            return self.look(|situation| situation.have_groups_followed());
         }
 
         let nodes = self.cluster_members();

@@ -252,6 +252,18 @@ impl GroupShardState {
         Box::new(Self { state: NodeGroupState::new(group), view })
     }
 
+    /// Like [`new`](Self::new), in a cluster that begins with this `controller`.
+    pub(super) fn with_controller(
+        group: GroupId,
+        controller: ClusterController,
+        view: Arc<SharedView>,
+    ) -> Box<Self> {
+        let shard_state =
+            Self { state: NodeGroupState { controller, ..NodeGroupState::new(group) }, view };
+        shard_state.publish();
+        Box::new(shard_state)
+    }
+
     /// The shard state of a first group into which all other groups have been merged.
     pub(super) fn of_merged(index_offset: u64, view: Arc<SharedView>) -> Box<Self> {
         Box::new(Self {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, after, never, select};
 use oarlock_kvserver::sharding::{GroupClient, Sighting, Standing};
-use oarlock_raft::{Change, ChangeState, HealthIssue, PeerId};
+use oarlock_raft::{Change, PeerId};
 use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod, codec};
 use parking_lot::Mutex;
 
@@ -210,15 +210,10 @@ fn report_of(groups: &LocalGroups, view: &View, group: GroupId, member: &Member)
     }
 
     let state = replicated.raft().pursue_change(&Change::default());
-    ReplicaReport {
-        id: member.id,
-        term: status.term,
-        leads: status.leader == Some(member.id),
-        is_settled: matches!(&state, Ok(ChangeState::Done(members)) if *members == status.configuration),
-        members: status.configuration,
-        is_lost: status.trouble == Some(HealthIssue::LostMemory),
-        figures: figures_of(&member.server, view, group),
-    }
+    let lead = (status.term, status.leader);
+    let report =
+        ReplicaReport::new(member.id, lead, status.configuration, &state, status.trouble.as_ref());
+    ReplicaReport { figures: figures_of(&member.server, view, group), ..report }
 }
 
 /// Answers the surveyors of the other nodes.

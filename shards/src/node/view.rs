@@ -13,7 +13,7 @@ use crossbeam_channel::Sender;
 use crate::config::{FIRST, GroupId};
 use crate::controller::cluster::ClusterController;
 use crate::placement::Placement;
-use crate::replicas::roster::{Lineup, ON_ROSTER};
+use crate::replicas::roster::Lineup;
 use crate::slots::{SLOTS, SlotSet, Slots};
 
 #[derive(Clone, Debug, Default)]
@@ -39,10 +39,7 @@ impl View {
 
     /// Whether `group` may be given slots.
     pub(super) fn is_open(&self, group: GroupId) -> bool {
-        match self.lineup(group) {
-            Some(lineup) => lineup.founding.is_none(),
-            None => self.controller.placement.servers(group) != [ON_ROSTER],
-        }
+        self.controller.is_open(group)
     }
 
     /// The replicas that `group` is to have, unless it follows the first group as at level 1.

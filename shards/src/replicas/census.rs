@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use oarlock_kvserver::{KeyCounts, Level};
-use oarlock_raft::{Configuration, Index, PeerId, Term};
+use oarlock_raft::{ChangeError, ChangeState, Configuration, HealthIssue, Index, PeerId, Term};
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +50,28 @@ pub struct ReplicaReport {
     pub is_lost: bool,
     /// What no rule here depends on.
     pub figures: Figures,
+}
+
+impl ReplicaReport {
+    /// The report, without figures, of the replica `id`. `idle_change` is what Raft says of a change that
+    /// changes nothing.
+    pub fn new(
+        id: PeerId,
+        (term, leader): (Term, Option<PeerId>),
+        members: Configuration,
+        idle_change: &Result<ChangeState, ChangeError>,
+        trouble: Option<&HealthIssue>,
+    ) -> Self {
+        Self {
+            id,
+            term,
+            leads: leader == Some(id),
+            is_settled: matches!(idle_change, Ok(ChangeState::Done(done)) if *done == members),
+            members,
+            is_lost: trouble == Some(&HealthIssue::LostMemory),
+            figures: Figures::default(),
+        }
+    }
 }
 
 /// The state of a replica's store.

@@ -8,6 +8,7 @@ use oarlock_raft::{Change, Configuration, PeerId};
 use super::planner::Situation;
 use super::roster::{Lineup, ProcessId, decode_voters};
 use crate::config::GroupId;
+use crate::mistake::mistake;
 
 /// A replica that has a directory on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +78,8 @@ impl Situation<'_> {
             // The planner wants a new replica on a node only when the group has let the former go.
             let is_spent = wanted.is_some()
                 || held.activity == Activity::Removed
-                || lineup.has_abandoned(held.id);
+                || lineup.has_abandoned(held.id)
+                || mistake!(DeletesBeforeRemoval);
             let members = self.census.settled_members(group, lineup, self.now);
             let is_let_go = members.is_some_and(|members| !members.is_member(held.id));
             return (is_spent || is_let_go).then_some(HostDuty::Delete);
@@ -87,6 +89,10 @@ impl Situation<'_> {
         let may_found = lineup.founding.as_ref().is_some_and(|founding| {
             founding.founder == me && founding.processes.get(&me) == Some(&process)
         });
+        if lineup.founding.is_none() && mistake!(AnyReplicaBootstraps) {
+            let initial = Configuration::of_voters(lineup.wanted.iter().copied());
+            return Some(HostDuty::Start { id, initial, may_found: true });
+        }
         let founder = may_found.then(|| (id, self.address_of(id)));
         let initial = Configuration::of_voters_at(founder.into_iter().collect());
         Some(HostDuty::Start { id, initial, may_found })
@@ -146,7 +152,11 @@ impl Situation<'_> {
             missing.filter(|it| !members.is_retired(*it)).map(|it| (it, address(it))).collect();
 
         let voters = members.voters().iter().copied();
-        let remove = voters.filter(|voter| *voter != me && lineup.has_dropped(*voter)).collect();
+        let must_go = |voter: &PeerId| {
+            lineup.has_dropped(*voter)
+                || (mistake!(LaggingRosterRemoves) && !lineup.wanted.contains(voter))
+        };
+        let remove = voters.filter(|voter| *voter != me && must_go(voter)).collect();
         Some(Change { add, remove, ..Change::default() }).filter(|it| *it != Change::default())
     }
 }

@@ -3,13 +3,42 @@
 //! The result depends on no node's health, so all nodes with the same roster agree on it.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
-use oarlock_raft::PeerId;
+use oarlock_raft::{Configuration, Index, PeerId};
 
+use super::plan::Plan;
 use super::planner::Situation;
 use crate::config::{FIRST, GroupId};
 
+/// Leadership goes only to a member that lacks at most this many committed entries.
+const LAG_ENTRIES_MAX: u64 = 64;
+/// Leadership goes only to a member that has answered the leader within this time.
+const SILENCE_MAX: Duration = Duration::from_millis(250);
+
+/// Whether a leader with this `commit_index` may pass its leadership to a member that has the log up to
+/// `match_index`, and has not answered for `silence`.
+pub fn is_caught_up(commit_index: Index, match_index: Index, silence: Duration) -> bool {
+    match_index > 0 && match_index + LAG_ENTRIES_MAX >= commit_index && silence < SILENCE_MAX
+}
+
+/// The voter on the node `preferred`, unless that is the leader `me` itself.
+pub fn successor_on(preferred: PeerId, me: PeerId, members: &Configuration) -> Option<PeerId> {
+    members.voters().iter().copied().find(|voter| voter.node() == preferred && *voter != me)
+}
+
 impl Situation<'_> {
+    /// The nodes to which leaders pass their groups now. Leaders are spread once slots and replicas have
+    /// come to rest.
+    pub fn due_leaders(
+        &self,
+        plan: &Plan,
+        first_leader: Option<PeerId>,
+    ) -> BTreeMap<GroupId, PeerId> {
+        let may_spread = plan.is_at_rest() && self.controller.placement.next.is_none();
+        first_leader.filter(|_| may_spread).map(|it| self.preferred_leaders(it)).unwrap_or_default()
+    }
+
     /// The node that should lead each group. The first group stays with `first_leader`, and counts only
     /// if it has slots.
     pub fn preferred_leaders(&self, first_leader: PeerId) -> BTreeMap<GroupId, PeerId> {

@@ -8,6 +8,7 @@
 //! |---|---|---|
 //! | `planner` | the leader of the first group | the next change of the roster |
 //! | `allocation` | the planner | which node gets a replica, and which loses one |
+//! | `departures` | the leader of the first group | when a node that is removed begins to be drained |
 //! | `duties` | every node | which replicas it creates and deletes, and whom its leaders add and remove |
 //! | `leaders` | every node | which replica should lead |
 //!
@@ -28,6 +29,7 @@
 
 mod allocation;
 pub(crate) mod census;
+mod departures;
 pub(crate) mod duties;
 pub(crate) mod leaders;
 pub(crate) mod plan;

@@ -20,6 +20,7 @@ use super::plan::{Action, Plan, Wait};
 use super::roster::{Founding, Lineup, Roster, RosterStep, decode_voters};
 use crate::config::GroupId;
 use crate::controller::cluster::{ClusterController, Course};
+use crate::mistake::mistake;
 
 /// A copy or a bootstrap is given up if its node has been silent for this long.
 pub const PATIENCE: Duration = Duration::from_secs(10);
@@ -200,7 +201,9 @@ impl<'a> Planner<'a> {
             voters.is_some_and(|voters| voters.contains(replica))
                 && report.is_some_and(|it| !it.is_lost && it.members.is_member(it.id))
         };
-        let Some(missing) = lineup.wanted.iter().find(|replica| !has_storage(replica)) else {
+        let missing = lineup.wanted.iter().find(|replica| !has_storage(replica));
+        let Some(missing) = missing.filter(|_| !(mistake!(OpensBeforeAllVote) && voters.is_some()))
+        else {
             return steer(RosterStep::Open(group));
         };
 
@@ -208,7 +211,7 @@ impl<'a> Planner<'a> {
             let report = census.report(*node, now).filter(|_| self.hosts.contains(node));
             report.is_some_and(|report| report.is_fit && report.process == *process)
         };
-        if founding.processes.iter().all(goes_on) {
+        if founding.processes.iter().all(goes_on) || mistake!(NeverBootstrapsAgain) {
             return Err(Wait::Copy(group, missing.node()));
         }
         self.found(group, lineup)
@@ -229,7 +232,7 @@ impl<'a> Planner<'a> {
             let cannot_copy = !self.hosts.contains(&node)
                 || self.at.is_silent_for(node, PATIENCE)
                 || (self.at.answers(node) && !self.at.is_fit(node));
-            (self.is_lost(group, replica) && can_replace)
+            (self.is_lost(group, replica) && can_replace && !mistake!(KeepsLostReplicas))
                 || members.is_retired(replica)
                 || (cannot_copy && !members.is_voter(replica))
         };

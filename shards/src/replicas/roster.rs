@@ -6,6 +6,7 @@ use oarlock_raft::{Configuration, PeerId};
 use serde::{Deserialize, Serialize};
 
 use crate::config::GroupId;
+use crate::mistake::mistake;
 
 /// The highest number of replicas that an operator can ask for.
 pub const REPLICAS_MAX: u8 = 9;
@@ -148,7 +149,8 @@ impl Lineup {
 
     /// The id that a new replica on `node` would get; `None` if the node has used up its ids.
     pub(super) fn next_replica_on(&self, node: PeerId) -> Option<PeerId> {
-        let after_last = self.generations.get(&node).map_or(0, |last| last.saturating_add(1));
+        let last = self.generations.get(&node).filter(|_| !mistake!(WantsDroppedIdAgain));
+        let after_last = last.map_or(0, |last| last.saturating_add(1));
         node.in_generation(after_last.max(self.first_generation))
     }
 

@@ -9,24 +9,17 @@ use crate::config::{FIRST, GroupId};
 use crate::node::local_groups::{LocalGroups, Member};
 use crate::node::messages::{ShardCommand, ShardOutput};
 use crate::replicas::duties::LeaderDuty;
+use crate::replicas::leaders::{is_caught_up, successor_on};
 use crate::replicas::plan::Action;
 use crate::replicas::planner::Situation;
 
 pub(in crate::node) const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
-/// Leadership goes only to a member that lacks at most this many committed entries.
-const LAG_ENTRIES_MAX: u64 = 64;
-/// Leadership goes only to a member that has answered the leader within this time.
-const SILENCE_MAX: Duration = Duration::from_millis(250);
 
 /// Takes one step in each group that this node leads.
 pub(super) fn lead(groups: &LocalGroups) {
     groups.look(|situation| {
         let plan = groups.plan(situation);
-
-        // Leaders are spread once slots and replicas have come to rest.
-        let may_spread = plan.is_at_rest() && situation.controller.placement.next.is_none();
-        let first_leader = groups.leader(FIRST).filter(|_| may_spread);
-        let preferred = first_leader.map(|it| situation.preferred_leaders(it)).unwrap_or_default();
+        let preferred = situation.due_leaders(&plan, groups.leader(FIRST));
 
         for (group, member) in groups.members() {
             let leads = member.server.replicated().leader().1 == Some(member.id);
@@ -50,7 +43,7 @@ fn lead_group(
 ) {
     let raft = member.server.replicated().raft();
     let members = raft.configuration();
-    let can_lead = |voter| is_caught_up(&member.server, voter);
+    let can_lead = |voter| can_lead(&member.server, voter);
     match situation.leader_duty(member.id, group, &members, can_lead) {
         Some(LeaderDuty::Change(change)) => pursue(group, raft, &change),
         Some(LeaderDuty::Retire(learner)) => _ = raft.retire_learner(learner),
@@ -62,8 +55,8 @@ fn lead_group(
             _ = raft.transfer_leadership(LEADERSHIP_TRANSFER_TIMEOUT);
         }
         None => {
-            let successor = members.voters().iter().find(|voter| Some(voter.node()) == preferred);
-            if let Some(&voter) = successor.filter(|it| **it != member.id && can_lead(**it)) {
+            let successor = preferred.and_then(|node| successor_on(node, member.id, &members));
+            if let Some(voter) = successor.filter(|it| can_lead(*it)) {
                 _ = raft.transfer_leadership_to(voter, LEADERSHIP_TRANSFER_TIMEOUT);
             }
         }
@@ -77,35 +70,24 @@ fn pursue(group: GroupId, raft: &Raft, change: &Change) {
 }
 
 /// Whether `peer` has answered the `leader` recently, and has nearly all committed entries.
-fn is_caught_up(leader: &KvServer, peer: PeerId) -> bool {
+fn can_lead(leader: &KvServer, peer: PeerId) -> bool {
     let status = leader.replicated().status();
-    status.peers.iter().any(|it| {
-        let has_entries =
-            it.match_index > 0 && it.match_index + LAG_ENTRIES_MAX >= status.commit_index;
-        it.id == peer && it.last_contact < SILENCE_MAX && has_entries
+    let mut peers = status.peers.iter();
+    peers.any(|it| {
+        it.id == peer && is_caught_up(status.commit_index, it.match_index, it.last_contact)
     })
 }
 
 /// Takes the planner's step, as the leader of the first group. A step that fails is planned again.
 fn act(groups: &LocalGroups, situation: Situation<'_>, action: &Action) {
-    let command = match action {
-        Action::Steer(step) => {
-            ShardCommand::Steer { version: situation.roster().version, step: step.clone() }
+    if let Action::Release(node) = *action {
+        let raft = groups.first.replicated().raft();
+        if node != groups.me || raft.transfer_leadership(LEADERSHIP_TRANSFER_TIMEOUT).is_err() {
+            pursue(FIRST, raft, &Change::default().removing(node));
         }
-        Action::Withdraw(_) => {
-            let settled = situation.controller.placement.settled.num();
-            ShardCommand::Withdraw { settled, reason: action.to_string() }
-        }
-        Action::Release(node) => {
-            let raft = groups.first.replicated().raft();
-            if *node != groups.me || raft.transfer_leadership(LEADERSHIP_TRANSFER_TIMEOUT).is_err()
-            {
-                pursue(FIRST, raft, &Change::default().removing(*node));
-            }
-            return;
-        }
-    };
-    if let Ok(ShardOutput::Placement(_)) = groups.ask_controller(&command) {
+    } else if let Some(command) = ShardCommand::of_action(situation.controller, action)
+        && let Ok(ShardOutput::Placement(_)) = groups.ask_controller(&command)
+    {
         log::info!(target: "MOVE", "{action}");
     }
 }

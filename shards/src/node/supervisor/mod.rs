@@ -19,7 +19,7 @@ use oarlock_rpc::promise;
 use self::hosting::Hosting;
 use super::local_groups::LocalGroups;
 use super::messages::{ShardCommand, ShardOutput};
-use super::view::{Pace, View};
+use super::view::Pace;
 use crate::config::FIRST;
 
 /// Checks the groups periodically and at each of the `wakeups`, until `stop` is closed.
@@ -46,7 +46,7 @@ pub(super) fn run(mut hosting: Hosting, wakeups: &Receiver<()>, stop: &Receiver<
             }
 
             let is_migrating = migrator.as_ref().is_some_and(|thread| !thread.is_finished());
-            if is_current && !is_migrating && may_migrate(groups, &view) {
+            if is_current && !is_migrating && view.controller.may_migrate() && groups.leads(FIRST) {
                 // If the thread cannot be started, the next check tries again.
                 let controller = Arc::clone(&view.controller);
                 let thread = thread::Builder::new().name("groups-migrator".to_owned());
@@ -65,12 +65,6 @@ pub(super) fn run(mut hosting: Hosting, wakeups: &Receiver<()>, stop: &Receiver<
             }
         }
     });
-}
-
-fn may_migrate(groups: &LocalGroups, view: &View) -> bool {
-    let are_all_open = view.open_groups() == view.groups();
-    let may_begin = are_all_open || view.controller.oversight.course.withdraws();
-    view.is_moving() && may_begin && groups.leads(FIRST)
 }
 
 /// Waits until this node has applied all that the first group has committed by now, and notes that.

@@ -1,0 +1,63 @@
+//! How the first group's leader takes a change that removes nodes.
+//!
+//! It first makes the rest of the change. Then it marks the nodes as leaving, and the planner drains and
+//! removes them.
+
+use std::collections::BTreeSet;
+
+use oarlock_raft::{Change, ChangeError, PeerId};
+
+use super::planner::Situation;
+use super::roster::RosterStep;
+use crate::mistake::mistake;
+
+impl Situation<'_> {
+    /// The part of `change` that comes before a drain; `None` if the first group may make the whole change
+    /// at once.
+    pub fn before_drain(&self, change: &Change) -> Result<Option<Change>, ChangeError> {
+        let leaving = self.voters_removed_by(change);
+        let groups = self.controller.groups();
+        if leaving.is_empty() || groups.len() == 1 || mistake!(LeavesFirstGroupFirst) {
+            return Ok(None);
+        }
+        change.check(self.nodes)?;
+
+        // A broken node is replaced in one step, so that the first group never needs more votes.
+        let are_all_led = groups.into_iter().skip(1).all(|group| self.members(group).is_some());
+        let are_broken = !leaving.iter().any(|node| self.is_fit(*node));
+        if !change.add.is_empty() && are_all_led && are_broken {
+            return Ok(None);
+        }
+        Ok(Some(Change { remove: &change.remove - &leaving, ..change.clone() }))
+    }
+
+    /// The step that begins to drain the nodes that `change` removes; `None` if they are being drained.
+    /// Fails unless most of the nodes that stay answer, and are sound.
+    pub fn begin_drain(&self, change: &Change) -> Result<Option<RosterStep>, ChangeError> {
+        let leaving = self.voters_removed_by(change);
+        if leaving.is_subset(&self.roster().leaving) {
+            return Ok(None);
+        }
+
+        let staying = &(self.nodes.voters() - &leaving) - &self.roster().leaving;
+        let voters = staying.len();
+        let reachable = staying.into_iter().filter(|node| self.is_fit(*node)).count();
+        match voters {
+            0 => Err(ChangeError::NoVoters),
+            _ if reachable > voters / 2 => Ok(Some(RosterStep::Drain(leaving))),
+            _ => Err(ChangeError::Unreachable { voters, reachable }),
+        }
+    }
+
+    /// Whether the replicas of all groups have followed the last change of the nodes.
+    pub fn have_groups_followed(&self) -> bool {
+        let is_unheard = |node: &PeerId| self.census.is_unheard(*node);
+        let has_census =
+            self.controller.groups().len() == 1 || !self.nodes.voters().iter().any(is_unheard);
+        has_census && self.plan().is_at_rest()
+    }
+
+    fn voters_removed_by(&self, change: &Change) -> BTreeSet<PeerId> {
+        &change.remove & self.nodes.voters()
+    }
+}
