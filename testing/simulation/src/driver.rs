@@ -13,6 +13,7 @@ use crate::engine::Simulation;
 use crate::engine::counters::{Counter, Counters};
 use crate::engine::invariant::{Checks, Invariant};
 use crate::mutant::Mutant;
+use crate::placement::world::World;
 use crate::shards::world::ShardedStore;
 
 /// The system that a run simulates.
@@ -26,6 +27,8 @@ pub enum Subject {
     Shards,
     /// The same with the groups of the program, which have levels, clocks and job queues.
     Moves,
+    /// Nodes on which the controller places the replicas of groups, while nodes come and go.
+    Placement,
 }
 
 impl Subject {
@@ -39,6 +42,8 @@ impl Subject {
             #[cfg(feature = "mistakes")]
             Mutant::Shards(mutant) if mutant.needs_collections() => Self::Moves,
             #[cfg(feature = "mistakes")]
+            Mutant::Shards(mutant) if mutant.needs_nodes() => Self::Placement,
+            #[cfg(feature = "mistakes")]
             Mutant::Shards(_) => Self::Shards,
         }
     }
@@ -50,6 +55,7 @@ impl Subject {
             Self::Upgrade => Invariant::OF_UPGRADE,
             Self::Shards => Invariant::OF_SHARDS,
             Self::Moves => Invariant::OF_MOVES,
+            Self::Placement => Invariant::OF_PLACEMENT,
         }
     }
 }
@@ -107,19 +113,20 @@ pub fn run_seed(seed: u64, options: RunOptions) -> Result<PassedRun, FailedRun> 
         Some(Mutant::Service(mutant)) => Some(mutant),
         _ => None,
     };
+    // The switch belongs to the thread, so every run sets it or clears it.
+    #[cfg(feature = "mistakes")]
+    oarlock_shards::Mistake::make(match options.mutant {
+        Some(Mutant::Shards(mutant)) => Some(mutant),
+        _ => None,
+    });
     match options.subject {
         Subject::Cluster => run(seed, Cluster::random(seed, mutant, options.show)),
         Subject::Upgrade => run(seed, Cluster::random_upgrade(seed, mutant, options.show)),
         Subject::Shards | Subject::Moves => {
-            // The switch belongs to the thread, so every run sets it or clears it.
-            #[cfg(feature = "mistakes")]
-            oarlock_shards::Mistake::make(match options.mutant {
-                Some(Mutant::Shards(mutant)) => Some(mutant),
-                _ => None,
-            });
             let has_queues = options.subject == Subject::Moves;
             run(seed, ShardedStore::random(seed, has_queues, options.show))
         }
+        Subject::Placement => run(seed, World::random(seed, options.show)),
     }
 }
 

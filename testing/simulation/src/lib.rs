@@ -4,12 +4,13 @@
 //! clients are simulated, and every random choice follows from one seed. A run that fails can
 //! therefore be replayed event by event.
 //!
-//! There are two simulations, named by [`Subject`], on one engine. Imports run downwards:
+//! There are three simulations, named by [`Subject`], on one engine. Imports run downwards:
 //! - `driver`: runs one seed ([`run_seed`]) or many ([`run_seeds`]).
 //! - `cluster`: one Raft cluster with its disks and the key-value service, under random faults.
 //!   A [`Scene`] is the same cluster under the control of a test.
 //! - `shards`: several groups between which slots migrate.
-//! - `queues`: job queues, as a workload and a reference model for both.
+//! - `placement`: nodes on which the controller places groups, each on real Raft.
+//! - `queues`: job queues, as a workload and a reference model for `cluster` and `shards`.
 //! - `mutant`: bugs that can be switched on, to show that the simulations find them.
 //! - `engine`: the event queue and its clock, the network, the trace, and the [`Invariant`]s.
 //!
@@ -26,6 +27,7 @@ mod cluster;
 mod driver;
 mod engine;
 mod mutant;
+mod placement;
 mod queues;
 mod shards;
 

@@ -28,6 +28,8 @@ enum Command {
     Shards(RunArguments),
     /// Run many seeds of the program's groups, between which job queues move.
     Moves(RunArguments),
+    /// Run many seeds of nodes that come and go, on which the controller places groups.
+    Placement(RunArguments),
     /// Run one seed and print every event.
     Replay {
         /// The seed to run.
@@ -41,6 +43,9 @@ enum Command {
         /// Simulate the program's groups, with job queues.
         #[arg(long, conflicts_with_all = ["shards", "upgrade"])]
         moves: bool,
+        /// Simulate nodes on which the controller places groups.
+        #[arg(long, conflicts_with_all = ["shards", "upgrade", "moves"])]
+        placement: bool,
         /// Switch this bug on.
         #[arg(long, alias = "mistake")]
         mutant: Option<Mutant>,
@@ -79,11 +84,13 @@ fn main() -> ExitCode {
         Command::Upgrade(arguments) => run(Subject::Upgrade, &arguments),
         Command::Shards(arguments) => run(Subject::Shards, &arguments),
         Command::Moves(arguments) => run(Subject::Moves, &arguments),
-        Command::Replay { seed, shards, upgrade, moves, mutant } => {
-            let subject = match (shards, upgrade, moves) {
+        Command::Placement(arguments) => run(Subject::Placement, &arguments),
+        Command::Replay { seed, shards, upgrade, moves, placement, mutant } => {
+            let subject = match (shards, upgrade, moves, placement) {
                 (true, ..) => Subject::Shards,
-                (_, true, _) => Subject::Upgrade,
-                (.., true) => Subject::Moves,
+                (_, true, ..) => Subject::Upgrade,
+                (.., true, _) => Subject::Moves,
+                (.., true) => Subject::Placement,
                 _ => Subject::Cluster,
             };
             with_mutant(RunOptions { subject, mutant, show: true }, |options| replay(seed, options))

@@ -17,7 +17,7 @@ pub enum Mutant {
     Raft(oarlock_raft::Mistake),
     /// A bug in storage or in the key-value service.
     Service(ServiceMutant),
-    /// A bug in the migration of slots.
+    /// A bug in the migration of slots, or in the placing of replicas.
     #[cfg(feature = "mistakes")]
     Shards(oarlock_shards::Mistake),
 }

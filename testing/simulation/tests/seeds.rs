@@ -18,6 +18,7 @@ fn run_clean_seeds(subject: Subject, default_count: u64) -> Counters {
         Subject::Upgrade => " --upgrade",
         Subject::Shards => " --shards",
         Subject::Moves => " --moves",
+        Subject::Placement => " --placement",
     };
     let campaign = run_seeds(1..count + 1, RunOptions::new(subject), THREADS, 5, |failure| {
         eprintln!("replay with `cargo run -p oarlock-simulation -- replay {}{flag}`", failure.seed);

@@ -84,6 +84,19 @@ counters! {
     QueuesMoved "queues that arrived at another group",
     StepsAboveLevel "pages refused by a group of a lower level",
 
+    // The placement simulation.
+    FoldersLost "folders of groups lost",
+    NodesVanished "nodes gone for good",
+    MajoritiesLost "runs in which a group lost a majority for good",
+    GroupsOpened "bootstraps of groups finished",
+    BootstrapsRepeated "bootstraps of groups begun again",
+    ReplicasAdded "replicas added to groups",
+    ReplicasDeleted "replicas deleted",
+    NodesDrained "nodes drained",
+    ChangesWithdrawn "changes of slots withdrawn",
+    WithdrawalsPlanned "withdrawals that the planner asked for",
+    SlotsReturned "withdrawn changes whose slots had to go back",
+
     // Job queues.
     JobsConfirmed "jobs confirmed",
     JobsReturned "jobs that returned to their queue",

@@ -7,6 +7,7 @@ macro_rules! invariants {
         shards { $($(#[doc = $shards_doc:literal])+ $shards:ident = $shards_number:literal,)+ }
         queues { $($(#[doc = $queues_doc:literal])+ $queues:ident = $queues_number:literal,)+ }
         waiters { $($(#[doc = $waiters_doc:literal])+ $waiters:ident = $waiters_number:literal,)+ }
+        placement { $($(#[doc = $placement_doc:literal])+ $placement:ident = $placement_number:literal,)+ }
     ) => {
         /// A property that every run must have. Sections and figures are those of the Raft paper.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,6 +17,7 @@ macro_rules! invariants {
             $($(#[doc = $shards_doc])+ $shards = $shards_number,)+
             $($(#[doc = $queues_doc])+ $queues = $queues_number,)+
             $($(#[doc = $waiters_doc])+ $waiters = $waiters_number,)+
+            $($(#[doc = $placement_doc])+ $placement = $placement_number,)+
         }
 
         impl Invariant {
@@ -28,6 +30,15 @@ macro_rules! invariants {
             pub const OF_SHARDS: &[Self] = &[$(Self::$shards,)+];
             /// The invariants of the shards simulation with the groups of the program, by number.
             pub const OF_MOVES: &[Self] = &[$(Self::$shards,)+ $(Self::$queues,)+];
+            /// The invariants of the placement simulation, by number.
+            pub const OF_PLACEMENT: &[Self] = &[
+                Self::OneOwner,
+                Self::NothingLost,
+                Self::NothingTwice,
+                Self::NothingLeftBehind,
+                Self::NoErrors,
+                $(Self::$placement,)+
+            ];
         }
     };
 }
@@ -181,6 +192,33 @@ invariants! {
         /// to its probe, or because its previous pop did not have to wait.
         IdleWaitersOnlyRead = 205,
     }
+    placement {
+        /// Only one replica of a bootstrap ever leads with an empty log, and the roster begins no
+        /// further bootstrap of a group that may have slots.
+        BootstrappedOnce = 301,
+        /// A group gets slots only after it has committed all its wanted replicas as voters.
+        SlotsAfterAllVote = 302,
+        /// A node leaves the first group only when it is a voter of no other, unless it was taken
+        /// for broken and is replaced in one step.
+        NodesLeaveLast = 303,
+        /// No node deletes a replica that is a voter in its group's committed configuration.
+        ReplicasAreDeletedLast = 304,
+        /// The roster never wants a replica again that it has dropped.
+        ReplicasAreWantedOnce = 305,
+        /// No group removes a replica that the latest roster wants.
+        NoChangeIsUndone = 306,
+        /// A change that was withdrawn is settled only with its slots back, or on their way back.
+        WithdrawalsHold = 307,
+        /// Once faults end, and without the administrator, each group gets as many sound replicas
+        /// as it is to have, or one on each sound node.
+        ReplicasAreMadeAnew = 308,
+        /// Once broken nodes are removed too, every change ends or is withdrawn, each group has
+        /// exactly its wanted replicas, and every request is answered.
+        ChangesEnd = 309,
+        /// In the end no move of one replica spreads its group better over the zones, or the
+        /// replicas better over the nodes. Nor does any transfer spread the leaders better.
+        PlacementIsEven = 310,
+    }
 }
 
 impl Invariant {
@@ -190,7 +228,7 @@ impl Invariant {
     }
 }
 
-const HIGHEST_NUMBER: usize = Invariant::OF_UPGRADE[Invariant::OF_UPGRADE.len() - 1].number();
+const HIGHEST_NUMBER: usize = Invariant::OF_PLACEMENT[Invariant::OF_PLACEMENT.len() - 1].number();
 
 /// How often each invariant was checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -247,7 +285,12 @@ mod tests {
     fn the_invariants_of_each_simulation_are_numbered_without_gaps() {
         let queues_at = Invariant::OF_UPGRADE.partition_point(|it| *it < Invariant::JobsAreKept);
         let (of_upgrade, of_queues) = Invariant::OF_UPGRADE.split_at(queues_at);
-        for (first, table) in [(1, of_upgrade), (101, Invariant::OF_SHARDS), (201, of_queues)] {
+        let own_at =
+            Invariant::OF_PLACEMENT.partition_point(|it| *it < Invariant::BootstrappedOnce);
+        let of_placement = &Invariant::OF_PLACEMENT[own_at..];
+        let tables =
+            [(1, of_upgrade), (101, Invariant::OF_SHARDS), (201, of_queues), (301, of_placement)];
+        for (first, table) in tables {
             for (number, invariant) in (first..).zip(table) {
                 assert_eq!(invariant.number(), number, "{invariant:?}");
             }

@@ -126,6 +126,7 @@ fn first_failure(
         Subject::Upgrade => "upgrade",
         Subject::Shards => "shards",
         Subject::Moves => "moves",
+        Subject::Placement => "placement",
     };
     let seed_count = last_seed - (first_seed - 1);
     let output = Command::new(std::env::current_exe()?)

@@ -1,0 +1,101 @@
+//! The surveyor of a node keeps its census, by asking the other nodes over the network.
+
+use oarlock_raft::{Change, PeerId};
+use oarlock_shards::node::FIRST;
+use oarlock_shards::rules::{Census, NodeReport, ProcessId, ReplicaReport};
+
+use crate::engine::random::Draw;
+use crate::placement::config::CALL_TIMEOUT;
+use crate::placement::event::{Event, Run};
+use crate::placement::world::World;
+
+impl World {
+    /// Asks each node that has no question of the process `me` yet.
+    pub(super) fn survey(&mut self, me: (PeerId, ProcessId)) {
+        let (id, _) = me;
+        let now = self.engine.now;
+        let first = self.nodes[&id].first().expect("the node runs");
+        let nodes = first.peer.configuration().clone();
+        if first.view.controller().groups().len() == 1 {
+            self.process(me).expect("the node runs").census = Census::default();
+            return;
+        }
+
+        let own = self.report_of(id);
+        let process = self.process(me).expect("the node runs");
+        process.census.expect(&nodes, now);
+        process.census.hear(id, own, now);
+
+        let mut others = nodes.members();
+        others.retain(|other| *other != id && process.asked.insert(*other));
+        for to in others {
+            if self.engine.draw_copies_on_link(id, to) > 0 {
+                self.engine.send_reliably(Event::CensusQuestion { from: me, to });
+            } else {
+                self.time_out_question(me, to);
+            }
+        }
+    }
+
+    pub(in crate::placement) fn on_census_question(
+        &mut self,
+        asker: (PeerId, ProcessId),
+        id: PeerId,
+    ) {
+        let report = self.report_of(id);
+        // A machine that is down may refuse the connection, or say nothing.
+        let is_silent = report.is_none() && self.engine.random.permille(500);
+        if is_silent || self.engine.draw_copies_on_link(id, asker.0) == 0 {
+            return self.time_out_question(asker, id);
+        }
+        self.engine.send_reliably(Event::CensusAnswer { from: id, to: asker, report });
+    }
+
+    fn time_out_question(&mut self, asker: (PeerId, ProcessId), from: PeerId) {
+        self.engine.schedule(CALL_TIMEOUT, Event::CensusAnswer { from, to: asker, report: None });
+    }
+
+    pub(in crate::placement) fn on_census_answer(
+        &mut self,
+        from: PeerId,
+        asker: (PeerId, ProcessId),
+        report: Option<NodeReport>,
+    ) {
+        let now = self.engine.now;
+        if let Some(process) = self.process(asker) {
+            process.census.hear(from, report, now);
+            process.asked.remove(&from);
+        }
+    }
+
+    /// What the node `id` says of itself; `None` if it is down.
+    fn report_of(&mut self, id: PeerId) -> Option<NodeReport> {
+        let node = &self.nodes[&id];
+        let first = node.first()?;
+        let mut report = NodeReport {
+            process: node.process.as_ref()?.id,
+            zone: node.zone.clone(),
+            is_fit: first.peer.health_issue().is_none(),
+            roster_version: first.view.controller().oversight.roster.version,
+            ..NodeReport::default()
+        };
+
+        let running = node.folders.values().filter_map(|folder| Some(folder.running()?.run));
+        for run in running.filter(|run| run.group != FIRST).collect::<Vec<Run>>() {
+            let replica = self.step_peer(run, |peer, now| {
+                let idle_change = peer.pursue_change(&Change::default(), now);
+                let lead = (peer.current_term(), peer.leader());
+                let members = peer.configuration().clone();
+                ReplicaReport::new(
+                    peer.id(),
+                    lead,
+                    members,
+                    &idle_change,
+                    peer.health_issue().as_ref(),
+                )
+            });
+            report.replicas.extend(replica.map(|replica| (run.group, replica)));
+        }
+        Some(report)
+    }
+}

@@ -1,0 +1,113 @@
+//! Calls to a group, from a node to the replica that it takes for the leader.
+//!
+//! The store's own sessions are not used. So a call that the network duplicates is executed twice.
+
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use oarlock_raft::PeerId;
+use oarlock_rpc::codec;
+use oarlock_shards::GroupId;
+use oarlock_shards::node::FIRST;
+use oarlock_shards::rules::ShardRequest;
+
+use super::config::CALL_TIMEOUT;
+use super::event::{Caller, Event, Outcome, Ticket};
+use super::world::World;
+use crate::engine::random::{Draw, millis};
+
+/// The pause before a call that has had no effect is sent again.
+const RETRY_PAUSE: Range<Duration> = millis(20)..millis(400);
+/// The share of calls that go to any wanted replica, although a leader is known.
+const GUESS_PERMILLE: u64 = 50;
+
+impl World {
+    pub(super) fn new_ticket(&mut self, caller: Caller, node: PeerId) -> Ticket {
+        Ticket { caller, node, attempt: self.new_number() }
+    }
+
+    /// Sends `request` to `group`. The caller gets an [`Event::Retry`] even if the call is lost.
+    pub(super) fn call(&mut self, ticket: Ticket, group: GroupId, request: ShardRequest) {
+        if self.send_call(ticket, group, Some(request)) {
+            self.engine.schedule(CALL_TIMEOUT, Event::Retry(ticket));
+        } else {
+            self.retry_soon(ticket);
+        }
+    }
+
+    /// Sends `request` from `node` to the controller, and waits for no answer.
+    pub(super) fn tell_controller(&mut self, node: PeerId, request: ShardRequest) {
+        let ticket = self.new_ticket(Caller::Nobody, node);
+        self.send_call(ticket, FIRST, Some(request));
+    }
+
+    /// Returns whether the node knows a replica to send the call to.
+    pub(super) fn send_call(
+        &mut self,
+        ticket: Ticket,
+        group: GroupId,
+        request: Option<ShardRequest>,
+    ) -> bool {
+        let Some(replica) = self.route(ticket.node, group) else { return false };
+        let call = Event::Call { ticket, group, replica, request: request.map(Rc::new) };
+        self.send_between(ticket.node, replica.node(), &call);
+        true
+    }
+
+    pub(super) fn retry_soon(&mut self, ticket: Ticket) {
+        self.engine.schedule_within(RETRY_PAUSE, Event::Retry(ticket));
+    }
+
+    fn route(&mut self, id: PeerId, group: GroupId) -> Option<PeerId> {
+        let node = &self.nodes[&id];
+        if group == FIRST {
+            return node.replica(FIRST)?.peer.leader();
+        }
+
+        let controller = node.first()?.view.controller();
+        let lineup = controller.oversight.roster.groups.get(&group)?;
+        let own = node.replica(group).filter(|own| lineup.wanted.contains(&own.peer.id()));
+        let reported = node.process.as_ref()?.census.leader(group, Some(lineup), self.engine.now);
+        let leader = own.and_then(|own| own.peer.leader()).or(reported.map(|report| report.id));
+        let leader = leader.filter(|_| !self.engine.random.permille(GUESS_PERMILLE));
+        leader.or_else(|| self.pick(&Vec::from_iter(lineup.wanted.iter().copied())))
+    }
+
+    pub(super) fn on_call(
+        &mut self,
+        ticket: Ticket,
+        (group, replica): (GroupId, PeerId),
+        request: Option<&ShardRequest>,
+    ) {
+        let Some(run) = self.run_of(group, replica) else {
+            let missed = Event::CallEnded(ticket, Outcome::Missed);
+            return self.send_between(replica.node(), ticket.node, &missed);
+        };
+        let outbox = Arc::clone(&self.outbox);
+        let end = move |outcome: Option<Outcome>| {
+            outbox.lock().push((ticket, outcome.unwrap_or(Outcome::Missed)));
+        };
+        let answered = |answers: &[_]| Outcome::Answered(ShardRequest::output_of(answers));
+
+        self.step_peer(run, |peer, now| {
+            let Some(request) = request else {
+                return peer.ask_read_index(now, move |result| {
+                    end(result.ok().flatten().map(|entry| Outcome::ReadIndex(entry.index)));
+                });
+            };
+            let entry = request.to_entry(peer.last().index + 1);
+            if request.is_read() {
+                peer.read_with(now, move |store| {
+                    end(store.ok().map(|store| answered(&store.read(&entry.ops))));
+                });
+            } else {
+                let command = codec::encode(&entry).expect("the request is small");
+                peer.submit_with(command.into(), now, move |result| {
+                    end(result.ok().map(|it| answered(&it.expect("the store refuses no request"))));
+                });
+            }
+        });
+    }
+}

@@ -1,0 +1,131 @@
+//! The parameters of one run. Each seed draws its own.
+
+use std::time::Duration;
+
+use oarlock_raft::Options;
+use oarlock_sync::random::SplitMix64;
+
+use crate::engine::network::NetworkConfig;
+use crate::engine::random::{Draw, millis, secs};
+
+/// The slots are divided into this many shards, so that a change has only a few moves.
+pub(super) const SHARDS: u16 = 12;
+/// The clients use this many keys.
+pub(super) const KEYS: usize = 24;
+/// A call that has had no reply for this long has failed.
+pub(super) const CALL_TIMEOUT: Duration = millis(1_500);
+
+/// A fault that can hit a node.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum FaultKind {
+    Kill,
+    PowerCut,
+    Isolate,
+    Partition,
+    /// The node gets no entries of the first group, so that its roster lags.
+    Lag,
+    /// The node starts again without the folder of one group.
+    LoseFolder,
+    /// The node starts again with an empty directory.
+    LoseDirectory,
+    /// The node never starts again.
+    Vanish,
+}
+
+impl FaultKind {
+    const ALL: [Self; 8] = [
+        Self::Kill,
+        Self::PowerCut,
+        Self::Isolate,
+        Self::Partition,
+        Self::Lag,
+        Self::LoseFolder,
+        Self::LoseDirectory,
+        Self::Vanish,
+    ];
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct RunConfig {
+    /// How many nodes bootstrap the cluster.
+    pub(super) size: u64,
+    /// How many zones there are. With 0, no node names one.
+    pub(super) zones: u64,
+    pub(super) replace_after: Duration,
+    /// The longest time between two looks of a node at the cluster.
+    pub(super) look_interval_max: Duration,
+    pub(super) page_bytes: u32,
+    pub(super) snapshot_log_bytes: u64,
+    /// The longest duration of a write of a log.
+    pub(super) write_max: Duration,
+    pub(super) network: NetworkConfig,
+    pub(super) faults: FaultConfig,
+    /// The longest time between two commands of the administrator.
+    pub(super) command_interval_max: Duration,
+    /// The share of changes of slots that the administrator cancels at once.
+    pub(super) cancel_permille: u64,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct FaultConfig {
+    pub(super) interval_max: Duration,
+    /// Each fault is drawn from this list, in which a kind may occur several times or never.
+    pub(super) kinds: Vec<FaultKind>,
+    /// The share of the controller's steps after which a fault strikes at once.
+    pub(super) after_step_permille: u64,
+    /// Whether a loss may leave a group without a majority.
+    pub(super) may_lose_majority: bool,
+}
+
+impl RunConfig {
+    /// Changing the order of the draws changes every seed's run.
+    pub(super) fn random(random: &mut SplitMix64) -> Self {
+        let mut kinds = vec![FaultKind::Kill];
+        for kind in FaultKind::ALL {
+            kinds.extend(std::iter::repeat_n(kind, random.pick(&[0, 1, 1, 3])));
+        }
+        let faults = FaultConfig {
+            interval_max: secs(random.pick(&[2, 6, 15])),
+            kinds,
+            after_step_permille: random.pick(&[0, 100, 300]),
+            may_lose_majority: random.permille(120),
+        };
+        let network = NetworkConfig {
+            lost_permille: random.pick(&[0, 0, 10, 50]),
+            duplicated_permille: random.pick(&[0, 30, 100]),
+            slow_permille: random.pick(&[0, 10, 50]),
+            slow_delay_max: millis(random.pick(&[200, 700, 2000])),
+            delay_max: millis(random.pick(&[1, 5, 30])),
+            ..NetworkConfig::default()
+        };
+
+        Self {
+            size: random.pick(&[3, 3, 4, 4, 5, 6]),
+            zones: random.pick(&[0, 0, 2, 3]),
+            replace_after: secs(random.pick(&[3, 3, 12])),
+            look_interval_max: millis(random.pick(&[250, 500])),
+            page_bytes: random.pick(&[100, 300, 24 << 10]),
+            snapshot_log_bytes: random.pick(&[2_000, 8_000, 50_000]),
+            write_max: millis(random.pick(&[1, 5, 25])),
+            network,
+            faults,
+            command_interval_max: millis(random.pick(&[1_500, 4_000])),
+            cancel_permille: random.pick(&[0, 200, 600]),
+        }
+    }
+}
+
+/// The options of a replica. All groups have the slow heartbeats that the program gives to those after
+/// the first.
+pub(super) fn raft_options(seed: u64, may_found: bool) -> Options {
+    Options {
+        heartbeat_interval: millis(250),
+        election_timeout: millis(750)..=secs(1),
+        // Seed 0 would make the peer take its seed from the system.
+        seed: seed | 1,
+        may_found,
+        append_entries_max: 32,
+        snapshot_chunk_bytes: 2_048,
+        ..Options::default()
+    }
+}

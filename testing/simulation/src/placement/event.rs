@@ -1,0 +1,111 @@
+//! The events of the placement simulation: messages that arrive, work that completes, and timers.
+
+use std::rc::Rc;
+use std::time::Instant;
+
+use oarlock_raft::simulation::{Reply, Request};
+use oarlock_raft::{Index, PeerId};
+use oarlock_shards::GroupId;
+use oarlock_shards::rules::{NodeReport, Output, ProcessId, ShardRequest};
+
+/// One run of a replica, from a start to the next stop. Events of a run that is over are dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Run {
+    pub(super) node: PeerId,
+    pub(super) group: GroupId,
+    pub(super) number: u64,
+}
+
+/// A remote call from one replica to another of its group.
+#[derive(Clone, Debug)]
+pub(crate) struct RaftCall {
+    pub(super) caller: Run,
+    pub(super) callee: PeerId,
+    /// Identifies the call within the caller's run.
+    pub(super) number: u64,
+    pub(super) deadline: Instant,
+    pub(super) request: Rc<Request>,
+}
+
+/// Who waits for the end of a call to a group.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Caller {
+    Client(usize),
+    /// The migration with this position in the node's migrator.
+    Migration(usize),
+    /// A process that must catch up with the first group.
+    Newcomer(ProcessId),
+    /// Nobody: the caller sees the result in the controller's state.
+    Nobody,
+}
+
+/// Identifies one attempt of a call to a group.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ticket {
+    pub(super) caller: Caller,
+    /// The node that sends the call.
+    pub(super) node: PeerId,
+    /// Unique in the run.
+    pub(super) attempt: u64,
+}
+
+/// How a call to a group has ended.
+#[derive(Clone, Debug)]
+pub(crate) enum Outcome {
+    Answered(Output),
+    /// The first group had committed its log up to this index.
+    ReadIndex(Index),
+    /// The replica does not lead.
+    Missed,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Event {
+    RaftRequest(RaftCall),
+    RaftCallEnded {
+        caller: Run,
+        number: u64,
+        reply: Option<Reply>,
+    },
+    LogWritten(Run),
+    SnapshotWritten(Run),
+    Timer(Run),
+
+    /// A call arrives at `replica`. Without a request, it asks for the read index.
+    Call {
+        ticket: Ticket,
+        group: GroupId,
+        replica: PeerId,
+        request: Option<Rc<ShardRequest>>,
+    },
+    CallEnded(Ticket, Outcome),
+    /// The caller tries again, unless this attempt has been answered.
+    Retry(Ticket),
+
+    /// The supervisor and the surveyor of a process look at the cluster.
+    Look(PeerId, ProcessId),
+    CensusQuestion {
+        from: (PeerId, ProcessId),
+        to: PeerId,
+    },
+    CensusAnswer {
+        from: PeerId,
+        to: (PeerId, ProcessId),
+        report: Option<NodeReport>,
+    },
+
+    ClientWakes(usize),
+    AdministratorWakes,
+    /// The administrator takes the next step of a change of the nodes.
+    AdministratorPolls,
+    AdministratorCancels,
+
+    /// The next of the faults that come at random times.
+    Fault,
+    /// A fault that follows a step of the controller.
+    FaultAt(PeerId),
+    Start(PeerId),
+    /// A node that was removed is stopped for good.
+    Decommission(PeerId),
+    Reconnect,
+}

@@ -1,0 +1,229 @@
+//! Starts and stops nodes, and injects the faults.
+//!
+//! In most runs a loss spares a majority of each group whose bootstrap is over. In the others, and if a
+//! loss meets a change of members that cannot know of it yet, the run checks only what must never happen.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use oarlock_raft::{Configuration, PeerId};
+use oarlock_shards::GroupId;
+use oarlock_shards::node::FIRST;
+use oarlock_storage::SimFault;
+
+use super::config::FaultKind;
+use super::event::Event;
+use super::node::{Fate, Process};
+use super::records::Losses;
+use super::world::World;
+use crate::engine::counters::Counter;
+use crate::engine::random::{Draw, millis, secs};
+
+const RESTART_DELAY: Range<Duration> = millis(1)..secs(3);
+/// Longer than the planner's patience.
+const LATE_RESTART_DELAY: Range<Duration> = secs(10)..secs(16);
+const LATE_RESTART_PERMILLE: u64 = 100;
+const CUT_DURATION: Range<Duration> = millis(50)..secs(5);
+const LAG_DURATION: Range<Duration> = secs(1)..secs(10);
+/// A write that is under way at a crash ends within this many disk operations.
+const CRASH_WITHIN_OPERATIONS: u64 = 6;
+/// Each power cut draws from this list the share of unsynced writes that survive.
+const SURVIVING_PERMILLE: [u64; 4] = [0, 100, 500, 900];
+
+impl World {
+    /// Starts a node, if it is down and can start. A replica without a log stays dormant.
+    pub(super) fn start_node(&mut self, id: PeerId) {
+        let process = self.new_number();
+        let node = self.node(id);
+        if node.process.is_some() || matches!(node.fate, Fate::Removed | Fate::Gone) {
+            return;
+        }
+        node.process = Some(Process { id: process, ..Process::default() });
+        let others = node.folders.iter().filter(|(group, _)| **group != FIRST);
+        let stored: Vec<(GroupId, PeerId)> = others.map(|(group, it)| (*group, it.id)).collect();
+        self.engine.record("START", &[id.0], format_args!("S{id} in {:?}", self.nodes[&id].zone));
+
+        // Nodes are told that their cluster exists, and a node that joins knows no member.
+        let may_found = self.records.groups.get(&FIRST).is_none_or(|it| !it.is_bootstrapped);
+        let founders = (1..=self.config.size).map(PeerId).filter(|_| id.0 <= self.config.size);
+        let first = self.open_replica((FIRST, id), Configuration::of_voters(founders), may_found);
+        self.run_replica(first);
+
+        for stored in stored {
+            let replica = self.open_replica(stored, Configuration::default(), false);
+            if replica.had_log {
+                self.run_replica(replica);
+            }
+        }
+        self.engine.schedule_within(millis(1)..millis(50), Event::Look(id, process));
+    }
+
+    /// Stops the node `id`, unless it is down. Writes in progress are carried out in part.
+    fn crash(&mut self, id: PeerId, is_power_cut: bool) {
+        if self.node(id).process.take().is_none() {
+            return;
+        }
+        self.engine.count(Counter::Crashes);
+        self.engine.counters.add(Counter::PowerCuts, is_power_cut.into());
+
+        let mut folders = std::mem::take(&mut self.node(id).folders);
+        for folder in folders.values_mut() {
+            if let Some(mut replica) = folder.replica.take() {
+                folder.fs.plan(self.engine.random.below(CRASH_WITHIN_OPERATIONS), SimFault::Crash);
+                self.engine.counters.add(Counter::TornWrites, replica.peer.is_writing_log().into());
+                replica.peer.abandon_write();
+                self.drop_calls_to(&replica);
+            }
+            let random = &mut self.engine.random;
+            let surviving = random.pick(&SURVIVING_PERMILLE);
+            folder.fs = if is_power_cut {
+                folder.fs.after_power_cut(|| random.permille(surviving))
+            } else {
+                folder.fs.after_kill()
+            };
+        }
+        self.node(id).folders = folders;
+
+        let is_late = self.engine.random.permille(LATE_RESTART_PERMILLE);
+        self.engine.schedule_within(
+            if is_late { LATE_RESTART_DELAY } else { RESTART_DELAY },
+            Event::Start(id),
+        );
+    }
+
+    /// Stops a removed node for good. That is a loss only if the node was replaced without a drain.
+    pub(super) fn decommission(&mut self, id: PeerId) {
+        self.engine.record("STOP", &[id.0], format_args!("S{id} is decommissioned"));
+        self.crash(id, false);
+        self.node(id).fate = Fate::Gone;
+        if self.records.replaced.contains(&id) {
+            let mut losses = self.records.losses.clone();
+            losses.nodes.insert(id);
+            self.suffer(losses);
+        }
+    }
+
+    /// Injects one fault, and schedules the next.
+    pub(super) fn inject_random_fault(&mut self) {
+        if self.engine.healed {
+            return;
+        }
+        let interval_max = self.config.faults.interval_max;
+        self.engine.schedule_within(interval_max / 20..interval_max, Event::Fault);
+        let members = Vec::from_iter(self.records.groups[&FIRST].members.members());
+        let victim = self.pick(&members).expect("the first group has members");
+        self.inject_fault_at(victim);
+    }
+
+    pub(super) fn inject_fault_at(&mut self, victim: PeerId) {
+        if self.engine.healed || matches!(self.nodes[&victim].fate, Fate::Removed | Fate::Gone) {
+            return;
+        }
+        let kind = self.engine.random.pick(&self.config.faults.kinds);
+        self.engine.record(
+            "FAULT",
+            &[kind as u64, victim.0],
+            format_args!("{kind:?} at S{victim}"),
+        );
+
+        match kind {
+            FaultKind::Kill => self.crash(victim, false),
+            FaultKind::PowerCut => self.crash(victim, true),
+            FaultKind::Isolate => self.partition(|node| node == victim),
+            FaultKind::Partition => {
+                let sides = self.engine.random.next_u64();
+                self.partition(|node| sides.rotate_right(node.0 as u32) & 1 == 1);
+            }
+            FaultKind::Lag => {
+                let until = self.engine.now + self.engine.random.duration(LAG_DURATION);
+                self.node(victim).lags_until = Some(until);
+            }
+            FaultKind::LoseFolder => self.lose_folder(victim),
+            FaultKind::LoseDirectory => self.lose_directory(victim),
+            FaultKind::Vanish => self.vanish(victim),
+        }
+    }
+
+    fn partition(&mut self, is_apart: impl Fn(PeerId) -> bool) {
+        let (apart, rest): (Vec<PeerId>, Vec<PeerId>) =
+            self.nodes.keys().partition(|it| is_apart(**it));
+        for one in apart {
+            rest.iter().for_each(|other| self.engine.network.cut_both_ways(one, *other));
+        }
+        self.engine.schedule_within(CUT_DURATION, Event::Reconnect);
+    }
+
+    /// In a run that may lose a majority, a second node loses its folder of the same group too.
+    fn lose_folder(&mut self, victim: PeerId) {
+        let groups: Vec<GroupId> = self.nodes[&victim].folders.keys().copied().skip(1).collect();
+        let Some(group) = self.pick(&groups) else { return };
+        let holders =
+            self.nodes.iter().filter(|(id, it)| **id != victim && it.folders.contains_key(&group));
+        let second =
+            holders.map(|(id, _)| *id).next().filter(|_| self.config.faults.may_lose_majority);
+
+        for node in second.into_iter().chain([victim]) {
+            if self.lose_folders(node, &[group]) {
+                self.engine.count(Counter::FoldersLost);
+            }
+        }
+    }
+
+    fn lose_directory(&mut self, victim: PeerId) {
+        let groups: Vec<GroupId> = self.nodes[&victim].folders.keys().copied().collect();
+        if self.lose_folders(victim, &groups) {
+            self.node(victim).fate = Fate::Wiped;
+            self.engine.count(Counter::DirectoriesLost);
+        }
+    }
+
+    /// Kills `victim` and removes its folders of `groups`, if the run allows that loss.
+    fn lose_folders(&mut self, victim: PeerId, groups: &[GroupId]) -> bool {
+        let mut losses = self.records.losses.clone();
+        losses.replicas.extend(groups.iter().map(|it| (*it, self.nodes[&victim].folders[it].id)));
+        if !self.allows(&losses) {
+            return false;
+        }
+        self.engine.record("LOST", &[victim.0], format_args!("S{victim} loses {groups:?}"));
+        self.crash(victim, false);
+        self.node(victim).folders.retain(|group, _| !groups.contains(group));
+        self.suffer(losses);
+        true
+    }
+
+    fn vanish(&mut self, victim: PeerId) {
+        let mut losses = self.records.losses.clone();
+        losses.nodes.insert(victim);
+        if self.allows(&losses) {
+            self.engine.record("LOST", &[victim.0], format_args!("S{victim} is gone for good"));
+            self.crash(victim, true);
+            self.node(victim).fate = Fate::Gone;
+            self.engine.count(Counter::NodesVanished);
+            self.suffer(losses);
+        }
+    }
+
+    fn allows(&self, losses: &Losses) -> bool {
+        self.config.faults.may_lose_majority || !self.takes_majority(losses)
+    }
+
+    fn takes_majority(&self, losses: &Losses) -> bool {
+        self.records.open_groups().any(|(group, _)| self.records.lacks_majority(group, losses))
+    }
+
+    fn suffer(&mut self, losses: Losses) {
+        self.records.is_beyond_repair |= self.takes_majority(&losses);
+        self.records.losses = Losses { last_at: Some(self.engine.now), ..losses };
+    }
+
+    /// Ends all faults for good, and starts the nodes that are down.
+    pub(super) fn heal(&mut self) {
+        self.engine.healed = true;
+        self.engine.network.reconnect_all();
+        self.engine.record("HEAL", &[], format_args!("faults end"));
+        for (id, node) in &mut self.nodes {
+            node.lags_until = None;
+            self.engine.schedule(Duration::ZERO, Event::Start(*id));
+        }
+    }
+}

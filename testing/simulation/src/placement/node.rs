@@ -1,0 +1,154 @@
+//! One node: its folders, which survive crashes, and the process that may be running on it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use oarlock_kvserver::KvMachine;
+use oarlock_raft::simulation::Peer;
+use oarlock_raft::{Configuration, Index, PeerId};
+use oarlock_shards::node::FIRST;
+use oarlock_shards::rules::{
+    Activity, Census, ClusterController, Goal, GroupView, Held, Migration, ProcessId, Situation,
+};
+use oarlock_shards::{GroupId, Move};
+use oarlock_storage::SimFs;
+
+use super::event::{RaftCall, Run};
+
+/// A replica that was started.
+pub(super) struct Replica {
+    pub(super) run: Run,
+    pub(super) peer: Peer<KvMachine>,
+    pub(super) view: GroupView,
+    /// The requests that wait for the peer's reply, by the numbers that the peer was given.
+    pub(super) incoming: BTreeMap<u64, RaftCall>,
+    /// When the earliest scheduled timer event is due.
+    pub(super) timer: Option<Instant>,
+    /// Whether the peer has stopped, because its group has removed it.
+    pub(super) is_removed: bool,
+    /// Whether the peer had a log, or led, after its previous step.
+    pub(super) had_log: bool,
+}
+
+/// A node's folder of one group.
+pub(super) struct Folder {
+    pub(super) id: PeerId,
+    pub(super) fs: SimFs,
+    pub(super) replica: Option<Replica>,
+}
+
+impl Folder {
+    pub(super) fn new(id: PeerId) -> Self {
+        Self { id, fs: SimFs::new(), replica: None }
+    }
+
+    pub(super) fn held(&self) -> Held {
+        let activity = match &self.replica {
+            None => Activity::Dormant,
+            Some(replica) if replica.is_removed => Activity::Removed,
+            Some(_) => Activity::Running,
+        };
+        Held { id: self.id, activity }
+    }
+
+    /// The replica, if it runs.
+    pub(super) fn running(&self) -> Option<&Replica> {
+        self.replica.as_ref().filter(|replica| !replica.is_removed)
+    }
+}
+
+/// The migrator of a process.
+pub(super) struct Migrator {
+    /// The controller's state when the migrator began.
+    pub(super) controller: Arc<ClusterController>,
+    pub(super) goal: Goal,
+    /// Each migration, with the attempt whose answer it waits for.
+    pub(super) migrations: Vec<(Migration, u64)>,
+    /// The moves that were withdrawn, once they are being discarded.
+    pub(super) kept: Vec<Move>,
+}
+
+/// The process that runs on a node, without its replicas.
+#[derive(Default)]
+pub(super) struct Process {
+    pub(super) id: ProcessId,
+    pub(super) census: Census,
+    /// The nodes that have a question of the surveyor.
+    pub(super) asked: BTreeSet<PeerId>,
+    /// The process takes no step before it has applied the first group's log up to this index.
+    pub(super) barrier: Option<Index>,
+    pub(super) migrator: Option<Migrator>,
+}
+
+/// What has become of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fate {
+    Sound,
+    /// It has lost its directory, and needs the administrator.
+    Wiped,
+    /// It has heard of its removal, and would refuse to start again.
+    Removed,
+    /// It never runs again.
+    Gone,
+}
+
+pub(super) struct Node {
+    pub(super) zone: Option<String>,
+    pub(super) fate: Fate,
+    /// That of the first group stands for the node's own directory.
+    pub(super) folders: BTreeMap<GroupId, Folder>,
+    /// `None` while the node is down.
+    pub(super) process: Option<Process>,
+    /// Until this time no request of the first group reaches the node.
+    pub(super) lags_until: Option<Instant>,
+}
+
+impl Node {
+    /// The replica of `group`, if it runs.
+    pub(super) fn replica(&self, group: GroupId) -> Option<&Replica> {
+        self.folders.get(&group)?.running()
+    }
+
+    pub(super) fn replica_mut(&mut self, group: GroupId) -> Option<&mut Replica> {
+        self.folders.get_mut(&group)?.replica.as_mut().filter(|replica| !replica.is_removed)
+    }
+
+    /// The replica of the first group, even if it has stopped. `None` while the node is down.
+    pub(super) fn first(&self) -> Option<&Replica> {
+        self.folders.get(&FIRST)?.replica.as_ref()
+    }
+
+    /// Whether the node believes that it leads `group`.
+    pub(super) fn leads(&self, group: GroupId) -> bool {
+        self.replica(group).is_some_and(|it| it.peer.leader() == Some(it.peer.id()))
+    }
+
+    /// Whether the node has applied all that the first group had committed when the node started.
+    pub(super) fn is_current(&self) -> bool {
+        let barrier = self.process.as_ref().and_then(|process| process.barrier);
+        barrier.zip(self.first()).is_some_and(|(index, first)| first.peer.applied() >= index)
+    }
+}
+
+/// A copy of all that one node knows of the replicas.
+pub(super) struct Outlook {
+    pub(super) controller: Arc<ClusterController>,
+    pub(super) nodes: Configuration,
+    pub(super) census: Census,
+    pub(super) replace_after: Duration,
+    pub(super) now: Instant,
+}
+
+impl Outlook {
+    pub(super) fn situation(&self) -> Situation<'_> {
+        let Self { controller, nodes, census, replace_after, now } = self;
+        Situation { controller, nodes, census, replace_after: *replace_after, now: *now }
+    }
+}
+
+/// Names replicas by node and generation.
+pub(super) fn names<'a>(replicas: impl IntoIterator<Item = &'a PeerId>) -> String {
+    let name = |replica: &PeerId| format!("{replica}.{}", replica.generation());
+    replicas.into_iter().map(name).collect::<Vec<_>>().join(",")
+}

@@ -1,0 +1,257 @@
+//! The course of a run: a cluster starts, is changed under faults, and must then come to rest.
+//!
+//! After the faults the controller first has to replace lost replicas alone. Then the administrator removes
+//! or replaces the broken nodes, and every change must end with replicas and leaders spread evenly.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use oarlock_raft::PeerId;
+use oarlock_raft::simulation::is_bootstrapped;
+use oarlock_shards::GroupId;
+use oarlock_shards::node::FIRST;
+use oarlock_shards::rules::Plan;
+
+use super::event::Event;
+use super::node::{Fate, names};
+use super::safety::Summary;
+use super::world::World;
+use crate::engine::Simulation;
+use crate::engine::counters::Counter;
+use crate::engine::invariant::Invariant;
+use crate::engine::random::{millis, secs};
+
+const FAULTS_LAST: Duration = secs(20);
+/// After this time, no message from before the healing is in flight.
+const OLD_MESSAGES_LAST: Duration = secs(2);
+/// How long a cluster that has lost a majority goes on after the faults.
+const BEYOND_REPAIR_LASTS: Duration = secs(5);
+/// Each demand must be met within this time.
+const DEMAND_WITHIN: Duration = secs(90);
+const POLL_INTERVAL: Duration = millis(250);
+
+/// Says what is missing, if a demand is not met yet.
+type Demand = Result<(), String>;
+
+fn demand(holds: bool, lack: impl FnOnce() -> String) -> Demand {
+    if holds { Ok(()) } else { Err(lack()) }
+}
+
+impl World {
+    pub(super) fn run_phases(&mut self) {
+        for _ in 0..self.config.size {
+            self.add_node();
+        }
+        self.wait_for(Invariant::ChangesEnd, |world| {
+            let first = world.records.groups.get(&FIRST);
+            demand(first.is_some_and(|it| is_bootstrapped(&it.members)), || "no cluster".to_owned())
+        });
+
+        for client in 0..self.clients.len() {
+            self.engine.schedule(Duration::ZERO, Event::ClientWakes(client));
+        }
+        self.engine.schedule(Duration::ZERO, Event::AdministratorWakes);
+        self.engine.schedule(Duration::ZERO, Event::AdministratorPolls);
+        self.engine.schedule_within(secs(0)..self.config.faults.interval_max, Event::Fault);
+        self.run_for(FAULTS_LAST);
+
+        self.heal();
+        self.run_for(OLD_MESSAGES_LAST);
+        self.wait_for(Invariant::ReplicasAreMadeAnew, Self::have_groups_their_replicas);
+
+        self.administrator.only_repairs = true;
+        self.wait_for(Invariant::ChangesEnd, Self::have_changes_ended);
+        self.are_clients_resting = true;
+        self.wait_for(Invariant::PlacementIsEven, Self::are_leaders_even);
+        self.wait_for(Invariant::NothingLeftBehind, Self::are_folders_as_wanted);
+        self.wait_for(Invariant::ChangesEnd, |world| {
+            world.have_changes_ended().and(world.is_idle())
+        });
+
+        if self.records.is_beyond_repair {
+            self.engine.count(Counter::MajoritiesLost);
+            self.are_clients_resting = false;
+            return self.run_for(BEYOND_REPAIR_LASTS);
+        }
+        let spread = self.are_replicas_spread();
+        self.engine.require(Invariant::PlacementIsEven, spread.is_ok(), || format!("{spread:?}"));
+        self.check_values();
+    }
+
+    /// Runs until `is_met`, or until a group has lost a majority. Breaks `invariant` if that takes too long.
+    fn wait_for(&mut self, invariant: Invariant, is_met: impl Fn(&Self) -> Demand) {
+        let deadline = self.engine.now + DEMAND_WITHIN;
+        while !self.records.is_beyond_repair {
+            let Err(lack) = is_met(self) else { return self.engine.checks.passed(invariant) };
+            if self.engine.now >= deadline {
+                let state = self.describe();
+                self.engine.require(invariant, false, || {
+                    format!("after {DEMAND_WITHIN:?}, {lack}: {state}")
+                });
+            }
+            self.run_for(POLL_INTERVAL);
+        }
+    }
+
+    /// The sound nodes that stay in the cluster.
+    fn sound_hosts(&self) -> Vec<PeerId> {
+        let leaving = &self.records.controller.oversight.roster.leaving;
+        let mut hosts = self.voters();
+        hosts.retain(|node| self.nodes[node].fate == Fate::Sound && !leaving.contains(node));
+        hosts
+    }
+
+    /// Whether the replica `id` of `group` runs, and counts in a majority.
+    fn is_sound(&self, group: GroupId, id: PeerId) -> bool {
+        let peer = self.nodes[&id.node()].replica(group).map(|replica| &replica.peer);
+        peer.is_some_and(|it| {
+            it.id() == id && it.configuration().is_voter(id) && it.health_issue().is_none()
+        })
+    }
+
+    fn have_groups_their_replicas(&self) -> Demand {
+        let due = self.records.controller.oversight.roster.replicas_among(self.sound_hosts().len());
+        self.records.open_groups().skip(1).try_for_each(|(group, record)| {
+            let sound =
+                record.members.voters().iter().filter(|it| self.is_sound(group, **it)).count();
+            demand(sound >= due, || format!("{group} has {sound} of {due} sound replicas"))
+        })
+    }
+
+    /// The plan of the first group's leader.
+    fn plan(&self) -> Option<Plan> {
+        let leader = *self.leaders(FIRST).first()?;
+        Some(self.outlook(leader)?.situation().plan())
+    }
+
+    fn have_changes_ended(&self) -> Demand {
+        let controller = &self.records.controller;
+        let roster = &controller.oversight.roster;
+        let hosts = self.sound_hosts();
+        demand(controller.placement.next.is_none(), || "slots are moving".to_owned())?;
+        demand(self.administrator.change.is_none(), || "the nodes are changing".to_owned())?;
+        demand(roster.leaving.is_empty(), || "nodes are leaving".to_owned())?;
+
+        for group in controller.groups() {
+            let wanted = self.wanted(group, &hosts);
+            let due = if group == FIRST { hosts.len() } else { roster.replicas_among(hosts.len()) };
+            let members = self.records.groups.get(&group).map(|record| &record.members);
+            let are_members =
+                members.is_some_and(|it| *it.voters() == wanted && it.members() == wanted);
+            let are_sound =
+                wanted.iter().all(|it| hosts.contains(&it.node()) && self.is_sound(group, *it));
+            demand(wanted.len() == due && are_members && are_sound, || {
+                format!("{group} does not have {due} sound replicas")
+            })?;
+        }
+        demand(self.plan() == Some(Plan::default()), || "the planner is not done".to_owned())
+    }
+
+    fn wanted(&self, group: GroupId, hosts: &[PeerId]) -> BTreeSet<PeerId> {
+        match self.records.lineup(group) {
+            Some(lineup) => lineup.wanted.clone(),
+            None => hosts.iter().copied().filter(|_| group == FIRST).collect(),
+        }
+    }
+
+    /// No leader could pass a group to a replica whose node leads two groups fewer.
+    fn are_leaders_even(&self) -> Demand {
+        let groups = self.records.controller.placement.settled.groups();
+        let count = |node: PeerId| groups.keys().filter(|it| self.nodes[&node].leads(**it)).count();
+        for (group, lineup) in &self.records.controller.oversight.roster.groups {
+            let nodes = lineup.nodes();
+            let leader = nodes.iter().find(|node| self.nodes[node].leads(*group));
+            let is_even =
+                leader.is_some_and(|it| nodes.iter().all(|other| count(*it) <= count(*other) + 1));
+            demand(is_even, || format!("{group} should not be led by {leader:?}"))?;
+        }
+        Ok(())
+    }
+
+    /// No replica could move to a zone in which its group has two replicas fewer. Nor could it move to a
+    /// node with two replicas fewer, unless that brings it into a zone with more of its group.
+    fn are_replicas_spread(&self) -> Demand {
+        let lineups = &self.records.controller.oversight.roster.groups;
+        let load =
+            |node: PeerId| lineups.values().filter(|it| it.replica_on(node).is_some()).count();
+        let zone = |node: PeerId| self.nodes[&node].zone.as_ref();
+
+        for (group, lineup) in lineups {
+            let nodes = lineup.nodes();
+            for new in self.sound_hosts().into_iter().filter(|host| !nodes.contains(host)) {
+                for &old in &nodes {
+                    let others = || nodes.iter().filter(|it| **it != old && zone(**it).is_some());
+                    let neighbours = |node| others().filter(|it| zone(**it) == zone(node)).count();
+                    let is_better = (neighbours(new), load(new)) < (neighbours(old), load(old) - 1);
+                    demand(!is_better, || {
+                        format!("{group} should move from S{old} to S{new}: {}", self.describe())
+                    })?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn are_folders_as_wanted(&self) -> Demand {
+        for node in self.sound_hosts() {
+            let folders = self.nodes[&node].folders.iter().skip(1);
+            let held: BTreeMap<_, _> = folders.map(|(group, folder)| (*group, folder.id)).collect();
+            let lineups = self.records.controller.oversight.roster.groups.iter();
+            let wanted =
+                lineups.filter_map(|(group, it)| Some((*group, it.replica_on(node)?))).collect();
+            demand(held == wanted, || format!("S{node} has folders of {:?}", held.keys()))?;
+        }
+        Ok(())
+    }
+
+    /// Whether all requests are answered, and all replicas have applied all entries.
+    fn is_idle(&self) -> Demand {
+        demand(self.clients.iter().all(|it| it.open.is_none()), || "a request is open".to_owned())?;
+        self.records.groups.iter().try_for_each(|(group, record)| {
+            let applied =
+                |id: &PeerId| Some(self.nodes[&id.node()].replica(*group)?.peer.applied());
+            let have_all =
+                record.members.voters().iter().all(|it| applied(it) == Some(record.applied));
+            demand(have_all, || format!("a replica of {group} lags"))
+        })
+    }
+
+    /// Every replica of a key's owner has all answered writes, and no other group has the key.
+    fn check_values(&mut self) {
+        let settled = self.records.controller.placement.settled.clone();
+        self.check_settled(&settled);
+        for history in &mut self.histories {
+            let owner =
+                settled.owner(settled.shard_of(history.slot)).expect("each slot has an owner");
+            for id in self.records.groups[&owner].members.voters() {
+                let store =
+                    self.nodes[&id.node()].replica(owner).expect("it is sound").peer.machine();
+                let value = store.value(&history.key).unwrap_or_default();
+                history.see(history.len(), value.len(), value, &mut self.engine.checks);
+            }
+        }
+    }
+
+    /// The state of the cluster on one line, for a failure's message.
+    fn describe(&self) -> String {
+        let mut parts =
+            vec![Summary(&self.records.controller).to_string(), format!("{:?}", self.plan())];
+        for (group, record) in &self.records.groups {
+            let members = &record.members;
+            let leaders = names(&self.leaders(*group));
+            parts.push(format!(
+                "G{} {members} of {} led by [{leaders}]",
+                group.0,
+                names(&members.members())
+            ));
+        }
+        for (id, node) in &self.nodes {
+            parts.push(format!(
+                "S{id} {:?} {}",
+                node.fate,
+                node.zone.as_deref().unwrap_or_default()
+            ));
+        }
+        parts.join("; ")
+    }
+}

@@ -1,0 +1,287 @@
+//! Brings the records up to date after each step of a replica, and checks what must never happen.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use oarlock_raft::{Configuration, PeerId};
+use oarlock_shards::node::FIRST;
+use oarlock_shards::rules::{ClusterController, Course, Lineup};
+use oarlock_shards::{Config, GroupId};
+
+use super::config::SHARDS;
+use super::event::{Event, Run};
+use super::node::{Replica, names};
+use super::world::World;
+use crate::engine::counters::Counter;
+use crate::engine::invariant::Invariant;
+use crate::engine::random::{Draw, millis, secs};
+
+/// A leader may count on a replica for this long after it was lost: its last reply may be late, and then
+/// counts for an election time-out.
+const LOSS_UNNOTICED: Duration = secs(3);
+
+impl World {
+    pub(super) fn observe(&mut self, run: Run) {
+        let Run { node, group, .. } = run;
+        let replica = self.replica(run).expect("it has taken a step");
+        let id = replica.peer.id();
+        let leads = replica.peer.is_leader();
+        let bootstraps = leads && !replica.had_log;
+        replica.had_log |= leads || replica.peer.last().index > 0;
+        if group != FIRST && self.records.is_obsolete(group, id) {
+            return;
+        }
+        if bootstraps {
+            self.on_bootstrap(group, id);
+        }
+
+        let Replica { peer, view, .. } = self.nodes[&node].replica(group).expect("it runs");
+        let record = self.records.groups.entry(group).or_default();
+        let has_applied = peer.applied() > record.applied;
+        record.applied = record.applied.max(peer.applied());
+        let has_committed = peer.commit_index() > record.commit_index;
+        record.commit_index = record.commit_index.max(peer.commit_index());
+
+        let config = &self.records.controller.placement.settled;
+        let owns = |shard: &u16| view.owns(config.slots_of(*shard).start);
+        let shards = has_applied.then(|| (0..SHARDS).filter(owns).collect());
+        let controller = (has_applied && group == FIRST).then(|| view.controller());
+        let committed = peer.committed_configuration();
+        let members = (has_committed && *committed != record.members).then(|| committed.clone());
+
+        let latest = peer.configuration();
+        let is_latest_leader = leads && peer.current_term() >= record.term;
+        record.term = record.term.max(if leads { peer.current_term() } else { 0 });
+        let is_known =
+            members.is_none() && (*latest == record.members || record.proposed.contains(latest));
+        let proposed = (is_latest_leader && !is_known).then(|| latest.clone());
+
+        shards.into_iter().for_each(|shards| self.on_shards(group, shards));
+        controller.into_iter().for_each(|controller| self.on_controller(controller));
+        members.into_iter().for_each(|members| self.on_members(group, members));
+        proposed.into_iter().for_each(|proposed| self.on_proposal(group, proposed));
+    }
+
+    /// The replica `id` has become a leader with an empty log.
+    fn on_bootstrap(&mut self, group: GroupId, id: PeerId) {
+        self.engine.record(
+            "FOUND",
+            &[group.0, id.0],
+            format_args!("G{} by {}", group.0, names([&id])),
+        );
+        let record = self.records.groups.entry(group).or_default();
+        let is_again = std::mem::replace(&mut record.is_bootstrapped, true);
+        // The first group may need several elections, but has committed nothing then.
+        let is_harmless = !is_again || (group == FIRST && record.commit_index == 0);
+        self.engine.require(Invariant::BootstrappedOnce, is_harmless, || {
+            format!("S{id} bootstraps {group} a second time")
+        });
+    }
+
+    fn on_shards(&mut self, group: GroupId, shards: BTreeSet<u16>) {
+        for (other, record) in self.records.groups.iter().filter(|(other, _)| **other != group) {
+            self.engine.require(Invariant::OneOwner, record.shards.is_disjoint(&shards), || {
+                format!(
+                    "{group} serves the shards {shards:?}, and {other} serves {:?}",
+                    record.shards
+                )
+            });
+        }
+        let may_serve = shards.is_empty() || self.records.controller.is_open(group);
+        self.engine.require(Invariant::SlotsAfterAllVote, may_serve, || {
+            format!("{group} serves {shards:?} during its bootstrap")
+        });
+        self.records.groups.entry(group).or_default().shards = shards;
+    }
+
+    /// A leader of `group` has appended `proposed`.
+    fn on_proposal(&mut self, group: GroupId, proposed: Configuration) {
+        let records = &mut self.records;
+        records.groups.entry(group).or_default().proposed.push(proposed);
+        let is_unnoticed =
+            records.losses.last_at.is_some_and(|at| self.engine.now < at + LOSS_UNNOTICED);
+        if is_unnoticed && records.controller.is_open(group) {
+            records.is_beyond_repair |= records.lacks_majority(group, &records.losses);
+        }
+    }
+
+    /// `group` has committed `members`.
+    fn on_members(&mut self, group: GroupId, members: Configuration) {
+        self.engine.record("CONF", &[group.0], format_args!("G{} {members}", group.0));
+        self.engine.count(Counter::Configurations);
+        let records = &mut self.records;
+        let record = records.groups.entry(group).or_default();
+        let former = std::mem::replace(&mut record.members, members.clone());
+        record.proposed.clear();
+
+        if let Some(lineup) = records.lineup(group) {
+            let undone = &lineup.wanted & members.retired();
+            self.engine.require(Invariant::NoChangeIsUndone, undone.is_empty(), || {
+                format!("{group} has removed {}, which the roster wants", names(&undone))
+            });
+        }
+        if group != FIRST {
+            return;
+        }
+
+        let has_left = |node: &PeerId| former.is_voter(*node) && !members.is_member(*node);
+        for node in (&former.members() - &records.replaced).into_iter().filter(has_left) {
+            for (other, record) in records.open_groups().skip(1) {
+                let mut replicas = record.members.members().into_iter();
+                let votes = replicas.any(|it| it.node() == node && record.members.is_voter(it));
+                self.engine.require(Invariant::NodesLeaveLast, !votes, || {
+                    format!("S{node} has left the first group, but {other} is {}", record.members)
+                });
+            }
+        }
+    }
+
+    /// The first group has applied entries, and the controller's state is now `latest`.
+    fn on_controller(&mut self, latest: Arc<ClusterController>) {
+        if latest == self.records.controller {
+            return;
+        }
+        let former = std::mem::replace(&mut self.records.controller, Arc::clone(&latest));
+        let ClusterController { placement, oversight, .. } = &*latest;
+        let numbers =
+            [placement.settled.num(), placement.next.is_some().into(), oversight.roster.version];
+        self.engine.record("CTRL", &numbers, format_args!("{}", Summary(&latest)));
+
+        let mut touched = self.leaders(FIRST);
+        for (group, lineup) in &oversight.roster.groups {
+            let before = former.oversight.roster.groups.get(group);
+            if before != Some(lineup) {
+                self.on_lineup(*group, before.unwrap_or(&Lineup::default()), lineup);
+                touched.extend(lineup.nodes());
+            }
+        }
+        if placement.settled.num() > former.placement.settled.num() {
+            self.check_withdrawal(&former, &latest);
+            if placement.next.is_none() {
+                self.check_settled(&placement.settled);
+            }
+        }
+        self.records.groups.retain(|group, _| !latest.has_left(*group));
+
+        if self.engine.random.permille(self.config.faults.after_step_permille)
+            && let Some(victim) = self.pick(&touched)
+        {
+            self.engine.schedule_within(millis(0)..millis(800), Event::FaultAt(victim));
+        }
+    }
+
+    fn on_lineup(&mut self, group: GroupId, former: &Lineup, lineup: &Lineup) {
+        let records = &mut self.records;
+        records.dropped.extend(former.wanted.difference(&lineup.wanted).map(|it| (group, *it)));
+        let again = lineup.wanted.iter().find(|it| records.dropped.contains(&(group, **it)));
+        self.engine.require(Invariant::ReplicasAreWantedOnce, again.is_none(), || {
+            format!("the roster has dropped {} of {group}, and wants it again", names(again))
+        });
+
+        if lineup.first_generation != former.first_generation {
+            let was_open = former.founding.is_none() && !former.wanted.is_empty();
+            self.engine.require(Invariant::BootstrappedOnce, !was_open, || {
+                format!("the roster bootstraps {group} again")
+            });
+            self.engine.count(Counter::BootstrapsRepeated);
+            records.groups.remove(&group);
+        } else if former.founding.is_some() && lineup.founding.is_none() {
+            let members = &records.groups.entry(group).or_default().members;
+            self.engine.require(
+                Invariant::SlotsAfterAllVote,
+                lineup.wanted.is_subset(members.voters()),
+                || {
+                    format!(
+                        "{group} may get slots as {members}, but wants {}",
+                        names(&lineup.wanted)
+                    )
+                },
+            );
+            self.engine.count(Counter::GroupsOpened);
+            records.is_beyond_repair |= records.lacks_majority(group, &records.losses);
+        } else if lineup.founding.is_none() {
+            let added = lineup.wanted.difference(&former.wanted).count();
+            self.engine.counters.add(Counter::ReplicasAdded, added as u64);
+        }
+    }
+
+    /// A change that was being withdrawn is settled only with its slots back, or on their way back.
+    fn check_withdrawal(&mut self, former: &ClusterController, latest: &ClusterController) {
+        if former.oversight.course != Course::Withdrawing {
+            return;
+        }
+        let owners = |config: &Config| Vec::from_iter((0..SHARDS).map(|shard| config.owner(shard)));
+        let before = owners(&former.placement.settled);
+        let mut configs = latest.placement.next.iter().chain([&latest.placement.settled]);
+        self.engine.require(
+            Invariant::WithdrawalsHold,
+            configs.any(|it| owners(it) == before),
+            || {
+                format!(
+                    "the change was withdrawn, but the controller goes on to {}",
+                    Summary(latest)
+                )
+            },
+        );
+        self.engine.count(Counter::ChangesWithdrawn);
+        self.engine.counters.add(Counter::SlotsReturned, latest.placement.next.is_some().into());
+    }
+
+    /// Each group serves the shards that `settled` gives it, and holds no key of any other.
+    pub(super) fn check_settled(&mut self, settled: &Config) {
+        self.engine.count(Counter::ConfigurationsSettled);
+        for (group, record) in &self.records.groups {
+            let due = (0..SHARDS).filter(|shard| settled.owner(*shard) == Some(*group)).collect();
+            self.engine.require(Invariant::NothingLeftBehind, record.shards == due, || {
+                format!("{group} serves the shards {:?}, and should serve {due:?}", record.shards)
+            });
+
+            let mut replicas = self.nodes.values().filter_map(|node| node.replica(*group));
+            let latest = replicas.find(|replica| replica.peer.applied() == record.applied);
+            let Some(latest) = latest.filter(|_| !self.records.controller.has_left(*group)) else {
+                continue;
+            };
+            for history in
+                self.histories.iter().filter(|it| !due.contains(&settled.shard_of(it.slot)))
+            {
+                let is_gone = latest.peer.machine().value(&history.key).is_none();
+                self.engine.require(Invariant::NothingLeftBehind, is_gone, || {
+                    format!("{group} still holds {:?}", history.key)
+                });
+            }
+        }
+    }
+
+    /// A node has deleted the replica `id` of `group`.
+    pub(super) fn check_deletion(&mut self, group: GroupId, id: PeerId) {
+        let record = self.records.groups.get(&group);
+        let members = record.map(|it| &it.members).filter(|_| !self.records.is_obsolete(group, id));
+        let votes = members.is_some_and(|members| members.is_voter(id));
+        self.engine.require(Invariant::ReplicasAreDeletedLast, !votes, || {
+            format!("S{id} deletes {}, which is a voter of {group}", names([&id]))
+        });
+        self.engine.count(Counter::ReplicasDeleted);
+    }
+}
+
+/// Shows the controller's state on one line.
+pub(super) struct Summary<'a>(pub(super) &'a ClusterController);
+
+impl std::fmt::Display for Summary<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let ClusterController { placement, oversight, .. } = self.0;
+        for config in [&placement.settled].into_iter().chain(&placement.next) {
+            let owners = (0..SHARDS).filter_map(|shard| Some(config.owner(shard)?.0));
+            write!(f, "#{} {:?} ", config.num(), Vec::from_iter(owners))?;
+        }
+        let roster = &oversight.roster;
+        write!(f, "{:?} v{} replicas={:?}", oversight.course, roster.version, roster.replicas)?;
+        write!(f, " leaving={:?}", Vec::from_iter(roster.leaving.iter().map(|node| node.0)))?;
+        for (group, lineup) in &roster.groups {
+            let state = if lineup.founding.is_some() { " founding" } else { "" };
+            write!(f, " G{}{state} {{{}}}", group.0, names(&lineup.wanted))?;
+        }
+        Ok(())
+    }
+}
