@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
-use crate::config::{Config, GroupId};
+use crate::config::{Config, FIRST, GroupId};
 use crate::error::Error;
 use crate::mistake::mistake;
 use crate::slots::{SlotSet, Slots};
@@ -103,11 +103,12 @@ impl Placement {
     }
 
     /// The moves among the withdrawn ones `kept` whose new groups must discard what they have got. A new
-    /// group that has got no slot is deleted instead, so it need not answer.
+    /// group that has got no slot is deleted instead, so it need not answer. The first group is never deleted.
     #[doc(hidden)]
     pub fn to_discard(&self, kept: &[Move]) -> Vec<Move> {
         let halted = self.halted(kept);
-        kept.iter().filter(|it| halted.groups().contains_key(&it.to)).cloned().collect()
+        let stays = |group: GroupId| group == FIRST || halted.groups().contains_key(&group);
+        kept.iter().filter(|it| stays(it.to)).cloned().collect()
     }
 
     /// The groups of both configurations, in ascending order.

@@ -59,7 +59,10 @@ fn flip_bits(ground: Ground) {
     });
     tally.tell(ground, "bits flipped");
     assert_eq!(tally.without_last, 0, "no flipped bit loses anything");
-    assert!(tally.refused > 300_000 / stride as u64 && tally.same > 5_000 / stride as u64, "{tally:?}");
+    assert!(
+        tally.refused > 300_000 / stride as u64 && tally.same > 5_000 / stride as u64,
+        "{tally:?}"
+    );
 }
 
 /// Some sectors of the last batch were written with the bytes that they already had. They must not
