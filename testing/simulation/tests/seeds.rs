@@ -118,9 +118,35 @@ fn no_job_and_no_chunk_is_lost_while_queues_move() {
 }
 
 #[test]
+fn every_change_ends_while_nodes_come_and_go() {
+    let counters = run_clean_seeds(Subject::Placement, 30);
+    let events = [
+        Counter::FoldersLost,
+        Counter::DirectoriesLost,
+        Counter::NodesVanished,
+        Counter::NodesDrained,
+        Counter::BootstrapsRepeated,
+        Counter::ReplicasAdded,
+        Counter::SlotsReturned,
+        Counter::MajoritiesLost,
+    ];
+    assert_more_than(0, &counters, &events);
+
+    // Most runs must reach the demands for progress.
+    let lost = counters.get(Counter::MajoritiesLost);
+    assert_more_than(4 * lost, &counters, &[Counter::Seeds]);
+}
+
+#[test]
 fn a_seed_is_the_same_run_in_every_process() {
-    for (subject, flags) in [(Subject::Cluster, &[][..]), (Subject::Shards, &["--shards"])] {
-        for seed in [1, 2, 3, 4, 5, 60, 700] {
+    let seeds = [1, 2, 3, 4, 5, 60, 700];
+    let subjects = [
+        (Subject::Cluster, &[][..], &seeds[..]),
+        (Subject::Shards, &["--shards"], &seeds),
+        (Subject::Placement, &["--placement"], &seeds[..2]),
+    ];
+    for (subject, flags, seeds) in subjects {
+        for &seed in seeds {
             // Earlier runs on the same thread must make no difference either.
             let first = run_seed(seed, RunOptions::new(subject)).unwrap();
             let second = run_seed(seed, RunOptions::new(subject)).unwrap();

@@ -110,7 +110,7 @@ impl RunConfig {
             network,
             faults,
             command_interval_max: millis(random.pick(&[1_500, 4_000])),
-            cancel_permille: random.pick(&[0, 200, 600]),
+            cancel_permille: random.pick(&[0, 200, 400]),
         }
     }
 }

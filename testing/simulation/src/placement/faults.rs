@@ -25,6 +25,8 @@ const LATE_RESTART_DELAY: Range<Duration> = secs(10)..secs(16);
 const LATE_RESTART_PERMILLE: u64 = 100;
 const CUT_DURATION: Range<Duration> = millis(50)..secs(5);
 const LAG_DURATION: Range<Duration> = secs(1)..secs(10);
+/// About the time from the release of slots to their arrival.
+const HAND_OVER_TAKES: Duration = millis(10);
 /// A write that is under way at a crash ends within this many disk operations.
 const CRASH_WITHIN_OPERATIONS: u64 = 6;
 /// Each power cut draws from this list the share of unsynced writes that survive.
@@ -113,6 +115,25 @@ impl World {
         let members = Vec::from_iter(self.records.groups[&FIRST].members.members());
         let victim = self.pick(&members).expect("the first group has members");
         self.inject_fault_at(victim);
+    }
+
+    /// A step of a change has involved `nodes`. Now and then a fault strikes one of them `within` a time.
+    pub(super) fn strike_soon(&mut self, nodes: &[PeerId], within: Duration) {
+        if self.engine.random.permille(self.config.faults.after_step_permille)
+            && let Some(victim) = self.pick(nodes)
+        {
+            self.engine.schedule_within(Duration::ZERO..within, Event::FaultAt(victim));
+        }
+    }
+
+    /// `group` has released slots. Random times would seldom put a fault or a cancel into this moment.
+    pub(super) fn stir_up_move(&mut self, group: GroupId) {
+        let leaders = [self.leaders(group), self.leaders(FIRST)].concat();
+        self.strike_soon(&leaders, HAND_OVER_TAKES);
+        if self.engine.random.permille(self.config.cancel_permille / 2) {
+            self.engine
+                .schedule_within(Duration::ZERO..HAND_OVER_TAKES, Event::AdministratorCancels);
+        }
     }
 
     pub(super) fn inject_fault_at(&mut self, victim: PeerId) {

@@ -10,12 +10,12 @@ use oarlock_shards::rules::{ClusterController, Course, Lineup};
 use oarlock_shards::{Config, GroupId};
 
 use super::config::SHARDS;
-use super::event::{Event, Run};
+use super::event::Run;
 use super::node::{Replica, names};
 use super::world::World;
 use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
-use crate::engine::random::{Draw, millis, secs};
+use crate::engine::random::{millis, secs};
 
 /// A leader may count on a replica for this long after it was lost: its last reply may be late, and then
 /// counts for an election time-out.
@@ -92,7 +92,12 @@ impl World {
         self.engine.require(Invariant::SlotsAfterAllVote, may_serve, || {
             format!("{group} serves {shards:?} during its bootstrap")
         });
-        self.records.groups.entry(group).or_default().shards = shards;
+        let record = self.records.groups.entry(group).or_default();
+        let has_released = shards.len() < record.shards.len();
+        record.shards = shards;
+        if has_released {
+            self.stir_up_move(group);
+        }
     }
 
     /// A leader of `group` has appended `proposed`.
@@ -164,11 +169,7 @@ impl World {
         }
         self.records.groups.retain(|group, _| !latest.has_left(*group));
 
-        if self.engine.random.permille(self.config.faults.after_step_permille)
-            && let Some(victim) = self.pick(&touched)
-        {
-            self.engine.schedule_within(millis(0)..millis(800), Event::FaultAt(victim));
-        }
+        self.strike_soon(&touched, millis(800));
     }
 
     fn on_lineup(&mut self, group: GroupId, former: &Lineup, lineup: &Lineup) {

@@ -1,6 +1,6 @@
 //! The surveyor of a node keeps its census, by asking the other nodes over the network.
 
-use oarlock_raft::{Change, PeerId};
+use oarlock_raft::{Change, ChangeError, PeerId};
 use oarlock_shards::node::FIRST;
 use oarlock_shards::rules::{Census, NodeReport, ProcessId, ReplicaReport};
 
@@ -82,20 +82,22 @@ impl World {
 
         let running = node.folders.values().filter_map(|folder| Some(folder.running()?.run));
         for run in running.filter(|run| run.group != FIRST).collect::<Vec<Run>>() {
-            let replica = self.step_peer(run, |peer, now| {
-                let idle_change = peer.pursue_change(&Change::default(), now);
-                let lead = (peer.current_term(), peer.leader());
-                let members = peer.configuration().clone();
-                ReplicaReport::new(
-                    peer.id(),
-                    lead,
-                    members,
-                    &idle_change,
-                    peer.health_issue().as_ref(),
-                )
-            });
-            report.replicas.extend(replica.map(|replica| (run.group, replica)));
+            report.replicas.extend(self.report_of_replica(run).map(|it| (run.group, it)));
         }
         Some(report)
+    }
+
+    fn report_of_replica(&mut self, run: Run) -> Option<ReplicaReport> {
+        // A follower would only say that it does not lead, and the step costs time.
+        let idle_change = if self.replica(run)?.peer.is_leader() {
+            self.step_peer(run, |peer, now| peer.pursue_change(&Change::default(), now))?
+        } else {
+            Err(ChangeError::NotLeader { leader: None })
+        };
+        let peer = &self.replica(run)?.peer;
+        let lead = (peer.current_term(), peer.leader());
+        let members = peer.configuration().clone();
+        let trouble = peer.health_issue();
+        Some(ReplicaReport::new(peer.id(), lead, members, &idle_change, trouble.as_ref()))
     }
 }
