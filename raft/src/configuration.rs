@@ -413,27 +413,17 @@ pub fn first_of_new_cluster(
     Ok(Entry { id, tag: EntryKind::Configuration.tag(), data: new.encode().into() })
 }
 
-/// Makes the configurations in `snapshot` and `entries` those of the cluster that `first` begins.
-/// `first` is from [`first_of_new_cluster`].
+/// Gives `snapshot` and `entries` the configuration of `first`, which is from [`first_of_new_cluster`].
 ///
 /// A peer that joins gets this history before it gets `first`. Without this step it would take itself
-/// for a peer of the old cluster meanwhile, and ignore its leader from then on.
-pub fn adopt_history(
-    first: &Entry,
-    snapshot: Option<&mut SnapshotMeta>,
-    entries: &mut [Entry],
-) -> Result<(), NewClusterError> {
-    let bootstrap = Configuration::decode(&first.data)?.bootstrap;
-    let adopted =
-        |old: &[u8]| Configuration::decode(old).map(|it| it.with_bootstrap(bootstrap).encode());
-
+/// for a peer of the old cluster meanwhile, dial the old members, and ignore its leader from then on.
+pub fn adopt_history(first: &Entry, snapshot: Option<&mut SnapshotMeta>, entries: &mut [Entry]) {
     if let Some(meta) = snapshot {
-        meta.configuration = adopted(&meta.configuration)?;
+        meta.configuration = (*first.data).into();
     }
     for entry in entries.iter_mut().filter(|entry| entry.tag == first.tag) {
-        entry.data = adopted(&entry.data)?.into();
+        entry.data = first.data.clone();
     }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -3,14 +3,13 @@
 
 use std::io::{BufWriter, ErrorKind, Write, stdout};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::bail;
 use oarlock::storage::inspect::{self, Record, Repaired, Salvage};
 use oarlock::storage::{DiskPersister, Identity};
 use oarlock_kvserver::{Level, Op, Request};
-use oarlock_raft::{EntryKind, PeerId, first_of_new_cluster};
+use oarlock_raft::{EntryKind, PeerId, adopt_history, first_of_new_cluster};
 use oarlock_rpc::codec;
 use oarlock_shards::node::group_dirs;
 
@@ -213,7 +212,8 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
     let snapshot = salvage.snapshot.as_ref().map(|snapshot| &snapshot.meta);
     let new = (PeerId(first.id), first.address());
     let entry = first_of_new_cluster(former, snapshot, &salvage.entries, new)?;
-    replace_configurations(&mut salvage, &entry.data);
+    let snapshot = salvage.snapshot.as_mut().map(|snapshot| &mut snapshot.meta);
+    adopt_history(&entry, snapshot, &mut salvage.entries);
     salvage.current_term = entry.id.term;
     salvage.entries.push(entry);
 
@@ -251,18 +251,6 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
             "No node of the old cluster must be started again."
         },
     ))?)
-}
-
-/// Gives the whole history the new cluster's `configuration`. A node that joins gets the history first.
-/// It would otherwise take the old members for its own, and dial their addresses.
-fn replace_configurations(salvage: &mut Salvage, configuration: &[u8]) {
-    if let Some(snapshot) = &mut salvage.snapshot {
-        snapshot.meta.configuration = configuration.into();
-    }
-    let entries = salvage.entries.iter_mut();
-    for entry in entries.filter(|entry| entry.tag == EntryKind::Configuration.tag()) {
-        entry.data = Arc::<[u8]>::from(configuration).into();
-    }
 }
 
 /// An id for the new cluster. It depends on the time, so that two clusters started from copies of

@@ -11,7 +11,7 @@
 //! the event loop reads the next one.
 //!
 //! An operation that fails does so alone. A request that fails as a whole fails for all its
-//! clients.
+//! clients, so commands for a group without a leader go with the postponed ones.
 
 pub(super) mod answer_room;
 pub(super) mod closed_loop;
@@ -82,7 +82,11 @@ impl Batches {
         now: Instant,
     ) -> Result<(), ExecuteError> {
         let is_read = request.ops.iter().all(Op::is_read);
-        let kind = if is_read { RequestKind::Reads } else { RequestKind::Writes };
+        let kind = match (self.store.must_wait(&request.ops), is_read) {
+            (true, _) => RequestKind::Repeats,
+            (false, true) => RequestKind::Reads,
+            (false, false) => RequestKind::Writes,
+        };
         self.push_as(kind, token, request, forecast, now)
     }
 

@@ -115,7 +115,7 @@ pub(super) enum RequestKind {
     Reads,
     Writes,
     /// Commands that an earlier request had no room for. Their answers are large, so other commands
-    /// must not wait behind them.
+    /// must not wait behind them. Also commands that must wait for a leader of their group.
     Repeats,
 }
 

@@ -111,6 +111,14 @@ pub trait Store: Send + Sync + 'static {
         self.execute_batch(ops, batch.transactions().collect(), done);
     }
 
+    /// Whether `ops` would wait for a part of the store that has no leader, while other parts work. A
+    /// request fails as a whole, so the front end keeps them apart from the operations of other clients.
+    /// Must not block. By default the store has no such parts.
+    fn must_wait(&self, ops: &[Op]) -> bool {
+        let _ = ops;
+        false
+    }
+
     /// The ranges of slots in ascending order, each with the node that leads it, or `None` if the
     /// store has only one group. Must not block.
     fn slot_leaders(&self) -> Option<Vec<(Range<u16>, PeerId)>> {

@@ -16,7 +16,6 @@ use crate::machine::KeyCounts;
 use crate::service::level::report::LevelReport;
 use crate::service::node::Node;
 use crate::service::pending::PendingRequests;
-use crate::service::read_index;
 use crate::service::requester::Requester;
 use crate::status::NodeStatus;
 
@@ -126,14 +125,12 @@ impl LocalClient {
     /// See [`Store::catch_up`](crate::resp::Store::catch_up).
     pub(crate) fn catch_up(&self, done: impl FnOnce(Result<(), ExecuteError>) + Send + 'static) {
         let node = Arc::downgrade(&self.node);
-        self.execute_with(vec![read_index::question()], move |result| {
-            match (result.and_then(|answers| read_index::from_answers(&answers)), node.upgrade()) {
-                (Ok(id), Some(node)) => node.replicated.read_from_with(id, move |machine| {
-                    done(machine.map(drop).map_err(|_| ExecuteError::Stopped));
-                }),
-                (Ok(_), None) => done(Err(ExecuteError::Stopped)),
-                (Err(error), _) => done(Err(error)),
-            }
+        self.requester.attempts.ask_read_index(move |entry| match (entry, node.upgrade()) {
+            (Ok(entry), Some(node)) => node.replicated.read_from_with(entry, move |machine| {
+                done(machine.map(drop).map_err(|_| ExecuteError::Stopped));
+            }),
+            (Ok(_), None) => done(Err(ExecuteError::Stopped)),
+            (Err(error), _) => done(Err(error)),
         });
     }
 

@@ -7,8 +7,6 @@
 use oarlock_keyspace::{Answer, Answers, Op, Protocol};
 use oarlock_raft::EntryId;
 
-use crate::error::ExecuteError;
-
 const NAME: &[u8] = b"read index";
 
 /// The only operation of the request.
@@ -24,10 +22,7 @@ pub(super) fn to_answers(id: EntryId) -> Answers {
     [id.index, id.term].map(|number| Answer::Integer(number.cast_signed())).to_vec().into()
 }
 
-pub(super) fn from_answers(answers: &[Answer]) -> Result<EntryId, ExecuteError> {
-    let [Answer::Integer(index), Answer::Integer(term)] = answers else {
-        let reason = "the leader is of an earlier release".to_owned();
-        return Err(ExecuteError::NoLeader { reason });
-    };
-    Ok(EntryId::new(index.cast_unsigned(), term.cast_unsigned()))
+pub(super) fn from_answers(answers: &[Answer]) -> Option<EntryId> {
+    let [Answer::Integer(index), Answer::Integer(term)] = answers else { return None };
+    Some(EntryId::new(index.cast_unsigned(), term.cast_unsigned()))
 }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use oarlock_keyspace::Op;
-use oarlock_raft::{Index, PeerId};
+use oarlock_keyspace::{Answers, Op};
+use oarlock_raft::{EntryId, Index, PeerId};
 use parking_lot::Mutex;
 
 use crate::error::{Done, ExecuteError};
@@ -19,6 +19,7 @@ use crate::service::node::{Node, Route};
 use crate::service::pending::{
     Attempt, DueRequest, Leader, PendingId, PendingRequest, PendingRequests, RETRY_PAUSE,
 };
+use crate::service::read_index;
 use crate::sessions::request_ids::RequestIds;
 
 /// An error message calls a member silent if it has not answered the leader for this long, or for
@@ -128,6 +129,21 @@ impl Attempts {
         if let Some(id) = self.requests.add(request, self.request_timeout) {
             self.attempt(id);
         }
+    }
+
+    /// Asks the leader for a [read index](read_index).
+    pub(super) fn ask_read_index(
+        self: &Arc<Self>,
+        done: impl FnOnce(Result<EntryId, ExecuteError>) + Send + 'static,
+    ) {
+        let entry_in = |answers: Answers| {
+            let reason = "the leader is of an earlier release".to_owned();
+            read_index::from_answers(&answers).ok_or(ExecuteError::NoLeader { reason })
+        };
+        self.execute(
+            vec![read_index::question()],
+            Box::new(move |result| done(result.and_then(entry_in))),
+        );
     }
 
     /// Sends a request to the leader, unless an attempt is in flight to that leader. If no leader

@@ -228,7 +228,7 @@ impl LocalGroups {
         match (self.client(group), batch) {
             (Some(client), batch) => client.execute(ops, batch, Box::new(done)),
             (None, Some(batch)) if group == FIRST => {
-                self.first_client.execute_shared(ops, batch, done)
+                self.first_client.execute_shared(ops, batch, done);
             }
             (None, None) if group == FIRST => self.first_client.execute_with(ops, done),
             (None, _) => done(Err(ExecuteError::Stopped)),

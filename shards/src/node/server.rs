@@ -108,7 +108,7 @@ impl ShardedNode {
         };
         let supervisor_stop = stop.clone();
         node.spawn("groups-supervisor", move || {
-            supervisor::run(hosting, &wakeups, &supervisor_stop)
+            supervisor::run(hosting, &wakeups, &supervisor_stop);
         })?;
         let surveyor_stop = stop.clone();
         node.spawn("groups-surveyor", move || surveyor.run(&surveyor_wakeups, &surveyor_stop))?;

@@ -55,6 +55,7 @@ impl Surveyor {
                 self.ask_all();
             }
             self.tend_clients(&view);
+            self.note_leaderless(&view);
 
             let has_work = is_sharded || !self.departed.is_empty();
             let next = if has_work { after(interval.min(TEND_INTERVAL)) } else { never() };
@@ -120,6 +121,14 @@ impl Surveyor {
                 Ok(client) => self.tend(view, group, client, now),
                 Err(error) => log::warn!(target: "MOVE", "no client of {group}: {error}"),
             }
+        }
+    }
+
+    fn note_leaderless(&self, view: &View) {
+        let mut leaderless = view.open_groups();
+        leaderless.retain(|group| self.groups.leader(*group).is_none());
+        if leaderless != view.leaderless {
+            self.groups.view.update(|view| view.leaderless = leaderless);
         }
     }
 

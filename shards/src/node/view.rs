@@ -22,6 +22,8 @@ pub(super) struct View {
     pub(super) controller: Arc<ClusterController>,
     /// The slots that each group owns, according to its member on this node or else its leader.
     pub(super) owned: BTreeMap<GroupId, SlotSet>,
+    /// The open groups that had no leader when the surveyor last looked.
+    pub(super) leaderless: Vec<GroupId>,
     /// Computed at its first use after a change of the view.
     pub(super) slot_counts: OnceLock<BTreeMap<GroupId, usize>>,
 }

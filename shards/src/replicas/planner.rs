@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use oarlock_raft::{Configuration, PeerId};
 
 use super::allocation::Allocation;
-use super::census::Census;
+use super::census::{Census, REPORT_LIFETIME};
 use super::plan::{Action, Plan, Wait};
 use super::roster::{Founding, Lineup, Roster, RosterStep, decode_voters};
 use crate::config::GroupId;
@@ -164,6 +164,13 @@ impl<'a> Planner<'a> {
     fn found(&self, group: GroupId, former: &Lineup) -> Need {
         if self.at.controller.oversight.course.withdraws() {
             return Ok(None);
+        }
+
+        // The nodes that answer first would otherwise get all new groups.
+        if self.hosts.iter().any(|node| {
+            self.at.census.is_unheard(*node) && !self.at.is_silent_for(*node, REPORT_LIFETIME)
+        }) {
+            return Err(Wait::Turn(group));
         }
 
         let mut spare = self.hosts.clone();

@@ -50,8 +50,24 @@ fn pass_numbers(nodes: &Nodes, id: usize, done: &AtomicBool) -> usize {
 
 #[test]
 fn clients_at_every_node_notice_nothing_while_replicas_come_and_go() {
+    const BALLAST_BYTES: usize = 9 << 20;
+    const BALLAST_KEYS: usize = 72;
+
+    // That much leads to a snapshot.
     let mut nodes = filled_cluster();
+    let mut redis = nodes.redis(nodes.leader());
+    for key in 0..BALLAST_KEYS {
+        let () = redis.set(key, vec![7_u8; BALLAST_BYTES / BALLAST_KEYS]).unwrap();
+    }
+    let has_ballast = |nodes: &Nodes| {
+        let files = fs::read_dir(nodes.dir_of(3)).unwrap().flatten().map(|file| file.path());
+        let latest = files.filter(|path| path.extension().is_some_and(|it| it == "snap")).max();
+        latest.and_then(|path| path.metadata().ok()).map(|it| it.len() > BALLAST_BYTES as u64 / 2)
+    };
+    wait_for("a snapshot", || has_ballast(&nodes).filter(|has| *has));
+
     let table = run_at(&nodes, 2, "group replicas 1");
+    wait_for("a snapshot without the keys", || has_ballast(&nodes).filter(|has| !*has));
     assert!(table.contains("16384  1      0-16383"), "{table}");
     assert_eq!(holders(&nodes, 3, 2), [1]);
     let new = nodes.start_joining();
@@ -145,4 +161,29 @@ fn a_lost_replica_is_made_anew_and_a_change_that_cannot_end_is_refused_or_withdr
         );
     });
     check_keys(&mut nodes.redis(2));
+}
+
+#[test]
+fn a_group_without_a_leader_fails_no_command_for_another_group() {
+    let mut nodes = Nodes::start();
+    nodes.leader();
+    run_at(&nodes, 1, "group replicas 1");
+    run_at(&nodes, 1, "group add");
+    assert_eq!([2, 3].map(|group| holders(&nodes, 3, group)), [[1], [2]]);
+
+    // The key `a` is of group 3. Commands of several connections that arrive together share a request.
+    nodes.terminate(2);
+    let [mut hopeless, mut hopeful] = [3; 2].map(|id| nodes.redis(id));
+    wait_for("node 3 knows", || {
+        run_at(&nodes, 3, "group list").contains("group 3 waits for a leader").then_some(())
+    });
+    wait_for("group 2 serves", || query::<()>(&mut hopeful, "SET b 0").ok());
+
+    let mut waiting: Vec<Connection> = (0..20).map(|_| nodes.redis(3)).collect();
+    for (count, connection) in (1..).zip(&mut waiting) {
+        connection.send_packed_command(b"SET a 1\r\n").unwrap();
+        assert_eq!(hopeful.incr("b", 1), Ok(count));
+    }
+    let error = query::<()>(&mut hopeless, "SET a 1").unwrap_err().to_string();
+    assert!(error.contains("ClusterDown") && error.contains("group 3 (n2)"), "{error}");
 }

@@ -22,7 +22,6 @@ use self::whereabouts::Whereabouts;
 pub use self::whereabouts::{Sighting, Standing};
 use super::client::LocalClient;
 use super::node::EndTo;
-use super::read_index;
 use super::requester::Requester;
 use crate::error::{CaughtUp, Done};
 use crate::machine::PublishedLevel;
@@ -81,14 +80,10 @@ impl GroupClient {
     /// before this call.
     pub fn catch_up(&self, done: CaughtUp) {
         let relay = Arc::clone(&self.relay);
-        self.execute(
-            vec![read_index::question()],
-            None,
-            Box::new(move |result| match result.and_then(|it| read_index::from_answers(&it)) {
-                Ok(entry) => relay.catch_up(entry, done),
-                Err(error) => done(Err(error)),
-            }),
-        );
+        self.requester.attempts.ask_read_index(move |entry| match entry {
+            Ok(entry) => relay.catch_up(entry, done),
+            Err(error) => done(Err(error)),
+        });
     }
 
     /// Fails all pending requests, and rejects further ones. A second call does nothing.

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oarlock_kvserver::resp::{CaughtUp, Done, Store};
+use oarlock_kvserver::sharding::scope_of;
 use oarlock_kvserver::{Batch, KeyCounts, Level, LevelReport, Listeners, NodeStatus, Op, Settings};
 use oarlock_raft::PeerId;
 
-use super::{Atomicity, Router};
+use super::Router;
+use super::request::{Atomicity, slot_of};
 use crate::config::FIRST;
 use crate::replicas::census::Figures;
 use crate::slots::Slots;
@@ -34,6 +36,19 @@ impl Store for Router {
         }
         let done = self.route_if_handed_back(Atomicity::Batch(batch.clone()), done);
         self.groups.first_client.execute_shared(ops, batch, done);
+    }
+
+    fn must_wait(&self, ops: &[Op]) -> bool {
+        if !self.groups.view.is_sharded() {
+            return false;
+        }
+        let view = self.groups.view.get();
+        let lacks_leader = |op| match scope_of(op).map(slot_of) {
+            Ok(Some(slot)) => view.leaderless.contains(&view.likely_owner(slot)),
+            Ok(None) => true,
+            Err(_) => false,
+        };
+        !view.leaderless.is_empty() && ops.iter().any(lacks_leader)
     }
 
     fn settings(&self) -> Settings {

@@ -170,7 +170,7 @@ impl Hosting {
         for (group, duty) in duties {
             log_scope::within(Some(group.0), || match duty {
                 HostDuty::Start { id, initial, may_found } => {
-                    self.start(group, id, initial, may_found)
+                    self.start(group, id, initial, may_found);
                 }
                 HostDuty::Delete => self.delete(group, "has let this node go"),
             });

@@ -8,6 +8,7 @@ pub(super) mod directories;
 pub(super) mod hosting;
 pub(super) mod leading;
 mod moves;
+mod room;
 
 use std::sync::Arc;
 use std::thread::{self, ScopedJoinHandle};
@@ -17,6 +18,7 @@ use oarlock_kvserver::resp::Store as _;
 use oarlock_rpc::promise;
 
 use self::hosting::Hosting;
+use self::room::Reclaimer;
 use super::local_groups::LocalGroups;
 use super::messages::{ShardCommand, ShardOutput};
 use super::view::Pace;
@@ -35,6 +37,7 @@ pub(super) fn run(mut hosting: Hosting, wakeups: &Receiver<()>, stop: &Receiver<
         }
 
         let mut pace = Pace::default();
+        let mut reclaimer = Reclaimer::default();
         let mut migrator: Option<ScopedJoinHandle<'_, ()>> = None;
         loop {
             hosting.report_failed_replicas();
@@ -43,6 +46,7 @@ pub(super) fn run(mut hosting: Hosting, wakeups: &Receiver<()>, stop: &Receiver<
             if is_current {
                 hosting.follow_roster();
                 leading::lead(groups);
+                reclaimer.look(groups, &view);
             }
 
             let is_migrating = migrator.as_ref().is_some_and(|thread| !thread.is_finished());

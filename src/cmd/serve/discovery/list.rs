@@ -135,7 +135,7 @@ fn parse_entry(text: &str) -> Result<String, String> {
     }
 }
 
-pub(in crate::cmd::serve) fn parse_time(text: &str) -> Result<Duration, String> {
+pub(crate) fn parse_time(text: &str) -> Result<Duration, String> {
     let seconds = text.trim().parse().map(Duration::from_secs);
     let time = seconds.or_else(|_| humantime::parse_duration(text)).ok();
     time.filter(|time| *time >= Duration::from_secs(1))

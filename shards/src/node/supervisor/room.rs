@@ -1,0 +1,56 @@
+//! Frees the disk of keys that have moved to other groups.
+//!
+//! Deleted keys stay in a snapshot until the next one, and only writes lead to that. A group that has
+//! given away its slots may get none.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use crate::config::GroupId;
+use crate::node::local_groups::LocalGroups;
+use crate::node::view::View;
+
+/// A snapshot is worth its work if the data has shrunk by this many bytes, and by a third.
+const FREED_BYTES_MIN: u64 = 4 << 20;
+
+/// The storage keeps the previous snapshot too, unless the log ends at the new one. So a second snapshot
+/// follows after this time, if the log has grown.
+const SECOND_AFTER: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(super) struct Reclaimer {
+    /// The most data that each replica has had while slots moved, since it last took such a snapshot.
+    most_bytes: BTreeMap<GroupId, u64>,
+    /// When each replica takes its second snapshot.
+    seconds: Vec<(Instant, GroupId)>,
+}
+
+impl Reclaimer {
+    pub(super) fn look(&mut self, groups: &LocalGroups, view: &View) {
+        let now = Instant::now();
+        let mut due: Vec<GroupId> =
+            self.seconds.extract_if(.., |(at, _)| *at <= now).map(|(_, group)| group).collect();
+
+        self.most_bytes.retain(|group, _| !view.controller.has_left(*group));
+        for group in view.groups() {
+            let Some(bytes) = groups.server(group).map(|it| it.status().data_bytes) else {
+                continue;
+            };
+            if view.is_moving() {
+                let most = self.most_bytes.entry(group).or_default();
+                *most = bytes.max(*most);
+            } else if let Some(&most) = self.most_bytes.get(&group)
+                && most.saturating_sub(bytes) >= FREED_BYTES_MIN.max(most / 3)
+            {
+                self.most_bytes.remove(&group);
+                self.seconds.push((now + SECOND_AFTER, group));
+                due.push(group);
+            }
+        }
+
+        // The snapshots are written in the background.
+        for server in due.into_iter().filter_map(|group| groups.server(group)) {
+            _ = server.replicated().take_snapshot(Duration::ZERO);
+        }
+    }
+}
