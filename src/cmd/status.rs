@@ -1,5 +1,7 @@
-//! `oarlock status`: prints a table with one row for each node.
+//! `oarlock status`: prints a table with one row for each node, and one with the replicas of any further
+//! groups.
 
+mod groups;
 mod levels;
 
 use std::time::{Duration, Instant};
@@ -7,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use oarlock_rpc::tcp::TcpEnd;
 
+use self::groups::Groups;
 use self::levels::Levels;
 use super::shared::access::{ADDR_VARIABLE, Access, AnyNode};
 use super::shared::node_messages::{ClusterStatus, MemberReport, ask_status, no_answer};
@@ -14,7 +17,7 @@ use super::shared::process::output::{json, say, write};
 use super::shared::process::table::aligned;
 
 /// Show every node of a cluster: its role, its term, its position in the log, its version and its
-/// level.
+/// level. With several groups, show their replicas too.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// The client address of any node. Of several, the first that answers is asked.
@@ -40,13 +43,18 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let cluster =
         ask_status(&end, Instant::now() + STATUS_TIMEOUT)?.with_context(|| no_answer(addr))?;
     let levels = Levels::collect(&cluster, asked_for_levels, &connector);
+    let groups = Groups::ask(&end, Instant::now() + STATUS_TIMEOUT);
 
     if args.json {
         let mut json = json(&cluster)?;
         levels.add_to(&mut json);
+        groups.map_or(Ok(()), |groups| groups.add_to(&mut json))?;
         Ok(say(format_args!("{json:#}"))?)
     } else {
         write(table(&cluster, &levels).as_bytes())?;
+        if let Some(groups) = groups {
+            write(format!("\n{}", groups.table()).as_bytes())?;
+        }
         for status in cluster.members.iter().filter_map(|member| member.status.as_ref()) {
             if let Some(health_issue) = &status.trouble {
                 say(format_args!("\n{health_issue}"))?;

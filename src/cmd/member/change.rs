@@ -15,17 +15,18 @@ use oarlock_rpc::{Denial, End as _, codec};
 
 use super::admission;
 use super::reach::{REACH, ReachReply, ReachRequest, Unreachable};
+use super::table::table;
+use super::watch::{DEFAULT_TIMEOUT, Watch};
 use crate::cmd::health::calls::ask_health;
 use crate::cmd::health::finding::{Finding, Kind};
 use crate::cmd::shared::access::{ADDR_VARIABLE, Access, AnyNode, Connector};
 use crate::cmd::shared::member::Member;
 use crate::cmd::shared::node_messages;
 use crate::cmd::shared::node_messages::{
-    CHANGE, ChangeReply, ChangeRequest, ClusterStatus, MemberReport,
+    CHANGE, ChangeReply, ChangeRequest, ClusterStatus, ask_overview,
 };
 use crate::cmd::shared::process::exit::{NoAnswer, UnknownResult};
 use crate::cmd::shared::process::output::{self, remark, say};
-use crate::cmd::shared::process::table::aligned;
 
 /// Show the members of a cluster, or change them.
 #[derive(clap::Args)]
@@ -38,7 +39,7 @@ pub(crate) struct Args {
 
 #[derive(clap::Subcommand)]
 enum Action {
-    /// Show each member's role and addresses.
+    /// Show each member's role, addresses and zone.
     List(Target),
     /// Add a running node as a member. Start the node first, with `oarlock serve --join`.
     Add {
@@ -83,16 +84,21 @@ struct Target {
     #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001")]
     addr: AnyNode,
     /// Give up after this many seconds. A new node that has not caught up by then is removed again.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(..=1_000_000))]
-    timeout: u64,
+    /// [default: 60, and longer while replicas are being copied]
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(..=1_000_000))]
+    timeout: Option<u64>,
+}
+
+impl Target {
+    fn timeout(&self) -> Option<Duration> {
+        self.timeout.map(Duration::from_secs)
+    }
 }
 
 /// How long a node may take to answer one request.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the leader may take to probe a member's new address.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
-/// How long `oarlock cluster` waits for a new node to catch up.
-const REPLACE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between two requests for the same change.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -103,8 +109,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     };
     match args.action {
         Action::List(target) => {
-            let (_, cluster) = connect(&target, connector)?;
-            Ok(output::write(table(&cluster).as_bytes())?)
+            let (end, cluster) = connect(&target, connector)?;
+            let overview = ask_overview(&end, Instant::now() + ANSWER_TIMEOUT).unwrap_or_default();
+            Ok(output::write(table(&cluster, &overview).as_bytes())?)
         }
         Action::Add { member, target } => {
             let (end, cluster) = connect(&target, connector)?;
@@ -150,7 +157,7 @@ pub(crate) fn replace(
     old: u64,
     new: &Member,
 ) -> anyhow::Result<()> {
-    let target = Target { addr: AnyNode::only(addr), timeout: REPLACE_TIMEOUT.as_secs() };
+    let target = Target { addr: AnyNode::only(addr), timeout: None };
     replace_at(&target, connector, old, new)
 }
 
@@ -203,7 +210,7 @@ fn check_not_lost(end: &TcpEnd, cluster: &ClusterStatus, id: u64) -> anyhow::Res
 
 /// Waits until the leader can connect to the moved members at their new addresses.
 fn wait_until_reached(end: &TcpEnd, target: &Target, change: &Change) -> anyhow::Result<()> {
-    let deadline = Instant::now() + Duration::from_secs(target.timeout);
+    let deadline = Instant::now() + target.timeout().unwrap_or(DEFAULT_TIMEOUT);
     let mut last_printed = String::new();
     loop {
         let request = ReachRequest { forwarded: false, moved: change.relocate.clone() };
@@ -260,7 +267,7 @@ pub(crate) fn tell_addresses(
     connector: &Connector,
     members: &[Member],
 ) -> anyhow::Result<()> {
-    let target = Target { addr: AnyNode::only(addr), timeout: ANSWER_TIMEOUT.as_secs() };
+    let target = Target { addr: AnyNode::only(addr), timeout: Some(ANSWER_TIMEOUT.as_secs()) };
     let (end, cluster) = connect(&target, connector)?;
     let is_member = |member: &&Member| cluster.members.iter().any(|known| known.id == member.id);
     let relocate = members.iter().filter(is_member).map(|m| (PeerId(m.id), m.address())).collect();
@@ -276,7 +283,7 @@ fn carry_out(
     connector: &Connector,
     change: &Change,
 ) -> anyhow::Result<()> {
-    let done = pursue(end, cluster, target, connector, change, &|state| remark(state))?;
+    let done = pursue(end, cluster, target, connector, change, &|line| remark(line))?;
     Ok(say(done)?)
 }
 
@@ -288,7 +295,7 @@ fn pursue(
     target: &Target,
     connector: &Connector,
     change: &Change,
-    progress: &dyn Fn(&ChangeState),
+    progress: &dyn Fn(&str),
 ) -> anyhow::Result<String> {
     let members = cluster.members.iter();
     let known = members.clone().filter_map(|member| member.client_addr.as_deref());
@@ -299,7 +306,7 @@ fn pursue(
         members.clone().any(|member| member.id == id.0 && member.role != MemberRole::Learner)
     };
     let new = change.add.keys().copied().filter(|id| !is_voter(id)).collect();
-    let deadline = Instant::now() + Duration::from_secs(target.timeout);
+    let mut watch = Watch::new(target.timeout(), Instant::now());
 
     let mut last_state: Option<ChangeState> = None;
     loop {
@@ -315,8 +322,9 @@ fn pursue(
             }
             Some(Ok(state)) => {
                 admission::fail_if_refused(&end, change, &state)?;
-                if last_state.as_ref().map(ToString::to_string) != Some(state.to_string()) {
-                    progress(&state);
+                let overview = ask_overview(&end, Instant::now() + ANSWER_TIMEOUT);
+                for line in watch.observe(&state, overview.as_ref(), Instant::now()) {
+                    progress(&line);
                 }
                 last_state = Some(state);
             }
@@ -334,8 +342,8 @@ fn pursue(
             Some(Err(error)) => bail!("{error}"),
         }
 
-        if Instant::now() >= deadline {
-            return Err(give_up(&end, target, new, last_state.as_ref(), is_answered));
+        if watch.is_over(Instant::now()) {
+            return Err(give_up(&end, &watch, new, last_state.as_ref(), is_answered));
         }
         thread::sleep(RETRY_PAUSE);
     }
@@ -352,12 +360,12 @@ fn ask(end: &TcpEnd, change: &Change) -> Result<Option<Result<ChangeState, Chang
 /// up, they are removed again.
 fn give_up(
     end: &TcpEnd,
-    target: &Target,
+    watch: &Watch,
     new: BTreeSet<PeerId>,
     last_state: Option<&ChangeState>,
     is_answered: bool,
 ) -> anyhow::Error {
-    let seconds = target.timeout;
+    let seconds = watch.seconds();
     let Some(state) = last_state else {
         let why = if is_answered {
             format!("no leader for {seconds} s: does a majority run? See `oarlock status`")
@@ -366,6 +374,10 @@ fn give_up(
         };
         return NoAnswer(why).into();
     };
+
+    if let Some(why) = watch.unfinished() {
+        return UnknownResult(why).into();
+    }
 
     // The change may still complete: the last request went unanswered, or the commit has begun.
     if !is_answered || !matches!(state, ChangeState::CatchingUp(_)) {
@@ -386,27 +398,12 @@ fn give_up(
     }
 }
 
-fn table(cluster: &ClusterStatus) -> String {
-    let rows: Vec<_> = cluster.members.iter().map(row).collect();
-    aligned(["node", "member", "role", "reachable", "peers", "clients"], &rows)
-}
-
-fn row(member: &MemberReport) -> [String; 6] {
-    let unknown = || "-".to_owned();
-    let role = member.status.as_ref().map_or_else(unknown, |status| status.role.to_string());
-    [
-        member.id.to_string(),
-        member.role.to_string(),
-        role,
-        if member.status.is_some() { "yes" } else { "no" }.to_owned(),
-        member.peer_addr.clone().unwrap_or_else(unknown),
-        member.client_addr.clone().unwrap_or_else(unknown),
-    ]
-}
-
 #[cfg(test)]
 mod tests {
+    use oarlock_shards::node::Overview;
+
     use super::*;
+    use crate::cmd::shared::node_messages::MemberReport;
 
     fn cluster() -> ClusterStatus {
         let member = |id, role| MemberReport {
@@ -427,7 +424,17 @@ node  member   role  reachable  peers          clients
 1     voter    -     no         10.0.0.1:7101  -
 4     learner  -     no         10.0.0.4:7101  -
 ";
-        assert_eq!(table(&cluster()), expected);
+        let mut overview = Overview::default();
+        assert_eq!(table(&cluster(), &overview), expected);
+
+        overview.zones.insert(PeerId(4), "b".to_owned());
+        overview.leaving.insert(PeerId(1));
+        let expected = "\
+node  member   role  reachable  peers          clients  zone
+1     leaving  -     no         10.0.0.1:7101  -        -
+4     learner  -     no         10.0.0.4:7101  -        b
+";
+        assert_eq!(table(&cluster(), &overview), expected);
     }
 
     #[test]

@@ -5,3 +5,5 @@ pub(crate) mod change;
 pub(crate) mod hints;
 pub(crate) mod list;
 pub(crate) mod reach;
+mod table;
+mod watch;

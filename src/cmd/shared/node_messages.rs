@@ -13,6 +13,7 @@ use oarlock_rpc::tcp::TcpEnd;
 use oarlock_rpc::{Denial, End, Method};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::{GROUPS_OVERVIEW, Overview};
+use oarlock_shards::rules::Wait;
 use serde::{Deserialize, Serialize};
 
 use super::process::exit::NoAnswer;
@@ -34,6 +35,9 @@ pub(crate) const CLUSTER_LEVELS: Method = Method::urgent("Node.ClusterLevels");
 
 /// Advances a membership change by one step at the leader.
 pub(crate) const CHANGE: Method = Method::urgent("Node.Change");
+
+/// The copy of one replica counts as stalled after this long.
+pub(crate) const COPY_TIME_MAX: Duration = Duration::from_secs(3600);
 
 /// How long [`ping`] waits for a connection, and then for a reply.
 const PING_TIMEOUT: Duration = Duration::from_millis(500);
@@ -153,6 +157,14 @@ pub(crate) fn ask_status(end: &TcpEnd, deadline: Instant) -> Result<Option<Clust
 pub(crate) fn ask_overview(end: &dyn End, deadline: Instant) -> Option<Overview> {
     let bytes = end.call(GROUPS_OVERVIEW, Vec::new()).wait_until(deadline).ok()??;
     codec::decode(&bytes).ok()
+}
+
+/// Whether a replica is being copied. That counts as progress: the controller gives a copy up when its node
+/// falls silent or has no room.
+pub(crate) fn is_copying(overview: &Overview) -> bool {
+    overview.nodes_of.iter().any(|(group, nodes)| {
+        nodes.iter().any(|node| overview.waits.contains(&Wait::Copy(*group, *node).to_string()))
+    })
 }
 
 #[cfg(test)]

@@ -1,0 +1,131 @@
+//! Follows a change of members: what there is to say of it, and when its time is over.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use oarlock_raft::ChangeState;
+use oarlock_shards::node::Overview;
+
+use crate::cmd::shared::node_messages::{COPY_TIME_MAX, is_copying};
+
+/// How long a change may take without progress, unless the operator gives a time.
+pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) struct Watch {
+    began: Instant,
+    /// The operator's limit, which no progress extends.
+    timeout: Option<Duration>,
+    deadline: Instant,
+    /// The latest lines.
+    lines: Vec<String>,
+    /// All lines so far. Only a new one counts as progress.
+    seen: BTreeSet<String>,
+    news_at: Instant,
+    /// What the replicas of the other groups wait for, if the change waits for them.
+    waits: Vec<String>,
+}
+
+impl Watch {
+    pub(super) fn new(timeout: Option<Duration>, now: Instant) -> Self {
+        Self {
+            began: now,
+            timeout,
+            deadline: now + timeout.unwrap_or(DEFAULT_TIMEOUT),
+            lines: Vec::new(),
+            seen: BTreeSet::new(),
+            news_at: now,
+            waits: Vec::new(),
+        }
+    }
+
+    /// Takes the `state` of the change, and the `overview` of a cluster with several groups. Returns the
+    /// lines to print.
+    pub(super) fn observe(
+        &mut self,
+        state: &ChangeState,
+        overview: Option<&Overview>,
+        now: Instant,
+    ) -> Vec<String> {
+        // The first group reports its unchanged members while it waits for the other groups.
+        let is_of_others = matches!(state, ChangeState::Committing(nodes) if !nodes.is_joint());
+        let overview = overview.filter(|overview| is_of_others && !overview.nodes_of.is_empty());
+        self.waits = overview.map(|overview| overview.waits.clone()).unwrap_or_default();
+        let lines = overview.map_or_else(|| vec![state.to_string()], |_| self.waits.clone());
+
+        if lines.iter().any(|line| !self.seen.contains(line)) {
+            self.news_at = now;
+        }
+        let is_alive =
+            |it| self.news_at == now || (is_copying(it) && now < self.news_at + COPY_TIME_MAX);
+        if self.timeout.is_none() && overview.is_some_and(is_alive) {
+            self.deadline = now + DEFAULT_TIMEOUT;
+        }
+        self.seen.extend(lines.iter().cloned());
+
+        let earlier = std::mem::replace(&mut self.lines, lines);
+        self.lines.iter().filter(|line| !earlier.contains(line)).cloned().collect()
+    }
+
+    pub(super) fn is_over(&self, now: Instant) -> bool {
+        now >= self.deadline
+    }
+
+    /// The time that the change has had, in seconds.
+    pub(super) fn seconds(&self) -> u64 {
+        self.deadline.duration_since(self.began).as_secs()
+    }
+
+    /// The error for a change that is not done in time, if it waits for the other groups.
+    pub(super) fn unfinished(&self) -> Option<String> {
+        (!self.waits.is_empty()).then(|| {
+            format!(
+                "not done within {} s: {}. The change goes on by itself: `oarlock group list` shows \
+                 how far it is, and `oarlock group cancel` keeps a node that is being drained",
+                self.seconds(),
+                self.waits.join("; ")
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use oarlock_raft::{Configuration, PeerId};
+    use oarlock_shards::GroupId;
+
+    use super::*;
+
+    const COPY: &str = "group 2 is being copied to node 4";
+    const LEADER: &str = "group 2 waits for a leader";
+
+    /// Lets `watch` see a change that waits for `wait`.
+    fn observe(watch: &mut Watch, wait: &str, now: Instant) -> Vec<String> {
+        let mut overview = Overview::default();
+        overview.nodes_of.insert(GroupId(2), [PeerId(4)].into());
+        overview.waits.push(wait.to_owned());
+        let state = ChangeState::Committing(Configuration::of_voters([PeerId(1)]));
+        watch.observe(&state, Some(&overview), now)
+    }
+
+    #[test]
+    fn a_copy_extends_only_the_default_time() {
+        let began = Instant::now();
+        let later = began + 10 * DEFAULT_TIMEOUT;
+        let mut watch = Watch::new(None, began);
+        assert_eq!(observe(&mut watch, COPY, began), [COPY]);
+        assert!(observe(&mut watch, COPY, later).is_empty() && !watch.is_over(later));
+        observe(&mut watch, COPY, began + COPY_TIME_MAX);
+        assert!(watch.is_over(began + COPY_TIME_MAX));
+
+        let mut watch = Watch::new(None, began);
+        observe(&mut watch, LEADER, later);
+        observe(&mut watch, LEADER, later + DEFAULT_TIMEOUT);
+        assert!(watch.is_over(later + DEFAULT_TIMEOUT));
+        let error = watch.unfinished().unwrap();
+        assert!(error.contains(LEADER) && error.contains("oarlock group cancel"), "{error}");
+
+        let mut watch = Watch::new(Some(DEFAULT_TIMEOUT), began);
+        observe(&mut watch, COPY, began);
+        assert!(watch.is_over(began + DEFAULT_TIMEOUT));
+    }
+}
