@@ -17,6 +17,9 @@ pub(crate) struct Health {
     pub(crate) summary: String,
     /// The worst first.
     pub(crate) findings: Vec<Finding>,
+    /// What the controller is doing with replicas, or waits for. None of that is a fault.
+    #[serde(default)]
+    pub(crate) under_way: Vec<String>,
     pub(crate) verdict: Verdict,
     pub(crate) readiness: Readiness,
     pub(crate) nodes: Vec<Node>,
@@ -50,6 +53,11 @@ pub(crate) struct Node {
     pub(crate) client_addr: Option<String>,
     pub(crate) version: Option<String>,
     pub(crate) resources: Option<Resources>,
+    #[serde(default)]
+    pub(crate) zone: Option<String>,
+    /// Whether it gives up its replicas, and then leaves the cluster.
+    #[serde(default)]
+    pub(crate) is_leaving: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -72,6 +80,9 @@ pub(crate) struct Member {
     pub(crate) state: State,
     /// How many committed entries the member's disk lacks, according to the leader.
     pub(crate) lag_entries: Option<u64>,
+    /// Whether the controller no longer wants it. It counts until its group has removed it.
+    #[serde(default)]
+    pub(crate) is_leaving: bool,
 }
 
 /// The state of a member of a group, the worst first.
@@ -94,6 +105,8 @@ pub(crate) enum State {
     /// It has missed the latest question, or has just lost its leader.
     Unknown,
     Sound,
+    /// It is a new replica, which gets its data and has no vote yet. That is no fault of its node.
+    Copying,
 }
 
 impl Group {
@@ -134,7 +147,9 @@ impl Health {
                 State::Dead => NodeHealth::Dead,
                 State::Lost => NodeHealth::Lost,
                 State::Missing | State::CutOff | State::Lagging => NodeHealth::Lagging,
-                State::Full | State::Stopping | State::Unknown | State::Sound => return None,
+                State::Full | State::Stopping | State::Unknown | State::Sound | State::Copying => {
+                    return None;
+                }
             };
             Some((PeerId(node.id), health))
         };

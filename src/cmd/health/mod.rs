@@ -114,5 +114,8 @@ fn sentences(health: &Health) -> String {
     if !health.findings.is_empty() {
         text.push('\n');
     }
+    for sentence in &health.under_way {
+        _ = writeln!(text, "under way: {sentence}");
+    }
     text + &health.verdict.sentence + "\n"
 }

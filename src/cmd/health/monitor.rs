@@ -12,10 +12,10 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, TrySendError, at, bounded, select};
-use oarlock_kvserver::KvServer;
 use oarlock_kvserver::resp::FrontEnd;
+use oarlock_kvserver::{KvServer, Level, MemberRole};
 use oarlock_rpc::ReplySlot;
-use oarlock_shards::node::ShardedNode;
+use oarlock_shards::node::{Overview, ShardedNode};
 use parking_lot::Mutex;
 
 use super::assessment::Health;
@@ -45,6 +45,7 @@ pub(crate) struct Notes {
     pub(crate) gauges: Vec<Gauge>,
     pub(crate) resources: Resources,
     pub(crate) listing: Option<Listing>,
+    pub(crate) replace_after: Option<Duration>,
 }
 
 /// A metric without labels.
@@ -167,6 +168,15 @@ impl Monitor {
         groups.filter_map(|group| Some((group.0, self.groups.member_of(group)?))).collect()
     }
 
+    /// The groups that have slots, and no replica on this node.
+    pub(crate) fn groups_elsewhere(&self) -> Vec<u64> {
+        let with_slots = self.groups.slot_counts().into_iter().filter(|(_, slots)| *slots > 0);
+        with_slots
+            .filter(|(it, _)| self.groups.member_of(*it).is_none())
+            .map(|(it, _)| it.0)
+            .collect()
+    }
+
     /// Answers another node's question for this node's report.
     pub(crate) fn answer_report(&self, reply: ReplySlot) {
         reply.complete(serde_json::to_vec(&self.own_report()).ok());
@@ -182,7 +192,7 @@ impl Monitor {
 
     fn own_report(&self) -> NodeReport {
         let member = |(group, server): (u64, KvServer)| (group, report_of(&server));
-        let Notes { findings, resources, listing, .. } = self.notes();
+        let Notes { findings, resources, listing, replace_after, .. } = self.notes();
         NodeReport {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             is_stopping: self.is_stopping.load(Ordering::Relaxed),
@@ -192,6 +202,7 @@ impl Monitor {
             findings,
             maxmemory: self.maxmemory(),
             listing,
+            replace_after,
         }
     }
 
@@ -223,6 +234,8 @@ impl Monitor {
             self.peers.end_round(began);
             let picture = self.picture(Instant::now());
             self.trends.lock().observe(&picture, self.groups.is_moving(), began);
+            let overview = self.overview();
+            self.trends.lock().observe_steering(overview, began);
             if !askers.is_empty() {
                 let health = serde_json::to_vec(&self.health()).ok();
                 askers.drain(..).for_each(|reply: ReplySlot| reply.complete(health.clone()));
@@ -235,6 +248,13 @@ impl Monitor {
                 recv(stopped) -> _ => return,
             }
         }
+    }
+
+    /// The controller's overview, if it looks after the replicas of any group.
+    fn overview(&self) -> Option<Overview> {
+        let steers =
+            self.groups.first().level() >= Level::TWO && self.groups.slot_counts().len() > 1;
+        steers.then(|| self.groups.overview())
     }
 
     fn collect_notes(&self) {
@@ -251,7 +271,9 @@ impl Monitor {
 fn report_of(server: &KvServer) -> MemberReport {
     let raft = server.replicated().raft();
     let mut status = server.status();
-    let campaigns = status.trouble.is_none() && raft.configuration().is_voter(status.id);
+    let own = status.members.iter().find(|member| member.id == status.id);
+    let campaigns =
+        status.trouble.is_none() && own.is_some_and(|it| it.role != MemberRole::Learner);
     if !campaigns && !raft.hears_leader() {
         status.leader = None;
     }

@@ -38,6 +38,7 @@ impl Peers {
         for (group, server) in groups {
             let group = *group;
             for (node, end) in server.replicated().raft().ends() {
+                let node = node.node();
                 members.insert(node.0);
                 let has_report =
                     self.0.lock().entry(node.0).or_insert_with(Peer::new).report.is_some();

@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oarlock_kvserver::NodeStatus;
+use oarlock_raft::PeerId;
+use oarlock_shards::GroupId;
+use oarlock_shards::node::Overview;
 use serde::{Deserialize, Serialize};
 
 use super::finding::Finding;
@@ -30,6 +33,8 @@ pub(crate) struct NodeReport {
     pub(crate) maxmemory: u64,
     /// `None` if the node runs without `--members`.
     pub(crate) listing: Option<Listing>,
+    /// The node's `--replace-after`. That of the first group's leader counts.
+    pub(crate) replace_after: Option<Duration>,
 }
 
 /// What a node with `--members` knows of its list.
@@ -82,6 +87,21 @@ pub(crate) struct Trend {
     pub(crate) leaderless_for: BTreeMap<u64, Duration>,
 }
 
+/// What the controller wants and does. It looks after the replicas of further groups from level 2 on.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Steering {
+    pub(crate) overview: Overview,
+    /// For how long it has waited for the same things.
+    pub(crate) unchanged_for: Duration,
+}
+
+impl Steering {
+    /// The nodes on which `group` is to have replicas; `None` for the first group.
+    pub(crate) fn nodes_of(&self, group: u64) -> Option<&BTreeSet<PeerId>> {
+        self.overview.nodes_of.get(&GroupId(group))
+    }
+}
+
 /// The cluster as one node sees it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Picture {
@@ -95,9 +115,16 @@ pub(crate) struct Picture {
     pub(crate) trends: BTreeMap<u64, Trend>,
     /// For how long slots have been due to move while none has.
     pub(crate) move_stalled_for: Duration,
+    /// `None` with one group, and at level 1.
+    pub(crate) steering: Option<Steering>,
 }
 
 impl Picture {
+    /// Whether the controller creates and deletes the replicas of `group`.
+    pub(crate) fn is_steered(&self, group: u64) -> bool {
+        group != FIRST && self.steering.is_some()
+    }
+
     pub(crate) fn report(&self, node: u64) -> Option<&NodeReport> {
         match self.nodes.get(&node)? {
             Contact::Answers(report) => Some(report),

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use oarlock_kvserver::MemberRole;
+use oarlock_shards::node::Overview;
 
-use super::picture::{Picture, Trend};
+use super::picture::{Picture, Steering, Trend};
 
 /// A member lags if it has not applied what another member had applied this long ago.
 const LAG_MAX: Duration = Duration::from_secs(3);
@@ -18,6 +19,8 @@ pub(super) struct Trends {
     groups: BTreeMap<u64, GroupPast>,
     /// While slots move: the slots of each group, and since when they have been so.
     moving: Option<(BTreeMap<u64, usize>, Instant)>,
+    /// The controller's latest overview, and since when it has had these waits.
+    steering: Option<(Overview, Instant)>,
 }
 
 #[derive(Debug, Default)]
@@ -43,6 +46,15 @@ impl Trends {
         self.moving = is_moving.then(|| unchanged.unwrap_or((slots, began)));
     }
 
+    /// Takes the `overview` of the round that `began` then, if the controller looks after any replica.
+    pub(super) fn observe_steering(&mut self, overview: Option<Overview>, began: Instant) {
+        let earlier = self.steering.take();
+        self.steering = overview.map(|overview| {
+            let unchanged = earlier.filter(|(earlier, _)| earlier.waits == overview.waits);
+            (overview, unchanged.map_or(began, |(_, since)| since))
+        });
+    }
+
     /// Adds the trends to a picture that was taken at `now`.
     pub(super) fn add_to(&self, picture: &mut Picture, now: Instant) {
         let age = |since: Instant| now.saturating_duration_since(since);
@@ -53,6 +65,10 @@ impl Trends {
         };
         picture.trends = self.groups.iter().map(|(group, past)| (*group, trend(past))).collect();
         picture.move_stalled_for = self.moving.as_ref().map(|it| age(it.1)).unwrap_or_default();
+        picture.steering = self.steering.as_ref().map(|(overview, since)| Steering {
+            overview: overview.clone(),
+            unchanged_for: age(*since),
+        });
     }
 }
 

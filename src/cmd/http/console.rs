@@ -44,10 +44,13 @@ pub(super) fn state(health: &Health, history: &[Sample], slow: Option<&[SlowComm
     json_response(&json!({ "health": health, "history": history, "slow": slow }))
 }
 
-pub(super) fn queues(longest: &Longest) -> Response {
+/// The `longest` queues of this node's groups. Those of the groups `elsewhere` are not known here.
+pub(super) fn queues(longest: &Longest, elsewhere: &[u64]) -> Response {
     let describe = |queue: &Queue| json!({ "db": queue.db, "key": delimited(&queue.key), "type": queue.kind.name(), "len": queue.len });
     let queues: Value = longest.queues.iter().map(describe).collect();
-    json_response(&json!({ "queues": queues, "coverage": longest.coverage }))
+    json_response(
+        &json!({ "queues": queues, "coverage": longest.coverage, "elsewhere": elsewhere }),
+    )
 }
 
 fn json_response(value: &Value) -> Response {

@@ -122,13 +122,15 @@ impl Collector for Scrape {
 
 impl Scrape {
     fn write_health(&self, out: &mut Output<'_>) -> fmt::Result {
-        let Health { node, findings, verdict, readiness, .. } = &self.health;
+        let Health { node, findings, verdict, readiness, nodes, .. } = &self.health;
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let identity = vec![("node", node.to_string()), ("version", version)];
         out.gauges("node_info", "This node's id and version", [(identity, 1)])?;
         out.readiness(readiness.is_ready, None)?;
         let may_stop = verdict.may_stop_one_more.into();
         out.gauge("may_stop_one_more", "1 if any one node may be stopped", may_stop)?;
+        let is_leaving = nodes.iter().any(|it| it.id == *node && it.is_leaving);
+        out.gauge("leaving", "1 while this node is being drained", is_leaving.into())?;
 
         let count = |severity: Severity| {
             let count = findings.iter().filter(|finding| finding.severity == severity).count();
@@ -163,6 +165,11 @@ impl Scrape {
         gauges("voters", "The number of the group's voters", &|it| voters(it, &|_| true))?;
         let sound = |it: &Group| voters(it, &|state| state == State::Sound);
         gauges("sound_voters", "The number of voters that answer and keep up", &sound)?;
+        gauges(
+            "copying_replicas",
+            "The number of the group's replicas that are being copied",
+            &|it| it.members.iter().filter(|member| member.state == State::Copying).count(),
+        )?;
 
         let led = groups.iter().filter(|group| group.leader == Some(self.health.node));
         let lags = led.flat_map(|group| {

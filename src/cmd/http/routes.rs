@@ -93,7 +93,10 @@ impl RunningNode {
                 let slow = self.front.slow_commands(console::SLOW_COMMANDS_MAX);
                 console::state(&self.monitor.health(), &self.history.samples(), Some(&slow))
             }
-            "/api/queues" => console::queues(&self.queues.longest(self.monitor.local_members())),
+            "/api/queues" => {
+                let longest = self.queues.longest(self.monitor.local_members());
+                console::queues(&longest, &self.monitor.groups_elsewhere())
+            }
             _ => console::file(path).unwrap_or_else(|| {
                 Response::text("404 Not Found", "There are /, /livez, /readyz and /metrics.")
             }),

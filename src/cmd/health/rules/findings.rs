@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use oarlock_kvserver::{MemberRole, SLOTS};
 
+use super::placement::{self, STUCK_AFTER};
 use super::{listing, maxmemory};
 use crate::cmd::health::assessment::{Group, Member, State};
 use crate::cmd::health::finding::{Finding, Kind, Severity, capitalized, listed};
@@ -12,9 +13,6 @@ use crate::cmd::health::picture::{FIRST, Picture};
 
 /// A disk is slow if its last writes took this long on average, or one write takes four times as long.
 const SLOW_WRITE: Duration = Duration::from_millis(500);
-
-/// A change of members or a move of slots is stuck after this long. `oarlock member` gives up then.
-const STUCK_AFTER: Duration = Duration::from_secs(60);
 
 /// All findings, the worst first.
 pub(super) fn all(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
@@ -42,7 +40,11 @@ pub(super) fn all(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
         findings.push(finding);
     }
 
-    findings.extend(stuck_move(picture));
+    // One finding of a stuck change says all that is waited for.
+    if findings.iter().all(|finding| finding.kind != Kind::StuckChange) {
+        findings.extend(placement::stuck_replicas(picture, groups));
+    }
+    findings.extend(placement::stuck_move(picture));
     findings.extend(maxmemory::findings(picture, groups));
     findings.extend(listing::findings(picture, groups));
     if groups.iter().all(|group| group.member(picture.me).is_none()) {
@@ -68,6 +70,7 @@ fn faults_of_group(picture: &Picture, group: &Group) -> impl Iterator<Item = Kin
     };
 
     let is_stuck = picture.trends.get(&group.id).is_some_and(|it| it.changing_for >= STUCK_AFTER);
+    let is_stuck = is_stuck && !picture.is_steered(group.id);
     outage.into_iter().chain(is_stuck.then_some(Kind::StuckChange))
 }
 
@@ -90,7 +93,7 @@ fn faults_of_member(
         State::Full => Some(Kind::FullDisk),
         State::CutOff => Some(Kind::CutOff),
         State::Lagging => Some(Kind::LaggingMember),
-        State::Missing | State::Stopping | State::Unknown | State::Sound => None,
+        State::Missing | State::Stopping | State::Unknown | State::Sound | State::Copying => None,
     };
 
     let report = picture.report(member.node).and_then(|report| report.members.get(&group.id));
@@ -114,7 +117,11 @@ impl Fault<'_> {
         let has = if is_plural { "have" } else { "has" };
         let subject = capitalized(&self.groups());
         let keys = self.keys();
-        let absent = self.nodes_where(|it| !matches!(it.state, State::Sound | State::Unknown));
+        let absent = self
+            .nodes_where(|it| !matches!(it.state, State::Sound | State::Unknown | State::Copying));
+
+        let further =
+            if placement::is_placed(self.picture) { " --with OTHER_DIRECTORY…" } else { "" };
 
         let mut finding = match kind {
             Kind::LostMajority => Finding::new(
@@ -124,7 +131,7 @@ impl Fault<'_> {
                  good, stop all nodes and begin anew from the directory with the latest log, which \
                  may lack answered writes:",
             )
-            .typing("oarlock log new-cluster DIRECTORY ID=HOST:PORT/HOST:PORT"),
+            .typing(format!("oarlock log new-cluster DIRECTORY ID=HOST:PORT/HOST:PORT{further}")),
             Kind::WritesRefused => Finding::new(
                 kind,
                 format!("{subject} {has} no majority with room on disk: writes are refused."),
@@ -166,7 +173,8 @@ impl Fault<'_> {
             Kind::DeadNode => {
                 let seconds = self.picture.silence(node).as_secs();
                 let me = self.picture.me;
-                let cure = "Start it, or mend the network to it.";
+                let replicas = placement::fate_of_replicas(self.picture, self.all_groups, node);
+                let cure = &format!("Start it, or mend the network to it.{replicas}");
                 let dead = finding(format!("has not answered node {me} for {seconds} s"), cure);
                 let unlisted = listing::cure_of_unlisted(self.picture, self.all_groups, node);
                 if let Some(cure) = unlisted.filter(|_| self.has_leaders()) {
@@ -184,6 +192,9 @@ impl Fault<'_> {
             }
             Kind::LostGroup => {
                 let predicate = format!("has lost its folder of {groups}, and has no vote there");
+                if self.picture.steering.is_some() {
+                    return finding(predicate, placement::cure_of_lost_replica(self.has_leaders()));
+                }
                 self.lost(finding(predicate, ""), node)
             }
             Kind::MissingGroup => finding(
@@ -281,14 +292,6 @@ impl Fault<'_> {
         nodes.dedup();
         listed("node", &nodes)
     }
-}
-
-fn stuck_move(picture: &Picture) -> Option<Finding> {
-    let seconds = picture.move_stalled_for.as_secs();
-    let sentence = format!("Slots are due to move between groups, but none has for {seconds} s.");
-    let cure = "Slots with much data take long. A move also waits while a group has no leader:";
-    (picture.move_stalled_for >= STUCK_AFTER)
-        .then(|| Finding::new(Kind::StuckMove, sentence, cure).typing("oarlock group list"))
 }
 
 fn not_a_member(picture: &Picture) -> Finding {

@@ -7,13 +7,15 @@
 mod findings;
 mod listing;
 mod maxmemory;
+mod placement;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use oarlock_kvserver::{MemberRole, MemberStatus, NodeStatus};
+use oarlock_kvserver::{MemberRole, NodeStatus};
+use oarlock_raft::PeerId;
 
 use super::assessment::{Group, Health, Member, Node, Readiness, State, Verdict};
 use super::finding::{Finding, Severity, listed};
@@ -39,6 +41,7 @@ pub(crate) fn assess(picture: &Picture) -> Health {
         verdict: verdict(&nodes, &groups),
         readiness: readiness(picture, &groups),
         findings,
+        under_way: placement::under_way(picture),
         nodes,
         groups,
     }
@@ -56,21 +59,31 @@ fn group(picture: &Picture, id: u64, slots: usize) -> Group {
     let leader = leader.map(|leader| leader.0);
     let best = best_status(picture, id);
 
-    let member = |member: &MemberStatus| Member {
-        node: member.id.0,
-        role: member.role,
-        state: state(picture, id, member.id.0, leader.is_some()),
-        lag_entries: best.filter(|best| best.leader == Some(best.id)).map(|leader| {
-            member.match_index.map_or(0, |index| leader.commit_index.saturating_sub(index))
-        }),
+    let wanted = picture.steering.as_ref().and_then(|steering| steering.nodes_of(id));
+    let member = |node: PeerId, role: MemberRole, match_index: Option<u64>| Member {
+        node: node.0,
+        role,
+        state: state(picture, id, (node.0, role), leader.is_some()),
+        lag_entries: best
+            .filter(|best| best.leader == Some(best.id))
+            .map(|leader| match_index.map_or(0, |index| leader.commit_index.saturating_sub(index))),
+        is_leaving: wanted.is_some_and(|wanted| !wanted.contains(&node)),
     };
-    let members: Vec<Member> = best.iter().flat_map(|best| &best.members).map(member).collect();
+    let members: Vec<Member> = if let Some(best) = best {
+        best.members.iter().map(|it| member(it.id, it.role, it.match_index)).collect()
+    } else {
+        // No replica answers, so only the controller knows where they are.
+        let nodes = wanted.filter(|_| slots > 0).into_iter().flatten();
+        nodes.map(|node| member(*node, MemberRole::Voter, None)).collect()
+    };
 
     // A follower may hear a leader that its own requests do not reach.
     let is_reached = |leader: u64| picture.silence(leader) < DEAD_AFTER;
-    let is_served_here = match picture.status(picture.me, id) {
-        Some(own) => own.leader.is_some_and(|leader| is_reached(leader.0)),
-        None => members.iter().all(|it| it.node != picture.me) && leader.is_some_and(is_reached),
+    let is_served_here = if relies_on_own_member(picture, id, &members) {
+        let own = picture.status(picture.me, id);
+        own.and_then(|own| own.leader).is_some_and(|leader| is_reached(leader.0))
+    } else {
+        leader.is_some_and(is_reached)
     };
     Group {
         id,
@@ -84,11 +97,31 @@ fn group(picture: &Picture, id: u64, slots: usize) -> Group {
     }
 }
 
+/// Whether this node reaches `group` through a member of its own. It does not use a replica that comes
+/// or goes.
+fn relies_on_own_member(picture: &Picture, group: u64, members: &[Member]) -> bool {
+    let own = members.iter().find(|member| member.node == picture.me);
+    if picture.is_steered(group) {
+        own.is_some_and(|own| own.role != MemberRole::Learner && !own.is_leaving)
+    } else {
+        own.is_some() || picture.status(picture.me, group).is_some()
+    }
+}
+
 /// The state of the member of `group` on `node`.
-fn state(picture: &Picture, group: u64, node: u64, has_leader: bool) -> State {
+fn state(
+    picture: &Picture,
+    group: u64,
+    (node, role): (u64, MemberRole),
+    has_leader: bool,
+) -> State {
     let Some(report) = picture.report(node) else {
         return if picture.silence(node) < DEAD_AFTER { State::Unknown } else { State::Dead };
     };
+    if role == MemberRole::Learner && picture.is_steered(group) {
+        let lacks_room = picture.status(node, group).is_some_and(|status| !status.has_room);
+        return if lacks_room { State::Full } else { State::Copying };
+    }
     let Some(status) = picture.status(node, group) else { return State::Missing };
 
     let trend = picture.trends.get(&group);
@@ -132,12 +165,15 @@ fn nodes(picture: &Picture, groups: &[Group]) -> Vec<Node> {
         let views = picture.status(id, FIRST).into_iter().chain(picture.statuses(FIRST));
         let mut listings = views.flat_map(|view| &view.members).filter(|it| it.id.0 == id);
         let report = picture.report(id);
+        let overview = picture.steering.as_ref().map(|steering| &steering.overview);
         Node {
             id,
             state,
             client_addr: listings.find_map(|member| member.client_addr.clone()),
             version: report.and_then(|report| report.version.clone()),
             resources: report.and_then(|report| report.resources),
+            zone: overview.and_then(|it| it.zones.get(&PeerId(id)).cloned()),
+            is_leaving: overview.is_some_and(|it| it.leaving.contains(&PeerId(id))),
         }
     };
     states.into_iter().map(node).collect()
@@ -207,7 +243,8 @@ fn readiness(picture: &Picture, groups: &[Group]) -> Readiness {
     let cut_off = where_true(&|group| group.leader.is_some() && !group.is_served_here);
     let behind = where_true(&|group| {
         let own = picture.status(me, group.id).filter(|_| group.leader.is_some());
-        own.is_some_and(|own| lags(picture, group.id, own))
+        relies_on_own_member(picture, group.id, &group.members)
+            && own.is_some_and(|own| lags(picture, group.id, own))
     });
 
     let obstacle = if picture.report(me).is_some_and(|own| own.is_stopping) {

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use oarlock_kvserver::NodeRole;
-use oarlock_raft::PeerId;
+use oarlock_kvserver::{MemberStatus, NodeRole};
+use oarlock_shards::GroupId;
 
 use super::*;
 use crate::cmd::health::finding::{Finding, Kind};
-use crate::cmd::health::picture::{Contact, Listing, MemberReport, NodeReport};
+use crate::cmd::health::picture::{Contact, Listing, MemberReport, NodeReport, Steering};
 
 const LONG: Duration = Duration::from_secs(100);
 
@@ -279,4 +279,77 @@ fn a_dead_node_that_no_node_lists_need_not_be_started() {
     assert!(cure_with([3, 3, 3].map(|it| listing(it, 3))).contains("the leader removes it"));
     assert!(cure_with([3, 3, 3].map(|it| listing(it, 4))).contains("stays a member"));
     assert!(cure_with([3, 3, 4].map(|it| listing(it, 3))).starts_with("Start it"));
+}
+
+/// Four nodes at level 2. Group 2 is wanted on the nodes 2 to 4, and has these `members`.
+fn placed(members: &[u64]) -> Picture {
+    let mut picture = cluster(&[&[1, 2, 3, 4], members]);
+    let overview = &mut picture.steering.insert(Steering::default()).overview;
+    overview.replicas = Some(3);
+    overview.nodes_of.insert(GroupId(2), [2, 3, 4].map(PeerId).into());
+    overview.is_at_rest = true;
+    report(&mut picture, 1).replace_after = Some(3 * LONG);
+    picture
+}
+
+#[test]
+fn a_replica_that_is_copied_or_drained_is_no_fault_and_only_the_drained_one_counts() {
+    let mut picture = placed(&[2, 3, 1, 4]);
+    member(&mut picture, 2, 2).members[3].role = MemberRole::Learner;
+    let copy = member(&mut picture, 4, 2);
+    copy.last_applied = 0;
+    copy.leader = None;
+    copy.trouble = Some("waits".to_owned());
+    picture.trends.get_mut(&2).unwrap().changing_for = LONG;
+    let steering = picture.steering.as_mut().unwrap();
+    steering.overview.waits = vec!["group 2 is being copied to node 4".to_owned()];
+    steering.overview.is_at_rest = false;
+    steering.unchanged_for = LONG;
+
+    let health = assess(&picture);
+    assert_eq!(health.summary, "All is well: 4 nodes, 2 groups.");
+    assert_eq!(health.groups[1].members[3].state, State::Copying);
+    assert!(health.groups[1].members[2].is_leaving && health.verdict.may_stop_one_more);
+    assert_eq!(ready_nodes(&picture), [1, 2, 3, 4]);
+
+    picture.nodes.insert(3, Contact::Silent(LONG));
+    assert_eq!(assess(&picture).verdict.may_stop, [3]);
+}
+
+#[test]
+fn the_findings_say_what_the_controller_does_about_lost_and_dead_replicas() {
+    let mut picture = placed(&[2, 3, 4]);
+    member(&mut picture, 3, 2).trouble = Some("lost".to_owned());
+    let lost = &assess(&picture).findings[0];
+    assert!(lost.cure.contains("being made anew") && lost.command.is_none(), "{lost:?}");
+
+    let cure_with = |silent: &[u64], silence| {
+        let mut picture = placed(&[2, 3, 4]);
+        picture.nodes.extend(silent.iter().map(|node| (*node, Contact::Silent(silence))));
+        assess(&picture).findings[0].cure.clone()
+    };
+    assert!(cure_with(&[4], LONG).contains("once it has been silent for 5m."));
+    assert!(cure_with(&[4], 3 * LONG).contains("are being made anew"));
+    assert!(cure_with(&[3, 4], LONG).contains("No other node is free"));
+    assert!(cure_with(&[2, 3, 4], LONG).starts_with("Start the nodes that are down"));
+}
+
+#[test]
+fn a_stalled_change_names_what_it_waits_for_and_the_way_out() {
+    const WAIT: &str = "group 2 waits for node 4";
+
+    let mut picture = placed(&[2, 3, 4]);
+    let steering = picture.steering.as_mut().unwrap();
+    steering.overview.waits = vec![WAIT.to_owned()];
+    steering.overview.leaving.insert(PeerId(3));
+    steering.overview.is_at_rest = false;
+    steering.unchanged_for = LONG;
+
+    for (stalled_for, kind) in [(Duration::ZERO, Kind::StuckChange), (LONG, Kind::StuckMove)] {
+        picture.move_stalled_for = stalled_for;
+        assert_eq!(kinds(&picture), [(kind, None)]);
+        let Finding { sentence, command, .. } = &assess(&picture).findings[0];
+        assert!(sentence.contains(WAIT), "{sentence}");
+        assert_eq!(command.as_deref(), Some("oarlock group cancel"));
+    }
 }

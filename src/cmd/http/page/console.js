@@ -100,7 +100,12 @@ const STATES = {
   lagging: ["lagging", "warning"],
   stopping: ["stopping", "neutral"],
   unknown: ["unknown", "neutral"],
+  copying: ["copying", "neutral"],
+  leaving: ["leaving", "neutral"],
 };
+
+/** The state to show for a node or a member. One that leaves is sound until it has left. */
+const shownState = ({ state, is_leaving: leaves }) => (state === "sound" && leaves ? "leaving" : state);
 
 function showHealth(health) {
   const tone = health.findings[0]?.severity ?? "good";
@@ -113,7 +118,8 @@ function showHealth(health) {
     element("div", { class: "headline" },
       element("h2", { class: `dot ${tone}` }, health.summary),
       element("p", { class: "faint" }, health.verdict.sentence)),
-    health.findings.map(finding));
+    health.findings.map(finding),
+    health.under_way.map((sentence) => element("p", { class: "faint" }, `Under way: ${sentence}`)));
 
   const readiness = health.readiness.is_ready ? "good" : "critical";
   show("viewpoint", element("span", { class: `dot ${readiness}` }, health.readiness.sentence));
@@ -122,14 +128,14 @@ function showHealth(health) {
 }
 
 function showNodes({ nodes, groups, node: me }) {
-  const stateOf = ({ state }) => {
-    const [words, tone] = STATES[state];
+  const stateOf = (node) => {
+    const [words, tone] = STATES[shownState(node)];
     return element("span", { class: `state dot ${tone}` }, words);
   };
   const resource = (format) => ({ resources }) => (resources ? format(resources) : "–");
-  const name = ({ id, version }) =>
+  const name = ({ id, version, zone }) =>
     element("span", { title: version ? `version ${version}` : "" },
-      String(id), id === me ? element("small", {}, " this") : null);
+      String(id), zone ? element("small", {}, ` ${zone}`) : null, id === me ? element("small", {}, " this") : null);
   show("nodes", table([
     ["Node", "", name],
     ["State", "", stateOf],
@@ -142,7 +148,9 @@ function showNodes({ nodes, groups, node: me }) {
 }
 
 function showGroups({ groups }) {
-  const members = (group) => group.members.map(({ node, role, state, lag_entries: lag }) => {
+  const members = (group) => group.members.map((member) => {
+    const { node, role, lag_entries: lag } = member;
+    const state = shownState(member);
     const [words, tone] = STATES[state];
     const leads = node === group.leader;
     const classes = `member ${state === "sound" ? "first" : tone} ${role.toLowerCase()} ${leads ? "leads" : ""}`;
@@ -184,18 +192,19 @@ const COVERAGES = {
   all_keys: "of all lists, sorted sets and streams",
 };
 
-function showQueues({ queues, coverage }) {
+function showQueues({ queues, coverage, elsewhere }) {
   const longest = Math.max(1, queues[0]?.len ?? 0);
   const key = ({ db, key }) => [element("code", {}, key), db > 0 ? element("small", {}, ` in database ${db}`) : null];
   const bar = ({ len }) => element("svg", { class: "bar", "aria-hidden": "true" },
     element("rect", { width: `${Math.max(2, (100 * len) / longest)}%`, height: 6, rx: 2 }));
-  show("coverage", COVERAGES[coverage]);
+  const unseen = elsewhere.length > 0 ? `; not in the groups on other nodes: ${elsewhere.join(", ")}` : "";
+  show("coverage", COVERAGES[coverage] + unseen);
   show("queues", table([
     ["Key", "wide", key],
     ["Type", "faint", (queue) => (queue.type === "zset" ? "sorted set" : queue.type)],
     ["", "optional", bar],
     ["Length", "number", (queue) => whole(queue.len)],
-  ], queues, coverage === "all_keys" ? "There is no queue." : "None has been found yet."));
+  ], queues, coverage === "all_keys" && !unseen ? "There is no queue." : "None has been found yet."));
 }
 
 // Charts

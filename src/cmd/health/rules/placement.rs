@@ -1,0 +1,107 @@
+//! What the findings say of slots and replicas that the controller moves.
+
+use std::time::Duration;
+
+use crate::cmd::health::assessment::{Group, State};
+use crate::cmd::health::finding::{Finding, Kind};
+use crate::cmd::health::picture::{FIRST, Picture, Steering};
+use crate::cmd::shared::node_messages::{COPY_TIME_MAX, is_copying};
+
+/// A change of members or a move of slots is stuck after this long. `oarlock member` gives up then.
+pub(super) const STUCK_AFTER: Duration = Duration::from_secs(60);
+
+/// Whether the groups are on some of the nodes only.
+pub(super) fn is_placed(picture: &Picture) -> bool {
+    picture.steering.as_ref().is_some_and(|steering| steering.overview.replicas.is_some())
+}
+
+pub(super) fn under_way(picture: &Picture) -> Vec<String> {
+    picture.steering.as_ref().map(|steering| steering.overview.waits.clone()).unwrap_or_default()
+}
+
+pub(super) fn stuck_move(picture: &Picture) -> Option<Finding> {
+    let seconds = picture.move_stalled_for.as_secs();
+    let sentence = format!("Slots are due to move between groups, but none has for {seconds} s");
+    let finding = if let Some(steering) = &picture.steering {
+        let cure = "Slots with much data take long, and `oarlock group list` shows how far they \
+                    are. To withdraw the change:";
+        Finding::new(Kind::StuckMove, sentence + &waits(steering), cure)
+            .typing("oarlock group cancel")
+    } else {
+        let cure = "Slots with much data take long. A move also waits while a group has no leader:";
+        Finding::new(Kind::StuckMove, sentence + ".", cure).typing("oarlock group list")
+    };
+    (picture.move_stalled_for >= STUCK_AFTER).then_some(finding)
+}
+
+/// The finding for replicas that should move, and do not.
+pub(super) fn stuck_replicas(picture: &Picture, groups: &[Group]) -> Option<Finding> {
+    let steering = picture.steering.as_ref()?;
+    let overview = &steering.overview;
+    let patience = if is_copying(overview) { COPY_TIME_MAX } else { STUCK_AFTER };
+    // A group without a leader and a stuck move have findings of their own.
+    let is_draining = !overview.leaving.is_empty();
+    let is_explained = picture.move_stalled_for >= STUCK_AFTER
+        || (!is_draining && groups.iter().any(|group| group.leader.is_none()));
+    if overview.is_at_rest || is_explained || steering.unchanged_for < patience {
+        return None;
+    }
+
+    let seconds = steering.unchanged_for.as_secs();
+    let sentence =
+        format!("A change of replicas has not advanced for {seconds} s{}", waits(steering));
+    let (cure, command) = if is_draining {
+        (
+            "It goes on by itself once that is mended. To keep the leaving nodes:",
+            "oarlock group cancel",
+        )
+    } else {
+        ("It goes on by itself once that is mended. To see how far it is:", "oarlock group list")
+    };
+    Some(Finding::new(Kind::StuckChange, sentence, cure).typing(command))
+}
+
+/// What the controller waits for, as the end of a sentence.
+fn waits(steering: &Steering) -> String {
+    match steering.overview.waits.as_slice() {
+        [] => ".".to_owned(),
+        waits => format!(": {}.", waits.join("; ")),
+    }
+}
+
+pub(super) fn cure_of_lost_replica(has_leaders: bool) -> &'static str {
+    if has_leaders {
+        "Nothing needs to be done: the replica is being made anew from the others."
+    } else {
+        "Start the other replicas. Once they have a leader, this one is made anew."
+    }
+}
+
+/// A sentence on what becomes of the replicas of the dead `node`, with a space before it. It is empty
+/// unless the controller would move them.
+pub(super) fn fate_of_replicas(picture: &Picture, groups: &[Group], node: u64) -> String {
+    let replicas = picture.steering.as_ref().and_then(|steering| steering.overview.replicas);
+    let held: Vec<&Group> =
+        groups.iter().filter(|group| group.id != FIRST && group.member(node).is_some()).collect();
+    let first = groups.iter().find(|group| group.id == FIRST);
+    let Some((replicas, first)) = replicas.zip(first).filter(|_| !held.is_empty()) else {
+        return String::new();
+    };
+
+    let leaving = picture.steering.iter().flat_map(|steering| &steering.overview.leaving);
+    let stays = |node: u64| leaving.clone().all(|it| it.0 != node);
+    let hosts = first.members.iter().filter(|it| it.state > State::Full && stays(it.node));
+    let delay = first.leader.and_then(|leader| picture.report(leader)?.replace_after);
+    let is_led = held.iter().all(|group| group.leader.is_some());
+    match delay.filter(|_| is_led) {
+        None => " Its replicas cannot be made anew while a group has no leader.".to_owned(),
+        Some(_) if hosts.count() < usize::from(replicas) => {
+            " No other node is free to take over its replicas.".to_owned()
+        }
+        Some(delay) if stays(node) && picture.silence(node) < delay => format!(
+            " Its replicas are made anew on other nodes once it has been silent for {}.",
+            humantime::format_duration(delay)
+        ),
+        Some(_) => " Its replicas are being made anew on other nodes.".to_owned(),
+    }
+}
