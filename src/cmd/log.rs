@@ -1,21 +1,23 @@
 //! `oarlock log`: works on the data directory of a stopped node. It verifies, dumps or repairs the
-//! directory, or bootstraps a new cluster from it.
+//! directory, or bootstraps a new cluster from it. Each command covers all groups in the directory.
 
 use std::io::{BufWriter, ErrorKind, Write, stdout};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use oarlock::storage::inspect::{self, Record, Repaired, Salvage};
-use oarlock::storage::{DiskPersister, Identity};
+use oarlock::storage::{DiskPersister, Identity, StorageError};
 use oarlock_kvserver::{Level, Op, Request};
 use oarlock_raft::{EntryKind, PeerId, adopt_history, first_of_new_cluster};
 use oarlock_rpc::codec;
-use oarlock_shards::node::group_dirs;
+use oarlock_shards::GroupId;
+use oarlock_shards::node::{FIRST, group_dirs};
 
 use super::backup;
 use super::backup::disk_error::for_tool;
-use super::backup::groups::{MissingGroups, merge_groups, of_backup, scratch_beside};
+use super::backup::groups::{MissingGroups, of_backup, scratch_beside};
+use super::backup::survivors::SurvivorArgs;
 use super::shared::member::Member;
 use super::shared::process::output::{self, remark, say};
 use super::shared::process::program;
@@ -46,7 +48,7 @@ enum Command {
         json: bool,
     },
     /// Salvage the readable part of a damaged directory, for a node with a new id. The damaged
-    /// directory is kept beside the new one.
+    /// directory is kept beside the new one. If only a further group is damaged, say what to do.
     Repair {
         /// The node's directory.
         dir: PathBuf,
@@ -64,19 +66,52 @@ enum Command {
         /// --client-addr.
         #[arg(value_name = "ID=HOST:PORT/HOST:PORT")]
         first: Member,
+        #[command(flatten)]
+        survivors: SurvivorArgs,
     },
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     match &args.command {
         Command::Verify { dir, only_files } => {
-            std::iter::once(dir).chain(group_dirs(dir).values()).try_for_each(|dir| verify(dir))?;
+            for_each_group(dir, |group, folder| {
+                if let Some(group) = group {
+                    say(format_args!("{group}:"))?;
+                }
+                verify(folder)
+            })?;
             if *only_files { Ok(()) } else { verify_groups(dir) }
         }
-        Command::Dump { dir, json } => dump(dir, *json),
+        Command::Dump { dir, json } => for_each_group(dir, |group, it| dump(group, it, *json)),
         Command::Repair { dir, as_node } => repair(dir, *as_node).map_err(for_tool),
-        Command::NewCluster { dir, first } => new_cluster(dir, first).map_err(for_tool),
+        Command::NewCluster { dir, first, survivors } => {
+            new_cluster(dir, first, survivors).map_err(for_tool)
+        }
     }
+}
+
+/// Runs `work` on the folder of each group in `dir`, also after a failure. It gets no group if there is
+/// only the first.
+fn for_each_group(
+    dir: &Path,
+    work: impl Fn(Option<GroupId>, &Path) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let others = group_dirs(dir);
+    if others.is_empty() {
+        return work(None, dir);
+    }
+
+    let mut failures = Vec::new();
+    for (group, folder) in [(FIRST, dir.to_owned())].into_iter().chain(others) {
+        match work(Some(group), &folder) {
+            Ok(()) => {}
+            Err(error) if matches!(error.downcast_ref(), Some(StorageError::InUse { .. })) => {
+                return Err(error);
+            }
+            Err(error) => failures.push(format!("{group}: {error:#}")),
+        }
+    }
+    if failures.is_empty() { Ok(()) } else { Err(anyhow!(failures.join("\n"))) }
 }
 
 fn verify(dir: &Path) -> anyhow::Result<()> {
@@ -89,7 +124,8 @@ fn verify(dir: &Path) -> anyhow::Result<()> {
     }
 
     if let Some(found) = &report.summary {
-        let voted_for = found.hard_state.voted_for.map_or("nobody".to_owned(), |id| id.to_string());
+        let voted_for = found.hard_state.voted_for;
+        let voted_for = voted_for.map_or("nobody".to_owned(), |id| PeerId(id).to_string());
         say(format_args!("term {}, voted for {voted_for}", found.hard_state.current_term))?;
         match found.snapshot {
             Some((last_included, bytes)) => {
@@ -138,12 +174,13 @@ fn verify_groups(dir: &Path) -> anyhow::Result<()> {
     }
 }
 
-fn dump(dir: &Path, json: bool) -> anyhow::Result<()> {
+fn dump(group: Option<GroupId>, dir: &Path, json: bool) -> anyhow::Result<()> {
     let mut out = BufWriter::new(stdout().lock());
-    let mut written = Ok(());
+    let mut written = group.filter(|_| !json).map_or(Ok(()), |group| writeln!(out, "{group}:"));
     inspect::dump_with_data(dir, &mut |record, data| {
         if written.is_ok() {
-            written = write_record(&mut out, record, raised_level(record, data), json);
+            let raised_level = raised_level(record, data);
+            written = write_record(&mut out, (group, &with_node_ids(record)), raised_level, json);
         }
     })?;
 
@@ -152,6 +189,18 @@ fn dump(dir: &Path, json: bool) -> anyhow::Result<()> {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         result => Ok(result?),
     }
+}
+
+/// `record` with the ids of nodes, where it has those of their replicas.
+fn with_node_ids(record: &Record) -> Record {
+    let mut record = record.clone();
+    if let Record::Identity { node_id: id, .. }
+    | Record::Vote { voted_for: Some(id), .. }
+    | Record::Batch { voted_for: Some(id), .. } = &mut record
+    {
+        *id = PeerId(*id).node().0;
+    }
+    record
 }
 
 /// The level to which `record` raises its group, if it is such an entry.
@@ -170,12 +219,15 @@ fn raised_level(record: &Record, data: &[u8]) -> Option<Level> {
 
 fn write_record(
     out: &mut impl Write,
-    record: &Record,
+    (group, record): (Option<GroupId>, &Record),
     raised_level: Option<Level>,
     json: bool,
 ) -> std::io::Result<()> {
     if json {
         let mut json = output::json(record)?;
+        if let Some(group) = group {
+            json["group"] = group.0.into();
+        }
         if let Some(level) = raised_level {
             json["raises_level_to"] = level.number().into();
         }
@@ -188,8 +240,22 @@ fn write_record(
 }
 
 fn repair(dir: &Path, as_node: u64) -> anyhow::Result<()> {
+    // A group's folder with another node's id would keep its node from starting.
+    let node_dir = node_dir_around(dir);
+    let is_first_sound = || inspect::verify(dir).is_ok_and(|report| report.refusal.is_none());
+    if node_dir.is_some() || (!group_dirs(dir).is_empty() && is_first_sound()) {
+        refuse_damaged_replicas(node_dir.as_deref().unwrap_or(dir))?;
+    }
+
     let repaired = inspect::repair(dir, as_node)?;
     print_repair(&repaired)?;
+    for (group, folder) in group_dirs(&repaired.evidence) {
+        say(format_args!(
+            "{group} stays behind in {}, because that replica belongs to the old id. The cluster makes \
+             it anew; keep the folder until `oarlock health` finds nothing",
+            folder.display()
+        ))?;
+    }
     Ok(say(format_args!(
         "{} is node {}'s now: it must join the cluster as a new node, in place of the old one, which \
          must never be started again",
@@ -198,13 +264,58 @@ fn repair(dir: &Path, as_node: u64) -> anyhow::Result<()> {
     ))?)
 }
 
-fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
+/// The node's directory, if `folder` is that of one of its further groups.
+fn node_dir_around(folder: &Path) -> Option<PathBuf> {
+    let folder = folder.canonicalize().ok()?;
+    let parent = folder.parent()?;
+    let is_of_node = !matches!(DiskPersister::read_identity(parent), Ok(None));
+    (is_of_node && group_dirs(parent).values().any(|it| *it == folder)).then(|| parent.to_owned())
+}
+
+/// Fails, with the cure, if a node would refuse the folder of a further group in `dir`.
+fn refuse_damaged_replicas(dir: &Path) -> anyhow::Result<()> {
+    let mut defects = Vec::new();
+    let mut folders = Vec::new();
+    for (group, folder) in group_dirs(dir) {
+        let refusal = inspect::verify(&folder).map_or_else(Some, |report| report.refusal);
+        if let Some(refusal @ StorageError::InUse { .. }) = refusal {
+            bail!(refusal);
+        }
+        if let Some(refusal) = refusal {
+            defects.push(format!("{group}: {refusal}"));
+            folders.push(folder.display().to_string());
+        }
+    }
+    if defects.is_empty() {
+        return Ok(());
+    }
+
+    let is_backup =
+        DiskPersister::read_identity(dir)?.is_some_and(|it| it.node_id == backup::NO_NODE);
+    let cure = if is_backup {
+        "A backup cannot be repaired: take another".to_owned()
+    } else {
+        format!(
+            "A further group needs no repair, and the node keeps its id. While most other replicas run, move \
+             {} out of the node's directory, and start the node: the replica is then made anew (at level 1, \
+             `oarlock health` says how to replace the node)",
+            folders.join(" and ")
+        )
+    };
+    bail!(
+        "{}\nNothing was changed. {cure}. If there is no other copy, `oarlock log new-cluster` saves what \
+         is readable",
+        defects.join("\n")
+    )
+}
+
+fn new_cluster(dir: &Path, first: &Member, survivors: &SurvivorArgs) -> anyhow::Result<()> {
     let Some(client_addr) = &first.client_addr else {
         bail!("give the node's client address as well: {first}/HOST:PORT");
     };
     let mut salvage = Salvage::read(dir)?;
     let scratch = scratch_beside(salvage.dir());
-    let groups = merge_groups(&mut salvage, &scratch)?;
+    let groups = survivors.merge_groups(&mut salvage, &scratch)?;
 
     // The last entry of the new log is a configuration with the new node as its only member.
     let former_id = PeerId(salvage.identity.node_id);
@@ -226,7 +337,9 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
         say(format_args!("{groups} groups are one now; `oarlock group add` makes more again"))?;
     }
     let is_backup = former_id.0 == backup::NO_NODE;
-    if !is_backup {
+    if survivors.has_further_directories() {
+        say("lost: acknowledged writes that none of these directories had yet, if any")?;
+    } else if !is_backup {
         say(format_args!(
             "lost: acknowledged writes that node {former_id} did not have yet, if any"
         ))?;

@@ -14,6 +14,7 @@ mod message;
 pub(crate) mod schedule;
 mod serving;
 mod source;
+pub(crate) mod survivors;
 
 pub(crate) use attempt::Attempt;
 pub(crate) use message::{BEGIN, BEGIN_GROUP, Begin, BeginGroup, PIECE, RELAY, Relay};

@@ -1,5 +1,7 @@
 //! Groups whose replicas are on some of the nodes, and come and go.
 
+mod tools;
+
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

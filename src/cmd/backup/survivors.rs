@@ -1,0 +1,224 @@
+//! Merges the groups in the directories of stopped nodes into one, for a new cluster.
+//!
+//! A node may have replicas of some groups only. So the operator can name further directories, and each
+//! group is taken from the one in which its log is furthest.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{bail, ensure};
+use oarlock::storage::inspect::{Salvage, Scratch};
+use oarlock::storage::{DiskPersister, StorageError};
+use oarlock_kvserver::Level;
+use oarlock_raft::{NewClusterError, PeerId, first_of_new_cluster};
+use oarlock_shards::node::{FIRST, Replayed, group_dirs};
+use oarlock_shards::{GroupId, Slots};
+
+use super::groups::{describe_slots, failed, of_backup};
+use super::source::NO_NODE;
+use crate::cmd::shared::process::output::remark;
+
+// Where `new-cluster` finds the groups that its directory lacks.
+#[derive(clap::Args)]
+pub(crate) struct SurvivorArgs {
+    /// The directory of a further old node, a copy of it, or a backup of the same cluster. It is only
+    /// read. Each group is taken from the directory in which its log is furthest. May be repeated.
+    #[arg(long, value_name = "DIR")]
+    with: Vec<PathBuf>,
+    /// Go on although no directory has some of the groups. Their keys are lost.
+    #[arg(long)]
+    allow_missing_groups: bool,
+}
+
+impl SurvivorArgs {
+    pub(crate) fn has_further_directories(&self) -> bool {
+        !self.with.is_empty()
+    }
+
+    /// Merges the keys of all other groups into `first`. Returns the number of groups that were found.
+    pub(crate) fn merge_groups(
+        &self,
+        first: &mut Salvage,
+        scratch: &Arc<Scratch>,
+    ) -> anyhow::Result<usize> {
+        let is_backup = first.identity.node_id == NO_NODE;
+        let folders = self.folders(first.dir());
+        if is_backup && self.with.is_empty() && !self.allow_missing_groups {
+            of_backup(first, scratch)?;
+            if folders.is_empty() {
+                return Ok(1);
+            }
+        }
+        self.take_furthest_first_group(first)?;
+
+        let read_first = Replayed::groups_in(first.snapshot.as_ref(), &first.entries, scratch)
+            .and_then(|groups| Ok((groups, replay(FIRST, first, scratch)?)));
+        let (mut missing, replayed) = match read_first {
+            Err(why) if folders.is_empty() => {
+                remark(format_args!("note: whether the node lacks a group is not known: {why}"));
+                return Ok(1);
+            }
+            read => read.map_err(|why| failed(first.dir(), &why))?,
+        };
+        let has_one_group = folders.is_empty() && missing.len() == 1;
+        missing.retain(|group, slots| *group != FIRST && !slots.is_empty());
+
+        let mut others = Vec::new();
+        for (&group, folders) in &folders {
+            let Some((copy, is_whole)) = furthest_copy(folders, &mut first.given_up)? else {
+                continue;
+            };
+            remark(format_args!("reading {group}{}", self.origin(&copy)));
+            others.push(replay(group, &copy, scratch).map_err(|why| failed(copy.dir(), &why))?);
+            first.given_up.extend(copy.given_up.iter().map(|of| format!("{group}: {of}")));
+            if is_whole {
+                missing.remove(&group);
+            }
+        }
+
+        // At level 1 every node has every group, so the operator expects no other directory to be needed.
+        let must_be_whole = is_backup || replayed.keyspace().level() >= Level::TWO;
+        let may_lack = self.allow_missing_groups || !must_be_whole;
+        let lacks: Vec<_> = missing
+            .iter()
+            .map(|(it, slots)| format!("{it}, with {}", describe_slots(slots)))
+            .collect();
+        if !may_lack && !lacks.is_empty() {
+            bail!(refusal(&lacks.join("; or of ")));
+        }
+        first.given_up.extend(lacks.iter().map(|it| format!("{it}: no whole copy of it is here")));
+
+        let count = others.len() + 1;
+        let merged =
+            replayed.merge_on_disk(others, scratch).map_err(|why| failed(first.dir(), &why))?;
+        // Only the merge shows whether slots have left for a group that was just being added.
+        if has_one_group && merged.incomplete.is_empty() {
+            return Ok(1);
+        }
+        ensure!(
+            may_lack || merged.incomplete.is_empty(),
+            refusal(&describe_slots(&merged.incomplete))
+        );
+
+        first.given_up.extend(merged.incomplete.iter().map(incomplete_keys));
+        first.entries = Vec::new();
+        first.snapshot = Some(merged.snapshot);
+        Ok(count)
+    }
+
+    /// For each group but the first, its folders in `dir` and in the further directories.
+    fn folders(&self, dir: &Path) -> BTreeMap<GroupId, Vec<PathBuf>> {
+        let mut folders: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (group, folder) in self.further(dir).into_iter().chain([dir]).flat_map(group_dirs) {
+            folders.entry(group).or_default().push(folder);
+        }
+        folders
+    }
+
+    /// The further directories. A shell's pattern may name `dir` among them.
+    fn further(&self, dir: &Path) -> Vec<&Path> {
+        let place = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        let mut seen = BTreeSet::from([place(dir)]);
+        self.with.iter().map(PathBuf::as_path).filter(|it| seen.insert(place(it))).collect()
+    }
+
+    /// Gives `first` the log of a further directory, if that is further.
+    fn take_furthest_first_group(&self, first: &mut Salvage) -> anyhow::Result<()> {
+        for dir in self.further(first.dir()) {
+            let other = match Salvage::read(dir) {
+                // Its other groups may still be of use.
+                Err(why @ StorageError::Foreign { .. }) if !group_dirs(dir).is_empty() => {
+                    let identity = DiskPersister::read_identity(dir)?;
+                    ensure!(
+                        identity.is_some_and(|it| it.cluster_id == first.identity.cluster_id),
+                        why
+                    );
+                    continue;
+                }
+                read => read?,
+            };
+            ensure!(
+                other.identity.cluster_id == first.identity.cluster_id,
+                "{} is of cluster {}, and {} of cluster {}; nothing was changed",
+                dir.display(),
+                other.identity.cluster_id,
+                first.dir().display(),
+                first.identity.cluster_id
+            );
+
+            first.current_term = first.current_term.max(other.current_term);
+            if position(&other) > position(first) {
+                remark(format_args!("{FIRST} is further in {}", dir.display()));
+                first.snapshot = other.snapshot;
+                first.entries = other.entries;
+                first.given_up = other.given_up;
+            }
+        }
+        Ok(())
+    }
+
+    /// Names the folder of `copy`, if there was a choice.
+    fn origin(&self, copy: &Salvage) -> String {
+        if self.with.is_empty() { String::new() } else { format!(" from {}", copy.dir().display()) }
+    }
+}
+
+fn replay(group: GroupId, copy: &Salvage, scratch: &Arc<Scratch>) -> Result<Replayed, String> {
+    Replayed::on_disk(group, copy.snapshot.as_ref(), &copy.entries, scratch)
+}
+
+/// Orders logs as Raft's elections do.
+fn position(copy: &Salvage) -> (u64, u64) {
+    (copy.last().term, copy.last().index)
+}
+
+/// The furthest copy of a group in its `folders`, and whether that is whole. If none can be read, the
+/// reasons are added to `given_up`.
+fn furthest_copy(
+    folders: &[PathBuf],
+    given_up: &mut Vec<String>,
+) -> anyhow::Result<Option<(Salvage, bool)>> {
+    let mut furthest: Option<Salvage> = None;
+    let mut is_whole = false;
+    let mut unreadable = Vec::new();
+    for folder in folders {
+        match Salvage::read(folder) {
+            Ok(copy) => {
+                is_whole |= has_caught_up(&copy);
+                furthest = furthest.into_iter().chain([copy]).max_by_key(position);
+            }
+            // The node had received nothing for this group yet, or none of the group's data is
+            // readable.
+            Err(why @ StorageError::Foreign { .. }) => unreadable.push(why.to_string()),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    if furthest.is_none() {
+        given_up.append(&mut unreadable);
+    }
+    Ok(furthest.map(|copy| (copy, is_whole)))
+}
+
+/// Whether a replica has the log up to the entry that added it. Before that it is still being copied, and
+/// may lack any number of old keys. Its log then knows its id, and so refuses that id for a new cluster.
+fn has_caught_up(copy: &Salvage) -> bool {
+    let snapshot = copy.snapshot.as_ref().map(|snapshot| &snapshot.meta);
+    let own = (PeerId(copy.identity.node_id), String::new());
+    let entry = first_of_new_cluster((PeerId(NO_NODE), 0), snapshot, &copy.entries, own);
+    copy.identity.node_id == NO_NODE || matches!(entry, Err(NewClusterError::Known { .. }))
+}
+
+fn refusal(what: &str) -> String {
+    format!(
+        "there is no whole copy of {what}. Nothing was changed. Name the directories of further old \
+         nodes, or a backup, each with --with DIR. To go on without those keys, add \
+         --allow-missing-groups"
+    )
+}
+
+fn incomplete_keys(slots: &Slots) -> String {
+    let start = slots.start;
+    let last = slots.end - 1;
+    format!("keys of the slots {start}-{last}, which no group here has whole; another node may")
+}

@@ -1,0 +1,101 @@
+//! The operator's tools, on a cluster in which no node has all groups.
+
+use std::fs;
+use std::os::unix::fs::FileExt as _;
+
+use serde_json::Value;
+
+use super::holders;
+use crate::groups::{check_keys, filled_cluster, run_at};
+use crate::processes::{Nodes, run, run_err, run_ok, wait_for};
+
+const NODES: usize = 4;
+
+#[test]
+fn the_tools_cover_all_groups_wherever_they_lie() {
+    let mut nodes = filled_cluster();
+    let new = nodes.start_joining();
+    run_at(&nodes, 1, &format!("member add {}", nodes.member(new)));
+    run_at(&nodes, 1, "group replicas 1");
+    run_at(&nodes, 1, "group add");
+    let [second, third] = [2, 3].map(|group| holders(&nodes, NODES, group)[0]);
+    let empty = (1..=NODES).find(|id| ![second, third].contains(id)).unwrap();
+
+    check_status_and_health(&nodes, empty, [second, third]);
+    let backup = nodes.new_place();
+    let said = run_at(&nodes, empty, &format!("backup {}", dir(&nodes, backup)));
+    assert!(said.contains("3 groups"), "{said}");
+    (1..=NODES).for_each(|id| nodes.kill(id));
+
+    let survivor = nodes.new_place();
+    fs::rename(nodes.dir_of(empty), nodes.dir_of(survivor)).unwrap();
+    merge_survivors(&nodes, survivor, [second, third]);
+    check_log_commands(&nodes, second);
+
+    run_ok(&["log", "new-cluster", &dir(&nodes, backup), &nodes.member(backup)]);
+    for restored in [backup, survivor] {
+        nodes.start_node(restored);
+        check_keys(&mut nodes.redis(restored));
+    }
+}
+
+fn dir(nodes: &Nodes, id: usize) -> String {
+    nodes.dir_of(id).display().to_string()
+}
+
+/// Asks the node `empty`, which has no replica. The `holders` have those of the groups 2 and 3.
+fn check_status_and_health(nodes: &Nodes, empty: usize, holders: [usize; 2]) {
+    let status = nodes.status(empty).unwrap();
+    for (group, holder) in ["2", "3"].into_iter().zip(holders) {
+        assert_eq!(status["groups"][group][0]["status"]["id"], holder, "{status}");
+    }
+
+    let health = wait_for("no finding", || {
+        let output = run(&["health", "--json", "--addr", &nodes.client_addr(empty)]);
+        let health: Value = serde_json::from_slice(&output.stdout).ok()?;
+        (health["summary"] == "All is well: 4 nodes, 3 groups.").then_some(health)
+    });
+    assert_eq!(health["readiness"]["is_sound_voter"], true, "{health}");
+    let spare: Value = (1..=NODES).filter(|id| !holders.contains(id)).collect();
+    assert_eq!(health["verdict"]["may_stop"], spare, "{health}");
+}
+
+/// Makes a new cluster of the directory of `survivor`, which has neither group.
+fn merge_survivors(nodes: &Nodes, survivor: usize, holders: [usize; 2]) {
+    let [second, third] = holders.map(|id| dir(nodes, id));
+    let command = ["log", "new-cluster", &dir(nodes, survivor), &nodes.member(survivor)];
+
+    let error = run_err(&[&command[..], &["--with", &second]].concat());
+    assert!(error.contains("no whole copy of group 3, with the slots 8192-16383."), "{error}");
+    let said = run_ok(&[&command[..], &["--with", &second, "--with", &third]].concat());
+    assert!(said.contains("3 groups are one now") && !said.contains("given up"), "{said}");
+
+    let command = ["log", "new-cluster", &third, &nodes.member(survivor), "--allow-missing-groups"];
+    let said = run_ok(&command);
+    assert!(said.contains("given up: group 2, with the slots 0-8191"), "{said}");
+}
+
+/// Damages the replica of group 2 at `holder`, and then group 1 there too.
+fn check_log_commands(nodes: &Nodes, holder: usize) {
+    let node_dir = dir(nodes, holder);
+    let dump = run_ok(&["log", "dump", "--json", &node_dir]);
+    let last: Value = serde_json::from_str(dump.lines().last().unwrap()).unwrap();
+    assert_eq!(last["group"], 2, "{last}");
+
+    let damage = |folder: &str| {
+        let files = fs::read_dir(nodes.dir_of(holder).join(folder)).unwrap().flatten();
+        for file in files.filter(|it| it.path().extension().is_some_and(|it| it == "log")) {
+            let file = fs::File::options().write(true).open(file.path()).unwrap();
+            file.write_all_at(&[0xff; 64], 0).unwrap();
+        }
+    };
+    damage("group-2");
+    let error = run_err(&["log", "repair", &node_dir, "--as-node", "9"]);
+    assert!(error.contains("group 2") && error.contains("made anew"), "{error}");
+
+    damage("");
+    let output = run(&["log", "verify", &node_dir]);
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(error.contains("group 1: ") && error.contains("group 2: "), "{error}");
+}
