@@ -36,7 +36,7 @@ impl Groups {
             let status = answer.and_then(|bytes| codec::decode::<ClusterStatus>(&bytes).ok());
             let mut members = status.map(|status| status.members).unwrap_or_default();
             if members.is_empty() {
-                members.extend(overview.nodes_of[&group].iter().map(silent_member));
+                members.extend(overview.nodes_of[&group].iter().copied().map(silent_member));
             }
             replicas.insert(group, members);
         }
@@ -99,7 +99,7 @@ impl Groups {
     }
 }
 
-fn silent_member(node: &PeerId) -> MemberReport {
+fn silent_member(node: PeerId) -> MemberReport {
     let role = MemberRole::Voter;
     MemberReport { id: node.0, role, peer_addr: None, client_addr: None, status: None }
 }
