@@ -1,33 +1,41 @@
-//! Two minutes of chaos on real processes. The tests run a fixed list of seeds from the campaign
-//! that `cargo run --release --bin oarlock-chaos -- --minutes 60` runs for any length of time. They
-//! use network namespaces where the machine has them; a shorter test uses proxies, and runs
-//! everywhere.
+//! Chaos on real processes. Each test is one round of the campaign that
+//! `cargo run --release --bin oarlock-chaos -- --minutes 60` runs for any length of time, and they run
+//! side by side. The long rounds use network namespaces where the machine has them; the short ones use
+//! proxies, and run everywhere.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use oarlock_chaos::{
-    Campaign, FaultKind, Network, NetworkChoice, Start, Summary, choose, recover_from_outage,
+    Campaign, FaultKind, Network, NetworkChoice, Start, choose, recover_from_outage,
 };
 
+const LONG: Duration = Duration::from_secs(35);
+const SHORT: Duration = Duration::from_secs(15);
+
 #[test]
-fn clusters_survive_two_minutes_of_chaos() {
-    on_network(NetworkChoice::Auto, "clusters_survive_two_minutes_of_chaos", |network| {
-        let summary = run("chaos", network, Duration::from_secs(80), false);
-        assert!(summary.rounds >= 2, "{summary}");
+fn a_cluster_survives_the_chaos_of_seed_1() {
+    on_network(NetworkChoice::Auto, "a_cluster_survives_the_chaos_of_seed_1", |network| {
+        run(&Campaign { round: LONG, network, ..short_round("chaos-1") });
+    });
+}
+
+#[test]
+fn a_cluster_survives_the_chaos_of_seed_2() {
+    on_network(NetworkChoice::Auto, "a_cluster_survives_the_chaos_of_seed_2", |network| {
+        run(&Campaign { seed: 2, round: LONG, network, ..short_round("chaos-2") });
     });
 }
 
 #[test]
 fn a_cluster_survives_chaos_on_proxies() {
-    let why = "as this test has it".to_owned();
-    run("chaos-on-proxies", Network::Proxies { why }, Duration::ZERO, false);
+    run(&short_round("chaos-on-proxies"));
 }
 
 #[test]
-fn slots_move_during_chaos() {
-    let why = "as this test has it".to_owned();
-    run("chaos-with-groups", Network::Proxies { why }, Duration::ZERO, true);
+fn slots_and_replicas_move_during_chaos() {
+    let round = short_round("chaos-with-groups");
+    run(&Campaign { nodes: Some(5), groups: true, replicas: Some(3), ..round });
 }
 
 /// After an outage of 8 s, TCP would wait another 5 s before it retransmits on the connections that
@@ -61,24 +69,26 @@ fn on_network(wanted: NetworkChoice, test: &str, run: impl FnOnce(Network)) {
     }
 }
 
-fn run(dir: &str, network: Network, duration: Duration, groups: bool) -> Summary {
-    let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(dir);
-    let summary = Campaign {
+/// One short round on proxies, with its files in a folder named `dir`.
+fn short_round(dir: &str) -> Campaign {
+    Campaign {
         binary: PathBuf::from(env!("CARGO_BIN_EXE_oarlock")),
-        dir,
+        dir: PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(dir),
         seed: 1,
         nodes: None,
-        round: Duration::from_secs(if duration.is_zero() { 15 } else { 35 }),
-        duration,
+        round: SHORT,
+        duration: Duration::ZERO,
         kinds: FaultKind::ALL.to_vec(),
-        groups,
-        network,
+        groups: false,
+        replicas: None,
+        network: Network::Proxies { why: "as this test has it".to_owned() },
     }
-    .run()
-    .expect("clusters of processes can be run here");
+}
+
+fn run(campaign: &Campaign) {
+    let summary = campaign.run().expect("clusters of processes can be run here");
     println!("{summary}");
     assert!(summary.failed.is_empty(), "{summary}");
     assert!(summary.single_writes > 0, "{summary}");
     assert!(summary.jobs() > 0 && summary.messages() > 0, "{summary}");
-    summary
 }

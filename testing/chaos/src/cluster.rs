@@ -17,6 +17,11 @@ use crate::network::{Links, Network};
 /// If a round's directory has this file, its nodes use it as their shared secret.
 pub(crate) const SECRET_FILE: &str = "secret";
 
+/// The time limit for each thing that is demanded of a healed cluster.
+pub(crate) const RECOVERS_WITHIN: Duration = Duration::from_secs(30);
+/// The nodes' `--replace-after`. The longer cuts and pauses exceed it.
+const REPLACE_AFTER: &str = "3s";
+const ZONES: usize = 3;
 /// How often a process is polled for its exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -26,14 +31,27 @@ pub(crate) fn stopped_cleanly(status: ExitStatus) -> bool {
     status.success() || status.signal() == Some(Signal::TERM.as_raw())
 }
 
+/// The nodes that a cluster starts with.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Layout {
+    /// How many nodes bootstrap the cluster. The others join it later.
+    pub(crate) initial_voters: usize,
+    /// How many more nodes may join.
+    pub(crate) spares: usize,
+    /// Whether each node gets its own small file system.
+    pub(crate) small_disks: bool,
+    /// Whether the groups will be placed on some of the nodes.
+    pub(crate) is_placed: bool,
+    pub(crate) has_zones: bool,
+}
+
 /// A cluster under test. Dropping it kills its processes.
 pub(crate) struct Cluster {
     binary: PathBuf,
     dir: PathBuf,
     /// All past, present and possible members. Node 1 is at index 0.
     nodes: Vec<Node>,
-    /// How many nodes bootstrap the cluster. The others join it later.
-    initial_voters: usize,
+    layout: Layout,
     /// The ids of the current members.
     members: Vec<usize>,
     /// One small disk for each node; empty if the nodes use the machine's disk.
@@ -48,17 +66,14 @@ struct Node {
 }
 
 impl Cluster {
-    /// Starts `initial_voters` nodes, numbered from 1, with their data in `dir`. With
-    /// `small_disks`, each node gets its own small file system. Up to `spares` more nodes may join
-    /// later.
+    /// Starts the initial voters, numbered from 1, with their data in `dir`.
     pub(crate) fn start(
         binary: &Path,
         dir: &Path,
-        initial_voters: usize,
-        spares: usize,
-        small_disks: bool,
+        layout: Layout,
         network: &Network,
     ) -> anyhow::Result<Self> {
+        let Layout { initial_voters, spares, small_disks, .. } = layout;
         let ids = 1..=initial_voters + spares;
         let nodes = ids.clone().map(|_| Node::default()).collect();
         let links = network.connect(initial_voters + spares, dir)?;
@@ -69,7 +84,7 @@ impl Cluster {
         let members: Vec<usize> = (1..=initial_voters).collect();
         let binary = binary.to_owned();
         let dir = dir.to_owned();
-        let mut cluster = Self { binary, dir, nodes, initial_voters, members, disks, links };
+        let mut cluster = Self { binary, dir, nodes, layout, members, disks, links };
         for id in cluster.ids() {
             cluster.start_node(id)?;
         }
@@ -110,6 +125,15 @@ impl Cluster {
         self.dir.join(format!("node-{id}")).join("data")
     }
 
+    pub(crate) fn zone_of(&self, id: usize) -> Option<String> {
+        self.layout.has_zones.then(|| format!("zone-{}", id % ZONES))
+    }
+
+    /// The program under test.
+    pub(crate) fn binary(&self) -> &Path {
+        &self.binary
+    }
+
     /// Starts a node that does not run.
     pub(crate) fn start_node(&mut self, id: usize) -> anyhow::Result<()> {
         if self.nodes[id - 1].child.is_some() {
@@ -121,12 +145,16 @@ impl Cluster {
         command.arg("--dir").arg(self.dir_of(id));
         command.args(["--client-addr", &self.links.client_addr(id).to_string()]);
         command.args(["--peer-addr", &self.links.peer_addr(id).to_string()]);
+        if self.layout.is_placed {
+            command.args(["--replace-after", REPLACE_AFTER]);
+        }
+        command.args(self.zone_of(id).map(|zone| format!("--zone={zone}")));
         let secret = self.dir.join(SECRET_FILE);
         if secret.exists() {
             command.arg("--secret-file").arg(secret);
         }
-        if id <= self.initial_voters {
-            for other in (1..=self.initial_voters).filter(|&other| other != id) {
+        if id <= self.layout.initial_voters {
+            for other in (1..=self.layout.initial_voters).filter(|&other| other != id) {
                 command.args(["--peer", &format!("{other}={}", self.links.address(id, other))]);
             }
         } else {

@@ -2,6 +2,7 @@
 
 mod directories;
 mod members;
+mod replicas;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -55,11 +56,16 @@ pub enum FaultKind {
     SetBack,
     /// Two nodes are started with each other's directories: they must refuse.
     Swap,
+    /// A node starts without the folders of some groups. Needs --groups.
+    LoseGroup,
+    /// A node stays away until others have its replicas; then it is removed or replaced, or returns.
+    /// Needs --replicas.
+    Vanish,
 }
 
 impl FaultKind {
     /// All kinds.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 17] = [
         Self::Kill,
         Self::Stop,
         Self::Pause,
@@ -75,6 +81,8 @@ impl FaultKind {
         Self::Lose,
         Self::SetBack,
         Self::Swap,
+        Self::LoseGroup,
+        Self::Vanish,
     ];
 
     /// The name in reports and on the command line.
@@ -95,6 +103,8 @@ impl FaultKind {
             Self::Lose => "lose",
             Self::SetBack => "set-back",
             Self::Swap => "swap",
+            Self::LoseGroup => "lose-group",
+            Self::Vanish => "vanish",
         }
     }
 
@@ -109,6 +119,11 @@ impl FaultKind {
     /// Whether a new node joins.
     pub(crate) fn needs_new_node(self) -> bool {
         matches!(self, Self::Members | Self::Lose | Self::SetBack)
+    }
+
+    /// Whether a node's replicas may be lost for good.
+    pub(crate) fn destroys_data(self) -> bool {
+        matches!(self, Self::Lose | Self::SetBack | Self::LoseGroup | Self::Vanish)
     }
 
     /// Whether this machine can inject the fault on `network`. `dir` is the campaign's directory.
@@ -129,6 +144,7 @@ impl FaultKind {
 /// The faults of one round.
 pub(crate) struct Faults<'a> {
     pub(crate) kinds: Vec<FaultKind>,
+    pub(crate) has_groups: bool,
     pub(crate) rng: Rng,
     pub(crate) cluster: &'a mut Cluster,
     pub(crate) counts: BTreeMap<FaultKind, u64>,
@@ -145,6 +161,10 @@ impl Faults<'_> {
             if kind.needs_new_node() && self.cluster.unused_id().is_none() {
                 // Node ids are never reused, and this round has used them all.
                 self.kinds.retain(|kind| !kind.needs_new_node());
+                continue;
+            }
+
+            if self.has_groups && kind.destroys_data() && !self.may_destroy_data() {
                 continue;
             }
 
@@ -165,6 +185,8 @@ impl Faults<'_> {
                 FaultKind::Lose => self.lose_directory()?,
                 FaultKind::SetBack => self.roll_back_directory()?,
                 FaultKind::Swap => self.swap_directories()?,
+                FaultKind::LoseGroup => self.lose_groups()?,
+                FaultKind::Vanish => self.vanish()?,
             }
 
             self.cluster.links.heal()?;

@@ -6,6 +6,7 @@
 //! - Every node accepts writes again, and all nodes apply the same log.
 //! - No acknowledged write is missing, and the clients' history is linearizable.
 //! - No job of a queue is lost or invented, and subscribers saw one order without a gap.
+//! - With several groups: every change ends, and each group has its replicas.
 //! - Every node stops when told to, and its log passes `oarlock log verify`.
 //!
 //! The round's seed decides the faults and their times, but not the scheduling of threads and
@@ -51,7 +52,8 @@ pub struct Campaign {
     pub dir: PathBuf,
     /// The seed of the first round; each round after it has the next one.
     pub seed: u64,
-    /// How many nodes a cluster has; `None` lets each round's seed choose three or five.
+    /// How many nodes a cluster has; `None` lets each round's seed choose three or five, and with
+    /// `replicas` five or six.
     pub nodes: Option<usize>,
     /// How long faults go on in a round.
     pub round: Duration,
@@ -61,6 +63,8 @@ pub struct Campaign {
     pub kinds: Vec<FaultKind>,
     /// Whether groups are added and removed during the faults.
     pub groups: bool,
+    /// With `groups`: how many replicas each group has, if not one on every node.
+    pub replicas: Option<u8>,
     /// The kind of network between the nodes.
     pub network: Network,
 }

@@ -20,6 +20,7 @@ Examples:
   oarlock-chaos --minutes 60 --nodes 5       an hour of five nodes
   oarlock-chaos --seed 7 --minutes 0         the one round of seed 7 again
   oarlock-chaos --faults kill,one-way        these faults only
+  oarlock-chaos --groups --replicas 3        groups on three of five or six nodes
   oarlock-chaos upgrade ./oarlock-0.1.0      a rolling upgrade from that program
   oarlock-chaos lifecycle --runs 20          nodes that look after themselves")]
 struct Args {
@@ -38,9 +39,12 @@ struct Args {
     /// The faults to choose from [default: all].
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<FaultKind>,
-    /// Add and remove groups, and move slots, all the time.
+    /// Add and remove groups, move slots, and cancel some of that, all the time.
     #[arg(long)]
     groups: bool,
+    /// With --groups: keep each group on this many nodes, of five or six.
+    #[arg(long, requires = "groups", value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
+    replicas: Option<u8>,
     /// The kind of network between the nodes.
     #[arg(long, value_enum, default_value = "auto")]
     network: NetworkChoice,
@@ -134,6 +138,7 @@ fn main() -> anyhow::Result<ExitCode> {
         duration: Duration::from_secs_f64(args.minutes * 60.0),
         kinds,
         groups: args.groups,
+        replicas: args.replicas,
         network,
     }
     .run()?;

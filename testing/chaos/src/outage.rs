@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use fastrand::Rng;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Layout};
 use crate::network::Network;
 use crate::round::wait_until_it_serves;
 
@@ -21,7 +21,8 @@ pub fn recover_from_outage(
     length: Duration,
 ) -> anyhow::Result<Duration> {
     std::fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
-    let mut cluster = Cluster::start(binary, dir, 3, 0, false, network)?;
+    let layout = Layout { initial_voters: 3, ..Layout::default() };
+    let mut cluster = Cluster::start(binary, dir, layout, network)?;
     wait_until_it_serves(&cluster, Rng::new()).context("a new cluster does not serve")?;
     let links: Vec<_> = cluster
         .ids()

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs;
+use std::fs::{self, File};
+use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,20 +11,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use fastrand::Rng;
 use oarlock_linearizability::{Action, Verdict, check, picture};
 
 use crate::Campaign;
 use crate::clients::{self, Login, join};
-use crate::cluster::{Cluster, SECRET_FILE};
+use crate::cluster::{Cluster, Layout, RECOVERS_WITHIN, SECRET_FILE};
 use crate::faults::{FaultKind, Faults};
-use crate::groups;
+use crate::groups::{self, Operator, REPLICAS_MIN};
 use crate::queues::{QueueCounts, Queues};
 use crate::record::{CallResult, Observations, Record};
 
-/// The time limit for each thing that is demanded of a healed cluster.
-pub(crate) const RECOVERS_WITHIN: Duration = Duration::from_secs(30);
 pub(crate) const CHECK_BUDGET: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 6;
 /// How many nodes may join during a round.
@@ -48,35 +47,23 @@ pub(crate) struct RoundReport {
 /// Runs the round of `seed`.
 pub(crate) fn run(campaign: &Campaign, seed: u64) -> anyhow::Result<RoundReport> {
     let mut rng = Rng::with_seed(seed);
-    let chosen = if rng.bool() { 3 } else { 5 };
-    let nodes = campaign.nodes.unwrap_or(chosen);
     let dir = empty_dir(campaign, seed)?;
-    let (kinds, small_disks) = possible_kinds(campaign, nodes, &mut rng);
-    let spares = if kinds.iter().any(|kind| kind.needs_new_node()) {
-        SPARES.min(NODES_MAX - nodes)
-    } else {
-        0
-    };
+    let (layout, kinds) = choose_layout(campaign, &mut rng);
     write_secret_sometimes(&dir, &mut rng)?;
 
-    let Campaign { binary, network, .. } = campaign;
-    let mut cluster = Cluster::start(binary, &dir, nodes, spares, small_disks, network)?;
+    let mut cluster = Cluster::start(&campaign.binary, &dir, layout, &campaign.network)?;
     let record = Arc::new(Record::new());
     let mut failures = Vec::new();
 
     wait_until_it_serves(&cluster, rng.fork()).context("a new cluster does not serve")?;
     let stop = Arc::new(AtomicBool::new(false));
     let workers = start_clients(&cluster, &record, &stop, &mut rng)?;
-    let churn = campaign.groups.then(|| {
-        let binary = binary.clone();
-        let nodes = cluster.client_addrs();
-        let rng = rng.fork();
-        let stop = Arc::clone(&stop);
-        thread::spawn(move || groups::churn(binary, nodes, rng, &stop))
-    });
+    let churn = campaign.groups.then(|| start_churn(campaign, &cluster, &dir, &stop, rng.fork()));
+    let churn = churn.transpose()?;
 
     let mut faults = Faults {
         kinds,
+        has_groups: campaign.groups,
         rng: rng.fork(),
         cluster: &mut cluster,
         counts: BTreeMap::new(),
@@ -99,17 +86,16 @@ pub(crate) fn run(campaign: &Campaign, seed: u64) -> anyhow::Result<RoundReport>
     stop.store(true, Ordering::Relaxed);
     join(workers, &mut failures);
     if let Some(churn) = churn {
-        println!("seed {seed}: {} changes of groups", churn.join().expect("it runs commands"));
-        failures.extend(
-            cluster.ids().next().and_then(|id| groups::stuck(binary, cluster.client_addr(id))),
-        );
+        let changes = churn.join().expect("it only runs commands")?;
+        println!("seed {seed}: changes of groups: {changes:?}");
+        failures.extend(groups::check_healed(&cluster, campaign.replicas).err());
     }
 
     let record = check_and_stop(cluster, &record, &mut failures)?;
     let network = campaign.network.name();
     let mut report = RoundReport {
         seed,
-        nodes,
+        nodes: layout.initial_voters,
         faults: counts,
         record,
         queues,
@@ -123,6 +109,41 @@ pub(crate) fn run(campaign: &Campaign, seed: u64) -> anyhow::Result<RoundReport>
         fs::remove_dir_all(&report.dir)?;
     }
     Ok(report)
+}
+
+/// Chooses the nodes of a round, and the faults that it may have.
+fn choose_layout(campaign: &Campaign, rng: &mut Rng) -> (Layout, Vec<FaultKind>) {
+    let is_placed = campaign.replicas.is_some();
+    let [few, many] = if is_placed { [5, 6] } else { [3, 5] };
+    let chosen = if rng.bool() { few } else { many };
+    let nodes = campaign.nodes.unwrap_or(chosen);
+
+    let (kinds, small_disks) = possible_kinds(campaign, nodes, rng);
+    let needs_spares = kinds.iter().any(|kind| kind.needs_new_node());
+    let spares = if needs_spares { SPARES.min(NODES_MAX - nodes) } else { 0 };
+    let has_zones = is_placed && rng.u32(..3) == 0;
+    (Layout { initial_voters: nodes, spares, small_disks, is_placed, has_zones }, kinds)
+}
+
+/// Places the groups if the campaign asks for that, and starts the thread that changes them.
+fn start_churn(
+    campaign: &Campaign,
+    cluster: &Cluster,
+    dir: &Path,
+    stop: &Arc<AtomicBool>,
+    rng: Rng,
+) -> anyhow::Result<thread::JoinHandle<io::Result<BTreeMap<String, usize>>>> {
+    let binary = campaign.binary.clone();
+    let nodes = cluster.client_addrs();
+    let replicas = campaign.replicas;
+    if let Some(count) = replicas {
+        groups::place(Operator { binary: &binary, node: nodes[0] }, count)
+            .map_err(|why| anyhow!("cannot place the groups in {}: {why}", dir.display()))?;
+    }
+
+    let log = File::create(dir.join("groups.log"))?;
+    let stop = Arc::clone(stop);
+    Ok(thread::spawn(move || groups::churn(&binary, &nodes, replicas, log, rng, &stop)))
 }
 
 /// Checks the nodes' data against `record`, stops the nodes, and checks their directories.
@@ -185,6 +206,10 @@ fn possible_kinds(campaign: &Campaign, nodes: usize, rng: &mut Rng) -> (Vec<Faul
     let mut kinds = campaign.kinds.clone();
     kinds.retain(|kind| kind.is_possible(&campaign.dir, &campaign.network));
     kinds.retain(|kind| nodes > 1 || !kind.needs_two_nodes());
+    kinds.retain(|&kind| campaign.groups || kind != FaultKind::LoseGroup);
+    kinds.retain(|&kind| campaign.replicas.is_some() || kind != FaultKind::Vanish);
+    let replicas = campaign.replicas.map_or(nodes, |replicas| nodes.min(replicas.into()));
+    kinds.retain(|kind| !campaign.groups || replicas >= REPLICAS_MIN || !kind.destroys_data());
     // The small disks have room for the segments of one group.
     let small_disks = !campaign.groups && rng.u32(..3) == 0 && kinds.contains(&FaultKind::Full);
     // A small disk is a mount point, which cannot be renamed for a swap.

@@ -12,8 +12,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 
+use crate::clients::connect;
+use crate::cluster::RECOVERS_WITHIN;
 use crate::faults::{Faults, STOPS_WITHIN};
-use crate::round::{RECOVERS_WITHIN, member};
+use crate::round::member;
 
 /// Part of the health issue of a node whose directory was lost or rolled back.
 const DATA_LOST_MESSAGE: &str = "has lost what it had";
@@ -102,10 +104,23 @@ impl Faults<'_> {
                     return Ok(true);
                 }
             }
+            if self.has_groups {
+                self.write_to_first_group(id);
+            }
             thread::sleep(POLL_INTERVAL);
         }
         self.failures.push(format!("node {id} applies nothing more"));
         Ok(false)
+    }
+
+    /// Changes a setting a few times. The first group may have no slots, and so no client's writes.
+    fn write_to_first_group(&self, id: usize) {
+        let mut pipeline = redis::pipe();
+        for micros in 1_000_000..1_000_010 {
+            pipeline.cmd("CONFIG").arg(&["SET", "slowlog-log-slower-than"]).arg(micros);
+        }
+        // The node may still be starting. The caller sees whether entries arrive.
+        _ = connect(self.cluster.client_addr(id)).and_then(|mut it| pipeline.exec(&mut it));
     }
 
     /// Starts a node that has lost data, waits until it reports that, and replaces it by a new
@@ -131,7 +146,7 @@ impl Faults<'_> {
 
         let new = self.cluster.unused_id().context("a fault that needs a new node has one")?;
         self.cluster.start_node(new)?;
-        if self.change(&["replace", &victim.to_string(), &self.member(new)], new)? {
+        if self.change(&["replace", &victim.to_string(), &self.member(new)], Some(new))? {
             self.cluster.add_member(new);
             self.await_removed_node(victim)?;
         }

@@ -4,8 +4,8 @@ use std::fs;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::cluster::RECOVERS_WITHIN;
 use crate::faults::{Faults, both_ways};
-use crate::round::RECOVERS_WITHIN;
 
 /// The pause before a command that failed is given again.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -22,14 +22,14 @@ impl Faults<'_> {
         let member = self.member(new);
         if self.rng.bool() {
             let old = self.random_node();
-            if self.change(&["replace", &old.to_string(), &member], new)? {
+            if self.change(&["replace", &old.to_string(), &member], Some(new))? {
                 self.cluster.add_member(new);
                 self.await_removed_node(old)?;
             }
-        } else if self.change(&["add", &member], new)? {
+        } else if self.change(&["add", &member], Some(new))? {
             self.cluster.add_member(new);
             let old = self.random_node();
-            if self.change(&["remove", &old.to_string()], new)? {
+            if self.change(&["remove", &old.to_string()], Some(new))? {
                 self.await_removed_node(old)?;
             }
         }
@@ -42,8 +42,9 @@ impl Faults<'_> {
     }
 
     /// Repeats `oarlock member` with the arguments `what` until it succeeds, and returns whether it
-    /// did so in time. A fault is injected during the first attempt, and then healed.
-    pub(super) fn change(&mut self, what: &[&str], new: usize) -> anyhow::Result<bool> {
+    /// did so in time. A fault is injected during the first attempt, and then healed. `new` is the
+    /// node that joins.
+    pub(super) fn change(&mut self, what: &[&str], new: Option<usize>) -> anyhow::Result<bool> {
         let mut command = self.command(what)?;
         self.disturb(new)?;
         self.cluster.links.heal()?;
@@ -62,7 +63,9 @@ impl Faults<'_> {
             }
             thread::sleep(RETRY_DELAY);
             // A joining node exits if no member answers it.
-            if self.cluster.has_exited(new)? {
+            if let Some(new) = new
+                && self.cluster.has_exited(new)?
+            {
                 self.cluster.start_node(new)?;
             }
             command = self.command(what)?;
@@ -77,12 +80,13 @@ impl Faults<'_> {
     }
 
     /// Does nothing, or kills one node, or cuts its links. The victim may be the node `new`.
-    fn disturb(&mut self, new: usize) -> anyhow::Result<()> {
-        let mut ids: Vec<usize> = self.cluster.ids().chain([new]).collect();
+    pub(super) fn disturb(&mut self, new: Option<usize>) -> anyhow::Result<()> {
+        let mut ids: Vec<usize> = self.cluster.ids().chain(new).collect();
         ids.dedup();
         let victim = ids[self.rng.usize(..ids.len())];
         let others = ids.into_iter().filter(|&other| other != victim);
-        self.sleep_millis(0, 300);
+        // With several groups a change has more steps, and takes longer.
+        self.sleep_millis(0, if self.has_groups { 2000 } else { 300 });
         match self.rng.u32(..4) {
             0 => self.sleep_millis(0, 1500),
             1 => {

@@ -1,0 +1,155 @@
+//! What the groups must reach by themselves: before data is destroyed, after a node has vanished, and
+//! after the faults.
+
+use std::collections::BTreeSet;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use oarlock_shards::node::{FIRST, Overview, Report, group_dirs};
+use serde_json::Value;
+
+use super::REPLICAS_MIN;
+use super::operator::Operator;
+use crate::cluster::{Cluster, RECOVERS_WITHIN};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Repeats `check` until it passes. After [`RECOVERS_WITHIN`] it returns the last error.
+pub(super) fn eventually<T>(check: impl Fn() -> Result<T, String>) -> Result<T, String> {
+    let deadline = Instant::now() + RECOVERS_WITHIN;
+    loop {
+        match check() {
+            Err(_) if Instant::now() < deadline => thread::sleep(POLL_INTERVAL),
+            result => return result,
+        }
+    }
+}
+
+fn require(holds: bool, complaint: impl FnOnce() -> String) -> Result<(), String> {
+    if holds { Ok(()) } else { Err(complaint()) }
+}
+
+fn operator_at(cluster: &Cluster, id: usize) -> Operator<'_> {
+    Operator { binary: cluster.binary(), node: cluster.client_addr(id) }
+}
+
+fn any_operator(cluster: &Cluster) -> Operator<'_> {
+    operator_at(cluster, cluster.ids().next().expect("a cluster has members"))
+}
+
+fn state_at(operator: Operator<'_>) -> Result<(Report, Overview), String> {
+    operator.state().ok_or_else(|| format!("{} does not list the groups", operator.node))
+}
+
+/// Waits until every node finds that every group has three voters or more, and that all of them are
+/// sound. Any one node may then lose its data.
+pub(crate) fn await_sound_groups(cluster: &Cluster) -> Result<(), String> {
+    let are_sound = |id| {
+        let health = operator_at(cluster, id).health();
+        let groups = health["groups"].as_array().ok_or(format!("node {id} does not answer"))?;
+        groups.iter().try_for_each(|group| {
+            let is_sound = sound_voters(group).is_some_and(|it| it.len() >= REPLICAS_MIN);
+            require(is_sound, || format!("node {id} sees {group}"))
+        })
+    };
+    eventually(|| cluster.ids().try_for_each(are_sound))
+        .map_err(|why| format!("UNSOUND: a group is not made whole: {why}"))
+}
+
+/// The nodes that vote in a group of `oarlock health`; `None` if one of them is not sound.
+fn sound_voters(group: &Value) -> Option<BTreeSet<u64>> {
+    let members = group["members"].as_array()?;
+    let voters = members.iter().filter(|member| member["role"] != "Learner");
+    voters.map(|voter| voter["node"].as_u64().filter(|_| voter["state"] == "sound")).collect()
+}
+
+/// Waits until no replica is wanted on the node `gone`, unless no node is to spare. The cluster must
+/// not count that node among its members.
+pub(crate) fn await_replacement(cluster: &Cluster, gone: usize) -> Result<(), String> {
+    eventually(|| {
+        let (_, overview) = state_at(any_operator(cluster))?;
+        let has_spare = overview.replicas.is_some_and(|it| usize::from(it) <= cluster.ids().len());
+        let is_wanted = overview.nodes_of.values().flatten().any(|node| node.0 == gone as u64);
+        require(!has_spare || !is_wanted, || {
+            format!("STUCK: the replicas of node {gone} are not made anew: {overview:?}")
+        })
+    })
+}
+
+/// Checks that every change ends, that further changes work, and that each group then has `replicas`,
+/// or else one on every node.
+pub(crate) fn check_healed(cluster: &Cluster, replicas: Option<u8>) -> Result<(), String> {
+    let operator = any_operator(cluster);
+    let stuck = |why| format!("STUCK: healed, but {why}");
+    eventually(|| at_rest(operator)).map_err(stuck)?;
+    if let Some(count) = replicas {
+        operator.group(&format!("replicas {count}")).map_err(stuck)?;
+    }
+
+    let (report, _) = eventually(|| at_rest(operator)).map_err(stuck)?;
+    let last = report.groups.last().expect("the first group always exists").group;
+    operator.group(&format!("move 0 {}", last.0)).map_err(stuck)?;
+
+    let is_placed = || {
+        let (_, overview) = at_rest(operator)?;
+        check_voters(cluster, &overview, replicas)?;
+        check_spread(cluster, &overview)?;
+        cluster.ids().try_for_each(|id| check_folders(cluster, id, &overview))
+    };
+    eventually(is_placed).map_err(|why| format!("MISPLACED: {why}"))
+}
+
+fn at_rest(operator: Operator<'_>) -> Result<(Report, Overview), String> {
+    let (report, overview) = state_at(operator)?;
+    let rests = report.moving.is_none() && overview.is_at_rest && overview.waits.is_empty();
+    require(rests, || format!("a change does not end: {report:?} {overview:?}"))?;
+    Ok((report, overview))
+}
+
+/// Each group has the right number of voters, which are sound and are the wanted ones.
+fn check_voters(
+    cluster: &Cluster,
+    overview: &Overview,
+    replicas: Option<u8>,
+) -> Result<(), String> {
+    let nodes = cluster.ids().len();
+    let count = replicas.map_or(nodes, |replicas| nodes.min(replicas.into()));
+    let health = any_operator(cluster).health();
+    let groups = health["groups"].as_array().ok_or("`oarlock health` gets no answer")?;
+
+    for (id, wanted) in &overview.nodes_of {
+        let group = groups.iter().find(|group| group["id"] == id.0).unwrap_or(&Value::Null);
+        let wanted: BTreeSet<u64> = wanted.iter().map(|node| node.0).collect();
+        let is_whole = wanted.len() == count && sound_voters(group).as_ref() == Some(&wanted);
+        require(is_whole, || {
+            format!("{id} needs {count} replicas, wants {wanted:?}, has {group}")
+        })?;
+    }
+    let further = groups.iter().filter(|group| group["id"] != FIRST.0).count();
+    require(further == overview.nodes_of.len(), || format!("{further} groups, but {overview:?}"))
+}
+
+/// Each group is in as many zones as it can be. Without zones, the nodes differ by one replica at most.
+fn check_spread(cluster: &Cluster, overview: &Overview) -> Result<(), String> {
+    let zones: BTreeSet<_> = cluster.ids().filter_map(|id| cluster.zone_of(id)).collect();
+    for (group, nodes) in &overview.nodes_of {
+        let used: BTreeSet<_> =
+            nodes.iter().filter_map(|it| cluster.zone_of(it.0 as usize)).collect();
+        let is_spread = used.len() == zones.len().min(nodes.len());
+        require(is_spread, || format!("{group} is in too few zones: {overview:?}"))?;
+    }
+
+    let replicas = || overview.nodes_of.values().flatten();
+    let loads = cluster.ids().map(|id| replicas().filter(|node| node.0 == id as u64).count());
+    let least = loads.clone().min().unwrap_or(0);
+    let is_even = !zones.is_empty() || loads.max().unwrap_or(0) <= least + 1;
+    require(is_even, || format!("the replicas are uneven: {overview:?}"))
+}
+
+/// Node `id` has a folder for each of its replicas, and no other.
+fn check_folders(cluster: &Cluster, id: usize, overview: &Overview) -> Result<(), String> {
+    let found = Vec::from_iter(group_dirs(&cluster.dir_of(id)).into_keys());
+    let held = overview.nodes_of.iter().filter(|(_, on)| on.iter().any(|it| it.0 == id as u64));
+    let wanted = Vec::from_iter(held.map(|(group, _)| *group));
+    require(found == wanted, || format!("node {id} has the folders {found:?}, not {wanted:?}"))
+}

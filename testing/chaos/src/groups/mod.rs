@@ -1,0 +1,12 @@
+//! Rounds with several groups: changes of the groups during the faults, and the checks that they end.
+
+mod checks;
+mod churn;
+mod operator;
+
+pub(crate) use checks::{await_replacement, await_sound_groups, check_healed};
+pub(crate) use churn::{churn, place};
+pub(crate) use operator::Operator;
+
+/// A group with fewer replicas has no majority once one of them is lost.
+pub(crate) const REPLICAS_MIN: usize = 3;

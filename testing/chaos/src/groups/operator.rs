@@ -1,0 +1,60 @@
+//! Runs `oarlock group` at one node, and asks that node what it knows of the groups.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Instant;
+
+use oarlock_rpc::tcp::{EndOptions, TcpEnd};
+use oarlock_rpc::{End as _, Method, codec};
+use oarlock_shards::node::{
+    GROUPS_CALL, GROUPS_OVERVIEW, GroupsCall, GroupsReply, Overview, Report,
+};
+
+use crate::clients::CALL_TIMEOUT;
+
+/// A command that waits for its change is killed after this time. The change continues.
+const TIMEOUT_SECONDS: &str = "30";
+
+/// An operator who works with the node at `node`.
+#[derive(Clone, Copy)]
+pub(crate) struct Operator<'a> {
+    pub(crate) binary: &'a Path,
+    pub(crate) node: SocketAddr,
+}
+
+impl Operator<'_> {
+    /// Runs `oarlock group` with the arguments in `what`. An error has the last line that it printed.
+    pub(super) fn group(&self, what: &str) -> Result<(), String> {
+        let mut command = Command::new("timeout");
+        command.arg(TIMEOUT_SECONDS).arg(self.binary).arg("group").args(what.split(' '));
+        command.args(["--addr", &self.node.to_string()]).stdin(Stdio::null());
+        let output = command.output().map_err(|error| format!("timeout: {error}"))?;
+        if output.status.success() {
+            return Ok(());
+        }
+        let said = String::from_utf8_lossy(&output.stderr);
+        let said = said.lines().last().unwrap_or_default();
+        Err(format!("`group {what}` ends with {}: {said}", output.status))
+    }
+
+    /// The groups with their slots, and where their replicas are wanted.
+    pub(super) fn state(&self) -> Option<(Report, Overview)> {
+        let end = TcpEnd::connect(EndOptions::client(self.node.to_string())).ok()?;
+        let ask = |method: Method, args| {
+            end.call(method, args).wait_until(Instant::now() + CALL_TIMEOUT).ok()?
+        };
+        let overview = codec::decode(&ask(GROUPS_OVERVIEW, Vec::new())?).ok()?;
+        let request = codec::encode(&GroupsCall(None)).ok()?;
+        let GroupsReply(report) = codec::decode(&ask(GROUPS_CALL, request)?).ok()?;
+        Some((report.ok()?, overview))
+    }
+
+    /// The output of `oarlock health --json`; null if the node does not answer.
+    pub(super) fn health(&self) -> serde_json::Value {
+        let mut command = Command::new(self.binary);
+        command.args(["health", "--json", "--addr", &self.node.to_string()]).stdin(Stdio::null());
+        let output = command.output().map(|output| output.stdout).unwrap_or_default();
+        serde_json::from_slice(&output).unwrap_or_default()
+    }
+}
