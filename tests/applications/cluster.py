@@ -1,4 +1,4 @@
-"""Three nodes on this machine, which can be killed and started again, or made to hang."""
+"""Three nodes on this machine, which can be killed and started again, or made to hang. More nodes can join them."""
 
 import json
 import signal
@@ -11,14 +11,19 @@ PATIENCE_SECONDS = 120
 NODES = (1, 2, 3)
 
 
+def free_addresses(count):
+    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
+    addresses = [f"127.0.0.1:{each.getsockname()[1]}" for each in sockets]
+    for each in sockets:
+        each.close()
+    return addresses
+
+
 class Cluster:
     def __init__(self, program, folder):
         self.program, self.folder, self.processes = program, folder, {}
-        sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(6)]
-        addresses = [f"127.0.0.1:{each.getsockname()[1]}" for each in sockets]
+        addresses = free_addresses(6)
         self.clients, self.peers = dict(zip(NODES, addresses)), dict(zip(NODES, addresses[3:]))
-        for each in sockets:
-            each.close()
 
     def __enter__(self):
         for node in NODES:
@@ -26,15 +31,34 @@ class Cluster:
         return self
 
     def __exit__(self, *_):
-        for node in NODES:
+        for node in self.processes:
             self.kill(node)
 
     def start(self, node):
         words = [self.program, "serve", "--stop-with-stdin", f"--id={node}", f"--dir={self.folder}/{node}"]
         words += [f"--client-addr={self.clients[node]}", f"--peer-addr={self.peers[node]}"]
-        words += [f"--peer={other}={self.peers[other]}" for other in NODES if other != node]
+        if node in NODES:
+            words += [f"--peer={other}={self.peers[other]}" for other in NODES if other != node]
+        else:
+            words += [f"--join={self.clients[1]}"]
         with open(f"{self.folder}/{node}.log", "a") as log:
             self.processes[node] = subprocess.Popen(words, stdin=subprocess.PIPE, stderr=log)
+
+    def add(self, node):
+        """Starts a new node, and waits until it is a member and has its replicas."""
+        self.clients[node], self.peers[node] = free_addresses(2)
+        self.start(node)
+        self.operate("member", "add", f"{node}={self.peers[node]}/{self.clients[node]}", f"--timeout={PATIENCE_SECONDS}")
+
+    def remove(self, node):
+        self.operate("member", "remove", str(node), f"--timeout={PATIENCE_SECONDS}")
+
+    def operate(self, *words):
+        """Runs a subcommand of `oarlock` at node 1, and returns its output. It must succeed."""
+        done = subprocess.run([self.program, *words, "--addr", self.clients[1]], capture_output=True, text=True)
+        if done.returncode != 0:
+            sys.exit(f"`oarlock {' '.join(words)}` failed: {done.stderr}")
+        return done.stdout
 
     def kill(self, node):
         self.processes[node].kill()
