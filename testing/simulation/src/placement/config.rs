@@ -22,7 +22,8 @@ pub(super) enum FaultKind {
     PowerCut,
     Isolate,
     Partition,
-    /// The node gets no entries of the first group, so that its roster lags.
+    /// The node gets no entries of the first group, so that its roster lags. Meanwhile it comes
+    /// to lead its other groups.
     Lag,
     /// The node starts again without the folder of one group.
     LoseFolder,
@@ -84,11 +85,16 @@ impl RunConfig {
         for kind in FaultKind::ALL {
             kinds.extend(std::iter::repeat_n(kind, random.pick(&[0, 1, 1, 3])));
         }
+        let may_lose_majority = random.permille(120);
+        kinds.extend(std::iter::repeat_n(
+            FaultKind::LoseFolder,
+            if may_lose_majority { 8 } else { 0 },
+        ));
         let faults = FaultConfig {
             interval_max: secs(random.pick(&[2, 6, 15])),
             kinds,
             after_step_permille: random.pick(&[0, 100, 300]),
-            may_lose_majority: random.permille(120),
+            may_lose_majority,
         };
         let network = NetworkConfig {
             lost_permille: random.pick(&[0, 0, 10, 50]),

@@ -53,6 +53,7 @@ impl Simulation for World {
 
             Event::Fault => self.inject_random_fault(),
             Event::FaultAt(victim) => self.inject_fault_at(victim),
+            Event::Elect(node) => self.elect(node),
             Event::Start(node) => self.start_node(node),
             Event::Decommission(node) => self.decommission(node),
             Event::Reconnect => self.engine.network.reconnect_all(),

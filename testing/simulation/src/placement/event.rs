@@ -104,6 +104,8 @@ pub(crate) enum Event {
     Fault,
     /// A fault that follows a step of the controller.
     FaultAt(PeerId),
+    /// The leaders of the groups after the first pass their leadership to this node, if it votes.
+    Elect(PeerId),
     Start(PeerId),
     /// A node that was removed is stopped for good.
     Decommission(PeerId),

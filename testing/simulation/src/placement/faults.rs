@@ -155,13 +155,45 @@ impl World {
                 let sides = self.engine.random.next_u64();
                 self.partition(|node| sides.rotate_right(node.0 as u32) & 1 == 1);
             }
-            FaultKind::Lag => {
-                let until = self.engine.now + self.engine.random.duration(LAG_DURATION);
-                self.node(victim).lags_until = Some(until);
-            }
+            FaultKind::Lag => self.lag(victim),
             FaultKind::LoseFolder => self.lose_folder(victim),
             FaultKind::LoseDirectory => self.lose_directory(victim),
             FaultKind::Vanish => self.vanish(victim),
+        }
+    }
+
+    fn lag(&mut self, victim: PeerId) {
+        let duration = self.engine.random.duration(LAG_DURATION);
+        self.node(victim).lags_until = Some(self.engine.now + duration);
+        self.engine.schedule_within(duration / 4..duration, Event::Elect(victim));
+    }
+
+    /// The planner is about to change the replicas of a group on `nodes`. Now and then one of them misses
+    /// that step.
+    pub(super) fn hide_step_from(&mut self, nodes: &[PeerId]) {
+        if !self.engine.healed
+            && self.engine.random.permille(self.config.faults.after_step_permille)
+            && let Some(victim) = self.pick(nodes)
+        {
+            self.engine.record(
+                "FAULT",
+                &[victim.0],
+                format_args!("S{victim} lags from this step on"),
+            );
+            self.lag(victim);
+        }
+    }
+
+    pub(super) fn elect(&mut self, node: PeerId) {
+        let folders = self.nodes[&node].folders.iter().filter(|(group, _)| **group != FIRST);
+        let replicas: Vec<(GroupId, PeerId)> = folders.map(|(group, it)| (*group, it.id)).collect();
+        for (group, successor) in replicas {
+            let leader = self.leaders(group).into_iter().find(|leader| *leader != node);
+            if let Some(run) = leader.and_then(|it| Some(self.nodes[&it].replica(group)?.run)) {
+                self.step_peer(run, |peer, now| {
+                    peer.transfer_leadership_to(successor, now + secs(1), now)
+                });
+            }
         }
     }
 

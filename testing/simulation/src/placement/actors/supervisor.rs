@@ -130,6 +130,9 @@ impl World {
         match action {
             Action::Withdraw(_) => self.engine.count(Counter::WithdrawalsPlanned),
             Action::Steer(RosterStep::Forget(_)) => self.engine.count(Counter::NodesDrained),
+            Action::Steer(RosterStep::Add(group, _) | RosterStep::Drop(group, _)) => {
+                self.hide_step_from(&Vec::from_iter(situation.roster().groups[group].nodes()));
+            }
             _ => {}
         }
 
