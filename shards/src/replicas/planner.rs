@@ -54,7 +54,10 @@ impl Situation<'_> {
         let planner = Planner::new(*self);
         let groups = self.controller.groups().into_iter().skip(1);
         let of_groups = groups.map(|group| planner.tend(group));
-        let of_nodes = self.roster().leaving.iter().map(|node| planner.drain(*node));
+        // The first group may be unable to do without a sound node until a broken one has left.
+        let mut leaving: Vec<PeerId> = self.roster().leaving.iter().copied().collect();
+        leaving.sort_by_key(|node| self.is_fit(*node));
+        let of_nodes = leaving.into_iter().map(|node| planner.drain(node));
 
         let mut plan = Plan::default();
         for need in of_groups.chain(of_nodes) {
