@@ -72,7 +72,7 @@ impl World {
         let reported = node.process.as_ref()?.census.leader(group, Some(lineup), self.engine.now);
         let leader = own.and_then(|own| own.peer.leader()).or(reported.map(|report| report.id));
         let leader = leader.filter(|_| !self.engine.random.permille(GUESS_PERMILLE));
-        leader.or_else(|| self.pick(&Vec::from_iter(lineup.wanted.iter().copied())))
+        leader.or_else(|| self.pick(&Vec::from_iter(lineup.wanted.clone())))
     }
 
     pub(super) fn on_call(

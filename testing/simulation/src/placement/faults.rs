@@ -206,16 +206,21 @@ impl World {
         self.engine.schedule_within(CUT_DURATION, Event::Reconnect);
     }
 
-    /// In a run that may lose a majority, a second node loses its folder of the same group too.
+    /// In a run that may lose a majority, all nodes but one lose their folders of the group, and that one
+    /// is down when they start.
     fn lose_folder(&mut self, victim: PeerId) {
         let groups: Vec<GroupId> = self.nodes[&victim].folders.keys().copied().skip(1).collect();
         let Some(group) = self.pick(&groups) else { return };
-        let holders =
-            self.nodes.iter().filter(|(id, it)| **id != victim && it.folders.contains_key(&group));
-        let second =
-            holders.map(|(id, _)| *id).next().filter(|_| self.config.faults.may_lose_majority);
+        let mut others = Vec::new();
+        if self.config.faults.may_lose_majority {
+            let holders = self.nodes.iter().filter(|(_, it)| it.folders.contains_key(&group));
+            others.extend(holders.map(|(id, _)| *id).filter(|id| *id != victim));
+        }
+        if let Some(survivor) = others.pop() {
+            self.crash(survivor, false);
+        }
 
-        for node in second.into_iter().chain([victim]) {
+        for node in others.into_iter().chain([victim]) {
             if self.lose_folders(node, &[group]) {
                 self.engine.count(Counter::FoldersLost);
             }

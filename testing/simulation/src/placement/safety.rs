@@ -212,7 +212,8 @@ impl World {
         if former.oversight.course != Course::Withdrawing {
             return;
         }
-        let owners = |config: &Config| Vec::from_iter((0..SHARDS).map(|shard| config.owner(shard)));
+        let owners =
+            |config: &Config| (0..SHARDS).map(|shard| config.owner(shard)).collect::<Vec<_>>();
         let before = owners(&former.placement.settled);
         let mut configs = latest.placement.next.iter().chain([&latest.placement.settled]);
         self.engine.require(
@@ -274,11 +275,11 @@ impl std::fmt::Display for Summary<'_> {
         let ClusterController { placement, oversight, .. } = self.0;
         for config in [&placement.settled].into_iter().chain(&placement.next) {
             let owners = (0..SHARDS).filter_map(|shard| Some(config.owner(shard)?.0));
-            write!(f, "#{} {:?} ", config.num(), Vec::from_iter(owners))?;
+            write!(f, "#{} {:?} ", config.num(), owners.collect::<Vec<_>>())?;
         }
         let roster = &oversight.roster;
         write!(f, "{:?} v{} replicas={:?}", oversight.course, roster.version, roster.replicas)?;
-        write!(f, " leaving={:?}", Vec::from_iter(roster.leaving.iter().map(|node| node.0)))?;
+        write!(f, " leaving={:?}", roster.leaving.iter().map(|node| node.0).collect::<Vec<_>>())?;
         for (group, lineup) in &roster.groups {
             let state = if lineup.founding.is_some() { " founding" } else { "" };
             write!(f, " G{}{state} {{{}}}", group.0, names(&lineup.wanted))?;
