@@ -60,8 +60,13 @@ impl World {
         self.engine.schedule_within(millis(1)..millis(50), Event::Look(id, process));
     }
 
-    /// Stops the node `id`, unless it is down. Writes in progress are carried out in part.
     fn crash(&mut self, id: PeerId, is_power_cut: bool) {
+        let is_late = self.engine.random.permille(LATE_RESTART_PERMILLE);
+        self.crash_for(id, is_power_cut, if is_late { LATE_RESTART_DELAY } else { RESTART_DELAY });
+    }
+
+    /// Stops the node `id` for a `delay`, unless it is down. Writes in progress are carried out in part.
+    fn crash_for(&mut self, id: PeerId, is_power_cut: bool, delay: Range<Duration>) {
         if self.node(id).process.take().is_none() {
             return;
         }
@@ -85,12 +90,7 @@ impl World {
             };
         }
         self.node(id).folders = folders;
-
-        let is_late = self.engine.random.permille(LATE_RESTART_PERMILLE);
-        self.engine.schedule_within(
-            if is_late { LATE_RESTART_DELAY } else { RESTART_DELAY },
-            Event::Start(id),
-        );
+        self.engine.schedule_within(delay, Event::Start(id));
     }
 
     /// Stops a removed node for good. That is a loss only if the node was replaced without a drain.
@@ -217,7 +217,7 @@ impl World {
             others.extend(holders.map(|(id, _)| *id).filter(|id| *id != victim));
         }
         if let Some(survivor) = others.pop() {
-            self.crash(survivor, false);
+            self.crash_for(survivor, false, LATE_RESTART_DELAY);
         }
 
         for node in others.into_iter().chain([victim]) {

@@ -56,6 +56,13 @@ impl World {
         }
     }
 
+    /// The migrator of `node` is about to report that it is done. Now and then a cancel comes just before.
+    pub(super) fn cancel_at_last_moment(&mut self, node: PeerId) {
+        if !self.engine.healed && self.engine.random.permille(self.config.cancel_permille / 2) {
+            self.change_groups_at(node, GroupChange::Cancel);
+        }
+    }
+
     fn choose_group_change(&mut self) -> GroupChange {
         let settled = &self.records.controller.placement.settled;
         let groups: Vec<_> = settled.groups().keys().copied().collect();
@@ -79,6 +86,10 @@ impl World {
     fn change_groups(&mut self, change: GroupChange) {
         let voters = self.voters();
         let node = self.pick(&voters).expect("the first group has voters");
+        self.change_groups_at(node, change);
+    }
+
+    fn change_groups_at(&mut self, node: PeerId, change: GroupChange) {
         let settled = self.records.controller.placement.settled.num();
         self.engine.record("ADMIN", &[node.0, settled], format_args!("{change:?} at S{node}"));
         self.tell_controller(node, ShardRequest::of_change(settled, change));

@@ -145,6 +145,9 @@ impl World {
             return self.pursue(node, controller, Goal::Discard, kept);
         }
         let num = controller.placement.next.as_ref().expect("slots were moving").num();
+        if goal == Goal::Finish {
+            self.cancel_at_last_moment(node);
+        }
         let report = ShardRequest::of_report(num, (goal == Goal::Discard).then_some(kept));
         self.tell_controller(node, report);
     }
