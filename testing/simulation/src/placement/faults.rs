@@ -191,7 +191,7 @@ impl World {
             let leader = self.leaders(group).into_iter().find(|leader| *leader != node);
             if let Some(run) = leader.and_then(|it| Some(self.nodes[&it].replica(group)?.run)) {
                 self.step_peer(run, |peer, now| {
-                    peer.transfer_leadership_to(successor, now + secs(1), now)
+                    peer.transfer_leadership_to(successor, now + secs(1), now);
                 });
             }
         }
@@ -201,7 +201,9 @@ impl World {
         let (apart, rest): (Vec<PeerId>, Vec<PeerId>) =
             self.nodes.keys().partition(|it| is_apart(**it));
         for one in apart {
-            rest.iter().for_each(|other| self.engine.network.cut_both_ways(one, *other));
+            for other in &rest {
+                self.engine.network.cut_both_ways(one, *other);
+            }
         }
         self.engine.schedule_within(CUT_DURATION, Event::Reconnect);
     }

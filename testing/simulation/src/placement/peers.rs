@@ -103,7 +103,7 @@ impl World {
                 Output::Reply { reply_to, reply } => self.send_reply(run, reply_to, Some(reply)),
                 Output::NoReply { reply_to } => self.send_reply(run, reply_to, None),
                 Output::WriteLog => {
-                    self.engine.schedule_within(disk_time.clone(), Event::LogWritten(run))
+                    self.engine.schedule_within(disk_time.clone(), Event::LogWritten(run));
                 }
                 Output::WriteSnapshot => {
                     self.engine.schedule_within(disk_time.clone(), Event::SnapshotWritten(run));
@@ -154,16 +154,16 @@ impl World {
         }
     }
 
-    fn send_request(&mut self, caller: Run, callee: PeerId, number: u64, request: Request) {
+    fn send_request(&mut self, caller: Run, to: PeerId, number: u64, request: Request) {
         let deadline = self.engine.now + CALL_TIMEOUT;
-        let call = RaftCall { caller, callee, number, deadline, request: Rc::new(request) };
+        let call = RaftCall { caller, callee: to, number, deadline, request: Rc::new(request) };
 
-        let copies = self.engine.draw_copies_on_link(caller.node, callee.node());
+        let copies = self.engine.draw_copies_on_link(caller.node, to.node());
         if copies == 0 {
             self.end_call(&call, None, deadline);
         }
         for _ in 0..copies {
-            let arrival = self.engine.draw_arrival(caller.node, callee.node());
+            let arrival = self.engine.draw_arrival(caller.node, to.node());
             self.engine.queue.push(arrival, Event::RaftRequest(call.clone()));
         }
     }

@@ -57,10 +57,18 @@ impl World {
             members.is_none() && (*latest == record.members || record.proposed.contains(latest));
         let proposed = (is_latest_leader && !is_known).then(|| latest.clone());
 
-        shards.into_iter().for_each(|shards| self.on_shards(group, shards));
-        controller.into_iter().for_each(|controller| self.on_controller(controller));
-        members.into_iter().for_each(|members| self.on_members(group, members));
-        proposed.into_iter().for_each(|proposed| self.on_proposal(group, proposed));
+        if let Some(shards) = shards {
+            self.on_shards(group, shards);
+        }
+        if let Some(controller) = controller {
+            self.on_controller(controller);
+        }
+        if let Some(members) = members {
+            self.on_members(group, members);
+        }
+        if let Some(proposed) = proposed {
+            self.on_proposal(group, proposed);
+        }
     }
 
     /// The replica `id` has become a leader with an empty log.

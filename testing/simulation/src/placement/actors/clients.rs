@@ -116,7 +116,7 @@ impl World {
             format!("{request:?} is answered with {output:?}")
         });
 
-        counter.into_iter().for_each(|counter| self.engine.count(counter));
+        self.engine.count(counter.expect("it was required"));
         self.engine.record(
             "DONE",
             &[ticket.attempt],

@@ -90,7 +90,9 @@ impl World {
         let preferred = situation.due_leaders(&plan, first_leader);
         for run in runs {
             if run.group == FIRST {
-                plan.action.iter().for_each(|action| self.act(run, situation, action));
+                if let Some(action) = &plan.action {
+                    self.act(run, situation, action);
+                }
             } else if !situation.controller.has_left(run.group) {
                 self.lead_group(run, situation, preferred.get(&run.group).copied());
             }
