@@ -12,16 +12,20 @@ use crate::plan::Plan;
 /// As many as [`closed_loop`] has.
 const KEYS: usize = 1000;
 
+/// The name of a load, and the function that measures its puts a second.
+type Load<'a> = (&'a str, &'a dyn Fn(&Nodes) -> f64);
+
 /// Returns a row for clients that stay at one node, and one for cluster clients.
 pub(crate) fn four_against_one(plan: &Plan) -> String {
     let count = if plan.is_test { 2 } else { 4 };
     let one = groups::start(3, 1, None, &plan.dir);
     let several = groups::start(3, count, None, &plan.dir);
 
-    let plain = |nodes: &Nodes| measure(plan, nodes, &closed_loop("64", "0")).per_second("set");
+    let at_any_node =
+        |nodes: &Nodes| measure(plan, nodes, &closed_loop("64", "0")).per_second("set");
     let at_leaders = |nodes: &Nodes| put_at_leaders(plan, nodes, KEYS).per_second;
-    let loads: [(&str, &dyn Fn(&Nodes) -> f64); 2] =
-        [("spread over the nodes", &plain), ("at the leader of each slot", &at_leaders)];
+    let loads: [Load<'_>; 2] =
+        [("spread over the nodes", &at_any_node), ("at the leader of each slot", &at_leaders)];
 
     let mut table = format!(
         "| 64 clients | puts a second, one group | {count} groups | ratio |\n|---|---|---|---|\n"

@@ -75,16 +75,16 @@ pub(crate) fn to_six_and_back(plan: &Plan) -> String {
     });
     writers.iter_mut().for_each(Writer::read_back);
 
-    let writes: Vec<&TimedWrite> = writers.iter().flat_map(|writer| &writer.writes).collect();
-    let errors: Vec<&String> = writes.iter().filter_map(|write| write.error.as_ref()).collect();
+    let timed: Vec<&TimedWrite> = writers.iter().flat_map(|writer| &writer.writes).collect();
+    let errors: Vec<&String> = timed.iter().filter_map(|write| write.error.as_ref()).collect();
     let lost: usize = writers.iter().map(|writer| writer.lost).sum();
-    let mut table = table(&phases, &writes);
+    let mut table = table(&phases, &timed);
     _ = writeln!(
         table,
         "\n{} keys of {VALUE_BYTES} B in {} groups: {} writes, {} errors, {lost} answered writes lost.",
         scale.keys,
         scale.groups,
-        writes.len(),
+        timed.len(),
         errors.len(),
     );
     if let Some(error) = errors.first() {
@@ -182,7 +182,9 @@ impl Writer {
         let keys: Vec<usize> = self.keys.clone().collect();
         for batch in keys.chunks(PIPELINE) {
             let mut pipeline = redis::pipe();
-            batch.iter().for_each(|key| _ = pipeline.get(key));
+            for key in batch {
+                pipeline.get(key);
+            }
             let found: Vec<_> = pipeline.query(&mut self.redis).expect("the reads succeed");
             batch.iter().zip(found).for_each(|(key, found)| self.check(*key, found));
         }

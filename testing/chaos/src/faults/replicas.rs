@@ -25,7 +25,7 @@ impl Faults<'_> {
     pub(super) fn lose_groups(&mut self) -> anyhow::Result<()> {
         let victim = self.random_node();
         self.cluster.kill(victim);
-        let mut folders = Vec::from_iter(group_dirs(&self.cluster.dir_of(victim)).into_values());
+        let mut folders: Vec<_> = group_dirs(&self.cluster.dir_of(victim)).into_values().collect();
         self.rng.shuffle(&mut folders);
         let count = if self.rng.bool() { 1 } else { folders.len() };
         for folder in folders.into_iter().take(count) {

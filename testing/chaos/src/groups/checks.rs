@@ -148,8 +148,8 @@ fn check_spread(cluster: &Cluster, overview: &Overview) -> Result<(), String> {
 
 /// Node `id` has a folder for each of its replicas, and no other.
 fn check_folders(cluster: &Cluster, id: usize, overview: &Overview) -> Result<(), String> {
-    let found = Vec::from_iter(group_dirs(&cluster.dir_of(id)).into_keys());
+    let found: Vec<_> = group_dirs(&cluster.dir_of(id)).into_keys().collect();
     let held = overview.nodes_of.iter().filter(|(_, on)| on.iter().any(|it| it.0 == id as u64));
-    let wanted = Vec::from_iter(held.map(|(group, _)| *group));
+    let wanted: Vec<_> = held.map(|(group, _)| *group).collect();
     require(found == wanted, || format!("node {id} has the folders {found:?}, not {wanted:?}"))
 }
