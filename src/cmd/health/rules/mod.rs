@@ -127,7 +127,9 @@ fn state(
     let trend = picture.trends.get(&group);
     let leaderless_for = trend.and_then(|trend| trend.leaderless_for.get(&node));
     let lacks_leader = has_leader && status.leader.is_none();
-    if status.trouble.is_some() {
+    // Only a leader can tell a replica that it is lost. But such a voter had a log when it got its vote.
+    let is_emptied = !has_leader && picture.is_steered(group) && status.last_index == 0;
+    if status.trouble.is_some() || is_emptied {
         State::Lost
     } else if !status.has_room || report.resources.is_some_and(is_disk_full) {
         State::Full

@@ -335,6 +335,18 @@ fn the_findings_say_what_the_controller_does_about_lost_and_dead_replicas() {
 }
 
 #[test]
+fn an_empty_replica_that_no_leader_has_reached_does_not_count() {
+    let mut picture = placed(&[2, 3, 4]);
+    picture.nodes.insert(2, Contact::Silent(LONG));
+    member(&mut picture, 3, 2).leader = None;
+    member(&mut picture, 4, 2).leader = None;
+    assert_eq!(kinds(&picture)[0].0, Kind::NoLeader);
+
+    member(&mut picture, 4, 2).last_index = 0;
+    assert_eq!(kinds(&picture)[0].0, Kind::LostMajority);
+}
+
+#[test]
 fn a_stalled_change_names_what_it_waits_for_and_the_way_out() {
     const WAIT: &str = "group 2 waits for node 4";
 
