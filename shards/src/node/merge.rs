@@ -132,6 +132,11 @@ impl Replayed {
         Ok(config.groups().keys().copied().chain([FIRST]).map(slots_of).collect())
     }
 
+    /// Whether the controller in this first group has a further group, or is adding one.
+    pub fn knows_further_groups(&self) -> bool {
+        self.state.controller.groups().len() > 1
+    }
+
     /// The group's keys.
     pub fn keyspace(&self) -> &Keyspace {
         self.store.keyspace()

@@ -61,7 +61,9 @@ impl SurvivorArgs {
             }
             read => read.map_err(|why| failed(first.dir(), &why))?,
         };
-        let has_one_group = folders.is_empty() && missing.len() == 1;
+        if folders.is_empty() && !replayed.knows_further_groups() {
+            return Ok(1);
+        }
         missing.retain(|group, slots| *group != FIRST && !slots.is_empty());
 
         let mut others = Vec::new();
@@ -92,10 +94,6 @@ impl SurvivorArgs {
         let count = others.len() + 1;
         let merged =
             replayed.merge_on_disk(others, scratch).map_err(|why| failed(first.dir(), &why))?;
-        // Only the merge shows whether slots have left for a group that was just being added.
-        if has_one_group && merged.incomplete.is_empty() {
-            return Ok(1);
-        }
         ensure!(
             may_lack || merged.incomplete.is_empty(),
             refusal(&describe_slots(&merged.incomplete))
