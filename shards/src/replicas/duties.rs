@@ -131,7 +131,11 @@ impl Situation<'_> {
             return Some(LeaderDuty::Retire(*learner));
         }
         // A leader that removed itself would leave its clients waiting for an election.
-        let mut successors = members.voters().intersection(&lineup.wanted).copied();
+        // A voter that has lost its data gets the log like any other, but cannot be elected.
+        let counts = |voter: &PeerId| {
+            !self.census.replica(group, *voter, self.now).is_some_and(|report| report.is_lost)
+        };
+        let mut successors = members.voters().intersection(&lineup.wanted).copied().filter(counts);
         if lineup.has_dropped(me)
             && let Some(successor) = successors.find(|voter| can_lead(*voter))
         {
