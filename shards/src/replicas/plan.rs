@@ -87,7 +87,10 @@ impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Leader(group) => {
-                write!(f, "{group} waits for a leader: most of its replicas must run")
+                write!(
+                    f,
+                    "{group} waits for a leader: most of its replicas must run, with their folders"
+                )
             }
             Self::Copy(group, node) => write!(f, "{group} is being copied to node {node}"),
             Self::Members(group) => write!(f, "{group} is changing its members"),

@@ -324,8 +324,12 @@ impl<'a> Planner<'a> {
     /// Drops the replica on `node`, provided that most of the others answer and count.
     fn drop_from(&self, group: GroupId, lineup: &Lineup, node: PeerId) -> Need {
         let others = lineup.wanted.iter().copied().filter(|other| other.node() != node);
-        let (present, absent): (Vec<PeerId>, Vec<PeerId>) =
-            others.partition(|it| self.at.answers(it.node()) && !self.is_lost(group, *it));
+        // An emptied replica knows that it is lost only once a leader has sent it the members.
+        let counts = |replica: &PeerId| {
+            let report = self.at.census.replica(group, *replica, self.at.now);
+            report.is_some_and(|report| !report.is_lost && report.members.is_member(*replica))
+        };
+        let (present, absent): (Vec<PeerId>, Vec<PeerId>) = others.partition(counts);
         match (lineup.replica_on(node), absent.first()) {
             (Some(replica), _) if present.len() > absent.len() => {
                 steer(RosterStep::Drop(group, replica))

@@ -20,6 +20,8 @@ struct World {
     nodes: BTreeMap<PeerId, Option<String>>,
     silent: BTreeSet<PeerId>,
     silent_for: Duration,
+    /// The nodes whose replicas have lost their folders, and have heard of no leader since.
+    emptied: BTreeSet<PeerId>,
     /// How many replicas were added to groups that were open.
     copies: usize,
 }
@@ -32,6 +34,7 @@ impl World {
             nodes: BTreeMap::new(),
             silent: BTreeSet::new(),
             silent_for: Duration::ZERO,
+            emptied: BTreeSet::new(),
             copies: 0,
         };
         zones.chars().for_each(|zone| world.add_node(zone));
@@ -63,7 +66,8 @@ impl World {
             let Some(id) = lineup.replica_on(node) else { continue };
             let leads =
                 lineup.wanted.iter().find(|it| !self.silent.contains(&it.node())) == Some(&id);
-            let members = Configuration::of_voters(lineup.wanted.clone());
+            let known = lineup.wanted.iter().filter(|_| !self.emptied.contains(&node));
+            let members = Configuration::of_voters(known.copied());
             let report =
                 ReplicaReport { id, leads, members, is_settled: leads, ..Default::default() };
             replicas.insert(group, report);
@@ -220,4 +224,13 @@ fn a_node_is_not_drained_while_its_groups_need_it_for_a_majority() {
     world.begin(GroupChange::Cancel);
     world.silent.clear();
     assert_eq!((world.come_to_rest(), world.loads()), (Plan::default(), vec![2, 2, 2]));
+}
+
+#[test]
+fn a_group_does_not_shrink_to_replicas_that_are_empty() {
+    let mut world = World::new("---", 2, 3);
+    world.emptied.extend([PeerId(2), PeerId(3)]);
+    world.begin(GroupChange::Replicas(Some(1)));
+    world.come_to_rest();
+    assert_eq!(world.loads()[0], 2);
 }
