@@ -134,6 +134,9 @@ fn make(
         GroupChange::Replicas(replicas) => Goal::ReplicasAtRest(replicas),
         _ => Goal::SlotsAtRest,
     };
+    if let Some(warning) = warning_of_few_replicas(goal) {
+        remark(warning);
+    }
     let before = client.wait_for(Goal::SlotsAtRest, Some(latest))?;
     let begun = client.begin(&before, change)?;
     // The warning does not wait for the moves, because they continue if this command is interrupted.
@@ -144,6 +147,15 @@ fn make(
         }
     }
     client.finish(&before, begun, goal)
+}
+
+fn warning_of_few_replicas(goal: Goal) -> Option<String> {
+    let risk = match goal {
+        Goal::ReplicasAtRest(Some(1)) => "one replica, a broken disk loses the keys of its groups",
+        Goal::ReplicasAtRest(Some(2)) => "two replicas, a stopped node stops its groups",
+        _ => return None,
+    };
+    Some(format!("warning: with {risk}. `oarlock group replicas 3` survives one failure."))
 }
 
 /// Adds groups until the cluster at `addr` has `count` of them for its slots, each with `replicas` if

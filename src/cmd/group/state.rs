@@ -86,13 +86,10 @@ fn row(report: &GroupReport) -> [String; 5] {
     let slot_count: usize = report.slots.iter().map(ExactSizeIterator::len).sum();
     let ranges: Vec<_> =
         report.slots.iter().map(|slots| format!("{}-{}", slots.start, slots.end - 1)).collect();
-    [
-        report.group.0.to_string(),
-        leader,
-        report.keys.to_string(),
-        slot_count.to_string(),
-        ranges.join(" "),
-    ]
+    // A node without a replica has the number from the group's leader.
+    let is_counted = report.leader.is_some() || report.keys > 0;
+    let keys = if is_counted { report.keys.to_string() } else { "-".to_owned() };
+    [report.group.0.to_string(), leader, keys, slot_count.to_string(), ranges.join(" ")]
 }
 
 /// The `nodes`, each with its zone if it has one: `1(a),4(b)`.

@@ -29,8 +29,8 @@ pub(crate) fn note(me: u64, schedule: &Schedule, notes: &mut Notes) {
 
     if let Some(error) = standing.error {
         let sentence = format!("A scheduled backup has failed at node {me}: {error}.");
-        let cure =
-            "Look at its --backup-dir. The node tries again by itself, and other nodes stand in.";
+        let cure = "The node tries again by itself, and other nodes stand in. If its disk is the \
+                    cause, look at its --backup-dir.";
         notes
             .findings
             .push(Finding { node: Some(me), ..Finding::new(Kind::BackupFailed, sentence, cure) });

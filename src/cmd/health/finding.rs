@@ -24,6 +24,7 @@ pub(crate) enum Kind {
     StuckChange,
     StuckMove,
     TooFewVoters,
+    MissingZone,
     MaxmemoryNear,
     CertificateExpired,
     CertificateExpires,

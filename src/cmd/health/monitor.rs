@@ -46,6 +46,7 @@ pub(crate) struct Notes {
     pub(crate) resources: Resources,
     pub(crate) listing: Option<Listing>,
     pub(crate) replace_after: Option<Duration>,
+    pub(crate) lacks_zone: bool,
 }
 
 /// A metric without labels.
@@ -192,7 +193,7 @@ impl Monitor {
 
     fn own_report(&self) -> NodeReport {
         let member = |(group, server): (u64, KvServer)| (group, report_of(&server));
-        let Notes { findings, resources, listing, replace_after, .. } = self.notes();
+        let Notes { findings, resources, listing, replace_after, lacks_zone, .. } = self.notes();
         NodeReport {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             is_stopping: self.is_stopping.load(Ordering::Relaxed),
@@ -203,6 +204,7 @@ impl Monitor {
             maxmemory: self.maxmemory(),
             listing,
             replace_after,
+            lacks_zone,
         }
     }
 

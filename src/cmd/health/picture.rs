@@ -35,6 +35,8 @@ pub(crate) struct NodeReport {
     pub(crate) listing: Option<Listing>,
     /// The node's `--replace-after`. That of the first group's leader counts.
     pub(crate) replace_after: Option<Duration>,
+    /// Whether the node runs without `--zone`.
+    pub(crate) lacks_zone: bool,
 }
 
 /// What a node with `--members` knows of its list.

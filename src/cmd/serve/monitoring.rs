@@ -33,8 +33,11 @@ impl Monitoring {
         args: &Args,
     ) -> anyhow::Result<()> {
         monitor.set_has_member_list(args.discovery.is_given());
-        let replace_after = args.placement.options().replace_after;
-        monitor.add_source(move |notes| notes.replace_after = Some(replace_after));
+        let placement = args.placement.options();
+        monitor.add_source(move |notes| {
+            notes.replace_after = Some(placement.replace_after);
+            notes.lacks_zone = placement.zone.is_none();
+        });
         let watching = monitor.watch(front, args.dir.clone());
         self.watching = Some(watching.context("cannot start the thread that watches the health")?);
         self.http.as_mut().map_or(Ok(()), |http| http.show(monitor, front))

@@ -45,6 +45,7 @@ pub(super) fn all(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
         findings.extend(placement::stuck_replicas(picture, groups));
     }
     findings.extend(placement::stuck_move(picture));
+    findings.extend(placement::missing_zones(picture));
     findings.extend(maxmemory::findings(picture, groups));
     findings.extend(listing::findings(picture, groups));
     if groups.iter().all(|group| group.member(picture.me).is_none()) {

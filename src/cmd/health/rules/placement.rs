@@ -61,6 +61,25 @@ pub(super) fn stuck_replicas(picture: &Picture, groups: &[Group]) -> Option<Find
     Some(Finding::new(Kind::StuckChange, sentence, cure).typing(command))
 }
 
+/// A finding for each node without a zone, if others have one. It may share a zone with them.
+pub(super) fn missing_zones(picture: &Picture) -> Vec<Finding> {
+    let has_zones = picture.steering.as_ref().is_some_and(|it| !it.overview.zones.is_empty());
+    if !has_zones || !is_placed(picture) {
+        return Vec::new();
+    }
+
+    let lacks_zone = |node: &u64| picture.report(*node).is_some_and(|report| report.lacks_zone);
+    let finding = |node: u64| {
+        let sentence = format!(
+            "Node {node} has no zone, although others have: it may get replicas of a group that its \
+             real zone has already."
+        );
+        let cure = "Start it again with --zone.";
+        Finding { node: Some(node), ..Finding::new(Kind::MissingZone, sentence, cure) }
+    };
+    picture.nodes.keys().copied().filter(lacks_zone).map(finding).collect()
+}
+
 /// What the controller waits for, as the end of a sentence.
 fn waits(steering: &Steering) -> String {
     match steering.overview.waits.as_slice() {
@@ -73,7 +92,8 @@ pub(super) fn cure_of_lost_replica(has_leaders: bool) -> &'static str {
     if has_leaders {
         "Nothing needs to be done: the replica is being made anew from the others."
     } else {
-        "Start the other replicas. Once they have a leader, this one is made anew."
+        "If the folder still exists, stop the node and put it back. Otherwise start the other \
+         replicas: once they have a leader, this one is made anew."
     }
 }
 

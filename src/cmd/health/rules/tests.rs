@@ -347,6 +347,16 @@ fn an_empty_replica_that_no_leader_has_reached_does_not_count() {
 }
 
 #[test]
+fn a_node_without_a_zone_is_found_only_beside_nodes_with_one() {
+    let mut picture = placed(&[2, 3, 4]);
+    report(&mut picture, 4).lacks_zone = true;
+    assert_eq!(kinds(&picture), []);
+
+    picture.steering.as_mut().unwrap().overview.zones.insert(PeerId(2), "a".to_owned());
+    assert_eq!(kinds(&picture), [(Kind::MissingZone, Some(4))]);
+}
+
+#[test]
 fn a_stalled_change_names_what_it_waits_for_and_the_way_out() {
     const WAIT: &str = "group 2 waits for node 4";
 
