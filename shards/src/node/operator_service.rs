@@ -20,7 +20,7 @@ use crate::config::FIRST;
 use crate::controller::cluster::{ClusterController, Course, GroupChange};
 use crate::error::Error;
 use crate::placement::Placement;
-use crate::replicas::plan::Wait;
+use crate::replicas::plan::{Plan, Wait};
 use crate::replicas::roster::{ON_ROSTER, encode_voters};
 
 /// How long the nodes may take to say that they are there, before a group is added.
@@ -180,7 +180,12 @@ fn report(groups: &LocalGroups, placement: Placement) -> Report {
 pub(super) fn overview(groups: &LocalGroups) -> Overview {
     groups.look(|situation| {
         let ClusterController { placement, oversight, .. } = situation.controller;
-        let plan = groups.plan(situation);
+        // A node that has just started has an old state until a leader tells it what is committed.
+        let plan = if groups.can_steer() && groups.leader(FIRST).is_none() {
+            Plan { action: None, waits: vec![Wait::Leader(FIRST)] }
+        } else {
+            groups.plan(situation)
+        };
 
         let course = match oversight.course {
             Course::Forward => None,

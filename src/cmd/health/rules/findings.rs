@@ -124,10 +124,19 @@ impl Fault<'_> {
         let further =
             if placement::is_placed(self.picture) { " --with OTHER_DIRECTORY…" } else { "" };
 
+        let is_needed = self.affected.iter().any(|group| group.is_needed());
+        let loss =
+            format!("{subject} {has} lost the majority, for lack of {absent}: {keys} served.");
         let mut finding = match kind {
+            Kind::LostMajority if !is_needed && self.picture.steering.is_some() => Finding::new(
+                kind,
+                loss,
+                "Start the nodes that are down. A group that is being added can also be withdrawn:",
+            )
+            .typing("oarlock group cancel"),
             Kind::LostMajority => Finding::new(
                 kind,
-                format!("{subject} {has} lost the majority, for lack of {absent}: {keys} served."),
+                loss,
                 "Start the nodes that are down, with their directories. Only if those are gone for \
                  good, stop all nodes and begin anew from the directory with the latest log, which \
                  may lack answered writes:",
@@ -147,7 +156,7 @@ impl Fault<'_> {
             )
             .typing("oarlock member list"),
         };
-        if self.affected.iter().any(|group| group.is_needed()) {
+        if is_needed {
             finding.severity = Severity::Critical;
         }
         finding

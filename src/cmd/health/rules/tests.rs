@@ -344,6 +344,9 @@ fn an_empty_replica_that_no_leader_has_reached_does_not_count() {
 
     member(&mut picture, 4, 2).last_index = 0;
     assert_eq!(kinds(&picture)[0].0, Kind::LostMajority);
+
+    report(&mut picture, 1).slots.insert(2, 0);
+    assert_eq!(assess(&picture).findings[0].command.as_deref(), Some("oarlock group cancel"));
 }
 
 #[test]
