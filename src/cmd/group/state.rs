@@ -51,6 +51,15 @@ impl State {
         of_slots.into_iter().chain(waits).collect()
     }
 
+    /// A line that says so, if the cluster has too few nodes for the replicas that are wanted.
+    fn shortage(&self) -> Option<String> {
+        let overview = self.overview.as_ref().filter(|overview| overview.is_at_rest)?;
+        let wanted = usize::from(overview.replicas?);
+        let most = overview.nodes_of.values().map(BTreeSet::len).max()?;
+        (most < wanted)
+            .then(|| format!("{wanted} replicas are wanted, but there are nodes for {most} only"))
+    }
+
     /// A row for each group, followed by what is under way.
     pub(super) fn table(&self) -> String {
         let groups = self.report.groups.iter();
@@ -73,7 +82,7 @@ impl State {
 
         let may_cancel = self.report.moving.is_some() && self.overview.is_some();
         let hint = may_cancel.then(|| "`oarlock group cancel` withdraws the change".to_owned());
-        for line in self.progress().into_iter().chain(hint) {
+        for line in self.progress().into_iter().chain(self.shortage()).chain(hint) {
             text += &line;
             text.push('\n');
         }
