@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 use oarlock_raft::{Configuration, PeerId};
 
 use super::census::{Census, NodeReport, ReplicaReport};
+use super::duties::LeaderDuty;
 use super::plan::{Action, Plan, Wait};
 use super::planner::{PATIENCE, Situation};
 use super::roster::{Lineup, ON_ROSTER, RosterStep};
-use crate::config::GroupId;
+use crate::config::{FIRST, GroupId};
 use crate::controller::cluster::{ClusterController, GroupChange};
 
 const REPLACE_AFTER: Duration = Duration::from_secs(60);
@@ -22,6 +23,8 @@ struct World {
     silent_for: Duration,
     /// The nodes whose replicas have lost their folders, and have heard of no leader since.
     emptied: BTreeSet<PeerId>,
+    /// The nodes whose replicas know that they have lost their folders.
+    lost: BTreeSet<PeerId>,
     /// How many replicas were added to groups that were open.
     copies: usize,
 }
@@ -35,6 +38,7 @@ impl World {
             silent: BTreeSet::new(),
             silent_for: Duration::ZERO,
             emptied: BTreeSet::new(),
+            lost: BTreeSet::new(),
             copies: 0,
         };
         zones.chars().for_each(|zone| world.add_node(zone));
@@ -70,7 +74,7 @@ impl World {
             let members = Configuration::of_voters(known.copied());
             let report =
                 ReplicaReport { id, leads, members, is_settled: leads, ..Default::default() };
-            replicas.insert(group, report);
+            replicas.insert(group, ReplicaReport { is_lost: self.lost.contains(&node), ..report });
         }
         let zone = self.nodes[&node].clone();
         NodeReport { process: 1, zone, is_fit: true, roster_version: roster.version, replicas }
@@ -233,4 +237,31 @@ fn a_group_does_not_shrink_to_replicas_that_are_empty() {
     world.begin(GroupChange::Replicas(Some(1)));
     world.come_to_rest();
     assert_eq!(world.loads()[0], 2);
+}
+
+#[test]
+fn a_dropped_leader_hands_over_to_no_replica_that_is_lost() {
+    let group = GroupId(2);
+    let mut world = World::new("---", 2, 3);
+    let members = Configuration::of_voters([1, 2, 3].map(PeerId));
+    world.steer(RosterStep::Drop(group, PeerId(1)));
+    world.lost.insert(PeerId(2));
+
+    let duty = world.look(|situation| situation.leader_duty(PeerId(1), group, &members, |_| true));
+    assert_eq!(duty, Some(LeaderDuty::HandOver(PeerId(3))));
+}
+
+#[test]
+fn the_first_group_discards_what_the_withdrawn_removal_of_the_last_other_has_brought() {
+    let mut world = World::new("---", 2, 3);
+    for change in [GroupChange::Remove(GroupId(3)), GroupChange::Replicas(None)] {
+        let settled = world.begin(change);
+        world.controller.settle(settled + 1);
+    }
+    world.begin(GroupChange::Remove(GroupId(2)));
+
+    let placement = &world.controller.placement;
+    let moves = placement.moves();
+    assert!(!moves.is_empty() && moves.iter().all(|it| it.to == FIRST));
+    assert_eq!(placement.to_discard(&moves), moves);
 }
