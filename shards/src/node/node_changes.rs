@@ -87,7 +87,8 @@ impl LocalGroups {
             let replicated = member.server.replicated();
             // A drained node's replicas are removed already, though they may not know.
             let is_drained = view.lineup(group).is_some_and(|it| it.has_dropped(member.id));
-            if replicated.raft().stopped().is_none() && !is_drained {
+            let has_left = view.controller.has_left(group);
+            if replicated.raft().stopped().is_none() && !is_drained && !has_left {
                 *has_leader.get_or_insert(false) |= replicated.leader().1.is_some();
             }
         }

@@ -189,3 +189,16 @@ fn a_group_without_a_leader_fails_no_command_for_another_group() {
     let error = query::<()>(&mut hopeless, "SET a 1").unwrap_err().to_string();
     assert!(error.contains("ClusterDown") && error.contains("group 3 (n2)"), "{error}");
 }
+
+#[test]
+fn a_removed_node_does_not_stay_for_a_group_that_has_left() {
+    let mut nodes = filled_cluster();
+    run_at(&nodes, 1, "group replicas 1");
+    run_at(&nodes, 1, "group add");
+    let holder = holders(&nodes, 3, 3)[0];
+
+    // The replica runs on for some seconds, and as the only voter it keeps its lead.
+    run_at(&nodes, 1, "group remove 3");
+    run_at(&nodes, 1, &format!("member remove {holder}"));
+    wait_for("the removed node exits", || nodes.ended(holder));
+}
