@@ -39,7 +39,7 @@ impl World {
 
     /// Sends `request` from `node` to the controller, and waits for no answer.
     pub(super) fn tell_controller(&mut self, node: PeerId, request: ShardRequest) {
-        let ticket = self.new_ticket(Caller::Nobody, node);
+        let ticket = self.new_ticket(Caller::Informant, node);
         self.send_call(ticket, FIRST, Some(request));
     }
 

@@ -39,7 +39,7 @@ impl Simulation for World {
             Event::Retry(ticket) => match ticket.caller {
                 Caller::Client(client) => self.on_client_retry(client, ticket),
                 Caller::Migration(position) => self.on_migration_retry(position, ticket),
-                Caller::Newcomer(_) | Caller::Nobody => {}
+                Caller::Newcomer(_) | Caller::Informant => {}
             },
 
             Event::Look(node, process) => self.on_look((node, process)),
@@ -76,7 +76,7 @@ impl World {
                 self.on_migration_answer(position, ticket, output);
             }
             (Caller::Client(_) | Caller::Migration(_), _) => self.retry_soon(ticket),
-            (Caller::Newcomer(_) | Caller::Nobody, _) => {}
+            (Caller::Newcomer(_) | Caller::Informant, _) => {}
         }
     }
 }

@@ -35,8 +35,8 @@ pub(super) enum Caller {
     Migration(usize),
     /// A process that must catch up with the first group.
     Newcomer(ProcessId),
-    /// Nobody: the caller sees the result in the controller's state.
-    Nobody,
+    /// A node that tells the controller something, and sees the result only in its state.
+    Informant,
 }
 
 /// Identifies one attempt of a call to a group.
