@@ -82,7 +82,7 @@ impl Launcher {
         feed: &mut Feed<'_>,
         take: impl FnOnce(&mut dyn Read) -> io::Result<()>,
     ) -> Result<Stderr, RunError> {
-        let spawned = groups.spawn(&mut self.command(input_file));
+        let spawned = groups.spawn(self.command(input_file));
         let mut child = spawned.map_err(|error| self.explain_start_error(&error))?;
         let stdin = child.stdin.take().expect("it is a pipe");
         let mut stdout = child.stdout.take().expect("it is a pipe");
@@ -122,7 +122,7 @@ impl Launcher {
             command.envs(INPUT_FILE_VARIABLES.map(|variable| (variable, input_file)));
         }
         command.current_dir(&self.folder);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
         command
     }
 

@@ -5,18 +5,30 @@
 //!
 //! If the job's program is killed by SIGKILL, it cannot end its commands. A watchdog process does
 //! that: it reads the list of running groups from a pipe, and kills them when the pipe closes.
+//!
+//! A command runs before its id is known. For that moment the watchdog is told the pipe that will
+//! be the command's standard error, and finds the command by it in `/proc`.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io::{self, Write as _};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process_group};
 
-/// The watchdog. Each line of its input lists all running groups.
+/// The watchdog. Each line of its input has the inode of a starting command's pipe or a dash, and
+/// then all running groups.
 const WATCHDOG_SCRIPT: &str = r#"
-    while read -r line; do groups=$line; done
+    pipe=- groups=
+    while read -r first rest; do pipe=$first groups=$rest; done
+    [ "$pipe" = - ] || for link in $(find /proc/[0-9]*/fd/2 -lname "pipe:?$pipe?"); do
+        link=${link#/proc/}
+        groups="$groups ${link%%/*}"
+    done
     for group in $groups; do kill -s KILL -- "-$group"; done"#;
 
 /// The process groups of the commands that are running.
@@ -27,26 +39,26 @@ pub(in super::super) struct ProcessGroups(Mutex<State>);
 struct State {
     /// The ids of the groups, which are those of the commands' first processes.
     running: BTreeSet<u32>,
+    /// The inode of the standard error of the command that is being started.
+    starting: Option<u64>,
     is_stopped: bool,
     /// Started with the first command.
     watchdog: Option<Child>,
 }
 
 impl ProcessGroups {
-    /// Starts `command` in a new process group.
-    pub(super) fn spawn(&self, command: &mut Command) -> io::Result<Child> {
+    /// Starts `command` in a new process group, with a pipe as its standard error.
+    pub(super) fn spawn(&self, command: Command) -> io::Result<Child> {
         let mut state = self.0.lock();
         if state.is_stopped {
             return Err(io::Error::other("the job has ended"));
         }
-        if state.watchdog.is_none() {
-            state.watchdog = Some(start_watchdog()?);
-        }
 
-        let child = command.process_group(0).spawn()?;
-        state.running.insert(child.id());
+        let started = state.start(command);
+        state.starting = None;
+        state.running.extend(started.iter().map(Child::id));
         state.update_watchdog();
-        Ok(child)
+        started
     }
 
     /// Waits until `child` has ended.
@@ -73,11 +85,27 @@ impl ProcessGroups {
 }
 
 impl State {
+    /// Starts `command` so that the watchdog can find it without its id.
+    fn start(&mut self, mut command: Command) -> io::Result<Child> {
+        if self.watchdog.is_none() {
+            self.watchdog = Some(start_watchdog()?);
+        }
+        let (reader, writer) = io::pipe()?;
+        let reader = File::from(OwnedFd::from(reader));
+        self.starting = Some(reader.metadata()?.ino());
+        self.update_watchdog();
+
+        let mut child = command.stderr(writer).process_group(0).spawn()?;
+        child.stderr = Some(OwnedFd::from(reader).into());
+        Ok(child)
+    }
+
     fn update_watchdog(&mut self) {
+        let starting = self.starting.map_or_else(|| "-".to_owned(), |inode| inode.to_string());
         let ids: Vec<_> = self.running.iter().map(u32::to_string).collect();
         if let Some(pipe) = self.watchdog.as_mut().and_then(|watchdog| watchdog.stdin.as_mut()) {
             // Fails if the watchdog was killed. The job works without it.
-            let _ = pipe.write_all(format!("{}\n", ids.join(" ")).as_bytes());
+            let _ = pipe.write_all(format!("{starting} {}\n", ids.join(" ")).as_bytes());
         }
     }
 }
@@ -97,4 +125,22 @@ fn start_watchdog() -> io::Result<Child> {
     shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
     // In its own group, the watchdog survives a signal to the group of the job's program.
     shell.process_group(0).spawn()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::process::ExitStatusExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_command_whose_id_the_watchdog_was_never_told_ends_with_the_job() {
+        let mut state = State::default();
+        let mut command = Command::new("sleep");
+        command.arg("20");
+        let mut child = state.start(command).unwrap();
+
+        drop(state);
+        assert_eq!(child.wait().unwrap().signal(), Some(Signal::KILL.as_raw()));
+    }
 }
