@@ -24,8 +24,9 @@
 //! planner begins again with higher generations, which exchange no message with the former ones. The
 //! group gets slots only when all its replicas vote, and from then on the roster has no founder.
 //!
-//! **A replica is deleted last.** The planner adds before it drops, and a node keeps a dropped replica
-//! until the group has committed its removal. A node leaves the first group when it has no replica left.
+//! **A replica is deleted last.** The planner drops no sound one before its successor votes, and a node
+//! keeps a dropped replica until the group has committed its removal. A node leaves the first group when it
+//! has no replica left.
 
 mod allocation;
 pub(crate) mod census;

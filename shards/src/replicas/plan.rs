@@ -73,6 +73,9 @@ impl fmt::Display for Action {
             Self::Steer(RosterStep::Drop(group, replica)) => {
                 write!(f, "{group} gives up its replica on node {replica}")
             }
+            Self::Steer(RosterStep::Replace { group, old, node }) => {
+                write!(f, "{group} gets a replica on node {node} in place of that on node {old}")
+            }
             Self::Steer(RosterStep::Drain(_)) => write!(f, "nodes begin to leave"),
             Self::Steer(RosterStep::Forget(node)) => write!(f, "node {node} has left"),
             Self::Withdraw(node) => {

@@ -3,7 +3,8 @@
 //!
 //! 1. Bootstrap a new group, or take over one of level 1.
 //! 2. Drop a replica that is of no use: it has lost its data, or its copy cannot end.
-//! 3. Add a replica, if too few are on nodes that stay.
+//! 3. Add a replica, if too few are on nodes that stay. If it stands in for one on a silent node, drop
+//!    that in the same step: as a further voter beside a dead one, it would be needed for every majority.
 //! 4. Drop a replica, if there are enough without it.
 //!
 //! When no group needs any of that, it adds a replica where that spreads them better. Rule 4 then drops
@@ -160,7 +161,14 @@ impl<'a> Planner<'a> {
         let members = members.ok_or(Wait::Members(group))?;
         let need = self.resize(group, lineup, members);
         let is_settled = members.members() == lineup.wanted;
-        if is_settled || matches!(need, Ok(Some(_))) { need } else { Err(Wait::Members(group)) }
+        // A replica that answers may still be needed to commit the removal of another.
+        let can_go_ahead = match &need {
+            Ok(Some(Action::Steer(RosterStep::Drop(_, replica)))) => {
+                !self.at.is_fit(replica.node())
+            }
+            need => matches!(need, Ok(Some(_))),
+        };
+        if is_settled || can_go_ahead { need } else { Err(Wait::Members(group)) }
     }
 
     /// Chooses the first replicas of `group`.
@@ -250,7 +258,8 @@ impl<'a> Planner<'a> {
         let is_stray = |it: &PeerId| !lineup.wanted.contains(it) && !lineup.has_dropped(*it);
 
         let useless = lineup.wanted.iter().copied().find(is_useless);
-        let useless = useless.filter(|_| lineup.wanted.len() > 1);
+        // If the last one is lost, a dropped replica leads. That one stays until another can lead.
+        let useless = useless.filter(|it| lineup.wanted.len() > 1 || self.is_lost(group, *it));
         useless.or_else(|| members.members().into_iter().find(is_stray))
     }
 
@@ -297,10 +306,11 @@ impl<'a> Planner<'a> {
                 >= self.replicas;
             let must_wait =
                 self.receivers.contains(&node) || (is_drain && !self.receivers.is_empty());
-            return if must_wait {
-                Err(Wait::Turn(group))
-            } else {
-                steer(RosterStep::Add(group, node))
+            let silent = leaving.union(&overdue).find(|it| !self.at.answers(**it));
+            return match silent.and_then(|it| lineup.replica_on(*it)) {
+                _ if must_wait => Err(Wait::Turn(group)),
+                Some(old) => steer(RosterStep::Replace { group, old, node }),
+                None => steer(RosterStep::Add(group, node)),
             };
         }
 

@@ -68,6 +68,15 @@ pub enum RosterStep {
     Add(GroupId, PeerId),
     /// Wants this replica no more.
     Drop(GroupId, PeerId),
+    /// Wants the replica `old` no more, and one on `node` instead. The group exchanges the two in one change.
+    Replace {
+        /// The group.
+        group: GroupId,
+        /// The replica that is dropped.
+        old: PeerId,
+        /// The node that gets a replica.
+        node: PeerId,
+    },
     /// These nodes are to leave.
     Drain(BTreeSet<PeerId>),
     /// This node has left.
@@ -82,7 +91,8 @@ impl RosterStep {
             | Self::Open(group)
             | Self::Adopt(group, _)
             | Self::Add(group, _)
-            | Self::Drop(group, _) => Some(group),
+            | Self::Drop(group, _)
+            | Self::Replace { group, .. } => Some(group),
             Self::Drain(_) | Self::Forget(_) => None,
         }
     }
@@ -131,10 +141,10 @@ impl Lineup {
             RosterStep::Open(_) => self.founding = None,
             RosterStep::Adopt(_, nodes) => nodes.into_iter().for_each(|node| self.add(node)),
             RosterStep::Add(_, node) => self.add(node),
-            RosterStep::Drop(_, replica) => {
-                self.wanted.remove(&replica);
-                let highest = self.generations.entry(replica.node()).or_default();
-                *highest = replica.generation().max(*highest);
+            RosterStep::Drop(_, replica) => self.drop(replica),
+            RosterStep::Replace { old, node, .. } => {
+                self.drop(old);
+                self.add(node);
             }
             RosterStep::Drain(_) | RosterStep::Forget(_) => {}
         }
@@ -145,6 +155,12 @@ impl Lineup {
             self.generations.insert(node, replica.generation());
             self.wanted.insert(replica);
         }
+    }
+
+    fn drop(&mut self, replica: PeerId) {
+        self.wanted.remove(&replica);
+        let highest = self.generations.entry(replica.node()).or_default();
+        *highest = replica.generation().max(*highest);
     }
 
     /// The id that a new replica on `node` would get; `None` if the node has used up its ids.

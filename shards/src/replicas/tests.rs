@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use oarlock_raft::{Configuration, PeerId};
+use oarlock_raft::{Change, Configuration, PeerId};
 
 use super::census::{Census, NodeReport, ReplicaReport};
 use super::duties::LeaderDuty;
@@ -25,6 +25,8 @@ struct World {
     emptied: BTreeSet<PeerId>,
     /// The nodes whose replicas know that they have lost their folders.
     lost: BTreeSet<PeerId>,
+    /// The voters of all groups, if they do not follow the roster.
+    voters: Option<BTreeSet<PeerId>>,
     /// How many replicas were added to groups that were open.
     copies: usize,
 }
@@ -39,6 +41,7 @@ impl World {
             silent_for: Duration::ZERO,
             emptied: BTreeSet::new(),
             lost: BTreeSet::new(),
+            voters: None,
             copies: 0,
         };
         zones.chars().for_each(|zone| world.add_node(zone));
@@ -67,10 +70,11 @@ impl World {
         let roster = &self.controller.oversight.roster;
         let mut replicas = BTreeMap::new();
         for (&group, lineup) in &roster.groups {
-            let Some(id) = lineup.replica_on(node) else { continue };
-            let leads =
-                lineup.wanted.iter().find(|it| !self.silent.contains(&it.node())) == Some(&id);
-            let known = lineup.wanted.iter().filter(|_| !self.emptied.contains(&node));
+            let voters = self.voters.as_ref().unwrap_or(&lineup.wanted);
+            let Some(&id) = voters.iter().find(|it| it.node() == node) else { continue };
+            let can_lead = |node| !self.silent.contains(&node) && !self.lost.contains(&node);
+            let leads = voters.iter().find(|it| can_lead(it.node())) == Some(&id);
+            let known = voters.iter().filter(|_| !self.emptied.contains(&node));
             let members = Configuration::of_voters(known.copied());
             let report =
                 ReplicaReport { id, leads, members, is_settled: leads, ..Default::default() };
@@ -237,6 +241,49 @@ fn a_group_does_not_shrink_to_replicas_that_are_empty() {
     world.begin(GroupChange::Replicas(Some(1)));
     world.come_to_rest();
     assert_eq!(world.loads()[0], 2);
+}
+
+#[test]
+fn a_replica_on_a_dead_node_is_exchanged_in_one_change_so_that_the_sound_ones_stay_a_majority() {
+    let group = GroupId(2);
+    let mut world = World::new("---", 2, 3);
+    world.voters = Some([1, 2, 3].map(PeerId).into());
+    world.add_node('-');
+    world.nodes.remove(&PeerId(2));
+    world.come_to_rest();
+
+    let members = Configuration::of_voters([1, 2, 3].map(PeerId));
+    let duty = world.look(|situation| situation.leader_duty(PeerId(1), group, &members, |_| true));
+    let exchange = Change::default().adding(PeerId(4), "").removing(PeerId(2));
+    assert_eq!(duty, Some(LeaderDuty::Change(exchange)));
+}
+
+#[test]
+fn a_group_gives_up_its_sound_replicas_one_at_a_time() {
+    let mut world = World::new("---", 2, 3);
+    world.voters = Some([1, 2, 3].map(PeerId).into());
+    world.begin(GroupChange::Replicas(Some(1)));
+    world.come_to_rest();
+    assert!(world.nodes_of_groups().iter().all(|nodes| nodes.len() == 2));
+}
+
+#[test]
+fn a_group_whose_only_wanted_replica_is_lost_gets_another_from_a_dropped_one() {
+    let group = GroupId(2);
+    let mut world = World::new("---", 1, 3);
+    world.voters = Some([1, 2, 3].map(PeerId).into());
+    world.begin(GroupChange::Replicas(Some(1)));
+    [2, 3].into_iter().for_each(|node| world.steer(RosterStep::Drop(group, PeerId(node))));
+    world.lost.insert(PeerId(1));
+    world.come_to_rest();
+
+    let members = Configuration::of_voters([1, 2, 3].map(PeerId));
+    let duty = world.look(|situation| situation.leader_duty(PeerId(2), group, &members, |_| true));
+    let shrink = Change::default().removing(PeerId(1)).removing(PeerId(3));
+    assert_eq!(duty, Some(LeaderDuty::Change(shrink)));
+
+    world.voters = Some([PeerId(2)].into());
+    assert_eq!(world.come_to_rest().waits, [Wait::Copy(group, PeerId(1))]);
 }
 
 #[test]

@@ -132,7 +132,11 @@ impl World {
         match action {
             Action::Withdraw(_) => self.engine.count(Counter::WithdrawalsPlanned),
             Action::Steer(RosterStep::Forget(_)) => self.engine.count(Counter::NodesDrained),
-            Action::Steer(RosterStep::Add(group, _) | RosterStep::Drop(group, _)) => {
+            Action::Steer(
+                RosterStep::Add(group, _)
+                | RosterStep::Drop(group, _)
+                | RosterStep::Replace { group, .. },
+            ) => {
                 self.hide_step_from(&Vec::from_iter(situation.roster().groups[group].nodes()));
             }
             _ => {}
