@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use oarlock::storage::Identity;
 use oarlock::storage::inspect::{self, Copy};
-use oarlock_shards::node::{FIRST, group_dir, group_dirs};
+use oarlock_shards::node::{FIRST, GroupReport, group_dir, group_dirs};
 
 use super::incomplete::{Incomplete, rename_durably};
 use super::source::{NO_NODE, Source};
@@ -21,7 +21,7 @@ pub(crate) struct Copied {
 /// Copies all groups into a directory within `incomplete`.
 ///
 /// Groups are copied one after the other, so a slot that moves meanwhile could be missing from both
-/// copies. The backup fails in that case.
+/// copies. The backup begins again in that case, for as long as its time limit allows.
 pub(crate) fn copy(source: &Source<'_>, incomplete: &Incomplete) -> anyhow::Result<Copied> {
     rehearse(incomplete)?;
     if let Some(pin) = incomplete.pinned() {
@@ -36,15 +36,27 @@ pub(crate) fn copy(source: &Source<'_>, incomplete: &Incomplete) -> anyhow::Resu
         return Ok(Copied { dir, description });
     }
 
-    let before = source.groups_at_rest()?;
-    for group in before.groups.iter().map(|each| each.group) {
-        let position = if group == FIRST { dir.clone() } else { group_dir(&dir, group) };
-        source.copy(Some(group), &position, incomplete)?;
-    }
+    let mut before = source.groups_at_rest()?;
+    loop {
+        let copied = before.groups.iter().try_for_each(|GroupReport { group, .. }| {
+            let position = if *group == FIRST { dir.clone() } else { group_dir(&dir, *group) };
+            source.copy(Some(*group), &position, incomplete).map(drop)
+        });
+        // A group that was removed meanwhile cannot be copied, and need not be.
+        let after = match copied {
+            Ok(()) => source.groups_at_rest()?,
+            Err(error) => source.groups_after_change(before.settled).ok_or(error)?,
+        };
+        if after.settled == before.settled {
+            return Ok(Copied { dir, description: format!("{} groups", before.groups.len()) });
+        }
 
-    let is_unmoved = source.groups_at_rest()?.settled == before.settled;
-    ensure!(is_unmoved, "slots have moved meanwhile; try again");
-    Ok(Copied { dir, description: format!("{} groups", before.groups.len()) })
+        source.report("beginning again, because slots have moved");
+        if dir.exists() {
+            fs::remove_dir_all(&dir)?;
+        }
+        before = after;
+    }
 }
 
 /// Runs the final steps on an empty backup. A file system that cannot lock, read or rename as needed

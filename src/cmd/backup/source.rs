@@ -61,6 +61,13 @@ pub(super) const WAITING_FOR_MOVE: &str = "waiting for a move";
 #[error("{0}")]
 struct BrokenOff(String);
 
+/// A node serves one backup at a time.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "a backup of that node is under way, or was broken off less than a minute ago; ask another"
+)]
+pub(super) struct Busy;
+
 /// Connects to the node at the client address `addr`. Also returns what the node says of its cluster.
 pub(super) fn connect(
     addr: &str,
@@ -125,6 +132,14 @@ impl<'a> Source<'a> {
             ensure!(answered_at.elapsed() < LAG_MAX, no_leader());
             thread::sleep(MOVES_INTERVAL);
         }
+    }
+
+    /// Like [`groups_at_rest`](Self::groups_at_rest), if the node says at once that a configuration after
+    /// the one with the number `settled` has been settled.
+    pub(super) fn groups_after_change(&self, settled: u64) -> Option<Report> {
+        let overview =
+            ask_overview(&*self.end, self.deadline.min(Instant::now() + STATUS_TIMEOUT))?;
+        (overview.settled > settled).then(|| self.groups_at_rest().ok())?
     }
 
     /// What a change of slots waits for, and the way out, as the end of a sentence.
@@ -201,9 +216,7 @@ impl<'a> Source<'a> {
                         self.report(format!("waiting for another backup{}", in_group(group)));
                         is_passing = true;
                     }
-                    Some(BeginReply::Busy) => bail!(
-                        "a backup of that node is under way, or was broken off less than a minute ago; ask another"
-                    ),
+                    Some(BeginReply::Busy) => bail!(Busy),
                     // Without a leader the node cannot tell who may make a backup.
                     None if donor.is_none() && has_leader(&cluster) => {
                         bail!("no answer; has the node stopped?")
@@ -291,7 +304,7 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    fn report(&self, doing: impl Into<String>) {
+    pub(super) fn report(&self, doing: impl Into<String>) {
         let doing = doing.into();
         (self.tell)(&doing);
         self.doing.replace(doing);

@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
+use std::process::Stdio;
 
 use serde_json::Value;
 
 use super::holders;
-use crate::groups::{check_keys, filled_cluster, run_at};
-use crate::processes::{Nodes, run, run_err, run_ok, wait_for};
+use crate::groups::{check_keys, filled_cluster, query, run_at};
+use crate::processes::{Nodes, oarlock, run, run_err, run_ok, wait_for};
 
 const NODES: usize = 4;
 
@@ -37,6 +38,34 @@ fn the_tools_cover_all_groups_wherever_they_lie() {
         nodes.start_node(restored);
         check_keys(&mut nodes.redis(restored));
     }
+}
+
+#[test]
+fn a_backup_begins_again_if_slots_move_meanwhile() {
+    let mut nodes = filled_cluster();
+    for command in ["group replicas 1", "group add", "group add"] {
+        run_at(&nodes, 1, command);
+    }
+    let [second, last] = [2, 4].map(|group| holders(&nodes, 3, group)[0]);
+    nodes.kill(last);
+    let error = wait_for("an error", || {
+        let loaded = query::<String>(&mut nodes.redis(second), "SCRIPT LOAD return(1)");
+        loaded.err().filter(|error| error.code() == Some("CLUSTERDOWN"))
+    });
+    assert!(error.to_string().contains("group 4"), "{error}");
+
+    let backup = nodes.new_place();
+    let mut command = oarlock(["backup", &dir(&nodes, backup), "--addr"]);
+    let mut copying = command.arg(nodes.client_addr(second)).stdout(Stdio::null()).spawn().unwrap();
+    let copied = nodes.dir_of(backup).with_extension("incomplete").join("data/group-3");
+    wait_for("a copy of group 3", || copied.exists().then_some(()));
+    run_at(&nodes, second, "group move 0-999 3");
+    nodes.start_node(last);
+    assert!(copying.wait().unwrap().success());
+
+    run_ok(&["log", "new-cluster", &dir(&nodes, backup), &nodes.member(backup)]);
+    nodes.start_node(backup);
+    check_keys(&mut nodes.redis(backup));
 }
 
 fn dir(nodes: &Nodes, id: usize) -> String {

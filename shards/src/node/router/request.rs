@@ -234,7 +234,9 @@ impl PendingRequest {
                 }
             }
             Ok(ShardOutput::Broadcast { owned, answer }) => {
-                self.may_have_written |= !self.ops[positions[0]].op.is_read();
+                // Scripts are only cached. If a group fails, its own error tells the client more.
+                let PendingOp { op, scope, .. } = &self.ops[positions[0]];
+                self.may_have_written |= !op.is_read() && *scope != Scope::AllScripts;
                 self.broadcast_answers.push((owned, answer));
             }
             Ok(_) => self.fail(UNKNOWN_RESULT),

@@ -26,7 +26,7 @@ use self::turn::{Activity, STANDING, Standing};
 use super::copy::copy;
 use super::disk_error::for_tool;
 use super::incomplete::Incomplete;
-use super::source::{Source, TIME_LIMIT, WAITING_FOR_MOVE};
+use super::source::{Busy, Source, TIME_LIMIT, WAITING_FOR_MOVE};
 
 const HEADING: &str = "Backups";
 
@@ -209,7 +209,9 @@ impl Maker {
         let time_max = self.every.max(TIME_LIMIT);
         self.schedule.announce(Activity::Working, time_max);
         if self.is_own_turn(me) {
-            let error = self.make(time_max).err().map(|error| format!("{:#}", for_tool(error)));
+            // If an operator is copying this node, the backup stays due until the next check.
+            let error = self.make(time_max).err().filter(|error| !error.is::<Busy>());
+            let error = error.map(|error| format!("{:#}", for_tool(error)));
             if let Some(error) = &error {
                 log::error!("the scheduled backup has failed: {error}");
             }
