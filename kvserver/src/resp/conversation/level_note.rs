@@ -2,6 +2,7 @@
 //!
 //! The front end refuses a plain command of level 2 itself. But only the state machine sees the
 //! commands of a script and the type in a payload of `RESTORE`, and its replies at level 1 are fixed.
+//! Also, a further group rises a moment after the first, and knows no command of level 2 until then.
 
 use oarlock_keyspace::commands::CommandError;
 use oarlock_keyspace::reply::Writer;
@@ -10,13 +11,21 @@ use oarlock_keyspace::{Answer, Level, Protocol};
 use crate::resp::Store;
 
 /// The beginnings of those errors.
-const ERRORS: [&str; 2] =
-    ["Unknown Redis command called from script", "Bad data format: only strings can be restored"];
+const ERRORS: [&str; 3] = [
+    "Unknown Redis command called from script",
+    "Bad data format: only strings can be restored",
+    UNKNOWN_TO_GROUP,
+];
+
+/// The front end passes on no command that it does not know.
+const UNKNOWN_TO_GROUP: &str = "unknown command '";
 
 /// A copy of `answers` in which each such error has the note. `None` if no answer needs one.
 pub(super) fn added_to(answers: &[Answer], store: &dyn Store) -> Option<Vec<Answer>> {
-    answers.iter().find_map(message_of)?;
-    let why = store.check_level(Level::TWO).err()?;
+    let is_unknown_to_group = answers.iter().find_map(message_of)?.starts_with(UNKNOWN_TO_GROUP);
+    let why = store.check_level(Level::TWO).err().or_else(|| {
+        is_unknown_to_group.then(|| "the key's group has yet to rise (try again)".to_owned())
+    })?;
 
     let noted = answers.iter().map(|answer| {
         let Some(message) = message_of(answer) else { return answer.clone() };

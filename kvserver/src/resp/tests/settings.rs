@@ -245,6 +245,12 @@ mod scripts {
     }
 
     #[test]
+    fn a_command_that_only_the_front_end_knows_yet_is_to_be_tried_again() {
+        let reply = TestClient::new().send_lines("RPUSH list a");
+        assert!(reply.ends_with("group has yet to rise (try again)\r\n"), "{reply}");
+    }
+
+    #[test]
     fn a_script_scans_at_a_price_that_fits_a_large_store() {
         let mut client = client();
         let fill = "for n = 1, 5000 do redis.call('set', 'other:' .. n, 1) end return 1";
