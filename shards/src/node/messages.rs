@@ -176,6 +176,8 @@ pub struct Overview {
     pub replicas: Option<u8>,
     /// For each group but the first, the nodes on which it is to have replicas.
     pub nodes_of: BTreeMap<GroupId, BTreeSet<PeerId>>,
+    /// Those of these nodes whose replicas do not vote yet, as far as the groups' leaders tell.
+    pub arriving: BTreeMap<GroupId, BTreeSet<PeerId>>,
     /// The zones of the nodes that have one.
     pub zones: BTreeMap<PeerId, String>,
     /// The nodes that are being drained.

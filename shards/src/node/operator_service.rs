@@ -16,12 +16,12 @@ use super::messages::{
     ShardCommand, ShardOutput,
 };
 use super::view::View;
-use crate::config::FIRST;
+use crate::config::{FIRST, GroupId};
 use crate::controller::cluster::{ClusterController, Course, GroupChange};
 use crate::error::Error;
 use crate::placement::Placement;
 use crate::replicas::plan::{Plan, Wait};
-use crate::replicas::roster::{ON_ROSTER, encode_voters};
+use crate::replicas::roster::{Lineup, ON_ROSTER, encode_voters};
 
 /// How long the nodes may take to say that they are there, before a group is added.
 const ROLL_CALL_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -181,7 +181,8 @@ pub(super) fn overview(groups: &LocalGroups) -> Overview {
     groups.look(|situation| {
         let ClusterController { placement, oversight, .. } = situation.controller;
         // A node that has just started has an old state until a leader tells it what is committed.
-        let plan = if groups.can_steer() && groups.leader(FIRST).is_none() {
+        let is_informed = groups.host.is_current() && groups.leader(FIRST).is_some();
+        let plan = if groups.can_steer() && !is_informed {
             Plan { action: None, waits: vec![Wait::Leader(FIRST)] }
         } else {
             groups.plan(situation)
@@ -206,7 +207,12 @@ pub(super) fn overview(groups: &LocalGroups) -> Overview {
             Some(lineup) => (group, lineup.nodes()),
             None => (group, situation.nodes.voters().clone()),
         };
+        let arriving = |(&group, lineup): (&GroupId, &Lineup)| {
+            let waiting = lineup.wanted.difference(situation.members(group)?.voters());
+            Some((group, waiting.map(|replica| replica.node()).collect()))
+        };
         Overview {
+            arriving: oversight.roster.groups.iter().filter_map(arriving).collect(),
             settled: placement.settled.num(),
             replicas: oversight.roster.replicas,
             nodes_of: situation.controller.groups().into_iter().skip(1).map(nodes_of).collect(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use oarlock_raft::PeerId;
+use oarlock_shards::GroupId;
 use oarlock_shards::node::{GroupReport, Overview, Report};
 
 use crate::cmd::shared::process::table::aligned;
@@ -71,9 +72,7 @@ impl State {
             Some(overview) => {
                 let with_nodes = |report: &GroupReport| {
                     let [group, leader, keys, slots, which] = row(report);
-                    let nodes = overview.nodes_of.get(&report.group);
-                    let nodes = nodes.map_or_else(|| "all".to_owned(), |it| listed(it, overview));
-                    [group, leader, keys, slots, nodes, which]
+                    [group, leader, keys, slots, nodes_of(report.group, overview), which]
                 };
                 let rows: Vec<_> = groups.map(with_nodes).collect();
                 aligned(["group", "leader", "keys", "slots", "nodes", "which"], &rows)
@@ -101,11 +100,14 @@ fn row(report: &GroupReport) -> [String; 5] {
     [report.group.0.to_string(), leader, keys, slot_count.to_string(), ranges.join(" ")]
 }
 
-/// The `nodes`, each with its zone if it has one: `1(a),4(b)`.
-fn listed(nodes: &BTreeSet<PeerId>, overview: &Overview) -> String {
-    let named = |node: &PeerId| match overview.zones.get(node) {
-        Some(zone) => format!("{node}({zone})"),
-        None => node.to_string(),
+/// The nodes of `group`, each with its zone if it has one, and with a plus if its replica does not vote
+/// yet: `1(a),+4(b)`.
+fn nodes_of(group: GroupId, overview: &Overview) -> String {
+    let Some(nodes) = overview.nodes_of.get(&group) else { return "all".to_owned() };
+    let named = |node: &PeerId| {
+        let is_arriving = overview.arriving.get(&group).is_some_and(|it| it.contains(node));
+        let zone = overview.zones.get(node).map_or_else(String::new, |zone| format!("({zone})"));
+        format!("{}{node}{zone}", if is_arriving { "+" } else { "" })
     };
     nodes.iter().map(named).collect::<Vec<_>>().join(",")
 }
