@@ -116,6 +116,7 @@ pub(super) fn together(disk: DiskOf) {
 
 /// The peer is killed, or its disk breaks, while commands and a read are in flight. Every caller is
 /// answered exactly once.
+#[expect(deprecated, reason = "a released function must keep its promises")]
 pub(super) fn killed(disk: DiskOf) {
     let (peer, list, platter) = peer(disk);
     let notified = Told::default();
@@ -161,6 +162,7 @@ pub(super) fn killed(disk: DiskOf) {
 
 /// A caller reads the applied state while a command is applied and the peer is killed. The state
 /// machine is dropped before `kill` returns.
+#[expect(deprecated, reason = "a released function must keep its promises")]
 pub(super) fn looked_at_and_killed() {
     let (peer, list, _) = leader(Disk::slow);
     let notified = Told::default();
