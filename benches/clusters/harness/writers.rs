@@ -1,11 +1,12 @@
 //! Redis clients in this process, for the loads that `oarlock bench` does not make.
 
+use std::collections::BTreeMap;
 use std::sync::Barrier;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use oarlock_kvserver::key_slot;
-use redis::{Commands as _, Connection};
+use redis::{Connection, Pipeline, RedisResult};
 
 use super::groups::Groups;
 use super::nodes::Nodes;
@@ -13,7 +14,9 @@ use crate::plan::Plan;
 
 pub(crate) const CLIENTS: usize = 64;
 pub(crate) const VALUE_BYTES: usize = 256;
-/// How many commands go into one pipeline.
+/// How many puts a client with pipelines has in flight.
+pub(crate) const DEPTH: u32 = 32;
+/// How many commands go into one pipeline that fills or reads a store.
 pub(crate) const PIPELINE: usize = 1000;
 
 pub(crate) fn connect(addr: &str) -> Connection {
@@ -38,8 +41,9 @@ pub(crate) struct Turn {
     pub(crate) node_us: Vec<f64>,
 }
 
-/// Has cluster clients set random keys for one turn. Each put goes to the leader of its slot.
-pub(crate) fn put_at_leaders(plan: &Plan, nodes: &Nodes, keys: usize) -> Turn {
+/// Has cluster clients set random keys for one turn. Each put goes to the leader of its slot. A client
+/// sends `depth` puts before it waits for their replies.
+pub(crate) fn put_at_leaders(plan: &Plan, nodes: &Nodes, keys: usize, depth: u32) -> Turn {
     let leaders = &Groups::of(nodes).leaders_of_slots();
     let connect_to_all = |_| nodes.addrs().map(|addr| connect(&addr)).collect();
     let mut clients: Vec<Vec<Connection>> = (0..CLIENTS).map(connect_to_all).collect();
@@ -51,10 +55,9 @@ pub(crate) fn put_at_leaders(plan: &Plan, nodes: &Nodes, keys: usize) -> Turn {
         let ends = Instant::now() + time;
         let mut puts = 0;
         while Instant::now() < ends {
-            let key = fastrand::usize(..keys).to_string();
-            let redis = &mut connections[leaders[usize::from(key_slot(key.as_bytes()))]];
-            let () = redis.set(&key, &[b'v'; VALUE_BYTES][..]).expect("no client sees an error");
-            puts += 1;
+            let keys = (0..depth).map(|_| fastrand::usize(..keys).to_string());
+            put_together(connections, leaders, keys).expect("no client sees an error");
+            puts += depth;
         }
         puts
     };
@@ -69,4 +72,27 @@ pub(crate) fn put_at_leaders(plan: &Plan, nodes: &Nodes, keys: usize) -> Turn {
 
     let node_us = used.map(|time| time.as_secs_f64() * 1e6 / f64::from(puts)).collect();
     Turn { per_second: f64::from(puts) / plan.seconds, node_us }
+}
+
+/// Sends each node its part of the puts with one write, and then reads all replies.
+fn put_together(
+    connections: &mut [Connection],
+    leaders_of_slots: &[usize],
+    keys: impl Iterator<Item = String>,
+) -> RedisResult<()> {
+    let mut pipelines: BTreeMap<usize, Pipeline> = BTreeMap::new();
+    for key in keys {
+        let node = leaders_of_slots[usize::from(key_slot(key.as_bytes()))];
+        pipelines.entry(node).or_default().set(key, &[b'v'; VALUE_BYTES][..]);
+    }
+
+    for (node, pipeline) in &pipelines {
+        connections[*node].send_packed_command(&pipeline.get_packed_pipeline())?;
+    }
+    for (node, pipeline) in &pipelines {
+        for _ in 0..pipeline.len() {
+            connections[*node].recv_response()?.extract_error()?;
+        }
+    }
+    Ok(())
 }

@@ -6,7 +6,7 @@ use crate::document::{grouped, median};
 use crate::harness::groups;
 use crate::harness::load::{closed_loop, measure};
 use crate::harness::nodes::Nodes;
-use crate::harness::writers::put_at_leaders;
+use crate::harness::writers::{DEPTH, put_at_leaders};
 use crate::plan::Plan;
 
 /// As many as [`closed_loop`] has.
@@ -15,7 +15,7 @@ const KEYS: usize = 1000;
 /// The name of a load, and the function that measures its puts a second.
 type Load<'a> = (&'a str, &'a dyn Fn(&Nodes) -> f64);
 
-/// Returns a row for clients that stay at one node, and one for cluster clients.
+/// Returns a row for clients that stay at one node, and two for cluster clients.
 pub(crate) fn four_against_one(plan: &Plan) -> String {
     let count = if plan.is_test { 2 } else { 4 };
     let one = groups::start(3, 1, None, &plan.dir);
@@ -23,9 +23,14 @@ pub(crate) fn four_against_one(plan: &Plan) -> String {
 
     let at_any_node =
         |nodes: &Nodes| measure(plan, nodes, &closed_loop("64", "0")).per_second("set");
-    let at_leaders = |nodes: &Nodes| put_at_leaders(plan, nodes, KEYS).per_second;
-    let loads: [Load<'_>; 2] =
-        [("spread over the nodes", &at_any_node), ("at the leader of each slot", &at_leaders)];
+    let at_leaders = |nodes: &Nodes| put_at_leaders(plan, nodes, KEYS, 1).per_second;
+    let pipelined = |nodes: &Nodes| put_at_leaders(plan, nodes, KEYS, DEPTH).per_second;
+    let with_pipelines = format!("the same with {DEPTH} puts at a time");
+    let loads: [Load<'_>; 3] = [
+        ("spread over the nodes", &at_any_node),
+        ("at the leader of each slot", &at_leaders),
+        (&with_pipelines, &pipelined),
+    ];
 
     let mut table = format!(
         "| 64 clients | puts a second, one group | {count} groups | ratio |\n|---|---|---|---|\n"

@@ -6,11 +6,15 @@ use super::scale::{REPLICAS, Scale};
 use crate::document::{grouped, median};
 use crate::harness::groups::{self, holdings};
 use crate::harness::nodes::Nodes;
-use crate::harness::writers::{Turn, VALUE_BYTES, fill, put_at_leaders};
+use crate::harness::writers::{DEPTH, Turn, VALUE_BYTES, fill, put_at_leaders};
 use crate::plan::Plan;
 
-/// A node's data, snapshots and directory in megabytes, and its processor time for a put in microseconds.
-type Costs = [f64; 4];
+/// A node's data, snapshots and directory in megabytes, and its processor time for a put in microseconds:
+/// without pipelines, and with them.
+type Costs = [f64; 5];
+
+/// The turns of one cluster without pipelines, and with them.
+type Turns = [Vec<Turn>; 2];
 
 /// Returns a row for each node. A share is of the mean of the three nodes.
 pub(crate) fn six_against_three(plan: &Plan) -> String {
@@ -22,19 +26,21 @@ pub(crate) fn six_against_three(plan: &Plan) -> String {
         fill(nodes, scale.keys, &[b'v'; VALUE_BYTES]);
     }
 
-    let mut turns = [Vec::new(), Vec::new()];
+    let mut turns = [Turns::default(), Turns::default()];
     for _ in 0..plan.rounds {
         for (nodes, turns) in clusters.iter().zip(&mut turns) {
-            turns.push(put_at_leaders(plan, nodes, scale.keys));
+            for (turns, depth) in turns.iter_mut().zip([1, DEPTH]) {
+                turns.push(put_at_leaders(plan, nodes, scale.keys, depth));
+            }
         }
     }
     let costs = [0, 1].map(|nth| costs_of(&clusters[nth], &turns[nth]));
-    let baseline = [0, 1, 2, 3].map(|nth| mean(costs[0].iter().map(|node| node[nth])));
+    let baseline = [0, 1, 2, 3, 4].map(|nth| mean(costs[0].iter().map(|node| node[nth])));
 
     let mut table =
         "| nodes | node | replicas | leads | data, MB | share | snapshots, MB | share | \
-                     directory, MB | share | processor µs a put | share |\n\
-                     |---|---|---|---|---|---|---|---|---|---|---|---|\n"
+                     directory, MB | share | processor µs a put | share | with pipelines | share |\n\
+                     |---|---|---|---|---|---|---|---|---|---|---|---|---|---|\n"
             .to_owned();
     for (nodes, costs) in clusters.iter().zip(&costs) {
         for (node, (held, node_costs)) in holdings(nodes).iter().zip(costs).enumerate() {
@@ -48,31 +54,35 @@ pub(crate) fn six_against_three(plan: &Plan) -> String {
         }
     }
 
-    let [of_small, of_large] =
-        turns.map(|turns| grouped(median(turns.iter().map(|turn| turn.per_second).collect())));
+    let rate = |turns: Vec<Turn>| grouped(median(turns.iter().map(|it| it.per_second).collect()));
+    let [[of_small, small_piped], [of_large, large_piped]] = turns.map(|turns| turns.map(rate));
     _ = writeln!(
         table,
         "\nThree nodes with one group take {of_small} puts a second, and {} nodes with {} groups \
-         take {of_large}.",
+         take {of_large}. With {DEPTH} puts at a time they take {small_piped} and {large_piped}.",
         scale.nodes, scale.groups
     );
     table
 }
 
 /// The costs of each node. The processor time is a mean, because only some turns have a snapshot.
-fn costs_of(nodes: &Nodes, turns: &[Turn]) -> Vec<Costs> {
+fn costs_of(nodes: &Nodes, turns: &Turns) -> Vec<Costs> {
     #[expect(clippy::cast_precision_loss, reason = "the sizes are far below 2^52")]
     let megabytes = |bytes: u64| bytes as f64 / 1e6;
 
     nodes.wait_until_idle();
     let held = holdings(nodes);
     let of_node = |node: usize| {
-        let time = mean(turns.iter().map(|turn| turn.node_us[node] * turn.per_second));
+        let [plain, pipelined] = turns.each_ref().map(|turns| {
+            let time = mean(turns.iter().map(|turn| turn.node_us[node] * turn.per_second));
+            time / mean(turns.iter().map(|turn| turn.per_second))
+        });
         [
             megabytes(held[node].data_bytes),
             megabytes(nodes.snapshot_bytes(node)),
             megabytes(nodes.directory_bytes(node)),
-            time / mean(turns.iter().map(|turn| turn.per_second)),
+            plain,
+            pipelined,
         ]
     };
     (0..held.len()).map(of_node).collect()
