@@ -5,17 +5,21 @@
 
 FOLDER has BullMQ in its `node_modules`. By default it is target/applications, which `run` fills.
 
-Each group has a queue, and every node has workers, blocked clients and subscribers for every queue. The run fails for any
-error, for a broken connection, and for a job or a message that is lost or comes twice. It then keeps the nodes' logs.
+Each group has a queue, and every node has workers, blocked clients and subscribers for every queue. Beside them, 64 clients
+write at the first three nodes. The run fails for any error, for a broken connection, for a lost write, and for a job or a
+message that is lost or comes twice. It then keeps the nodes' logs.
 """
 
 import binascii
 import itertools
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from cluster import NODES, PATIENCE_SECONDS, Cluster
@@ -24,6 +28,8 @@ HERE = Path(__file__).resolve().parent
 GROUPS = 4
 NEW_NODES = (4, 5, 6)
 SLOTS = 16384
+WRITERS = 64
+KEYS_OF_WRITER = 10
 # What the clients of one node can go through, by whether the node had their queue's replica before a change and after it.
 FATES = {(True, False): "lost the replica", (False, True): "gained it", (False, False): "stayed without it"}
 
@@ -85,6 +91,34 @@ class Clients:
         print(f"{change.__name__} {node}: {took:.1f} s, the queues are on {places}; {self.tell('catch-up')}", flush=True)
 
 
+def write_until(is_over, address, writer):
+    """Counts up its own keys in turn, and checks each reply. Returns the seconds that each write took."""
+    host, port = address.rsplit(":", 1)
+    waits = []
+    with socket.create_connection((host, port), PATIENCE_SECONDS) as connection, connection.makefile("rb") as replies:
+        while not is_over.is_set():
+            count, key = divmod(len(waits), KEYS_OF_WRITER)
+            began = time.monotonic()
+            connection.sendall(f"INCR writer:{writer}:{key}\r\n".encode())
+            if (reply := replies.readline()) != f":{count + 1}\r\n".encode():
+                sys.exit(f"writer {writer} expected {count + 1}, and got {reply}")
+            waits.append(time.monotonic() - began)
+    return waits
+
+
+def resize_under_writers(cluster, clients):
+    is_over = threading.Event()
+    with ThreadPoolExecutor(WRITERS) as pool:
+        nodes = zip(range(WRITERS), itertools.cycle(NODES))
+        writers = [pool.submit(write_until, is_over, cluster.clients[node], writer) for writer, node in nodes]
+        try:
+            resize(cluster, clients)
+        finally:
+            is_over.set()
+    waits = [wait for writer in writers for wait in writer.result()]
+    print(f"{len(waits)} writes, none lost; the longest waited {max(waits) * 1000:.0f} ms")
+
+
 def resize(cluster, clients):
     for node in NODES:
         clients.connect(node)
@@ -115,7 +149,7 @@ def main():
         place_groups(cluster)
         clients = Clients(cluster, script)
         try:
-            resize(cluster, clients)
+            resize_under_writers(cluster, clients)
         finally:
             clients.process.kill()
     shutil.rmtree(folder)

@@ -63,15 +63,22 @@ fn sound_voters(group: &Value) -> Option<BTreeSet<u64>> {
     voters.map(|voter| voter["node"].as_u64().filter(|_| voter["state"] == "sound")).collect()
 }
 
-/// Waits until no replica is wanted on the node `gone`, unless no node is to spare. The cluster must
-/// not count that node among its members.
+/// Waits until no further group has a replica on the node `gone`, unless no node is to spare. The
+/// cluster must not count that node among its members.
 pub(crate) fn await_replacement(cluster: &Cluster, gone: usize) -> Result<(), String> {
     eventually(|| {
         let (_, overview) = state_at(any_operator(cluster))?;
         let has_spare = overview.replicas.is_some_and(|it| usize::from(it) <= cluster.ids().len());
-        let is_wanted = overview.nodes_of.values().flatten().any(|node| node.0 == gone as u64);
-        require(!has_spare || !is_wanted, || {
-            format!("STUCK: the replicas of node {gone} are not made anew: {overview:?}")
+        let health = any_operator(cluster).health();
+        let groups = health["groups"].as_array().ok_or("`oarlock health` gets no answer")?;
+        let mut further = groups.iter().filter(|group| has_spare && group["id"] != FIRST.0);
+        further.try_for_each(|group| {
+            let is_whole = sound_voters(group).is_some_and(|it| !it.contains(&(gone as u64)));
+            require(is_whole, || {
+                format!(
+                    "STUCK: the replicas of node {gone} are not made anew: {group} {overview:?}"
+                )
+            })
         })
     })
 }
