@@ -137,7 +137,8 @@ impl Guide for Arc<Whereabouts> {
             Some(error) => return error,
             None => {
                 let Sighting { leader, replicas, .. } = self.state.lock().sighting.clone();
-                if asked.is_some() && asked == leader.map(|(_, leader)| leader) {
+                // The last attempt may have gone to a follower, after the leader was too slow.
+                if asked.is_some() && leader.is_some() {
                     return ExecuteError::Busy;
                 }
                 let nodes: Vec<_> = replicas.iter().map(|it| format!("n{it}")).collect();
