@@ -15,7 +15,7 @@ impl Obstacle {
     pub(super) fn cause(self) -> &'static str {
         match self {
             Self::Changing => "the members are being changed",
-            Self::NoMajority => "no majority of the nodes answers",
+            Self::NoMajority => "no majority of the nodes answers with its data",
         }
     }
 

@@ -124,6 +124,13 @@ impl SurvivorArgs {
     /// Gives `first` the log of a further directory, if that is further.
     fn take_furthest_first_group(&self, first: &mut Salvage) -> anyhow::Result<()> {
         for dir in self.further(first.dir()) {
+            if let Some(node_dir) = node_dir_around(dir) {
+                bail!(
+                    "{} is the folder of one group; name its node's directory: --with {}",
+                    dir.display(),
+                    node_dir.display()
+                );
+            }
             let other = match Salvage::read(dir) {
                 // Its other groups may still be of use.
                 Err(why @ StorageError::Foreign { .. }) if !group_dirs(dir).is_empty() => {
@@ -160,6 +167,14 @@ impl SurvivorArgs {
     fn origin(&self, copy: &Salvage) -> String {
         if self.with.is_empty() { String::new() } else { format!(" from {}", copy.dir().display()) }
     }
+}
+
+/// The directory of the node to which `dir` belongs, if `dir` is the folder of a further group.
+fn node_dir_around(dir: &Path) -> Option<PathBuf> {
+    let dir = dir.canonicalize().ok()?;
+    let parent = dir.parent()?;
+    let is_of_node = matches!(DiskPersister::read_identity(parent), Ok(Some(_)));
+    (is_of_node && group_dirs(parent).values().any(|it| *it == dir)).then(|| parent.to_owned())
 }
 
 fn replay(group: GroupId, copy: &Salvage, scratch: &Arc<Scratch>) -> Result<Replayed, String> {

@@ -96,6 +96,8 @@ fn merge_survivors(nodes: &Nodes, survivor: usize, holders: [usize; 2]) {
 
     let error = run_err(&[&command[..], &["--with", &second]].concat());
     assert!(error.contains("no whole copy of group 3, with the slots 8192-16383."), "{error}");
+    let error = run_err(&[&command[..], &["--with", &format!("{second}/group-2")]].concat());
+    assert!(error.contains("is the folder of one group"), "{error}");
     let said = run_ok(&[&command[..], &["--with", &second, "--with", &third]].concat());
     assert!(said.contains("3 groups are one now") && !said.contains("given up"), "{said}");
 

@@ -121,9 +121,6 @@ impl Fault<'_> {
         let absent = self
             .nodes_where(|it| !matches!(it.state, State::Sound | State::Unknown | State::Copying));
 
-        let further =
-            if placement::is_placed(self.picture) { " --with OTHER_DIRECTORY…" } else { "" };
-
         let is_needed = self.affected.iter().any(|group| group.is_needed());
         let loss =
             format!("{subject} {has} lost the majority, for lack of {absent}: {keys} served.");
@@ -134,6 +131,15 @@ impl Fault<'_> {
                 "Start the nodes that are down. A group that is being added can also be withdrawn:",
             )
             .typing("oarlock group cancel"),
+            Kind::LostMajority if placement::is_placed(self.picture) => Finding::new(
+                kind,
+                loss,
+                "Bring those nodes back, with their directories and the folders of their groups. \
+                 Only if those are gone for good, stop all nodes and begin anew from the directories \
+                 that are left, which may lack answered writes. Add a backup for a group that none \
+                 of them has:",
+            )
+            .typing("oarlock log new-cluster DIRECTORY ID=HOST:PORT/HOST:PORT --with OTHER_DIRECTORY…"),
             Kind::LostMajority => Finding::new(
                 kind,
                 loss,
@@ -141,7 +147,7 @@ impl Fault<'_> {
                  good, stop all nodes and begin anew from the directory with the latest log, which \
                  may lack answered writes:",
             )
-            .typing(format!("oarlock log new-cluster DIRECTORY ID=HOST:PORT/HOST:PORT{further}")),
+            .typing("oarlock log new-cluster DIRECTORY ID=HOST:PORT/HOST:PORT"),
             Kind::WritesRefused => Finding::new(
                 kind,
                 format!("{subject} {has} no majority with room on disk: writes are refused."),
@@ -187,7 +193,8 @@ impl Fault<'_> {
                 let cure = &format!("Start it, or mend the network to it.{replicas}");
                 let dead = finding(format!("has not answered node {me} for {seconds} s"), cure);
                 let unlisted = listing::cure_of_unlisted(self.picture, self.all_groups, node);
-                if let Some(cure) = unlisted.filter(|_| self.has_leaders()) {
+                let displaced = listing::cure_of_displaced(self.picture, node, self.has_leaders());
+                if let Some(cure) = displaced.or(unlisted.filter(|_| self.has_leaders())) {
                     return Finding { cure, ..dead };
                 }
                 let verb = format!(

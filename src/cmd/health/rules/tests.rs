@@ -281,6 +281,17 @@ fn a_dead_node_that_no_node_lists_need_not_be_started() {
     assert!(cure_with([3, 3, 4].map(|it| listing(it, 3))).starts_with("Start it"));
 }
 
+#[test]
+fn a_dead_node_at_whose_address_a_new_one_answers_is_not_to_be_started() {
+    let mut picture = cluster(&[&[1, 2, 3, 4]]);
+    picture.nodes.insert(3, Contact::Silent(LONG));
+    for node in [1, 2, 4] {
+        member(&mut picture, node, 1).members[3].peer_addr = Some("m3:1".to_owned());
+    }
+    let cure = &assess(&picture).findings[0].cure;
+    assert!(cure.contains("with an empty directory, as node 4"), "{cure}");
+}
+
 /// Four nodes at level 2. Group 2 is wanted on the nodes 2 to 4, and has these `members`.
 fn placed(members: &[u64]) -> Picture {
     let mut picture = cluster(&[&[1, 2, 3, 4], members]);
@@ -331,7 +342,7 @@ fn the_findings_say_what_the_controller_does_about_lost_and_dead_replicas() {
     assert!(cure_with(&[4], LONG).contains("once it has been silent for 5m."));
     assert!(cure_with(&[4], 3 * LONG).contains("are being made anew"));
     assert!(cure_with(&[3, 4], LONG).contains("No other node is free"));
-    assert!(cure_with(&[2, 3, 4], LONG).starts_with("Start the nodes that are down"));
+    assert!(cure_with(&[2, 3, 4], LONG).starts_with("Bring those nodes back"));
 }
 
 #[test]
