@@ -229,7 +229,7 @@ fn the_rules_of_redis_cluster_apply_only_while_there_are_several_groups() {
     run_at(nodes, 1, "group add");
 
     assert_fails_at(nodes, 1, "group remove 1", "stays");
-    assert_fails_at(nodes, 1, "group move 5 9", "group 9 is not");
+    assert_fails_at(nodes, 1, "group move 5 9", "group 9 is not in the cluster");
 
     // There is database 0 only.
     assert_refused(in_database_3, "GET a", "database 0 only");

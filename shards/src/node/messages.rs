@@ -184,6 +184,8 @@ pub struct Overview {
     pub leaving: BTreeSet<PeerId>,
     /// Whether no replica is on its way, and no node is being drained.
     pub is_at_rest: bool,
+    /// Whether the change of slots that is under way has been withdrawn.
+    pub is_withdrawing: bool,
     /// A sentence for each thing that is under way, or is waited for.
     pub waits: Vec<String>,
     /// The number of the configuration that was withdrawn last, and the reason.

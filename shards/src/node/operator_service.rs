@@ -219,6 +219,7 @@ pub(super) fn overview(groups: &LocalGroups) -> Overview {
             zones: situation.nodes.members().into_iter().filter_map(zone_of).collect(),
             leaving: oversight.roster.leaving.clone(),
             is_at_rest: plan.is_at_rest(),
+            is_withdrawing: course.is_some(),
             waits,
             withdrawn: oversight.withdrawn.clone(),
         }

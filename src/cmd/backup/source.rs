@@ -146,7 +146,8 @@ impl<'a> Source<'a> {
     fn waits_of_change(&self, is_stuck: bool) -> String {
         match ask_overview(&*self.end, Instant::now() + STATUS_TIMEOUT) {
             Some(mut overview) if is_stuck || !overview.waits.is_empty() => {
-                overview.waits.push("`oarlock group cancel` withdraws the change".to_owned());
+                let way_out = "`oarlock group cancel` withdraws the change";
+                overview.waits.extend((!overview.is_withdrawing).then(|| way_out.to_owned()));
                 format!("; {}", overview.waits.join("; "))
             }
             _ => String::new(),

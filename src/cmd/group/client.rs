@@ -17,6 +17,8 @@ use crate::cmd::shared::process::output::remark;
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// While it waits for moves, the command gives up if the node has not answered for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
+/// It also gives up if a withdrawal has not advanced for this long, while a group has no leader.
+const OBSTRUCTION_MAX: Duration = Duration::from_secs(20);
 /// How often the command asks for the progress of the moves, and how often it prints it.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PRINT_INTERVAL: Duration = Duration::from_secs(1);
@@ -86,6 +88,14 @@ impl<'a> GroupsClient<'a> {
                     progress.iter().filter(|line| !printed.contains(line)).for_each(remark);
                     printed = progress;
                     printed_at = Instant::now();
+                }
+                if let Some(group) = state.obstacle_of_withdrawal()
+                    && printed_at.elapsed() >= OBSTRUCTION_MAX
+                {
+                    bail!(UnknownResult(format!(
+                        "the withdrawal goes on by itself once {group} has a leader; `oarlock health` \
+                         says which nodes to start"
+                    )));
                 }
             }
 

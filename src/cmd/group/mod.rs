@@ -138,6 +138,10 @@ fn make(
         remark(warning);
     }
     let before = client.wait_for(Goal::SlotsAtRest, Some(latest))?;
+    if let GroupChange::Remove(group) | GroupChange::Move(_, group) = change {
+        let exists = before.report.groups.iter().any(|it| it.group == group);
+        ensure!(exists, "{group} is not in the cluster; see `oarlock group list`");
+    }
     let begun = client.begin(&before, change)?;
     // The warning does not wait for the moves, because they continue if this command is interrupted.
     if warns && before.report.groups.len() == 1 && begun.report.groups.len() > 1 {

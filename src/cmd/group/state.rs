@@ -33,6 +33,13 @@ impl State {
         self.report.moving.is_none() && self.overview.as_ref().is_none_or(has_followed)
     }
 
+    /// The first group with slots that has no leader, while a change is being withdrawn.
+    pub(super) fn obstacle_of_withdrawal(&self) -> Option<GroupId> {
+        self.overview.as_ref().filter(|overview| overview.is_withdrawing)?;
+        let mut groups = self.report.groups.iter();
+        groups.find(|it| it.leader.is_none() && !it.slots.is_empty()).map(|it| it.group)
+    }
+
     /// How many replicas each group is to have; `None` if every node has one.
     pub(super) fn replicas(&self) -> Option<u8> {
         self.overview.as_ref()?.replicas
@@ -79,7 +86,8 @@ impl State {
             }
         };
 
-        let may_cancel = self.report.moving.is_some() && self.overview.is_some();
+        let may_cancel = self.report.moving.is_some()
+            && self.overview.as_ref().is_some_and(|it| !it.is_withdrawing);
         let hint = may_cancel.then(|| "`oarlock group cancel` withdraws the change".to_owned());
         for line in self.progress().into_iter().chain(self.shortage()).chain(hint) {
             text += &line;

@@ -22,7 +22,13 @@ pub(super) fn under_way(picture: &Picture) -> Vec<String> {
 pub(super) fn stuck_move(picture: &Picture) -> Option<Finding> {
     let seconds = picture.move_stalled_for.as_secs();
     let sentence = format!("Slots are due to move between groups, but none has for {seconds} s");
-    let finding = if let Some(steering) = &picture.steering {
+    let finding = if let Some(steering) =
+        picture.steering.as_ref().filter(|it| it.overview.is_withdrawing)
+    {
+        let cure = "It goes on by itself once its groups have leaders. To see how far it is:";
+        Finding::new(Kind::StuckMove, sentence + &waits(steering), cure)
+            .typing("oarlock group list")
+    } else if let Some(steering) = &picture.steering {
         let cure = "Slots with much data take long, and `oarlock group list` shows how far they \
                     are. To withdraw the change:";
         Finding::new(Kind::StuckMove, sentence + &waits(steering), cure)
@@ -92,8 +98,8 @@ pub(super) fn cure_of_lost_replica(has_leaders: bool) -> &'static str {
     if has_leaders {
         "Nothing needs to be done: the replica is being made anew from the others."
     } else {
-        "If the folder still exists, stop the node and put it back. Otherwise start the other \
-         replicas: once they have a leader, this one is made anew."
+        "If the folder still exists, stop the node, and put it in the place of the new, empty \
+         one. Otherwise the replica is made anew once other replicas have a leader."
     }
 }
 
@@ -114,7 +120,7 @@ pub(super) fn fate_of_replicas(picture: &Picture, groups: &[Group], node: u64) -
     let delay = first.leader.and_then(|leader| picture.report(leader)?.replace_after);
     let is_led = held.iter().all(|group| group.leader.is_some());
     match delay.filter(|_| is_led) {
-        None => " Its replicas cannot be made anew while a group has no leader.".to_owned(),
+        None => " Its replicas are made anew only in groups that have a leader.".to_owned(),
         Some(_) if hosts.count() < usize::from(replicas) => {
             " No other node is free to take over its replicas.".to_owned()
         }
