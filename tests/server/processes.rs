@@ -225,6 +225,11 @@ impl Nodes {
         }
     }
 
+    pub(crate) fn signal(&self, id: usize, signal: Signal) {
+        let child = self.children[id - 1].as_ref().expect("it runs");
+        kill_process(Pid::from_child(child), signal).expect("it is ours");
+    }
+
     /// Sends node `id` a SIGTERM, and waits for its end.
     pub(crate) fn terminate(&mut self, id: usize) {
         let mut child = self.children[id - 1].take().expect("it runs");

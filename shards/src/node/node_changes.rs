@@ -84,12 +84,12 @@ impl LocalGroups {
         let view = self.view.get();
         let mut has_leader = None;
         for (group, member) in self.members() {
-            let replicated = member.server.replicated();
+            let raft = member.server.replicated().raft();
             // A drained node's replicas are removed already, though they may not know.
             let is_drained = view.lineup(group).is_some_and(|it| it.has_dropped(member.id));
             let has_left = view.controller.has_left(group);
-            if replicated.raft().stopped().is_none() && !is_drained && !has_left {
-                *has_leader.get_or_insert(false) |= replicated.leader().1.is_some();
+            if raft.stopped().is_none() && !is_drained && !has_left {
+                *has_leader.get_or_insert(false) |= raft.hears_leader();
             }
         }
         has_leader

@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use redis::{Commands as _, Connection, FromRedisValue as _};
+use rustix::process::Signal;
 
 use crate::groups::{SetOnDrop, assert_fails_at, check_keys, filled_cluster, query, run_at};
-use crate::processes::{Nodes, oarlock, wait_for};
+use crate::processes::{Nodes, Start, oarlock, wait_for};
 
 /// The nodes among the first `count` that have a directory of `group`.
 fn holders(nodes: &Nodes, count: usize, group: u64) -> Vec<usize> {
@@ -201,4 +202,32 @@ fn a_removed_node_does_not_stay_for_a_group_that_has_left() {
     run_at(&nodes, 1, "group remove 3");
     run_at(&nodes, 1, &format!("member remove {holder}"));
     wait_for("the removed node exits", || nodes.ended(holder));
+}
+
+#[test]
+#[ignore = "needs half a minute"]
+fn a_removed_node_does_not_stay_for_a_leader_that_its_lost_replica_no_longer_hears() {
+    // At level 1 the replica is not made anew. It cannot campaign, and so never forgets its leader.
+    let args = ["--hold-level", "1"].map(str::to_owned).to_vec();
+    let mut nodes =
+        Nodes::start_in(tempfile::tempdir().unwrap(), Start { args, ..Start::default() });
+    run_at(&nodes, nodes.leader(), "group add");
+    nodes.kill(3);
+    fs::remove_dir_all(nodes.dir_of(3).join("group-2")).unwrap();
+    nodes.start_node(3);
+    wait_for("the news of the loss", || {
+        let log = fs::read_to_string(nodes.log_of(3)).unwrap();
+        log.contains("group 2] node 3 has lost").then_some(())
+    });
+
+    // These writes fill the leader's window, so the removal is not among the messages that wait.
+    nodes.signal(3, Signal::STOP);
+    let mut redis = nodes.redis(1);
+    wait_until_served(&mut redis);
+    (0..10).for_each(|_| redis.set("a", vec![7_u8; 1 << 20]).unwrap());
+    run_at(&nodes, 1, "member remove 3");
+    run_at(&nodes, 1, "group remove 2");
+    wait_for_holders(&nodes, 2, 2, &[]);
+    nodes.signal(3, Signal::CONT);
+    wait_for("the removed node exits", || nodes.ended(3));
 }
