@@ -273,7 +273,9 @@ fn a_group_whose_only_wanted_replica_is_lost_gets_another_from_a_dropped_one() {
     let mut world = World::new("---", 1, 3);
     world.voters = Some([1, 2, 3].map(PeerId).into());
     world.begin(GroupChange::Replicas(Some(1)));
-    [2, 3].into_iter().for_each(|node| world.steer(RosterStep::Drop(group, PeerId(node))));
+    for node in [2, 3] {
+        world.steer(RosterStep::Drop(group, PeerId(node)));
+    }
     world.lost.insert(PeerId(1));
     world.come_to_rest();
 
