@@ -1,10 +1,10 @@
-//! Formats figures, and writes tables into `docs/performance.md`.
+//! Formats figures, and writes tables into `docs/reference/performance.md`.
 
 use std::fs;
 use std::path::Path;
 
 /// The document's path from the root of the repository.
-const DOCUMENT: &str = "docs/performance.md";
+const DOCUMENT: &str = "docs/reference/performance.md";
 
 /// Replaces the text between the lines `<!-- part: begin -->` and `<!-- part: end -->` of the
 /// document. If the document has no such lines, it stays as it is.

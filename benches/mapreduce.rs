@@ -3,7 +3,7 @@
 //! `cargo bench --bench mapreduce -- [--write] [--test]`
 //!
 //! The programs take turns on generated input, and their outputs must be equal. `--write` puts the table in
-//! `docs/performance.md`; `--test` runs everything once, on a thousandth of the input.
+//! `docs/reference/performance.md`; `--test` runs everything once, on a thousandth of the input.
 
 mod document;
 

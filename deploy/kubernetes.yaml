@@ -1,4 +1,4 @@
-# Oarlock on Kubernetes: see docs/deployment.md. Create the nodes' secret first:
+# Oarlock on Kubernetes: see docs/operate/deployment.md. Create the nodes' secret first:
 #   kubectl create secret generic oarlock --from-literal=secret="$(openssl rand -hex 32)"
 
 # The name by which the nodes find each other. It must list a pod before that pod is ready.

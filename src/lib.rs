@@ -54,7 +54,7 @@ mod site;
 
 /// Compiles the page's example.
 #[cfg(doctest)]
-#[doc = include_str!("../docs/embedding.md")]
+#[doc = include_str!("../docs/library/embedding.md")]
 struct EmbeddingPage;
 
 pub use node::Node;

@@ -52,7 +52,8 @@ pub struct SiteOptions {
     /// that lacks it. With `None`, any process that reaches a member's address is trusted.
     pub secret: Option<Secret>,
     /// The length of a log segment in bytes; `None` means 16 MiB. The disk needs room for five
-    /// segments, three or four snapshots, and the log: see `docs/full-and-failing-disks.md`.
+    /// segments, three or four snapshots, and the log: see
+    /// `docs/operate/full-and-failing-disks.md`.
     pub segment_bytes: Option<u64>,
 }
 

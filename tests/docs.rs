@@ -41,7 +41,7 @@ fn repository() -> Vec<PathBuf> {
 fn pages(repository: &[PathBuf]) -> Vec<&Path> {
     let is_page = |path: &&Path| path.extension().is_some_and(|extension| extension == "md");
     let pages: Vec<_> = repository.iter().map(PathBuf::as_path).filter(is_page).collect();
-    assert!(pages.contains(&Path::new("docs/operations.md")), "the pages were not found");
+    assert!(pages.contains(&Path::new("docs/operate/operations.md")), "the pages were not found");
     pages
 }
 

@@ -4,8 +4,9 @@
 //!
 //! [`PARTS`] lists the parts; without a name all of them run, and `placement` stands for every
 //! `placement/…`. `stages` needs `--features stages`.
-//! `--write` puts each table into `docs/performance.md`. `--test` runs everything once, briefly.
-//! Data goes below `target/`, or into `OARLOCK_BENCH_DIR`. `OARLOCK` names another program to measure.
+//! `--write` puts each table into `docs/reference/performance.md`. `--test` runs everything once,
+//! briefly. Data goes below `target/`, or into `OARLOCK_BENCH_DIR`. `OARLOCK` names another program
+//! to measure.
 //!
 //! The load and the servers share the machine. A virtual machine may run at half its speed for a
 //! minute, so compared systems take turns of one second, and each figure is the median of 15 rounds.

@@ -2,8 +2,8 @@
 //!
 //! The trait [`Persister`] has two implementations, which pass the same test suite:
 //! [`DiskPersister`], a segmented write-ahead log with memory-mapped snapshots, and
-//! [`MemoryPersister`], for simulations. `docs/wal-format.md` and `docs/snapshot-format.md`
-//! describe the files.
+//! [`MemoryPersister`], for simulations. `docs/internals/wal-format.md` and
+//! `docs/internals/snapshot-format.md` describe the files.
 //!
 //! **Boundary:** indexes, terms and votes are only numbers here. This crate knows nothing of
 //! leaders or elections.

@@ -1,6 +1,6 @@
 """Sends numbered jobs through a queue library while nodes are killed or hang, and counts the jobs that never ran.
 
-Each library has a file in `queues`, with the configuration of docs/queues.md. As a producer, the file reads a number, enqueues
+Each library has a file in `queues`, with the configuration of docs/use/queues.md. As a producer, the file reads a number, enqueues
 that job, and prints `ok` or an error. A job appends its number to the file that `DONE_FILE` names.
 """
 

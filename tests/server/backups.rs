@@ -1,4 +1,4 @@
-//! A backup is made while clients write, and is restored, as `docs/backups.md` describes.
+//! A backup is made while clients write, and is restored, as `docs/operate/backups.md` describes.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! A new node replaces a broken one, by the commands of `docs/operations.md`. A node that must not
-//! come back is refused.
+//! A new node replaces a broken one, by the commands of `docs/operate/operations.md`. A node that
+//! must not come back is refused.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -148,7 +148,7 @@ fn a_node_that_has_moved_is_found_by_all_also_after_they_were_started_again() {
     wait_for("writes go on", || connection.set::<_, _, ()>("k", "2").ok());
 }
 
-/// Follows the procedure in `docs/operations.md`.
+/// Follows the procedure in `docs/operate/operations.md`.
 #[test]
 fn one_node_of_a_lost_cluster_begins_another_with_all_that_it_had() {
     let mut nodes = Nodes::start();
@@ -189,8 +189,8 @@ fn one_node_of_a_lost_cluster_begins_another_with_all_that_it_had() {
     assert_eq!(after, "1");
 }
 
-/// `docs/deployment.md` advises to start nodes this way, so that an unmounted disk does not lead to a new
-/// node with an old id.
+/// `docs/operate/deployment.md` advises to start nodes this way, so that an unmounted disk does not
+/// lead to a new node with an old id.
 #[test]
 fn founders_that_are_started_by_join_later_go_on_but_not_without_their_directories() {
     let mut nodes = Nodes::start();

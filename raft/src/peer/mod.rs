@@ -14,7 +14,7 @@
 //!
 //! Every wait also ends when the peer stops. The rules only set flags for what has changed, and the
 //! end of each step notifies the matching variables, so all wake-ups happen in one place. Nothing
-//! that can block runs under the lock; `docs/locking.md` has the details.
+//! that can block runs under the lock; `docs/internals/locking.md` has the details.
 #![expect(clippy::disallowed_methods, reason = "this is the module that locks and reads the clock")]
 
 pub(crate) mod applier;

@@ -1,8 +1,8 @@
 //! `/metrics`, in Prometheus's text format. Every number is read when Prometheus asks, from counters that
 //! the node keeps anyway. No label holds a key or a client's name, so the page needs no password.
 //!
-//! To add a metric, add a line here, or a gauge to a source of the monitor. `docs/monitoring.md` lists
-//! them all, and a test compares the two.
+//! To add a metric, add a line here, or a gauge to a source of the monitor.
+//! `docs/operate/monitoring.md` lists them all, and a test compares the two.
 
 use std::fmt;
 

@@ -1,6 +1,6 @@
 //! The layout of every file. Fields are little-endian and at fixed offsets, so that a directory
-//! depends on no serialisation library. This module does no I/O. `docs/wal-format.md` and
-//! `docs/snapshot-format.md` have the tables.
+//! depends on no serialisation library. This module does no I/O. `docs/internals/wal-format.md` and
+//! `docs/internals/snapshot-format.md` have the tables.
 
 mod batch;
 mod block;

@@ -21,7 +21,10 @@ const PREVIEW_BYTES: usize = 32;
 /// One record of a dump.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "record", rename_all = "snake_case")]
-#[expect(missing_docs, reason = "the fields are those of docs/wal-format.md, by the same names")]
+#[expect(
+    missing_docs,
+    reason = "the fields are those of docs/internals/wal-format.md, by the same names"
+)]
 pub enum Record {
     /// The owner of the directory.
     Identity { cluster_id: u64, node_id: u64 },

@@ -136,7 +136,7 @@ fn number(bytes: &[u8], at: usize, len: usize) -> u64 {
     bytes[at..at + len].iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-/// The tables of `docs/wal-format.md`, row by row where a value is known.
+/// The tables of `docs/internals/wal-format.md`, row by row where a value is known.
 #[test]
 fn the_documented_offsets_hold() {
     let read = |name: &str| fs::read(golden(1).join(name)).unwrap();

@@ -1,4 +1,4 @@
-//! `oarlock import` and `oarlock export`, as `docs/migrating.md` describes them.
+//! `oarlock import` and `oarlock export`, as `docs/use/migrating.md` describes them.
 //!
 //! The servers after which the RDB files in `files` are named have written them, by `files/make`.
 

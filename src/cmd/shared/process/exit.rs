@@ -1,4 +1,4 @@
-//! The program's exit codes, on which scripts rely. `docs/operations.md` has the same list.
+//! The program's exit codes, on which scripts rely. `docs/operate/operations.md` has the same list.
 //!
 //! 0 means success. clap exits with 2 for a wrong command line.
 

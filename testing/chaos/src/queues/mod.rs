@@ -1,4 +1,4 @@
-//! Job queues and a channel under the faults of a round, with the promises of docs/queues.md.
+//! Job queues and a channel under the faults of a round, with the promises of docs/use/queues.md.
 //!
 //! Producers push numbered jobs into four kinds of queue and publish numbered messages. Workers and
 //! subscribers wait for them at any node. No worker crashes, so each acknowledged job must arrive.
