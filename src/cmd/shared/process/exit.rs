@@ -1,4 +1,4 @@
-//! The program's exit codes, on which scripts rely. `docs/operate/operations.md` has the same list.
+//! The program's exit codes, on which scripts rely. `docs/reference/exit-codes.md` has the list.
 //!
 //! 0 means success. clap exits with 2 for a wrong command line.
 

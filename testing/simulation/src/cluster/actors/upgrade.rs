@@ -3,7 +3,7 @@
 //!
 //! An *old build* is this build, except that it offers level 1 or does not answer, never raises the
 //! level, and must get no entry or snapshot of a higher one. The operator keeps the rules of
-//! docs/operate/operations.md: no node goes back, and no old node joins, once the level is being
+//! docs/operate/upgrades.md: no node goes back, and no old node joins, once the level is being
 //! raised.
 
 use std::ops::Range;
