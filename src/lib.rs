@@ -48,16 +48,14 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod addresses;
-mod node;
-mod site;
-
 /// Compiles the page's example.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/library/embedding.md")]
 struct EmbeddingPage;
 
-pub use node::Node;
+pub use oarlock_node::{
+    Node, Site, SiteListener, SiteOptions, StartError, cluster_id_of, listen, listen_on_all,
+};
 pub use oarlock_raft::{
     Change, ChangeError, ChangeState, Cluster, Configuration, Entry, EntryId, Frozen,
     HandOverError, Index, Leadership, LeadershipTransferError, LeaseReads, OpenError, Options,
@@ -68,7 +66,6 @@ pub use oarlock_raft::{
 pub use oarlock_rpc::codec::{self, CodecError, Wire};
 pub use oarlock_rpc::tcp::Secret;
 pub use oarlock_storage::StorageError;
-pub use site::{Site, SiteListener, SiteOptions, StartError, cluster_id_of, listen, listen_on_all};
 
 pub use oarlock_kvserver::{Number, Numbered, Numbers, Once, Refused};
 

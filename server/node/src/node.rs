@@ -12,15 +12,15 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leading::LeaderService;
 use oarlock_kvserver::Numbers;
 use oarlock_raft::{PeerId, Replicated, ReplicatedOptions, StateMachine};
 use oarlock_rpc::Router;
 use oarlock_rpc::codec::Wire;
 use oarlock_rpc::tcp::TcpServer;
+use stated_level::StatedLevel;
 
 use crate::site::{Site, SiteOptions, StartError};
-use leading::LeaderService;
-use stated_level::StatedLevel;
 
 /// One running node. Whether or not it is the leader, it takes commands ([`submit`](Self::submit))
 /// and reads ([`read`](Self::read)).
@@ -51,7 +51,7 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
     ///
     /// The output of `apply` is sent from the leader to the node that took the command, so it must
     /// be [`Wire`]. An output may have up to 64 MiB, regardless of [`Wire::MAX_BYTES`]; for a
-    /// longer one, callers at followers get [`SubmitError::Unknown`](crate::SubmitError::Unknown).
+    /// longer one, callers at followers get [`SubmitError::Unknown`](oarlock_raft::SubmitError::Unknown).
     /// To run a state machine whose output is not [`Wire`], open a [`Replicated`] on a [`Site`].
     ///
     /// # Panics
