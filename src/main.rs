@@ -7,8 +7,7 @@ mod cmd;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
-
-use cmd::shared::process::{exit, logging};
+use cmd::shared::process::{exit_code, logging};
 
 /// A small, strongly consistent key-value store that Redis clients can talk to.
 #[derive(Parser)]
@@ -81,5 +80,5 @@ fn main() -> ExitCode {
 
 fn fail(error: &anyhow::Error) -> ExitCode {
     logging::print_with_timeout(format!("oarlock: {error:#}"));
-    ExitCode::from(exit::code_of(error))
+    ExitCode::from(exit_code::code_of(error))
 }

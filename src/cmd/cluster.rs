@@ -8,6 +8,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use crossbeam_channel::Receiver;
+use oarlock_cli::access::Connector;
+use oarlock_cli::output::remark;
+use oarlock_cli::size;
+use oarlock_cli::{output, signals, table};
 use oarlock_kvserver::NodeRole;
 use oarlock_raft::memory;
 use oarlock_rpc::Denial;
@@ -16,17 +20,15 @@ use oarlock_shards::node::REPLICAS_MAX;
 
 use super::group;
 use super::member::change::{self, tell_addresses};
-use super::shared::access::{ClusterAccess, Connector};
-use super::shared::cluster_file::ClusterFile;
-use super::shared::lost_directories;
-use super::shared::member::Member;
-use super::shared::node_messages;
-use super::shared::node_messages::ClusterStatus;
-use super::shared::node_process::NodeProcess;
-use super::shared::process::memory::NODE_BYTES_MIN;
-use super::shared::process::output::remark;
-use super::shared::process::{self, output, signals, table};
-use super::shared::{level, size};
+use crate::cmd::shared::cluster_access::ClusterAccess;
+use crate::cmd::shared::cluster_file::ClusterFile;
+use crate::cmd::shared::level;
+use crate::cmd::shared::lost_directories;
+use crate::cmd::shared::member::Member;
+use crate::cmd::shared::node_messages;
+use crate::cmd::shared::node_messages::ClusterStatus;
+use crate::cmd::shared::node_process::NodeProcess;
+use crate::cmd::shared::process::memory::NODE_BYTES_MIN;
 
 /// Run a cluster on this machine, with one process for each node. Run it again with the same
 /// directory to go on with the same data.
@@ -353,7 +355,7 @@ impl Cluster {
         let scheme = if access.has_certificate() { "https" } else { "http" };
         let console = console.map(|addr| format!("The console is at {scheme}://{addr}/\n"));
         let console = console.unwrap_or_default();
-        let oarlock = process::program();
+        let oarlock = output::program();
         let [for_redis, for_tools] = access.example_flags();
         format!(
             "{table}\n{lead}  redis-cli{for_redis} -p {client_port} set greeting hello\n  \

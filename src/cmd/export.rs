@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use oarlock::storage::inspect::Salvage;
+use oarlock_cli::output::{remark, say};
+use oarlock_cli::progress::{ProgressReporter, Stream, clock};
 use oarlock_keyspace::rdb_file::{self, Exported, RdbWriter};
 use oarlock_shards::node::{FIRST, Replayed, group_dir};
 
 use super::backup::{Attempt, NO_NODE, NodeArgs, groups};
-use super::shared::process::output::{remark, say};
-use super::shared::progress::{ProgressReporter, Stream, clock};
 
 /// Write the keys of a running cluster, or of a backup, to an RDB file for Redis 7.2 or later, or for
 /// Valkey.

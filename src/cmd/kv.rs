@@ -6,9 +6,9 @@ use std::io::Read as _;
 use std::os::unix::ffi::OsStrExt as _;
 
 use anyhow::Context as _;
+use oarlock_cli::output;
 
-use super::shared::process::output;
-use super::shared::servers::Servers;
+use crate::cmd::shared::servers::Servers;
 
 /// Print the value of a key. The exit code is 1 if there is no such key or it holds no string, and 4
 /// if no node answers.

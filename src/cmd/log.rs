@@ -8,6 +8,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{anyhow, bail};
 use oarlock::storage::inspect::{self, Record, Repaired, Salvage};
 use oarlock::storage::{DiskPersister, Identity, StorageError};
+use oarlock_cli::output::program;
+use oarlock_cli::output::{self, remark, say};
 use oarlock_kvserver::{Level, Op, Request};
 use oarlock_raft::{EntryKind, PeerId, adopt_history, first_of_new_cluster};
 use oarlock_rpc::codec;
@@ -18,9 +20,7 @@ use super::backup;
 use super::backup::disk_error::for_tool;
 use super::backup::groups::{MissingGroups, of_backup, scratch_beside};
 use super::backup::survivors::SurvivorArgs;
-use super::shared::member::Member;
-use super::shared::process::output::{self, remark, say};
-use super::shared::process::program;
+use crate::cmd::shared::member::Member;
 
 /// Inspect or repair the directory of a stopped node, or start a new cluster from it.
 #[derive(clap::Args)]

@@ -7,8 +7,7 @@ use anyhow::Context as _;
 use clap::Command;
 use clap_complete::Shell;
 use clap_mangen::Man;
-
-use super::shared::process::output;
+use oarlock_cli::output;
 
 /// Print the script by which a shell completes the commands and flags of this program.
 #[derive(clap::Args)]

@@ -4,8 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use oarlock::storage::inspect::inspect_snapshot;
-
-use super::shared::process::output::say;
+use oarlock_cli::output::say;
 
 /// Inspect a snapshot file.
 #[derive(clap::Args)]

@@ -7,14 +7,14 @@ mod levels;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use oarlock_cli::access::{ADDR_VARIABLE, Access, AnyNode};
+use oarlock_cli::output::{json, say, write};
+use oarlock_cli::table::aligned;
 use oarlock_rpc::tcp::TcpEnd;
 
 use self::groups::Groups;
 use self::levels::Levels;
-use super::shared::access::{ADDR_VARIABLE, Access, AnyNode};
-use super::shared::node_messages::{ClusterStatus, MemberReport, ask_status, no_answer};
-use super::shared::process::output::{json, say, write};
-use super::shared::process::table::aligned;
+use crate::cmd::shared::node_messages::{ClusterStatus, MemberReport, ask_status, no_answer};
 
 /// Show every node of a cluster: its role, its term, its position in the log, its version and its
 /// level. With several groups, show their replicas too.

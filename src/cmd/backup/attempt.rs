@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 
 use anyhow::Context as _;
+use oarlock_cli::signals;
 use oarlock_rpc::End;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::{Handle, Signals};
@@ -13,7 +14,6 @@ use signal_hook::iterator::{Handle, Signals};
 use super::disk_error::for_tool;
 use super::incomplete::Incomplete;
 use super::source::release;
-use crate::cmd::shared::process::signals;
 
 pub(crate) struct Attempt {
     pub(crate) incomplete: Incomplete,

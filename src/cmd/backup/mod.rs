@@ -31,11 +31,11 @@ use oarlock::storage::DiskPersister;
 
 use self::copy::Copied;
 use self::source::{Source, TIME_LIMIT};
-use super::shared::access::{ADDR_VARIABLE, Access, AnyNode};
-use super::shared::process::exit::UselessToRestart;
-use super::shared::process::output::say;
-use super::shared::process::program;
-use super::shared::progress::{ProgressReporter, Stream, clock};
+use oarlock_cli::access::{ADDR_VARIABLE, Access, AnyNode};
+use oarlock_cli::exit::UselessToRestart;
+use oarlock_cli::output::program;
+use oarlock_cli::output::say;
+use oarlock_cli::progress::{ProgressReporter, Stream, clock};
 
 /// Copy a running cluster's data into a new directory. The backup contains every write that was
 /// answered before it began. `oarlock log new-cluster` restores it.

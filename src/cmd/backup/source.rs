@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use oarlock::storage::inspect::Copy;
 use oarlock::storage::{Identity, SnapshotMeta};
+use oarlock_cli::access::Connector;
+use oarlock_cli::exit::NoAnswer;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::tcp::{self, TcpEnd};
 use oarlock_rpc::{End, Method};
@@ -23,12 +25,10 @@ use super::message::{
     BEGIN, Begin, BeginGroup, BeginReply, Contents, DonorCall, Piece, Pin, Position, SnapshotHead,
     encode,
 };
-use crate::cmd::shared::access::Connector;
 use crate::cmd::shared::node_messages;
 use crate::cmd::shared::node_messages::{
     Ask, AskGroup, CLUSTER, ClusterStatus, GROUP, ask_overview,
 };
-use crate::cmd::shared::process::exit::NoAnswer;
 
 /// The node id of a backup. No running node has it.
 pub(crate) const NO_NODE: u64 = 0;

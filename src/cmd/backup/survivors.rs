@@ -10,6 +10,7 @@ use std::sync::Arc;
 use anyhow::{bail, ensure};
 use oarlock::storage::inspect::{Salvage, Scratch};
 use oarlock::storage::{DiskPersister, StorageError};
+use oarlock_cli::output::remark;
 use oarlock_kvserver::Level;
 use oarlock_raft::{NewClusterError, PeerId, first_of_new_cluster};
 use oarlock_shards::node::{FIRST, Replayed, group_dirs};
@@ -17,7 +18,6 @@ use oarlock_shards::{GroupId, Slots};
 
 use super::groups::{describe_slots, failed, of_backup};
 use super::source::NO_NODE;
-use crate::cmd::shared::process::output::remark;
 
 // Where `new-cluster` finds the groups that its directory lacks.
 #[derive(clap::Args)]

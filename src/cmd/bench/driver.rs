@@ -8,6 +8,7 @@ use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use oarlock_cli::output::remark;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::event::{self, PollFd, PollFlags, Timespec};
 use rustix::fd::OwnedFd;
@@ -19,7 +20,6 @@ use super::options::Plan;
 use super::protocol::{Answer, Request};
 use super::results::Results;
 use super::workload::{Kind, Workload, key_name};
-use crate::cmd::shared::process::output::remark;
 
 /// The time-out of the first connections. They all come at once, so some need a second attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

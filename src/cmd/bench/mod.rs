@@ -27,7 +27,7 @@ use anyhow::{Context as _, ensure};
 
 pub(crate) use self::options::Args;
 use self::workload::Workload;
-use super::shared::process::{open_files, output};
+use oarlock_cli::{open_files, output};
 
 /// Runs the subcommand.
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {

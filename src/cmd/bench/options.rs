@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use oarlock_cli::access::{ADDR_VARIABLE, Access, Connector};
+use oarlock_cli::address::check_address;
 
 use super::protocol_kind::ProtocolKind;
-use crate::cmd::shared::access::{ADDR_VARIABLE, Access, Connector};
-use crate::cmd::shared::member::check_address;
 
 /// The most requests that one client may have in flight.
 const PIPELINE_MAX: u64 = 1024;

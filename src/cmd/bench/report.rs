@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 use std::time::UNIX_EPOCH;
 
 use hdrhistogram::Histogram;
+use oarlock_cli::table::aligned;
 
 use super::results::Results;
-use crate::cmd::shared::process::table::aligned;
 
 /// The percentiles of the tables.
 const PERCENTILES: [(&str, f64); 4] =

@@ -3,16 +3,16 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
+use oarlock_cli::access::Connector;
+use oarlock_cli::exit::{NoAnswer, UnknownResult};
+use oarlock_cli::output::remark;
 use oarlock_rpc::tcp::TcpEnd;
 use oarlock_rpc::{Denial, End as _, codec};
 use oarlock_shards::Error;
 use oarlock_shards::node::{GROUPS_CALL, GroupChange, GroupsCall, GroupsReply, Report};
 
 use super::state::{Goal, State};
-use crate::cmd::shared::access::Connector;
 use crate::cmd::shared::node_messages::{ask_overview, likely_cause};
-use crate::cmd::shared::process::exit::{NoAnswer, UnknownResult};
-use crate::cmd::shared::process::output::remark;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// While it waits for moves, the command gives up if the node has not answered for this long.

@@ -7,13 +7,13 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::ensure;
+use oarlock_cli::access::{ADDR_VARIABLE, Access, AnyNode, Connector};
+use oarlock_cli::output::{remark, write};
 use oarlock_shards::node::{GroupChange, REPLICAS_MAX};
 use oarlock_shards::{GroupId, SLOTS, Slots};
 
 use self::client::GroupsClient;
 use self::state::{Goal, State};
-use super::shared::access::{ADDR_VARIABLE, Access, AnyNode, Connector};
-use super::shared::process::output::{remark, write};
 
 /// What `group add` tells the operator of a cluster with one group.
 const SEVERAL_GROUPS_WARNING: &str = "\

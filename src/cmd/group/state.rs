@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use oarlock_cli::table::aligned;
 use oarlock_raft::PeerId;
 use oarlock_shards::GroupId;
 use oarlock_shards::node::{GroupReport, Overview, Report};
-
-use crate::cmd::shared::process::table::aligned;
 
 /// What a command waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -25,16 +25,16 @@ use std::fmt::Write as _;
 use std::time::Instant;
 
 use anyhow::{bail, ensure};
+use oarlock_cli::access::{ADDR_VARIABLE, Access, Connector};
+use oarlock_cli::address::check_address;
+use oarlock_cli::exit::{KEYS_NOT_SERVED, NO_NODE_TO_SPARE};
+use oarlock_cli::output::{json, say, write};
 use oarlock_rpc::tcp::TcpEnd;
 
 use self::assessment::Health;
 use self::calls::{HEALTH_TIMEOUT, ask_health};
 use self::finding::name_of;
-use super::shared::access::{ADDR_VARIABLE, Access, Connector};
-use super::shared::member::check_address;
-use super::shared::node_messages::{ask_status, no_answer};
-use super::shared::process::exit::{KEYS_NOT_SERVED, NO_NODE_TO_SPARE};
-use super::shared::process::output::{json, say, write};
+use crate::cmd::shared::node_messages::{ask_status, no_answer};
 
 /// Say what is wrong with a cluster and what to do, and whether one more node may be stopped.
 ///

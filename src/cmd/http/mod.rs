@@ -37,7 +37,7 @@ use self::queues::QueueFinder;
 use self::routes::{Routes, RunningNode};
 pub(crate) use self::startup::Startup;
 use super::health::monitor::Monitor;
-use super::shared::member::check_address;
+use oarlock_cli::address::check_address;
 
 // The flags of `oarlock serve` for its HTTP address.
 #[derive(clap::Args)]

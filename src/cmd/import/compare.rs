@@ -5,6 +5,7 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
+use oarlock_cli::progress::clock;
 use oarlock_keyspace::key::Kind;
 use oarlock_keyspace::rdb_file::{FileError, KeyRecord, Part, RdbReader, Record};
 
@@ -14,7 +15,6 @@ use super::pieces::{self, Element, Piece, commands_for};
 use super::report::{Report, name_of};
 use super::resp::{Command, Reply};
 use super::target::{Session, Target};
-use crate::cmd::shared::progress::clock;
 
 /// The cluster's Unix time follows the wall clocks of its nodes, which may differ by this much.
 const CLOCK_ERROR_MILLIS: u64 = 2000;

@@ -6,10 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
+use oarlock_cli::progress::{ProgressReporter, clock};
 use oarlock_keyspace::key::Kind;
 use oarlock_keyspace::rdb_file::{FileError, KeyRecord, RdbReader, Record};
-
-use crate::cmd::shared::progress::{ProgressReporter, clock};
 
 pub(super) type Reader = RdbReader<File>;
 

@@ -6,6 +6,7 @@
 //! killed, the first that takes effect aborts the others.
 
 use anyhow::bail;
+use oarlock_cli::progress::{ProgressReporter, clock};
 use oarlock_keyspace::key::Kind;
 use oarlock_keyspace::rdb_file::{FileError, KeyRecord, Part, StreamHead};
 use oarlock_keyspace::{DUMP_OVERHEAD_BYTES, VALUE_BYTES_MAX};
@@ -15,7 +16,6 @@ use super::pieces::{self, Element, Piece, commands_for};
 use super::report::name_of;
 use super::resp::{Command, Reply};
 use super::target::{Session, passing_error};
-use crate::cmd::shared::progress::{ProgressReporter, clock};
 
 /// The limit of a command, less some room for its frame.
 const ELEMENT_BYTES_MAX: usize = (8 << 20) - 1024;

@@ -28,6 +28,9 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail, ensure};
+use oarlock_cli::exit::{Failure, LEFT_OUT};
+use oarlock_cli::output::{remark, say};
+use oarlock_cli::progress::{ProgressReporter, Stream, clock};
 
 use self::files::Files;
 use self::report::{Counts, Report};
@@ -36,10 +39,7 @@ use self::room::Demand;
 use self::source::{Source, SourceArgs, WriteCounts};
 use self::state::{Bookmark, StateDir};
 use self::target::Target;
-use super::shared::process::exit::{Failure, LEFT_OUT};
-use super::shared::process::output::{remark, say};
-use super::shared::progress::{ProgressReporter, Stream, clock};
-use super::shared::servers::Servers;
+use crate::cmd::shared::servers::Servers;
 
 /// Copy the keys of an RDB file, or of a running Redis or Valkey, into the cluster, and compare them.
 /// After an interruption, the same command goes on.

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
+use oarlock_cli::output::say;
+use oarlock_cli::progress::ProgressReporter;
 use oarlock_keyspace::key::Kind;
 use oarlock_keyspace::rdb_file::{FileError, KeyRecord};
 use parking_lot::Mutex;
 
 use super::files::Reader;
-use crate::cmd::shared::process::output::say;
-use crate::cmd::shared::progress::ProgressReporter;
 
 /// A longer key is shown by its beginning.
 const KEY_BYTES_SHOWN: usize = 200;

@@ -3,9 +3,8 @@
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Read, Write as _};
 use std::time::Duration;
 
+use oarlock_cli::access::Connector;
 use oarlock_rpc::tcp::Stream;
-
-use crate::cmd::shared::access::Connector;
 
 /// How long each step of connecting may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -8,13 +8,13 @@ use std::io::{self, BufRead as _, BufWriter, Read as _, Write as _};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use oarlock_cli::access::Connector;
+use oarlock_cli::progress::{ProgressReporter, clock};
 use oarlock_keyspace::SLOTS;
 use oarlock_keyspace::rdb_file::RdbWriter;
 
 use super::files::unix_millis;
 use super::resp::{self, Command, Connection, Reply};
-use crate::cmd::shared::access::Connector;
-use crate::cmd::shared::progress::{ProgressReporter, clock};
 
 /// A server that prepares a snapshot sends a line break every second.
 const SILENCE_MAX: Duration = Duration::from_secs(60);

@@ -6,14 +6,14 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
+use oarlock_cli::access::Connector;
+use oarlock_cli::progress::ProgressReporter;
+use oarlock_cli::secret::read_password;
 use oarlock_rpc::tcp::{Credentials, TlsFiles};
 
 use super::server::Server;
 use super::state::StateDir;
 use super::url::Url;
-use crate::cmd::shared::access::Connector;
-use crate::cmd::shared::progress::ProgressReporter;
-use crate::cmd::shared::secret::read_password;
 
 const HEADING: &str = "A running source";
 const PASSWORD_VARIABLE: &str = "OARLOCK_SOURCE_PASSWORD";

@@ -4,14 +4,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
+use oarlock_cli::access::Connector;
+use oarlock_cli::exit::{NoAnswer, UnknownResult};
 use oarlock_rpc::tcp::TcpEnd;
 use oarlock_rpc::{End as _, codec};
 use oarlock_shards::node::{GROUPS_CALL, GroupsCall, GroupsReply, Report};
 
 use super::resp::{Command, Connection, Reply};
-use crate::cmd::shared::access::Connector;
 use crate::cmd::shared::node_messages::{self, ClusterStatus, MemberReport};
-use crate::cmd::shared::process::exit::{NoAnswer, UnknownResult};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 

@@ -1,8 +1,7 @@
 //! The address of a running source: `redis://user:password@host:port/database`, or `rediss://` for TLS.
 
 use anyhow::{Context as _, bail, ensure};
-
-use crate::cmd::shared::member::check_address;
+use oarlock_cli::address::check_address;
 
 const DEFAULT_PORT: u16 = 6379;
 

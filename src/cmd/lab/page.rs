@@ -5,12 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use oarlock_cli::progress::clock;
 
 use super::course::{self, CourseParts, CourseTest, Sample};
 use super::job::Persister;
 use super::output::Work;
 use super::tally::{CaseTally, PartTally, Tally};
-use crate::cmd::shared::progress::clock;
 
 /// The content of a cell without a figure.
 const NONE: &str = "–";

@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use crossbeam_channel::Receiver;
+use oarlock_cli::output;
+use oarlock_cli::progress::{ProgressReporter, Stream};
+use oarlock_cli::signals::stop_requests;
 
 use super::choose::{Test, choose};
 use super::job::{Case, Persister, RunSettings};
@@ -20,9 +23,6 @@ use super::student::files::current_crate;
 use super::summary::{failure_message, show_progress, summary};
 use super::tally::Tally;
 use super::{binary, course};
-use crate::cmd::shared::process::output;
-use crate::cmd::shared::process::signals::stop_requests;
-use crate::cmd::shared::progress::{ProgressReporter, Stream};
 
 /// The estimated duration of a test for which the course has no figure.
 const EXPECTED_SECONDS: f64 = 10.0;

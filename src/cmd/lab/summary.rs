@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use oarlock_cli::progress::{ProgressReporter, clock};
+use oarlock_cli::table::aligned;
+
 use super::job::{Case, Run, Verdict};
 use super::stats::Measurements;
 use super::tally::{CaseTally, Failure, PartTally, Tally};
-use crate::cmd::shared::process::table::aligned;
-use crate::cmd::shared::progress::{ProgressReporter, clock};
 
 const UNKNOWN: &str = "-";
 

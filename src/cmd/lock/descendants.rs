@@ -2,11 +2,10 @@
 
 use std::{fs, io, thread};
 
+use oarlock_cli::output;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::process::{self, Pid, Signal, WaitOptions};
-
-use crate::cmd::shared::process::output;
 
 /// The processes that the user has been told of, because they may not be signalled.
 static REPORTED: Mutex<Vec<Pid>> = Mutex::new(Vec::new());

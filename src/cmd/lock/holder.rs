@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use oarlock_cli::exit::{self, Failure};
 use oarlock_kvserver::{ClerkError, Lock};
 
 use super::args::Args;
 use super::clock::{Alarm, BootTime, Moment};
 use super::nodes::{ASK_INTERVAL, Nodes};
-use crate::cmd::shared::process::exit::{self, Failure};
 use crate::cmd::shared::process::logging;
 use crate::cmd::shared::servers::PATIENCE;
 

@@ -25,8 +25,8 @@ use signal_hook::consts::{SIGCHLD, SIGINT, SIGQUIT};
 use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 
-use super::shared::process::exit::{self, Failure};
 pub(crate) use args::Args;
+use oarlock_cli::exit::{self, Failure};
 
 /// The `si_code` of a signal that the terminal has sent to the whole process group.
 const SI_KERNEL: i32 = 0x80;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
+use oarlock_cli::access::Connector;
 use oarlock_kvserver::Clerk;
 use oarlock_rpc::tcp::{Identity, TcpEnd};
 use oarlock_rpc::{Completion, End, codec};
 
-use crate::cmd::shared::access::Connector;
 use crate::cmd::shared::node_messages::{Ask, CLUSTER, ClusterStatus, MemberReport};
 use crate::cmd::shared::servers::Servers;
 

@@ -10,6 +10,7 @@ use std::thread;
 
 use anyhow::Context as _;
 use crossbeam_channel::{Receiver, unbounded};
+use oarlock_cli::{exit, signals};
 use rustix::process::{Pid, Signal, WaitOptions, getpgid, getppid, setpgid, setsid, wait};
 use signal_hook::consts::{SIGALRM, SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
@@ -18,7 +19,6 @@ use super::args::{self, Args};
 use super::clock::{Alarm, BootTime};
 use super::descendants;
 use super::holder::{self, Event};
-use crate::cmd::shared::process::{exit, signals};
 
 /// Tells the watchdog of a Ctrl-C. It is not passed on: the terminal has sent it to the command
 /// too.

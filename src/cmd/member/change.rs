@@ -8,6 +8,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use oarlock_cli::access::{ADDR_VARIABLE, Access, AnyNode, Connector};
+use oarlock_cli::exit::{NoAnswer, UnknownResult};
+use oarlock_cli::output::{self, remark, say};
 use oarlock_kvserver::MemberRole;
 use oarlock_raft::{Change, ChangeError, ChangeState, PeerId, Stopped};
 use oarlock_rpc::tcp::{DialError, Identity, TcpEnd, try_connect};
@@ -19,14 +22,11 @@ use super::table::table;
 use super::watch::{DEFAULT_TIMEOUT, Watch};
 use crate::cmd::health::calls::ask_health;
 use crate::cmd::health::finding::{Finding, Kind};
-use crate::cmd::shared::access::{ADDR_VARIABLE, Access, AnyNode, Connector};
 use crate::cmd::shared::member::Member;
 use crate::cmd::shared::node_messages;
 use crate::cmd::shared::node_messages::{
     CHANGE, ChangeReply, ChangeRequest, ClusterStatus, ask_overview,
 };
-use crate::cmd::shared::process::exit::{NoAnswer, UnknownResult};
-use crate::cmd::shared::process::output::{self, remark, say};
 
 /// Show the members of a cluster, or change them.
 #[derive(clap::Args)]

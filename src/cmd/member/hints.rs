@@ -1,12 +1,12 @@
 //! Warnings for a node whose command line disagrees with the cluster's configuration. Each names
 //! the command that resolves the difference.
 
+use oarlock_cli::output::program;
 use oarlock_raft::{Configuration, PeerId};
 use oarlock_rpc::tcp::Address;
 
 use super::list::MemberList;
 use crate::cmd::shared::member::Member;
-use crate::cmd::shared::process::program;
 
 /// The warnings for node `me`, given its command line's `list` and its stored `configuration`.
 pub(crate) fn hints(me: u64, list: &MemberList, configuration: &Configuration) -> Vec<String> {

@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 
 use anyhow::{bail, ensure};
+use oarlock_cli::address::address_for_others;
 use oarlock_raft::PeerId;
 use oarlock_rpc::tcp::Address;
 
-use crate::cmd::shared::member::{Member, address_for_others};
+use crate::cmd::shared::member::Member;
 
 /// The members according to one node's command line.
 #[derive(Debug, PartialEq, Eq)]

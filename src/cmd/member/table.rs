@@ -1,10 +1,10 @@
 //! The table of `oarlock member list`.
 
+use oarlock_cli::table::aligned;
 use oarlock_raft::PeerId;
 use oarlock_shards::node::Overview;
 
 use crate::cmd::shared::node_messages::{ClusterStatus, MemberReport};
-use crate::cmd::shared::process::table::aligned;
 
 /// A row for each member. The zones are shown only if any node has one.
 pub(super) fn table(cluster: &ClusterStatus, overview: &Overview) -> String {

@@ -9,11 +9,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
+use oarlock_cli::output;
 use oarlock_mapreduce::engine::input::{self, InputFile, SkipReason, Skipped, Warning};
 use oarlock_mapreduce::timeline;
 use rustix::fs::Access;
-
-use crate::cmd::shared::process::output;
 
 /// A message about many files names this many of them.
 const NAMED_FILES_MAX: usize = 3;

@@ -17,8 +17,7 @@ mod worker;
 use std::io::Write as _;
 
 use clap::Subcommand;
-
-use super::shared::progress::Stream;
+use oarlock_cli::progress::Stream;
 
 /// Count words and fields of files, or run commands over them, on all processors and on other machines.
 #[derive(clap::Args)]

@@ -7,6 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use crossbeam_channel::{bounded, select};
+use oarlock_cli::address::check_address;
+use oarlock_cli::exit::NoAnswer;
+use oarlock_cli::secret::read_secret;
+use oarlock_cli::{open_files, output, signals};
 use oarlock_mapreduce::engine::input::{Encoding, UnknownEncoding};
 use oarlock_mapreduce::job::rules::End;
 use oarlock_mapreduce::job::{
@@ -15,10 +19,6 @@ use oarlock_mapreduce::job::{
 
 use super::job::OPEN_FILES;
 use super::temporary::TemporaryFolder;
-use crate::cmd::shared::member::check_address;
-use crate::cmd::shared::process::exit::NoAnswer;
-use crate::cmd::shared::process::{open_files, output, signals};
-use crate::cmd::shared::secret::read_secret;
 
 /// Help with a job that runs on another machine, until the job has ended.
 ///

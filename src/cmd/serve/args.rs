@@ -3,14 +3,16 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use oarlock_cli::address::{check_address, check_host};
+use oarlock_cli::size;
 use oarlock_shards::node::PlacementOptions;
 
 use super::{discovery, settings, tls};
 use crate::cmd::backup::schedule::ScheduleArgs;
 use crate::cmd::http::HttpArgs;
-use crate::cmd::shared::member::{Member, check_address, check_host};
+use crate::cmd::shared::level;
+use crate::cmd::shared::member::Member;
 use crate::cmd::shared::process::logging::LogArgs;
-use crate::cmd::shared::{level, size};
 
 /// Run one node of a cluster. The same command line starts it again.
 #[derive(clap::Args)]

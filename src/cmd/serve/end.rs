@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use crossbeam_channel::{Receiver, bounded, never, select, tick};
+use oarlock_cli::exit::UselessToRestart;
 use oarlock_kvserver::KvServer;
 use oarlock_raft::{LeadershipTransferError, Stopped};
 use oarlock_shards::node::ShardedNode;
@@ -12,7 +13,6 @@ use oarlock_storage::DiskPersister;
 
 use super::args::Args;
 use super::saved_users::SavedUsers;
-use crate::cmd::shared::process::exit::UselessToRestart;
 
 /// How long a stopping leader tries to transfer its leadership. A transfer that can succeed takes
 /// far less.

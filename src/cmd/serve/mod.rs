@@ -36,13 +36,14 @@ use super::backup::schedule::Schedule;
 use super::member::hints::hints;
 use super::member::list::MemberList;
 use super::member::reach::Prober;
-use super::shared::access::Connector;
-use super::shared::join;
-use super::shared::member::Member;
-use super::shared::node_service::NodeService;
-use super::shared::process::{logging, memory, open_files, signals};
-use super::shared::secret::{read_password, read_secret};
 use super::{backup, health};
+use crate::cmd::shared::join;
+use crate::cmd::shared::member::Member;
+use crate::cmd::shared::node_service::NodeService;
+use crate::cmd::shared::process::{logging, memory, open_files};
+use oarlock_cli::access::Connector;
+use oarlock_cli::secret::{read_password, read_secret};
+use oarlock_cli::signals;
 
 /// Warns if a script within its limits could end this node. The check takes the memory for a
 /// moment, so it runs before other threads need theirs.

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use oarlock::StartError;
+use oarlock_cli::access::Connector;
 use oarlock_kvserver::MemberRole;
 use oarlock_raft::Stopped;
 use oarlock_rpc::Denial;
 use oarlock_rpc::tcp::{DialError, Identity, TcpEnd, try_connect};
 use oarlock_storage::DiskPersister;
 
-use super::access::Connector;
 use super::node_messages;
 use super::node_messages::{ClusterStatus, MemberReport};
 

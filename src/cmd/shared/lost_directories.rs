@@ -3,9 +3,10 @@
 
 use std::path::Path;
 
+use oarlock_cli::output::program;
+use oarlock_cli::output::say;
+
 use super::cluster_file::{ClusterFile, holds_node, node_dir};
-use super::process::output::say;
-use super::process::program;
 
 /// The ids of the nodes that have lost their directories.
 fn find(dir: &Path, file: &ClusterFile) -> Vec<u64> {

@@ -3,9 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use oarlock_rpc::tcp::{Address, NotAnAddress, parse_lone_host};
-
-use super::process::output::remark;
+use oarlock_cli::address::address_for_others;
 
 /// One member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,28 +63,6 @@ impl FromStr for Member {
             client_addr: client_addr.map(address_for_others).transpose()?,
         })
     }
-}
-
-/// Parses and normalises a `host:port`.
-pub(crate) fn check_address(text: &str) -> Result<String, String> {
-    parse_address(text).map(|address| address.to_string())
-}
-
-fn parse_address(text: &str) -> Result<Address, String> {
-    Address::parse_or_expand(text, |warning| remark(format_args!("warning: {warning}")))
-        .map_err(|error| error.to_string())
-}
-
-/// Parses a host without a port.
-pub(crate) fn check_host(text: &str) -> Result<String, NotAnAddress> {
-    parse_lone_host(text)
-}
-
-/// Parses a `host:port` that other machines can connect to, so neither a wildcard host nor port 0.
-pub(crate) fn address_for_others(text: &str) -> Result<String, String> {
-    let address = parse_address(text)?;
-    address.check_for_others().map_err(|error| error.to_string())?;
-    Ok(address.to_string())
 }
 
 #[cfg(test)]

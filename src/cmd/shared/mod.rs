@@ -1,6 +1,6 @@
-//! Code that is not a subcommand itself: the parts that subcommands are built from.
+//! The parts that several subcommands of this package share.
 
-pub(crate) mod access;
+pub(crate) mod cluster_access;
 pub(crate) mod cluster_file;
 pub(crate) mod join;
 pub(crate) mod level;
@@ -9,8 +9,6 @@ pub(crate) mod member;
 pub(crate) mod node_messages;
 pub(crate) mod node_process;
 pub(crate) mod node_service;
+pub(crate) mod node_tls;
 pub(crate) mod process;
-pub(crate) mod progress;
-pub(crate) mod secret;
 pub(crate) mod servers;
-pub(crate) mod size;

@@ -6,6 +6,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::{Duration, Instant};
 
+use oarlock_cli::exit::NoAnswer;
 use oarlock_kvserver::{Level, LevelReport, MemberRole, NodeStatus};
 use oarlock_raft::{Change, ChangeError, ChangeState};
 use oarlock_rpc::codec::{self, Wire};
@@ -15,8 +16,6 @@ use oarlock_shards::GroupId;
 use oarlock_shards::node::{GROUPS_OVERVIEW, Overview};
 use oarlock_shards::rules::Wait;
 use serde::{Deserialize, Serialize};
-
-use super::process::exit::NoAnswer;
 
 /// Asks a node for its own status, and for that of every member that answers the node.
 pub(crate) const CLUSTER: Method = Method::urgent("Node.Cluster");

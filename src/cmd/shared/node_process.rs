@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use oarlock_storage::DiskPersister;
 
 use super::cluster_file::{ClusterFile, node_dir};
-use super::member::Member;
+use crate::cmd::shared::member::Member;
 
 /// How long a node may take to stop before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -96,7 +96,7 @@ impl NodeProcess {
         };
         format!(
             "{} {}",
-            super::process::program(),
+            oarlock_cli::output::program(),
             self.args.iter().map(quoted).collect::<Vec<_>>().join(" ")
         )
     }

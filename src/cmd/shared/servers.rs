@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use oarlock_cli::access::{ADDR_VARIABLE, Access, Connector};
+use oarlock_cli::address::check_address;
+use oarlock_cli::exit::{NoAnswer, UnknownResult};
 use oarlock_kvserver::{Clerk, ClerkError, OpError};
 use oarlock_rpc::End;
 use oarlock_rpc::tcp::TcpEnd;
-
-use super::access::{ADDR_VARIABLE, Access, Connector};
-use super::member::check_address;
-use super::process::exit::{NoAnswer, UnknownResult};
 
 /// How long a command keeps trying to reach the cluster.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);

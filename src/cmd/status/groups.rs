@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use oarlock_cli::output;
+use oarlock_cli::table::aligned;
 use oarlock_kvserver::MemberRole;
 use oarlock_raft::PeerId;
 use oarlock_rpc::tcp::TcpEnd;
@@ -14,8 +16,6 @@ use serde_json::{Value, json};
 use crate::cmd::shared::node_messages::{
     AskGroup, ClusterStatus, GROUP, MemberReport, ask_overview,
 };
-use crate::cmd::shared::process::output;
-use crate::cmd::shared::process::table::aligned;
 
 pub(super) struct Groups {
     overview: Overview,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use oarlock_cli::access::Connector;
 use oarlock_kvserver::{Level, LevelReport};
 use oarlock_raft::PeerId;
 use oarlock_rpc::tcp::{Identity, TcpEnd};
@@ -11,7 +12,6 @@ use oarlock_shards::GroupId;
 use oarlock_shards::node::FIRST;
 use serde_json::{Value, json};
 
-use crate::cmd::shared::access::Connector;
 use crate::cmd::shared::node_messages::{
     CLUSTER_LEVELS, ClusterLevels, ClusterStatus, MemberReport, NodeLevels,
 };

@@ -11,6 +11,9 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use oarlock_cli::output;
+use oarlock_cli::progress::{ProgressReporter, Stream, clock};
+use oarlock_cli::signals::stop_requests;
 
 use self::catalogue::{CATALOGUE, Planted};
 use super::binary;
@@ -22,9 +25,6 @@ use super::run::{command_line, expected};
 use super::schedule::Schedule;
 use super::summary::show_progress;
 use super::tally::Tally;
-use crate::cmd::shared::process::output;
-use crate::cmd::shared::process::signals::stop_requests;
-use crate::cmd::shared::progress::{ProgressReporter, Stream, clock};
 
 /// The suites fail with this text for a mistake that they do not know. Such a failure is no
 /// finding.

@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 
 pub(crate) use self::model::Report;
 pub(crate) use self::points::Points;
-use crate::cmd::shared::process::table::aligned;
+use oarlock_cli::table::aligned;
 
 /// The files that a report goes to.
 #[derive(clap::Args)]

@@ -1,9 +1,9 @@
 //! `oarlock lab answer`: writes the answer to a lab beside the student's own code.
 
 use anyhow::{Context as _, ensure};
+use oarlock_cli::output;
 
 use super::files;
-use crate::cmd::shared::process::output;
 
 /// Each module of the answers, and the parts that it solves.
 const MODULES: [(&str, &[&str]); 7] = [

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use oarlock_cli::output;
+use oarlock_cli::signals::stop_requests;
 
 use super::{files, workshop};
 use crate::cmd::lab::binary::{self, Built};
@@ -15,8 +17,6 @@ use crate::cmd::lab::pool::Ended;
 use crate::cmd::lab::report::{self, Points, Report, points_table};
 use crate::cmd::lab::run::{jobs_or_cores, run_cases};
 use crate::cmd::lab::seeds::Seeds;
-use crate::cmd::shared::process::output;
-use crate::cmd::shared::process::signals::stop_requests;
 
 /// The folder for logs, unless the user names another.
 const LOGS: &str = "lab-logs";

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::{Context as _, ensure};
+use oarlock_cli::output;
 
 use super::files;
-use crate::cmd::shared::process::output;
 
 /// Write a crate in which to do the labs.
 ///

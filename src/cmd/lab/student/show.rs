@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use oarlock_cli::output;
+use oarlock_cli::signals::stop_requests;
 
 use super::{files, workshop};
 use crate::cmd::lab::binary::{self, Built};
@@ -14,8 +16,6 @@ use crate::cmd::lab::job::{Case, RunSettings, Verdict};
 use crate::cmd::lab::pool::{Ended, run_all};
 use crate::cmd::lab::schedule::Schedule;
 use crate::cmd::lab::seeds::one_seed;
-use crate::cmd::shared::process::output;
-use crate::cmd::shared::process::signals::stop_requests;
 
 /// The tests that show an election, Figure 8 and a snapshot.
 const LECTURES: [&str; 3] = ["re_election_2a", "figure_8_staged_2c", "snapshot_over_conflict_2d"];

@@ -7,10 +7,10 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context as _;
+use oarlock_cli::output;
 
 use super::files;
 use crate::cmd::lab::binary::{self, Built};
-use crate::cmd::shared::process::output;
 
 /// Builds the sources that `fill` writes into the folder it is given, and copies the test binary into
 /// `scratch`. Builds that share `logs` take turns.

@@ -12,6 +12,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use oarlock_cli::output::remark;
+use oarlock_cli::progress::{ProgressReporter, Stream};
+use oarlock_cli::size;
 use oarlock_mapreduce::engine::count::{self, Counts, Keys, Options, Reading, Step};
 use oarlock_mapreduce::engine::input::{Encoding, InputFile, STANDARD_INPUT};
 use oarlock_mapreduce::engine::spelling::Difference;
@@ -21,9 +24,6 @@ use self::output::Output;
 use self::timeline::Timeline;
 use super::inputs::{self, ENCODING_HELP};
 use super::spelling::SpellingArgs;
-use crate::cmd::shared::process::output::remark;
-use crate::cmd::shared::progress::{ProgressReporter, Stream};
-use crate::cmd::shared::size;
 
 /// Count words, lines or fields, as `sort | uniq -c` does, and faster.
 ///

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::cmd::shared::member::check_address;
+use oarlock_cli::address::check_address;
 
 #[derive(Clone, clap::Args)]
 pub(in crate::cmd::mr) struct JobArgs {

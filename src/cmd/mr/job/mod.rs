@@ -28,12 +28,12 @@ use oarlock_mapreduce::job::{JobError, JobState, Output, RunningJob, detailed_ba
 use oarlock_mapreduce::timeline;
 
 use super::inputs;
-use crate::cmd::shared::process::{open_files, output, signals};
-use crate::cmd::shared::progress::{ProgressReporter, Stream};
-use crate::cmd::shared::secret::read_secret;
 pub(super) use args::JobArgs;
 pub(super) use identity::{Identity, Phase, StoppedJob, hash_splits};
 pub(super) use input::JobInput;
+use oarlock_cli::progress::{ProgressReporter, Stream};
+use oarlock_cli::secret::read_secret;
+use oarlock_cli::{open_files, output, signals};
 pub(super) use start::PlannedJob;
 use workspace::Workspace;
 

@@ -1,10 +1,9 @@
 //! Prints the progress and the counters of a job on standard error.
 
+use oarlock_cli::output;
+use oarlock_cli::progress::{ProgressReporter, clock};
 use oarlock_mapreduce::job::Counters;
 use oarlock_mapreduce::job::rules::{Job, Task};
-
-use crate::cmd::shared::process::output;
-use crate::cmd::shared::progress::{ProgressReporter, clock};
 
 pub(super) fn count_done(tasks: &[Task]) -> usize {
     tasks.iter().filter(|task| task.done().is_some()).count()

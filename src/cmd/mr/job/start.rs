@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use oarlock_cli::output;
 use oarlock_mapreduce::engine::input::Split;
 use oarlock_mapreduce::job::{JobLog, JobOptions, Program, Recipe, Reuse, RunningJob};
 use oarlock_rpc::tcp::Secret;
@@ -12,7 +13,6 @@ use super::args::JobArgs;
 use super::identity::{Identity, StoppedJob};
 use super::peers;
 use super::workspace::Workspace;
-use crate::cmd::shared::process::output;
 
 /// A job that is ready to start.
 pub(in crate::cmd::mr) struct PlannedJob {

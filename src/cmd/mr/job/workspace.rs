@@ -10,10 +10,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
+use oarlock_cli::output;
 
 use super::identity::{Identity, StoppedJob};
 use crate::cmd::mr::temporary::TemporaryFolder;
-use crate::cmd::shared::process::output;
 
 /// The file with the job's [`Identity`].
 const IDENTITY: &str = "job";

@@ -12,16 +12,16 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, ensure};
+use oarlock_cli::output;
 use oarlock_mapreduce::engine::input::{self, Split};
 use oarlock_mapreduce::job::{
     CommandProgram, Commands, Failure, FieldRange, KeyFormat, Recipe, Streaming, Variable,
     files_used_by, surroundings_of,
 };
+use split::SplitMode;
 
 use super::inputs;
 use super::job::{self, Identity, JobArgs, JobInput, Phase, PlannedJob, StoppedJob, hash_splits};
-use crate::cmd::shared::process::output;
-use split::SplitMode;
 
 /// All attached files together may have this many bytes, because they travel in one message.
 const ATTACHED_BYTES_MAX: usize = 48 << 20;

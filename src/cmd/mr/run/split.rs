@@ -11,11 +11,11 @@ use std::io::{BufRead as _, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
+use oarlock_cli::output;
 use oarlock_mapreduce::engine::input::{self, Compression, InputFile, Piece, Split};
 use oarlock_mapreduce::job::Commands;
 
 use crate::cmd::mr::job::JobInput;
-use crate::cmd::shared::process::output;
 
 /// With fewer small files than this, a process for each file costs too little to matter.
 const SHARING_FILES_MIN: usize = 200;

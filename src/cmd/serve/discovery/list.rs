@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use oarlock_cli::address::address_for_others;
 use oarlock_rpc::tcp::Address;
 
 use crate::cmd::serve::settings::text;
-use crate::cmd::shared::member::address_for_others;
 
 const PEER_PORT: u16 = 7101;
 /// A node's client port is so much lower than its peer port, unless `--client-addr` is given.

@@ -5,6 +5,8 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use oarlock_cli::output::program;
+
 use super::list::Flags;
 use super::notice::Notice;
 use super::record::Record;
@@ -12,7 +14,6 @@ use super::report::{Place, Report, peer_of};
 use super::rules::{Circumstances, Obstacle, Step, step_of_empty};
 use super::survey::{Desk, Survey};
 use crate::cmd::http::Startup;
-use crate::cmd::shared::process::program;
 
 /// The pause between two rounds at first, and once the node has waited for `EAGER_FOR`.
 const PAUSE_EAGER: Duration = Duration::from_millis(100);

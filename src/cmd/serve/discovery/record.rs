@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use oarlock::StartError;
+use oarlock_cli::exit::UselessToRestart;
 use oarlock_storage::{DISCOVERY_FILE, DiskPersister, SET_ASIDE_PREFIX};
 use serde::{Deserialize, Serialize};
 
 use super::report::{Place, Standing};
-use crate::cmd::shared::process::exit::UselessToRestart;
 
 /// How far the store in the directory has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

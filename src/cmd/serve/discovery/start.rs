@@ -11,6 +11,9 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, ensure};
 use crossbeam_channel::{Receiver, Sender, bounded, select};
 use oarlock::SiteListener;
+use oarlock_cli::address::address_for_others;
+use oarlock_cli::exit::UselessToRestart;
+use oarlock_cli::signals;
 use oarlock_kvserver::Level;
 use oarlock_raft::{Cluster, Configuration, PeerId};
 use oarlock_rpc::Service;
@@ -28,9 +31,7 @@ use super::steward::{Dismissal, Memory, Steward};
 use super::survey::{Desk, Survey};
 use crate::cmd::health::monitor::Monitor;
 use crate::cmd::http::Startup;
-use crate::cmd::shared::member::{Member, address_for_others};
-use crate::cmd::shared::process::exit::UselessToRestart;
-use crate::cmd::shared::process::signals;
+use crate::cmd::shared::member::Member;
 
 /// How often a node looks for its own address while the list lacks it.
 const LOOK_UP_PAUSE: Duration = Duration::from_millis(500);

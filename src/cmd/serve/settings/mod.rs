@@ -17,9 +17,8 @@ use std::path::{Path, PathBuf};
 use clap::builder::ValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
-
-use crate::cmd::shared::process::exit::{Failure, WRONG_USAGE};
-use crate::cmd::shared::process::output::remark;
+use oarlock_cli::exit::{Failure, WRONG_USAGE};
+use oarlock_cli::output::remark;
 
 const PREFIX: &str = "OARLOCK_";
 

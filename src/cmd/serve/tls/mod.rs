@@ -14,6 +14,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
+use oarlock_cli::address::check_address;
 use oarlock_kvserver::KvServer;
 use oarlock_kvserver::resp::{FrontEnd, RespOptions, RespTls};
 use oarlock_rpc::Router;
@@ -24,8 +25,7 @@ use self::host::Host;
 use self::renewal::{Renewal, Validity};
 use crate::cmd::health::certificate;
 use crate::cmd::health::monitor::Monitor;
-use crate::cmd::shared::access::NodeTls;
-use crate::cmd::shared::member::check_address;
+use crate::cmd::shared::node_tls::NodeTls;
 
 /// How often the files are read, and the other members are asked for their addresses.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,9 +1,8 @@
 //! Settles how much memory a node has, and derives from it what the node's clients may hold.
 //! [`oarlock_raft::memory`] has the shares of the log and the state.
 
+use oarlock_cli::exit::UselessToRestart;
 use oarlock_raft::memory::{self, Limit, Source};
-
-use super::exit::UselessToRestart;
 
 const MIB: u64 = 1 << 20;
 

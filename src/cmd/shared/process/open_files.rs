@@ -1,6 +1,6 @@
 //! Raises the limit of open files, and derives from it how many connections a node accepts.
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use oarlock_cli::open_files::raise;
 
 /// Files reserved for the node itself: segments, snapshots and peer connections.
 const RESERVED_FILES: u64 = 256;
@@ -33,29 +33,6 @@ pub(crate) fn make_room_for_node(clients: usize) -> ConnectionLimits {
         );
     }
     room
-}
-
-/// Raises the limit of open files as far as allowed, and warns if it is too low for `connections`.
-pub(crate) fn make_room_for(connections: usize) {
-    let current = raise();
-    let wanted = connections as u64 + RESERVED_FILES;
-    if current < wanted {
-        log::warn!("only {current} files may be open; allow {wanted} (ulimit -n)");
-    }
-}
-
-/// Raises the soft limit to the hard limit, and returns the limit now in force.
-fn raise() -> u64 {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    let current = match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => limit.maximum,
-        Err(error) => {
-            log::warn!("the limit of open files cannot be raised: {error}");
-            limit.current
-        }
-    };
-    current.unwrap_or(u64::MAX)
 }
 
 /// Divides a limit of `files` among the connections. RPC connections get at most an eighth.

@@ -23,7 +23,7 @@ use self::args::Format;
 pub(crate) use self::args::LogArgs;
 use self::line::Event;
 use self::repeats::Repeats;
-use super::output;
+use oarlock_cli::output;
 
 /// The capacity of the queue.
 const EVENTS_MAX: usize = 4096;

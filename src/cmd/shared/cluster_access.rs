@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
+use oarlock_cli::access::{Connector, USER_VARIABLE, credentials};
 
-use super::connector::Connector;
-use super::credentials::{USER_VARIABLE, credentials};
 use super::node_tls::NodeTls;
 
 #[derive(Clone, clap::Args)]

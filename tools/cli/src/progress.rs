@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rustix::termios::tcgetwinsize;
 
-use super::process::output;
+use crate::output;
 
 /// Moves the cursor to the start of its row, and erases the row.
 const ERASE_ROW: &str = "\r\x1b[K";
@@ -22,7 +22,7 @@ const FILE_STEP_LINES: u64 = 10;
 
 /// The stream that a reporter writes to.
 #[derive(Clone, Copy)]
-pub(crate) enum Stream {
+pub enum Stream {
     Stdout,
     Stderr,
 }
@@ -30,7 +30,7 @@ pub(crate) enum Stream {
 impl Stream {
     /// The escape sequence that erases a progress line, or nothing if the stream is no terminal.
     /// A logger puts this before each message.
-    pub(crate) fn erase_sequence(self) -> &'static str {
+    pub fn erase_sequence(self) -> &'static str {
         if self.is_terminal() { ERASE_ROW } else { "" }
     }
 
@@ -61,7 +61,7 @@ impl Stream {
 }
 
 /// Shows one subcommand's progress. Any thread may update it.
-pub(crate) struct ProgressReporter {
+pub struct ProgressReporter {
     stream: Stream,
     is_terminal: bool,
     began: Instant,
@@ -78,22 +78,22 @@ struct Shown {
 }
 
 impl ProgressReporter {
-    pub(crate) fn new(stream: Stream) -> Self {
+    pub fn new(stream: Stream) -> Self {
         let is_terminal = stream.is_terminal();
         Self { stream, is_terminal, began: Instant::now(), shown: Mutex::default() }
     }
 
-    pub(crate) fn is_terminal(&self) -> bool {
+    pub fn is_terminal(&self) -> bool {
         self.is_terminal
     }
 
-    pub(crate) fn elapsed(&self) -> Duration {
+    pub fn elapsed(&self) -> Duration {
         self.began.elapsed()
     }
 
     /// For work that advances continuously: shows the line if enough time has passed since the last
     /// one, so a short run shows nothing. A file does not get the same line twice in a row.
-    pub(crate) fn update(&self, line: impl FnOnce() -> String) {
+    pub fn update(&self, line: impl FnOnce() -> String) {
         // If another thread is updating, this update is not needed, and must not wait for a
         // terminal.
         let Some(mut shown) = self.shown.try_lock() else { return };
@@ -110,7 +110,7 @@ impl ProgressReporter {
 
     /// For work in `total` steps, of which `done` have ended: a terminal shows every step, and a
     /// file gets a line for each tenth of the steps.
-    pub(crate) fn update_step(&self, done: u32, total: u32, line: String) {
+    pub fn update_step(&self, done: u32, total: u32, line: String) {
         let mut shown = self.shown.lock();
         if self.is_terminal || is_step_line_due(done, total, shown.count) {
             self.show(&mut shown, line);
@@ -118,13 +118,13 @@ impl ProgressReporter {
     }
 
     /// Prints a message that stays. On a terminal it replaces the progress line.
-    pub(crate) fn print(&self, message: &str) {
+    pub fn print(&self, message: &str) {
         self.erase();
         self.stream.write(&format!("{message}\n"));
     }
 
     /// Removes the progress line from the terminal, so that other output can follow.
-    pub(crate) fn erase(&self) {
+    pub fn erase(&self) {
         if self.is_terminal && self.shown.lock().count > 0 {
             self.stream.write(ERASE_ROW);
         }
@@ -155,7 +155,7 @@ fn is_step_line_due(done: u32, total: u32, lines_shown: u64) -> bool {
 }
 
 /// Formats a duration as `7:05`, and from one hour on as `2:03:04`.
-pub(crate) fn clock(time: Duration) -> String {
+pub fn clock(time: Duration) -> String {
     let hours = time.as_secs() / 3600;
     let minutes = time.as_secs() / 60 % 60;
     let seconds = time.as_secs() % 60;

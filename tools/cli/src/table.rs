@@ -1,7 +1,7 @@
 //! Rows in aligned columns.
 
 /// Lays `rows` out under `head`, two spaces between the columns; ends with a newline.
-pub(crate) fn aligned<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
+pub fn aligned<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
     let head = head.map(str::to_owned);
     let all: Vec<&[String; N]> = std::iter::once(&head).chain(rows).collect();
     let widths: [usize; N] = std::array::from_fn(|column| {

@@ -1,59 +1,13 @@
-//! The program's exit codes, on which scripts rely. `docs/reference/exit-codes.md` has the list.
-//!
-//! 0 means success. clap exits with 2 for a wrong command line.
-
-use std::os::unix::process::ExitStatusExt as _;
-use std::process::ExitStatus;
+//! Chooses the program's exit code for an error.
 
 use oarlock::StartError;
+use oarlock_cli::exit::{
+    FAILED, Failure, NO_ANSWER, NoAnswer, UNKNOWN_RESULT, USELESS_TO_RESTART, UnknownResult,
+    UselessToRestart,
+};
 use oarlock_kvserver::UnknownLevel;
 use oarlock_raft::{OpenError, Stopped};
 use oarlock_storage::StorageError;
-
-/// Any other failure: a missing key, a refused change, a damaged directory, a failed check.
-const FAILED: u8 = 1;
-/// A setting in the environment or in a file is wrong.
-pub(crate) const WRONG_USAGE: u8 = 2;
-/// The node cannot run, and restarting it unchanged would fail again.
-const USELESS_TO_RESTART: u8 = 3;
-/// No node answered in time, or none led: nothing was done.
-const NO_ANSWER: u8 = 4;
-/// A write was sent and not answered: it may have been done, or may still be.
-const UNKNOWN_RESULT: u8 = 5;
-/// `lock`: the lock was lost while the command ran.
-pub(crate) const LOCK_LOST: u8 = 6;
-/// `lock`: the lock was not free in time.
-pub(crate) const LOCK_TAKEN: u8 = 7;
-/// `health`: all keys are served, but no node may be stopped, or not the given one.
-pub(crate) const NO_NODE_TO_SPARE: u8 = 8;
-/// `health`: some keys cannot be read, or cannot be written.
-pub(crate) const KEYS_NOT_SERVED: u8 = 9;
-/// `import`: all else is imported, but some keys or functions cannot be taken.
-pub(crate) const LEFT_OUT: u8 = 10;
-/// `lock`: the command cannot be executed. Shells use the same code.
-pub(crate) const NOT_EXECUTABLE: u8 = 126;
-/// `lock`: the command does not exist. Shells use the same code.
-pub(crate) const NOT_FOUND: u8 = 127;
-
-/// An error message with its exit code.
-#[derive(Debug, thiserror::Error)]
-#[error("{1}")]
-pub(crate) struct Failure(pub(crate) u8, pub(crate) String);
-
-/// Nothing was done, because no node answered.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct NoAnswer(pub(crate) String);
-
-/// A node cannot start with this directory, now or later.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct UselessToRestart(pub(crate) String);
-
-/// A write was sent, and may or may not have taken effect.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct UnknownResult(pub(crate) String);
 
 /// The exit code for `error`.
 pub(crate) fn code_of(error: &anyhow::Error) -> u8 {
@@ -68,16 +22,6 @@ pub(crate) fn code_of(error: &anyhow::Error) -> u8 {
     } else {
         FAILED
     }
-}
-
-/// The exit code that a shell would show for a child with this status.
-pub(crate) fn code_of_child(status: ExitStatus) -> u8 {
-    let code = status.code().and_then(|code| code.try_into().ok());
-    code.or(status.signal().map(code_of_signal)).unwrap_or(FAILED)
-}
-
-pub(crate) fn code_of_signal(signal: i32) -> u8 {
-    (128 + signal).try_into().unwrap_or(FAILED)
 }
 
 /// Whether the node was removed from its cluster, has met a level that it does not know, or has an

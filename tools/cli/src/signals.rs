@@ -7,7 +7,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 /// A channel that gets a message for each request to stop.
-pub(crate) fn stop_requests() -> io::Result<Receiver<()>> {
+pub fn stop_requests() -> io::Result<Receiver<()>> {
     let (sender, receiver) = bounded(8);
     let mut signals = Signals::new([SIGINT, SIGTERM])?;
     // Under `nohup` SIGHUP is ignored so that the program outlives its terminal. Leave it ignored.
@@ -24,7 +24,7 @@ pub(crate) fn stop_requests() -> io::Result<Receiver<()>> {
 }
 
 /// Whether this process ignores `signal`.
-pub(crate) fn ignores(signal: i32) -> bool {
+pub fn ignores(signal: i32) -> bool {
     is_ignored(&std::fs::read_to_string("/proc/self/status").unwrap_or_default(), signal)
 }
 

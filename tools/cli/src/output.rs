@@ -8,34 +8,39 @@ use serde::Serialize;
 use serde_json::Value;
 
 /// Prints a line on standard output. A closed pipe is no error.
-pub(crate) fn say(line: impl Display) -> io::Result<()> {
+pub fn say(line: impl Display) -> io::Result<()> {
     write(format!("{line}\n").as_bytes())
 }
 
 /// Writes `bytes` to standard output. A closed pipe is no error.
-pub(crate) fn write(bytes: &[u8]) -> io::Result<()> {
+pub fn write(bytes: &[u8]) -> io::Result<()> {
     write_to(&mut io::stdout().lock(), bytes)
 }
 
 /// Prints a note or a progress message on standard error, and ignores errors.
-pub(crate) fn remark(line: impl Display) {
+pub fn remark(line: impl Display) {
     // An error of standard error cannot be reported anywhere.
     let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
 }
 
 /// Like [`remark`], without a newline.
-pub(crate) fn remark_on_line(text: impl Display) {
+pub fn remark_on_line(text: impl Display) {
     let _ = io::stderr().write_all(text.to_string().as_bytes());
 }
 
 /// Converts `value` to JSON. Many JSON readers round numbers above 2^53, so a `cluster_id` is
 /// repeated as the string `cluster_id_text`.
-pub(crate) fn json(value: &impl Serialize) -> serde_json::Result<Value> {
+pub fn json(value: &impl Serialize) -> serde_json::Result<Value> {
     let mut json = serde_json::to_value(value)?;
     if let Some(number) = json.get("cluster_id").map(ToString::to_string) {
         json["cluster_id_text"] = number.into();
     }
     Ok(json)
+}
+
+/// This program's name as the user typed it, so that a suggested command can be pasted.
+pub fn program() -> String {
+    std::env::args().next().unwrap_or_else(|| "oarlock".to_owned())
 }
 
 fn write_to(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {

@@ -5,14 +5,14 @@ use std::path::Path;
 use anyhow::{Context as _, bail};
 use oarlock_rpc::tcp::Secret;
 
-pub(crate) fn read_secret(file: &Path) -> anyhow::Result<Secret> {
+pub fn read_secret(file: &Path) -> anyhow::Result<Secret> {
     let line = first_line_of(file, "secret")?;
     line.trim()
         .parse()
         .with_context(|| format!("{} has no secret in its first line", file.display()))
 }
 
-pub(crate) fn read_password(file: &Path) -> anyhow::Result<String> {
+pub fn read_password(file: &Path) -> anyhow::Result<String> {
     match first_line_of(file, "password")? {
         line if line.is_empty() => bail!("{} has no password in its first line", file.display()),
         password => Ok(password),
@@ -20,7 +20,7 @@ pub(crate) fn read_password(file: &Path) -> anyhow::Result<String> {
 }
 
 /// The file's first line. `what` names the file's content in the error.
-pub(crate) fn first_line_of(file: &Path, what: &str) -> anyhow::Result<String> {
+pub fn first_line_of(file: &Path, what: &str) -> anyhow::Result<String> {
     let text = std::fs::read_to_string(file)
         .with_context(|| format!("cannot read the {what} in {}", file.display()))?;
     let text = text.strip_prefix('\u{feff}').unwrap_or(&text);

@@ -6,16 +6,16 @@ use std::path::Path;
 
 use oarlock_rpc::tcp::Credentials;
 
-use crate::cmd::shared::secret::read_password;
+use crate::secret::read_password;
 
-pub(super) const USER_VARIABLE: &str = "OARLOCK_USER";
+pub const USER_VARIABLE: &str = "OARLOCK_USER";
 
 /// The password has no flag, because every user of a machine can read a command line.
 const PASSWORD_VARIABLE: &str = "OARLOCK_PASSWORD";
 
 /// The credentials of `user`. The password comes from `own_file`, or else from [`PASSWORD_VARIABLE`], or
 /// else from `node_file`, which may be meant for a node.
-pub(super) fn credentials(
+pub fn credentials(
     user: Option<&str>,
     own_file: Option<&Path>,
     node_file: Option<&Path>,

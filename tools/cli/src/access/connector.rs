@@ -10,39 +10,36 @@ use oarlock_rpc::tcp::{
     Credentials, EndOptions, Stream, TlsClient, TlsConnector, TlsError, TlsFiles,
 };
 
-use crate::cmd::shared::process::exit::NoAnswer;
+use crate::exit::NoAnswer;
 
 /// The longest reply to `AUTH` that is read, in bytes.
 const REPLY_BYTES_MAX: usize = 1024;
 
 /// Credentials and settings for TLS. The default has neither.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Connector {
+pub struct Connector {
     credentials: Option<Credentials>,
     tls: Option<Arc<TlsClient>>,
 }
 
 impl Connector {
     /// Reads the files for `tls`. Takes no password from the environment, so it suits a foreign server.
-    pub(crate) fn new(
-        credentials: Option<Credentials>,
-        tls: Option<TlsFiles>,
-    ) -> anyhow::Result<Self> {
+    pub fn new(credentials: Option<Credentials>, tls: Option<TlsFiles>) -> anyhow::Result<Self> {
         Ok(Self { credentials, tls: tls.map(TlsClient::load).transpose()?.map(Arc::new) })
     }
 
     /// The same connector without credentials.
-    pub(crate) fn anonymous(&self) -> Self {
+    pub fn anonymous(&self) -> Self {
         Self { credentials: None, tls: self.tls.clone() }
     }
 
     /// Whether it has neither credentials nor TLS.
-    pub(crate) fn is_plain(&self) -> bool {
+    pub fn is_plain(&self) -> bool {
         self.credentials.is_none() && self.tls.is_none()
     }
 
     /// The options for an end to the client address `addr`.
-    pub(crate) fn end_options(&self, addr: &str) -> EndOptions {
+    pub fn end_options(&self, addr: &str) -> EndOptions {
         let mut options = EndOptions::client(addr);
         options.credentials.clone_from(&self.credentials);
         options.tls = self.tls.clone().map(|tls| tls as _);
@@ -53,13 +50,13 @@ impl Connector {
     /// credentials. Each step may take `timeout`; the stream itself has no time-out.
     ///
     /// If the server does not answer, the error is a [`NoAnswer`].
-    pub(crate) fn redis_stream(&self, addr: &str, timeout: Duration) -> anyhow::Result<Stream> {
+    pub fn redis_stream(&self, addr: &str, timeout: Duration) -> anyhow::Result<Stream> {
         let socket = connect(addr, timeout).map_err(|error| explain(addr, &error))?;
         self.redis_stream_over(socket, addr, timeout)
     }
 
     /// Like [`redis_stream`](Self::redis_stream), over a `socket` that is connected to `addr`.
-    pub(crate) fn redis_stream_over(
+    pub fn redis_stream_over(
         &self,
         socket: TcpStream,
         addr: &str,

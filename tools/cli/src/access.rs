@@ -6,22 +6,18 @@
 mod any_node;
 mod connector;
 mod credentials;
-mod local_cluster;
-mod node_tls;
 
 use std::path::PathBuf;
 
 use clap::builder::FalseyValueParser;
 use oarlock_rpc::tcp::TlsFiles;
 
-pub(crate) use self::any_node::AnyNode;
-pub(crate) use self::connector::Connector;
-use self::credentials::{USER_VARIABLE, credentials};
-pub(crate) use self::local_cluster::ClusterAccess;
-pub(crate) use self::node_tls::NodeTls;
+pub use self::any_node::AnyNode;
+pub use self::connector::Connector;
+pub use self::credentials::{USER_VARIABLE, credentials};
 
 /// The variable for every tool's `--addr`: one address, or several with commas between them.
-pub(crate) const ADDR_VARIABLE: &str = "OARLOCK_ADDR";
+pub const ADDR_VARIABLE: &str = "OARLOCK_ADDR";
 
 const PASSWORD_FILE_VARIABLE: &str = "OARLOCK_PASSWORD_FILE";
 
@@ -29,7 +25,7 @@ const HEADING: &str = "Access";
 
 // The flags are global, so that they may stand before or after a tool's own subcommand.
 #[derive(Clone, Default, clap::Args)]
-pub(crate) struct Access {
+pub struct Access {
     /// The user to act as [default: default].
     #[arg(long, global = true, help_heading = HEADING, env = USER_VARIABLE, value_name = "NAME")]
     user: Option<String>,
@@ -53,7 +49,7 @@ pub(crate) struct Access {
 
 impl Access {
     /// Reads the files that the flags name. Call it once, since a file may be a pipe.
-    pub(crate) fn connector(&self) -> anyhow::Result<Connector> {
+    pub fn connector(&self) -> anyhow::Result<Connector> {
         let file = self.password_file.as_deref();
         let inherited = std::env::var_os(PASSWORD_FILE_VARIABLE);
         let own_file = file.filter(|file| inherited.as_deref() != Some(file.as_os_str()));
@@ -62,7 +58,7 @@ impl Access {
 
     /// Like [`connector`](Self::connector), for a tool that needs no user. It ignores the password, so
     /// that a wrong one cannot hide how the cluster is.
-    pub(crate) fn anonymous_connector(&self) -> anyhow::Result<Connector> {
+    pub fn anonymous_connector(&self) -> anyhow::Result<Connector> {
         Connector::new(None, self.tls_files())
     }
 

@@ -1,7 +1,7 @@
 //! Parses the value of `--memory`.
 
 /// Parses a size such as `256M`, `4G` or `512 MiB`. Units are powers of 1024, as in `sort -S`.
-pub(crate) fn parse(text: &str) -> Result<usize, String> {
+pub fn parse(text: &str) -> Result<usize, String> {
     let wrong = || "a whole number with its unit, such as `1500M` or `4G`".to_owned();
     let digits = text.find(|c: char| !c.is_ascii_digit()).ok_or_else(wrong)?;
     let (number, unit) = text.split_at(digits);

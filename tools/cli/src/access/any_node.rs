@@ -6,23 +6,23 @@ use std::str::FromStr;
 use oarlock_rpc::tcp::{DialError, try_connect};
 
 use super::connector::Connector;
-use crate::cmd::shared::member::check_address;
+use crate::address::check_address;
 
 /// One client address or more.
 #[derive(Clone)]
-pub(crate) struct AnyNode(Vec<String>);
+pub struct AnyNode(Vec<String>);
 
 impl AnyNode {
-    pub(crate) fn only(addr: &str) -> Self {
+    pub fn only(addr: &str) -> Self {
         Self(vec![addr.to_owned()])
     }
 
-    pub(crate) fn addrs(&self) -> impl Iterator<Item = &str> + Clone {
+    pub fn addrs(&self) -> impl Iterator<Item = &str> + Clone {
         self.0.iter().map(String::as_str)
     }
 
     /// The first address at which a node answers, even with a denial; or else the last.
-    pub(crate) fn choose(&self, connector: &Connector) -> &str {
+    pub fn choose(&self, connector: &Connector) -> &str {
         let answers = |addr: &&String| {
             let dialled = try_connect(&connector.anonymous().end_options(addr));
             matches!(dialled, Ok(()) | Err(DialError::Denied(_)))

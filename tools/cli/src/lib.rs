@@ -1,0 +1,32 @@
+//! What the subcommands of the program `oarlock` share. This crate is not for users: all its names are
+//! hidden, and any release may change them.
+//!
+//! | module | job |
+//! |---|---|
+//! | `output`, `table`, `progress` | printing |
+//! | `exit`, `signals`, `open_files` | the process |
+//! | `access`, `secret` | who a tool is, and how it connects |
+//! | `address`, `size` | the values of flags |
+
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+#[doc(hidden)]
+pub mod access;
+#[doc(hidden)]
+pub mod address;
+#[doc(hidden)]
+pub mod exit;
+#[doc(hidden)]
+pub mod open_files;
+#[doc(hidden)]
+pub mod output;
+#[doc(hidden)]
+pub mod progress;
+#[doc(hidden)]
+pub mod secret;
+#[doc(hidden)]
+pub mod signals;
+#[doc(hidden)]
+pub mod size;
+#[doc(hidden)]
+pub mod table;
