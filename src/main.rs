@@ -32,10 +32,13 @@ enum Command {
     Backup(cmd::backup::Args),
     Import(cmd::import::Args),
     Export(cmd::export::Args),
-    Bench(cmd::bench::Args),
-    Lab(cmd::lab::Args),
+    #[cfg(feature = "bench")]
+    Bench(oarlock_bench::Args),
+    #[cfg(feature = "lab")]
+    Lab(oarlock_lab_cli::Args),
     Log(cmd::log::Args),
-    Mr(cmd::mr::Args),
+    #[cfg(feature = "mr")]
+    Mr(oarlock_mapreduce_cli::Args),
     Snapshot(cmd::snapshot::Args),
     Completions(cmd::manual::CompletionsArgs),
     Man(cmd::manual::ManArgs),
@@ -67,10 +70,13 @@ fn main() -> ExitCode {
         Command::Backup(args) => cmd::backup::run(&args),
         Command::Import(args) => cmd::import::run(&args),
         Command::Export(args) => cmd::export::run(&args),
-        Command::Bench(args) => cmd::bench::run(&args),
-        Command::Lab(args) => cmd::lab::run(&args),
+        #[cfg(feature = "bench")]
+        Command::Bench(args) => oarlock_bench::run(&args),
+        #[cfg(feature = "lab")]
+        Command::Lab(args) => oarlock_lab_cli::run(&args),
         Command::Log(args) => cmd::log::run(&args),
-        Command::Mr(args) => cmd::mr::run(args),
+        #[cfg(feature = "mr")]
+        Command::Mr(args) => oarlock_mapreduce_cli::run(args),
         Command::Snapshot(args) => cmd::snapshot::run(&args),
         Command::Completions(args) => cmd::manual::completions(Cli::command(), &args),
         Command::Man(args) => cmd::manual::man(Cli::command(), &args),

@@ -1,7 +1,6 @@
 //! The subcommands, a file or a folder each. The parts that they share are in [`shared`].
 
 pub(crate) mod backup;
-pub(crate) mod bench;
 pub(crate) mod cluster;
 pub(crate) mod export;
 pub(crate) mod group;
@@ -9,12 +8,10 @@ pub(crate) mod health;
 pub(crate) mod http;
 pub(crate) mod import;
 pub(crate) mod kv;
-pub(crate) mod lab;
 pub(crate) mod lock;
 pub(crate) mod log;
 pub(crate) mod manual;
 pub(crate) mod member;
-pub(crate) mod mr;
 pub(crate) mod serve;
 pub(crate) mod shared;
 pub(crate) mod snapshot;

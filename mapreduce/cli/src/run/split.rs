@@ -15,7 +15,7 @@ use oarlock_cli::output;
 use oarlock_mapreduce::engine::input::{self, Compression, InputFile, Piece, Split};
 use oarlock_mapreduce::job::Commands;
 
-use crate::cmd::mr::job::JobInput;
+use crate::job::JobInput;
 
 /// With fewer small files than this, a process for each file costs too little to matter.
 const SHARING_FILES_MIN: usize = 200;

@@ -14,7 +14,7 @@ use std::path::{Component, Path, PathBuf};
 use oarlock_mapreduce::job::{Attached, Commands};
 use siphasher::sip::SipHasher13;
 
-use crate::cmd::mr::job::JobInput;
+use crate::job::JobInput;
 
 const VERSION: &str = "0.1.0";
 

@@ -10,12 +10,12 @@ use oarlock_cli::output;
 use oarlock_cli::signals::stop_requests;
 
 use super::{files, workshop};
-use crate::cmd::lab::binary::{self, Built};
-use crate::cmd::lab::choose::{Test, choose};
-use crate::cmd::lab::job::{Case, RunSettings, Verdict};
-use crate::cmd::lab::pool::{Ended, run_all};
-use crate::cmd::lab::schedule::Schedule;
-use crate::cmd::lab::seeds::one_seed;
+use crate::binary::{self, Built};
+use crate::choose::{Test, choose};
+use crate::job::{Case, RunSettings, Verdict};
+use crate::pool::{Ended, run_all};
+use crate::schedule::Schedule;
+use crate::seeds::one_seed;
 
 /// The tests that show an election, Figure 8 and a snapshot.
 const LECTURES: [&str; 3] = ["re_election_2a", "figure_8_staged_2c", "snapshot_over_conflict_2d"];

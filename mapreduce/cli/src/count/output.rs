@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 
-use crate::cmd::mr::inputs::{check_writable, folder_of};
+use crate::inputs::{check_writable, folder_of};
 
 /// The name of the result if the output is a folder. The lab's reduce tasks use such names, too.
 const NAME_IN_FOLDER: &str = "mr-out-0";

@@ -20,7 +20,7 @@ const SECONDS_MAX: f64 = 86_400.0;
 
 /// Measure a running cluster from its clients' side, and check every answer.
 #[derive(clap::Args)]
-pub(crate) struct Args {
+pub struct Args {
     /// The address of a node; give the flag once for each. Clients are spread over the nodes.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = check_address,
           env = ADDR_VARIABLE,

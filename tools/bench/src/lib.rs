@@ -7,6 +7,10 @@
 //! In a *closed loop*, each client sends its next request when the last is answered. In an *open
 //! loop*, requests are due at a fixed rate whether or not earlier ones are answered, and latency
 //! counts from the time at which a request was due.
+//!
+//! Only the program `oarlock` uses this crate, and any release may change its names.
+
+#![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod checker;
 mod connection;
@@ -25,12 +29,14 @@ mod zookeeper;
 
 use anyhow::{Context as _, ensure};
 
-pub(crate) use self::options::Args;
+#[doc(hidden)]
+pub use self::options::Args;
 use self::workload::Workload;
 use oarlock_cli::{open_files, output};
 
 /// Runs the subcommand.
-pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
+#[doc(hidden)]
+pub fn run(args: &Args) -> anyhow::Result<()> {
     let plan = options::plan(args)?;
     let workload = Workload::new(args)?;
     open_files::make_room_for(plan.clients);

@@ -10,13 +10,13 @@ use oarlock_cli::output;
 use oarlock_cli::signals::stop_requests;
 
 use super::{files, workshop};
-use crate::cmd::lab::binary::{self, Built};
-use crate::cmd::lab::choose::Test;
-use crate::cmd::lab::job::{Case, RunSettings};
-use crate::cmd::lab::pool::Ended;
-use crate::cmd::lab::report::{self, Points, Report, points_table};
-use crate::cmd::lab::run::{jobs_or_cores, run_cases};
-use crate::cmd::lab::seeds::Seeds;
+use crate::binary::{self, Built};
+use crate::choose::Test;
+use crate::job::{Case, RunSettings};
+use crate::pool::Ended;
+use crate::report::{self, Points, Report, points_table};
+use crate::run::{jobs_or_cores, run_cases};
+use crate::seeds::Seeds;
 
 /// The folder for logs, unless the user names another.
 const LOGS: &str = "lab-logs";

@@ -1,9 +1,13 @@
 //! `oarlock mr`: MapReduce jobs on this machine, and on others that help.
 //!
-//! - [`count`], [`run`], [`index`] and [`worker`] are the subcommands.
-//! - [`job`] is the course of a job of `run` or `index`, from its input to its output.
-//! - [`inputs`] lists and checks the files; [`temporary`] makes folders that never stay behind.
-//! - [`spelling`] has the options that `count` and `index` share.
+//! - `count`, `run`, `index` and `worker` are the subcommands.
+//! - `job` is the course of a job of `run` or `index`, from its input to its output.
+//! - `inputs` lists and checks the files; `temporary` makes folders that never stay behind.
+//! - `spelling` has the options that `count` and `index` share.
+//!
+//! Only the program `oarlock` uses this crate, and any release may change its names.
+
+#![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod count;
 mod index;
@@ -21,7 +25,8 @@ use oarlock_cli::progress::Stream;
 
 /// Count words and fields of files, or run commands over them, on all processors and on other machines.
 #[derive(clap::Args)]
-pub(crate) struct Args {
+#[doc(hidden)]
+pub struct Args {
     #[command(subcommand)]
     subcommand: MrCommand,
 }
@@ -34,7 +39,8 @@ enum MrCommand {
     Worker(worker::Args),
 }
 
-pub(crate) fn run(args: Args) -> anyhow::Result<()> {
+#[doc(hidden)]
+pub fn run(args: Args) -> anyhow::Result<()> {
     if !matches!(args.subcommand, MrCommand::Count(_)) {
         oarlock_mapreduce::job::make_room()?;
         start_logging();

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use oarlock::{Site, SiteListener, SiteOptions};
 use oarlock_mapreduce::job::{JobLog, JobState, RunningJob};
+use oarlock_node::{Site, SiteListener, SiteOptions};
 use oarlock_raft::{PeerId, Replicated, ReplicatedOptions};
 use oarlock_rpc::tcp::Secret;
 use oarlock_rpc::{Router, Service};

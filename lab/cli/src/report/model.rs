@@ -3,9 +3,9 @@
 use serde::Serialize;
 
 use super::points::Points;
-use crate::cmd::lab::choose::{Part, Test};
-use crate::cmd::lab::pool::Ended;
-use crate::cmd::lab::tally::Tally;
+use crate::choose::{Part, Test};
+use crate::pool::Ended;
+use crate::tally::Tally;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {

@@ -1,14 +1,18 @@
 //! `oarlock lab`: tools for people who take or teach the labs. It writes a student's crate, runs
 //! the suites many times, draws runs and grades submissions.
 //!
-//! - [`student`] has `lab new`, `answer`, `show` and `grade`.
-//! - [`mod@run`] is `lab run`, from the command line to the exit code.
-//! - [`binary`] builds the test binary and lists its tests, and [`choose`] selects among them.
-//! - [`schedule`] orders the runs, [`pool`] has the threads for them, [`job`] runs one test as a
-//!   process, and [`output`] parses that process's output.
-//! - [`tally`] adds the runs up. [`summary`] prints the result, and [`page`] writes it as Markdown
-//!   beside the figures in [`course`]. [`report`] gives points, and writes JSON and JUnit XML.
-//! - [`mistakes`] is `lab mistakes`, which plants known bugs in Raft. [`trace`] is `lab trace`.
+//! - `student` has `lab new`, `answer`, `show` and `grade`.
+//! - `run` is `lab run`, from the command line to the exit code.
+//! - `binary` builds the test binary and lists its tests, and `choose` selects among them.
+//! - `schedule` orders the runs, `pool` has the threads for them, `job` runs one test as a
+//!   process, and `output` parses that process's output.
+//! - `tally` adds the runs up. `summary` prints the result, and `page` writes it as Markdown
+//!   beside the figures in `course`. `report` gives points, and writes JSON and JUnit XML.
+//! - `mistakes` is `lab mistakes`, which plants known bugs in Raft. `trace` is `lab trace`.
+//!
+//! Only the program `oarlock` uses this crate, and any release may change its names.
+
+#![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod binary;
 mod choose;
@@ -32,7 +36,8 @@ use clap::Subcommand;
 
 /// Do the labs in a crate of your own: run the suites, draw a run, grade a submission.
 #[derive(clap::Args)]
-pub(crate) struct Args {
+#[doc(hidden)]
+pub struct Args {
     #[command(subcommand)]
     action: Action,
 }
@@ -48,7 +53,8 @@ enum Action {
     Trace(trace::Args),
 }
 
-pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
+#[doc(hidden)]
+pub fn run(args: &Args) -> anyhow::Result<()> {
     match &args.action {
         Action::New(args) => student::new::run(args),
         Action::Run(args) => run::run(args),

@@ -13,7 +13,7 @@ use anyhow::{Context as _, bail, ensure};
 use oarlock_cli::output;
 
 use super::identity::{Identity, StoppedJob};
-use crate::cmd::mr::temporary::TemporaryFolder;
+use crate::temporary::TemporaryFolder;
 
 /// The file with the job's [`Identity`].
 const IDENTITY: &str = "job";

@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use oarlock_cli::output;
 
 use super::files;
-use crate::cmd::lab::binary::{self, Built};
+use crate::binary::{self, Built};
 
 /// Builds the sources that `fill` writes into the folder it is given, and copies the test binary into
 /// `scratch`. Builds that share `logs` take turns.

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 
-use crate::cmd::lab::choose::{Part, Test};
+use crate::choose::{Part, Test};
 
 /// The most points that each graded part can earn.
 #[derive(Debug, Default, PartialEq)]

@@ -6,25 +6,23 @@ use std::{env, fs, io};
 
 /// Files and folders of the repository, each with its place in a student's crate.
 const PLACES: [(&str, &str); 5] = [
-    ("lab/skeleton", ""),
-    ("lab/answers/src", "answers"),
-    ("LICENSE-APACHE", "suites/LICENSE-APACHE"),
-    ("LICENSE-MIT", "suites/LICENSE-MIT"),
+    ("../../lab/skeleton", ""),
+    ("../../lab/answers/src", "answers"),
+    ("../../LICENSE-APACHE", "suites/LICENSE-APACHE"),
+    ("../../LICENSE-MIT", "suites/LICENSE-MIT"),
     // Cargo keeps the versions of the crates that it needs, and drops the other entries.
-    ("Cargo.lock", "Cargo.lock"),
+    ("../../Cargo.lock", "Cargo.lock"),
 ];
 
 /// The crates of the suites: the folder of each, and its name without `oarlock-`.
-const CRATES: [(&str, &str); 2] = [("lab", "lab"), ("testing/linearizability", "linearizability")];
+const CRATES: [(&str, &str); 2] =
+    [("../../lab", "lab"), ("../../testing/linearizability", "linearizability")];
 
 /// Each file's place in a student's crate, and its text.
 type Files = Vec<(String, String)>;
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
-    if env::var_os("CARGO_FEATURE_CLI").is_none() {
-        return Ok(());
-    }
 
     let mut files = Files::new();
     for (source, place) in PLACES {
@@ -69,7 +67,7 @@ fn read(file: &Path) -> io::Result<String> {
 
 /// A manifest for the crate in `folder` that needs no workspace.
 fn manifest(folder: &Path, name: &str) -> io::Result<String> {
-    let workspace = read(Path::new("Cargo.toml"))?;
+    let workspace = read(Path::new("../../Cargo.toml"))?;
     let own = read(&folder.join("Cargo.toml"))?;
 
     let resolve = |line: &str| {
