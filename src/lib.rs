@@ -75,5 +75,8 @@ pub use oarlock_kvserver as kvserver;
 pub use oarlock_raft as raft;
 /// Remote calls, the codec and the TCP network.
 pub use oarlock_rpc as rpc;
+/// A whole node of the store: what `oarlock serve` runs.
+#[cfg(feature = "server")]
+pub use oarlock_server as server;
 /// The write-ahead log and snapshots.
 pub use oarlock_storage as storage;

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, Parser, Subcommand};
 use cmd::shared::process::{exit_code, logging};
 
-/// A small, strongly consistent key-value store that Redis clients can talk to.
+/// Oarlock is a Raft library, a Redis-compatible store built on it, and the labs that test both.
 #[derive(Parser)]
 #[command(name = "oarlock", version)]
 struct Cli {
@@ -52,7 +52,7 @@ fn main() -> ExitCode {
     };
     let result = match Cli::parse_from(arguments).command {
         Command::Cluster(args) => cmd::cluster::run(&args),
-        Command::Serve(args) => cmd::serve::run(*args),
+        Command::Serve(args) => cmd::serve::run(&args),
         Command::Status(args) => cmd::status::run(&args),
         Command::Health(args) => match cmd::health::run(&args) {
             Ok(code) => return code.into(),

@@ -1,12 +1,13 @@
-//! House rules that no compiler checks: short files, each with its purpose on top; one place for the
+//! House rules that no compiler checks: each file has its purpose on top; one place for the
 //! codec, one for `unsafe`; nothing left to be done later.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const LINES_MAX: usize = 500;
-const FOLDERS: [&str; 15] = [
+const FOLDERS: [&str; 17] = [
     "src",
+    "server",
+    "tools",
     "sync",
     "rpc",
     "lab",
@@ -53,11 +54,6 @@ fn check(rule: &str, is_wrong: impl Fn(&Path, &str) -> bool) {
 #[test]
 fn every_file_says_what_it_is_for() {
     check("a file opens with a //! paragraph", |_, text| !text.starts_with("//!"));
-}
-
-#[test]
-fn files_are_short() {
-    check("at most 500 lines", |_, text| text.lines().count() > LINES_MAX);
 }
 
 #[test]

@@ -2,15 +2,16 @@
 
 use std::path::Path;
 
-use anyhow::Context as _;
+use crate::error::Error;
 
 /// The text of `file`, without a byte order mark, and with `\n` at the ends of its lines.
-pub(crate) fn read(file: &Path) -> anyhow::Result<String> {
-    let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+pub fn read(file: &Path) -> Result<String, Error> {
+    let bytes = std::fs::read(file)
+        .map_err(|reason| Error::io(format!("cannot read {}", file.display()), reason))?;
     Ok(decode(&bytes))
 }
 
-pub(super) fn decode(bytes: &[u8]) -> String {
+pub fn decode(bytes: &[u8]) -> String {
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
         String::from_utf16_lossy(&units)

@@ -16,6 +16,10 @@ use oarlock_kvserver::NodeRole;
 use oarlock_raft::memory;
 use oarlock_rpc::Denial;
 use oarlock_rpc::tcp::{Identity, TcpEnd};
+use oarlock_server::Member;
+use oarlock_server::NODE_BYTES_MIN;
+use oarlock_server::admin::messages;
+use oarlock_server::admin::messages::ClusterStatus;
 use oarlock_shards::node::REPLICAS_MAX;
 
 use super::group;
@@ -24,11 +28,8 @@ use crate::cmd::shared::cluster_access::ClusterAccess;
 use crate::cmd::shared::cluster_file::ClusterFile;
 use crate::cmd::shared::level;
 use crate::cmd::shared::lost_directories;
-use crate::cmd::shared::member::Member;
-use crate::cmd::shared::node_messages;
-use crate::cmd::shared::node_messages::ClusterStatus;
 use crate::cmd::shared::node_process::NodeProcess;
-use crate::cmd::shared::process::memory::NODE_BYTES_MIN;
+use crate::cmd::shared::process::logging::LogArgs;
 
 /// Run a cluster on this machine, with one process for each node. Run it again with the same
 /// directory to go on with the same data.
@@ -68,7 +69,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "SIZE", value_parser = size::parse)]
     memory: Option<usize>,
     #[command(flatten)]
-    log: process::logging::LogArgs,
+    log: LogArgs,
     #[command(flatten)]
     access: ClusterAccess,
 }
@@ -162,10 +163,9 @@ fn members(args: &Args, ids: &[u64]) -> anyhow::Result<Vec<Member>> {
         "{nodes} nodes from --client-port {client_port} and from --peer-port {peer_port} overlap"
     );
 
-    let member = |(&id, offset): (&u64, u64)| Member {
-        id,
-        peer_addr: format!("127.0.0.1:{}", peer_port + offset),
-        client_addr: Some(format!("127.0.0.1:{}", client_port + offset)),
+    let member = |(&id, offset): (&u64, u64)| {
+        let client_addr = format!("127.0.0.1:{}", client_port + offset);
+        Member::new(id, format!("127.0.0.1:{}", peer_port + offset), Some(client_addr))
     };
     Ok(ids.iter().zip(0..).map(member).collect())
 }
@@ -407,7 +407,7 @@ impl Cluster {
         let running = self.nodes.iter().filter(|node| node.is_running());
         let mut denials = Vec::new();
         for end in running.map(|node| &self.ends[&node.member.id]) {
-            match node_messages::ask_status(end, deadline).map(|answer| leader_of(&answer?)) {
+            match messages::ask_status(end, deadline).map(|answer| leader_of(&answer?)) {
                 Ok(Some(leader)) => return Ok(Some(leader)),
                 Ok(None) => {}
                 Err(denial) => denials.push(denial),

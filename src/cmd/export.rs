@@ -12,9 +12,10 @@ use oarlock::storage::inspect::Salvage;
 use oarlock_cli::output::{remark, say};
 use oarlock_cli::progress::{ProgressReporter, Stream, clock};
 use oarlock_keyspace::rdb_file::{self, Exported, RdbWriter};
+use oarlock_server::backup::NO_NODE;
 use oarlock_shards::node::{FIRST, Replayed, group_dir};
 
-use super::backup::{Attempt, NO_NODE, NodeArgs, groups};
+use super::backup::{Attempt, NodeArgs, groups};
 
 /// Write the keys of a running cluster, or of a backup, to an RDB file for Redis 7.2 or later, or for
 /// Valkey.

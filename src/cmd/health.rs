@@ -1,25 +1,4 @@
-//! The health of a cluster, and `oarlock health`, which prints it.
-//!
-//! | file | job |
-//! |---|---|
-//! | `monitor` | the thread that keeps a node's picture up to date |
-//! | `peers`, `calls` | ask the other nodes, and keep their answers |
-//! | `trends` | remembers for how long a fault has lasted |
-//! | `picture` | what a node knows of all members of all groups |
-//! | `rules` | the pure function from a picture to the health |
-//! | `assessment`, `finding` | the health: findings, verdict, readiness, nodes and groups |
-//! | `backups`, `certificate` | sources of findings that only the node itself can know |
-
-pub(crate) mod assessment;
-pub(crate) mod backups;
-pub(crate) mod calls;
-pub(crate) mod certificate;
-pub(crate) mod finding;
-pub(crate) mod monitor;
-mod peers;
-pub(crate) mod picture;
-mod rules;
-mod trends;
+//! `oarlock health`: prints the health that a node reports, and turns it into an exit code.
 
 use std::fmt::Write as _;
 use std::time::Instant;
@@ -30,11 +9,12 @@ use oarlock_cli::address::check_address;
 use oarlock_cli::exit::{KEYS_NOT_SERVED, NO_NODE_TO_SPARE};
 use oarlock_cli::output::{json, say, write};
 use oarlock_rpc::tcp::TcpEnd;
+use oarlock_server::admin::messages::ask_status;
+use oarlock_server::health::assessment::Health;
+use oarlock_server::health::calls::{HEALTH_TIMEOUT, ask_health};
+use oarlock_server::health::finding::name_of;
 
-use self::assessment::Health;
-use self::calls::{HEALTH_TIMEOUT, ask_health};
-use self::finding::name_of;
-use crate::cmd::shared::node_messages::{ask_status, no_answer};
+use crate::cmd::shared::no_answer::no_answer;
 
 /// Say what is wrong with a cluster and what to do, and whether one more node may be stopped.
 ///

@@ -13,14 +13,15 @@ use oarlock_cli::output::{self, remark, say};
 use oarlock_kvserver::{Level, Op, Request};
 use oarlock_raft::{EntryKind, PeerId, adopt_history, first_of_new_cluster};
 use oarlock_rpc::codec;
+use oarlock_server::Member;
+use oarlock_server::backup;
 use oarlock_shards::GroupId;
 use oarlock_shards::node::{FIRST, group_dirs};
 
-use super::backup;
-use super::backup::disk_error::for_tool;
+use super::backup::for_tool;
 use super::backup::groups::{MissingGroups, of_backup, scratch_beside};
 use super::backup::survivors::SurvivorArgs;
-use crate::cmd::shared::member::Member;
+use crate::cmd::shared::member::parse_member;
 
 /// Inspect or repair the directory of a stopped node, or start a new cluster from it.
 #[derive(clap::Args)]
@@ -64,7 +65,7 @@ enum Command {
         dir: PathBuf,
         /// The new cluster's first node: an id that no old node had, its --peer-addr, and its
         /// --client-addr.
-        #[arg(value_name = "ID=HOST:PORT/HOST:PORT")]
+        #[arg(value_name = "ID=HOST:PORT/HOST:PORT", value_parser = parse_member)]
         first: Member,
         #[command(flatten)]
         survivors: SurvivorArgs,

@@ -5,7 +5,6 @@ pub(crate) mod cluster;
 pub(crate) mod export;
 pub(crate) mod group;
 pub(crate) mod health;
-pub(crate) mod http;
 pub(crate) mod import;
 pub(crate) mod kv;
 pub(crate) mod lock;

@@ -11,10 +11,11 @@ use oarlock_cli::access::{ADDR_VARIABLE, Access, AnyNode};
 use oarlock_cli::output::{json, say, write};
 use oarlock_cli::table::aligned;
 use oarlock_rpc::tcp::TcpEnd;
+use oarlock_server::admin::messages::{ClusterStatus, MemberReport, ask_status};
 
 use self::groups::Groups;
 use self::levels::Levels;
-use crate::cmd::shared::node_messages::{ClusterStatus, MemberReport, ask_status, no_answer};
+use crate::cmd::shared::no_answer::no_answer;
 
 /// Show every node of a cluster: its role, its term, its position in the log, its version and its
 /// level. With several groups, show their replicas too.
@@ -165,7 +166,7 @@ node  role    term  commit  applied  last  disk  reachable  address         vers
 2     -       -     -       -        -     -     no         -               -        -
 ";
         let cluster = ClusterStatus { asked: 1, cluster_id: 7, members, retired: Vec::new() };
-        let none_told = crate::cmd::shared::node_messages::ClusterLevels::default();
+        let none_told = oarlock_server::admin::messages::ClusterLevels::default();
         assert_eq!(table(&cluster, &Levels::new(&cluster, none_told)), expected);
     }
 }

@@ -7,6 +7,7 @@
 //! - `addresses`: usual and wrong spellings, names with several addresses, nodes that move.
 //! - `crashes`: `kill -9` of one node or all, with a writer that counts acknowledged writes.
 //! - `deliveries`: workers that block at a node which is killed, or restarted in order.
+//! - `embedded`: whole nodes in the process of the test, through `oarlock::server`.
 //! - `expiry`: keys and locks that expire while leaders are killed and clocks are wrong.
 //! - `long_commands`: large and long commands of several clients, which share entries of the log.
 //! - `crowds`: thousands of clients at once.
@@ -42,6 +43,7 @@ mod crowds;
 mod deliveries;
 mod directories;
 mod discovery;
+mod embedded;
 mod expiry;
 mod full_disks;
 mod garbage;

@@ -11,25 +11,24 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
 use oarlock_kvserver::{KvServer, Level, LevelQuestion, LevelReport};
-use oarlock_raft::{CatchingUp, Change, ChangeState, Index, PeerId};
-use oarlock_rpc::codec::{self, Wire};
+use oarlock_raft::{CatchingUp, Change, Index, PeerId};
+use oarlock_rpc::Method;
+use oarlock_rpc::codec::Wire;
 use oarlock_rpc::tcp::TcpEnd;
-use oarlock_rpc::{End as _, Method};
 use serde::{Deserialize, Serialize};
 
 use super::reach::Prober;
 
 /// Takes a [`Change`], and replies with an [`AdmitReply`].
-pub(crate) const ADMIT: Method = Method::urgent("Node.Admit");
+pub const ADMIT: Method = Method::urgent("Node.Admit");
 
 /// How long a new node may take to answer. A follower that has forwarded the change waits longer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why the change's new nodes are refused, or `None` if no node is known to be behind.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct AdmitReply(pub(crate) Option<String>);
+pub struct AdmitReply(pub Option<String>);
 
 impl Wire for AdmitReply {}
 
@@ -101,22 +100,4 @@ impl Admission {
             .map(|obstacles| format!("the cluster is at level {required}, but {obstacles}"));
         Err(Refusal { waiting, why })
     }
-}
-
-/// Fails if `change` stays in `state` because a new node is of a lower level. Asks the node at `end`.
-pub(super) fn fail_if_refused(
-    end: &TcpEnd,
-    change: &Change,
-    state: &ChangeState,
-) -> anyhow::Result<()> {
-    let ChangeState::CatchingUp(nodes) = state else { return Ok(()) };
-    if nodes.iter().all(|node| node.match_index > 0) {
-        return Ok(());
-    }
-
-    let reply = end.call(ADMIT, codec::encode(change)?).wait();
-    if let Some(Ok(AdmitReply(Some(why)))) = reply.map(|bytes| codec::decode(&bytes)) {
-        bail!("{why}. The voters are as before; run this again afterwards");
-    }
-    Ok(())
 }

@@ -10,13 +10,11 @@ use oarlock_rpc::tcp::{Admission, Caller};
 use oarlock_rpc::{Denial, Method, ReplySlot, Service, UnknownMethod, codec};
 use oarlock_shards::node::{GROUPS_CALL, GROUPS_OVERVIEW, GroupsCall, GroupsReply};
 
-use crate::cmd::backup;
-use crate::cmd::health::calls::HEALTH;
-use crate::cmd::member::admission::ADMIT;
-use crate::cmd::member::reach::{REACH, ReachReply, Unreachable};
-use crate::cmd::shared::node_messages::{
-    CHANGE, CLUSTER, CLUSTER_LEVELS, ChangeReply, GROUP, LEVELS,
-};
+use crate::admin::admission::ADMIT;
+use crate::admin::messages::{CHANGE, CLUSTER, CLUSTER_LEVELS, ChangeReply, GROUP, LEVELS};
+use crate::admin::reach::{REACH, ReachReply, Unreachable};
+use crate::backup;
+use crate::health::calls::HEALTH;
 
 /// The calls that only tell how the cluster is. A node that joins makes them too, and has no user.
 const OPEN_CALLS: [Method; 7] =
@@ -34,7 +32,7 @@ const ADMIN_CALLS: [(Method, AdminRight); 8] = [
 ];
 
 /// Decides what `caller` gets of `all` calls.
-pub(super) fn admit(
+pub(crate) fn admit(
     caller: &Caller,
     front: &Arc<FrontEnd>,
     all: Arc<dyn Service>,

@@ -1,19 +1,22 @@
-//! `oarlock serve --join`: learns the cluster's id, and checks that this node may join.
+//! A node that joins a running cluster learns the cluster's id, and checks that it may join.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
-use oarlock::StartError;
-use oarlock_cli::access::Connector;
 use oarlock_kvserver::MemberRole;
+use oarlock_node::StartError;
 use oarlock_raft::Stopped;
 use oarlock_rpc::Denial;
-use oarlock_rpc::tcp::{DialError, Identity, TcpEnd, try_connect};
+use oarlock_rpc::tcp::{
+    Credentials, DialError, EndOptions, Identity, TcpEnd, TlsClient, try_connect,
+};
 use oarlock_storage::DiskPersister;
 
-use super::node_messages;
-use super::node_messages::{ClusterStatus, MemberReport};
+use super::messages;
+use super::messages::{ClusterStatus, MemberReport};
+use crate::config::Config;
+use crate::error::Error;
 
 /// The time-out for connecting, and for the handshake, in the optional check of an existing
 /// directory.
@@ -21,6 +24,50 @@ const LEFTOVER_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The node that is asked waits two seconds for its peers, so the joining node waits longer.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How a joining node connects to the client address of a member: with its own password and certificate.
+pub(crate) struct Caller {
+    credentials: Option<Credentials>,
+    tls: Option<Arc<TlsClient>>,
+    has_authorities: bool,
+}
+
+impl Caller {
+    /// A node whose client address takes only TLS expects the same of the others.
+    pub(crate) fn new(config: &Config) -> Result<Self, Error> {
+        let tls = config.tls.as_ref().filter(|tls| tls.addr.is_none());
+        let tls = tls.map(|tls| TlsClient::load(tls.files())).transpose();
+        let password = config.password.as_deref();
+        Ok(Self {
+            credentials: password.map(|it| Credentials::new(Credentials::DEFAULT_USER, it)),
+            tls: tls.map_err(|error| Error::Config(error.to_string()))?.map(Arc::new),
+            has_authorities: config.tls.as_ref().is_some_and(|tls| tls.authorities.is_some()),
+        })
+    }
+
+    fn anonymous_options(&self, addr: &str) -> EndOptions {
+        let mut options = EndOptions::client(addr);
+        options.tls = self.tls.clone().map(|tls| tls as _);
+        options
+    }
+
+    fn options(&self, addr: &str) -> EndOptions {
+        let mut options = self.anonymous_options(addr);
+        options.credentials.clone_from(&self.credentials);
+        options
+    }
+
+    /// Completes a `denial` that advises `--tls-ca`. Alone, that flag would shut out the clients that have
+    /// no certificate.
+    fn explain(&self, denial: String) -> Error {
+        if self.has_authorities || !denial.contains("--tls-ca") {
+            return Error::Join(denial);
+        }
+        Error::Join(format!(
+            "{denial}. Add --tls-auth-clients no too, unless clients have certificates"
+        ))
+    }
+}
 
 /// Returns the id of the cluster that node `id` joins, as reported by the member with client
 /// address `addr`. If the node already has a directory, this returns `given_id` (from
@@ -33,65 +80,74 @@ pub(crate) fn cluster_to_join(
     id: u64,
     addr: &str,
     given_id: Option<u64>,
-    connector: &Connector,
-) -> anyhow::Result<Option<u64>> {
+    caller: &Caller,
+) -> Result<Option<u64>, Error> {
     if let Some(found) = DiskPersister::read_identity(dir).map_err(StartError::from)? {
-        warn_of_leftover(dir, found.cluster_id, addr, connector);
+        warn_of_leftover(dir, found.cluster_id, addr, caller);
         return Ok(given_id);
     }
 
     // The other node's password may differ from this node's, so it is given only where it is needed.
-    let cluster = match ask_status(addr, &connector.anonymous()) {
-        Err(error) if error.is::<Denial>() => ask_status(addr, connector)?,
-        other => other?,
+    let answer = match ask_status(caller.anonymous_options(addr))? {
+        Err(_denial) => ask_status(caller.options(addr))?,
+        answer => answer,
     };
+    let cluster =
+        answer.map_err(|denial| caller.explain(denial.to_string()))?.ok_or_else(|| {
+            Error::Join(format!("no answer from {addr}; {}", messages::likely_cause(addr)))
+        })?;
 
     // A node that is itself waiting to join knows no members, so it cannot tell whether `id` is
     // new.
     let is_voter = |member: &MemberReport| member.role != MemberRole::Learner;
     let asked = cluster.members.iter().find(|member| member.id == cluster.asked);
-    ensure!(
-        asked.is_some_and(is_voter),
-        "node {} at {addr} is no voter of a cluster yet; join by one that is",
-        cluster.asked
-    );
+    if !asked.is_some_and(is_voter) {
+        return Err(Error::Join(format!(
+            "node {} at {addr} is no voter of a cluster yet; join by one that is",
+            cluster.asked
+        )));
+    }
 
     let member = cluster.members.iter().find(|member| member.id == id);
     if member.is_some_and(|member| member.role != MemberRole::Learner) {
-        bail!(
+        return Err(Error::Join(format!(
             "node {id} is a member of that cluster, and {} holds nothing of it. A node that has lost \
              its directory must not come back under its id: start a new one as node {}, and let \
              it take the place of this one with: oarlock member replace {id} {}=HOST:PORT",
             dir.display(),
             cluster.unused_id(),
-            cluster.unused_id(),
-        );
+            cluster.unused_id()
+        )));
     }
     if cluster.retired.contains(&id) {
         let unused = cluster.unused_id();
-        return Err(anyhow::Error::from(Stopped::removed())
-            .context(format!("node {id} cannot join: an id is never used again; use {unused}")));
+        return Err(Error::Unusable(format!(
+            "node {id} cannot join: an id is never used again; use {unused}: {}",
+            Stopped::removed()
+        )));
     }
     if given_id.is_some_and(|given_id| given_id != cluster.cluster_id) {
-        bail!("the nodes at {addr} are of cluster {}", cluster.cluster_id);
+        return Err(Error::Join(format!(
+            "the nodes at {addr} are of cluster {}",
+            cluster.cluster_id
+        )));
     }
     Ok(Some(cluster.cluster_id))
 }
 
-fn ask_status(addr: &str, connector: &Connector) -> anyhow::Result<ClusterStatus> {
-    let mut options = connector.end_options(addr);
+/// The inner result is the answer of the node that is asked.
+fn ask_status(mut options: EndOptions) -> Result<Result<Option<ClusterStatus>, Denial>, Error> {
     options.call_timeout = STATUS_TIMEOUT;
-    let end = TcpEnd::connect(options)?;
-    node_messages::ask_status(&end, Instant::now() + STATUS_TIMEOUT)?
-        .with_context(|| format!("no answer from {addr}; {}", node_messages::likely_cause(addr)))
+    let end = TcpEnd::connect(options).map_err(StartError::Thread)?;
+    Ok(messages::ask_status(&end, Instant::now() + STATUS_TIMEOUT))
 }
 
 /// Warns if the directory belongs to a different cluster than the node at `addr`. The node starts
 /// anyway: the directory may be right, and another cluster may have taken over the address. No
 /// answer is needed either, because all nodes may be starting at once.
-fn warn_of_leftover(dir: &Path, cluster_id: u64, addr: &str, connector: &Connector) {
+fn warn_of_leftover(dir: &Path, cluster_id: u64, addr: &str, caller: &Caller) {
     let cluster = Identity { cluster_id, node_id: 0 };
-    let mut options = connector.anonymous().end_options(addr).insist_on(cluster);
+    let mut options = caller.anonymous_options(addr).insist_on(cluster);
     options.connect_timeout = LEFTOVER_CHECK_TIMEOUT;
     options.handshake_timeout = LEFTOVER_CHECK_TIMEOUT;
     if let Err(DialError::Refused(why)) = try_connect(&options) {

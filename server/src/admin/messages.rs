@@ -6,7 +6,6 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::{Duration, Instant};
 
-use oarlock_cli::exit::NoAnswer;
 use oarlock_kvserver::{Level, LevelReport, MemberRole, NodeStatus};
 use oarlock_raft::{Change, ChangeError, ChangeState};
 use oarlock_rpc::codec::{self, Wire};
@@ -18,56 +17,56 @@ use oarlock_shards::rules::Wait;
 use serde::{Deserialize, Serialize};
 
 /// Asks a node for its own status, and for that of every member that answers the node.
-pub(crate) const CLUSTER: Method = Method::urgent("Node.Cluster");
+pub const CLUSTER: Method = Method::urgent("Node.Cluster");
 
 /// Like [`CLUSTER`], for the members of one group. The node need not be among them.
-pub(crate) const GROUP: Method = Method::urgent("Node.Group");
+pub const GROUP: Method = Method::urgent("Node.Group");
 
 /// Asks a node for the [`NodeStatus`] of its replica of a group, if it has one.
-pub(crate) const REPLICA: Method = Method::urgent("Node.Replica");
+pub const REPLICA: Method = Method::urgent("Node.Replica");
 
 /// Asks a node for its [`NodeLevels`].
-pub(crate) const LEVELS: Method = Method::urgent("Node.Levels");
+pub const LEVELS: Method = Method::urgent("Node.Levels");
 
 /// Asks a node for the [`ClusterLevels`].
-pub(crate) const CLUSTER_LEVELS: Method = Method::urgent("Node.ClusterLevels");
+pub const CLUSTER_LEVELS: Method = Method::urgent("Node.ClusterLevels");
 
 /// Advances a membership change by one step at the leader.
-pub(crate) const CHANGE: Method = Method::urgent("Node.Change");
+pub const CHANGE: Method = Method::urgent("Node.Change");
 
 /// The copy of one replica counts as stalled after this long.
-pub(crate) const COPY_TIME_MAX: Duration = Duration::from_secs(3600);
+pub const COPY_TIME_MAX: Duration = Duration::from_secs(3600);
 
 /// How long [`ping`] waits for a connection, and then for a reply.
 const PING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// One member of the cluster, as the node asked sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MemberReport {
-    pub(crate) id: u64,
-    pub(crate) role: MemberRole,
+pub struct MemberReport {
+    pub id: u64,
+    pub role: MemberRole,
     /// The peer address, if the configuration has one.
-    pub(crate) peer_addr: Option<String>,
+    pub peer_addr: Option<String>,
     /// The client address, if the node asked knows it.
-    pub(crate) client_addr: Option<String>,
+    pub client_addr: Option<String>,
     /// `None` if the member did not answer.
-    pub(crate) status: Option<NodeStatus>,
+    pub status: Option<NodeStatus>,
 }
 
 /// The whole cluster, as the node asked sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ClusterStatus {
+pub struct ClusterStatus {
     /// The id of the node that was asked.
-    pub(crate) asked: u64,
-    pub(crate) cluster_id: u64,
-    pub(crate) members: Vec<MemberReport>,
+    pub asked: u64,
+    pub cluster_id: u64,
+    pub members: Vec<MemberReport>,
     /// The ids of removed members, which are never used again.
-    pub(crate) retired: Vec<u64>,
+    pub retired: Vec<u64>,
 }
 
 impl ClusterStatus {
     /// An id that no member has or had.
-    pub(crate) fn unused_id(&self) -> u64 {
+    pub fn unused_id(&self) -> u64 {
         let known = self.members.iter().map(|member| member.id).chain(self.retired.iter().copied());
         known.max().unwrap_or(0) + 1
     }
@@ -75,33 +74,33 @@ impl ClusterStatus {
 
 /// A node's version, and the level of each of its groups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct NodeLevels {
-    pub(crate) report: LevelReport,
-    pub(crate) groups: BTreeMap<GroupId, Level>,
+pub struct NodeLevels {
+    pub report: LevelReport,
+    pub groups: BTreeMap<GroupId, Level>,
 }
 
 /// The levels of the node that was asked, and of every member that has told that node its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ClusterLevels(pub(crate) BTreeMap<u64, NodeLevels>);
+pub struct ClusterLevels(pub BTreeMap<u64, NodeLevels>);
 
 /// A membership change. A follower forwards the request to the leader, once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ChangeRequest {
-    pub(crate) forwarded: bool,
-    pub(crate) change: Change,
+pub struct ChangeRequest {
+    pub forwarded: bool,
+    pub change: Change,
 }
 
 /// The state of a membership change, or the reason why it was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ChangeReply(pub(crate) Result<ChangeState, ChangeError>);
+pub struct ChangeReply(pub Result<ChangeState, ChangeError>);
 
 /// The empty request for a status.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Ask;
+pub struct Ask;
 
 /// Asks for the status of a group.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct AskGroup(pub(crate) GroupId);
+pub struct AskGroup(pub GroupId);
 
 impl Wire for NodeLevels {}
 impl Wire for ClusterLevels {}
@@ -111,14 +110,9 @@ impl Wire for ChangeRequest {}
 impl Wire for ChangeReply {}
 impl Wire for Ask {}
 
-/// The error for the case that no node answers at `addr`.
-pub(crate) fn no_answer(addr: &str) -> NoAnswer {
-    NoAnswer(format!("no answer from {addr}; {} Try another with --addr", likely_cause(addr)))
-}
-
 /// A sentence on why a call to `addr` has got no answer. It asks the address once more, as a Redis
 /// client, because a node that is full says so in that protocol.
-pub(crate) fn likely_cause(addr: &str) -> &'static str {
+pub fn likely_cause(addr: &str) -> &'static str {
     if ping(addr).is_some_and(|reply| reply.starts_with(b"-ERR max number of clients")) {
         "the node runs, but has as many clients as it takes (maxclients), and refuses further ones."
     } else {
@@ -127,7 +121,7 @@ pub(crate) fn likely_cause(addr: &str) -> &'static str {
 }
 
 /// Whether `addr` answers a Redis client, if only with an error.
-pub(crate) fn serves_clients(addr: &str) -> bool {
+pub fn serves_clients(addr: &str) -> bool {
     ping(addr).is_some_and(|reply| matches!(reply.first(), Some(b'+' | b'-')))
 }
 
@@ -146,21 +140,21 @@ fn ping(addr: &str) -> Option<Vec<u8>> {
 }
 
 /// Asks the node at `end` for the cluster's status. `None` if no valid answer comes in time.
-pub(crate) fn ask_status(end: &TcpEnd, deadline: Instant) -> Result<Option<ClusterStatus>, Denial> {
+pub fn ask_status(end: &TcpEnd, deadline: Instant) -> Result<Option<ClusterStatus>, Denial> {
     let question = codec::encode(&Ask).expect("an empty question fits");
     let bytes = end.call(CLUSTER, question).reply_until(deadline)?;
     Ok(bytes.and_then(|bytes| codec::decode(&bytes).ok()))
 }
 
 /// Asks the node at `end` where the replicas are. A node of the first release does not say.
-pub(crate) fn ask_overview(end: &dyn End, deadline: Instant) -> Option<Overview> {
+pub fn ask_overview(end: &dyn End, deadline: Instant) -> Option<Overview> {
     let bytes = end.call(GROUPS_OVERVIEW, Vec::new()).wait_until(deadline).ok()??;
     codec::decode(&bytes).ok()
 }
 
 /// Whether a replica is being copied. That counts as progress: the controller gives a copy up when its node
 /// falls silent or has no room.
-pub(crate) fn is_copying(overview: &Overview) -> bool {
+pub fn is_copying(overview: &Overview) -> bool {
     overview.nodes_of.iter().any(|(group, nodes)| {
         nodes.iter().any(|node| overview.waits.contains(&Wait::Copy(*group, *node).to_string()))
     })
@@ -174,12 +168,12 @@ mod tests {
     use super::*;
 
     /// The error for an address at which a Redis client gets `reply`.
-    fn error_after(reply: &str) -> String {
+    fn error_after(reply: &str) -> &'static str {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap().to_string();
         thread::scope(|scope| {
             scope.spawn(|| listener.accept().unwrap().0.write_all(reply.as_bytes()).unwrap());
-            no_answer(&addr).0
+            likely_cause(&addr)
         })
     }
 

@@ -11,28 +11,28 @@ use oarlock_rpc::tcp::{DialError, EndOptions, Identity, Secret, try_connect};
 use serde::{Deserialize, Serialize};
 
 /// Asks whether members are at their new addresses.
-pub(crate) const REACH: Method = Method::urgent("Node.Reach");
+pub const REACH: Method = Method::urgent("Node.Reach");
 
 /// How long connecting and the handshake may take, each.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The new addresses of moved members. A follower forwards the request to the leader, once.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ReachRequest {
-    pub(crate) forwarded: bool,
-    pub(crate) moved: BTreeMap<PeerId, String>,
+pub struct ReachRequest {
+    pub forwarded: bool,
+    pub moved: BTreeMap<PeerId, String>,
 }
 
 /// The first member that does not answer at its new address, or `None` if all do.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ReachReply(pub(crate) Option<Unreachable>);
+pub struct ReachReply(pub Option<Unreachable>);
 
 /// A member is not at its new address.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Unreachable {
-    pub(crate) why: String,
+pub struct Unreachable {
+    pub why: String,
     /// Something else answers at the address, so waiting for the member is useless.
-    pub(crate) is_taken: bool,
+    pub is_taken: bool,
 }
 
 impl Unreachable {

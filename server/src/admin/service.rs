@@ -12,15 +12,15 @@ use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::{FIRST, ShardedNode};
 
-use super::node_messages::{
+use super::messages::{
     Ask, AskGroup, CHANGE, CLUSTER, CLUSTER_LEVELS, ChangeReply, ChangeRequest, ClusterLevels,
     ClusterStatus, GROUP, LEVELS, MemberReport, NodeLevels, REPLICA,
 };
-use crate::cmd::backup::{self, Backups, Begin, BeginGroup};
-use crate::cmd::health::calls::{HEALTH, REPORT};
-use crate::cmd::health::monitor::Monitor;
-use crate::cmd::member::admission::{ADMIT, Admission, AdmitReply};
-use crate::cmd::member::reach::{Prober, REACH, ReachReply, ReachRequest, Unreachable};
+use crate::admin::admission::{ADMIT, Admission, AdmitReply};
+use crate::admin::reach::{Prober, REACH, ReachReply, ReachRequest, Unreachable};
+use crate::backup::{self, Backups, Begin, BeginGroup};
+use crate::health::calls::{HEALTH, REPORT};
+use crate::health::monitor::Monitor;
 
 /// Serves the methods named `Node.…`.
 pub(crate) struct NodeService {

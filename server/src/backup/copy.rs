@@ -3,26 +3,26 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, ensure};
-use oarlock::storage::Identity;
-use oarlock::storage::inspect::{self, Copy};
 use oarlock_shards::node::{FIRST, GroupReport, group_dir, group_dirs};
+use oarlock_storage::Identity;
+use oarlock_storage::inspect::{self, Copy};
 
+use super::error::Error;
 use super::incomplete::{Incomplete, rename_durably};
 use super::source::{NO_NODE, Source};
 
 /// A backup that is copied, and not verified yet.
-pub(crate) struct Copied {
-    pub(crate) dir: PathBuf,
+pub struct Copied {
+    pub dir: PathBuf,
     /// What it holds, for the user.
-    pub(super) description: String,
+    pub description: String,
 }
 
 /// Copies all groups into a directory within `incomplete`.
 ///
 /// Groups are copied one after the other, so a slot that moves meanwhile could be missing from both
 /// copies. The backup begins again in that case, for as long as its time limit allows.
-pub(crate) fn copy(source: &Source<'_>, incomplete: &Incomplete) -> anyhow::Result<Copied> {
+pub fn copy(source: &Source<'_>, incomplete: &Incomplete) -> Result<Copied, Error> {
     rehearse(incomplete)?;
     if let Some(pin) = incomplete.pinned() {
         source.release(pin);
@@ -61,20 +61,25 @@ pub(crate) fn copy(source: &Source<'_>, incomplete: &Incomplete) -> anyhow::Resu
 
 /// Runs the final steps on an empty backup. A file system that cannot lock, read or rename as needed
 /// then fails now, and not after everything was copied.
-fn rehearse(incomplete: &Incomplete) -> anyhow::Result<()> {
+fn rehearse(incomplete: &Incomplete) -> Result<(), Error> {
     let [trial, named] = ["trial", "trial-named"].map(|name| incomplete.join(name));
     drop(Copy::begin(&trial, Identity { cluster_id: 0, node_id: NO_NODE }, 1)?);
-    verify(&trial)
-        .and_then(|()| rename_durably(&trial, &named))
-        .context("this file system cannot hold a backup")?;
+    verify(&trial).and_then(|()| rename_durably(&trial, &named)).map_err(|error| {
+        Error::Failed(format!("this file system cannot hold a backup: {error}"))
+    })?;
     Ok(fs::remove_dir_all(&named)?)
 }
 
 /// Reads all files of the backup in `dir` again.
-pub(crate) fn verify(dir: &Path) -> anyhow::Result<()> {
+pub fn verify(dir: &Path) -> Result<(), Error> {
     for part in group_dirs(dir).values().map(PathBuf::as_path).chain([dir]) {
         let report = inspect::verify(part)?;
-        ensure!(report.is_clean(), "{} is damaged already: {report:?}", part.display());
+        if !report.is_clean() {
+            return Err(Error::Failed(format!(
+                "{} is damaged already: {report:?}",
+                part.display()
+            )));
+        }
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use oarlock_kvserver::{MemberRole, MemberStatus, NodeStatus};
 
-use crate::cmd::shared::node_messages::{ClusterStatus, MemberReport};
+use crate::admin::messages::{ClusterStatus, MemberReport};
 
 /// Why it is not known which writes were answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,6 +3,9 @@
 //! The engine advises the operator of a node. Some layers pass its errors on as text, so the advice is
 //! found by its words.
 
+use std::error::Error;
+use std::iter::successors;
+
 /// What the engine puts behind the cause.
 const ADVICE_FOR_NODES: [&str; 3] = [
     "; fix the cause and start the node again",
@@ -10,12 +13,13 @@ const ADVICE_FOR_NODES: [&str; 3] = [
     "; start the node again",
 ];
 
-/// `error` without advice for a node, and with the cure if a disk is full.
-pub(crate) fn for_tool(error: anyhow::Error) -> anyhow::Error {
+/// The text of `error` without advice for a node, and with the cure if a disk is full. `None` if it needs
+/// no change.
+pub fn for_tool(error: &(dyn Error + 'static)) -> Option<String> {
     let mut links = Vec::new();
     let mut has_advice = false;
     // The engine's message includes its cause, which the rest of the chain would repeat.
-    for link in error.chain().map(ToString::to_string) {
+    for link in successors(Some(error), |&link| link.source()).map(ToString::to_string) {
         has_advice = ADVICE_FOR_NODES.iter().any(|advice| link.contains(advice));
         links.push(ADVICE_FOR_NODES.iter().fold(link, |link, advice| link.replace(advice, "")));
         if has_advice {
@@ -26,21 +30,22 @@ pub(crate) fn for_tool(error: anyhow::Error) -> anyhow::Error {
     let text = links.join(": ");
     let tells_of = |code: &i32| text.contains(&format!("(os error {code})"));
     if [libc::ENOSPC, libc::EDQUOT].iter().any(tells_of) {
-        anyhow::anyhow!("{text}; make room on that disk, or choose another")
-    } else if has_advice {
-        anyhow::anyhow!(text)
-    } else {
-        error
+        return Some(format!("{text}; make room on that disk, or choose another"));
     }
+    has_advice.then_some(text)
 }
 
 #[cfg(test)]
 mod tests {
     use std::io;
 
-    use oarlock::storage::StorageError;
+    use oarlock_storage::StorageError;
 
     use super::*;
+
+    #[derive(Debug, thiserror::Error)]
+    #[error("no backup")]
+    struct NoBackup(#[source] Box<dyn Error>);
 
     #[test]
     fn no_error_of_the_engine_keeps_its_advice_for_nodes() {
@@ -52,7 +57,7 @@ mod tests {
             path: "a".into(),
             source: cause(libc::EDQUOT),
         };
-        let errors: [(anyhow::Error, &str); 5] = [
+        let errors: [(Box<dyn Error>, &str); 5] = [
             (
                 failed(libc::ENOSPC).into(),
                 "(os error 28); make room on that disk, or choose another",
@@ -60,13 +65,13 @@ mod tests {
             (full.into(), "); make room on that disk, or choose another"),
             (failed(libc::EIO).into(), "(os error 5)"),
             (
-                anyhow::anyhow!("{}; nothing was changed", failed(libc::EIO)),
+                format!("{}; nothing was changed", failed(libc::EIO)).into(),
                 "5); nothing was changed",
             ),
             (StorageError::Latched(failed(libc::EIO).to_string()).into(), "(os error 5)"),
         ];
         for (error, end) in errors {
-            let text = format!("{:#}", for_tool(error.context("no backup")));
+            let text = for_tool(&NoBackup(error)).unwrap();
             assert!(text.starts_with("no backup: ") && text.ends_with(end), "{text}");
             assert_eq!(text.matches("os error").count(), 1, "{text}");
         }

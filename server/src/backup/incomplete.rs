@@ -8,8 +8,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail, ensure};
-
+use super::error::Error;
 use super::message::Pin;
 
 pub(super) const SUFFIX: &str = ".incomplete";
@@ -19,7 +18,7 @@ pub(super) const SUFFIX: &str = ".incomplete";
 const LOCK: &str = "oarlock-backup.lock";
 
 /// Dropping this value removes the directory.
-pub(crate) struct Incomplete {
+pub struct Incomplete {
     path: PathBuf,
     destination: PathBuf,
     lock: File,
@@ -27,29 +26,40 @@ pub(crate) struct Incomplete {
 
 impl Incomplete {
     /// Makes or empties the directory for `destination`, which must not exist.
-    pub(crate) fn begin(destination: &Path) -> anyhow::Result<Self> {
+    pub fn begin(destination: &Path) -> Result<Self, Error> {
         let shown = destination.display();
-        ensure!(!destination.exists(), "{shown} is there already; give a new name");
-        let name = destination.file_name().with_context(|| format!("{shown} has no name"))?;
+        if destination.exists() {
+            return Err(Error::Failed(format!("{shown} is there already; give a new name")));
+        }
+        let name =
+            destination.file_name().ok_or_else(|| Error::Failed(format!("{shown} has no name")))?;
         let path = destination.with_file_name(format!("{}{SUFFIX}", name.display()));
 
         // Only the owner may read a backup: the data may be protected by a password.
         match DirBuilder::new().mode(0o700).create(&path) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                 let is_ours = path.join(LOCK).exists() || fs::read_dir(&path)?.next().is_none();
-                ensure!(
-                    is_ours,
-                    "{} is in the way; if no backup is under way, remove it",
-                    path.display()
-                );
+                if !is_ours {
+                    return Err(Error::Failed(format!(
+                        "{} is in the way; if no backup is under way, remove it",
+                        path.display()
+                    )));
+                }
             }
-            made => made.with_context(|| format!("cannot make {}", path.display()))?,
+            made => {
+                made.map_err(|reason| {
+                    Error::io(format!("cannot make {}", path.display()), reason)
+                })?;
+            }
         }
 
-        let Some(lock) =
-            lock(&path).with_context(|| format!("cannot write in {}", path.display()))?
+        let Some(lock) = lock(&path)
+            .map_err(|reason| Error::io(format!("cannot write in {}", path.display()), reason))?
         else {
-            bail!("{} is in use: a backup or an export of that name is under way", path.display());
+            return Err(Error::Failed(format!(
+                "{} is in use: a backup or an export of that name is under way",
+                path.display()
+            )));
         };
         for entry in fs::read_dir(&path)? {
             let entry = entry?;
@@ -63,12 +73,12 @@ impl Incomplete {
     }
 
     /// The path for something that is built here.
-    pub(crate) fn join(&self, name: &str) -> PathBuf {
+    pub fn join(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
 
     /// The state that a killed maker has left pinned at a node.
-    pub(super) fn pinned(&self) -> Option<Pin> {
+    pub fn pinned(&self) -> Option<Pin> {
         let word_at = |offset| {
             let mut bytes = [0; size_of::<u64>()];
             self.lock.read_exact_at(&mut bytes, offset).ok().map(|()| u64::from_le_bytes(bytes))
@@ -83,12 +93,12 @@ impl Incomplete {
     }
 
     /// Renames `built`, which is durable, to the destination.
-    pub(crate) fn put_in_place(self, built: &Path) -> anyhow::Result<()> {
+    pub fn put_in_place(self, built: &Path) -> Result<(), Error> {
         rename_durably(built, &self.destination)
     }
 
     /// Removes the directory while another thread may still add files to it.
-    pub(super) fn remove_in_use(&self) {
+    pub fn remove_in_use(&self) {
         const ATTEMPTS_MAX: usize = 10;
 
         for _ in 0..ATTEMPTS_MAX {
@@ -136,10 +146,12 @@ pub(super) fn remove_if_abandoned(dir: &Path) -> io::Result<()> {
     if lock(dir)?.is_some() { fs::remove_dir_all(dir) } else { Ok(()) }
 }
 
-pub(super) fn rename_durably(from: &Path, to: &Path) -> anyhow::Result<()> {
+pub(super) fn rename_durably(from: &Path, to: &Path) -> Result<(), Error> {
     let renamed = fs::rename(from, to).and_then(|()| {
         let parent = to.parent().filter(|parent| !parent.as_os_str().is_empty());
         File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
     });
-    renamed.with_context(|| format!("cannot rename {} to {}", from.display(), to.display()))
+    renamed.map_err(|reason| {
+        Error::io(format!("cannot rename {} to {}", from.display(), to.display()), reason)
+    })
 }

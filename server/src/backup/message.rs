@@ -56,7 +56,7 @@ pub(super) fn encode(question: &impl Wire) -> Vec<u8> {
 
 /// A state that a node has pinned for a backup.
 #[derive(Clone, Copy)]
-pub(super) struct Pin {
+pub struct Pin {
     /// That node, unless it is the one that is asked.
     pub(super) donor: Option<u64>,
     pub(super) number: u64,

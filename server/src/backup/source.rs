@@ -8,37 +8,31 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, anyhow, bail, ensure};
-use oarlock::storage::inspect::Copy;
-use oarlock::storage::{Identity, SnapshotMeta};
-use oarlock_cli::access::Connector;
-use oarlock_cli::exit::NoAnswer;
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::tcp::{self, TcpEnd};
 use oarlock_rpc::{End, Method};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::{FIRST, GROUPS_CALL, GroupsCall, GroupsReply, Report};
+use oarlock_storage::inspect::Copy;
+use oarlock_storage::{Identity, SnapshotMeta};
 
 use super::coverage::{Obstacle, donors, has_leader, needed_index};
+use super::error::Error;
 use super::incomplete::Incomplete;
 use super::message::{
     BEGIN, Begin, BeginGroup, BeginReply, Contents, DonorCall, Piece, Pin, Position, SnapshotHead,
     encode,
 };
-use crate::cmd::shared::node_messages;
-use crate::cmd::shared::node_messages::{
-    Ask, AskGroup, CLUSTER, ClusterStatus, GROUP, ask_overview,
-};
+use crate::admin::messages::{Ask, AskGroup, CLUSTER, ClusterStatus, GROUP, ask_overview};
 
 /// The node id of a backup. No running node has it.
-pub(crate) const NO_NODE: u64 = 0;
+pub const NO_NODE: u64 = 0;
 
 /// How long a node may take to report its status.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
+pub const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the node may lag behind the others, or fail to answer.
 const LAG_MAX: Duration = Duration::from_secs(20);
 /// How long one piece may take, perhaps over a slow link.
-const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
+pub const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a donor may fail to answer, before its group is begun again.
 const DONOR_SILENCE_MAX: Duration = Duration::from_secs(10);
 /// How often the copy of one group may break off.
@@ -47,7 +41,7 @@ const BREAKS_MAX: usize = 5;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// How long a backup may take, unless the operator says otherwise.
-pub(super) const TIME_LIMIT: Duration = Duration::from_secs(3600);
+pub const TIME_LIMIT: Duration = Duration::from_secs(3600);
 /// How often the node is asked whether slots still move.
 const MOVES_INTERVAL: Duration = Duration::from_millis(200);
 /// A change counts as stuck when no slot has arrived for this long.
@@ -56,43 +50,15 @@ const STUCK_AFTER: Duration = Duration::from_secs(5);
 /// How the report begins while slots move.
 pub(super) const WAITING_FOR_MOVE: &str = "waiting for a move";
 
-/// A node cannot send the rest of the state that it has pinned.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct BrokenOff(String);
-
-/// A node serves one backup at a time.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "a backup of that node is under way, or was broken off less than a minute ago; ask another"
-)]
-pub(super) struct Busy;
-
-/// Connects to the node at the client address `addr`. Also returns what the node says of its cluster.
-pub(super) fn connect(
-    addr: &str,
-    connector: &Connector,
-) -> anyhow::Result<(Arc<dyn End>, ClusterStatus)> {
-    let mut options = connector.end_options(addr);
-    options.call_timeout = PIECE_TIMEOUT;
-    // A load balancer may put several nodes behind one address: stay with the one that answered.
-    let first = TcpEnd::connect(options.clone())?;
-    let cluster = node_messages::ask_status(&first, Instant::now() + STATUS_TIMEOUT)?
-        .with_context(|| NoAnswer(format!("no answer; {}", node_messages::likely_cause(addr))))?;
-    drop(first);
-    let asked = tcp::Identity { cluster_id: cluster.cluster_id, node_id: cluster.asked };
-    Ok((Arc::new(TcpEnd::connect(options.insist_on(asked))?), cluster))
-}
-
 /// Lets a node release the state that it has pinned. If this request is lost, the node does so after a
 /// minute.
-pub(super) fn release(end: &dyn End, pin: Pin) {
+pub fn release(end: &dyn End, pin: Pin) {
     let (method, args) = pin.call_for(Position::End);
     drop(end.call(method, args).reply_until(Instant::now() + STATUS_TIMEOUT));
 }
 
 /// The node that is copied.
-pub(crate) struct Source<'a> {
+pub struct Source<'a> {
     end: Arc<dyn End>,
     time_limit: Duration,
     deadline: Instant,
@@ -103,13 +69,13 @@ pub(crate) struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    pub(super) fn new(end: Arc<dyn End>, time_limit: Duration, tell: &'a dyn Fn(&str)) -> Self {
+    pub fn new(end: Arc<dyn End>, time_limit: Duration, tell: &'a dyn Fn(&str)) -> Self {
         let doing = RefCell::new("waiting for the node's answer".to_owned());
         Self { end, time_limit, deadline: oarlock_sync::deadline_in(time_limit), tell, doing }
     }
 
     /// Waits until no slots move, and returns the report of the groups.
-    pub(super) fn groups_at_rest(&self) -> anyhow::Result<Report> {
+    pub(super) fn groups_at_rest(&self) -> Result<Report, Error> {
         let mut answered_at = Instant::now();
         let mut progress = (0, Instant::now());
         loop {
@@ -127,9 +93,12 @@ impl<'a> Source<'a> {
             } else {
                 self.report("waiting for the node to reach a leader");
             }
-            let no_leader =
-                || NoAnswer("the node cannot reach a leader; see `oarlock status`".to_owned());
-            ensure!(answered_at.elapsed() < LAG_MAX, no_leader());
+            let no_leader = || {
+                Error::NoAnswer("the node cannot reach a leader; see `oarlock status`".to_owned())
+            };
+            if answered_at.elapsed() >= LAG_MAX {
+                return Err(no_leader());
+            }
             thread::sleep(MOVES_INTERVAL);
         }
     }
@@ -166,17 +135,17 @@ impl<'a> Source<'a> {
         group: Option<GroupId>,
         dir: &Path,
         incomplete: &Incomplete,
-    ) -> anyhow::Result<Option<Contents>> {
+    ) -> Result<Option<Contents>, Error> {
         let mut failed = Vec::new();
         loop {
             let Some((pin, contents)) = self.begin(group, &failed)? else { return Ok(None) };
-            let noted = incomplete.note_pinned(pin).map_err(anyhow::Error::from);
+            let noted = incomplete.note_pinned(pin).map_err(Error::from);
             let copied = noted.and_then(|()| self.copy_pieces(pin, &contents, group, dir));
             self.release(pin);
 
             let may_repeat = further(group).is_some() && failed.len() < BREAKS_MAX;
             match copied {
-                Err(error) if may_repeat && error.is::<BrokenOff>() => {
+                Err(Error::BrokenOff(_)) if may_repeat => {
                     failed.push(pin.donor);
                     fs::remove_dir_all(dir)?;
                 }
@@ -191,7 +160,7 @@ impl<'a> Source<'a> {
         &self,
         group: Option<GroupId>,
         failed: &[Option<u64>],
-    ) -> anyhow::Result<Option<(Pin, Contents)>> {
+    ) -> Result<Option<(Pin, Contents)>, Error> {
         let mut deadline = Instant::now() + LAG_MAX;
         loop {
             let cluster = self.status(group)?;
@@ -217,10 +186,10 @@ impl<'a> Source<'a> {
                         self.report(format!("waiting for another backup{}", in_group(group)));
                         is_passing = true;
                     }
-                    Some(BeginReply::Busy) => bail!(Busy),
+                    Some(BeginReply::Busy) => return Err(Error::Busy),
                     // Without a leader the node cannot tell who may make a backup.
                     None if donor.is_none() && has_leader(&cluster) => {
-                        bail!("no answer; has the node stopped?")
+                        return Err(Error::Failed("no answer; has the node stopped?".to_owned()));
                     }
                     None | Some(BeginReply::Behind) => {}
                 }
@@ -243,7 +212,7 @@ impl<'a> Source<'a> {
         group: Option<GroupId>,
         at_least: u64,
         until: Instant,
-    ) -> anyhow::Result<Option<BeginReply>> {
+    ) -> Result<Option<BeginReply>, Error> {
         loop {
             let call = match group {
                 None => (BEGIN, encode(&Begin { at_least })),
@@ -262,7 +231,7 @@ impl<'a> Source<'a> {
     }
 
     /// Tells what a backup waits for while the node reports `cluster` of `group`.
-    pub(super) fn report_wait(&self, cluster: &ClusterStatus, group: Option<GroupId>) {
+    pub fn report_wait(&self, cluster: &ClusterStatus, group: Option<GroupId>) {
         let waiting = match needed_index(cluster) {
             Err(obstacle) => format!("waiting, because {}", obstacle.cause()),
             Ok(_) if has_leader(cluster) => {
@@ -273,35 +242,37 @@ impl<'a> Source<'a> {
         self.report(waiting + &in_group(further(group)));
     }
 
-    fn status(&self, group: Option<GroupId>) -> anyhow::Result<ClusterStatus> {
+    fn status(&self, group: Option<GroupId>) -> Result<ClusterStatus, Error> {
         let Some(group) = group else {
             return self
                 .ask((CLUSTER, encode(&Ask)))?
-                .with_context(|| NoAnswer("no answer; is a node running there?".to_owned()));
+                .ok_or_else(|| Error::NoAnswer("no answer; is a node running there?".to_owned()));
         };
-        self.ask((GROUP, encode(&AskGroup(group))))?
-            .with_context(|| format!("no answer about {group}; ask another node, with --addr"))
+        self.ask((GROUP, encode(&AskGroup(group))))?.ok_or_else(|| {
+            Error::Failed(format!("no answer about {group}; ask another node, with --addr"))
+        })
     }
 
     /// Makes one call; `None` if no answer comes. Fails once the backup's time is over.
-    fn ask<A: Wire>(&self, call: (Method, Vec<u8>)) -> anyhow::Result<Option<A>> {
+    fn ask<A: Wire>(&self, call: (Method, Vec<u8>)) -> Result<Option<A>, Error> {
         let answer = self.call(call)?;
         self.check_time().map(|()| answer)
     }
 
-    fn call<A: Wire>(&self, (method, args): (Method, Vec<u8>)) -> anyhow::Result<Option<A>> {
+    fn call<A: Wire>(&self, (method, args): (Method, Vec<u8>)) -> Result<Option<A>, Error> {
         let deadline = self.deadline.min(Instant::now() + PIECE_TIMEOUT);
         let bytes = self.end.call(method, args).reply_until(deadline)?;
         Ok(bytes.and_then(|bytes| codec::decode(&bytes).ok()))
     }
 
-    fn check_time(&self) -> anyhow::Result<()> {
-        ensure!(
-            Instant::now() < self.deadline,
-            "it has not ended within its time limit of {}, and was {}",
-            humantime::format_duration(self.time_limit),
-            self.doing.borrow()
-        );
+    fn check_time(&self) -> Result<(), Error> {
+        if Instant::now() >= self.deadline {
+            return Err(Error::Failed(format!(
+                "it has not ended within its time limit of {}, and was {}",
+                humantime::format_duration(self.time_limit),
+                self.doing.borrow()
+            )));
+        }
         Ok(())
     }
 
@@ -317,7 +288,7 @@ impl<'a> Source<'a> {
         contents: &Contents,
         group: Option<GroupId>,
         dir: &Path,
-    ) -> anyhow::Result<()> {
+    ) -> Result<(), Error> {
         let of_group = group.map_or_else(String::new, |group| format!(" of {group}"));
         let identity = Identity { cluster_id: contents.cluster_id, node_id: NO_NODE };
         let mut copy = Copy::begin(dir, identity, contents.current_term)?;
@@ -332,7 +303,11 @@ impl<'a> Source<'a> {
                 self.report(format!("copying the snapshot{of_group}: {done} of {all} MiB"));
                 match self.piece(pin, Position::Snapshot(writer.len_bytes()))? {
                     Piece::Content(content) if !content.is_empty() => writer.write(&content)?,
-                    other => bail!("expected more of the snapshot, got {other:?}"),
+                    other => {
+                        return Err(Error::Failed(format!(
+                            "expected more of the snapshot, got {other:?}"
+                        )));
+                    }
                 }
             }
             copy.keep(writer)?;
@@ -351,27 +326,34 @@ impl<'a> Source<'a> {
                     copy.append(&entries)?;
                     last += entries.len() as u64;
                 }
-                other => bail!("expected entry {}, got {other:?}", last + 1),
+                other => {
+                    return Err(Error::Failed(format!(
+                        "expected entry {}, got {other:?}",
+                        last + 1
+                    )));
+                }
             }
         }
         Ok(())
     }
 
     /// Fetches a piece, and repeats the request if no answer comes.
-    fn piece(&self, pin: Pin, position: Position) -> anyhow::Result<Piece> {
+    fn piece(&self, pin: Pin, position: Position) -> Result<Piece, Error> {
         // Long enough for one more attempt after a lost answer.
         let patience = pin.donor.map_or(PIECE_TIMEOUT + LAG_MAX, |_| DONOR_SILENCE_MAX);
         let deadline = Instant::now() + patience;
         let broken_off = |why: &str| match pin.donor {
-            Some(donor) => BrokenOff(format!("the copy from node {donor} has broken off: {why}")),
-            None => BrokenOff(why.to_owned()),
+            Some(donor) => {
+                Error::BrokenOff(format!("the copy from node {donor} has broken off: {why}"))
+            }
+            None => Error::BrokenOff(why.to_owned()),
         };
         loop {
             match self.ask(pin.call_for(position))? {
-                Some(Piece::Refused(why)) => bail!(broken_off(&why)),
+                Some(Piece::Refused(why)) => return Err(broken_off(&why)),
                 Some(piece) => return Ok(piece),
                 None if Instant::now() >= deadline => {
-                    bail!(broken_off("the node has stopped answering"))
+                    return Err(broken_off("the node has stopped answering"));
                 }
                 None => thread::sleep(RETRY_PAUSE),
             }
@@ -397,32 +379,37 @@ fn candidates(cluster: &ClusterStatus, group: Option<GroupId>) -> Vec<Option<u64
     donors(cluster).into_iter().map(|node| (node != cluster.asked).then_some(node)).collect()
 }
 
-fn why_not_begun(cluster: &ClusterStatus, group: Option<GroupId>) -> anyhow::Error {
+fn why_not_begun(cluster: &ClusterStatus, group: Option<GroupId>) -> Error {
     match (needed_index(cluster), further(group)) {
-        (Err(obstacle), None) => anyhow!("{}; {}", obstacle.cause(), obstacle.cure()),
+        (Err(obstacle), None) => {
+            Error::Failed(format!("{}; {}", obstacle.cause(), obstacle.cure()))
+        }
         (Err(obstacle), Some(group)) => {
-            anyhow!("{group}: {}; see `oarlock health`", obstacle.cause())
+            Error::Failed(format!("{group}: {}; see `oarlock health`", obstacle.cause()))
         }
         (Ok(_), None) if has_leader(cluster) => {
-            anyhow!("the node is behind the others; ask another, with --addr")
+            Error::Failed("the node is behind the others; ask another, with --addr".to_owned())
         }
-        (Ok(_), None) => anyhow!("the node cannot reach a leader; see `oarlock health`"),
-        (Ok(_), Some(group)) => {
-            anyhow!("no replica of {group} has all answered writes; see `oarlock health`")
+        (Ok(_), None) => {
+            Error::Failed("the node cannot reach a leader; see `oarlock health`".to_owned())
         }
+        (Ok(_), Some(group)) => Error::Failed(format!(
+            "no replica of {group} has all answered writes; see `oarlock health`"
+        )),
     }
 }
 
 /// Fails early if the file system has no room for `needed` bytes.
-fn check_room(dir: &Path, needed: u64) -> anyhow::Result<()> {
+fn check_room(dir: &Path, needed: u64) -> Result<(), Error> {
     // If the file system reports no size, just try.
     let Ok(system) = rustix::fs::statvfs(dir) else { return Ok(()) };
     let free = system.f_bavail.saturating_mul(system.f_frsize);
-    ensure!(
-        free >= needed || system.f_blocks == 0,
-        "no room for it beside {}: {free} bytes are free, and the snapshot has {needed}",
-        dir.display()
-    );
+    if free < needed && system.f_blocks > 0 {
+        return Err(Error::Failed(format!(
+            "no room for it beside {}: {free} bytes are free, and the snapshot has {needed}",
+            dir.display()
+        )));
+    }
     Ok(())
 }
 

@@ -3,39 +3,29 @@
 use std::fmt;
 use std::str::FromStr;
 
-use oarlock_cli::address::address_for_others;
+use super::address::{log_warning, parse_for_others};
 
-/// One member.
+/// One member. As text it is `ID=PEER_ADDR`, or `ID=PEER_ADDR/CLIENT_ADDR`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Member {
+#[non_exhaustive]
+pub struct Member {
     /// The node's id, from 1.
-    pub(crate) id: u64,
+    pub id: u64,
     /// The `host:port` for the other members.
-    pub(crate) peer_addr: String,
+    pub peer_addr: String,
     /// The `host:port` for clients, if known.
-    pub(crate) client_addr: Option<String>,
+    pub client_addr: Option<String>,
 }
 
 impl Member {
-    /// Both addresses in the form that the cluster's configuration stores: `peer` or `peer/client`.
-    pub(crate) fn address(&self) -> String {
-        match &self.client_addr {
-            Some(client) => format!("{}/{client}", self.peer_addr),
-            None => self.peer_addr.clone(),
-        }
+    /// The member `id`, which the other nodes reach at `peer_addr`, and clients at `client_addr`.
+    pub fn new(id: u64, peer_addr: impl Into<String>, client_addr: Option<String>) -> Self {
+        Self { id, peer_addr: peer_addr.into(), client_addr }
     }
-}
 
-impl fmt::Display for Member {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}={}", self.id, self.address())
-    }
-}
-
-impl FromStr for Member {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
+    /// Parses a member, and calls `warn` for an address that it has to complete.
+    #[doc(hidden)]
+    pub fn parse(text: &str, warn: fn(String)) -> Result<Self, String> {
         let form = "expected ID=HOST:PORT, such as 2=10.0.0.2:7101";
         let text = text.trim();
         if text.matches('=').count() > 1 {
@@ -59,9 +49,31 @@ impl FromStr for Member {
         };
         Ok(Self {
             id,
-            peer_addr: address_for_others(peer_addr)?,
-            client_addr: client_addr.map(address_for_others).transpose()?,
+            peer_addr: parse_for_others(peer_addr, warn)?,
+            client_addr: client_addr.map(|it| parse_for_others(it, warn)).transpose()?,
         })
+    }
+
+    /// Both addresses in the form that the cluster's configuration stores: `peer` or `peer/client`.
+    pub fn address(&self) -> String {
+        match &self.client_addr {
+            Some(client) => format!("{}/{client}", self.peer_addr),
+            None => self.peer_addr.clone(),
+        }
+    }
+}
+
+impl fmt::Display for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}={}", self.id, self.address())
+    }
+}
+
+impl FromStr for Member {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Self::parse(text, log_warning)
     }
 }
 

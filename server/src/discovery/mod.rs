@@ -4,27 +4,25 @@
 //! |---|---|
 //! | `rules`, `leader` | the decisions, and why they are safe |
 //! | `report` | what nodes tell each other |
-//! | `list` | the flags, the listed addresses, and this machine's among them |
+//! | `list` | the listed addresses, and this machine's among them |
 //! | `record` | what a directory has promised, on disk |
 //! | `survey` | the calls between nodes |
 //! | `newcomer` | an empty node's rounds, until it has a place |
-//! | `steward` | a running node's rounds |
+//! | `reconciler` | a running node's rounds |
 //! | `redirect` | Raft's connections to members that have moved |
 
 mod leader;
 mod list;
 mod newcomer;
 mod notice;
+mod reconciler;
 mod record;
 mod redirect;
 mod report;
 mod rules;
 mod start;
-mod steward;
 mod survey;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use list::Flags;
-pub(super) use list::parse_time;
-pub(super) use start::{Discovery, Given, Rejoin};
+pub(crate) use start::{Discovery, Dismissals};

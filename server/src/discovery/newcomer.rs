@@ -1,19 +1,17 @@
 //! The life of an empty node: it asks the listed nodes in rounds until it has a place in a cluster.
 
 use std::collections::BTreeSet;
-use std::path::Path;
-use std::thread;
 use std::time::{Duration, Instant};
 
-use oarlock_cli::output::program;
-
-use super::list::Flags;
 use super::notice::Notice;
 use super::record::Record;
 use super::report::{Place, Report, peer_of};
 use super::rules::{Circumstances, Obstacle, Step, step_of_empty};
-use super::survey::{Desk, Survey};
-use crate::cmd::http::Startup;
+use super::survey::{ReportService, Survey};
+use crate::config::{Config, ListedMembers};
+use crate::error::Error;
+use crate::handle::Handle;
+use crate::http::Startup;
 
 /// The pause between two rounds at first, and once the node has waited for `EAGER_FOR`.
 const PAUSE_EAGER: Duration = Duration::from_millis(100);
@@ -21,31 +19,31 @@ const PAUSE: Duration = Duration::from_millis(500);
 const EAGER_FOR: Duration = Duration::from_secs(5);
 
 pub(super) struct Newcomer<'a> {
-    pub(super) flags: &'a Flags,
-    pub(super) dir: &'a Path,
-    pub(super) may_bootstrap: bool,
+    pub(super) members: &'a ListedMembers,
+    pub(super) config: &'a Config,
+    pub(super) handle: &'a Handle,
     pub(super) record: &'a mut Record,
-    pub(super) desk: &'a Desk,
+    pub(super) reports: &'a ReportService,
     pub(super) survey: Survey,
     pub(super) startup: &'a Startup,
 }
 
 impl Newcomer<'_> {
-    /// Returns the node's place once it is on disk.
-    pub(super) fn find_place(mut self) -> anyhow::Result<Place> {
+    /// Returns the node's place once it is on disk, or `None` if the node was asked to stop.
+    pub(super) fn find_place(mut self) -> Result<Option<Place>, Error> {
         let mut notice = Notice::default();
         let mut stepped_at = Instant::now();
         let mut leaders = BTreeSet::new();
         loop {
-            let look_up_error = self.desk.refresh_list(self.flags);
-            let own = self.desk.report();
+            let look_up_error = self.reports.refresh_list(self.members);
+            let own = self.reports.report();
             let answers = self.survey.round(&own, &self.addresses(&own) | &leaders);
             let fellows = answers.values().filter(|it| it.standing.cluster() == own.standing.wants);
             leaders = fellows.filter_map(|report| report.leader.clone()).collect();
 
-            let is_plan_overdue = stepped_at.elapsed() >= self.flags.remove_after;
+            let is_plan_overdue = stepped_at.elapsed() >= self.members.remove_after;
             let circumstances =
-                Circumstances { may_bootstrap: self.may_bootstrap, is_plan_overdue };
+                Circumstances { may_bootstrap: self.config.may_bootstrap, is_plan_overdue };
             let step = step_of_empty(&own, &answers, circumstances);
             if !matches!(step, Step::Wait(_)) {
                 self.startup.set_advancing();
@@ -59,8 +57,8 @@ impl Newcomer<'_> {
                 }
                 Step::Take(place) => {
                     self.record.change(|standing| standing.place = Some(place))?;
-                    self.desk.update(|report| report.standing = self.record.standing().clone());
-                    return Ok(place);
+                    self.reports.update(|report| report.standing = self.record.standing().clone());
+                    return Ok(Some(place));
                 }
                 Step::Wait(obstacle) => {
                     if let Some((obstacle, error)) = notice.due(Some((obstacle, look_up_error))) {
@@ -68,15 +66,14 @@ impl Newcomer<'_> {
                         log::warn!("this node is empty, and waits: {why}");
                         self.startup.set_waiting(obstacle.name(), &why);
                     }
-                    thread::sleep(if stepped_at.elapsed() < EAGER_FOR {
-                        PAUSE_EAGER
-                    } else {
-                        PAUSE
-                    });
+                    let pause = if stepped_at.elapsed() < EAGER_FOR { PAUSE_EAGER } else { PAUSE };
+                    if self.handle.is_stopped_within(pause) {
+                        return Ok(None);
+                    }
                     continue;
                 }
             }
-            self.desk.update(|report| report.standing = self.record.standing().clone());
+            self.reports.update(|report| report.standing = self.record.standing().clone());
             stepped_at = Instant::now();
         }
     }
@@ -85,19 +82,19 @@ impl Newcomer<'_> {
     fn addresses(&self, own: &Report) -> BTreeSet<String> {
         let founders = own.standing.agreed.last().into_iter().flat_map(|plan| &plan.founders);
         let founders = founders.map(|(address, _)| peer_of(address).to_owned());
-        own.listed.iter().flatten().cloned().chain(founders).chain(self.desk.callers()).collect()
+        own.listed.iter().flatten().cloned().chain(founders).chain(self.reports.callers()).collect()
     }
 
     fn explain(&self, obstacle: &Obstacle, own: &Report) -> String {
         let expect = own.expect;
         let start_over = format!(
             "If nothing worth keeping was ever stored, stop all nodes, empty {} on each, and start them",
-            self.dir.display()
+            self.config.dir.display()
         );
         let recover = format!(
             "If most directories are lost for good, go on from a remaining one or from a backup: {} \
              log new-cluster DIR ID=HOST:PORT/HOST:PORT",
-            program()
+            self.config.program
         );
         match obstacle {
             Obstacle::NotListed => {

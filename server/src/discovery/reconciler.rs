@@ -5,19 +5,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
-use oarlock_raft::{Change, ChangeState, Configuration, HealthIssue, PeerId, Raft, Status, Term};
+use crossbeam_channel::{Receiver, RecvTimeoutError};
+use oarlock_raft::{
+    Change, ChangeError, ChangeState, Configuration, HealthIssue, PeerId, Raft, Status, Term,
+};
 use oarlock_shards::node::ShardedNode;
 
 use super::leader::{Decision, SILENT_AFTER, Seat, Situation};
-use super::list::Flags;
 use super::notice::Notice;
 use super::redirect::Redirects;
 use super::report::{Answers, DirectoryId, Place, Report, Rulings, peer_of};
 use super::rules::{Verdict, verdict_on};
-use super::survey::{Desk, Survey};
+use super::survey::{ReportService, Survey};
+use crate::config::ListedMembers;
 
 /// The pause between two rounds, and that after a step of a change.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -28,18 +30,18 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why the node must end.
 #[derive(Debug)]
-pub(super) enum Dismissal {
+pub(crate) enum Dismissal {
     /// The directory is to be set aside, for this reason.
     SetAside(&'static str),
     /// Most listed nodes are of other clusters, such as this one.
     Foreign { cluster: u64, address: String },
 }
 
-pub(super) struct Steward {
-    pub(super) flags: Flags,
+pub(super) struct Reconciler {
+    pub(super) members: ListedMembers,
     pub(super) place: Place,
     pub(super) groups: Arc<ShardedNode>,
-    pub(super) desk: Arc<Desk>,
+    pub(super) reports: Arc<ReportService>,
     pub(super) redirects: Arc<Redirects>,
     pub(super) survey: Survey,
     pub(super) memory: Memory,
@@ -61,20 +63,22 @@ pub(super) struct Memory {
     of_change: Notice,
 }
 
-impl Steward {
-    /// Runs until the node must end. The thread is not joined, because a look-up may hang.
-    pub(super) fn run(mut self) -> Dismissal {
+impl Reconciler {
+    /// Runs until the node must end, or until `stopped` is closed.
+    /// The thread is not joined, because a look-up may hang.
+    pub(super) fn run(mut self, stopped: &Receiver<()>) -> Option<Dismissal> {
         let mut look_up_at = Instant::now();
         loop {
             if Instant::now() >= look_up_at {
-                let error = self.desk.refresh_list(&self.flags);
+                let error = self.reports.refresh_list(&self.members);
                 let warning = error.map(|error| format!("{error}; meanwhile no member is removed"));
                 self.memory.of_list.set(warning);
                 look_up_at = Instant::now() + LOOK_UP_INTERVAL;
             }
             match self.round() {
-                Ok(pause) => thread::sleep(pause),
-                Err(dismissal) => return dismissal,
+                Ok(pause) if stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) => {}
+                Ok(_) => return None,
+                Err(dismissal) => return Some(dismissal),
             }
         }
     }
@@ -82,10 +86,10 @@ impl Steward {
     /// Makes one round before the node serves, if it is the only voter of a cluster that should have
     /// more. A restored node is that, and would take writes before the thread could stop it.
     pub(super) fn check_if_alone(&mut self) -> Result<(), Dismissal> {
-        if self.raft().configuration().voters().len() != 1 || self.flags.expect() == 1 {
+        if self.raft().configuration().voters().len() != 1 || self.members.expected() == 1 {
             return Ok(());
         }
-        self.desk.refresh_list(&self.flags);
+        self.reports.refresh_list(&self.members);
         self.round().map(drop)
     }
 
@@ -102,10 +106,10 @@ impl Steward {
         }
 
         let leader = status.leader.and_then(|leader| status.configuration.address(leader));
-        self.desk.update(|report| report.leader = leader.map(|it| peer_of(it).to_owned()));
+        self.reports.update(|report| report.leader = leader.map(|it| peer_of(it).to_owned()));
         self.publish_rulings();
 
-        let own = self.desk.report();
+        let own = self.reports.report();
         self.memory.of_client_addrs.set(listed_client_addr(&own, &status.configuration));
         let addresses = self.addresses_to_ask(&own, &status, is_led);
         let answers = self.survey.round(&own, addresses);
@@ -131,7 +135,7 @@ impl Steward {
         let recorded = members.iter().filter_map(|&member| configuration.address(member));
         let recorded: BTreeSet<String> = recorded.map(|it| peer_of(it).to_owned()).collect();
         let listed = own.listed.clone().unwrap_or_default();
-        let callers = self.desk.callers();
+        let callers = self.reports.callers();
 
         let is_recorded = configuration.address(status.id) == Some(&own.address);
         let is_well = if status.leader == Some(status.id) {
@@ -166,7 +170,7 @@ impl Steward {
                 ));
             }
         }
-        self.desk.set_strangers(of_strangers);
+        self.reports.set_strangers(of_strangers);
         self.memory.of_strangers.set((!strangers.is_empty()).then(|| strangers.join("; ")));
     }
 
@@ -191,7 +195,7 @@ impl Steward {
     fn publish_rulings(&mut self) {
         let Some(configuration) = self.settled_configuration() else {
             if !self.raft().get_state().1 {
-                self.desk.update(|report| report.rulings = None);
+                self.reports.update(|report| report.rulings = None);
             }
             return;
         };
@@ -211,7 +215,7 @@ impl Steward {
             released: self.memory.released.clone(),
             level: self.groups.first().required_level().number(),
         };
-        self.desk.update(|report| report.rulings = Some(rulings));
+        self.reports.update(|report| report.rulings = Some(rulings));
     }
 
     /// Whether each of the other `groups` has removed the retired `node` too, or has a majority among the `first`
@@ -257,7 +261,7 @@ impl Steward {
             answers,
             level: self.groups.first().required_level().number(),
             have_all_groups_leaders: are_led,
-            remove_after: self.flags.remove_after,
+            remove_after: self.members.remove_after,
         };
 
         let decision = situation.decide();
@@ -278,7 +282,7 @@ impl Steward {
         &mut self,
         decision: &Decision,
         seats: &BTreeMap<u64, Seat>,
-    ) -> anyhow::Result<()> {
+    ) -> Result<(), ChangeError> {
         let mut change = Change::default();
         match *decision {
             Decision::Retire { learner } => {
@@ -303,8 +307,7 @@ impl Steward {
             Decision::Remove { voter } => change = change.removing(PeerId(voter)),
         }
 
-        self.raft().pursue_change_for(&change, STEP_TIMEOUT)?;
-        Ok(())
+        self.raft().pursue_change_for(&change, STEP_TIMEOUT).map(drop)
     }
 }
 

@@ -7,13 +7,12 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail};
-use oarlock::StartError;
-use oarlock_cli::exit::UselessToRestart;
+use oarlock_node::StartError;
 use oarlock_storage::{DISCOVERY_FILE, DiskPersister, SET_ASIDE_PREFIX};
 use serde::{Deserialize, Serialize};
 
 use super::report::{Place, Standing};
+use crate::error::Error;
 
 /// How far the store in the directory has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,19 +42,24 @@ pub(super) struct Record {
 
 impl Record {
     /// Reads the record of `dir`, or makes one. Finishes setting the directory aside, if that is due.
-    pub(super) fn open(dir: &Path) -> anyhow::Result<Self> {
+    pub(super) fn open(dir: &Path) -> Result<Self, Error> {
         let handle = create_durably(dir).and_then(|()| File::open(dir));
-        let handle = handle.with_context(|| format!("cannot use {}", dir.display()))?;
+        let handle =
+            handle.map_err(|reason| Error::io(format!("cannot use {}", dir.display()), reason))?;
         // Some network file systems cannot lock a directory. The store has a lock of its own.
         if let Err(TryLockError::WouldBlock) = handle.try_lock() {
-            bail!("{} is in use by another node; give each node its own --dir", dir.display());
+            return Err(Error::Config(format!(
+                "{} is in use by another node; give each node its own --dir",
+                dir.display()
+            )));
         }
 
         let mut found = read(&dir.join(DISCOVERY_FILE))?;
         let wants = found.as_ref().and_then(|found| found.standing.cluster());
         if let Some(leaving) = found.take_if(|found| found.store == Store::Leaving) {
-            set_aside(dir, &leaving.standing)
-                .with_context(|| format!("cannot set the files in {} aside", dir.display()))?;
+            set_aside(dir, &leaving.standing).map_err(|reason| {
+                Error::io(format!("cannot set the files in {} aside", dir.display()), reason)
+            })?;
         }
 
         let identity = DiskPersister::read_identity(dir).map_err(StartError::from)?;
@@ -84,20 +88,20 @@ impl Record {
     }
 
     /// Changes the standing durably.
-    pub(super) fn change(&mut self, change: impl FnOnce(&mut Standing)) -> anyhow::Result<()> {
+    pub(super) fn change(&mut self, change: impl FnOnce(&mut Standing)) -> Result<(), Error> {
         change(&mut self.content.standing);
         self.save()
     }
 
     /// Notes the state of the store durably. An unchanged state needs no room on the disk.
-    pub(super) fn mark(&mut self, store: Store) -> anyhow::Result<()> {
+    pub(super) fn mark(&mut self, store: Store) -> Result<(), Error> {
         if std::mem::replace(&mut self.content.store, store) == store {
             return Ok(());
         }
         self.save()
     }
 
-    fn save(&self) -> anyhow::Result<()> {
+    fn save(&self) -> Result<(), Error> {
         let path = self.dir.join(DISCOVERY_FILE);
         let write = || -> io::Result<()> {
             let temporary = path.with_extension("tmp");
@@ -107,7 +111,7 @@ impl Record {
             fs::rename(&temporary, &path)?;
             self.handle.sync_all()
         };
-        write().with_context(|| format!("cannot write {}", path.display()))
+        write().map_err(|reason| Error::io(format!("cannot write {}", path.display()), reason))
     }
 }
 
@@ -119,14 +123,16 @@ fn create_durably(dir: &Path) -> io::Result<()> {
     dir.ancestors().skip(1).take(missing).try_for_each(|parent| File::open(parent)?.sync_all())
 }
 
-fn read(path: &Path) -> anyhow::Result<Option<Content>> {
+fn read(path: &Path) -> Result<Option<Content>, Error> {
     let bytes = match fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        read => read.with_context(|| format!("cannot read {}", path.display()))?,
+        read => {
+            read.map_err(|reason| Error::io(format!("cannot read {}", path.display()), reason))?
+        }
     };
     let content = serde_json::from_slice(&bytes).map_err(|error| {
         let path = path.display();
-        UselessToRestart(format!(
+        Error::Unusable(format!(
             "{path} is damaged: {error}. Remove this one file, and start again"
         ))
     })?;
@@ -134,11 +140,11 @@ fn read(path: &Path) -> anyhow::Result<Option<Content>> {
 }
 
 /// An id from the kernel. Clones of one image may agree in all that seeds other generators.
-fn random_id() -> anyhow::Result<u64> {
+fn random_id() -> Result<u64, Error> {
     let mut bytes = [0; 8];
     File::open("/dev/urandom")
         .and_then(|mut source| io::Read::read_exact(&mut source, &mut bytes))
-        .context("cannot read /dev/urandom")?;
+        .map_err(|reason| Error::io("cannot read /dev/urandom", reason))?;
     Ok(u64::from_le_bytes(bytes))
 }
 

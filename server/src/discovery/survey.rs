@@ -11,10 +11,10 @@ use oarlock_rpc::tcp::{DialError, EndOptions, Secret, TcpEnd, try_connect};
 use oarlock_rpc::{Call, End as _, Method, ReplySlot, Service, UnknownMethod};
 use parking_lot::Mutex;
 
-use super::list::Flags;
 use super::report::{Answers, Report, peer_of};
-use crate::cmd::health::picture::Listing;
-use crate::cmd::shared::node_messages::serves_clients;
+use crate::admin::messages::serves_clients;
+use crate::config::ListedMembers;
+use crate::health::picture::Listing;
 
 /// Takes the caller's [`Report`], and replies with the receiver's.
 const MEET: Method = Method::urgent("Discovery.Meet");
@@ -30,7 +30,7 @@ const CALLERS_MAX: usize = 64;
 const REPORT_BYTES_MAX: usize = 1 << 20;
 
 /// Answers other nodes with this node's latest report.
-pub(super) struct Desk {
+pub(super) struct ReportService {
     report: Mutex<Report>,
     /// The peer addresses of recent callers that may be missing from this node's list.
     callers: Mutex<BTreeMap<String, Instant>>,
@@ -38,7 +38,7 @@ pub(super) struct Desk {
     strangers: Mutex<BTreeSet<String>>,
 }
 
-impl Desk {
+impl ReportService {
     pub(super) fn new(report: Report) -> Arc<Self> {
         Arc::new(Self {
             report: Mutex::new(report),
@@ -56,10 +56,10 @@ impl Desk {
     }
 
     /// Looks the list up for this node's report. Returns the error if that fails.
-    pub(super) fn refresh_list(&self, flags: &Flags) -> Option<String> {
-        let listed = flags.look_up();
+    pub(super) fn refresh_list(&self, members: &ListedMembers) -> Option<String> {
+        let listed = members.look_up();
         self.report.lock().listed = listed.as_ref().ok().cloned();
-        listed.err().map(|error| format!("{error:#}"))
+        listed.err().as_ref().map(ToString::to_string)
     }
 
     pub(super) fn set_strangers(&self, strangers: BTreeSet<String>) {
@@ -91,7 +91,7 @@ impl Desk {
     }
 }
 
-impl Service for Desk {
+impl Service for ReportService {
     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
         if method != MEET.name {
             return Err(UnknownMethod(method.to_owned()));

@@ -10,85 +10,85 @@ use super::finding::{Finding, Kind, Severity};
 use super::picture::{FIRST, Resources};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Health {
+pub struct Health {
     /// The node that judges.
-    pub(crate) node: u64,
+    pub node: u64,
     /// The state of the whole cluster in one sentence.
-    pub(crate) summary: String,
+    pub summary: String,
     /// The worst first.
-    pub(crate) findings: Vec<Finding>,
+    pub findings: Vec<Finding>,
     /// What the controller is doing with replicas, or waits for. None of that is a fault.
     #[serde(default)]
-    pub(crate) under_way: Vec<String>,
-    pub(crate) verdict: Verdict,
-    pub(crate) readiness: Readiness,
-    pub(crate) nodes: Vec<Node>,
-    pub(crate) groups: Vec<Group>,
+    pub under_way: Vec<String>,
+    pub verdict: Verdict,
+    pub readiness: Readiness,
+    pub nodes: Vec<Node>,
+    pub groups: Vec<Group>,
 }
 
 /// Which nodes may be stopped, one at a time, while every group keeps a sound majority.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Verdict {
+pub struct Verdict {
     /// Whether that holds for every node.
-    pub(crate) may_stop_one_more: bool,
+    pub may_stop_one_more: bool,
     /// The nodes for which it holds.
-    pub(crate) may_stop: Vec<u64>,
-    pub(crate) sentence: String,
+    pub may_stop: Vec<u64>,
+    pub sentence: String,
 }
 
 /// Whether the node that judges should get clients.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Readiness {
-    pub(crate) is_ready: bool,
+pub struct Readiness {
+    pub is_ready: bool,
     /// Whether the node is a sound voter in each of its groups.
-    pub(crate) is_sound_voter: bool,
-    pub(crate) sentence: String,
+    pub is_sound_voter: bool,
+    pub sentence: String,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Node {
-    pub(crate) id: u64,
+pub struct Node {
+    pub id: u64,
     /// The worst state of its members.
-    pub(crate) state: State,
-    pub(crate) client_addr: Option<String>,
-    pub(crate) version: Option<String>,
-    pub(crate) resources: Option<Resources>,
+    pub state: State,
+    pub client_addr: Option<String>,
+    pub version: Option<String>,
+    pub resources: Option<Resources>,
     #[serde(default)]
-    pub(crate) zone: Option<String>,
+    pub zone: Option<String>,
     /// Whether it gives up its replicas, and then leaves the cluster.
     #[serde(default)]
-    pub(crate) is_leaving: bool,
+    pub is_leaving: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Group {
-    pub(crate) id: u64,
-    pub(crate) slots: usize,
-    pub(crate) leader: Option<u64>,
+pub struct Group {
+    pub id: u64,
+    pub slots: usize,
+    pub leader: Option<u64>,
     /// Whether the node that judges can send requests to the leader.
-    pub(crate) is_served_here: bool,
-    pub(crate) term: u64,
-    pub(crate) keys: u64,
-    pub(crate) data_bytes: u64,
-    pub(crate) members: Vec<Member>,
+    pub is_served_here: bool,
+    pub term: u64,
+    pub keys: u64,
+    pub data_bytes: u64,
+    pub members: Vec<Member>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Member {
-    pub(crate) node: u64,
-    pub(crate) role: MemberRole,
-    pub(crate) state: State,
+pub struct Member {
+    pub node: u64,
+    pub role: MemberRole,
+    pub state: State,
     /// How many committed entries the member's disk lacks, according to the leader.
-    pub(crate) lag_entries: Option<u64>,
+    pub lag_entries: Option<u64>,
     /// Whether the controller no longer wants it. It counts until its group has removed it.
     #[serde(default)]
-    pub(crate) is_leaving: bool,
+    pub is_leaving: bool,
 }
 
 /// The state of a member of a group, the worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum State {
+pub enum State {
     /// Its node has not answered for seconds.
     Dead,
     /// It has lost its data, and neither votes nor counts.
@@ -112,7 +112,7 @@ pub(crate) enum State {
 impl Group {
     /// Whether the members for which `counts` holds are a majority of the voters. During a change of
     /// members they must be a majority both of the old and of the new voters.
-    pub(crate) fn has_majority(&self, counts: impl Fn(&Member) -> bool) -> bool {
+    pub fn has_majority(&self, counts: impl Fn(&Member) -> bool) -> bool {
         [MemberRole::Joining, MemberRole::Leaving].into_iter().all(|side| {
             let is_voter =
                 |member: &&Member| member.role == MemberRole::Voter || member.role == side;
@@ -121,24 +121,24 @@ impl Group {
         })
     }
 
-    pub(crate) fn member(&self, node: u64) -> Option<&Member> {
+    pub fn member(&self, node: u64) -> Option<&Member> {
         self.members.iter().find(|member| member.node == node)
     }
 
     /// Whether clients need this group. A group that is being added has no slots yet.
-    pub(crate) fn is_needed(&self) -> bool {
+    pub fn is_needed(&self) -> bool {
         self.slots > 0 || self.id == FIRST
     }
 }
 
 impl Health {
     /// Whether all keys can be read and written.
-    pub(crate) fn serves_all_keys(&self) -> bool {
+    pub fn serves_all_keys(&self) -> bool {
         self.findings.iter().all(|finding| finding.severity != Severity::Critical)
     }
 
     /// The part that `INFO` and `CLUSTER` show.
-    pub(crate) fn for_redis_clients(&self) -> HealthSummary {
+    pub fn for_redis_clients(&self) -> HealthSummary {
         let unserved =
             self.groups.iter().filter(|group| group.is_needed() && !group.is_served_here);
         let full_disks = self.findings.iter().filter(|finding| finding.kind == Kind::FullDisk);

@@ -2,7 +2,7 @@
 
 use super::finding::{Finding, Kind};
 use super::monitor::{Gauge, Notes};
-use crate::cmd::backup::schedule::Schedule;
+use crate::backup::schedule::Schedule;
 
 /// Adds what node `me` knows of its `schedule`, if it makes backups.
 #[expect(clippy::cast_precision_loss, reason = "a Unix time in seconds has far fewer than 52 bits")]

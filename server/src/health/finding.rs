@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Kind {
+pub enum Kind {
     LostMajority,
     NoLeader,
     WritesRefused,
@@ -37,7 +37,7 @@ pub(crate) enum Kind {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Severity {
+pub enum Severity {
     /// Some keys cannot be read, or cannot be written.
     Critical,
     /// All keys are served.
@@ -45,23 +45,23 @@ pub(crate) enum Severity {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Finding {
-    pub(crate) kind: Kind,
-    pub(crate) severity: Severity,
+pub struct Finding {
+    pub kind: Kind,
+    pub severity: Severity,
     /// The node that the finding is about, if it is about one.
-    pub(crate) node: Option<u64>,
+    pub node: Option<u64>,
     /// The groups that are affected.
-    pub(crate) groups: Vec<u64>,
-    pub(crate) sentence: String,
+    pub groups: Vec<u64>,
+    pub sentence: String,
     /// What to do, in sentences.
-    pub(crate) cure: String,
+    pub cure: String,
     /// The command that `cure` ends with, if there is one to type.
-    pub(crate) command: Option<String>,
+    pub command: Option<String>,
 }
 
 impl Finding {
     /// A warning about no particular node or group.
-    pub(crate) fn new(kind: Kind, sentence: impl Into<String>, cure: impl Into<String>) -> Self {
+    pub fn new(kind: Kind, sentence: impl Into<String>, cure: impl Into<String>) -> Self {
         Self {
             kind,
             severity: Severity::Warning,
@@ -74,19 +74,20 @@ impl Finding {
     }
 
     /// The same finding, with a command to type.
-    pub(crate) fn typing(self, command: impl Into<String>) -> Self {
+    #[must_use]
+    pub fn typing(self, command: impl Into<String>) -> Self {
         Self { command: Some(command.into()), ..self }
     }
 }
 
 /// The name that JSON has for a variant without fields.
-pub(crate) fn name_of(variant: impl Serialize) -> String {
+pub fn name_of(variant: impl Serialize) -> String {
     let json = serde_json::to_value(variant).unwrap_or_default();
     json.as_str().unwrap_or_default().to_owned()
 }
 
 /// Names some numbers in a sentence: `node 1`, `nodes 1 and 2`, `nodes 1, 2 and 3`.
-pub(crate) fn listed(noun: &str, numbers: &[u64]) -> String {
+pub fn listed(noun: &str, numbers: &[u64]) -> String {
     let texts: Vec<String> = numbers.iter().map(u64::to_string).collect();
     match texts.split_last() {
         None => format!("no {noun}"),
@@ -96,7 +97,7 @@ pub(crate) fn listed(noun: &str, numbers: &[u64]) -> String {
 }
 
 /// `text` with a capital as its first letter.
-pub(crate) fn capitalized(text: &str) -> String {
+pub fn capitalized(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect()
 }

@@ -62,7 +62,7 @@ pub(crate) struct MemberReport {
 /// What a node uses of its machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Resources {
+pub struct Resources {
     pub(crate) clients: u64,
     pub(crate) resident_bytes: u64,
     /// The size of the file system that holds the node's directory.

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::history::Sample;
 use super::message::Response;
 use super::queues::Longest;
-use crate::cmd::health::assessment::Health;
+use crate::health::assessment::Health;
 
 /// The page shows this many entries of the slow log.
 pub(super) const SLOW_COMMANDS_MAX: usize = 10;

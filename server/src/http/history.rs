@@ -10,7 +10,7 @@ use oarlock_raft::Histogram;
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use crate::cmd::health::monitor::Monitor;
+use crate::health::monitor::Monitor;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const SAMPLES_MAX: usize = 300;

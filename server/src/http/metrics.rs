@@ -15,9 +15,9 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
 use super::message::Response;
-use crate::cmd::health::assessment::{Group, Health, State};
-use crate::cmd::health::finding::{Finding, Severity, name_of};
-use crate::cmd::health::monitor::{Monitor, Notes};
+use crate::health::assessment::{Group, Health, State};
+use crate::health::finding::{Finding, Severity, name_of};
+use crate::health::monitor::{Monitor, Notes};
 
 const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 

@@ -24,7 +24,6 @@ use std::io;
 use std::sync::Arc;
 use std::thread;
 
-use anyhow::{Context as _, anyhow};
 use crossbeam_channel::{Sender, bounded};
 use oarlock_kvserver::resp::FrontEnd;
 use oarlock_rpc::tcp::{Accepting, Listener, TlsAcceptor as _, TlsServer};
@@ -36,17 +35,8 @@ use self::message::exchange;
 use self::queues::QueueFinder;
 use self::routes::{Routes, RunningNode};
 pub(crate) use self::startup::Startup;
-use super::health::monitor::Monitor;
-use oarlock_cli::address::check_address;
-
-// The flags of `oarlock serve` for its HTTP address.
-#[derive(clap::Args)]
-pub(crate) struct HttpArgs {
-    /// Serve the console, /metrics, /livez and /readyz at this address. --listen-host does not apply
-    /// to it.
-    #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
-    http_addr: Option<String>,
-}
+use crate::error::Error;
+use crate::health::monitor::Monitor;
 
 /// A running HTTP server. Dropping this value closes its address.
 pub(crate) struct HttpServer {
@@ -54,31 +44,6 @@ pub(crate) struct HttpServer {
     _accepting: Accepting,
     /// The thread of the history ends when this is dropped.
     stop_history: Option<Sender<()>>,
-}
-
-impl HttpArgs {
-    /// Begins to answer at the address, if one is given. With `tls` the console needs HTTPS.
-    pub(crate) fn open(
-        &self,
-        tls: Option<Arc<TlsServer>>,
-        startup: &Arc<Startup>,
-    ) -> anyhow::Result<Option<HttpServer>> {
-        let Some(address) = &self.http_addr else { return Ok(None) };
-        let listener = Listener::bind(address).map_err(|error| {
-            anyhow!(
-                "cannot listen on {address}: {error}; give --http-addr a free port, and an address \
-                 of this machine or 0.0.0.0"
-            )
-        })?;
-        let scheme = if tls.is_some() { "https" } else { "http" };
-        log::info!("the console and the metrics are at {scheme}://{}/", listener.local_addr()?);
-
-        let routes = Arc::new(Routes { startup: Arc::clone(startup), ..Routes::default() });
-        let served = Arc::clone(&routes);
-        let accepting =
-            connections::accept(listener, move |socket| serve(socket, &served, tls.as_deref()))?;
-        Ok(Some(HttpServer { routes, _accepting: accepting, stop_history: None }))
-    }
 }
 
 /// Answers the one request of a connection. A node with a certificate takes plaintext too, so that
@@ -102,12 +67,39 @@ fn serve(socket: &mut TimedSocket, routes: &Routes, tls: Option<&TlsServer>) -> 
 }
 
 impl HttpServer {
+    /// Begins to answer at `address`. With `tls` the console needs HTTPS.
+    pub(crate) fn open(
+        address: &str,
+        tls: Option<Arc<TlsServer>>,
+        startup: &Arc<Startup>,
+    ) -> Result<Self, Error> {
+        let listener = Listener::bind(address).map_err(|error| {
+            Error::Config(format!(
+                "cannot listen on {address}: {error}; give --http-addr a free port, and an address \
+                 of this machine or 0.0.0.0"
+            ))
+        })?;
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let bound = listener
+            .local_addr()
+            .map_err(|reason| Error::io(format!("cannot listen on {address}"), reason))?;
+        log::info!("the console and the metrics are at {scheme}://{bound}/");
+
+        let routes = Arc::new(Routes { startup: Arc::clone(startup), ..Routes::default() });
+        let served = Arc::clone(&routes);
+        let accepting =
+            connections::accept(listener, move |socket| serve(socket, &served, tls.as_deref()));
+        let accepting =
+            accepting.map_err(|reason| Error::io("cannot start the thread for HTTP", reason))?;
+        Ok(Self { routes, _accepting: accepting, stop_history: None })
+    }
+
     /// From now on the address shows the node, which has started.
     pub(crate) fn show(
         &mut self,
         monitor: &Arc<Monitor>,
         front: &Arc<FrontEnd>,
-    ) -> anyhow::Result<()> {
+    ) -> Result<(), Error> {
         let node = Arc::clone(self.routes.node.get_or_init(|| {
             Arc::new(RunningNode {
                 monitor: Arc::clone(monitor),
@@ -121,6 +113,8 @@ impl HttpServer {
         self.stop_history = Some(stop_history);
         let thread = thread::Builder::new().name("http-history".to_owned());
         let thread = thread.spawn(move || node.history.run(&node.front, &node.monitor, &stopped));
-        thread.map(drop).context("cannot start the thread for the console's charts")
+        thread
+            .map(drop)
+            .map_err(|reason| Error::io("cannot start the thread for the console's charts", reason))
     }
 }

@@ -10,7 +10,7 @@ use super::message::{Request, Response};
 use super::queues::QueueFinder;
 use super::startup::Startup;
 use super::{access, console, metrics};
-use crate::cmd::health::monitor::Monitor;
+use crate::health::monitor::Monitor;
 
 const UNAVAILABLE: &str = "503 Service Unavailable";
 

@@ -7,9 +7,9 @@ use oarlock_kvserver::resp::{FrontEnd, OtherProtocol, RespOptions};
 use oarlock_rpc::tcp::{Caller, FIRST_BYTE, Identity, ServerOptions, TcpServer};
 use oarlock_rpc::{Router, Service};
 
-use super::args::Args;
-use super::gate;
-use crate::cmd::shared::process::memory;
+use super::memory;
+use crate::admin::gate;
+use crate::config::Config;
 
 /// Serves Oarlock's own RPC protocol on the client address, behind the [`gate`].
 pub(super) fn rpc_on_client_address(
@@ -41,14 +41,14 @@ pub(super) fn resp_options(clients_max: usize, password: Option<String>) -> Resp
 
 /// Lets the rescuer in, and warns of what the node's own passwords leave open. The users may not be
 /// applied yet at this time.
-pub(super) fn allow_own_passwords(args: &Args, front: &FrontEnd, rescue_password: Option<&str>) {
-    if args.password_file.is_some() && !front.has_users() {
+pub(super) fn allow_own_passwords(config: &Config, front: &FrontEnd) {
+    if config.password.is_some() && !front.has_users() {
         log::warn!(
             "as long as the cluster has no users, programs on this machine need no password to read and \
              change keys and members; make a user with ACL SETUSER to end that"
         );
     }
-    if let Some(password) = rescue_password {
+    if let Some(password) = &config.rescue_password {
         front.set_rescue_password(password);
         log::warn!(
             "the user oarlock-rescue has all rights at this node; restart it without \

@@ -1,18 +1,18 @@
 //! How a node ends: what it waits for, and what it does before it stops.
 
-use std::io::Read as _;
 use std::time::{Duration, Instant};
 
-use anyhow::{bail, ensure};
-use crossbeam_channel::{Receiver, bounded, never, select, tick};
-use oarlock_cli::exit::UselessToRestart;
+use crossbeam_channel::{Receiver, never, select, tick};
 use oarlock_kvserver::KvServer;
 use oarlock_raft::{LeadershipTransferError, Stopped};
 use oarlock_shards::node::ShardedNode;
 use oarlock_storage::DiskPersister;
 
-use super::args::Args;
 use super::saved_users::SavedUsers;
+use crate::config::Config;
+use crate::discovery::Dismissals;
+use crate::error::Error;
+use crate::handle::Stop;
 
 /// How long a stopping leader tries to transfer its leadership. A transfer that can succeed takes
 /// far less.
@@ -31,45 +31,49 @@ const LINGER_LEADERLESS_MAX: Duration = Duration::from_secs(10);
 /// on. A node with `--members` outlasts its removal, until it gets one of the `dismissals`.
 pub(super) fn wait_for_end(
     groups: &ShardedNode,
-    args: &Args,
-    stop_requests: &Receiver<()>,
-    dismissals: &Receiver<anyhow::Error>,
-) -> anyhow::Result<()> {
+    config: &Config,
+    stop_requests: &Receiver<Stop>,
+    mut dismissals: Option<&mut Dismissals>,
+) -> Result<(), Error> {
     let kv = groups.first();
-    let dir = args.dir.display();
-    let stdin_ended = parent_end(args)?;
+    let dir = config.dir.display();
+    let dismissed = dismissals.as_ref().map_or_else(never, |it| it.received.clone());
     let mut failed = kv.replicated().raft().stop_signal();
     let directory_check = tick(DIRECTORY_CHECK_INTERVAL);
     let mut saved_users = SavedUsers::default();
     loop {
         select! {
-            recv(stop_requests) -> _ => {
-                log::info!("told to stop");
-                transfer_leadership(kv);
-                groups.hand_over();
-                saved_users.update(kv);
-                return Ok(());
-            }
-            recv(stdin_ended) -> _ => {
-                log::info!("the program that started this node has ended: stopping");
+            recv(stop_requests) -> stop => {
+                if matches!(stop, Ok(Stop::AfterHandOver)) {
+                    log::info!("told to stop");
+                    transfer_leadership(kv);
+                    groups.hand_over();
+                }
                 saved_users.update(kv);
                 return Ok(());
             }
             recv(failed) -> _ => {
-                if stop_reason(groups, args).is_some() {
+                if stop_reason(groups, config).is_some() {
                     return Ok(());
                 }
                 failed = never();
             }
-            recv(dismissals) -> why => return Err(why?),
+            recv(dismissed) -> dismissal => {
+                return Err(match dismissals.take().zip(dismissal.ok()) {
+                    Some((dismissals, dismissal)) => dismissals.accept(dismissal),
+                    None => Error::Failed("the thread discovery has ended".to_owned()),
+                });
+            }
             recv(groups.failed()) -> why => {
-                let why = why?;
-                ensure!(!groups.has_unusable_directory(), UselessToRestart(why));
-                bail!(why);
+                let why = why.unwrap_or_else(|_| "the groups have stopped".to_owned());
+                let is_unusable = groups.has_unusable_directory();
+                return Err(if is_unusable { Error::Unusable(why) } else { Error::Failed(why) });
             }
             recv(directory_check) -> _ => {
-                if matches!(DiskPersister::read_identity(&args.dir), Ok(None)) {
-                    bail!("{dir} was removed, moved away or unmounted while the node ran: it has stopped");
+                if matches!(DiskPersister::read_identity(&config.dir), Ok(None)) {
+                    return Err(Error::Failed(format!(
+                        "{dir} was removed, moved away or unmounted while the node ran: it has stopped"
+                    )));
                 }
                 saved_users.update(kv);
             }
@@ -78,9 +82,9 @@ pub(super) fn wait_for_end(
 }
 
 /// Why the first group has stopped, if that ends the node.
-pub(super) fn stop_reason(groups: &ShardedNode, args: &Args) -> Option<Stopped> {
+pub(super) fn stop_reason(groups: &ShardedNode, config: &Config) -> Option<Stopped> {
     let reason = groups.first().replicated().raft().stopped();
-    reason.filter(|reason| !args.discovery.is_given() || *reason != Stopped::removed())
+    reason.filter(|reason| !config.has_listed_members() || *reason != Stopped::removed())
 }
 
 /// Keeps a removed node running a little longer. The `oarlock member` command that removed it may
@@ -89,7 +93,7 @@ pub(super) fn stop_reason(groups: &ShardedNode, args: &Args) -> Option<Stopped> 
 pub(super) fn linger_if_removed(
     reason: Option<&Stopped>,
     groups: &ShardedNode,
-    stop_requests: &Receiver<()>,
+    stop_requests: &Receiver<Stop>,
 ) {
     if reason == Some(&Stopped::removed()) {
         let mut led_at = Instant::now();
@@ -112,20 +116,4 @@ fn transfer_leadership(kv: &KvServer) {
         Err(LeadershipTransferError::NotLeader { .. }) => {}
         Err(error) => log::info!("stopping without passing the leadership on: {error}"),
     }
-}
-
-/// A channel that gets a message when standard input ends, if the node is to stop then.
-pub(super) fn parent_end(args: &Args) -> std::io::Result<Receiver<()>> {
-    if !args.stop_with_stdin {
-        return Ok(never());
-    }
-
-    let (sender, receiver) = bounded(1);
-    std::thread::Builder::new().name("stdin".to_owned()).spawn(move || {
-        let mut discarded = [0; 64];
-        while std::io::stdin().read(&mut discarded).is_ok_and(|count| count > 0) {}
-        // Sending fails only if the node is already stopping.
-        let _ = sender.send(());
-    })?;
-    Ok(receiver)
 }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use oarlock_keyspace::users::DEFAULT_USER;
 use oarlock_kvserver::KvServer;
 use oarlock_kvserver::resp::{Claim, FrontEnd, NotAllowed, Visitor};
+
+use crate::error::Error;
 
 /// The pause between two attempts to learn the users from a leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -34,7 +35,7 @@ pub(super) fn warn_if_open(
     bound: &[SocketAddr],
     front: &Arc<FrontEnd>,
     first_group: &KvServer,
-) -> anyhow::Result<()> {
+) -> Result<(), Error> {
     let Some(addr) = exposed(bound) else { return Ok(()) };
     let stranger = Visitor::new(Arc::clone(front), Claim::None, addr.to_string());
     let group = first_group.clone();
@@ -59,5 +60,7 @@ pub(super) fn warn_if_open(
         }
     };
     let thread = thread::Builder::new().name("exposure".to_owned()).spawn(check);
-    thread.map(drop).context("cannot start the thread that checks for a password")
+    thread
+        .map(drop)
+        .map_err(|reason| Error::io("cannot start the thread that checks for a password", reason))
 }

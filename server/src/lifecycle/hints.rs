@@ -1,15 +1,19 @@
 //! Warnings for a node whose command line disagrees with the cluster's configuration. Each names
 //! the command that resolves the difference.
 
-use oarlock_cli::output::program;
 use oarlock_raft::{Configuration, PeerId};
 use oarlock_rpc::tcp::Address;
 
-use super::list::MemberList;
-use crate::cmd::shared::member::Member;
+use super::member_list::MemberList;
+use crate::config::Member;
 
 /// The warnings for node `me`, given its command line's `list` and its stored `configuration`.
-pub(crate) fn hints(me: u64, list: &MemberList, configuration: &Configuration) -> Vec<String> {
+pub(crate) fn hints(
+    me: u64,
+    list: &MemberList,
+    configuration: &Configuration,
+    program: &str,
+) -> Vec<String> {
     let own = &list.members[&PeerId(me)];
     let mut hints = Vec::new();
     let address = |id: u64| configuration.address(PeerId(id)).unwrap_or_default().to_owned();
@@ -27,10 +31,9 @@ pub(crate) fn hints(me: u64, list: &MemberList, configuration: &Configuration) -
     let is_wildcard = own.peer_addr.parse().is_ok_and(|own: Address| own.is_unspecified());
     if !peer_addr.is_empty() && peer_addr != own.peer_addr && !is_wildcard {
         hints.push(format!(
-            "this node listens at {}, and the cluster knows it at {peer_addr}; if it has moved, tell the others: {} member \
+            "this node listens at {}, and the cluster knows it at {peer_addr}; if it has moved, tell the others: {program} member \
              move {own} --addr {at}",
-            own.peer_addr,
-            program()
+            own.peer_addr
         ));
     }
 
@@ -42,18 +45,17 @@ pub(crate) fn hints(me: u64, list: &MemberList, configuration: &Configuration) -
         if configuration.is_retired(id) {
             hints.push(format!("node {id} is in a --peer, but was removed from the cluster"));
         } else {
-            hints.push(add_hint(member, &at));
+            hints.push(add_hint(member, &at, program));
         }
     }
     hints
 }
 
-fn add_hint(member: &Member, at: &str) -> String {
+fn add_hint(member: &Member, at: &str, program: &str) -> String {
     format!(
         "node {} is in a --peer, but is no member: --peer counts only when a cluster is bootstrapped. To let it in, start it \
-         with --join {at}, and then: {} member add {member} --addr {at}",
-        member.id,
-        program()
+         with --join {at}, and then: {program} member add {member} --addr {at}",
+        member.id
     )
 }
 
@@ -67,7 +69,7 @@ mod tests {
         let listed: Vec<Member> = listed.iter().map(|text| text.parse().unwrap()).collect();
         let list = MemberList::new(own.parse().unwrap(), None, &listed).unwrap();
         let members = [(PeerId(1), "a:1/a:2".to_owned()), (PeerId(2), "b:1/b:2".to_owned())];
-        hints(1, &list, &Configuration::of_voters_at(BTreeMap::from(members)))
+        hints(1, &list, &Configuration::of_voters_at(BTreeMap::from(members)), "oarlock")
     }
 
     #[test]

@@ -5,12 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{bail, ensure};
-use oarlock_cli::address::address_for_others;
 use oarlock_raft::PeerId;
-use oarlock_rpc::tcp::Address;
+use oarlock_rpc::tcp::{Address, NotAnAddress};
 
-use crate::cmd::shared::member::Member;
+use crate::config::{Member, address_for_others};
+use crate::error::Error;
 
 /// The members according to one node's command line.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,13 +27,16 @@ impl MemberList {
         me: Member,
         listen_host: Option<String>,
         listed: &[Member],
-    ) -> anyhow::Result<Self> {
+    ) -> Result<Self, Error> {
         let mut members: BTreeMap<PeerId, Member> = BTreeMap::new();
         for member in listed {
             if let Some(other) = members.insert(PeerId(member.id), member.clone())
                 && other != *member
             {
-                bail!("--peer gives node {} twice, as {other} and as {member}", member.id);
+                return Err(Error::Config(format!(
+                    "--peer gives node {} twice, as {other} and as {member}",
+                    member.id
+                )));
             }
         }
 
@@ -66,15 +68,18 @@ fn reconcile(
     me: Member,
     listed: Member,
     listen_host: Option<String>,
-) -> anyhow::Result<(Member, Option<String>)> {
-    let own: Address = me.peer_addr.parse()?;
-    let advertised: Address = listed.peer_addr.parse()?;
+) -> Result<(Member, Option<String>), Error> {
+    let wrong = |why: NotAnAddress| Error::Config(why.to_string());
+    let own: Address = me.peer_addr.parse().map_err(wrong)?;
+    let advertised: Address = listed.peer_addr.parse().map_err(wrong)?;
     let listens_on_all = own.is_unspecified() && own.port() == advertised.port();
-    ensure!(
-        own.is_same(&advertised) || listens_on_all,
-        "--peer-addr says that node {} is at {own}, and --peer that it is at {advertised}: give one address",
-        me.id
-    );
+    let is_listed_address = own.is_same(&advertised) || listens_on_all;
+    if !is_listed_address {
+        return Err(Error::Config(format!(
+            "--peer-addr says that node {} is at {own}, and --peer that it is at {advertised}: give one address",
+            me.id
+        )));
+    }
 
     let host = listens_on_all.then(|| own.host().to_owned());
     let client_addr =

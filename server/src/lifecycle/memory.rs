@@ -1,13 +1,14 @@
-//! Settles how much memory a node has, and derives from it what the node's clients may hold.
+//! Checks how much memory a node has, and derives from it what the node's clients may hold.
 //! [`oarlock_raft::memory`] has the shares of the log and the state.
 
-use oarlock_cli::exit::UselessToRestart;
 use oarlock_raft::memory::{self, Limit, Source};
+
+use crate::error::Error;
 
 const MIB: u64 = 1 << 20;
 
 /// A node does not start with less memory.
-pub(crate) const NODE_BYTES_MIN: u64 = 128 * MIB;
+pub const NODE_BYTES_MIN: u64 = 128 * MIB;
 
 /// With less memory, the largest transactions and scripts may not fit beside the rest.
 const NODE_BYTES_ADVISED: u64 = 512 * MIB;
@@ -19,30 +20,17 @@ const CLIENTS_FRACTION: u64 = 8;
 /// The stacks of the two threads of an RPC connection.
 const RPC_CONNECTION_BYTES: u64 = 4 * MIB;
 
-/// Fixes the node's memory, which is at most `given_bytes`, and fails if that is too little. Call it
-/// before the process starts a thread.
-pub(crate) fn settle(given_bytes: Option<usize>) -> Result<(), UselessToRestart> {
-    if let Some(bytes) = given_bytes {
-        memory::set_limit(bytes as u64);
-    }
-
+/// Fails if the process has too little memory for a node.
+pub fn check_memory() -> Result<(), Error> {
     let limit = memory::limit();
     if limit.bytes < NODE_BYTES_MIN {
-        return Err(UselessToRestart(format!(
+        return Err(Error::Unusable(format!(
             "this node has {}, but needs at least {} MiB and should have {} MiB: {}",
             describe(limit),
             NODE_BYTES_MIN / MIB,
             NODE_BYTES_ADVISED / MIB,
             remedy(limit.source)
         )));
-    }
-
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    {
-        super::allocator::economise(limit.bytes, memory::has_address_limit());
-        if memory::reservable().is_some() {
-            super::allocator::shrink_stacks();
-        }
     }
     Ok(())
 }

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use anyhow::Context as _;
 use oarlock_kvserver::resp::FrontEnd;
 use oarlock_rpc::tcp::TlsServer;
 
-use super::args::Args;
-use crate::cmd::health::monitor::{Monitor, Watching};
-use crate::cmd::http::{HttpArgs, HttpServer, Startup};
+use crate::config::Config;
+use crate::error::Error;
+use crate::health::monitor::{Monitor, Watching};
+use crate::http::{HttpServer, Startup};
 
 /// Dropping this value closes the HTTP address, and ends the threads.
 pub(super) struct Monitoring {
@@ -20,9 +20,10 @@ pub(super) struct Monitoring {
 impl Monitoring {
     /// Opens the HTTP address. Its probes answer from now on, while the node may still wait for the
     /// other nodes, or read its directory.
-    pub(super) fn open(args: &HttpArgs, tls: Option<Arc<TlsServer>>) -> anyhow::Result<Self> {
+    pub(super) fn open(address: Option<&str>, tls: Option<Arc<TlsServer>>) -> Result<Self, Error> {
         let startup = Arc::default();
-        Ok(Self { http: args.open(tls, &startup)?, startup, watching: None })
+        let http = address.map(|address| HttpServer::open(address, tls, &startup)).transpose()?;
+        Ok(Self { http, startup, watching: None })
     }
 
     /// Begins to watch the cluster, and to show its health.
@@ -30,16 +31,18 @@ impl Monitoring {
         &mut self,
         monitor: &Arc<Monitor>,
         front: &Arc<FrontEnd>,
-        args: &Args,
-    ) -> anyhow::Result<()> {
-        monitor.set_has_member_list(args.discovery.is_given());
-        let placement = args.placement.options();
+        config: &Config,
+    ) -> Result<(), Error> {
+        monitor.set_has_member_list(config.has_listed_members());
+        let placement = config.placement.clone();
         monitor.add_source(move |notes| {
             notes.replace_after = Some(placement.replace_after);
             notes.lacks_zone = placement.zone.is_none();
         });
-        let watching = monitor.watch(front, args.dir.clone());
-        self.watching = Some(watching.context("cannot start the thread that watches the health")?);
+        let watching = monitor.watch(front, config.dir.clone());
+        self.watching = Some(watching.map_err(|reason| {
+            Error::io("cannot start the thread that watches the health", reason)
+        })?);
         self.http.as_mut().map_or(Ok(()), |http| http.show(monitor, front))
     }
 }

@@ -1,6 +1,6 @@
-//! Raises the limit of open files, and derives from it how many connections a node accepts.
+//! Derives from the limit of open files how many connections a node accepts.
 
-use oarlock_cli::open_files::raise;
+use rustix::process::{Resource, getrlimit};
 
 /// Files reserved for the node itself: segments, snapshots and peer connections.
 const RESERVED_FILES: u64 = 256;
@@ -20,10 +20,10 @@ pub(crate) struct ConnectionLimits {
     pub(crate) rpc_connections: usize,
 }
 
-/// Raises the limit of open files as far as allowed, and warns if it is too low for `clients`. A
+/// Warns if the limit of open files is too low for `clients`. A
 /// node ends if it cannot open a file, so it must not accept more connections than this returns.
-pub(crate) fn make_room_for_node(clients: usize) -> ConnectionLimits {
-    let current = raise();
+pub(crate) fn connection_limits(clients: usize) -> ConnectionLimits {
+    let current = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let room = room_within(current, clients);
     if room.clients < clients {
         log::warn!(

@@ -16,7 +16,7 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, Error, RootCertStore};
 
 use super::host::shown_by;
-use crate::cmd::health::certificate::{Expiry, Holder};
+use crate::health::certificate::{Expiry, Holder};
 
 /// The first end for `server`, whose authorities are in the file `authorities`.
 pub(super) fn of(server: &TlsServer, authorities: Option<&Path>) -> Expiry {

@@ -1,4 +1,4 @@
-//! A node's TLS for clients: its flags, its second address, and the thread that keeps both the
+//! A node's TLS for clients: its second address, and the thread that keeps both the
 //! certificate and the other members' addresses current.
 
 mod addresses;
@@ -12,20 +12,19 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, SystemTime};
 
-use anyhow::Context as _;
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
-use oarlock_cli::address::check_address;
 use oarlock_kvserver::KvServer;
 use oarlock_kvserver::resp::{FrontEnd, RespOptions, RespTls};
 use oarlock_rpc::Router;
-use oarlock_rpc::tcp::{Listener, TcpServer, TlsFiles, TlsServer};
+use oarlock_rpc::tcp::{Listener, TcpServer, TlsServer};
 
 use self::addresses::TlsAddress;
 use self::host::Host;
 use self::renewal::{Renewal, Validity};
-use crate::cmd::health::certificate;
-use crate::cmd::health::monitor::Monitor;
-use crate::cmd::shared::node_tls::NodeTls;
+use crate::config::TlsConfig;
+use crate::error::Error;
+use crate::health::certificate;
+use crate::health::monitor::Monitor;
 
 /// How often the files are read, and the other members are asked for their addresses.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,37 +32,8 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The clients' memory for each client of a node with TLS: twice what an idle connection takes.
 const BYTES_PER_CLIENT: usize = 2 * ((4 << 10) + RespTls::SESSION_BYTES);
 
-#[derive(clap::Args)]
-pub(crate) struct TlsArgs {
-    #[command(flatten)]
-    certificate: NodeTls,
-    /// A second address for clients, which takes only TLS. --client-addr then takes plaintext as
-    /// well as TLS.
-    #[arg(long, value_name = "HOST:PORT", value_parser = check_address, requires = "tls_cert",
-          help_heading = "TLS")]
-    tls_addr: Option<String>,
-}
-
-impl TlsArgs {
-    /// The files with which this node connects to the client addresses of others, if it takes those
-    /// to require TLS as its own does.
-    pub(super) fn files_for_others(&self) -> Option<TlsFiles> {
-        self.certificate.files().filter(|_| self.tls_addr.is_none())
-    }
-
-    /// Completes an `error` of `--join` that advises `--tls-ca`. Alone, that flag would shut out the
-    /// clients that have no certificate.
-    pub(super) fn explain_for_joining(&self, error: anyhow::Error) -> anyhow::Error {
-        let text = format!("{error:#}");
-        if self.certificate.has_authorities() || !text.contains("--tls-ca") {
-            return error;
-        }
-        anyhow::anyhow!("{text}. Add --tls-auth-clients no too, unless clients have certificates")
-    }
-}
-
 /// The TLS of a node, which may have none. Dropping it ends its thread.
-pub(super) struct Tls {
+pub(crate) struct Tls {
     server: Option<Arc<TlsServer>>,
     validity: Option<Arc<Validity>>,
     addr: Option<String>,
@@ -77,34 +47,35 @@ pub(super) struct Tls {
 
 impl Tls {
     /// Reads and checks the files.
-    pub(super) fn load(args: &TlsArgs) -> anyhow::Result<Self> {
-        let server = args.certificate.load()?.map(Arc::new);
-        let authorities = args.certificate.files().and_then(|files| files.authorities);
+    pub(crate) fn load(config: Option<&TlsConfig>) -> Result<Self, Error> {
+        let server = config.map(TlsConfig::load).transpose();
+        let server = server.map_err(|error| Error::Config(error.to_string()))?.map(Arc::new);
+        let authorities = config.and_then(|config| config.authorities.clone());
         Ok(Self {
             validity: server.as_ref().map(|server| Arc::new(Validity::new(server, authorities))),
             server,
-            addr: args.tls_addr.clone(),
+            addr: config.and_then(|config| config.addr.clone()),
             listener: None,
-            requires_certificates: args.certificate.requires_certificates(),
+            requires_certificates: config.is_some_and(TlsConfig::requires_certificates),
             host: None,
             thread: None,
         })
     }
 
     /// The current settings and the certificate's end, if the node has a certificate.
-    pub(super) fn server(&self) -> Option<Arc<TlsServer>> {
+    pub(crate) fn server(&self) -> Option<Arc<TlsServer>> {
         self.server.clone()
     }
 
     /// Binds the second address, if there is one.
-    pub(super) fn bind(&mut self, listen_host: Option<&str>) -> anyhow::Result<()> {
-        let bind = |addr: &String| oarlock::listen_on_all(addr, listen_host);
+    pub(crate) fn bind(&mut self, listen_host: Option<&str>) -> Result<(), Error> {
+        let bind = |addr: &String| oarlock_node::listen_on_all(addr, listen_host);
         self.listener = self.addr.as_ref().map(bind).transpose()?;
         Ok(())
     }
 
     /// The bound addresses at which a client needs no certificate, given those of `--client-addr`.
-    pub(super) fn without_client_certificates(
+    pub(crate) fn without_client_certificates(
         &self,
         for_clients: &[SocketAddr],
     ) -> io::Result<Vec<SocketAddr>> {
@@ -117,7 +88,7 @@ impl Tls {
 
     /// Lets `monitor` tell of the expiry, and if the certificate lacks the host that clients with TLS are told.
     /// `client_addr` is what the other clients are told. Call this before [`start`](Self::start).
-    pub(super) fn watch(&mut self, client_addr: &str, monitor: &Monitor) {
+    pub(crate) fn watch(&mut self, client_addr: &str, monitor: &Monitor) {
         let Some(validity) = self.validity.clone() else { return };
         let me = monitor.node();
         monitor.add_source(move |notes| {
@@ -133,12 +104,12 @@ impl Tls {
     }
 
     /// Adds the service that tells the other members this node's second address.
-    pub(super) fn add_service(&self, to_peers: Router) -> Router {
+    pub(crate) fn add_service(&self, to_peers: Router) -> Router {
         to_peers.with(addresses::SERVICE, Arc::new(TlsAddress::of(self.addr.as_deref())))
     }
 
     /// Lowers the number of clients to what the memory allows with TLS.
-    pub(super) fn limit(&self, mut options: RespOptions) -> RespOptions {
+    pub(crate) fn limit(&self, mut options: RespOptions) -> RespOptions {
         if self.server.is_some() {
             options.clients_max =
                 options.clients_max.min(options.clients_bytes_max / BYTES_PER_CLIENT);
@@ -147,12 +118,12 @@ impl Tls {
     }
 
     /// Starts the thread, and returns what the client port needs. `rpc` serves the tools.
-    pub(super) fn start(
+    pub(crate) fn start(
         &mut self,
         front: &Arc<FrontEnd>,
         rpc: &Arc<TcpServer>,
         first_group: &KvServer,
-    ) -> anyhow::Result<Option<RespTls>> {
+    ) -> Result<Option<RespTls>, Error> {
         let Some((server, validity)) = self.server().zip(self.validity.clone()) else {
             return Ok(None);
         };
@@ -176,7 +147,10 @@ impl Tls {
             }
         };
         let thread = thread::Builder::new().name("tls".to_owned()).spawn(run);
-        self.thread = Some((stop, thread.context("cannot start the thread for TLS")?));
+        self.thread = Some((
+            stop,
+            thread.map_err(|reason| Error::io("cannot start the thread for TLS", reason))?,
+        ));
 
         let rpc = Arc::clone(rpc);
         let mut tls = RespTls::new(server);

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::expiry;
 use super::host::Host;
-use crate::cmd::health::certificate::{Expiry, WARNING_PERIOD};
+use crate::health::certificate::{Expiry, WARNING_PERIOD};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 

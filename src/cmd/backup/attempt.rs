@@ -8,12 +8,11 @@ use std::thread;
 use anyhow::Context as _;
 use oarlock_cli::signals;
 use oarlock_rpc::End;
+use oarlock_server::backup::disk_error;
+use oarlock_server::backup::incomplete::Incomplete;
+use oarlock_server::backup::source::release;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::{Handle, Signals};
-
-use super::disk_error::for_tool;
-use super::incomplete::Incomplete;
-use super::source::release;
 
 pub(crate) struct Attempt {
     pub(crate) incomplete: Incomplete,
@@ -30,7 +29,7 @@ impl Attempt {
     ) -> anyhow::Result<T> {
         let heeded = [SIGINT, SIGTERM, SIGHUP].into_iter().filter(|&it| !signals::ignores(it));
         let mut requests = Signals::new(heeded).context("cannot listen for signals")?;
-        let incomplete = Incomplete::begin(destination).map_err(for_tool)?;
+        let incomplete = Incomplete::begin(destination).map_err(|error| for_tool(error.into()))?;
         let attempt = Self { incomplete, node: OnceLock::new() };
 
         // After a request the scope does not end, so the error that `build` then gets is never shown.
@@ -43,7 +42,7 @@ impl Attempt {
         });
 
         let (path, result) = outcome.map_err(for_tool)?;
-        attempt.incomplete.put_in_place(&path).map_err(for_tool)?;
+        attempt.incomplete.put_in_place(&path).map_err(|error| for_tool(error.into()))?;
         Ok(result)
     }
 
@@ -66,4 +65,9 @@ impl Drop for Listening {
     fn drop(&mut self) {
         self.0.close();
     }
+}
+
+/// Rewords an `error` of the storage engine for files that no node runs on.
+pub(crate) fn for_tool(error: anyhow::Error) -> anyhow::Error {
+    disk_error::for_tool(error.as_ref()).map_or(error, anyhow::Error::msg)
 }

@@ -1,41 +1,28 @@
 //! `oarlock backup`: copies a running cluster's data into a new directory.
-//!
-//! A backup is a data directory with node id 0, which no member can have. So it cannot be started
-//! by mistake as a member that has forgotten its later writes. `oarlock log new-cluster` restores
-//! it.
 
 mod attempt;
-mod copy;
-mod coverage;
-pub(crate) mod disk_error;
 pub(crate) mod groups;
-mod incomplete;
-mod message;
-pub(crate) mod schedule;
-mod serving;
-mod source;
 pub(crate) mod survivors;
 
-pub(crate) use attempt::Attempt;
-pub(crate) use message::{BEGIN, BEGIN_GROUP, Begin, BeginGroup, PIECE, RELAY, Relay};
-pub(crate) use serving::{Backups, relay};
-pub(crate) use source::NO_NODE;
-
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use oarlock::StartError;
-use oarlock::storage::DiskPersister;
 
-use self::copy::Copied;
-use self::source::{Source, TIME_LIMIT};
-use oarlock_cli::access::{ADDR_VARIABLE, Access, AnyNode};
-use oarlock_cli::exit::UselessToRestart;
+use oarlock_cli::access::{ADDR_VARIABLE, Access, AnyNode, Connector};
+use oarlock_cli::exit::NoAnswer;
 use oarlock_cli::output::program;
 use oarlock_cli::output::say;
 use oarlock_cli::progress::{ProgressReporter, Stream, clock};
+use oarlock_rpc::End;
+use oarlock_rpc::tcp::{self, TcpEnd};
+use oarlock_server::admin::messages::{self, ClusterStatus};
+use oarlock_server::backup::copy::{self, Copied};
+use oarlock_server::backup::restore_command;
+use oarlock_server::backup::source::{PIECE_TIMEOUT, STATUS_TIMEOUT, Source, TIME_LIMIT};
+
+pub(crate) use self::attempt::{Attempt, for_tool};
 
 /// Copy a running cluster's data into a new directory. The backup contains every write that was
 /// answered before it began. `oarlock log new-cluster` restores it.
@@ -70,13 +57,14 @@ impl NodeArgs {
         let tell =
             |what: &str| progress.update(|| format!("{what}, {}", clock(progress.elapsed())));
         let back_up = || -> anyhow::Result<Copied> {
-            let (end, cluster) = source::connect(addr, &connector)?;
+            let (end, cluster) = connect(addr, &connector)?;
             let end = Arc::clone(attempt.node.get_or_init(|| end));
             let source = Source::new(end, self.timeout.unwrap_or(TIME_LIMIT), &tell);
             source.report_wait(&cluster, None);
             let copied = copy::copy(&source, &attempt.incomplete)?;
             tell("reading the copy again");
-            copy::verify(&copied.dir).map(|()| copied)
+            copy::verify(&copied.dir)?;
+            Ok(copied)
         };
         let copied = back_up();
         progress.erase();
@@ -93,25 +81,19 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     say(format_args!("{}: {description}, read again and whole", dir.display()))?;
     Ok(say(format_args!(
         "To make a store of it, or of a copy, on any machine: {}",
-        restore_command(dir)
+        restore_command(&program(), dir)
     ))?)
 }
 
-/// The command that restores the backup in `dir`.
-fn restore_command(dir: &Path) -> String {
-    format!("{} log new-cluster {} ID=HOST:PORT/HOST:PORT", program(), dir.display())
-}
-
-/// Fails if `dir` is a backup, on which no node may be started.
-pub(crate) fn refuse_to_serve(dir: &Path) -> anyhow::Result<()> {
-    let identity = DiskPersister::read_identity(dir).map_err(StartError::from)?;
-    if identity.is_some_and(|found| found.node_id == NO_NODE) {
-        let message = format!(
-            "{} is a backup; to make a store of it: {}",
-            dir.display(),
-            restore_command(dir)
-        );
-        return Err(UselessToRestart(message).into());
-    }
-    Ok(())
+/// Connects to the node at the client address `addr`. Also returns what the node says of its cluster.
+fn connect(addr: &str, connector: &Connector) -> anyhow::Result<(Arc<dyn End>, ClusterStatus)> {
+    let mut options = connector.end_options(addr);
+    options.call_timeout = PIECE_TIMEOUT;
+    // A load balancer may put several nodes behind one address: stay with the one that answered.
+    let first = TcpEnd::connect(options.clone())?;
+    let cluster = messages::ask_status(&first, Instant::now() + STATUS_TIMEOUT)?
+        .with_context(|| NoAnswer(format!("no answer; {}", messages::likely_cause(addr))))?;
+    drop(first);
+    let asked = tcp::Identity { cluster_id: cluster.cluster_id, node_id: cluster.asked };
+    Ok((Arc::new(TcpEnd::connect(options.insist_on(asked))?), cluster))
 }

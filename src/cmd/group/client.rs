@@ -8,11 +8,11 @@ use oarlock_cli::exit::{NoAnswer, UnknownResult};
 use oarlock_cli::output::remark;
 use oarlock_rpc::tcp::TcpEnd;
 use oarlock_rpc::{Denial, End as _, codec};
+use oarlock_server::admin::messages::{ask_overview, likely_cause};
 use oarlock_shards::Error;
 use oarlock_shards::node::{GROUPS_CALL, GroupChange, GroupsCall, GroupsReply, Report};
 
 use super::state::{Goal, State};
-use crate::cmd::shared::node_messages::{ask_overview, likely_cause};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// While it waits for moves, the command gives up if the node has not answered for this long.

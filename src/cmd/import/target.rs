@@ -8,10 +8,11 @@ use oarlock_cli::access::Connector;
 use oarlock_cli::exit::{NoAnswer, UnknownResult};
 use oarlock_rpc::tcp::TcpEnd;
 use oarlock_rpc::{End as _, codec};
+use oarlock_server::admin::messages::{self, ClusterStatus, MemberReport};
 use oarlock_shards::node::{GROUPS_CALL, GroupsCall, GroupsReply, Report};
 
 use super::resp::{Command, Connection, Reply};
-use crate::cmd::shared::node_messages::{self, ClusterStatus, MemberReport};
+use crate::cmd::shared::no_answer::no_answer;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -98,7 +99,7 @@ impl Target {
         let call = end.call(GROUPS_CALL, codec::encode(&GroupsCall(None))?);
         let reply = call.reply_until(Instant::now() + SILENCE_MAX)?;
         let reply = reply.and_then(|bytes| codec::decode::<GroupsReply>(&bytes).ok());
-        Ok(reply.with_context(|| node_messages::no_answer(addr))?.0?)
+        Ok(reply.with_context(|| no_answer(addr))?.0?)
     }
 
     fn connect(&self, addr: &str) -> anyhow::Result<Connection> {
@@ -124,7 +125,7 @@ fn client_addr_of(member: MemberReport) -> Option<String> {
 
 fn status_at(connector: &Connector, addr: &str) -> anyhow::Result<Option<ClusterStatus>> {
     let end = TcpEnd::connect(connector.end_options(addr))?;
-    Ok(node_messages::ask_status(&end, Instant::now() + STATUS_TIMEOUT)?)
+    Ok(messages::ask_status(&end, Instant::now() + STATUS_TIMEOUT)?)
 }
 
 /// A connection to one node at a time.

@@ -10,8 +10,8 @@ use oarlock_cli::access::Connector;
 use oarlock_kvserver::Clerk;
 use oarlock_rpc::tcp::{Identity, TcpEnd};
 use oarlock_rpc::{Completion, End, codec};
+use oarlock_server::admin::messages::{Ask, CLUSTER, ClusterStatus, MemberReport};
 
-use crate::cmd::shared::node_messages::{Ask, CLUSTER, ClusterStatus, MemberReport};
 use crate::cmd::shared::servers::Servers;
 
 /// The nodes are asked for the members again after this long.

@@ -15,18 +15,20 @@ use oarlock_kvserver::MemberRole;
 use oarlock_raft::{Change, ChangeError, ChangeState, PeerId, Stopped};
 use oarlock_rpc::tcp::{DialError, Identity, TcpEnd, try_connect};
 use oarlock_rpc::{Denial, End as _, codec};
-
-use super::admission;
-use super::reach::{REACH, ReachReply, ReachRequest, Unreachable};
-use super::table::table;
-use super::watch::{DEFAULT_TIMEOUT, Watch};
-use crate::cmd::health::calls::ask_health;
-use crate::cmd::health::finding::{Finding, Kind};
-use crate::cmd::shared::member::Member;
-use crate::cmd::shared::node_messages;
-use crate::cmd::shared::node_messages::{
+use oarlock_server::Member;
+use oarlock_server::admin::admission::{ADMIT, AdmitReply};
+use oarlock_server::admin::messages;
+use oarlock_server::admin::messages::{
     CHANGE, ChangeReply, ChangeRequest, ClusterStatus, ask_overview,
 };
+use oarlock_server::admin::reach::{REACH, ReachReply, ReachRequest, Unreachable};
+use oarlock_server::health::calls::ask_health;
+use oarlock_server::health::finding::{Finding, Kind};
+
+use super::table::table;
+use super::watch::{DEFAULT_TIMEOUT, Watch};
+use crate::cmd::shared::member::parse_member;
+use crate::cmd::shared::no_answer::no_answer;
 
 /// Show the members of a cluster, or change them.
 #[derive(clap::Args)]
@@ -44,7 +46,7 @@ enum Action {
     /// Add a running node as a member. Start the node first, with `oarlock serve --join`.
     Add {
         /// The new node: its id, its --peer-addr and, after a slash, its --client-addr.
-        #[arg(value_name = "ID=HOST:PORT[/HOST:PORT]")]
+        #[arg(value_name = "ID=HOST:PORT[/HOST:PORT]", value_parser = parse_member)]
         member: Member,
         #[command(flatten)]
         target: Target,
@@ -53,7 +55,7 @@ enum Action {
     /// new addresses first.
     Move {
         /// The node and its new addresses, in the form of `add`.
-        #[arg(value_name = "ID=HOST:PORT[/HOST:PORT]")]
+        #[arg(value_name = "ID=HOST:PORT[/HOST:PORT]", value_parser = parse_member)]
         member: Member,
         #[command(flatten)]
         target: Target,
@@ -70,7 +72,7 @@ enum Action {
         /// The id of the node to be replaced.
         old: u64,
         /// The new node, in the form of `add`.
-        #[arg(value_name = "ID=HOST:PORT[/HOST:PORT]")]
+        #[arg(value_name = "ID=HOST:PORT[/HOST:PORT]", value_parser = parse_member)]
         new: Member,
         #[command(flatten)]
         target: Target,
@@ -170,8 +172,8 @@ fn end_to(addr: &str, connector: &Connector) -> anyhow::Result<TcpEnd> {
 fn connect(target: &Target, connector: &Connector) -> anyhow::Result<(TcpEnd, ClusterStatus)> {
     let addr = target.addr.choose(connector);
     let end = end_to(addr, connector)?;
-    let cluster = node_messages::ask_status(&end, Instant::now() + ANSWER_TIMEOUT)?
-        .with_context(|| node_messages::no_answer(addr))?;
+    let cluster = messages::ask_status(&end, Instant::now() + ANSWER_TIMEOUT)?
+        .with_context(|| no_answer(addr))?;
     ensure!(
         !cluster.members.is_empty(),
         "node {} is in no cluster yet; ask a member, with --addr",
@@ -321,7 +323,7 @@ fn pursue(
                 return Ok(format!("done: the voters are {configuration}"));
             }
             Some(Ok(state)) => {
-                admission::fail_if_refused(&end, change, &state)?;
+                fail_if_refused(&end, change, &state)?;
                 let overview = ask_overview(&end, Instant::now() + ANSWER_TIMEOUT);
                 for line in watch.observe(&state, overview.as_ref(), Instant::now()) {
                     progress(&line);
@@ -398,12 +400,26 @@ fn give_up(
     }
 }
 
+/// Fails if `change` stays in `state` because a new node is of a lower level. Asks the node at `end`.
+fn fail_if_refused(end: &TcpEnd, change: &Change, state: &ChangeState) -> anyhow::Result<()> {
+    let ChangeState::CatchingUp(nodes) = state else { return Ok(()) };
+    if nodes.iter().all(|node| node.match_index > 0) {
+        return Ok(());
+    }
+
+    let reply = end.call(ADMIT, codec::encode(change)?).wait();
+    if let Some(Ok(AdmitReply(Some(why)))) = reply.map(|bytes| codec::decode(&bytes)) {
+        bail!("{why}. The voters are as before; run this again afterwards");
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use oarlock_shards::node::Overview;
 
     use super::*;
-    use crate::cmd::shared::node_messages::MemberReport;
+    use oarlock_server::admin::messages::MemberReport;
 
     fn cluster() -> ClusterStatus {
         let member = |id, role| MemberReport {

@@ -2,9 +2,8 @@
 
 use oarlock_cli::table::aligned;
 use oarlock_raft::PeerId;
+use oarlock_server::admin::messages::{ClusterStatus, MemberReport};
 use oarlock_shards::node::Overview;
-
-use crate::cmd::shared::node_messages::{ClusterStatus, MemberReport};
 
 /// A row for each member. The zones are shown only if any node has one.
 pub(super) fn table(cluster: &ClusterStatus, overview: &Overview) -> String {

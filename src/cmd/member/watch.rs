@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use oarlock_raft::ChangeState;
+use oarlock_server::admin::messages::{COPY_TIME_MAX, is_copying};
 use oarlock_shards::node::Overview;
-
-use crate::cmd::shared::node_messages::{COPY_TIME_MAX, is_copying};
 
 /// How long a change may take without progress, unless the operator gives a time.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);

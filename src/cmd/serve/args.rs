@@ -1,87 +1,87 @@
-//! The command line of `oarlock serve`.
+//! The command line of `oarlock serve`, and the configuration that it stands for.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
+use oarlock_cli::address::warn;
 use oarlock_cli::address::{check_address, check_host};
+use oarlock_cli::output::program;
+use oarlock_cli::secret::{read_password, read_secret};
 use oarlock_cli::size;
-use oarlock_shards::node::PlacementOptions;
+use oarlock_server::{
+    BackupConfig, Config, FixedMembers, Level, ListedMembers, Member, MemberSource, Membership,
+    PlacementOptions, parse_list_entry, parse_zone,
+};
 
-use super::{discovery, settings, tls};
-use crate::cmd::backup::schedule::ScheduleArgs;
-use crate::cmd::http::HttpArgs;
+use super::settings;
 use crate::cmd::shared::level;
-use crate::cmd::shared::member::Member;
+use crate::cmd::shared::member::parse_member;
+use crate::cmd::shared::node_tls::NodeTls;
 use crate::cmd::shared::process::logging::LogArgs;
 
 /// Run one node of a cluster. The same command line starts it again.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    pub(super) discovery: discovery::Flags,
+    discovery: ListArgs,
     #[command(flatten)]
     settings: settings::Flags,
     /// This node's id, from 1. No other node of the cluster may ever have it. Not with --members.
-    #[arg(id = "id", long, value_name = "ID", required_unless_present = "list",
+    #[arg(long, value_name = "ID", required_unless_present = "list",
           value_parser = clap::value_parser!(u64).range(1..))]
-    pub(super) given_id: Option<u64>,
+    id: Option<u64>,
     /// This node's data directory; created if it does not exist.
     #[arg(long)]
     pub(super) dir: PathBuf,
     /// The address for clients. With 0.0.0.0 or [::] the node listens on all addresses of the
     /// machine, and cluster-aware clients are told only its port. With --members the default is
     /// the peer address with a port that is 100 lower: 7001.
-    #[arg(long = "client-addr", value_name = "HOST:PORT", required_unless_present = "list",
+    #[arg(long, value_name = "HOST:PORT", required_unless_present = "list",
           value_parser = check_address)]
-    pub(super) given_client_addr: Option<String>,
+    client_addr: Option<String>,
     /// The address for the other nodes, as they have it in --peer. They cannot connect to 0.0.0.0:
     /// see --listen-host. With --members the default is this machine's address among them.
-    #[arg(long = "peer-addr", value_name = "HOST:PORT", required_unless_present = "list",
+    #[arg(long, value_name = "HOST:PORT", required_unless_present = "list",
           value_parser = check_address)]
-    pub(super) given_peer_addr: Option<String>,
-    // The id and the addresses as given or as found; `identity::settle` fills them in.
-    #[arg(skip)]
-    pub(super) id: u64,
-    #[arg(skip)]
-    pub(super) client_addr: String,
-    #[arg(skip)]
-    pub(super) peer_addr: String,
-    #[command(flatten)]
-    pub(super) http: HttpArgs,
+    peer_addr: Option<String>,
+    /// Serve the console, /metrics, /livez and /readyz at this address. --listen-host does not apply
+    /// to it.
+    #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
+    http_addr: Option<String>,
     /// Listen on this host, with the ports above, if the machine does not have the hosts above
     /// itself: 0.0.0.0 in a container, for example.
     #[arg(long, value_name = "HOST", value_parser = check_host)]
-    pub(super) listen_host: Option<String>,
+    listen_host: Option<String>,
     /// Another node: its id, its --peer-addr and, after a slash, its --client-addr for
     /// cluster-aware clients. Give the flag once for each node. This node may be among them, so
     /// that all nodes can share one list.
-    #[arg(long = "peer", value_name = "ID=HOST:PORT[/HOST:PORT]")]
-    pub(super) peers: Vec<Member>,
+    #[arg(long = "peer", value_name = "ID=HOST:PORT[/HOST:PORT]", value_parser = parse_member)]
+    peers: Vec<Member>,
     /// Join a running cluster, given the client address of one of its nodes. Then make this node a
     /// member with `oarlock member add` or `replace`. A node that has joined restarts with the same
     /// command line, even if no node answers at this address.
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address, conflicts_with = "peers")]
-    pub(super) join: Option<String>,
+    join: Option<String>,
     /// Never bootstrap a new cluster: the cluster exists already. If this node's directory is
     /// empty, the node waits for a leader.
     #[arg(long)]
-    pub(super) no_bootstrap: bool,
+    no_bootstrap: bool,
     /// Another name for --no-bootstrap.
     #[arg(long)]
-    pub(super) founded: bool,
+    founded: bool,
     /// The cluster's id; by default read from the directory, or derived from the members.
     #[arg(long)]
-    pub(super) cluster_id: Option<u64>,
+    cluster_id: Option<u64>,
     /// The length of a log segment. Small segments make better use of a small disk.
-    #[arg(long, value_name = "BYTES", default_value_t = 16 << 20,
-          value_parser = clap::value_parser!(u64).range(64 << 10..=1 << 30))]
-    pub(super) segment_bytes: u64,
+    #[arg(long, value_name = "BYTES", default_value_t = Config::SEGMENT_BYTES_DEFAULT,
+          value_parser = clap::value_parser!(u64).range(Config::SEGMENT_BYTES))]
+    segment_bytes: u64,
     /// Take a snapshot when the log since the last snapshot is longer than this, and longer than
     /// half of that snapshot. A lower value saves memory and shortens restarts, but writes more to
     /// the disk.
-    #[arg(long, value_name = "BYTES", default_value_t = 8 << 20,
-          value_parser = clap::value_parser!(u64).range(64 << 10..))]
-    pub(super) snapshot_log_bytes: u64,
+    #[arg(long, value_name = "BYTES", default_value_t = Config::SNAPSHOT_LOG_BYTES_DEFAULT,
+          value_parser = clap::value_parser!(u64).range(*Config::SNAPSHOT_LOG_BYTES.start()..))]
+    snapshot_log_bytes: u64,
     /// The memory that this node may use, such as 2G. Without it, the node takes the least of the
     /// machine's memory, its container's limit and `ulimit`. The data may be larger than this.
     #[arg(long, value_name = "SIZE", value_parser = size::parse)]
@@ -95,48 +95,163 @@ pub(crate) struct Args {
     /// gives the default user others. `oarlock put`, `oarlock member` and the like need it too, except
     /// on this machine while the cluster has no users; `oarlock status` does not.
     #[arg(long, value_name = "FILE")]
-    pub(super) password_file: Option<PathBuf>,
+    password_file: Option<PathBuf>,
     /// A file with a password for the user oarlock-rescue, which then has all rights at this node. Use it
     /// when the passwords of all administrators are lost.
     #[arg(long, value_name = "FILE")]
-    pub(super) rescue_password_file: Option<PathBuf>,
+    rescue_password_file: Option<PathBuf>,
     /// A file whose first line is the nodes' shared secret: 64 hexadecimal digits, as from `openssl
     /// rand -hex 32`. Nodes then encrypt their connections, and reject nodes without the secret.
     /// Give all nodes the same secret or none, and stop all of them before you change it.
     #[arg(long, value_name = "FILE")]
-    pub(super) secret_file: Option<PathBuf>,
+    secret_file: Option<PathBuf>,
     /// Keep the cluster from rising above this level, so that its nodes can go back to an earlier
     /// version: 1 is the level of 0.1.0. The cluster rises once no node has this flag.
     #[arg(long, value_name = "LEVEL", value_parser = level::parse)]
-    pub(super) hold_level: Option<u32>,
+    hold_level: Option<u32>,
     #[command(flatten)]
-    pub(super) placement: PlacementArgs,
+    placement: PlacementArgs,
     #[command(flatten)]
     pub(super) log: LogArgs,
     #[command(flatten)]
-    pub(super) backups: ScheduleArgs,
+    backups: BackupArgs,
     /// Stop when standard input closes, which happens when the parent process ends.
     #[arg(long, hide = true)]
     pub(super) stop_with_stdin: bool,
     #[command(flatten)]
-    pub(super) tls: tls::TlsArgs,
+    tls: NodeTls,
+    /// A second address for clients, which takes only TLS. --client-addr then takes plaintext as
+    /// well as TLS.
+    #[arg(long, value_name = "HOST:PORT", value_parser = check_address, requires = "tls_cert",
+          help_heading = "TLS")]
+    tls_addr: Option<String>,
+}
+
+impl Args {
+    /// The node's configuration. Reads the files with the passwords and the secret.
+    pub(super) fn config(&self) -> anyhow::Result<Config> {
+        let mut config = Config::new(&self.dir, self.membership());
+        config.listen_host.clone_from(&self.listen_host);
+        config.http_addr.clone_from(&self.http_addr);
+        config.may_bootstrap = !(self.no_bootstrap || self.founded);
+        config.hold_level = self.hold_level.map(Level::new);
+        config.password = self.password_file.as_deref().map(read_password).transpose()?;
+        config.rescue_password =
+            self.rescue_password_file.as_deref().map(read_password).transpose()?;
+        config.secret = self.secret_file.as_deref().map(read_secret).transpose()?;
+        config.tls = self.tls.config();
+        if let Some(tls) = &mut config.tls {
+            tls.addr.clone_from(&self.tls_addr);
+        }
+        config.backups = self.backups.config();
+        config.placement = self.placement.options();
+        config.segment_bytes = self.segment_bytes;
+        config.snapshot_log_bytes = self.snapshot_log_bytes;
+        config.program = program();
+        Ok(config)
+    }
+
+    fn membership(&self) -> Membership {
+        if let Some(mut listed) = self.discovery.listed_members() {
+            listed.peer_addr.clone_from(&self.peer_addr);
+            listed.client_addr.clone_from(&self.client_addr);
+            return listed.into();
+        }
+
+        let (Some(id), Some(peer_addr), Some(client_addr)) =
+            (self.id, &self.peer_addr, &self.client_addr)
+        else {
+            unreachable!("clap requires the id and both addresses without --members");
+        };
+        let mut fixed = FixedMembers::new(id, peer_addr, client_addr);
+        fixed.peers.clone_from(&self.peers);
+        fixed.join.clone_from(&self.join);
+        fixed.cluster_id = self.cluster_id;
+        fixed.into()
+    }
+}
+
+// The flags of a node that finds its number and its cluster by itself.
+#[derive(clap::Args)]
+#[group(skip)]
+struct ListArgs {
+    /// The peer addresses of all nodes, the same on every machine; or one name that resolves to
+    /// them, with --expect. The default port is 7101. The nodes then choose their ids, bootstrap,
+    /// join and replace their former selves without further commands.
+    #[arg(long, value_name = "HOST[:PORT],…", value_delimiter = ',', value_parser = parse_listed,
+          group = "list", conflicts_with_all = ["id", "peers", "join", "cluster_id"])]
+    members: Vec<String>,
+    /// Like --members, from a file with one address a line, and with --expect. The node reads the file
+    /// every second, so the cluster grows and shrinks without a restart.
+    #[arg(long, value_name = "FILE", group = "list", requires = "expect",
+          conflicts_with_all = ["id", "peers", "join", "cluster_id"])]
+    members_file: Option<PathBuf>,
+    /// How many nodes a new cluster waits for. The cluster may grow beyond this number, and never
+    /// shrinks below it by itself. Default: the length of a fixed list.
+    #[arg(long, value_name = "NODES", requires = "list",
+          value_parser = clap::value_parser!(u8).range(1..=31))]
+    expect: Option<u8>,
+    /// Remove a member that is no longer listed once it has not answered for this long.
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_time)]
+    remove_after: Duration,
+}
+
+impl ListArgs {
+    fn listed_members(&self) -> Option<ListedMembers> {
+        let mut listed = ListedMembers::new(match &self.members_file {
+            Some(file) => MemberSource::File(file.clone()),
+            None if self.members.is_empty() => return None,
+            None => MemberSource::Addresses(self.members.clone()),
+        });
+        listed.expect = self.expect;
+        listed.remove_after = self.remove_after;
+        Some(listed)
+    }
+}
+
+#[derive(clap::Args)]
+#[expect(clippy::struct_field_names, reason = "they are the names of the flags")]
+struct BackupArgs {
+    /// Make backups in this directory, which must exist. Give all nodes the same flags: one of them
+    /// makes each backup.
+    #[arg(long, value_name = "DIR", help_heading = "Backups")]
+    backup_dir: Option<PathBuf>,
+    /// The time between two backups, such as 30m, 6h or 1d [default: 1h].
+    #[arg(long, value_name = "TIME", help_heading = "Backups", requires = "backup_dir", value_parser = parse_period)]
+    backup_every: Option<Duration>,
+    /// How many scheduled backups stay in the directory [default: 24].
+    #[arg(long, value_name = "COUNT", help_heading = "Backups", requires = "backup_dir",
+          value_parser = clap::value_parser!(u32).range(1..))]
+    backup_keep: Option<u32>,
+}
+
+impl BackupArgs {
+    fn config(&self) -> Option<BackupConfig> {
+        let mut config = BackupConfig::new(self.backup_dir.as_ref()?);
+        config.every = self.backup_every.unwrap_or(config.every);
+        config.keep = self.backup_keep.unwrap_or(config.keep);
+        // An upgrade may replace the program's file while the node runs.
+        let running = Some(PathBuf::from("/proc/self/exe")).filter(|path| path.exists());
+        config.verifier = running.or_else(|| std::env::current_exe().ok());
+        Some(config)
+    }
 }
 
 // The flags for clusters whose groups are on some nodes only: see `oarlock group replicas`.
 #[derive(clap::Args)]
-pub(super) struct PlacementArgs {
+struct PlacementArgs {
     /// The name of this node's rack or data centre. The replicas of a group go to different zones, as far
     /// as there are enough.
-    #[arg(long, value_name = "NAME", value_parser = check_zone)]
+    #[arg(long, value_name = "NAME", value_parser = parse_zone)]
     zone: Option<String>,
     /// Make the replicas of a node anew on other nodes once it has not answered for this long. Only
     /// after `oarlock group replicas`, and only if a node is to spare.
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = discovery::parse_time)]
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_time)]
     replace_after: Duration,
 }
 
 impl PlacementArgs {
-    pub(super) fn options(&self) -> PlacementOptions {
+    fn options(&self) -> PlacementOptions {
         let mut options = PlacementOptions::default();
         options.zone.clone_from(&self.zone);
         options.replace_after = self.replace_after;
@@ -144,12 +259,20 @@ impl PlacementArgs {
     }
 }
 
-fn check_zone(name: &str) -> Result<String, String> {
-    const BYTES_MAX: usize = 63;
+fn parse_listed(text: &str) -> Result<String, String> {
+    parse_list_entry(text, warn)
+}
 
-    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-    if is_plain && (1..=BYTES_MAX).contains(&name.len()) {
-        return Ok(name.to_ascii_lowercase());
-    }
-    Err(format!("a zone has 1 to {BYTES_MAX} letters, digits, dots, hyphens and underscores"))
+fn parse_time(text: &str) -> Result<Duration, String> {
+    let seconds = text.trim().parse().map(Duration::from_secs);
+    let time = seconds.or_else(|_| humantime::parse_duration(text)).ok();
+    time.filter(|time| *time >= Duration::from_secs(1))
+        .ok_or_else(|| "expected a time of one second or more, such as 90s or 10m".to_owned())
+}
+
+fn parse_period(text: &str) -> Result<Duration, String> {
+    let period = humantime::parse_duration(text).ok().filter(|it| BackupConfig::is_period(*it));
+    period.ok_or_else(|| {
+        "a time with its unit, from 1s to a year, such as `30m`, `6h` or `1d`".to_owned()
+    })
 }

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use oarlock_cli::access::{Connector, USER_VARIABLE, credentials};
+use oarlock_rpc::tcp::TlsFiles;
+use oarlock_server::TlsConfig;
 
 use super::node_tls::NodeTls;
 
@@ -23,11 +25,11 @@ pub(crate) struct ClusterAccess {
 impl ClusterAccess {
     /// Checks the files, and returns how `oarlock cluster` reaches its nodes.
     pub(crate) fn connector(&self) -> anyhow::Result<Connector> {
-        let server = self.tls.load()?;
-        let files = self.tls.files().filter(|_| self.tls_port.is_none());
+        let server = self.tls.config().as_ref().map(TlsConfig::load).transpose()?;
+        let files = self.files_for_client_ports();
         ensure!(
             files.is_none()
-                || !self.tls.requires_certificates()
+                || !self.requires_certificates()
                 || server.is_some_and(|server| server.is_also_for_clients()),
             "this command shows the nodes their own certificate, which is not for clients; sign it \
              again with extendedKeyUsage=serverAuth,clientAuth, or give --tls-auth-clients optional"
@@ -38,7 +40,16 @@ impl ClusterAccess {
     }
 
     pub(crate) fn has_certificate(&self) -> bool {
-        self.tls.files().is_some()
+        self.tls.config().is_some()
+    }
+
+    /// The files with which a client reaches the client ports, if those take only TLS.
+    fn files_for_client_ports(&self) -> Option<TlsFiles> {
+        self.tls.config().filter(|_| self.tls_port.is_none()).as_ref().map(TlsConfig::files)
+    }
+
+    fn requires_certificates(&self) -> bool {
+        self.tls.config().as_ref().is_some_and(TlsConfig::requires_certificates)
     }
 
     /// The flags for the node with the `nth` client port, from 0.
@@ -57,9 +68,9 @@ impl ClusterAccess {
     /// The flags that `redis-cli` and the tools need for the client ports, each with a space before it.
     pub(crate) fn example_flags(&self) -> [String; 2] {
         let [mut redis_cli, mut tools] = [String::new(), String::new()];
-        if let Some(files) = self.tls.files().filter(|_| self.tls_port.is_none()) {
+        if let Some(files) = self.files_for_client_ports() {
             let own = [("cert", "cert", files.certificate), ("key", "key", files.key)];
-            let own = own.into_iter().filter(|_| self.tls.requires_certificates());
+            let own = own.into_iter().filter(|_| self.requires_certificates());
             let given = [("cacert", "ca", files.authorities)].into_iter().chain(own);
             redis_cli += " --tls";
             tools += " --tls";

@@ -2,13 +2,11 @@
 
 pub(crate) mod cluster_access;
 pub(crate) mod cluster_file;
-pub(crate) mod join;
 pub(crate) mod level;
 pub(crate) mod lost_directories;
 pub(crate) mod member;
-pub(crate) mod node_messages;
+pub(crate) mod no_answer;
 pub(crate) mod node_process;
-pub(crate) mod node_service;
 pub(crate) mod node_tls;
 pub(crate) mod process;
 pub(crate) mod servers;

@@ -7,10 +7,10 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use oarlock_server::Member;
 use oarlock_storage::DiskPersister;
 
 use super::cluster_file::{ClusterFile, node_dir};
-use crate::cmd::shared::member::Member;
 
 /// How long a node may take to stop before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::ValueEnum as _;
-use oarlock_rpc::tcp::{ClientCertificates, TlsFiles, TlsServer};
+use oarlock_server::{ClientCertificates, TlsConfig};
 
 #[derive(Clone, clap::Args)]
 #[expect(clippy::struct_field_names, reason = "the fields name the flags")]
@@ -33,30 +33,16 @@ enum AuthClients {
 }
 
 impl NodeTls {
-    /// The files, if there is a certificate.
-    pub(crate) fn files(&self) -> Option<TlsFiles> {
-        let certificate = self.tls_cert.clone()?;
-        Some(TlsFiles::new(Some(certificate), self.tls_key.clone(), self.tls_ca.clone()))
-    }
-
-    /// Whether `--tls-ca` is given.
-    pub(crate) fn has_authorities(&self) -> bool {
-        self.tls_ca.is_some()
-    }
-
-    /// Whether a client that uses TLS must show a certificate.
-    pub(crate) fn requires_certificates(&self) -> bool {
-        self.tls_ca.is_some() && self.tls_auth_clients.is_none_or(|it| it == AuthClients::Yes)
-    }
-
-    /// Reads and checks the files.
-    pub(crate) fn load(&self) -> anyhow::Result<Option<TlsServer>> {
-        let clients = match self.tls_auth_clients {
+    /// What the flags say, if there is a certificate.
+    pub(crate) fn config(&self) -> Option<TlsConfig> {
+        let mut config = TlsConfig::new(self.tls_cert.as_ref()?, self.tls_key.as_ref()?);
+        config.authorities.clone_from(&self.tls_ca);
+        config.client_certificates = match self.tls_auth_clients {
             None | Some(AuthClients::Yes) => ClientCertificates::Required,
             Some(AuthClients::Optional) => ClientCertificates::Optional,
             Some(AuthClients::No) => ClientCertificates::Ignored,
         };
-        Ok(self.files().map(|files| TlsServer::load(files, clients)).transpose()?)
+        Some(config)
     }
 
     /// The same flags, for a child process.

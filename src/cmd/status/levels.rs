@@ -8,13 +8,12 @@ use oarlock_kvserver::{Level, LevelReport};
 use oarlock_raft::PeerId;
 use oarlock_rpc::tcp::{Identity, TcpEnd};
 use oarlock_rpc::{Call, End as _, codec};
+use oarlock_server::admin::messages::{
+    CLUSTER_LEVELS, ClusterLevels, ClusterStatus, MemberReport, NodeLevels,
+};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::FIRST;
 use serde_json::{Value, json};
-
-use crate::cmd::shared::node_messages::{
-    CLUSTER_LEVELS, ClusterLevels, ClusterStatus, MemberReport, NodeLevels,
-};
 
 /// A member that is asked waits two seconds for its peers, so this command waits longer.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use oarlock_cli::address::check_address;
 
 #[derive(Clone, clap::Args)]
-pub(in crate::cmd::mr) struct JobArgs {
+pub(crate) struct JobArgs {
     /// The input. A folder stands for its files, and `-` for standard input. Files that are
     /// compressed with gzip, zstd, bzip2 or xz are decompressed.
     #[arg(required = true, value_name = "FILE")]
@@ -49,17 +49,17 @@ pub(in crate::cmd::mr) struct JobArgs {
 
 impl JobArgs {
     /// Whether workers on other machines may join.
-    pub(in crate::cmd::mr) fn has_helpers(&self) -> bool {
+    pub(crate) fn has_helpers(&self) -> bool {
         self.listen.is_some()
     }
 
     /// Whether this machine runs tasks.
-    pub(in crate::cmd::mr) fn has_local_workers(&self) -> bool {
+    pub(crate) fn has_local_workers(&self) -> bool {
         self.workers != Some(0)
     }
 
     /// Whether the job has several coordinators.
-    pub(in crate::cmd::mr) fn has_peers(&self) -> bool {
+    pub(crate) fn has_peers(&self) -> bool {
         !self.peers.is_empty()
     }
 }

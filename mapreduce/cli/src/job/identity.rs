@@ -57,15 +57,15 @@ impl StableHash {
 
 /// Everything that the results of a job's tasks depend on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::cmd::mr) struct Identity {
+pub(crate) struct Identity {
     /// The hash of the input files.
-    pub(in crate::cmd::mr) input: u64,
+    pub(crate) input: u64,
     /// The hash of the way in which the input is divided into map tasks.
-    pub(in crate::cmd::mr) splits: u64,
-    pub(in crate::cmd::mr) map: Phase,
-    pub(in crate::cmd::mr) reduce: Phase,
+    pub(crate) splits: u64,
+    pub(crate) map: Phase,
+    pub(crate) reduce: Phase,
     /// Whether small files share a map process.
-    pub(in crate::cmd::mr) shares_processes: bool,
+    pub(crate) shares_processes: bool,
 }
 
 impl Identity {
@@ -77,7 +77,7 @@ impl Identity {
 
 /// The code and the settings of the map phase or the reduce phase.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::cmd::mr) struct Phase {
+pub(crate) struct Phase {
     /// The hash of the commands and options.
     settings: u64,
     /// The files that the commands use, each with its hash.
@@ -88,17 +88,14 @@ pub(in crate::cmd::mr) struct Phase {
 }
 
 impl Phase {
-    pub(in crate::cmd::mr) fn new(
-        settings: &impl Serialize,
-        files: impl IntoIterator<Item = PathBuf>,
-    ) -> Self {
+    pub(crate) fn new(settings: &impl Serialize, files: impl IntoIterator<Item = PathBuf>) -> Self {
         let with_hash = |path: PathBuf| Some((path.to_str()?.to_owned(), hash_file(&path)?));
         let files = files.into_iter().filter_map(with_hash).collect();
         Self { settings: StableHash::of(settings), files, surroundings: BTreeMap::new() }
     }
 
     /// Adds the `values` of the commands' variables and patterns, each with its description.
-    pub(in crate::cmd::mr) fn with_surroundings(
+    pub(crate) fn with_surroundings(
         mut self,
         values: impl Iterator<Item = (String, Vec<u8>)>,
     ) -> Self {
@@ -110,7 +107,7 @@ impl Phase {
     ///
     /// A file that only exists now is no difference, unless a pattern matches it: the job's
     /// commands may have written it.
-    pub(in crate::cmd::mr) fn change_since(&self, earlier: &Self) -> Option<String> {
+    pub(crate) fn change_since(&self, earlier: &Self) -> Option<String> {
         if self.settings != earlier.settings {
             return Some("the commands or options have changed".to_owned());
         }
@@ -124,7 +121,7 @@ impl Phase {
     }
 }
 
-pub(in crate::cmd::mr) fn hash_splits(splits: &[Split]) -> u64 {
+pub(crate) fn hash_splits(splits: &[Split]) -> u64 {
     let mut hash = StableHash::default();
     for split in splits {
         hash.add_number(split.pieces.len() as u64);
@@ -148,7 +145,7 @@ fn hash_file(path: &Path) -> Option<u64> {
 }
 
 /// The job whose files are in a workspace.
-pub(in crate::cmd::mr) enum StoppedJob {
+pub(crate) enum StoppedJob {
     None,
     /// A job that stores its identity as this single number; see `run::numbered`.
     Numbered(u64),

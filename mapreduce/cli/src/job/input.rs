@@ -25,12 +25,12 @@ const FILES_PER_TASK: RangeInclusive<u64> = 256..=8192;
 const COPY_BUFFER_BYTES: usize = 256 << 10;
 
 /// The input files of a job. All of them can be read more than once.
-pub(in crate::cmd::mr) struct JobInput {
-    pub(in crate::cmd::mr) files: Vec<InputFile>,
+pub(crate) struct JobInput {
+    pub(crate) files: Vec<InputFile>,
     /// Changes when a file does.
-    pub(in crate::cmd::mr) hash: u64,
+    pub(crate) hash: u64,
     /// The value of `--task-bytes`.
-    pub(in crate::cmd::mr) requested_task_bytes: Option<u64>,
+    pub(crate) requested_task_bytes: Option<u64>,
 }
 
 impl JobInput {
@@ -61,18 +61,14 @@ impl JobInput {
     }
 
     /// The bytes of text that one map task should get.
-    pub(in crate::cmd::mr) fn task_bytes(&self) -> u64 {
+    pub(crate) fn task_bytes(&self) -> u64 {
         let total: u64 = self.files.iter().filter_map(|file| file.bytes).sum();
         let default = (total / TASKS_WANTED).clamp(*TASK_BYTES.start(), *TASK_BYTES.end());
         self.requested_task_bytes.unwrap_or(default).max(total / TASKS_MAX)
     }
 
     /// Divides the splits that hold many files, so that small files spread over all workers.
-    pub(in crate::cmd::mr) fn spread(
-        &self,
-        splits: &[Split],
-        has_process_per_file: bool,
-    ) -> Vec<Split> {
+    pub(crate) fn spread(&self, splits: &[Split], has_process_per_file: bool) -> Vec<Split> {
         let range = if has_process_per_file { FILES_PER_TASK_WITH_PROCESS } else { FILES_PER_TASK };
         let files = self.files.len() as u64;
         let files_per_task =

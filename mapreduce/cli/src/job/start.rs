@@ -15,18 +15,18 @@ use super::peers;
 use super::workspace::Workspace;
 
 /// A job that is ready to start.
-pub(in crate::cmd::mr) struct PlannedJob {
+pub(crate) struct PlannedJob {
     /// The input of each map task.
-    pub(in crate::cmd::mr) splits: Vec<Split>,
+    pub(crate) splits: Vec<Split>,
     /// The program for workers on other machines.
-    pub(in crate::cmd::mr) recipe: Recipe,
+    pub(crate) recipe: Recipe,
     /// The same program for the workers of this process.
-    pub(in crate::cmd::mr) program: Arc<dyn Program>,
-    pub(in crate::cmd::mr) reduces: u32,
+    pub(crate) program: Arc<dyn Program>,
+    pub(crate) reduces: u32,
     /// `None` if this is the [numbered](StoppedJob::Numbered) job that the workspace holds.
-    pub(in crate::cmd::mr) identity: Option<Identity>,
+    pub(crate) identity: Option<Identity>,
     /// Tells, after a failure, whether the map command must change, so that its results are void.
-    pub(in crate::cmd::mr) is_map_faulty: Box<dyn Fn() -> bool + Send>,
+    pub(crate) is_map_faulty: Box<dyn Fn() -> bool + Send>,
 }
 
 /// Starts `planned`, and listens for workers if `args` say so.

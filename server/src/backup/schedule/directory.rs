@@ -5,20 +5,20 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::{Context as _, ensure};
-use oarlock::storage::{DiskPersister, Identity};
+use oarlock_storage::{DiskPersister, Identity};
 
-use crate::cmd::backup::incomplete::{self, SUFFIX};
-use crate::cmd::backup::source::NO_NODE;
+use crate::backup::error::Error;
+use crate::backup::incomplete::{self, SUFFIX};
+use crate::backup::source::NO_NODE;
 
 const PREFIX: &str = "scheduled-";
 
-pub(super) struct Shelf {
+pub(super) struct BackupDirectory {
     pub(super) dir: PathBuf,
     pub(super) cluster_id: u64,
 }
 
-impl Shelf {
+impl BackupDirectory {
     /// The path of a backup that began at this Unix time. Some file systems allow no colon in it.
     pub(super) fn path_at(&self, seconds: u64) -> PathBuf {
         let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds));
@@ -43,13 +43,12 @@ impl Shelf {
 
     /// Removes what killed nodes have left, and checks that a backup cannot fill the disk of the node's
     /// directory `data`. All groups are about `times_larger` than those in that directory.
-    pub(super) fn prepare(&self, data: &Path, times_larger: u64) -> anyhow::Result<()> {
+    pub(super) fn prepare(&self, data: &Path, times_larger: u64) -> Result<(), Error> {
         let dir = self.dir.display();
         // A directory that is made here could hide that its disk is not mounted.
-        let own = self
-            .dir
-            .metadata()
-            .with_context(|| format!("cannot use {dir}; create it, or mount its disk"))?;
+        let own = self.dir.metadata().map_err(|reason| {
+            Error::io(format!("cannot use {dir}; create it, or mount its disk"), reason)
+        })?;
         for name in
             self.names().filter(|name| name.strip_suffix(SUFFIX).and_then(time_of).is_some())
         {
@@ -61,24 +60,27 @@ impl Shelf {
         {
             let free = system.f_bavail.saturating_mul(system.f_frsize);
             let needed = 2 * times_larger * bytes_in(data);
-            ensure!(
-                free >= needed || system.f_blocks == 0,
-                "{dir} is on the disk of the node's data, where {} MiB are free; a backup begins there only with {} MiB",
-                free >> 20,
-                needed >> 20
-            );
+            if free < needed && system.f_blocks > 0 {
+                return Err(Error::Failed(format!(
+                    "{dir} is on the disk of the node's data, where {} MiB are free; a backup begins there only with {} MiB",
+                    free >> 20,
+                    needed >> 20
+                )));
+            }
         }
         Ok(())
     }
 
     /// Removes the backups up to the one of the time `newest`, except for the last `keep`.
-    pub(super) fn remove_old(&self, newest: u64, keep: usize) -> anyhow::Result<()> {
+    pub(super) fn remove_old(&self, newest: u64, keep: usize) -> Result<(), Error> {
         for time in self.times(newest).skip(keep) {
             // Half a backup must not have the name of a whole one.
             let path = self.path_at(time);
             let doomed = PathBuf::from(format!("{}{SUFFIX}", path.display()));
             let removed = fs::rename(&path, &doomed).and_then(|()| fs::remove_dir_all(&doomed));
-            removed.with_context(|| format!("cannot remove the old backup {}", path.display()))?;
+            removed.map_err(|reason| {
+                Error::io(format!("cannot remove the old backup {}", path.display()), reason)
+            })?;
             log::info!("removed the old backup {}", path.display());
         }
         Ok(())

@@ -1,34 +1,34 @@
-//! Backups on a schedule: the flags of `oarlock serve`, and the thread that makes them.
+//! Backups on a schedule: the thread that makes them.
 //!
 //! The thread copies the cluster from its own node, through the calls that `oarlock backup` uses, without a connection.
 //! No other thread touches the backups' disk or waits for this one, so a disk that is full, gone or
 //! hanging does not stop the node.
 
-mod shelf;
+mod directory;
 mod turn;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context as _, ensure};
 use oarlock_raft::PeerId;
 use oarlock_rpc::{Completion, End, Method, ReplySlot, Service, UnknownMethod, codec};
 use oarlock_shards::node::ShardedNode;
 use parking_lot::Mutex;
 
-use self::shelf::Shelf;
+use self::directory::BackupDirectory;
 use self::turn::{Activity, STANDING, Standing};
-use super::copy::copy;
+use super::copy::{copy, verify};
 use super::disk_error::for_tool;
+use super::error::Error;
 use super::incomplete::Incomplete;
-use super::source::{Busy, Source, TIME_LIMIT, WAITING_FOR_MOVE};
-
-const HEADING: &str = "Backups";
+use super::source::{Source, TIME_LIMIT, WAITING_FOR_MOVE};
+use crate::config::{BackupConfig, Config};
 
 /// How often a node asks the others, unless the periods are shorter than four times this.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -42,44 +42,6 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(60);
 const WAIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// A check that takes this long hangs at the disk.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(30);
-
-#[derive(Clone, clap::Args)]
-#[expect(clippy::struct_field_names, reason = "they are the names of the flags")]
-pub(crate) struct ScheduleArgs {
-    /// Make backups in this directory, which must exist. Give all nodes the same flags: one of them
-    /// makes each backup.
-    #[arg(long, value_name = "DIR", help_heading = HEADING)]
-    backup_dir: Option<PathBuf>,
-    /// The time between two backups, such as 30m, 6h or 1d [default: 1h].
-    #[arg(long, value_name = "TIME", help_heading = HEADING, requires = "backup_dir", value_parser = parse_period)]
-    backup_every: Option<Duration>,
-    /// How many scheduled backups stay in the directory [default: 24].
-    #[arg(long, value_name = "COUNT", help_heading = HEADING, requires = "backup_dir",
-          value_parser = clap::value_parser!(u32).range(1..))]
-    backup_keep: Option<u32>,
-}
-
-fn parse_period(text: &str) -> Result<Duration, String> {
-    const YEAR_SECONDS: u64 = 366 * 86_400;
-
-    let period = humantime::parse_duration(text).ok().filter(|period| period.subsec_nanos() == 0);
-    period.filter(|period| (1..=YEAR_SECONDS).contains(&period.as_secs())).ok_or_else(|| {
-        "a time with its unit, from 1s to a year, such as `30m`, `6h` or `1d`".to_owned()
-    })
-}
-
-impl ScheduleArgs {
-    /// Fails if the backups would be in the node's directory `data`.
-    pub(crate) fn check(&self, data: &Path) -> anyhow::Result<()> {
-        let Some(dir) = &self.backup_dir else { return Ok(()) };
-        ensure!(
-            !std::path::absolute(dir)?.starts_with(std::path::absolute(data)?),
-            "--backup-dir {} is within --dir, and would be lost with it; name a directory on another disk",
-            dir.display()
-        );
-        Ok(())
-    }
-}
 
 /// What the thread shares with the node: it answers the other nodes, and the node's metrics.
 pub(crate) struct Schedule {
@@ -95,34 +57,36 @@ struct State {
 }
 
 impl Schedule {
-    /// Starts the thread, if `args` name a directory. `services` are those of the client address, and
-    /// `data` is the node's directory.
+    /// Starts the thread, if the `config` has backups. `services` are those of the client address.
     pub(crate) fn start(
-        args: &ScheduleArgs,
-        (groups, services): (&Arc<ShardedNode>, impl Service),
-        (cluster_id, data): (u64, &Path),
-    ) -> anyhow::Result<Arc<Self>> {
-        let every = args.backup_every.unwrap_or(Duration::from_secs(3600));
+        config: &Config,
+        cluster_id: u64,
+        groups: &Arc<ShardedNode>,
+        services: impl Service,
+    ) -> io::Result<Arc<Self>> {
+        let every = config.backups.as_ref().map(|backups| backups.every);
         let state =
             State { standing: Standing::default(), expected_by: Instant::now() + CHECK_TIME_MAX };
-        let schedule =
-            Self { every: args.backup_dir.as_ref().map(|_| every), state: Mutex::new(state) };
+        let schedule = Self { every, state: Mutex::new(state) };
         let schedule = Arc::new(schedule);
-        let Some(dir) = args.backup_dir.clone() else { return Ok(schedule) };
+        let Some(BackupConfig { dir, every, keep, verifier }) = config.backups.clone() else {
+            return Ok(schedule);
+        };
 
         let maker = Maker {
             schedule: Arc::clone(&schedule),
             groups: Arc::clone(groups),
             own_end: Arc::new(OwnEnd(services)),
-            shelf: Shelf { dir, cluster_id },
-            data: data.to_owned(),
+            directory: BackupDirectory { dir, cluster_id },
+            data: config.dir.clone(),
             every,
-            keep: args.backup_keep.unwrap_or(24) as usize,
+            keep: keep as usize,
+            verifier,
             others: BTreeMap::new(),
             failed_at: None,
         };
         let builder = thread::Builder::new().name("backup-schedule".to_owned());
-        builder.spawn(move || maker.run()).context("cannot start the thread for backups")?;
+        builder.spawn(move || maker.run())?;
         Ok(schedule)
     }
 
@@ -169,10 +133,11 @@ struct Maker {
     schedule: Arc<Schedule>,
     groups: Arc<ShardedNode>,
     own_end: Arc<dyn End>,
-    shelf: Shelf,
+    directory: BackupDirectory,
     data: PathBuf,
     every: Duration,
     keep: usize,
+    verifier: Option<PathBuf>,
     /// The last answer of each other node, and how many checks have had none since.
     others: BTreeMap<u64, (Activity, u32)>,
     failed_at: Option<Instant>,
@@ -184,7 +149,7 @@ impl Maker {
         let me = raft.status().id;
         let stopped = raft.stop_signal();
         let interval = CHECK_INTERVAL.min(self.every / 4);
-        let dir = self.shelf.dir.display();
+        let dir = self.directory.dir.display();
         let every = humantime::format_duration(self.every);
         log::info!("a backup is due every {every}; if this node makes it, it goes to {dir}");
 
@@ -210,8 +175,8 @@ impl Maker {
         self.schedule.announce(Activity::Working, time_max);
         if self.is_own_turn(me) {
             // If an operator is copying this node, the backup stays due until the next check.
-            let error = self.make(time_max).err().filter(|error| !error.is::<Busy>());
-            let error = error.map(|error| format!("{:#}", for_tool(error)));
+            let error = self.make(time_max).err().filter(|error| !matches!(error, Error::Busy));
+            let error = error.map(|error| for_tool(&error).unwrap_or_else(|| error.to_string()));
             if let Some(error) = &error {
                 log::error!("the scheduled backup has failed: {error}");
             }
@@ -228,7 +193,7 @@ impl Maker {
         let now = unix_seconds();
         let latest = now + self.every.as_secs();
         let heard = self.ask_others().into_iter().filter_map(|standing| standing.newest);
-        let found = self.shelf.times(latest).next();
+        let found = self.directory.times(latest).next();
 
         let mut state = self.schedule.state.lock();
         let standing = &mut state.standing;
@@ -266,15 +231,15 @@ impl Maker {
         standings
     }
 
-    fn make(&self, time_max: Duration) -> anyhow::Result<()> {
+    fn make(&self, time_max: Duration) -> Result<(), Error> {
         let began = Instant::now();
         let time = unix_seconds();
-        let path = self.shelf.path_at(time);
+        let path = self.directory.path_at(time);
         let groups = self.groups.slot_counts();
         let with_slots = groups.iter().filter(|(_, slots)| **slots > 0);
         let here = with_slots.clone().filter(|(it, _)| self.groups.member_of(**it).is_some());
         let times_larger = with_slots.count().div_ceil(here.count().max(1));
-        self.shelf.prepare(&self.data, times_larger.max(1) as u64)?;
+        self.directory.prepare(&self.data, times_larger.max(1) as u64)?;
 
         let warned_at = Cell::new(began);
         let tell = |doing: &str| {
@@ -287,7 +252,10 @@ impl Maker {
 
         let incomplete = Incomplete::begin(&path)?;
         let copied = copy(&Source::new(Arc::clone(&self.own_end), time_max, &tell), &incomplete)?;
-        verify_apart(&copied.dir)?;
+        match &self.verifier {
+            Some(program) => verify_apart(program, &copied.dir)?,
+            None => verify(&copied.dir)?,
+        }
         incomplete.put_in_place(&copied.dir)?;
         self.schedule.state.lock().standing.newest = Some(time);
 
@@ -297,26 +265,27 @@ impl Maker {
             began.elapsed(),
             copied.description
         );
-        self.shelf.remove_old(time, self.keep)
+        self.directory.remove_old(time, self.keep)
     }
 }
 
 /// Verifies a backup in a process of its own. Verifying maps the files, and a mapped file on a failing
 /// disk ends its process.
-fn verify_apart(dir: &Path) -> anyhow::Result<()> {
-    // An upgrade may have replaced the program's file.
-    let running = Some(PathBuf::from("/proc/self/exe")).filter(|path| path.exists());
-    let mut command = Command::new(running.map_or_else(std::env::current_exe, Ok)?);
+fn verify_apart(program: &Path, dir: &Path) -> Result<(), Error> {
+    let mut command = Command::new(program);
     command.args(["log", "verify", "--only-files", "--"]).arg(dir).stdin(Stdio::null());
 
-    let output = command.output().context("cannot start the process that verifies it")?;
+    let output = command.output().map_err(|reason| {
+        Error::io("cannot start the process that verifies it".to_owned(), reason)
+    })?;
     let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(
-        output.status.success(),
-        "it does not pass `log verify` ({}): {}",
-        output.status,
-        said.trim()
-    );
+    if !output.status.success() {
+        return Err(Error::Failed(format!(
+            "it does not pass `log verify` ({}): {}",
+            output.status,
+            said.trim()
+        )));
+    }
     Ok(())
 }
 

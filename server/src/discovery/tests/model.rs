@@ -6,11 +6,9 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
-use crate::cmd::serve::discovery::leader::{Decision, Seat, Situation};
-use crate::cmd::serve::discovery::report::{Answers, DirectoryId, Report, Rulings, Standing};
-use crate::cmd::serve::discovery::rules::{
-    Circumstances, Step, Verdict, step_of_empty, verdict_on,
-};
+use crate::discovery::leader::{Decision, Seat, Situation};
+use crate::discovery::report::{Answers, DirectoryId, Report, Rulings, Standing};
+use crate::discovery::rules::{Circumstances, Step, Verdict, step_of_empty, verdict_on};
 
 const SEEDS: u64 = 400;
 const EXPECT: usize = 3;

@@ -7,9 +7,9 @@ use oarlock_kvserver::{MemberRole, SLOTS};
 
 use super::placement::{self, STUCK_AFTER};
 use super::{listing, maxmemory};
-use crate::cmd::health::assessment::{Group, Member, State};
-use crate::cmd::health::finding::{Finding, Kind, Severity, capitalized, listed};
-use crate::cmd::health::picture::{FIRST, Picture};
+use crate::health::assessment::{Group, Member, State};
+use crate::health::finding::{Finding, Kind, Severity, capitalized, listed};
+use crate::health::picture::{FIRST, Picture};
 
 /// A disk is slow if its last writes took this long on average, or one write takes four times as long.
 const SLOW_WRITE: Duration = Duration::from_millis(500);

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use oarlock_kvserver::MemberRole;
 
-use crate::cmd::health::assessment::Group;
-use crate::cmd::health::finding::{Finding, Kind};
-use crate::cmd::health::picture::{FIRST, Listing, Picture};
+use crate::health::assessment::Group;
+use crate::health::finding::{Finding, Kind};
+use crate::health::picture::{FIRST, Listing, Picture};
 
 pub(super) fn findings(picture: &Picture, groups: &[Group]) -> impl Iterator<Item = Finding> {
     foreign_nodes(picture).into_iter().chain(too_few_voters(picture, groups))

@@ -3,9 +3,9 @@
 
 use oarlock_kvserver::SLOTS;
 
-use crate::cmd::health::assessment::Group;
-use crate::cmd::health::finding::{Finding, Kind, Severity, listed};
-use crate::cmd::health::picture::Picture;
+use crate::health::assessment::Group;
+use crate::health::finding::{Finding, Kind, Severity, listed};
+use crate::health::picture::Picture;
 
 /// A group is near its share above this many hundredths of it.
 const NEAR_PERCENT: u128 = 90;

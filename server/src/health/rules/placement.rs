@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::cmd::health::assessment::{Group, State};
-use crate::cmd::health::finding::{Finding, Kind};
-use crate::cmd::health::picture::{FIRST, Picture, Steering};
-use crate::cmd::shared::node_messages::{COPY_TIME_MAX, is_copying};
+use crate::admin::messages::{COPY_TIME_MAX, is_copying};
+use crate::health::assessment::{Group, State};
+use crate::health::finding::{Finding, Kind};
+use crate::health::picture::{FIRST, Picture, Steering};
 
 /// A change of members or a move of slots is stuck after this long. `oarlock member` gives up then.
 pub(super) const STUCK_AFTER: Duration = Duration::from_secs(60);

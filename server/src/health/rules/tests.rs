@@ -6,8 +6,8 @@ use oarlock_kvserver::{MemberStatus, NodeRole};
 use oarlock_shards::GroupId;
 
 use super::*;
-use crate::cmd::health::finding::{Finding, Kind};
-use crate::cmd::health::picture::{Contact, Listing, MemberReport, NodeReport, Steering};
+use crate::health::finding::{Finding, Kind};
+use crate::health::picture::{Contact, Listing, MemberReport, NodeReport, Steering};
 
 const LONG: Duration = Duration::from_secs(100);
 

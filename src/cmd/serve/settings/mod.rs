@@ -7,7 +7,6 @@
 mod file;
 #[cfg(test)]
 mod tests;
-pub(super) mod text;
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
@@ -19,6 +18,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
 use oarlock_cli::exit::{Failure, WRONG_USAGE};
 use oarlock_cli::output::remark;
+use oarlock_server::text;
 
 const PREFIX: &str = "OARLOCK_";
 
@@ -280,7 +280,7 @@ fn split(flag: &Arg, value: &OsString) -> Vec<OsString> {
 }
 
 fn from_file<'a>(serve: &'a Command, path: &Path) -> Result<Vec<Setting<'a>>, String> {
-    let text = text::read(path).map_err(|error| format!("{error:#}"))?;
+    let text = text::read(path).map_err(|error| format!("{error}"))?;
     let at = |line: usize| format!("{}:{line}", path.display());
     let entries = file::parse(&text).map_err(|(line, why)| format!("{}: {why}", at(line)))?;
 

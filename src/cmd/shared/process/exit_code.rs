@@ -7,13 +7,16 @@ use oarlock_cli::exit::{
 };
 use oarlock_kvserver::UnknownLevel;
 use oarlock_raft::{OpenError, Stopped};
+use oarlock_server::backup;
 use oarlock_storage::StorageError;
 
 /// The exit code for `error`.
 pub(crate) fn code_of(error: &anyhow::Error) -> u8 {
     if let Some(Failure(code, _)) = error.downcast_ref() {
         *code
-    } else if error.is::<NoAnswer>() {
+    } else if error.is::<NoAnswer>()
+        || matches!(error.downcast_ref(), Some(backup::Error::NoAnswer(_)))
+    {
         NO_ANSWER
     } else if error.is::<UnknownResult>() {
         UNKNOWN_RESULT

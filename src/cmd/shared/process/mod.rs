@@ -5,4 +5,3 @@ mod allocator;
 pub(crate) mod exit_code;
 pub(crate) mod logging;
 pub(crate) mod memory;
-pub(crate) mod open_files;

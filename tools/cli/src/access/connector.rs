@@ -29,6 +29,7 @@ impl Connector {
     }
 
     /// The same connector without credentials.
+    #[must_use]
     pub fn anonymous(&self) -> Self {
         Self { credentials: None, tls: self.tls.clone() }
     }

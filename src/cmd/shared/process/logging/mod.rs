@@ -11,12 +11,13 @@ mod repeats;
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, Write};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TrySendError, bounded};
 use log::{Level, Log, Metadata, Record};
+use oarlock_server::Handle;
 use parking_lot::Mutex;
 
 use self::args::Format;
@@ -37,8 +38,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The format of this process's log, once it has one.
 static FORMAT: OnceLock<Format> = OnceLock::new();
-/// This node's id; 0 until it is known.
-static NODE: AtomicU64 = AtomicU64::new(0);
+/// The node of this process, which knows its id sooner or later.
+static NODE: OnceLock<Handle> = OnceLock::new();
 static HAS_GROUPS: AtomicBool = AtomicBool::new(false);
 
 /// Dropping this guard waits until the queued lines are written.
@@ -75,17 +76,17 @@ pub(crate) fn start(args: &LogArgs) -> io::Result<Logging> {
     Ok(Logging(sender))
 }
 
-/// From now on each line names the node `id`. It names its group too if the node `has_groups`, or
+/// From now on each line names `node`, once that knows its id. It names its group too if the node `has_groups`, or
 /// once a second group has logged a line.
-pub(crate) fn name_node(id: u64, has_groups: bool) {
-    NODE.store(id, Ordering::Relaxed);
+pub(crate) fn name_node(node: Handle, has_groups: bool) {
+    NODE.get_or_init(|| node);
     HAS_GROUPS.fetch_or(has_groups, Ordering::Relaxed);
 }
 
 fn line_of(event: &Event, format: Format) -> String {
     let is_of_further_group = event.group.is_some_and(|group| group > 1);
     let had_groups = HAS_GROUPS.fetch_or(is_of_further_group, Ordering::Relaxed);
-    let node = Some(NODE.load(Ordering::Relaxed)).filter(|id| *id > 0);
+    let node = NODE.get().and_then(Handle::node_id);
     event.line(format, node, had_groups || is_of_further_group)
 }
 

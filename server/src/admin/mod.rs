@@ -1,0 +1,17 @@
+//! The methods `Node.…`, by which tools and other nodes ask a node for its status, change the members and
+//! fetch backups.
+//!
+//! | file | job |
+//! |---|---|
+//! | `messages` | the methods and their arguments |
+//! | `service` | answers them |
+//! | `gate` | decides which caller on the client address may call what |
+//! | `admission`, `reach` | the leader's checks of a new member, and of one that has moved |
+//! | `join` | a new node's questions before it joins |
+
+pub mod admission;
+pub(crate) mod gate;
+pub(crate) mod join;
+pub mod messages;
+pub mod reach;
+pub(crate) mod service;

@@ -1,0 +1,49 @@
+//! Why a backup was not made.
+
+use std::io;
+
+use oarlock_rpc::Denial;
+use oarlock_storage::StorageError;
+
+/// Why a backup was not made.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The node does not answer, or reaches no leader.
+    #[error("{0}")]
+    NoAnswer(String),
+    /// A node serves one backup at a time.
+    #[error(
+        "a backup of that node is under way, or was broken off less than a minute ago; ask another"
+    )]
+    Busy,
+    /// A node cannot send the rest of the state that it has pinned.
+    #[error("{0}")]
+    BrokenOff(String),
+    /// Any other failure, of the node or of the maker's disk.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl Error {
+    pub(super) fn io(doing: String, reason: io::Error) -> Self {
+        Self::Failed(format!("{doing}: {reason}"))
+    }
+}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<StorageError> for Error {
+    fn from(error: StorageError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<Denial> for Error {
+    fn from(denial: Denial) -> Self {
+        Self::Failed(denial.to_string())
+    }
+}

@@ -1,0 +1,36 @@
+//! Backups: a node pins and sends its state, and a maker copies that into a new directory. The maker is
+//! `oarlock backup`, or the node's own schedule.
+//!
+//! A backup is a data directory with node id 0, which no member can have. So it cannot be started
+//! by mistake as a member that has forgotten its later writes. `oarlock log new-cluster` restores
+//! it.
+//!
+//! | file | job |
+//! |---|---|
+//! | `message`, `serving` | the calls, and the node's side of them |
+//! | `source`, `coverage` | the maker's side for one group: which replica is copied, and how far |
+//! | `copy`, `incomplete` | all groups, and the directory in which they are gathered |
+//! | `error`, `disk_error` | why a backup has failed |
+//! | `schedule` | the thread that makes backups at a node |
+
+pub mod copy;
+mod coverage;
+pub mod disk_error;
+mod error;
+pub mod incomplete;
+mod message;
+pub(crate) mod schedule;
+mod serving;
+pub mod source;
+
+use std::path::Path;
+
+pub use error::Error;
+pub(crate) use message::{BEGIN, BEGIN_GROUP, Begin, BeginGroup, PIECE, RELAY, Relay};
+pub(crate) use serving::{Backups, relay};
+pub use source::NO_NODE;
+
+/// The command that restores the backup in `dir`.
+pub fn restore_command(program: &str, dir: &Path) -> String {
+    format!("{program} log new-cluster {} ID=HOST:PORT/HOST:PORT", dir.display())
+}

@@ -1,0 +1,51 @@
+//! Parses and normalises the addresses in a configuration.
+//!
+//! A short form such as `127.1` is taken with a warning. The program parses its flags before it has a
+//! logger, so the functions that it shares take the means to warn as an argument.
+
+use std::net::Ipv6Addr;
+
+use oarlock_rpc::tcp::Address;
+
+/// The port of a listed member that has none.
+pub(crate) const PEER_PORT: u16 = 7101;
+
+pub(super) fn log_warning(warning: String) {
+    log::warn!("{warning}");
+}
+
+/// Normalises the `host:port` in `field`, if there is one.
+pub(super) fn normalise(field: &str, address: Option<&mut String>) -> Result<(), String> {
+    if let Some(address) = address {
+        let parsed = Address::parse_or_expand(address, log_warning);
+        *address = parsed.map_err(|why| format!("{field}: {why}"))?.to_string();
+    }
+    Ok(())
+}
+
+/// Parses a `host:port` that other machines can connect to, so neither a wildcard host nor port 0.
+pub(crate) fn address_for_others(text: &str) -> Result<String, String> {
+    parse_for_others(text, log_warning)
+}
+
+pub(super) fn parse_for_others(text: &str, warn: fn(String)) -> Result<String, String> {
+    let address = Address::parse_or_expand(text, warn).map_err(|error| error.to_string())?;
+    address.check_for_others().map_err(|error| error.to_string())?;
+    Ok(address.to_string())
+}
+
+/// Parses `HOST` or `HOST:PORT` in a list of members.
+pub fn parse_list_entry(text: &str, warn: fn(String)) -> Result<String, String> {
+    let text = text.trim();
+    if text.contains('=') || (text.contains('/') && !text.contains("://")) {
+        return Err(format!("{text:?}: write only HOST or HOST:PORT, with the port for peers"));
+    }
+
+    if let Ok(ip) = text.trim_matches(['[', ']']).parse::<Ipv6Addr>() {
+        parse_for_others(&format!("[{ip}]:{PEER_PORT}"), warn)
+    } else if text.contains(':') {
+        parse_for_others(text, warn)
+    } else {
+        parse_for_others(&format!("{text}:{PEER_PORT}"), warn)
+    }
+}

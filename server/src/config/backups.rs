@@ -1,0 +1,47 @@
+//! Where and how often a node makes backups.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Backups on a schedule. Give all nodes the same: one of them makes each backup.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct BackupConfig {
+    /// The directory for the backups. It must exist, and lie outside the node's own.
+    pub dir: PathBuf,
+    /// The time between two backups, in whole seconds from one to a year. Default: one hour.
+    pub every: Duration,
+    /// How many scheduled backups stay in the directory, from 1. Default: 24.
+    pub keep: u32,
+    /// The program `oarlock`, which then verifies each backup in a process of its own. Without it the node
+    /// verifies them itself. That maps their files, so a failing disk for backups can end the node's process.
+    pub verifier: Option<PathBuf>,
+}
+
+impl BackupConfig {
+    /// Hourly backups in `dir`.
+    pub fn new(dir: impl Into<PathBuf>) -> Self {
+        Self { dir: dir.into(), every: Duration::from_secs(3600), keep: 24, verifier: None }
+    }
+
+    /// Whether `period` is allowed as [`every`](Self::every).
+    #[doc(hidden)]
+    pub fn is_period(period: Duration) -> bool {
+        const YEAR_SECONDS: u64 = 366 * 86_400;
+
+        period.subsec_nanos() == 0 && (1..=YEAR_SECONDS).contains(&period.as_secs())
+    }
+
+    pub(super) fn check(&self) -> Result<(), String> {
+        if !Self::is_period(self.every) {
+            return Err(format!(
+                "backups.every is {:?}: give whole seconds, from one to a year",
+                self.every
+            ));
+        }
+        if self.keep == 0 {
+            return Err("backups.keep is 0: keep one backup or more".to_owned());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,166 @@
+//! [`Config`]: all that a node is told. Each field is a flag of `oarlock serve`.
+
+mod address;
+mod backups;
+mod member;
+mod membership;
+mod tls;
+
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use oarlock_kvserver::Level;
+use oarlock_rpc::tcp::{Secret, parse_lone_host};
+use oarlock_shards::node::PlacementOptions;
+
+use self::address::normalise;
+pub use self::address::parse_list_entry;
+pub(crate) use self::address::{PEER_PORT, address_for_others};
+pub use self::backups::BackupConfig;
+pub use self::member::Member;
+pub use self::membership::{FixedMembers, ListedMembers, MemberSource, Membership};
+pub use self::tls::TlsConfig;
+use crate::error::Error;
+
+/// All that a node is told. Make one with [`Config::new`], and set the fields that you need.
+///
+/// The memory of a node is not among them, because all nodes of a process share one limit: see
+/// [`oarlock_raft::memory`].
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Config {
+    /// The node's data directory, which is created if it does not exist.
+    pub dir: PathBuf,
+    /// Who the node is, and how it finds the others.
+    pub membership: Membership,
+    /// The host to listen on, if the machine does not have the hosts of the node's addresses itself:
+    /// `0.0.0.0` in a container, for example.
+    pub listen_host: Option<String>,
+    /// The `host:port` for the console, `/metrics`, `/livez` and `/readyz`.
+    pub http_addr: Option<String>,
+    /// Whether a node with an empty directory may bootstrap a new cluster. Default: `true`.
+    pub may_bootstrap: bool,
+    /// Keeps the cluster from rising above this level.
+    pub hold_level: Option<Level>,
+    /// The password that clients must give, until `ACL SETUSER` gives the default user others.
+    pub password: Option<String>,
+    /// A password for the user `oarlock-rescue`, which then has all rights at this node.
+    pub rescue_password: Option<String>,
+    /// The nodes' shared secret. With it they encrypt their connections, and reject nodes without it.
+    pub secret: Option<Secret>,
+    /// TLS for clients.
+    pub tls: Option<TlsConfig>,
+    /// Backups on a schedule.
+    pub backups: Option<BackupConfig>,
+    /// The node's zone, and when the replicas of a silent node are made anew.
+    pub placement: PlacementOptions,
+    /// The length of a log segment, within [`SEGMENT_BYTES`](Self::SEGMENT_BYTES). Default: 16 MiB.
+    pub segment_bytes: u64,
+    /// A snapshot is due when the log since the last one is longer than this, and longer than half of that
+    /// snapshot. It is within [`SNAPSHOT_LOG_BYTES`](Self::SNAPSHOT_LOG_BYTES). Default: 8 MiB.
+    pub snapshot_log_bytes: u64,
+    /// How the commands that the node suggests call the program. Default: `oarlock`.
+    pub program: String,
+}
+
+impl Config {
+    /// The allowed values of [`segment_bytes`](Self::segment_bytes).
+    pub const SEGMENT_BYTES: RangeInclusive<u64> = 64 << 10..=1 << 30;
+    /// The allowed values of [`snapshot_log_bytes`](Self::snapshot_log_bytes).
+    pub const SNAPSHOT_LOG_BYTES: RangeInclusive<u64> = 64 << 10..=u64::MAX;
+    #[doc(hidden)]
+    pub const SEGMENT_BYTES_DEFAULT: u64 = 16 << 20;
+    #[doc(hidden)]
+    pub const SNAPSHOT_LOG_BYTES_DEFAULT: u64 = 8 << 20;
+
+    /// The defaults for a node with its data in `dir`, and with [`FixedMembers`] or [`ListedMembers`].
+    pub fn new(dir: impl Into<PathBuf>, membership: impl Into<Membership>) -> Self {
+        Self {
+            dir: dir.into(),
+            membership: membership.into(),
+            listen_host: None,
+            http_addr: None,
+            may_bootstrap: true,
+            hold_level: None,
+            password: None,
+            rescue_password: None,
+            secret: None,
+            tls: None,
+            backups: None,
+            placement: PlacementOptions::default(),
+            segment_bytes: Self::SEGMENT_BYTES_DEFAULT,
+            snapshot_log_bytes: Self::SNAPSHOT_LOG_BYTES_DEFAULT,
+            program: "oarlock".to_owned(),
+        }
+    }
+
+    /// Returns the configuration with its addresses and its zone normalised, or its first mistake.
+    pub(crate) fn checked(mut self) -> Result<Self, Error> {
+        self.check().map_err(Error::Config)?;
+        Ok(self)
+    }
+
+    fn check(&mut self) -> Result<(), String> {
+        self.membership.check()?;
+        if let Some(host) = &mut self.listen_host {
+            *host = parse_lone_host(host).map_err(|why| format!("listen_host: {why}"))?;
+        }
+        normalise("http_addr", self.http_addr.as_mut())?;
+        normalise("tls.addr", self.tls.as_mut().and_then(|tls| tls.addr.as_mut()))?;
+        self.backups.as_ref().map_or(Ok(()), BackupConfig::check)?;
+
+        if let Some(zone) = &mut self.placement.zone {
+            *zone = parse_zone(zone).map_err(|why| format!("placement.zone: {why}"))?;
+        }
+        if self.placement.replace_after < Duration::from_secs(1) {
+            return Err("placement.replace_after is too short: give a second or more".to_owned());
+        }
+        if self.hold_level.is_some_and(|hold| !(Level::ONE..=Level::HIGHEST).contains(&hold)) {
+            return Err(format!(
+                "hold_level: the levels of this version are 1 to {}",
+                Level::HIGHEST
+            ));
+        }
+        if [&self.password, &self.rescue_password].into_iter().flatten().any(String::is_empty) {
+            return Err("a password cannot be empty; give `None` for no password".to_owned());
+        }
+
+        for (field, bytes, allowed) in [
+            ("segment_bytes", self.segment_bytes, Self::SEGMENT_BYTES),
+            ("snapshot_log_bytes", self.snapshot_log_bytes, Self::SNAPSHOT_LOG_BYTES),
+        ] {
+            if !allowed.contains(&bytes) {
+                return Err(format!("{field} is {bytes}: give a value within {allowed:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the node finds its id and its cluster by itself.
+    pub(crate) fn has_listed_members(&self) -> bool {
+        matches!(self.membership, Membership::Listed(_))
+    }
+}
+
+/// Leaves out the passwords and the secret.
+impl fmt::Debug for Config {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Config")
+            .field("dir", &self.dir)
+            .field("membership", &self.membership)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Parses the name of a zone.
+pub fn parse_zone(name: &str) -> Result<String, String> {
+    const BYTES_MAX: usize = 63;
+
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    if is_plain && (1..=BYTES_MAX).contains(&name.len()) {
+        return Ok(name.to_ascii_lowercase());
+    }
+    Err(format!("a zone has 1 to {BYTES_MAX} letters, digits, dots, hyphens and underscores"))
+}

@@ -1,0 +1,49 @@
+//! Why a node has not started, or has ended.
+
+use std::io;
+
+use oarlock_node::StartError;
+use oarlock_raft::Stopped;
+
+/// Why a node has not started, or has ended. A message names a field of [`Config`](crate::Config) by
+/// its flag of `oarlock serve`: `--listen-host` is `listen_host`.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The configuration is wrong, or a file that it names is. Correct it.
+    #[error("{0}")]
+    Config(String),
+    /// An address cannot be bound, or the directory cannot be opened.
+    #[error(transparent)]
+    Start(#[from] StartError),
+    /// The operating system has refused something. Remove the cause, and start the node again.
+    #[error("{doing}: {reason}")]
+    Io {
+        /// What could not be done, with the file if there is one.
+        doing: String,
+        /// The operating system's error.
+        reason: io::Error,
+    },
+    /// The cluster that the node is to join does not answer, or cannot take the node.
+    #[error("{0}")]
+    Join(String),
+    /// The node cannot run with this directory or this memory. Starting it unchanged would fail again.
+    #[error("{0}")]
+    Unusable(String),
+    /// The node's peer of the first group has stopped: its disk has failed, or it was removed.
+    #[error(transparent)]
+    Stopped(#[from] Stopped),
+    /// The node has lost a further group, or its directory. Remove the cause, and start the node again.
+    #[error("{0}")]
+    Failed(String),
+    /// The directory of a node with a [list of members](crate::ListedMembers) is of no more use to its
+    /// cluster. Start the node again unchanged: it then sets its files aside, and joins as a new node.
+    #[error("this node must join anew; start it again")]
+    MustRejoin,
+}
+
+impl Error {
+    pub(crate) fn io(doing: impl Into<String>, reason: io::Error) -> Self {
+        Self::Io { doing: doing.into(), reason }
+    }
+}

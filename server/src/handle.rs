@@ -1,0 +1,135 @@
+//! [`Handle`]: how other threads see and stop a node, from before its start until after its end.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+use parking_lot::{Condvar, Mutex};
+
+/// A second request to stop cuts short what a removed node still waits for. More are of no use.
+const STOP_REQUESTS_MAX: usize = 2;
+
+/// Lets any thread stop one node, such as a thread that waits for signals while another is in
+/// [`Server::wait`](crate::Server::wait). Clones refer to the same node.
+#[derive(Clone, Debug)]
+pub struct Handle(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    stop: Sender<Stop>,
+    stop_requests: Receiver<Stop>,
+    progress: Mutex<Progress>,
+    progressed: Condvar,
+}
+
+/// A node that serves clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Serving {
+    /// The node's id.
+    pub id: u64,
+    /// Its cluster's id.
+    pub cluster_id: u64,
+    /// The bound addresses for clients. A host name may resolve to several.
+    pub client_addrs: Vec<SocketAddr>,
+    /// The bound addresses for the other nodes.
+    pub peer_addrs: Vec<SocketAddr>,
+}
+
+/// How a node is asked to stop.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Stop {
+    AfterHandOver,
+    AtOnce,
+}
+
+/// How far a node has come.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// It checks its configuration, looks names up and reads its directory.
+    #[default]
+    Opening,
+    /// It has no place in a cluster yet, and waits for the listed nodes.
+    Waiting,
+    /// Its directory is open, and its threads start.
+    Starting,
+    Serving(Serving),
+    Ended,
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    stage: Stage,
+    node_id: Option<u64>,
+    is_taken: bool,
+}
+
+impl Default for Handle {
+    fn default() -> Self {
+        let (stop, stop_requests) = bounded(STOP_REQUESTS_MAX);
+        let progress = Mutex::default();
+        Self(Arc::new(Shared { stop, stop_requests, progress, progressed: Condvar::new() }))
+    }
+}
+
+impl Handle {
+    /// Asks the node to stop, and returns at once. A node that leads passes its leadership on first.
+    pub fn stop(&self) {
+        self.request(Stop::AfterHandOver);
+    }
+
+    /// Like [`stop`](Self::stop), but the node passes no leadership on. Use it to stop all nodes together.
+    pub fn stop_without_hand_over(&self) {
+        self.request(Stop::AtOnce);
+    }
+
+    /// The node's id, once the node knows it.
+    pub fn node_id(&self) -> Option<u64> {
+        self.0.progress.lock().node_id
+    }
+
+    /// Whether the node has yet to open its directory. Until then it may hang in the look-up of a name,
+    /// and its process may simply end, because every step is safe against a crash.
+    #[doc(hidden)]
+    pub fn is_opening(&self) -> bool {
+        matches!(self.0.progress.lock().stage, Stage::Opening | Stage::Waiting)
+    }
+
+    fn request(&self, stop: Stop) {
+        // If the channel is full, enough requests are waiting already.
+        _ = self.0.stop.try_send(stop);
+    }
+
+    pub(crate) fn stop_requests(&self) -> &Receiver<Stop> {
+        &self.0.stop_requests
+    }
+
+    /// Pauses a node that waits for the listed nodes. Returns whether the node was asked to stop.
+    pub(crate) fn is_stopped_within(&self, pause: Duration) -> bool {
+        self.enter(Stage::Waiting);
+        self.0.stop_requests.recv_timeout(pause).is_ok()
+    }
+
+    /// Gives this handle to a node. Returns `false` if another node has had it.
+    pub(crate) fn take(&self) -> bool {
+        !std::mem::replace(&mut self.0.progress.lock().is_taken, true)
+    }
+
+    pub(crate) fn set_node_id(&self, id: u64) {
+        self.0.progress.lock().node_id = Some(id);
+    }
+
+    pub(crate) fn enter(&self, stage: Stage) {
+        self.0.progress.lock().stage = stage;
+        self.0.progressed.notify_all();
+    }
+
+    /// Waits for at most `timeout` until the node is in a stage that `is_awaited`. Returns its stage.
+    pub(crate) fn wait_for(&self, timeout: Duration, is_awaited: impl Fn(&Stage) -> bool) -> Stage {
+        let deadline = oarlock_sync::deadline_in(timeout);
+        let mut progress = self.0.progress.lock();
+        self.0.progressed.wait_while_until(&mut progress, |it| !is_awaited(&it.stage), deadline);
+        progress.stage.clone()
+    }
+}

@@ -1,0 +1,22 @@
+//! The health of a cluster, as one node sees it.
+//!
+//! | file | job |
+//! |---|---|
+//! | `monitor` | the thread that keeps a node's picture up to date |
+//! | `peers`, `calls` | ask the other nodes, and keep their answers |
+//! | `trends` | remembers for how long a fault has lasted |
+//! | `picture` | what a node knows of all members of all groups |
+//! | `rules` | the pure function from a picture to the health |
+//! | `assessment`, `finding` | the health: findings, verdict, readiness, nodes and groups |
+//! | `backups`, `certificate` | sources of findings that only the node itself can know |
+
+pub mod assessment;
+pub(crate) mod backups;
+pub mod calls;
+pub(crate) mod certificate;
+pub mod finding;
+pub(crate) mod monitor;
+mod peers;
+pub(crate) mod picture;
+mod rules;
+mod trends;

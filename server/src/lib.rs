@@ -1,0 +1,57 @@
+//! A whole Oarlock node as a library: the store with its groups and its Redis front end, discovery,
+//! health, HTTP, backups and TLS. `oarlock serve` parses its flags into a [`Config`], and calls
+//! [`Server::start`].
+//!
+//! ```
+//! use oarlock_server::{Config, FixedMembers, Server};
+//!
+//! # let dir = tempfile::tempdir()?;
+//! // A cluster of one, on ports that the system chooses. The example `three_nodes` runs three.
+//! let members = FixedMembers::new(1, "127.0.0.1:0", "127.0.0.1:0");
+//! let server = Server::start(Config::new(dir.path().join("node-1"), members))?;
+//!
+//! let serving = server.serving().expect("a node with fixed members waits for no other");
+//! let client = redis::Client::open(format!("redis://{}", serving.client_addrs[0]))?;
+//! let count: u64 = redis::cmd("INCR").arg("visits").query(&mut client.get_connection()?)?;
+//! assert_eq!(count, 1);
+//!
+//! server.shutdown()?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! The crate leaves alone what belongs to a process: signals, the allocator and the limit of open
+//! files. It logs through the crate `log`. Hidden modules are for the program `oarlock`, and any
+//! release may change them.
+
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+#[doc(hidden)]
+pub mod admin;
+#[doc(hidden)]
+pub mod backup;
+mod config;
+mod discovery;
+mod error;
+mod handle;
+#[doc(hidden)]
+pub mod health;
+mod http;
+mod lifecycle;
+mod server;
+#[doc(hidden)]
+pub mod text;
+mod tls;
+
+pub use config::{
+    BackupConfig, Config, FixedMembers, ListedMembers, Member, MemberSource, Membership, TlsConfig,
+};
+#[doc(hidden)]
+pub use config::{parse_list_entry, parse_zone};
+pub use error::Error;
+pub use handle::{Handle, Serving};
+#[doc(hidden)]
+pub use lifecycle::memory::{NODE_BYTES_MIN, check_memory};
+pub use oarlock_kvserver::Level;
+pub use oarlock_rpc::tcp::{ClientCertificates, Secret};
+pub use oarlock_shards::node::PlacementOptions;
+pub use server::Server;

@@ -1,0 +1,60 @@
+//! What a node checks before it binds an address or touches its directory.
+
+use std::path::absolute;
+
+use oarlock_node::StartError;
+use oarlock_storage::DiskPersister;
+
+use super::memory::check_memory;
+use crate::backup::{NO_NODE, restore_command};
+use crate::config::Config;
+use crate::error::Error;
+
+pub(super) fn before_start(config: &Config) -> Result<(), Error> {
+    check_memory()?;
+    refuse_backup(config)?;
+    check_backup_dir(config)?;
+    check_memory_for_scripts();
+    Ok(())
+}
+
+/// Fails if the node's directory is a backup, on which no node may be started.
+fn refuse_backup(Config { dir, program, .. }: &Config) -> Result<(), Error> {
+    let identity = DiskPersister::read_identity(dir).map_err(StartError::from)?;
+    if identity.is_some_and(|found| found.node_id == NO_NODE) {
+        let command = restore_command(program, dir);
+        return Err(Error::Unusable(format!(
+            "{} is a backup; to make a store of it: {command}",
+            dir.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Fails if the scheduled backups would be in the node's directory.
+fn check_backup_dir(config: &Config) -> Result<(), Error> {
+    let Some(backups) = &config.backups else { return Ok(()) };
+    let unusable = |reason| Error::io("cannot use --dir or --backup-dir", reason);
+    if absolute(&backups.dir)
+        .map_err(unusable)?
+        .starts_with(absolute(&config.dir).map_err(unusable)?)
+    {
+        return Err(Error::Config(format!(
+            "--backup-dir {} is within --dir, and would be lost with it; name a directory on another disk",
+            backups.dir.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Warns if a script within its limits could end this node. The check takes the memory for a
+/// moment, so it runs before other threads need theirs.
+fn check_memory_for_scripts() {
+    if let Err(error) = oarlock_lua::check_memory() {
+        log::warn!(
+            "the largest scripts need {} MiB, which this process cannot get: {error}. Such a script \
+             would stop this node; if clients run scripts, raise the limits (ulimit -d, ulimit -v)",
+            oarlock_lua::PROCESS_BYTES_MAX >> 20
+        );
+    }
+}

@@ -1,0 +1,95 @@
+//! Opens a node's directory, and starts its replicas of the groups.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use oarlock_kvserver::{KvExtras, KvOptions};
+use oarlock_node::{SiteOptions, StartError};
+use oarlock_raft::{Cluster, Options, PeerId};
+use oarlock_shards::node::ShardedNode;
+use oarlock_storage::{DiskOptions, DiskPersister};
+
+use super::member_list::MemberList;
+use crate::admin::join::{self, Caller};
+use crate::config::{Config, FixedMembers};
+use crate::error::Error;
+
+/// The options by which node `own` binds its peer address and opens its directory. A node that joins asks
+/// its cluster here.
+pub(super) fn site_options(
+    config: &Config,
+    own: &FixedMembers,
+    list: &MemberList,
+) -> Result<SiteOptions, Error> {
+    let cluster_id = match &own.join {
+        Some(addr) => {
+            join::cluster_to_join(&config.dir, own.id, addr, own.cluster_id, &Caller::new(config)?)?
+        }
+        None => own.cluster_id,
+    };
+    Ok(SiteOptions {
+        id: PeerId(own.id),
+        members: list.members.iter().map(|(&id, member)| (id, member.address())).collect(),
+        dir: config.dir.clone(),
+        cluster_id,
+        joins: own.join.is_some(),
+        listen_host: list.listen_host.clone(),
+        secret: config.secret.clone(),
+        segment_bytes: Some(config.segment_bytes),
+    })
+}
+
+/// A node's running replicas. Dropping this value stops them, although other threads may still refer to them.
+pub(super) struct Groups(Arc<ShardedNode>);
+
+impl Groups {
+    pub(super) fn open(
+        config: &Config,
+        own: &FixedMembers,
+        list: &MemberList,
+        cluster: Cluster,
+        persister: DiskPersister,
+    ) -> Result<Self, Error> {
+        let options = KvOptions {
+            raft: Options { may_found: config.may_bootstrap, ..Options::default() },
+            client_addrs: list.client_addrs(own.id, &own.client_addr),
+            forward: true,
+            snapshot_log_bytes: Some(config.snapshot_log_bytes),
+            ..KvOptions::default()
+        };
+        let disk = DiskOptions {
+            cluster_id: Some(persister.cluster_id()),
+            segment_bytes: config.segment_bytes,
+            ..DiskOptions::new(own.id)
+        };
+        let mut extras = KvExtras::default();
+        extras.hold_level = config.hold_level;
+
+        let persister = Box::new(persister);
+        let placement = config.placement.clone();
+        let node = ShardedNode::open_with(
+            cluster,
+            persister,
+            options,
+            &config.dir,
+            disk,
+            extras,
+            placement,
+        );
+        Ok(Self(Arc::new(node.map_err(StartError::from)?)))
+    }
+}
+
+impl Deref for Groups {
+    type Target = Arc<ShardedNode>;
+
+    fn deref(&self) -> &Arc<ShardedNode> {
+        &self.0
+    }
+}
+
+impl Drop for Groups {
+    fn drop(&mut self) {
+        self.0.kill();
+    }
+}

@@ -1,0 +1,119 @@
+//! [`Server`]: starts a node on a thread of its own, and waits for its end.
+
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use oarlock_node::StartError;
+
+use crate::config::Config;
+use crate::error::Error;
+use crate::handle::{Handle, Serving, Stage};
+use crate::lifecycle;
+
+/// The thread `node` restores the snapshots, so its stack does not follow a small default.
+const STACK_BYTES: usize = 2 << 20;
+
+/// One running node. Dropping it is a [`shutdown`](Self::shutdown) whose error is only logged.
+#[derive(Debug)]
+#[must_use = "dropping a server stops its node"]
+pub struct Server {
+    handle: Handle,
+    thread: Option<JoinHandle<Result<(), Error>>>,
+}
+
+impl Server {
+    /// Starts a node, and returns once it serves clients. It executes their commands as soon as a
+    /// majority of its cluster runs.
+    ///
+    /// An empty node with [`ListedMembers`](crate::ListedMembers) cannot serve before the other nodes
+    /// have answered. This returns when such a node begins to wait for them, so that one thread can start
+    /// several; see [`wait_until_serving`](Self::wait_until_serving).
+    pub fn start(config: Config) -> Result<Self, Error> {
+        Self::start_with(config, Handle::default())
+    }
+
+    /// Like [`start`](Self::start), with a new `handle` by which another thread can stop the node while
+    /// it starts.
+    pub fn start_with(config: Config, handle: Handle) -> Result<Self, Error> {
+        let config = config.checked()?;
+        if !handle.take() {
+            return Err(Error::Config(
+                "a handle is for one start of one node; make a new one".to_owned(),
+            ));
+        }
+
+        let running = Running(handle.clone());
+        let builder = thread::Builder::new().name("node".to_owned()).stack_size(STACK_BYTES);
+        let thread = builder.spawn(move || running.run(&config)).map_err(StartError::Thread)?;
+        let mut server = Self { handle, thread: Some(thread) };
+
+        let has_begun = |stage: &Stage| !matches!(stage, Stage::Opening | Stage::Starting);
+        if server.handle.wait_for(Duration::MAX, has_begun) == Stage::Ended {
+            server.join()?;
+        }
+        Ok(server)
+    }
+
+    /// The node's ids and addresses, if it serves clients now.
+    pub fn serving(&self) -> Option<Serving> {
+        self.wait_until_serving(Duration::ZERO)
+    }
+
+    /// Waits until the node serves clients. Returns `None` if the `timeout` is over first, or if the node
+    /// has ended; [`wait`](Self::wait) and [`shutdown`](Self::shutdown) then say why.
+    pub fn wait_until_serving(&self, timeout: Duration) -> Option<Serving> {
+        let is_decided = |stage: &Stage| matches!(stage, Stage::Serving(_) | Stage::Ended);
+        match self.handle.wait_for(timeout, is_decided) {
+            Stage::Serving(serving) => Some(serving),
+            _ => None,
+        }
+    }
+
+    /// A handle by which other threads can stop the node.
+    pub fn handle(&self) -> Handle {
+        self.handle.clone()
+    }
+
+    /// Waits until the node has ended, and has released its addresses and its directory. That is a success
+    /// if a [`Handle`] has stopped it. Otherwise the error says why the node could not go on.
+    pub fn wait(mut self) -> Result<(), Error> {
+        self.join()
+    }
+
+    /// Stops the node as [`Handle::stop`] does, and [waits](Self::wait) for its end.
+    pub fn shutdown(self) -> Result<(), Error> {
+        self.handle.stop();
+        self.wait()
+    }
+
+    fn join(&mut self) -> Result<(), Error> {
+        let Some(thread) = self.thread.take() else { return Ok(()) };
+        thread
+            .join()
+            .unwrap_or_else(|_| Err(Error::Failed("the thread node has panicked".to_owned())))
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.handle.stop();
+        if let Err(error) = self.join() {
+            log::error!("{error}");
+        }
+    }
+}
+
+/// Tells the handle of the node's end, also after a panic.
+struct Running(Handle);
+
+impl Running {
+    fn run(self, config: &Config) -> Result<(), Error> {
+        lifecycle::run(config, &self.0)
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.enter(Stage::Ended);
+    }
+}

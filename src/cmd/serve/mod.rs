@@ -1,0 +1,78 @@
+//! `oarlock serve`: runs one node in this process. The node is [`oarlock_server::Server`]; this adds what
+//! belongs to a process: its memory, its log, its signals and its exit code.
+
+mod args;
+pub(crate) mod settings;
+mod stop;
+
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+use anyhow::{Context as _, anyhow};
+use oarlock::StartError;
+use oarlock_cli::exit::UselessToRestart;
+use oarlock_cli::open_files;
+use oarlock_server::{Error, Handle, Server};
+use oarlock_shards::node::group_dirs;
+
+pub(crate) use self::args::Args;
+use crate::cmd::shared::process::{logging, memory};
+
+pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
+    memory::settle(args.memory).map_err(with_exit_code)?;
+    let logging = logging::start(&args.log).context("cannot start the thread that logs")?;
+    let config = args.config()?;
+    if args.lease_reads.is_some() {
+        log::warn!(
+            "--lease-reads has no effect: a leader always asks the other nodes before it answers a read"
+        );
+    }
+    open_files::raise();
+
+    let handle = Handle::default();
+    logging::name_node(handle.clone(), !group_dirs(&args.dir).is_empty());
+    stop::at_signals(handle.clone()).context("cannot listen for signals")?;
+    if args.stop_with_stdin {
+        stop::at_end_of_stdin(handle.clone()).context("cannot watch standard input")?;
+    }
+
+    let ended = Server::start_with(config, handle).and_then(Server::wait);
+    #[cfg(feature = "stages")]
+    write_stages();
+    drop(logging);
+    match ended {
+        Err(Error::MustRejoin) => Err(start_again()),
+        ended => ended.map_err(with_exit_code),
+    }
+}
+
+/// Unwraps `error` to the type by which the exit code is chosen.
+fn with_exit_code(error: Error) -> anyhow::Error {
+    match error {
+        Error::Unusable(why) => UselessToRestart(why).into(),
+        Error::Stopped(why) => why.into(),
+        Error::Start(StartError::Open(why)) => why.into(),
+        Error::Start(why) => why.into(),
+        other => other.into(),
+    }
+}
+
+/// Replaces this process by a new run of the same command line. Returns only if that fails.
+fn start_again() -> anyhow::Error {
+    let mut arguments = std::env::args_os();
+    let as_called = arguments.next().unwrap_or_default();
+    // The program's file has another name here if an upgrade has replaced it.
+    let program = std::env::current_exe().ok().filter(|program| program.exists());
+    let mut command = Command::new(program.unwrap_or_else(|| as_called.clone().into()));
+    let error = command.arg0(as_called).args(arguments).exec();
+    anyhow!("cannot start again: {error}; start this node with the same command line")
+}
+
+/// Writes the times at which each write passed each stage to the file named by `OARLOCK_STAGES`.
+#[cfg(feature = "stages")]
+fn write_stages() {
+    let Some(path) = std::env::var_os("OARLOCK_STAGES") else { return };
+    if let Err(error) = oarlock_sync::stages::write(std::path::Path::new(&path)) {
+        log::error!("no stages in {}: {error}", path.display());
+    }
+}

@@ -1,0 +1,187 @@
+//! Whole nodes in the process of the test: they start, stop and start again without a program around them.
+
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+use std::time::Duration;
+
+use oarlock::StartError;
+use oarlock::server::{
+    BackupConfig, Config, Error, FixedMembers, Handle, Level, ListedMembers, Member, MemberSource,
+    Server,
+};
+use redis::Commands as _;
+
+use crate::ports::free_ports;
+use crate::processes::wait_for;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+fn free_addrs(count: usize) -> Vec<String> {
+    free_ports(count).into_iter().map(|port| format!("127.0.0.1:{port}")).collect()
+}
+
+fn lone(dir: &Path) -> Config {
+    Config::new(dir.join("node"), FixedMembers::new(1, "127.0.0.1:0", "127.0.0.1:0"))
+}
+
+/// The configurations of three nodes that list each other.
+fn three_listed(dir: &Path) -> Vec<Config> {
+    let peer_addrs = free_addrs(3);
+    let config = |(peer_addr, client_addr): (&String, String)| {
+        let mut members = ListedMembers::new(MemberSource::Addresses(peer_addrs.clone()));
+        members.peer_addr = Some(peer_addr.clone());
+        members.client_addr = Some(client_addr);
+        let mut config = Config::new(dir.join(peer_addr), members);
+        config.http_addr = free_addrs(1).pop();
+        config
+    };
+    peer_addrs.iter().zip(free_addrs(3)).map(config).collect()
+}
+
+fn start_all(configs: &[Config]) -> Vec<Server> {
+    configs.iter().map(|config| Server::start(config.clone()).unwrap()).collect()
+}
+
+/// A connection to `server`, once its cluster has a leader.
+fn redis(server: &Server) -> redis::Connection {
+    let addr = server.wait_until_serving(PATIENCE).expect("the node serves").client_addrs[0];
+    let mut connection =
+        redis::Client::open(format!("redis://{addr}")).unwrap().get_connection().unwrap();
+    wait_for("a leader", || connection.exists::<_, bool>("any").ok());
+    connection
+}
+
+fn http_get(config: &Config, path: &str) -> String {
+    let mut stream = TcpStream::connect(config.http_addr.as_ref().unwrap()).unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
+}
+
+#[test]
+fn three_nodes_find_each_other_and_start_again_in_the_same_process() {
+    let dir = tempfile::tempdir().unwrap();
+    let configs = three_listed(dir.path());
+    for round in 1..=3 {
+        let servers = start_all(&configs);
+        assert_eq!(redis(&servers[round % 3]).incr("starts", 1), Ok(round));
+        wait_for("readiness", || {
+            http_get(&configs[0], "/readyz").starts_with("HTTP/1.1 200").then_some(())
+        });
+        servers.into_iter().try_for_each(Server::shutdown).unwrap();
+    }
+}
+
+#[test]
+fn a_node_that_waits_for_the_others_stops_and_frees_its_addresses_and_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = three_listed(dir.path()).remove(0);
+    for _ in 0..2 {
+        let server = Server::start(config.clone()).unwrap();
+        assert_eq!(server.serving(), None);
+        assert!(http_get(&config, "/readyz").starts_with("HTTP/1.1 503"));
+        server.shutdown().unwrap();
+    }
+}
+
+#[test]
+fn a_node_that_fails_to_start_says_why_and_keeps_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let client_addr = taken.local_addr().unwrap().to_string();
+    let mut config = Config::new(dir.path(), FixedMembers::new(1, "127.0.0.1:0", client_addr));
+    config.http_addr = free_addrs(1).pop();
+
+    let error = Server::start(config.clone()).unwrap_err();
+    assert!(matches!(error, Error::Start(StartError::Listen { .. })), "{error}");
+    drop(taken);
+    Server::start(config).unwrap().shutdown().unwrap();
+}
+
+#[test]
+fn a_handle_stops_a_node_for_which_another_thread_waits() {
+    let dir = tempfile::tempdir().unwrap();
+    let handle = Handle::default();
+    let server = Server::start_with(lone(dir.path()), handle.clone()).unwrap();
+    assert_eq!(handle.node_id(), Some(1));
+
+    let waiter = std::thread::spawn(|| server.wait());
+    handle.stop();
+    waiter.join().unwrap().unwrap();
+    assert!(matches!(Server::start_with(lone(dir.path()), handle), Err(Error::Config(_))));
+}
+
+#[test]
+fn a_node_whose_directory_vanishes_ends_with_that_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = lone(dir.path());
+    let server = Server::start(config.clone()).unwrap();
+    drop(redis(&server));
+
+    std::fs::rename(&config.dir, dir.path().join("elsewhere")).unwrap();
+    let error = server.wait().unwrap_err().to_string();
+    assert!(error.contains(config.dir.to_str().unwrap()), "{error}");
+}
+
+#[test]
+fn a_node_verifies_its_backups_without_the_program() {
+    let dir = tempfile::tempdir().unwrap();
+    let backups = tempfile::tempdir().unwrap();
+    let mut schedule = BackupConfig::new(backups.path());
+    schedule.every = Duration::from_secs(1);
+    let mut config = lone(dir.path());
+    config.backups = Some(schedule);
+    let _server = Server::start(config).unwrap();
+
+    let backup = wait_for("a backup", || {
+        let mut paths = backups.path().read_dir().unwrap().map(|entry| entry.unwrap().path());
+        paths.find(|path| path.extension().is_none())
+    });
+    let mut on_backup = lone(dir.path());
+    on_backup.dir = backup;
+    let error = Server::start(on_backup).unwrap_err();
+    assert!(
+        matches!(&error, Error::Unusable(why) if why.contains("oarlock log new-cluster")),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_wrong_configuration_is_refused_with_its_field_before_the_disk_is_touched() {
+    fn fixed(change: fn(&mut FixedMembers)) -> oarlock::server::Membership {
+        let mut members = FixedMembers::new(1, "127.0.0.1:0", "127.0.0.1:0");
+        change(&mut members);
+        members.into()
+    }
+    type Mistake = fn(&mut Config);
+
+    let mistakes: [(&str, Mistake); 11] = [
+        ("begin at 1", |it| it.membership = fixed(|own| own.id = 0)),
+        ("client_addr", |it| it.membership = fixed(|own| own.client_addr = "7001".into())),
+        ("the peer 2=0.0.0.0:1", |it| {
+            it.membership = fixed(|own| own.peers = vec![Member::new(2, "0.0.0.0:1", None)])
+        }),
+        ("is empty", |it| {
+            it.membership = ListedMembers::new(MemberSource::Addresses(Vec::new())).into()
+        }),
+        ("set expect", |it| {
+            it.membership = ListedMembers::new(MemberSource::File("members".into())).into()
+        }),
+        ("http_addr", |it| it.http_addr = Some("http://localhost".into())),
+        ("segment_bytes", |it| it.segment_bytes = 1),
+        ("hold_level", |it| it.hold_level = Some(Level::new(77))),
+        ("password", |it| it.password = Some(String::new())),
+        ("zone", |it| it.placement.zone = Some("a b".into())),
+        ("within --dir", |it| it.backups = Some(BackupConfig::new(it.dir.join("backups")))),
+    ];
+    for (named, mistake) in mistakes {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = lone(dir.path());
+        mistake(&mut config);
+        let error = Server::start(config).unwrap_err();
+        assert!(matches!(&error, Error::Config(why) if why.contains(named)), "{named}: {error}");
+        assert_eq!(dir.path().read_dir().unwrap().count(), 0, "{named}");
+    }
+}
