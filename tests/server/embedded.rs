@@ -161,13 +161,13 @@ fn a_wrong_configuration_is_refused_with_its_field_before_the_disk_is_touched() 
         ("begin at 1", |it| it.membership = fixed(|own| own.id = 0)),
         ("client_addr", |it| it.membership = fixed(|own| own.client_addr = "7001".into())),
         ("the peer 2=0.0.0.0:1", |it| {
-            it.membership = fixed(|own| own.peers = vec![Member::new(2, "0.0.0.0:1", None)])
+            it.membership = fixed(|own| own.peers = vec![Member::new(2, "0.0.0.0:1", None)]);
         }),
         ("is empty", |it| {
-            it.membership = ListedMembers::new(MemberSource::Addresses(Vec::new())).into()
+            it.membership = ListedMembers::new(MemberSource::Addresses(Vec::new())).into();
         }),
         ("set expect", |it| {
-            it.membership = ListedMembers::new(MemberSource::File("members".into())).into()
+            it.membership = ListedMembers::new(MemberSource::File("members".into())).into();
         }),
         ("http_addr", |it| it.http_addr = Some("http://localhost".into())),
         ("segment_bytes", |it| it.segment_bytes = 1),

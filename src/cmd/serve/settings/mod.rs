@@ -6,6 +6,8 @@
 
 mod file;
 #[cfg(test)]
+mod page;
+#[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
