@@ -62,22 +62,25 @@ impl Folder {
         self.command(args).output().expect("the program starts")
     }
 
+    /// Runs a job that succeeds, and returns its standard output and its standard error.
+    #[track_caller]
+    pub(crate) fn output_and_remarks(&self, args: &[&str]) -> (String, String) {
+        let output = self.run(args);
+        let errors = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "{args:?}: {errors}");
+        (String::from_utf8(output.stdout).expect("text"), errors)
+    }
+
     /// Runs a job that succeeds, and returns what it prints.
     #[track_caller]
     pub(crate) fn output(&self, args: &[&str]) -> String {
-        let output = self.run(args);
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{args:?}: {errors}");
-        String::from_utf8(output.stdout).expect("text")
+        self.output_and_remarks(args).0
     }
 
     /// Runs a job that succeeds, and returns its standard error.
     #[track_caller]
     pub(crate) fn remarks(&self, args: &[&str]) -> String {
-        let output = self.run(args);
-        let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "{args:?}: {errors}");
-        errors
+        self.output_and_remarks(args).1
     }
 
     #[track_caller]

@@ -5,9 +5,11 @@
 //! - `inputs`: encodings, skipped files and outputs among the input, for `count` and `index`.
 //! - `commands`: jobs of commands on one machine, and what goes wrong with them.
 //! - `streaming`: keys, counters, tables and small files; `failures`: jobs that fail or are stopped.
+//! - `binary`: archives and compressed files as the input of commands.
 //! - `killed`: a job whose coordinator is killed again and again.
 //! - `machines`: workers that join, and several coordinators.
 
+mod binary;
 mod commands;
 mod count;
 mod failures;

@@ -1,7 +1,7 @@
 //! What `count`, `index` and `run` do with their files before the work begins: list them, say which
 //! are skipped, and make sure that no input is overwritten.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _};
 use std::os::fd::AsFd as _;
@@ -38,10 +38,12 @@ pub(super) fn list(paths: &[PathBuf], outputs: &[&Path]) -> anyhow::Result<Vec<I
     Ok(listing.files)
 }
 
-/// Refuses files that commands cannot read as text, and warns of unusual line ends.
-pub(super) fn check_for_commands(files: &[InputFile]) -> anyhow::Result<()> {
-    report_warnings(&input::check_bytes(files)?);
-    Ok(())
+/// Warns of binary files and of unusual line ends among the input of commands. Returns the paths
+/// of the binary files.
+pub(super) fn check_for_commands(files: &[InputFile]) -> anyhow::Result<BTreeSet<PathBuf>> {
+    let survey = input::survey_bytes(files)?;
+    report_warnings(&survey.warnings);
+    Ok(survey.binary_files)
 }
 
 /// Checks that the timeline can be written to `path`, and would replace nothing but an earlier

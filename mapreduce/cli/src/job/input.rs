@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use anyhow::Context as _;
-use oarlock_mapreduce::engine::input::{InputFile, STANDARD_INPUT, Split};
+use oarlock_mapreduce::engine::input::{Compression, InputFile, STANDARD_INPUT, Split};
 
 use super::identity::StableHash;
 
@@ -58,6 +58,14 @@ impl JobInput {
             }
         }
         Ok(Self { files, hash: hash.finish(), requested_task_bytes })
+    }
+
+    /// The same files, to be read as they are stored. A task decompresses only a piece that is
+    /// marked as compressed, so workers need not know of this choice.
+    pub(crate) fn without_decompression(&self) -> Self {
+        let as_stored =
+            |file: &InputFile| InputFile { packing: Compression::Plain, ..file.clone() };
+        Self { files: self.files.iter().map(as_stored).collect(), ..*self }
     }
 
     /// The bytes of text that one map task should get.

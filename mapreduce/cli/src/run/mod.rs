@@ -35,6 +35,8 @@ const ATTACHED_BYTES_MAX: usize = 48 << 20;
 /// A command that fails three times on the same input ends the job, and is shown with the line at
 /// which it fails. A pipeline fails if any of its stages does; a `grep` that finds no match does
 /// not fail. Lines `reporter:counter:GROUP,NAME,AMOUNT` on standard error are summed.
+///
+/// An archive or another binary file goes to one process of the map command, with a warning.
 #[derive(Clone, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -77,6 +79,9 @@ pub(crate) struct Args {
     /// The lines that one process of the map command reads.
     #[arg(long, value_name = "HOW", value_enum, default_value_t = SplitMode::Auto)]
     split: SplitMode,
+    /// Give the map command compressed files as they are stored, as `xz -dc` or `md5sum` needs them.
+    #[arg(long)]
+    no_decompress: bool,
     /// A file that the commands read. Workers on other machines get it, and a stopped job does not
     /// resume once it has changed. Files that a command names need no --file.
     #[arg(long = "file", value_name = "FILE")]
@@ -119,10 +124,13 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
 
     let owned_args = args.clone();
     job::run(&args.job, move |input, stopped| {
-        inputs::check_for_commands(&input.files)?;
+        let stored_input = owned_args.no_decompress.then(|| input.without_decompression());
+        let input = stored_input.as_ref().unwrap_or(input);
+        let binary_files = inputs::check_for_commands(&input.files)?;
+
         match owned_args.resume_numbered(input, stopped, &here)? {
             Some(planned) => Ok(planned),
-            None => owned_args.plan(input, &here),
+            None => owned_args.plan(input, &binary_files, &here),
         }
     })
 }
@@ -163,7 +171,12 @@ impl Args {
         checked.map_err(|Failure(reason)| anyhow!(reason))
     }
 
-    fn plan(&self, input: &JobInput, here: &Path) -> anyhow::Result<PlannedJob> {
+    fn plan(
+        &self,
+        input: &JobInput,
+        binary_files: &BTreeSet<PathBuf>,
+        here: &Path,
+    ) -> anyhow::Result<PlannedJob> {
         let (map_files, reduce_files) = self.files_of_phases(here);
         let surroundings = |command: &String| {
             let given = self.environment.iter().cloned();
@@ -171,17 +184,24 @@ impl Args {
             surroundings_of(command, here).into_iter().chain(given)
         };
         let map_settings = (&self.map, &self.combine, self.reducers, self.keys(), self.split);
-        let map = Phase::new(&map_settings, map_files)
-            .with_surroundings(self.combine.iter().chain([&self.map]).flat_map(surroundings));
+        // A job without the flag must keep its identity, so that it resumes after an upgrade.
+        let map = if self.no_decompress {
+            Phase::new(&(map_settings, "no-decompress"), map_files)
+        } else {
+            Phase::new(&map_settings, map_files)
+        };
+        let map =
+            map.with_surroundings(self.combine.iter().chain([&self.map]).flat_map(surroundings));
         let reduce = Phase::new(&self.reduce, reduce_files)
             .with_surroundings(self.reduce.iter().flat_map(surroundings));
 
         let shares_processes = match self.split {
+            _ if !binary_files.is_empty() => false,
             SplitMode::Lines => true,
             SplitMode::Auto => split::may_share_processes(input, &self.commands(), here),
             SplitMode::Files | SplitMode::Header => false,
         };
-        let splits = split::plan(input, self.split, &self.commands(), here)?;
+        let splits = split::plan(input, binary_files, self.split, &self.commands(), here)?;
         let splits = input.spread(&splits, !shares_processes);
 
         let mut streaming = Streaming::new(self.commands());
@@ -219,6 +239,7 @@ impl Args {
         let &StoppedJob::Numbered(number) = stopped else { return Ok(None) };
         if self.keys() != KeyFormat::default()
             || self.split != SplitMode::Auto
+            || self.no_decompress
             || !self.environment.is_empty()
         {
             return Ok(None);

@@ -4,12 +4,12 @@
 //! each. Both change the result of a command that treats a file's first line specially, or that
 //! asks for the file's name. So by default a file is not cut if it is a table or the command
 //! expects a header, and small files are joined only for a command that is known to treat each line
-//! by itself.
+//! by itself. A binary file has no lines, and is never cut or joined.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use oarlock_cli::output;
 use oarlock_mapreduce::engine::input::{self, Compression, InputFile, Piece, Split};
@@ -67,9 +67,10 @@ pub(super) enum SplitMode {
 }
 
 /// Divides the input into splits of about equal bytes, and says where a header may be concerned.
-/// The `commands` run in `here`.
+/// The `binary_files` stay whole, and the `commands` run in `here`.
 pub(super) fn plan(
     input: &JobInput,
+    binary_files: &BTreeSet<PathBuf>,
     mode: SplitMode,
     commands: &Commands,
     here: &Path,
@@ -78,14 +79,16 @@ pub(super) fn plan(
     let is_large = |file: &&InputFile| {
         file.packing == Compression::Plain && file.bytes.is_some_and(|bytes| bytes > task_bytes)
     };
-    let large: Vec<_> = input.files.iter().filter(is_large).collect();
+    let (large_binary, large): (Vec<_>, Vec<_>) =
+        input.files.iter().filter(is_large).partition(|file| binary_files.contains(&file.path));
 
     let whole = match mode {
         SplitMode::Auto if !large.is_empty() => whole_by_default(&large, input, commands, here),
         SplitMode::Files => large,
         _ => Vec::new(),
     };
-    let whole: BTreeSet<&Path> = whole.iter().map(|file| &*file.path).collect();
+    let whole: BTreeSet<&Path> =
+        whole.iter().chain(&large_binary).map(|file| &*file.path).collect();
 
     let stays_whole = |file: &InputFile| whole.contains(&*file.path);
     let mut splits = Vec::new();

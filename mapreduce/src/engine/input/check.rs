@@ -1,7 +1,11 @@
 //! Examines the head of each file before the work begins, so that a job does not fail hours later
 //! at a file that is no text. Streams are left out, since they can be read only once.
 
-use super::content::{self, HEAD_BYTES};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use super::compression::Compression;
+use super::content::{self, Format, HEAD_BYTES};
 use super::decoded::Decoded;
 use super::encoding::Encoding;
 use super::file::InputFile;
@@ -18,9 +22,42 @@ pub fn check_text(files: &[InputFile], encoding: Encoding) -> Result<(), Error> 
     Ok(())
 }
 
-/// Checks files whose bytes go to commands as they are. Refuses the same files as [`check_text`],
-/// and UTF-16. Warns of files whose line ends the commands are unlikely to know.
+/// Checks files whose bytes go to commands that read text. Refuses the same files as
+/// [`check_text`], and UTF-16. Warns of files whose line ends the commands are unlikely to know.
 pub fn check_bytes(files: &[InputFile]) -> Result<Vec<Warning>, Error> {
+    let refuse = |format: Format, path: &Path| Err(format.refusal(path));
+    Ok(examine(files, refuse)?.warnings)
+}
+
+/// What the heads of the files of a job of commands show.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Survey {
+    /// The files that have no lines: archives, other binary files, UTF-16, and compressed files
+    /// that are read without decompression. Cutting or joining them would damage them.
+    pub binary_files: BTreeSet<PathBuf>,
+    /// The warnings about formats and line ends.
+    pub warnings: Vec<Warning>,
+}
+
+/// Like [`check_bytes`], but for commands that may read any format: a binary file draws only a
+/// warning. A file that begins with the byte-order mark of UTF-16 is still refused, because
+/// [`Piece::open`](super::Piece::open) refuses it.
+#[doc(hidden)]
+pub fn survey_bytes(files: &[InputFile]) -> Result<Survey, Error> {
+    examine(files, |format, path| {
+        let text = format!("it is {}; the map command gets its bytes in one piece", format.name);
+        Ok(Warning::new(path, text))
+    })
+}
+
+/// Reads the head of each file. `on_binary` refuses a binary file, or words the warning about it.
+fn examine(
+    files: &[InputFile],
+    on_binary: impl Fn(Format, &Path) -> Result<Warning, Error>,
+) -> Result<Survey, Error> {
+    let mut binary_files = BTreeSet::new();
     let mut warnings = Vec::new();
     let mut windows_files = Vec::new();
     let mut has_unix_file = false;
@@ -28,18 +65,21 @@ pub fn check_bytes(files: &[InputFile]) -> Result<Vec<Warning>, Error> {
         let path = &file.path;
         let head = Text::open(&file.whole())?.read_up_to(HEAD_BYTES)?;
 
-        content::refuse_known_format(&head, path)?;
         if matches!(head[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+            // The mark of UTF-32 begins like that of UTF-16.
+            content::refuse_known_format(&head, path)?;
             return Err(Error::Utf16 { path: path.clone() });
         }
-        if let Some(encoding) = content::unmarked_utf16(&head) {
-            let name = encoding.name();
-            let why = format!(
-                "the text is {name}; `iconv -f {name} -t UTF-8` makes a copy that can be read"
-            );
-            return Err(Error::Unsupported { path: path.clone(), why });
+        if Compression::of(&head) != Compression::Plain {
+            // The caller has asked for the compressed bytes, so they need no warning.
+            binary_files.insert(path.clone());
+            continue;
         }
-        content::refuse_binary(&head, path)?;
+        if let Some(format) = content::format_without_lines(&head, path) {
+            warnings.push(on_binary(format, path)?);
+            binary_files.insert(path.clone());
+            continue;
+        }
 
         if line_ends::mostly_returns(&head) {
             let text = "its lines end with carriage returns alone, which most commands read as one \
@@ -58,5 +98,5 @@ pub fn check_bytes(files: &[InputFile]) -> Result<Vec<Warning>, Error> {
                     equal lines different; `tr -d '\\r' |` before the map command makes them alike";
         warnings.extend(windows_files.into_iter().map(|path| Warning::new(path, text)));
     }
-    Ok(warnings)
+    Ok(Survey { binary_files, warnings })
 }

@@ -17,10 +17,10 @@ const SAVE_AS_CSV: &str = "save the sheet as CSV first";
 const LEAVE_OUT: &str = "name only the text files, as in `FOLDER/*.txt`";
 const ICONV_UTF_32: &str = "`iconv -f UTF-32 -t UTF-8 {}` writes it as text that can be read";
 
-/// A format that is not read.
+/// A format that is not read as text.
 #[derive(Clone, Copy)]
-struct Format {
-    name: &'static str,
+pub(super) struct Format {
+    pub(super) name: &'static str,
     /// What the user can do. `{}` stands for the file.
     cure: &'static str,
 }
@@ -28,6 +28,23 @@ struct Format {
 const fn format(name: &'static str, cure: &'static str) -> Format {
     Format { name, cure }
 }
+
+impl Format {
+    /// The error for the input at `path`, which has this format.
+    pub(super) fn refusal(self, path: &Path) -> Error {
+        let cure = self.cure.replace("{}", &shell_word(path));
+        Error::Unsupported { path: path.to_owned(), why: format!("it is {}; {cure}", self.name) }
+    }
+}
+
+/// Binary data without a known signature.
+const BINARY: Format = format("binary data, not text", LEAVE_OUT);
+
+/// UTF-16 without a byte-order mark.
+const UTF_16_LE: Format =
+    format("UTF-16LE", "`iconv -f UTF-16LE -t UTF-8` makes a copy that can be read");
+const UTF_16_BE: Format =
+    format("UTF-16BE", "`iconv -f UTF-16BE -t UTF-8` makes a copy that can be read");
 
 /// Formats by their first bytes.
 const FORMATS: &[(&[u8], Format)] = &[
@@ -54,9 +71,17 @@ const FORMATS: &[(&[u8], Format)] = &[
 
 /// Refuses an input that has the signature of an archive, a workbook or another known format.
 pub(super) fn refuse_known_format(head: &[u8], path: &Path) -> Result<(), Error> {
-    let Some(Format { name, cure }) = known_format(head, path) else { return Ok(()) };
-    let cure = cure.replace("{}", &shell_word(path));
-    Err(Error::Unsupported { path: path.to_owned(), why: format!("it is {name}; {cure}") })
+    known_format(head, path).map_or(Ok(()), |format| Err(format.refusal(path)))
+}
+
+/// The format of an input that is not text with one byte for each ASCII character, and so cannot
+/// be cut at the byte `\n`.
+pub(super) fn format_without_lines(head: &[u8], path: &Path) -> Option<Format> {
+    let utf16 = || {
+        unmarked_utf16(head)
+            .map(|encoding| if encoding == UTF_16LE { UTF_16_LE } else { UTF_16_BE })
+    };
+    known_format(head, path).or_else(utf16).or_else(|| is_binary(head).then_some(BINARY))
 }
 
 fn known_format(head: &[u8], path: &Path) -> Option<Format> {
@@ -87,11 +112,16 @@ fn zip_format(head: &[u8], path: &Path) -> Format {
 }
 
 /// Refuses an input whose bytes look like binary data.
+pub(super) fn refuse_binary(head: &[u8], path: &Path) -> Result<(), Error> {
+    if is_binary(head) { Err(BINARY.refusal(path)) } else { Ok(()) }
+}
+
+/// Whether the bytes of `head` look like binary data.
 ///
 /// There are three signs: zero bytes, control characters that text has no use for, and bytes that
 /// are not UTF-8. One sign alone is not enough, since logs have zeros after a crash, and legacy
 /// encodings are not UTF-8.
-pub(super) fn refuse_binary(head: &[u8], path: &Path) -> Result<(), Error> {
+fn is_binary(head: &[u8]) -> bool {
     let start = head.iter().position(|&byte| byte != 0).unwrap_or(0);
     let end = head.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
     let inner = &head[start..end];
@@ -100,16 +130,11 @@ pub(super) fn refuse_binary(head: &[u8], path: &Path) -> Result<(), Error> {
     let controls = inner.iter().filter(|&&byte| is_unusual_control(byte)).count();
     let has_many_controls = controls > 1 && controls * 100 >= inner.len();
 
-    let is_binary = if zeros > 0 {
+    if zeros > 0 {
         has_many_controls || (controls > 0 && !is_utf8(inner)) || is_mostly_scattered_zeros(inner)
     } else {
         has_many_controls && !is_utf8(inner)
-    };
-    if !is_binary {
-        return Ok(());
     }
-    let why = format!("it is binary data, not text; {LEAVE_OUT}");
-    Err(Error::Unsupported { path: path.to_owned(), why })
 }
 
 /// Arrays of numbers have many short runs of zeros, whereas a log has one long run after a crash.
