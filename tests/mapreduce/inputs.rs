@@ -275,3 +275,15 @@ fn colour_codes_and_no_break_spaces_draw_a_warning() {
         printed_and_said(folder.path(), &["count", "--field", "2", "web"]).1.contains("no-break")
     );
 }
+
+#[test]
+fn exact_keys_keep_the_padding_of_a_table() {
+    let table = b"id, city\n1, Oslo\n2,  Oslo \r\n3, \"Ulm, Donau\"\n";
+    let count = |args: &[&str]| printed_of(table, Path::new("."), &[&["count"], args].concat());
+
+    for column in [&["--csv", "city"][..], &["--csv", "2", "--header"]] {
+        assert_eq!(count(column), "Oslo\t2\nUlm, Donau\t1\n");
+        let exact = count(&[column, &["--exact"]].concat());
+        assert_eq!(exact, "  Oslo \t1\n \"Ulm, Donau\"\t1\n Oslo\t1\n");
+    }
+}

@@ -11,7 +11,8 @@ pub(super) struct SpellingArgs {
     /// invisible characters
     #[arg(long)]
     normalize: bool,
-    /// The keys are meant as they are: do not warn of similar spellings, blank lines or headers
+    /// The keys are meant as they are: keep the blanks in a table such as `1, Oslo`, and do not warn
+    /// of similar spellings, blank lines or headers
     #[arg(long)]
     pub(super) exact: bool,
 }

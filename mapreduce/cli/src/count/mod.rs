@@ -90,6 +90,7 @@ impl Args {
         reading.ignored.extend(self.trim_dot.then_some(Difference::FinalDot));
         reading.skips_empty = self.skip_empty;
         reading.is_data_only = self.data_only;
+        reading.keeps_padding = self.spelling.exact;
         reading
     }
 }

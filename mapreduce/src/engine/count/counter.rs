@@ -106,7 +106,7 @@ impl<'a> Counter<'a> {
     ) -> Result<(), Error> {
         let keys = &self.options.keys;
         let block_offset = block.offset;
-        let found = keys.find(block, spans);
+        let found = keys.find(block, self.reading.keeps_padding, spans);
         let mut found =
             found.map_err(|Flaw { at, why }| source.error(block_offset + at as u64, why))?;
 

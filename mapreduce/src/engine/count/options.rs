@@ -42,7 +42,8 @@ pub struct Options<'a> {
     pub on_step: &'a (dyn Fn(Step) + Sync),
 }
 
-/// How the input is read. The default guesses encodings, and counts every key as it is.
+/// How the input is read. The default guesses encodings, drops the padding of a table such as
+/// `1, Oslo`, and otherwise counts every key as it is.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Reading {
@@ -55,6 +56,9 @@ pub struct Reading {
     /// Whether the rows of CSV that hold no data are left out: totals, units, ruled lines and
     /// repeated headers.
     pub is_data_only: bool,
+    /// Whether the blanks around the values of a padded table belong to the keys. A value that has
+    /// blanks before its quotes then keeps the quotes, too.
+    pub keeps_padding: bool,
 }
 
 /// A span of time in which a thread did one thing.

@@ -166,8 +166,14 @@ impl Keys {
         is_in_array.then_some("the JSON array is never closed; the file may be cut off")
     }
 
-    /// Finds the keys of `block`, and writes their spans to the front of `spans`.
-    pub(super) fn find(&self, block: &mut Block, spans: &mut Vec<u32>) -> Result<Found, Flaw> {
+    /// Finds the keys of `block`, and writes their spans to the front of `spans`. If the caller
+    /// `keeps_padding`, the blanks around the values of a padded table are part of the keys.
+    pub(super) fn find(
+        &self,
+        block: &mut Block,
+        keeps_padding: bool,
+        spans: &mut Vec<u32>,
+    ) -> Result<Found, Flaw> {
         // The search for words overwrites old spans, which is faster than to push new ones.
         if *self != Self::Words {
             spans.clear();
@@ -182,7 +188,7 @@ impl Keys {
             Self::Field { number, delimiter } => {
                 fields::find(block.text(), *number, *delimiter, spans);
             }
-            Self::Csv { .. } => suspect = csv::find(block, spans),
+            Self::Csv { .. } => suspect = csv::find(block, keeps_padding, spans),
             Self::Json { path } => suspect = json::find(block, path, spans)?,
         }
         Ok(Found { span_numbers: spans.len(), suspect })

@@ -53,7 +53,7 @@ pub(super) fn last_end(text: &[u8], layout: CsvLayout) -> Option<usize> {
 ///
 /// Blank lines are no rows. Nor are lines of delimiters alone, which is how spreadsheets save an
 /// empty row.
-pub(super) fn find(block: &mut Block, spans: &mut Vec<u32>) -> Option<Flaw> {
+pub(super) fn find(block: &mut Block, keeps_padding: bool, spans: &mut Vec<u32>) -> Option<Flaw> {
     let layout = block.layout.csv;
     let text = block.text();
 
@@ -94,7 +94,7 @@ pub(super) fn find(block: &mut Block, spans: &mut Vec<u32>) -> Option<Flaw> {
     // This warning comes first, because it concerns all the rows below.
     let odd_row = moved_column::find(text, layout).or(odd_row);
 
-    if layout.is_padded {
+    if layout.is_padded && !keeps_padding {
         trim(text, spans);
     }
     unquote(block, spans);
