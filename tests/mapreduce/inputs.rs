@@ -93,11 +93,37 @@ fn the_output_is_never_read_as_input() {
 }
 
 #[test]
-fn a_folder_without_files_to_read_is_refused() {
+fn a_folder_without_files_to_read_is_counted_as_empty_and_refused_by_jobs() {
     let folder = folder_with(&[("in/.hidden", b"a"), ("in/_SUCCESS", b"")]);
-    let error = refused(folder.path(), &["count", "in"]);
-    assert!(error.starts_with("oarlock: skipped in/.hidden: "), "{error}");
-    assert!(error.ends_with("oarlock: there are no files in in\n"), "{error}");
+    let (counts, said) = printed_and_said(folder.path(), &["count", "in"]);
+    assert_eq!(counts, "");
+    assert!(said.starts_with("oarlock: skipped in/.hidden: "), "{said}");
+    assert!(said.ends_with("oarlock: there are no files in in\n"), "{said}");
+
+    assert_eq!(refused(folder.path(), &["index", "in"]), said);
+    assert_eq!(refused(folder.path(), &["run", "--map", "cat", "in"]), said);
+
+    fs::create_dir(folder.path().join("empty")).expect("a folder");
+    let files = ["count", "empty", "--output", "result", "--force", "--timeline", "page.html"];
+    for keys in [["--top", "1"], ["--field", "2"], ["--csv", "a"], ["--json", "a[0]"]] {
+        let (_, said) = printed_and_said(folder.path(), &[&files[..], &keys].concat());
+        assert_eq!(said, "oarlock: there are no files in empty\n");
+        assert_eq!(fs::read(folder.path().join("result")).expect("the result"), b"");
+    }
+}
+
+#[test]
+fn a_missing_temporary_folder_fails_only_the_count_that_needs_it() {
+    let many = (0..200_000).map(|number| number.to_string()).collect::<Vec<_>>().join("\n");
+    let folder = folder_with(&[("few", b"a\n"), ("many", many.as_bytes())]);
+    let count = |file| ["count", file, "--lines", "--threads=1", "--memory=1M", "--temporary=gone"];
+
+    let (counts, said) = printed_and_said(folder.path(), &count("few"));
+    assert_eq!(counts, "a\t1\n");
+    assert!(said.starts_with("oarlock: temporary files cannot be written to gone"), "{said}");
+
+    let error = refused(folder.path(), &count("many"));
+    assert!(error.contains("oarlock: intermediate data in gone"), "{error}");
 }
 
 #[test]

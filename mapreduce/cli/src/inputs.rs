@@ -8,7 +8,7 @@ use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use oarlock_cli::output;
 use oarlock_mapreduce::engine::input::{self, InputFile, SkipReason, Skipped, Warning};
 use oarlock_mapreduce::timeline;
@@ -26,16 +26,17 @@ pub(super) const ENCODING_HELP: &str = "The encoding of text that is not UTF-8, 
     they are";
 
 /// The files that `paths` stand for. `outputs` are the files and folders that the command writes:
-/// they are skipped inside a folder, and refused if they are named as input.
+/// they are skipped inside a folder, and refused if they are named as input. There may be no file.
 pub(super) fn list(paths: &[PathBuf], outputs: &[&Path]) -> anyhow::Result<Vec<InputFile>> {
     refuse_named_outputs(paths, outputs)?;
     let listing = input::list(paths, outputs)?;
     report_skipped(&listing.skipped);
-
-    if listing.files.is_empty() {
-        bail!("there are no files in {}", names(paths.iter().map(PathBuf::as_path).collect()));
-    }
     Ok(listing.files)
+}
+
+/// Says that `paths` stand for no file.
+pub(super) fn no_files_in(paths: &[PathBuf]) -> String {
+    format!("there are no files in {}", names(paths.iter().map(PathBuf::as_path).collect()))
 }
 
 /// Warns of binary files and of unusual line ends among the input of commands. Returns the paths

@@ -109,6 +109,9 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<()> {
     }
     let outputs: Vec<&Path> = output.path().into_iter().chain(args.timeline.as_deref()).collect();
     let files = inputs::list(&args.files, &outputs)?;
+    if files.is_empty() {
+        remark(format!("oarlock: {}", inputs::no_files_in(&args.files)));
+    }
 
     let timeline = args.timeline.is_some().then(Timeline::new);
     let counts = count_files(&files, keys.clone(), &args, timeline.as_ref())?;
@@ -126,7 +129,8 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<()> {
     written
 }
 
-/// Checks the timeline and the temporary folder now, although they are needed only later.
+/// Checks the timeline and the temporary folder now, although they are needed only later. Most
+/// counts never need that folder, so it draws only a warning.
 fn check_other_paths(args: &Args, output: &Output) -> anyhow::Result<()> {
     if let Some(timeline) = &args.timeline {
         inputs::check_timeline(timeline)?;
@@ -137,9 +141,14 @@ fn check_other_paths(args: &Args, output: &Output) -> anyhow::Result<()> {
             timeline.display()
         );
     }
-    if let Some(folder) = &args.temporary {
-        let cannot_write = || format!("temporary files cannot be written to {}", folder.display());
-        inputs::check_writable(folder).with_context(cannot_write)?;
+    if let Some(folder) = &args.temporary
+        && let Err(error) = inputs::check_writable(folder)
+    {
+        remark(format!(
+            "oarlock: temporary files cannot be written to {}: {error}; the count fails if its keys \
+             do not fit into memory",
+            folder.display()
+        ));
     }
     Ok(())
 }

@@ -87,6 +87,7 @@ impl Course<'_> {
                 [args.output.as_deref(), args.timeline.as_deref(), Some(workspace.folder())];
             let outputs: Vec<_> = outputs.into_iter().flatten().collect();
             let files = inputs::list(&args.files, &outputs)?;
+            ensure!(!files.is_empty(), inputs::no_files_in(&args.files));
 
             let input = JobInput::new(files, &workspace.copies(), args.task_bytes)?;
             plan(&input, &workspace.stopped_job())
