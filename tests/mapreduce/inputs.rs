@@ -313,3 +313,26 @@ fn exact_keys_keep_the_padding_of_a_table() {
         assert_eq!(exact, "  Oslo \t1\n \"Ulm, Donau\"\t1\n Oslo\t1\n");
     }
 }
+
+#[test]
+fn a_table_whose_delimiter_is_in_doubt_is_split_at_commas_with_a_warning() {
+    for (table, column, counts) in [
+        ("a;b,c\n", "1", "a;b\t1\n"),
+        ("a;b,c\nd;e,c\n", "2", "c\t2\n"),
+        // The two delimiters that fit are not commas.
+        ("a;b|c\n", "1", "a;b|c\t1\n"),
+        // The delimiter that fits best gives too few columns.
+        ("a,b,c\td\n", "3", "c\td\t1\n"),
+    ] {
+        let folder = folder_with(&[("in", table.as_bytes())]);
+        let args = ["count", "in", "--csv", column];
+        let (found, said) = printed_and_said(folder.path(), &args);
+        assert_eq!(found, counts);
+        assert!(said.contains("split at commas") && said.lines().count() == 1, "{said}");
+        assert_eq!(printed(folder.path(), &[&args[..], &["-d", ","]].concat()), counts);
+    }
+
+    let folder = folder_with(&[("in", b"a;b,c,d\n")]);
+    let error = refused(folder.path(), &["count", "in", "--csv", "3", "-d", ";"]);
+    assert!(error.contains("there is no column 3"), "{error}");
+}

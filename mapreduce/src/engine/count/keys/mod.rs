@@ -39,7 +39,7 @@ pub enum Keys {
         /// The column.
         column: Column,
         /// The byte between two fields. With `None`, the first rows of each file decide among
-        /// comma, semicolon, tab and `|`.
+        /// comma, semicolon, tab and `|`. If they leave the column in doubt, it is a comma.
         delimiter: Option<u8>,
     },
     /// A value of each JSON record: of each line, of each value in a sequence, or of each element

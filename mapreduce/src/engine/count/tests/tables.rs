@@ -47,7 +47,7 @@ fn csv_that_cannot_be_read_is_refused_with_the_place() {
         ("Eve", "id,name\n1,Eve\n2,Bob\n", "line 1: no column is named `Eve`"),
         ("id", "{\"id\":1}\n", "if it is JSON, give --json id"),
         ("3", "id,name\n", "line 1: there is no column 3"),
-        ("1", "a,b;c\nd,e;f\n", "add --delimiter ',' or --delimiter ';'"),
+        ("2", "a|b;c\nd|e;f\n", "add --delimiter ';' or --delimiter '|'"),
         ("id", "id,name\r1,a\r2,\"b\r", "line 3: a quote is opened here and never closed"),
         ("id", "\"id,name\n1,a\n", "line 1: a quote is opened here and never closed"),
         ("id", "id,name\n1,a\n2,\"b\n3,c\n", "line 3: a quote is opened here and never closed"),

@@ -137,6 +137,11 @@ impl<'a> Sample<'a> {
         }
     }
 
+    /// Whether a row has column `number`, counted from 1.
+    pub(super) fn has_column(&self, number: usize) -> bool {
+        number > 0 && self.rows.iter().any(|row| row.fields.len() >= number)
+    }
+
     pub(super) fn fitting_rows(&self) -> impl Iterator<Item = &Row<'a>> {
         self.rows.iter().filter(|row| row.fields.len() == self.width)
     }

@@ -11,6 +11,9 @@ use crate::engine::spelling::is_same_name;
 /// This many rows of titles and comments may stand above the header.
 const TITLE_ROWS_MAX: usize = 20;
 
+const UNCLEAR_DELIMITER: &str = "its delimiter is not clear, so it was split at commas; \
+                                 --delimiter ',' confirms that, or names another character";
+
 /// A column of a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -51,6 +54,13 @@ struct Samples<'a> {
     split: Vec<Sample<'a>>,
     /// The reading as a single column.
     whole: Sample<'a>,
+}
+
+/// The reading of a table without a header to go by.
+enum Choice<'a> {
+    Clear(&'a Sample<'a>),
+    /// Two readings fit equally well.
+    Tie([&'a Sample<'a>; 2]),
 }
 
 /// A row that has the name of the column.
@@ -189,15 +199,35 @@ impl<'a> Samples<'a> {
 
     /// `has_header` is `None` if the user has not said whether the table has a header.
     fn by_number(&self, number: usize, has_header: Option<bool>) -> Result<Table, String> {
-        let sample = self.best_sample(number)?;
-        if number == 0 || sample.rows.iter().all(|row| row.fields.len() < number) {
-            return Err(format!(
+        let doubt = match self.best_sample(number) {
+            Choice::Clear(sample) if sample.has_column(number) => {
+                return Ok(self.numbered_table(sample, number, has_header));
+            }
+            Choice::Clear(_) => format!(
                 "there is no column {number} in the first row, `{}`; columns count from 1, \
                  and an unusual delimiter needs --delimiter",
                 self.first_row()
-            ));
-        }
+            ),
+            Choice::Tie([first, second]) => format!(
+                "two delimiters fit `{}` equally well; add {} or {}",
+                self.first_row(),
+                delimiter_option(first.delimiter),
+                delimiter_option(second.delimiter)
+            ),
+        };
 
+        // If the rows do not decide, CSV has commas.
+        let commas = Sample::new(self.text, b',');
+        if self.is_delimiter_given || !commas.has_column(number) {
+            return Err(doubt);
+        }
+        let mut table = self.numbered_table(&commas, number, has_header);
+        table.warnings.push(UNCLEAR_DELIMITER.to_owned());
+        Ok(table)
+    }
+
+    /// The table for counting column `number` of `sample`, which has that column.
+    fn numbered_table(&self, sample: &Sample, number: usize, has_header: Option<bool>) -> Table {
         // Spreadsheets pad a title to the width of the table. It differs from a row with empty
         // cells only by the header or the blank row below it.
         let is_title = |row: &Row, next: &Row| {
@@ -235,7 +265,7 @@ impl<'a> Samples<'a> {
                 excerpt(self.text_of(&rows[0]))
             ));
         }
-        Ok(table)
+        table
     }
 
     fn table_of(&self, header: &Header) -> Table {
@@ -273,24 +303,18 @@ impl<'a> Samples<'a> {
         &self.text[row.start..row.end]
     }
 
-    /// The reading of a table without a header to go by.
-    fn best_sample(&self, number: usize) -> Result<&Sample<'a>, String> {
+    fn best_sample(&self, number: usize) -> Choice<'_> {
         // A few semicolons in a list of values do not make a table, unless a later column is
         // wanted.
         let is_plausible = |sample: &&Sample| {
             self.is_delimiter_given || sample.delimiter == b',' || sample.is_regular() || number > 1
         };
         let mut plausible = self.split.iter().filter(is_plausible);
-        let Some(best) = plausible.next() else { return Ok(&self.whole) };
+        let Some(best) = plausible.next() else { return Choice::Clear(&self.whole) };
 
         match plausible.next().filter(|second| second.rating() == best.rating()) {
-            None => Ok(best),
-            Some(second) => Err(format!(
-                "two delimiters fit `{}` equally well; add {} or {}",
-                self.first_row(),
-                delimiter_option(best.delimiter),
-                delimiter_option(second.delimiter)
-            )),
+            None => Choice::Clear(best),
+            Some(second) => Choice::Tie([best, second]),
         }
     }
 
