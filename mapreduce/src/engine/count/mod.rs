@@ -1,7 +1,8 @@
 //! Counts the words, lines or fields of files, on all processors and within a bound on memory.
 //!
 //! 1. The threads (`counter`) take blocks of whole records from the inputs (`feed`, `reader`).
-//! 2. Each thread finds the keys of its block (`keys`) and counts them in its own `table`.
+//! 2. Each thread finds the keys of its block (`keys`) and counts them in its own `table`
+//!    (`tally`).
 //! 3. A full table is written to a file as a sorted run (`spill`).
 //! 4. The threads merge the runs, each thread some ranges of keys (`counts`).
 //! 5. On request, the result is searched for keys that may be meant as one (`doubts`).
@@ -24,11 +25,14 @@ mod counter;
 mod counts;
 mod doubts;
 mod feed;
+mod findings;
 mod keys;
 mod options;
 mod reader;
 mod spill;
+mod steps;
 mod table;
+mod tally;
 #[cfg(test)]
 mod tests;
 
@@ -39,8 +43,9 @@ pub(crate) use keys::words;
 pub use keys::{Column, EACH_ELEMENT, Keys};
 pub use options::{Options, Reading, Step};
 
-use self::counter::{Counter, Findings};
+use self::counter::Counter;
 use self::feed::Feed;
+use self::findings::Findings;
 use self::options::Budget;
 use self::reader::BlockReader;
 use self::table::Seed;
@@ -94,13 +99,13 @@ pub fn count_as(
 
     let mut findings = Findings::default();
     for counter in &mut counters {
-        findings.merge(std::mem::take(&mut counter.findings));
+        findings.merge(std::mem::take(&mut counter.tally.findings));
     }
     if let Some(mismatch) = findings.mismatch.take().filter(|_| !findings.has_match) {
         return Err(mismatch);
     }
 
-    let must_spill = counters.iter().any(Counter::has_spilled);
+    let must_spill = counters.iter().any(|counter| counter.tally.has_spilled());
     let runs = on_threads(counters, |counter| counter.into_runs(must_spill))?;
     Ok(Counts {
         runs: runs.into_iter().flatten().collect(),

@@ -1,0 +1,137 @@
+//! The counts that one thread has made of one kind of keys: a table, and the runs that were
+//! spilled when the table was full.
+
+use std::borrow::Cow;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::block::{Block, Flaw};
+use super::counts::Run;
+use super::findings::{Findings, Suspect};
+use super::keys::Keys;
+use super::options::Reading;
+use super::reader::Source;
+use super::spill::Spill;
+use super::steps::Steps;
+use super::table::Table;
+use crate::engine::Error;
+use crate::engine::spelling::fold;
+
+pub(super) struct Tally<'a> {
+    keys: &'a Keys,
+    reading: &'a Reading,
+    /// The folder for the spills.
+    folder: &'a Path,
+    table: Table,
+    spills: Vec<Spill>,
+    pub(super) findings: Findings,
+}
+
+impl<'a> Tally<'a> {
+    pub(super) fn new(
+        keys: &'a Keys,
+        reading: &'a Reading,
+        folder: &'a Path,
+        table: Table,
+    ) -> Self {
+        Self { keys, reading, folder, table, spills: Vec::new(), findings: Findings::default() }
+    }
+
+    /// Counts the keys of `block`, which comes from `source`. `spans` is scratch space.
+    pub(super) fn add(
+        &mut self,
+        block: &mut Block,
+        spans: &mut Vec<u32>,
+        source: &Arc<Source>,
+        steps: &mut Steps,
+    ) -> Result<(), Error> {
+        let keys = self.keys;
+        let block_offset = block.offset;
+        let found = keys.find(block, self.reading.keeps_padding, spans);
+        let mut found =
+            found.map_err(|Flaw { at, why }| source.error(block_offset + at as u64, why))?;
+
+        if let Some(Flaw { at, why }) = found.suspect.take() {
+            let offset = block_offset + at as u64;
+            self.findings.add_suspect(Suspect { source: source.clone(), offset, why });
+        }
+        if !self.findings.has_match {
+            self.findings.has_match = keys.has_match(block);
+            if !self.findings.has_match && self.findings.mismatch.is_none() {
+                let path = source.piece.path.clone();
+                self.findings.mismatch =
+                    keys.mismatch(block).map(|why| Error::NoMatch { path, why });
+            }
+        }
+
+        if self.reading.skips_empty || !self.reading.ignored.is_empty() {
+            spans.truncate(found.span_numbers);
+            rewrite_keys(block, spans, self.reading);
+            found.span_numbers = spans.len();
+        }
+
+        let mut spans = &spans[..found.span_numbers];
+        self.findings.total += spans.len() as u64 / 2;
+        while !spans.is_empty() {
+            let taken = self.table.add(&block.bytes, spans);
+            spans = &spans[taken..];
+            if !spans.is_empty() {
+                self.spill(steps)?;
+                steps.begin(source);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the table to a file, and empties it.
+    fn spill(&mut self, steps: &mut Steps) -> Result<(), Error> {
+        let folder = self.folder;
+        let spill = steps.sorting(|| self.table.drain(|sorted| Spill::write(sorted, folder)));
+        let spill =
+            spill.map_err(|error| Error::Intermediate { path: folder.to_owned(), error })?;
+        self.spills.push(spill);
+        Ok(())
+    }
+
+    pub(super) fn has_spilled(&self) -> bool {
+        !self.spills.is_empty()
+    }
+
+    /// Sorts the table, and returns all runs. With `must_spill`, the table goes to a file, too, so
+    /// that its memory is free for the merge.
+    pub(super) fn into_runs(
+        mut self,
+        must_spill: bool,
+        steps: &mut Steps,
+    ) -> Result<Vec<Run>, Error> {
+        if must_spill && !self.table.is_empty() {
+            self.spill(steps)?;
+        }
+
+        let mut runs: Vec<_> = self.spills.drain(..).map(Run::File).collect();
+        if !self.table.is_empty() {
+            runs.push(Run::Memory(steps.sorting(|| self.table.take_sorted())));
+        }
+        Ok(runs)
+    }
+}
+
+/// Gives the keys at `spans` the spelling that `reading` asks for, and drops the empty ones if it
+/// asks for that.
+fn rewrite_keys(block: &mut Block, spans: &mut Vec<u32>, reading: &Reading) {
+    let pairs = spans.as_chunks_mut::<2>().0;
+    let mut kept = 0;
+    for index in 0..pairs.len() {
+        let [start, end] = pairs[index];
+        let key = fold(&block.bytes[start as usize..end as usize], &reading.ignored);
+        if reading.skips_empty && key.trim_ascii().is_empty() {
+            continue;
+        }
+        pairs[kept] = match key {
+            Cow::Borrowed(_) => [start, end],
+            Cow::Owned(key) => block.add(&key),
+        };
+        kept += 1;
+    }
+    spans.truncate(2 * kept);
+}
