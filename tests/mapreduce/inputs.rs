@@ -336,3 +336,47 @@ fn a_table_whose_delimiter_is_in_doubt_is_split_at_commas_with_a_warning() {
     let error = refused(folder.path(), &["count", "in", "--csv", "3", "-d", ";"]);
     assert!(error.contains("there is no column 3"), "{error}");
 }
+
+#[test]
+fn brackets_are_part_of_a_json_name_if_no_record_has_such_an_array() {
+    let records = br#"{"t[0]": "a", "form": {"ids[]": 7}, "[1]": true}
+        {"t[0]": "a", "t": 1}
+        {}"#;
+    let folder = folder_with(&[("in", records)]);
+
+    for (path, pointer, counts) in [
+        ("t[0]", "/t[0]", "a\t2\nnull\t1\n"),
+        (".form.ids[]", "/form/ids[]", "7\t1\nnull\t2\n"),
+        ("[1]", "/[1]", "null\t2\ntrue\t1\n"),
+    ] {
+        let mut command = mr(folder.path(), &["count", "--json", path]);
+        let input = File::open(folder.path().join("in")).expect("the file");
+        let output = command.stdin(input).output().expect("the program starts");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(String::from_utf8_lossy(&output.stdout), counts, "{said}");
+        assert!(output.status.success() && said.contains("part of a name"), "{said}");
+        assert_eq!(said.lines().count(), 1, "{said}");
+        assert_eq!(printed(folder.path(), &["count", "in", "--json", pointer]), counts);
+    }
+
+    let error = refused(folder.path(), &["count", "in", "--json", "t[1]"]);
+    assert!(error.contains("no JSON record has a value at `t.1`"), "{error}");
+}
+
+#[test]
+fn one_array_anywhere_in_the_input_makes_brackets_a_subscript() {
+    let names = "{\"t[0]\": \"name\"}\n".repeat(20_000);
+    let folder = folder_with(&[
+        ("names", names.as_bytes()),
+        ("unreadable", br#"{"t[0]": "\ud800"}"#),
+        ("array", br#"{"t": ["element"]}"#),
+    ]);
+
+    for threads in ["1", "3"] {
+        let args =
+            ["count", "--json", "t[0]", "--threads", threads, "names", "unreadable", "array"];
+        assert_eq!(printed(folder.path(), &args), "element\t1\nnull\t20001\n");
+        assert!(refused(folder.path(), &args[..7]).contains("unreadable, line 1"));
+        assert_eq!(printed_and_said(folder.path(), &args[..6]).0, "name\t20000\n");
+    }
+}

@@ -51,6 +51,14 @@ impl KeyArgs {
         })
     }
 
+    /// The steps of `--json` if its brackets are part of the names. `None` if that makes no
+    /// difference.
+    pub(super) fn literal_json_path(&self) -> Option<Vec<String>> {
+        let text = self.json.as_deref().filter(|text| !text.starts_with('/'))?;
+        let steps: Vec<_> = dotted_parts(text).map(str::to_owned).collect();
+        (steps != json_path(text)).then_some(steps)
+    }
+
     fn column(&self, text: &str) -> anyhow::Result<Column> {
         let Ok(number) = text.parse() else {
             ensure!(!self.no_header, "with --no-header, --csv takes the number of a column");
@@ -73,8 +81,7 @@ fn json_path(text: &str) -> Vec<String> {
     }
 
     let mut steps = Vec::new();
-    let text = text.strip_prefix('.').unwrap_or(text);
-    for part in text.split('.').filter(|_| !text.is_empty()) {
+    for part in dotted_parts(text) {
         let (name, subscripts) = split_subscripts(part);
         if !name.is_empty() || subscripts.is_empty() {
             steps.push(name.to_owned());
@@ -92,6 +99,12 @@ fn json_path(text: &str) -> Vec<String> {
         steps.remove(0);
     }
     steps
+}
+
+/// The parts of `a.b` or of `.a.b`.
+fn dotted_parts(text: &str) -> impl Iterator<Item = &str> {
+    let text = text.strip_prefix('.').unwrap_or(text);
+    text.split('.').filter(move |_| !text.is_empty())
 }
 
 /// Splits `tags[0][]` into its name and the steps `0` and `[]`. Other brackets are part of the

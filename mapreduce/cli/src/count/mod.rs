@@ -91,6 +91,7 @@ impl Args {
         reading.skips_empty = self.skip_empty;
         reading.is_data_only = self.data_only;
         reading.keeps_padding = self.spelling.exact;
+        reading.literal_json_path = self.keys.literal_json_path();
         reading
     }
 }

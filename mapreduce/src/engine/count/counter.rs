@@ -1,10 +1,19 @@
 //! The work of one counting thread: it takes blocks from the feed, and adds their keys to its
 //! tally.
+//!
+//! The JSON path `t[0]` may also be the name of a member. That meaning holds only if no record of
+//! the whole input has an element `0` in `t`, and standard input cannot be read twice. So a thread
+//! counts both meanings until it finds such an element. Until then its first tally has no key but
+//! `null`, so the two tallies together need no more memory than one.
+
+use std::sync::Arc;
 
 use super::block::Block;
 use super::counts::Run;
 use super::feed::Feed;
+use super::keys::Keys;
 use super::options::{Budget, Options, Reading};
+use super::reader::Source;
 use super::steps::Steps;
 use super::table::{Seed, Table};
 use super::tally::Tally;
@@ -15,6 +24,9 @@ pub(super) struct Counter<'a> {
     record_bytes_max: usize,
     steps: Steps<'a>,
     pub(super) tally: Tally<'a>,
+    /// The tally of the path's literal meaning, as long as `tally` has no match. An error in it
+    /// fails the count only if that meaning holds.
+    literal_tally: Option<Result<Tally<'a>, Error>>,
 }
 
 impl<'a> Counter<'a> {
@@ -22,6 +34,7 @@ impl<'a> Counter<'a> {
         thread: usize,
         options: &'a Options<'a>,
         reading: &'a Reading,
+        literal_keys: Option<&'a Keys>,
         budget: Budget,
         seed: Seed,
     ) -> Self {
@@ -32,6 +45,7 @@ impl<'a> Counter<'a> {
             record_bytes_max: budget.record_bytes_max,
             steps: Steps::new(thread, options.on_step),
             tally: tally_of(&options.keys),
+            literal_tally: literal_keys.map(tally_of).map(Ok),
         }
     }
 
@@ -48,7 +62,7 @@ impl<'a> Counter<'a> {
                 let source = reader.source.clone();
                 feed.give_back(reader);
                 self.steps.begin(&source);
-                self.tally.add(&mut block, &mut spans, &source, &mut self.steps)?;
+                self.count_block(&mut block, &mut spans, &source)?;
             } else {
                 feed.end();
                 self.tally.findings.column_names.extend(reader.column_name.take());
@@ -56,6 +70,34 @@ impl<'a> Counter<'a> {
             }
         }
         self.steps.end();
+        Ok(())
+    }
+
+    fn count_block(
+        &mut self,
+        block: &mut Block,
+        spans: &mut Vec<u32>,
+        source: &Arc<Source>,
+    ) -> Result<(), Error> {
+        self.tally.add(block, spans, source, &mut self.steps)?;
+
+        if self.tally.findings.has_match {
+            self.literal_tally = None;
+        } else if let Some(Ok(tally)) = &mut self.literal_tally
+            && let Err(error) = tally.add(block, spans, source, &mut self.steps)
+        {
+            self.literal_tally = Some(Err(error));
+        }
+        Ok(())
+    }
+
+    /// Lets the path's literal meaning take the place of the first one, which no thread has found.
+    /// Keeps the warnings about the files.
+    pub(super) fn switch_to_literal_path(&mut self) -> Result<(), Error> {
+        if let Some(mut tally) = self.literal_tally.take().transpose()? {
+            tally.findings.warnings.append(&mut self.tally.findings.warnings);
+            self.tally = tally;
+        }
         Ok(())
     }
 

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::reader::Source;
-use crate::engine::Error;
 use crate::engine::input::Warning;
 
 /// What a thread has learned about the input, beside the counts.
@@ -21,8 +20,15 @@ pub(super) struct Findings {
     suspects: BTreeMap<PathBuf, Suspect>,
     /// Whether a record had the field or path that is counted.
     pub(super) has_match: bool,
-    /// The error to report if no thread finds such a record.
-    pub(super) mismatch: Option<Error>,
+    /// What to report if no thread finds such a record. It is not merged.
+    pub(super) mismatch: Option<Mismatch>,
+}
+
+/// An input whose first records lack the field or path that is counted.
+pub(super) struct Mismatch {
+    pub(super) path: PathBuf,
+    /// The missing field or path, and a record as an example.
+    pub(super) why: String,
 }
 
 /// A record that was counted, but may have been misread.
@@ -40,7 +46,6 @@ impl Findings {
         other.suspects.into_values().for_each(|suspect| self.add_suspect(suspect));
         self.column_names.extend(other.column_names);
         self.has_match |= other.has_match;
-        self.mismatch = self.mismatch.take().or(other.mismatch);
     }
 
     pub(super) fn add_suspect(&mut self, suspect: Suspect) {

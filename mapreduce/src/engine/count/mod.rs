@@ -45,12 +45,12 @@ pub use options::{Options, Reading, Step};
 
 use self::counter::Counter;
 use self::feed::Feed;
-use self::findings::Findings;
+use self::findings::{Findings, Mismatch};
 use self::options::Budget;
 use self::reader::BlockReader;
 use self::table::Seed;
 use super::Error;
-use super::input::{self, InputFile};
+use super::input::{self, InputFile, Warning};
 use super::spelling::fold;
 
 /// Large files are cut into pieces of this length, so that several threads can read at once.
@@ -62,6 +62,10 @@ const CHECKED_FILE_BYTES_MIN: u64 = 4 << 20;
 
 /// If the tables name the counted column differently, this many names are sought among the keys.
 const COLUMN_NAMES_MAX: usize = 10;
+
+const LITERAL_PATH: &str = "no JSON record has the array elements that the path names, so its \
+                            brackets were taken for part of a name; a JSON pointer, as in \
+                            `/t[0]`, confirms that";
 
 /// Counts the keys of `files`, and guesses the encoding of those that are not UTF-8.
 pub fn count(files: &[InputFile], options: &Options) -> Result<Counts, Error> {
@@ -89,21 +93,17 @@ pub fn count_as(
 
     let budget = Budget::new(options);
     let seed = Seed::random();
+    let literal_keys = reading.literal_json_path.clone().map(|path| Keys::Json { path });
     let mut counters = on_threads(0..budget.threads, |thread| {
         let mut guard = feed.stop_unless_done();
-        let mut counter = Counter::new(thread, options, reading, budget, seed);
+        let mut counter =
+            Counter::new(thread, options, reading, literal_keys.as_ref(), budget, seed);
         counter.count(&feed)?;
         guard.is_done = true;
         Ok(counter)
     })?;
 
-    let mut findings = Findings::default();
-    for counter in &mut counters {
-        findings.merge(std::mem::take(&mut counter.tally.findings));
-    }
-    if let Some(mismatch) = findings.mismatch.take().filter(|_| !findings.has_match) {
-        return Err(mismatch);
-    }
+    let findings = merge_findings(&mut counters)?;
 
     let must_spill = counters.iter().any(|counter| counter.tally.has_spilled());
     let runs = on_threads(counters, |counter| counter.into_runs(must_spill))?;
@@ -119,6 +119,29 @@ pub fn count_as(
             .collect(),
         warnings: findings.into_warnings(),
     })
+}
+
+/// Takes the findings of all `counters`. If no record has the keys, the counters switch to the
+/// literal meaning of the path; it is an error if no record has that either.
+fn merge_findings(counters: &mut [Counter]) -> Result<Findings, Error> {
+    let has_match = |counters: &[Counter]| counters.iter().any(|it| it.tally.findings.has_match);
+    let mut findings = Findings::default();
+
+    if !has_match(counters)
+        && let Some(Mismatch { path, why }) =
+            counters.iter_mut().find_map(|counter| counter.tally.findings.mismatch.take())
+    {
+        counters.iter_mut().try_for_each(Counter::switch_to_literal_path)?;
+        if !has_match(counters) {
+            return Err(Error::NoMatch { path, why });
+        }
+        findings.warnings.push(Warning::new(&path, LITERAL_PATH));
+    }
+
+    for counter in counters {
+        findings.merge(std::mem::take(&mut counter.tally.findings));
+    }
+    Ok(findings)
 }
 
 /// Calls `work` for each of `items`, each on a thread of its own.

@@ -59,6 +59,10 @@ pub struct Reading {
     /// Whether the blanks around the values of a padded table belong to the keys. A value that has
     /// blanks before its quotes then keeps the quotes, too.
     pub keeps_padding: bool,
+    /// Another reading of the JSON path, in which brackets are part of the names. Its values are
+    /// counted, with a warning, if no record has the path of [`Options::keys`].
+    #[doc(hidden)]
+    pub literal_json_path: Option<Vec<String>>,
 }
 
 /// A span of time in which a thread did one thing.

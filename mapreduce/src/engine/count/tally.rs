@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::block::{Block, Flaw};
 use super::counts::Run;
-use super::findings::{Findings, Suspect};
+use super::findings::{Findings, Mismatch, Suspect};
 use super::keys::Keys;
 use super::options::Reading;
 use super::reader::Source;
@@ -59,8 +59,7 @@ impl<'a> Tally<'a> {
             self.findings.has_match = keys.has_match(block);
             if !self.findings.has_match && self.findings.mismatch.is_none() {
                 let path = source.piece.path.clone();
-                self.findings.mismatch =
-                    keys.mismatch(block).map(|why| Error::NoMatch { path, why });
+                self.findings.mismatch = keys.mismatch(block).map(|why| Mismatch { path, why });
             }
         }
 
