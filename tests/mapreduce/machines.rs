@@ -4,8 +4,9 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
+use oarlock_processes::free_ports;
+
 use crate::folder::{Folder, Running, seven_words, wait_for};
-use crate::ports::free_ports;
 
 const SECRET: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
 

@@ -17,7 +17,5 @@ mod folder;
 mod inputs;
 mod killed;
 mod machines;
-#[path = "../server/ports.rs"]
-mod ports;
 mod program;
 mod streaming;

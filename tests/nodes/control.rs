@@ -18,9 +18,7 @@ fn any_node_changes_who_the_members_are() {
     let mut cluster = Cluster::<Account>::start();
     let (leader, others) = cluster.settled();
     let known = DiskPersister::read_identity(&cluster.dir.path().join("1")).unwrap();
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    drop(listener);
+    let address = oarlock_processes::free_addr().to_string();
     let fourth = PeerId(4);
     let mut site = SiteOptions::new(
         fourth,

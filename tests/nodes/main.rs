@@ -2,8 +2,6 @@
 
 mod control;
 mod mistakes;
-#[path = "../server/ports.rs"]
-mod ports;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -64,7 +62,7 @@ struct Cluster<M: StateMachine = Account> {
 
 impl<M: StateMachine<Output: Wire> + Default> Cluster<M> {
     fn start() -> Self {
-        let ports = (1..).zip(ports::free_ports(3));
+        let ports = (1..).zip(oarlock_processes::free_ports(3));
         let members = ports.map(|(id, port)| (PeerId(id), format!("127.0.0.1:{port}"))).collect();
         let dir = tempfile::tempdir().unwrap();
         let mut nodes = Self { nodes: BTreeMap::new(), members, dir };

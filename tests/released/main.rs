@@ -5,8 +5,6 @@ mod api;
 mod command_line;
 mod dialogue;
 mod directories;
-#[path = "../server/ports.rs"]
-mod ports;
 mod program;
 
 use std::path::PathBuf;

@@ -3,11 +3,11 @@
 //! refused too, so that the nodes find each other after every restart.
 
 use std::net::TcpStream;
-use std::process::Stdio;
 
+use oarlock_processes::{Addrs, Process, Serve};
 use redis::Commands as _;
 
-use crate::processes::{Nodes, free_ports, oarlock, run, run_err, wait_for};
+use crate::processes::{Nodes, free_ports, oarlock, program, run, run_err, wait_for};
 
 /// The arguments of `serve` for a single node 1, followed by `more`. In an argument, `%` stands for
 /// a client port and `#` for a peer port.
@@ -17,6 +17,12 @@ fn serve(dir: &std::path::Path, ports: &[u16], more: &[&str]) -> Vec<String> {
     let with_ports =
         |arg: &str| arg.replace('%', &ports[0].to_string()).replace('#', &ports[1].to_string());
     args.map(with_ports).collect()
+}
+
+/// Starts the node that [`serve`] describes.
+fn start(dir: &std::path::Path, ports: &[u16], more: &[&str]) -> Process {
+    Process::start(oarlock(serve(dir, ports, more)).arg("--stop-with-stdin"), dir.join("log"))
+        .unwrap()
 }
 
 #[test]
@@ -30,8 +36,7 @@ fn a_name_is_listened_on_at_each_of_its_addresses_and_a_list_for_all_nodes_does_
         "--peer",
         "1=localhost:#/localhost:%",
     ];
-    let mut node = oarlock(serve(dir.path(), &ports, &args));
-    let mut node = node.stderr(Stdio::null()).spawn().unwrap();
+    let _node = start(dir.path(), &ports, &args);
     let localhost = std::net::ToSocketAddrs::to_socket_addrs(&("localhost", ports[0])).unwrap();
     for address in localhost {
         wait_for("a connection", || TcpStream::connect(address).ok());
@@ -41,8 +46,6 @@ fn a_name_is_listened_on_at_each_of_its_addresses_and_a_list_for_all_nodes_does_
     wait_for("it leads", || redis.set::<_, _, ()>("k", "v").ok());
     let slots: Vec<redis::Value> = redis::cmd("CLUSTER").arg("SLOTS").query(&mut redis).unwrap();
     assert!(format!("{slots:?}").contains("localhost"), "{slots:?}");
-    node.kill().unwrap();
-    node.wait().unwrap();
 }
 
 #[test]
@@ -75,16 +78,13 @@ fn a_node_on_all_addresses_is_found_at_the_one_in_the_list() {
     let listed = ["--peer", "1=127.0.0.1:#/127.0.0.1:%"];
     for (client, peer) in [("0.0.0.0:%", "0.0.0.0:#"), ("[::]:%", "127.0.0.1:#")] {
         let args = [&["--client-addr", client, "--peer-addr", peer][..], &listed].concat();
-        let mut node = oarlock(serve(dir.path(), &ports, &args));
-        let mut node = node.stderr(Stdio::null()).spawn().unwrap();
+        let _node = start(dir.path(), &ports, &args);
         let addr = format!("127.0.0.1:{}", ports[0]);
         let list = wait_for("it answers", || {
             let output = run(&["member", "list", "--addr", &addr]);
             output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
         });
         assert!(list.contains(&addr) && !list.contains("0.0.0.0"), "{list}");
-        node.kill().unwrap();
-        node.wait().unwrap();
     }
 }
 
@@ -93,15 +93,14 @@ fn a_short_address_and_the_wildcard_of_a_single_node_work_with_a_warning() {
     let (dir, ports) = (tempfile::tempdir().unwrap(), free_ports(2));
     let args =
         ["--client-addr", "127.0.0.1:%", "--peer-addr", "0.0.0.0:#", "--listen-host", "127.0.0.1"];
-    let mut node = oarlock(serve(dir.path(), &ports, &args));
-    let node = node.arg("--stop-with-stdin").stdin(Stdio::piped()).stderr(Stdio::piped());
-    let node = node.spawn().unwrap();
+    let mut node = start(dir.path(), &ports, &args);
 
     let put = run(&["put", "k", "v", "--addr", &format!("127.1:{}", ports[0])]);
     let warning = String::from_utf8(put.stderr).unwrap();
     assert!(put.status.success() && warning.contains("is read as 127.0.0.1:"), "{warning}");
 
-    let log = String::from_utf8(node.wait_with_output().unwrap().stderr).unwrap();
+    node.stop();
+    let log = node.log().text();
     assert!(log.contains("other machines cannot connect to 0.0.0.0:"), "{log}");
 }
 
@@ -147,17 +146,11 @@ fn logs_name_the_command_for_a_node_that_moved_and_for_one_that_is_no_member() {
     nodes.relocate(3);
     nodes.start_node(3);
     let command = format!("member move 3={}/{}", nodes.peer_addr(3), nodes.client_addr(3));
-    let has = |nodes: &Nodes, id, words: &str| {
-        let log = std::fs::read_to_string(nodes.log_of(id)).unwrap();
-        log.contains(words).then_some(())
-    };
-    wait_for("the log of node 3 names it", || has(&nodes, 3, &command));
+    nodes.log(3).wait_for(&command);
     nodes.kill(2);
     nodes.add_args(&["--peer", "4=127.0.0.1:1/127.0.0.1:2"]);
     nodes.start_node(2);
-    wait_for("that of node 2 names the other", || {
-        has(&nodes, 2, "member add 4=127.0.0.1:1/127.0.0.1:2 --addr ")
-    });
+    nodes.log(2).wait_for("member add 4=127.0.0.1:1/127.0.0.1:2 --addr ");
 }
 
 #[test]
@@ -168,28 +161,10 @@ fn a_leftover_directory_is_named_to_a_node_that_joins_another_cluster() {
     let mut old = old;
     old.kill(2);
     std::fs::rename(old.dir_of(2), &dir).unwrap();
-    let (ports, dir, join) = (free_ports(2), dir.display().to_string(), new.client_addr(1));
     wait_for("it answers", || new.status(1));
-    let [client, peer] = [0, 1].map(|nth| format!("127.0.0.1:{}", ports[nth]));
-    let args = [
-        "serve",
-        "--id",
-        "2",
-        "--dir",
-        &dir,
-        "--client-addr",
-        &client,
-        "--peer-addr",
-        &peer,
-        "--join",
-        &join,
-    ];
-    let log = old.path().join("leftover.log");
-    let mut node = oarlock(args).stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap();
-    wait_for("its log says so", || {
-        let log = std::fs::read_to_string(&log).unwrap();
-        (log.contains(&dir) && log.contains("name another --dir")).then_some(())
-    });
-    node.kill().unwrap();
-    node.wait().unwrap();
+    let serve = Serve::new(2, &dir, Addrs::free()).flag("--join", new.client_addr(1));
+    let mut command = serve.command(program().command());
+    let node = Process::start(&mut command, dir.with_extension("log")).unwrap();
+    node.log().wait_for(&dir.display().to_string());
+    node.log().wait_for("name another --dir");
 }

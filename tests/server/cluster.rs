@@ -1,33 +1,27 @@
 //! `oarlock cluster`, from its start to its shutdown.
 
-use std::io::{BufRead as _, BufReader};
 use std::path::Path;
-use std::process::{Child, Stdio};
-use std::sync::Arc;
 
-use parking_lot::Mutex;
+use oarlock_processes::{Log, Process, cluster_args, consecutive_ports, loopback};
 use redis::Commands as _;
 
 use crate::directories::{contents, flip_bit_of};
-use crate::ports::{PORTS, reserve};
-use crate::processes::{oarlock, run, run_err, run_ok, wait_for};
+use crate::processes::{oarlock, redis_at, run, run_err, run_ok, wait_for};
 
 /// The first of three consecutive ports, which `oarlock cluster` needs.
 fn three_ports() -> u16 {
-    let any = std::iter::repeat_with(|| fastrand::u16(PORTS));
-    let mut free = any.filter(|first| (*first..first + 3).all(reserve));
-    free.next().expect("there is always another")
+    consecutive_ports(3)
 }
 
-/// A cluster's process, and the lines it has printed so far.
+/// A cluster's process, and its standard output. The nodes end with the process.
 struct Running {
-    child: Child,
-    lines: Arc<Mutex<Vec<String>>>,
+    process: Process,
+    output: Log,
 }
 
 impl Running {
     fn text(&self) -> String {
-        self.lines.lock().join("\n")
+        self.output.text()
     }
 }
 
@@ -37,43 +31,21 @@ fn start(dir: &Path, clients: u16, peers: u16) -> Running {
 }
 
 fn start_with(dir: &Path, clients: u16, peers: u16, more: &[&str]) -> Running {
-    let args = ["cluster", "--dir", &dir.display().to_string()].map(str::to_owned);
-    let ports = ["--client-port", &clients.to_string(), "--peer-port", &peers.to_string()]
-        .map(str::to_owned);
-    let mut child = oarlock(args.iter().chain(&ports))
-        .args(more)
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("the program starts");
-    let output = BufReader::new(child.stdout.take().expect("piped")).lines();
-    let lines = Arc::new(Mutex::new(Vec::new()));
-    let seen = Arc::clone(&lines);
-    std::thread::spawn(move || output.for_each(|line| seen.lock().push(line.expect("text"))));
-    let running = Running { child, lines };
-    wait_for("it says how to stop", || running.text().contains("Ctrl-C").then_some(()));
-    running
+    let output = Log::new(dir.with_extension("log"));
+    output.clear().unwrap();
+    let mut command = oarlock(cluster_args(dir, clients, peers));
+    let process = Process::spawn(command.args(more).stdout(output.open().unwrap())).unwrap();
+    output.wait_for("Ctrl-C");
+    Running { process, output }
 }
 
 /// A client of node `id`.
 fn connect(clients: u16, id: u16) -> redis::Connection {
-    let client = redis::Client::open(format!("redis://127.0.0.1:{}/", clients + id - 1));
-    let client = client.expect("a good address");
-    wait_for("a connection", || client.get_connection().ok())
-}
-
-/// A test that fails leaves nothing behind: the nodes end with the process that started them.
-impl Drop for Running {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.child.kill();
-    }
+    redis_at(loopback(clients + id - 1))
 }
 
 fn stop(mut cluster: Running) {
-    let pid = cluster.child.id().to_string();
-    let sent = std::process::Command::new("sh").args(["-c", "kill -TERM \"$0\"", &pid]).status();
-    assert!(sent.expect("a shell").success());
-    assert!(cluster.child.wait().expect("it is ours").success(), "a graceful end is a success");
+    assert!(cluster.process.terminate().success(), "a graceful end is a success");
 }
 
 #[test]

@@ -12,8 +12,7 @@ use oarlock::server::{
 };
 use redis::Commands as _;
 
-use crate::ports::free_ports;
-use crate::processes::wait_for;
+use crate::processes::{free_ports, wait_for};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

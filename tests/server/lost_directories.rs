@@ -2,8 +2,9 @@
 //! counts towards a majority, and reports that.
 
 use std::fs;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
+use oarlock_processes::Process;
 use redis::Commands as _;
 
 use crate::processes::{Nodes, Start, oarlock, run_ok, wait_for};
@@ -114,15 +115,11 @@ fn nodes_with_another_list_found_no_cluster_beside_the_one_that_is_there() {
         // The node may not have created its directory yet.
         drop(fs::remove_dir_all(nodes.dir_of(id)));
     }
-    let (dir, client, peer) = (nodes.dir_of(3), nodes.client_addr(3), nodes.peer_addr(3));
-    let dir = dir.display().to_string();
-    let args = ["serve", "--id", "3", "--cluster-id", "7", "--dir", &dir, "--client-addr", &client];
-    let mut alone = oarlock(args);
-    alone
-        .args(["--peer-addr", &peer, "--stop-with-stdin"])
-        .stdin(Stdio::piped())
-        .stderr(Stdio::null());
-    let mut alone = alone.spawn().expect("it starts");
+    let mut without_peers = nodes.serve_args(3);
+    without_peers.truncate(without_peers.iter().position(|arg| arg == "--peer").expect("a peer"));
+    let mut alone = oarlock(without_peers);
+    alone.args(["--cluster-id", "7", "--stop-with-stdin"]);
+    let _alone = Process::start(&mut alone, nodes.path().join("alone.log")).expect("it starts");
     wait_for("a write", || nodes.redis(3).set::<_, _, ()>("key", "value").ok());
     nodes.start_node(1);
     nodes.start_node(2);
@@ -134,6 +131,4 @@ fn nodes_with_another_list_found_no_cluster_beside_the_one_that_is_there() {
     }
     let found: String = nodes.redis(3).get("key").expect("it goes on");
     assert_eq!(found, "value");
-    alone.kill().expect("it runs");
-    alone.wait().expect("it is ours");
 }

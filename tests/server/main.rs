@@ -1,6 +1,6 @@
 //! The program as its users run it: real processes, real Redis clients, real crashes.
 //!
-//! - `processes`: starting, killing and asking nodes; `ports`: where they listen (no tests).
+//! - `processes`: the program under test, and the usual cluster of three nodes (no tests).
 //! - `clients`: what Redis clients and the program's own commands see, at any node.
 //! - `scripts`: values, exit codes, pipes and signals, as shell scripts use them.
 //! - `access`: passwords and TLS, for Redis clients and for the program's own commands.
@@ -62,6 +62,5 @@ mod memory;
 mod migration;
 mod mistakes;
 mod placement;
-mod ports;
 mod processes;
 mod scripts;

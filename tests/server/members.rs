@@ -248,7 +248,7 @@ fn what_must_not_come_back_is_turned_away() {
     nodes.start_node(3);
     assert!(nodes.last_words(3).contains("removed from its cluster"));
     fs::remove_dir_all(nodes.dir_of(3)).unwrap();
-    fs::remove_file(nodes.path().join("3.log")).unwrap();
+    fs::remove_file(nodes.log_of(3)).unwrap();
     nodes.start_node(3);
     assert!(nodes.last_words(3).contains("removed from its cluster"));
     let error = serve("3");

@@ -1,9 +1,9 @@
 //! Each mistake of a user gets one clear message, and changes nothing.
 
 use std::fs;
-use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
-use std::process::Stdio;
+
+use oarlock_processes::Process;
 
 use crate::processes::{Nodes, Start, free_ports, oarlock, run, run_err, wait_for};
 
@@ -163,12 +163,11 @@ fn nodes_with_a_secret_refuse_those_without_it() {
     nodes.kill(3);
     let mut without = nodes.serve_args(3);
     without.truncate(without.len() - 2);
-    let mut stranger = oarlock(&without).stderr(Stdio::piped()).spawn().unwrap();
-    let lines = BufReader::new(stranger.stderr.take().unwrap()).lines();
+    let log = nodes.path().join("stranger.log");
+    let stranger = Process::start(oarlock(&without).arg("--stop-with-stdin"), log).unwrap();
     let refused = "expected a secret, found none: give every node the same";
-    assert!(lines.map_while(Result::ok).any(|line| line.contains(refused)));
-    stranger.kill().unwrap();
-    stranger.wait().unwrap();
+    stranger.log().wait_for(refused);
+    drop(stranger);
     wait_for("the others' logs say so too", || {
         let log = |id| fs::read_to_string(nodes.log_of(id)).unwrap();
         [1, 2].into_iter().any(|id| log(id).contains(refused)).then_some(())

@@ -1,62 +1,59 @@
-//! Starts, kills and queries nodes that run as processes.
+//! The program under test, and the usual cluster of these tests: three nodes, and those that join.
 
+use std::ffi::OsStr;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, ExitStatus, Output};
 
-use rustix::process::{Pid, Signal, kill_process};
+use oarlock_processes::{Addrs, Cluster, Leader, Log, Program, Serve, Signal};
+pub(crate) use oarlock_processes::{PATIENCE, free_ports, wait_for};
 
-pub(crate) use crate::ports::free_ports;
+/// How many nodes bootstrap the cluster.
+const INITIAL_NODES: usize = 3;
 
-/// A time limit far longer than any step of these tests takes, on any machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// The program under test.
+pub(crate) fn program() -> Program {
+    Program::new(env!("CARGO_BIN_EXE_oarlock"))
+}
 
 /// The program under test, with these arguments.
-pub(crate) fn oarlock<S: AsRef<std::ffi::OsStr>>(args: impl IntoIterator<Item = S>) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_oarlock"));
-    command.args(args).stdin(Stdio::null());
+pub(crate) fn oarlock<S: AsRef<OsStr>>(args: impl IntoIterator<Item = S>) -> Command {
+    let mut command = program().command();
+    command.args(args);
     command
 }
 
 /// Runs the program to its end.
 pub(crate) fn run(args: &[&str]) -> Output {
-    oarlock(args).output().expect("the program starts")
+    program().run(args).expect("the program starts")
 }
 
 /// Runs the program, which must succeed, and returns what it prints.
+#[track_caller]
 pub(crate) fn run_ok(args: &[&str]) -> String {
-    let output = run(args);
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{args:?}: {error}");
-    String::from_utf8(output.stdout).expect("text")
+    program().run_ok(args).expect("the program succeeds")
 }
 
 /// Runs the program, which must fail, and returns its error output.
+#[track_caller]
 pub(crate) fn run_err(args: &[&str]) -> String {
     let output = run(args);
     assert!(!output.status.success(), "{args:?} should fail");
     String::from_utf8(output.stderr).expect("text")
 }
 
-/// Polls until `look` returns a value.
+/// A Redis connection to `address`, once a node listens there.
 #[track_caller]
-pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "{what}: not within {PATIENCE:?}");
-        std::thread::sleep(LOOK_EVERY);
-    }
+pub(crate) fn redis_at(address: impl Display) -> redis::Connection {
+    let client = redis::Client::open(format!("redis://{address}/")).expect("a good address");
+    wait_for("a connection", || client.get_connection().ok())
 }
 
 /// How nodes are started.
 #[derive(Default)]
 pub(crate) struct Start {
     /// For each node, a wrapper command that runs the node's command line; empty for none.
-    pub(crate) through: [Vec<String>; 3],
+    pub(crate) through: [Vec<String>; INITIAL_NODES],
     /// Further arguments for all three nodes.
     pub(crate) args: Vec<String>,
 }
@@ -64,17 +61,15 @@ pub(crate) struct Start {
 /// The three initial nodes of a cluster, and the nodes that join it, each in its own process.
 /// Dropping this value kills them.
 pub(crate) struct Nodes {
+    cluster: Cluster,
     dir: tempfile::TempDir,
     start: Start,
-    clients: Vec<u16>,
-    peers: Vec<u16>,
-    /// The peer ports of the initial nodes at bootstrap, which their `--peer` arguments name.
-    founded: Vec<u16>,
-    /// The initial nodes that are started with `--join`.
-    joining: Vec<usize>,
+    /// The addresses of the initial nodes at bootstrap, which their `--peer` arguments name.
+    initial_addrs: [Addrs; INITIAL_NODES],
+    /// Whether the initial nodes are started with `--join` too.
+    do_all_join: bool,
     /// The node whose address is given to `--join`.
     joined: usize,
-    children: Vec<Option<Child>>,
 }
 
 impl Nodes {
@@ -85,41 +80,27 @@ impl Nodes {
 
     /// Starts three new nodes, with their directories in `dir`.
     pub(crate) fn start_in(dir: tempfile::TempDir, start: Start) -> Self {
-        let ports = free_ports(6);
-        let mut nodes = Self {
-            dir,
-            start,
-            clients: ports[..3].to_vec(),
-            peers: ports[3..].to_vec(),
-            founded: ports[3..].to_vec(),
-            joining: Vec::new(),
-            joined: 1,
-            children: vec![None, None, None],
-        };
-        (1..=3).for_each(|id| nodes.start_node(id));
+        let cluster = Cluster::new(program(), dir.path());
+        let initial_addrs = [(); INITIAL_NODES].map(|()| Addrs::free());
+        let mut nodes = Self { cluster, dir, start, initial_addrs, do_all_join: false, joined: 1 };
+        (1..).zip(initial_addrs).for_each(|(id, addrs)| nodes.cluster.place(id, addrs));
+        (1..=INITIAL_NODES).for_each(|id| nodes.start_node(id));
         nodes
     }
 
     /// The arguments that start node `id`: always the same.
     pub(crate) fn serve_args(&self, id: usize) -> Vec<String> {
-        let address = |ports: &[u16], id: usize| format!("127.0.0.1:{}", ports[id - 1]);
-        let mut args: Vec<String> = ["serve", "--id"].map(str::to_owned).to_vec();
-        args.extend([id.to_string(), "--dir".to_owned(), self.dir_of(id).display().to_string()]);
-        args.extend(["--client-addr".to_owned(), address(&self.clients, id)]);
-        args.extend(["--peer-addr".to_owned(), address(&self.peers, id)]);
-        if id > 3 || self.joining.contains(&id) {
+        self.serve(id).args()
+    }
+
+    fn serve(&self, id: usize) -> Serve {
+        let serve = self.cluster.serve(id);
+        if id > INITIAL_NODES || self.do_all_join {
             let other = if id == self.joined { 2 } else { self.joined };
-            args.extend(["--join".to_owned(), self.client_addr(other)]);
-            return args;
+            return serve.flag("--join", self.client_addr(other));
         }
-        for other in (1..=3).filter(|&other| other != id) {
-            args.extend([
-                "--peer".to_owned(),
-                format!("{other}={}", address(&self.founded, other)),
-            ]);
-        }
-        args.extend(self.start.args.iter().cloned());
-        args
+        let peer_addr = |other: usize| self.initial_addrs[other - 1].peer;
+        serve.peers(INITIAL_NODES, peer_addr).flags(&self.start.args)
     }
 
     /// From now on the initial nodes are started with these arguments too.
@@ -132,12 +113,22 @@ impl Nodes {
         self.joined = id;
     }
 
+    /// From now on the initial nodes are started with `--join` too.
+    pub(crate) fn all_join(&mut self) {
+        self.do_all_join = true;
+    }
+
     /// Gives node `id`, which is down, new addresses for its next start. The other nodes are not
     /// told.
     pub(crate) fn relocate(&mut self, id: usize) {
-        let ports = free_ports(2);
-        self.clients[id - 1] = ports[0];
-        self.peers[id - 1] = ports[1];
+        self.cluster.place(id, Addrs::free());
+    }
+
+    /// Reserves addresses for a new node without starting it, and returns its id.
+    pub(crate) fn new_place(&mut self) -> usize {
+        let id = self.cluster.ids().len() + 1;
+        self.cluster.place(id, Addrs::free());
+        id
     }
 
     /// Starts a new node with `--join`, and returns its id.
@@ -147,33 +138,6 @@ impl Nodes {
         id
     }
 
-    /// Reserves addresses for a new node without starting it, and returns its id.
-    pub(crate) fn new_place(&mut self) -> usize {
-        let ports = free_ports(2);
-        self.clients.push(ports[0]);
-        self.peers.push(ports[1]);
-        self.children.push(None);
-        self.children.len()
-    }
-
-    /// From now on the initial nodes are started with `--join` too.
-    pub(crate) fn all_join(&mut self) {
-        self.joining = vec![1, 2, 3];
-    }
-
-    /// The id and addresses of node `id`, in the form that `oarlock member` takes.
-    pub(crate) fn member(&self, id: usize) -> String {
-        format!("{id}=127.0.0.1:{}/{}", self.peers[id - 1], self.client_addr(id))
-    }
-
-    /// Waits until node `id` has exited by itself, and returns its log.
-    pub(crate) fn last_words(&mut self, id: usize) -> String {
-        let child = &mut self.children[id - 1];
-        wait_for("it ends by itself", || child.as_mut()?.try_wait().expect("it is ours"));
-        *child = None;
-        std::fs::read_to_string(self.path().join(format!("{id}.log"))).expect("its log")
-    }
-
     pub(crate) fn start_node(&mut self, id: usize) {
         let through = self.start.through.get(id - 1).cloned().unwrap_or_default();
         self.start_node_through(id, &through);
@@ -181,137 +145,111 @@ impl Nodes {
 
     /// Starts node `id` under the wrapper command `through`, or directly if `through` is empty.
     pub(crate) fn start_node_through(&mut self, id: usize, through: &[String]) {
-        let log = std::fs::OpenOptions::new().create(true).append(true).open(self.log_of(id));
-        let log = log.expect("a log file");
-        let mut own = oarlock(self.serve_args(id));
-        // A wrapper cannot pass a signal on in time, but it does pass on the end of its input.
-        own.arg("--stop-with-stdin");
-        let mut command = match through.split_first() {
-            None => own,
-            Some((program, args)) => {
-                let mut command = Command::new(program);
-                command.args(args).arg(own.get_program()).args(own.get_args());
-                command
-            }
-        };
-        let child = command.stdin(Stdio::piped()).stderr(log).spawn().expect("the program starts");
-        self.children[id - 1] = Some(child);
-    }
-
-    /// The exit status of node `id`, if it has exited by itself.
-    pub(crate) fn ended(&mut self, id: usize) -> Option<std::process::ExitStatus> {
-        let child = self.children[id - 1].as_mut().expect("it was started");
-        child.try_wait().expect("it is ours")
-    }
-
-    /// Where node `id` writes its log.
-    pub(crate) fn log_of(&self, id: usize) -> PathBuf {
-        self.path().join(format!("{id}.log"))
+        let command = self.serve(id).command(program().through(through).command());
+        self.cluster.start(id, command).expect("the node starts");
     }
 
     /// `kill -9`.
     pub(crate) fn kill(&mut self, id: usize) {
-        if let Some(mut child) = self.children[id - 1].take() {
-            child.kill().expect("it runs");
-            child.wait().expect("it is ours");
-        }
+        self.cluster.kill(id);
     }
 
     /// Tells node `id` to stop, if it runs, and waits for its end.
     pub(crate) fn stop(&mut self, id: usize) {
-        if let Some(mut child) = self.children[id - 1].take() {
-            drop(child.stdin.take());
-            child.wait().expect("it is ours");
-        }
+        self.cluster.stop(id);
     }
 
-    pub(crate) fn signal(&self, id: usize, signal: Signal) {
-        let child = self.children[id - 1].as_ref().expect("it runs");
-        kill_process(Pid::from_child(child), signal).expect("it is ours");
-    }
-
-    /// Sends node `id` a SIGTERM, and waits for its end.
+    /// Sends node `id` a SIGTERM, and waits until it has exited with 0.
+    #[track_caller]
     pub(crate) fn terminate(&mut self, id: usize) {
-        let mut child = self.children[id - 1].take().expect("it runs");
-        // Keep the node's input open: `wait` would close it, and that also stops the node.
-        let _input = child.stdin.take();
-        kill_process(Pid::from_child(&child), Signal::TERM).expect("it is ours");
-        assert!(child.wait().expect("it is ours").success());
+        self.cluster.terminate(id).expect("the node stops in order");
     }
 
-    pub(crate) fn dir_of(&self, id: usize) -> PathBuf {
-        self.dir.path().join(format!("node-{id}"))
+    #[track_caller]
+    pub(crate) fn signal(&self, id: usize, signal: Signal) {
+        self.cluster.process(id).expect("the node is up").signal(signal);
     }
 
-    pub(crate) fn client_addr(&self, id: usize) -> String {
-        format!("127.0.0.1:{}", self.clients[id - 1])
+    /// The exit status of node `id`, if it has exited by itself.
+    #[track_caller]
+    pub(crate) fn ended(&mut self, id: usize) -> Option<ExitStatus> {
+        self.cluster.ended(id)
     }
 
-    pub(crate) fn peer_addr(&self, id: usize) -> String {
-        format!("127.0.0.1:{}", self.peers[id - 1])
-    }
-
-    /// The memory of node `id` that is in use now, in KiB.
-    pub(crate) fn resident_kib(&self, id: usize) -> u64 {
-        self.system_status(id, "VmRSS:")
-    }
-
-    /// How many threads node `id` has.
-    pub(crate) fn threads(&self, id: usize) -> u64 {
-        self.system_status(id, "Threads:")
-    }
-
-    /// The number in the field `name` of the operating system's status of node `id`.
-    fn system_status(&self, id: usize, name: &str) -> u64 {
-        let child = self.children[id - 1].as_ref().expect("it runs");
-        let status = std::fs::read_to_string(format!("/proc/{}/status", child.id()));
-        let status = status.expect("a running process has a status");
-        let line =
-            status.lines().find(|line| line.starts_with(name)).expect("every process has it");
-        line.split_whitespace().nth(1).and_then(|number| number.parse().ok()).expect("a number")
-    }
-
-    /// A Redis connection to node `id`, once it listens.
-    pub(crate) fn redis(&self, id: usize) -> redis::Connection {
-        let client = redis::Client::open(format!("redis://{}/", self.client_addr(id)));
-        let client = client.expect("a good address");
-        wait_for("a connection", || client.get_connection().ok())
-    }
-
-    /// What node `id` says of the cluster, as `oarlock status --json` prints it.
-    pub(crate) fn status(&self, id: usize) -> Option<serde_json::Value> {
-        let output = run(&["status", "--json", "--addr", &self.client_addr(id)]);
-        output.status.success().then(|| serde_json::from_slice(&output.stdout).expect("JSON"))
-    }
-
-    /// The id of the leader, according to any running node.
-    pub(crate) fn leader(&self) -> usize {
-        wait_for("a leader", || {
-            let all = 1..=self.children.len();
-            let running = all.filter(|id| self.children[id - 1].is_some());
-            running.filter_map(|id| self.status(id)).find_map(|status| {
-                let members = status["members"].as_array()?.clone();
-                let leads = |m: &&serde_json::Value| m["status"]["role"] == "Leader";
-                members.iter().find(leads)?["id"].as_u64().map(|id| id as usize)
-            })
-        })
+    /// Waits until node `id` has exited by itself, and returns its log.
+    #[track_caller]
+    pub(crate) fn last_words(&mut self, id: usize) -> String {
+        wait_for("it ends by itself", || self.cluster.has_exited(id).then_some(()));
+        self.log(id).text()
     }
 
     /// Where all the nodes' directories and logs are.
     pub(crate) fn path(&self) -> &Path {
         self.dir.path()
     }
-}
 
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        let all = 1..=self.children.len();
-        all.clone().for_each(|id| self.kill(id));
-        if std::thread::panicking() {
-            for id in all {
-                let log = std::fs::read_to_string(self.log_of(id));
-                eprintln!("--- node {id}\n{}", log.unwrap_or_default());
-            }
-        }
+    pub(crate) fn dir_of(&self, id: usize) -> PathBuf {
+        self.cluster.dir_of(id)
+    }
+
+    /// The log of all lives of node `id`.
+    pub(crate) fn log(&self, id: usize) -> &Log {
+        self.cluster.log(id)
+    }
+
+    /// Where node `id` writes its log.
+    pub(crate) fn log_of(&self, id: usize) -> PathBuf {
+        self.log(id).path().to_owned()
+    }
+
+    pub(crate) fn client_addr(&self, id: usize) -> String {
+        self.cluster.client_addr(id).to_string()
+    }
+
+    pub(crate) fn peer_addr(&self, id: usize) -> String {
+        self.cluster.addrs(id).peer.to_string()
+    }
+
+    /// The id and addresses of node `id`, in the form that `oarlock member` takes.
+    pub(crate) fn member(&self, id: usize) -> String {
+        self.cluster.member(id)
+    }
+
+    /// The memory of node `id` that is in use now, in KiB.
+    pub(crate) fn resident_kib(&self, id: usize) -> u64 {
+        self.status_field(id, "VmRSS")
+    }
+
+    /// How many threads node `id` has.
+    pub(crate) fn threads(&self, id: usize) -> u64 {
+        self.status_field(id, "Threads")
+    }
+
+    fn status_field(&self, id: usize, name: &str) -> u64 {
+        let number = self.cluster.process(id).and_then(|process| process.status_field(name));
+        number.expect("the node runs")
+    }
+
+    /// A Redis connection to node `id`, once it listens.
+    #[track_caller]
+    pub(crate) fn redis(&self, id: usize) -> redis::Connection {
+        redis_at(self.client_addr(id))
+    }
+
+    /// What node `id` says of the cluster, as `oarlock status --json` prints it.
+    pub(crate) fn status(&self, id: usize) -> Option<serde_json::Value> {
+        self.cluster.status(id).ok()
+    }
+
+    /// The id of the leader, according to any running node.
+    #[track_caller]
+    pub(crate) fn leader(&self) -> usize {
+        self.leadership().id
+    }
+
+    /// The leader and its term, according to any running node.
+    #[track_caller]
+    pub(crate) fn leadership(&self) -> Leader {
+        wait_for("a leader", || self.cluster.leader())
     }
 }

@@ -3,9 +3,9 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process};
+use oarlock_processes::{Addrs, Process, Serve, Signal};
 
-use crate::processes::{Nodes, free_ports, oarlock, run, run_ok, wait_for};
+use crate::processes::{Nodes, free_ports, oarlock, program, run, run_ok, wait_for};
 
 #[test]
 fn a_value_is_stored_as_it_is_given_and_printed_as_it_is_stored() {
@@ -46,11 +46,11 @@ fn exit_codes_tell_a_missing_key_from_a_missing_cluster() {
 #[test]
 fn a_reader_that_has_gone_is_no_error() {
     let nodes = Nodes::start();
-    let program = env!("CARGO_BIN_EXE_oarlock");
+    let path = env!("CARGO_BIN_EXE_oarlock");
     let addr = nodes.client_addr(1);
     wait_for("it answers", || nodes.status(1));
     for command in ["status", "status --json", "member list"] {
-        let line = format!("{{ {program} {command} --addr {addr}; echo $? >&2; }} | true");
+        let line = format!("{{ {path} {command} --addr {addr}; echo $? >&2; }} | true");
         let output = Command::new("sh").args(["-c", &line]).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&output.stderr), "0\n", "{command}");
     }
@@ -67,29 +67,25 @@ fn a_number_that_json_readers_round_is_there_as_a_text() {
 fn a_closed_terminal_stops_a_node_in_order_but_not_one_under_nohup() {
     let dir = tempfile::tempdir().unwrap();
     for is_under_nohup in [false, true] {
-        let [client, peer] = free_ports(2)[..] else { panic!("two ports") };
-        let (client, peer) = (format!("127.0.0.1:{client}"), format!("127.0.0.1:{peer}"));
-        let log = dir.path().join("log");
+        let addrs = Addrs::free();
+        let client = addrs.client.to_string();
         let node_dir = dir.path().join(format!("node-{is_under_nohup}"));
-        let mut serve =
-            oarlock(["serve", "--id", "1", "--client-addr", &client, "--peer-addr", &peer]);
-        serve.arg("--dir").arg(node_dir);
-        let mut command = Command::new(if is_under_nohup { "nohup" } else { "env" });
         // The tests themselves may run under nohup.
-        command.args((!is_under_nohup).then_some("--default-signal=HUP"));
-        command.arg(serve.get_program()).args(serve.get_args()).stdin(Stdio::null());
-        let mut node = command.stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap();
+        let wrapper: &[&str] =
+            if is_under_nohup { &["nohup"] } else { &["env", "--default-signal=HUP"] };
+        let mut command =
+            Serve::new(1, &node_dir, addrs).command(program().through(wrapper).command());
+        let mut node = Process::start(&mut command, node_dir.with_extension("log")).unwrap();
         wait_for("it serves", || {
             run(&["status", "--addr", &client]).status.success().then_some(())
         });
-        let tell = |signal| kill_process(Pid::from_child(&node), signal).unwrap();
-        tell(Signal::HUP);
+        node.signal(Signal::HUP);
         if is_under_nohup {
             run_ok(&["put", "k", "v", "--addr", &client]);
-            tell(Signal::TERM);
+            node.signal(Signal::TERM);
         }
-        assert!(node.wait().unwrap().success());
-        let log = std::fs::read_to_string(&log).unwrap();
+        assert!(node.wait().success());
+        let log = node.log().text();
         assert!(log.contains("told to stop") && log.contains("stopped in"), "{log}");
         let time = log.lines().find(|line| line.contains("told to stop")).unwrap();
         assert!(time.starts_with("20") && time[..24].ends_with('Z'), "a time stamp in UTC: {time}");

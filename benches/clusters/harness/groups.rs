@@ -103,8 +103,7 @@ pub(crate) struct Holdings {
 /// The holdings of each node, according to `oarlock health`.
 pub(crate) fn holdings(nodes: &Nodes) -> Vec<Holdings> {
     let health = oarlock_program()
-        .args(["health", "--json", "--addr", &nodes.addr(0)])
-        .output()
+        .run(&["health", "--json", "--addr", &nodes.addr(0)])
         .expect("the program starts");
     let health: serde_json::Value =
         serde_json::from_slice(&health.stdout).expect("`oarlock health` prints JSON");

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::fs::{DirEntry, Metadata, OpenOptions};
+use std::fs::{DirEntry, Metadata};
 use std::iter;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
 use oarlock::storage::inspect::inspect_snapshot;
-use rustix::process::{Pid, Signal, kill_process};
+use oarlock_processes::{Addrs, Cluster, Polling, Process, Signal, free_ports, loopback};
 
 use super::delay_proxy::DelayProxy;
 use super::null_server;
@@ -23,21 +22,23 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 const CHANGE_SECONDS_MAX: &str = "600";
 
 /// A running cluster. Dropping it kills the nodes and removes their directories.
+///
+/// The methods take the index of a node, which is its id less one.
 pub(crate) struct Nodes {
     pub(crate) system: System,
-    dir: PathBuf,
-    client_ports: Vec<u16>,
-    peer_ports: Vec<u16>,
+    cluster: Cluster,
+    /// How many nodes the cluster has now.
+    size: usize,
     /// ZooKeeper holds its elections on separate ports.
     election_ports: Vec<u16>,
     /// How many nodes have bootstrapped the cluster. The others have joined it.
     founders: usize,
-    /// `None` for a node that is stopped.
-    children: Vec<Option<Child>>,
     /// Delays the traffic between nodes. It has one port for each ordered pair of nodes.
     proxy: Option<DelayProxy>,
     /// Extra arguments for each node.
     flags: Vec<String>,
+    /// This is dropped last, when the nodes are dead and their logs have been shown.
+    _dir: tempfile::TempDir,
 }
 
 impl Nodes {
@@ -64,29 +65,18 @@ impl Nodes {
         delay: Duration,
         flags: Vec<String>,
     ) -> Self {
-        let mut client_ports = free_ports(size * 3);
-        let election_ports = client_ports.split_off(size * 2);
-        let peer_ports = client_ports.split_off(size);
+        std::fs::create_dir_all(dir).expect("the data directory can be created");
+        let dir = tempfile::tempdir_in(dir).expect("the cluster's directory can be created");
+        let mut cluster = Cluster::new(oarlock_program(), dir.path());
+        (1..=size).for_each(|id| cluster.place(id, Addrs::free()));
 
-        let dir = dir.join(format!("{}-{}", system.name(), client_ports[0]));
-        std::fs::create_dir_all(&dir).expect("the data directory can be created");
-
-        let targets = peer_ports.repeat(size);
+        let targets = peer_ports(&cluster, size).repeat(size);
         let proxy = (delay > Duration::ZERO).then(|| DelayProxy::start(&targets, delay));
         let proxy = proxy.transpose().expect("the delay proxy starts");
 
-        let children = (0..size).map(|_| None).collect();
-        let mut nodes = Self {
-            system,
-            dir,
-            client_ports,
-            peer_ports,
-            election_ports,
-            founders: size,
-            children,
-            proxy,
-            flags,
-        };
+        let election_ports = free_ports(size);
+        let mut nodes =
+            Self { system, cluster, size, election_ports, founders: size, proxy, flags, _dir: dir };
         (0..size).for_each(|node| nodes.start_node(node));
         nodes.wait_until_ready();
         nodes
@@ -100,98 +90,89 @@ impl Nodes {
             System::ZooKeeper => self.zookeeper(node),
             System::Redis => self.redis(node),
             System::NullServer => {
-                let dir = self.dir.join(node.to_string());
-                null_server::command(node, self.client_ports[0], &self.peer_ports, &dir)
+                let client_port = self.client_port(0);
+                null_server::command(node, client_port, &self.peer_ports(), &self.dir_of(node))
             }
         };
         command.args(&self.flags);
-        let path = self.dir.join(format!("{node}.log"));
-        let log =
-            OpenOptions::new().create(true).append(true).open(path).expect("the log file opens");
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        self.children[node] = Some(command.spawn().expect("the node starts"));
+        self.cluster.start(node + 1, command).expect("the node starts");
     }
 
     /// Starts a further Oarlock node, and waits until `oarlock member add` has made it a member.
     pub(crate) fn add_member(&mut self) {
-        let node = self.children.len();
-        let ports = free_ports(2);
-        self.client_ports.push(ports[0]);
-        self.peer_ports.push(ports[1]);
-        self.children.push(None);
-        self.start_node(node);
+        self.size += 1;
+        self.cluster.place(self.size, Addrs::free());
+        self.start_node(self.size - 1);
 
-        let member = format!("{}=127.0.0.1:{}/{}", node + 1, ports[1], self.addr(node));
+        let member = self.cluster.member(self.size);
         self.operate(&["member", "add", &member, "--timeout", CHANGE_SECONDS_MAX]);
     }
 
     /// Removes the last Oarlock node with `oarlock member remove`, and then stops it.
     pub(crate) fn remove_member(&mut self) {
-        let id = self.children.len();
+        let id = self.size;
         self.operate(&["member", "remove", &id.to_string(), "--timeout", CHANGE_SECONDS_MAX]);
         self.end(id - 1, Signal::TERM);
-        self.children.pop();
-        self.client_ports.pop();
-        self.peer_ports.pop();
+        self.size -= 1;
     }
 
     /// Runs a subcommand of `oarlock` at the first node. It must succeed.
     pub(crate) fn operate(&self, args: &[&str]) {
-        let output = oarlock_program().args(args).args(["--addr", &self.addr(0)]).output();
-        let output = output.expect("the program starts");
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "`oarlock {}` failed: {error}", args.join(" "));
+        self.cluster.ask(1, args).expect("the subcommand succeeds");
     }
 
     /// Stops all Oarlock nodes and restarts them with the extra arguments `flags`.
     pub(crate) fn start_again_with(&mut self, flags: &[&str]) {
         self.flags = flags.iter().map(ToString::to_string).collect();
-        let size = self.children.len();
-        (0..size).for_each(|node| self.end(node, Signal::TERM));
-        (0..size).for_each(|node| self.start_node(node));
+        (0..self.size).for_each(|node| self.end(node, Signal::TERM));
+        (0..self.size).for_each(|node| self.start_node(node));
         self.wait_until_ready();
+    }
+
+    fn dir_of(&self, node: usize) -> PathBuf {
+        self.cluster.dir_of(node + 1)
+    }
+
+    fn client_port(&self, node: usize) -> u16 {
+        self.cluster.client_addr(node + 1).port()
+    }
+
+    fn peer_ports(&self) -> Vec<u16> {
+        peer_ports(&self.cluster, self.size)
     }
 
     /// The port by which `node` reaches `other`.
     fn port_from(&self, node: usize, other: usize) -> u16 {
         match &self.proxy {
-            Some(proxy) => proxy.ports[node * self.peer_ports.len() + other],
-            None => self.peer_ports[other],
+            Some(proxy) => proxy.ports[node * self.founders + other],
+            None => self.peer_ports()[other],
         }
     }
 
     fn oarlock(&self, node: usize) -> Command {
-        let address = |port: u16| format!("127.0.0.1:{port}");
-        let mut command = oarlock_program();
-        command.args(["serve", "--id", &(node + 1).to_string(), "--dir"]);
-        command.arg(self.dir.join(node.to_string()));
-        command.args(["--client-addr", &address(self.client_ports[node])]);
-        command.args(["--peer-addr", &address(self.peer_ports[node])]);
+        // Behind the proxy the lists of peers differ, so the cluster id cannot be derived from them.
+        let serve = self.cluster.serve(node + 1).flag("--cluster-id", 7);
+        let serve = if node < self.founders {
+            serve.peers(self.founders, |id| loopback(self.port_from(node, id - 1)))
+        } else {
+            serve.flag("--join", self.addr(0))
+        };
+        let mut command = serve.command(oarlock_program().command());
         // Only a build with the feature `stages` reads this variable.
         command.env("OARLOCK_STAGES", self.stages_of(node));
-        // Behind the proxy the lists of peers differ, so the cluster id cannot be derived from them.
-        command.args(["--cluster-id", "7"]);
-        if node >= self.founders {
-            command.args(["--join", &self.addr(0)]);
-            return command;
-        }
-        for other in (0..self.founders).filter(|&other| other != node) {
-            let port = self.port_from(node, other);
-            command.args(["--peer", &format!("{}={}", other + 1, address(port))]);
-        }
         command
     }
 
     fn etcd(&self, node: usize) -> Command {
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let member = |(node, &port): (usize, &u16)| format!("m{node}={}", url(port));
-        let all: Vec<_> = self.peer_ports.iter().enumerate().map(member).collect();
-        let client = url(self.client_ports[node]);
-        let peer = url(self.peer_ports[node]);
+        let all: Vec<_> = self.peer_ports().iter().enumerate().map(member).collect();
+        let client = url(self.client_port(node));
+        let peer = url(self.peer_ports()[node]);
 
         let mut command = Command::new("etcd");
         command.args(["--name", &format!("m{node}"), "--log-level", "error", "--data-dir"]);
-        command.arg(self.dir.join(node.to_string()));
+        command.arg(self.dir_of(node));
         command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
         command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
         command.args(["--initial-cluster", &all.join(","), "--initial-cluster-state", "new"]);
@@ -201,16 +182,17 @@ impl Nodes {
     /// Uses ZooKeeper's sample settings, with two changes: no limit on the clients of one address,
     /// and no admin server, which would need another port.
     fn zookeeper(&self, node: usize) -> Command {
-        let dir = self.dir.join(node.to_string());
+        let dir = self.dir_of(node);
         std::fs::create_dir_all(&dir).expect("the data directory can be created");
         std::fs::write(dir.join("myid"), (node + 1).to_string()).expect("myid is written");
         let mut settings = format!(
             "tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\nadmin.enableServer=false\n\
              dataDir={}\nclientPortAddress=127.0.0.1\nclientPort={}\n",
             dir.display(),
-            self.client_ports[node]
+            self.client_port(node)
         );
-        for (nth, (peer, election)) in self.peer_ports.iter().zip(&self.election_ports).enumerate()
+        for (nth, (peer, election)) in
+            self.peer_ports().iter().zip(&self.election_ports).enumerate()
         {
             _ = writeln!(settings, "server.{}=127.0.0.1:{peer}:{election}", nth + 1);
         }
@@ -223,16 +205,16 @@ impl Nodes {
 
     fn redis(&self, node: usize) -> Command {
         let mut command = Command::new("redis-server");
-        command.args(["--bind", "127.0.0.1", "--port", &self.client_ports[node].to_string()]);
+        command.args(["--bind", "127.0.0.1", "--port", &self.client_port(node).to_string()]);
         command.args(["--appendonly", "yes", "--appendfsync", "always", "--save", "", "--dir"]);
-        command.arg(&self.dir);
+        command.arg(self.cluster.dir());
         command
     }
 
     /// The `oarlock bench` command for this cluster. Its clients are spread over all nodes, unless
     /// `flags` has an `--addr`.
     pub(crate) fn bench_command(&self, flags: &[&str]) -> Command {
-        let mut command = oarlock_program();
+        let mut command = oarlock_program().command();
         // Without `--keep`, the removal of the keys would count as load.
         command.args(["bench", "--json", "--keep"]).args(flags);
         if !flags.contains(&"--addr") {
@@ -245,30 +227,34 @@ impl Nodes {
     }
 
     fn wait_until_ready(&self) {
-        let deadline = Instant::now() + READY_WITHIN;
         // Few keys, because the load creates every key first if the store is ZooKeeper.
         let flags = ["--seconds", "0.05", "--warmup", "0", "--clients", "3", "--keys", "3"];
         let mut probe = self.bench_command(&flags);
-        while !probe.output().expect("`oarlock bench` starts").status.success() {
-            assert!(Instant::now() < deadline, "{:?} does not answer", self.system);
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        let polling = Polling::within(READY_WITHIN).every(Duration::from_millis(50));
+        let answers =
+            || probe.output().expect("`oarlock bench` starts").status.success().then_some(());
+        assert!(polling.find(answers).is_some(), "{:?} does not answer", self.system);
     }
 
     /// The file in which a node built with the feature `stages` records its timestamps.
     pub(crate) fn stages_of(&self, node: usize) -> PathBuf {
-        self.dir.join(format!("{node}.stages"))
+        self.dir_of(node).with_extension("stages")
     }
 
     /// The client addresses of all nodes. Of the null server, only the first node takes clients.
     pub(crate) fn addrs(&self) -> impl Iterator<Item = String> + '_ {
-        let open = if self.system == System::NullServer { 1 } else { self.client_ports.len() };
+        let open = if self.system == System::NullServer { 1 } else { self.size };
         (0..open).map(|node| self.addr(node))
     }
 
     /// The client address of a node.
     pub(crate) fn addr(&self, node: usize) -> String {
-        format!("127.0.0.1:{}", self.client_ports[node])
+        self.cluster.client_addr(node + 1).to_string()
+    }
+
+    /// The processes of the nodes that run.
+    fn processes(&self) -> impl Iterator<Item = &Process> {
+        (1..=self.size).filter_map(|id| self.cluster.process(id))
     }
 
     /// The processor time that all nodes have used so far.
@@ -278,24 +264,24 @@ impl Nodes {
 
     /// The processor time that each running node has used so far.
     pub(crate) fn cpu_of_each(&self) -> Vec<Duration> {
-        self.children.iter().flatten().map(|child| procfs::cpu_time(child.id())).collect()
+        self.processes().map(procfs::cpu_time).collect()
     }
 
     /// The resident memory of the largest node.
     pub(crate) fn resident(&self) -> Resident {
-        let all = self.children.iter().flatten().map(|child| procfs::resident(child.id()));
+        let all = self.processes().map(procfs::resident);
         all.max_by_key(|resident| resident.anonymous_bytes + resident.file_bytes)
             .unwrap_or_default()
     }
 
     /// The bytes that all nodes have written to disk so far.
     pub(crate) fn written_bytes(&self) -> u64 {
-        self.children.iter().flatten().map(|child| procfs::written_bytes(child.id())).sum()
+        self.processes().map(procfs::written_bytes).sum()
     }
 
     /// Whether an Oarlock node is writing a snapshot, judged by its temporary file.
     pub(crate) fn are_writing_snapshots(&self) -> bool {
-        let dirs = (0..self.children.len()).flat_map(|node| self.replica_dirs(node));
+        let dirs = (0..self.size).flat_map(|node| self.replica_dirs(node));
         let mut files = dirs.flat_map(|dir| snapshot_files(&dir));
         files.any(|file| file.file_name().to_string_lossy().ends_with(".tmp"))
     }
@@ -314,7 +300,7 @@ impl Nodes {
 
     /// A node's directory, which holds the first group, and the folders of the further groups.
     fn replica_dirs(&self, node: usize) -> Vec<PathBuf> {
-        let dir = self.dir.join(node.to_string());
+        let dir = self.dir_of(node);
         let folders = entries_of(&dir).into_iter().map(|entry| entry.path());
         folders.filter(|path| path.is_dir()).chain([dir.clone()]).collect()
     }
@@ -343,33 +329,20 @@ impl Nodes {
 
     /// The index and the term of the leader. Waits for an election if need be.
     pub(crate) fn leadership(&self) -> (usize, u64) {
-        let deadline = Instant::now() + READY_WITHIN;
-        loop {
-            if let Some(leads) = self.addrs().find_map(|addr| leadership_seen_by(&addr)) {
-                return leads;
-            }
-            assert!(Instant::now() < deadline, "no node leads");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let leader = Polling::within(READY_WITHIN).find(|| self.cluster.leader());
+        let leader = leader.expect("a node leads");
+        (leader.id - 1, leader.term)
     }
 
     /// Sends a signal to a node and waits until its process has exited.
     pub(crate) fn end(&mut self, node: usize, signal: Signal) {
-        let mut child = self.children[node].take().expect("the node is running");
-        kill_process(Pid::from_child(&child), signal).expect("the node can be signalled");
-        child.wait().expect("the node exits");
+        self.cluster.signal_and_wait(node + 1, signal).expect("the node is running");
     }
 }
 
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        for child in self.children.iter_mut().flatten() {
-            // These calls fail only if the node has exited already.
-            _ = child.kill();
-            _ = child.wait();
-        }
-        _ = std::fs::remove_dir_all(&self.dir);
-    }
+/// The peer ports of the first `size` nodes.
+fn peer_ports(cluster: &Cluster, size: usize) -> Vec<u16> {
+    (1..=size).map(|id| cluster.addrs(id).peer.port()).collect()
 }
 
 /// The size of the newest snapshot in `dir`: of its file, and of the files that it builds on.
@@ -397,20 +370,4 @@ fn snapshot_files(dir: &Path) -> Vec<DirEntry> {
 
 fn entries_of(dir: &Path) -> Vec<DirEntry> {
     std::fs::read_dir(dir).into_iter().flatten().flatten().collect()
-}
-
-/// The index and the term of the leader, according to the node at `addr`.
-fn leadership_seen_by(addr: &str) -> Option<(usize, u64)> {
-    let mut command = oarlock_program();
-    let status = command.args(["status", "--json", "--addr", addr]).output().ok()?;
-    let status: serde_json::Value = serde_json::from_slice(&status.stdout).ok()?;
-    let members = status["members"].as_array()?;
-    let leader = members.iter().find(|member| member["status"]["role"] == "Leader")?;
-    Some((leader["id"].as_u64()? as usize - 1, leader["status"]["term"].as_u64()?))
-}
-
-fn free_ports(count: usize) -> Vec<u16> {
-    let listeners: Vec<_> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
-    listeners.iter().map(|listener| listener.local_addr().expect("bound").port()).collect()
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use oarlock_processes::Process;
+
 /// The kernel reports processor time in ticks of this length.
 const TICK_MILLIS: u64 = 10;
 
@@ -13,13 +15,13 @@ pub(crate) struct Resident {
     pub(crate) file_bytes: u64,
 }
 
-fn read(pid: u32, file: &str) -> String {
-    std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default()
+fn read(process: &Process, file: &str) -> String {
+    std::fs::read_to_string(format!("/proc/{}/{file}", process.id())).unwrap_or_default()
 }
 
 /// User and system time: fields 14 and 15 of `stat`.
-pub(crate) fn cpu_time(pid: u32) -> Duration {
-    let stat = read(pid, "stat");
+pub(crate) fn cpu_time(process: &Process) -> Duration {
+    let stat = read(process, "stat");
     // Field 2 is the name in parentheses, which may contain spaces.
     let after_name = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
     let fields = after_name.split_whitespace().skip(11).take(2);
@@ -27,19 +29,14 @@ pub(crate) fn cpu_time(pid: u32) -> Duration {
     Duration::from_millis(ticks * TICK_MILLIS)
 }
 
-pub(crate) fn resident(pid: u32) -> Resident {
-    let status = read(pid, "status");
-    let bytes = |name: &str| {
-        let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
-        let kib = line.split_whitespace().next().and_then(|number| number.parse::<u64>().ok());
-        kib.unwrap_or(0) << 10
-    };
-    Resident { anonymous_bytes: bytes("RssAnon:"), file_bytes: bytes("RssFile:") }
+pub(crate) fn resident(process: &Process) -> Resident {
+    let bytes = |name| process.status_field(name).unwrap_or(0) << 10;
+    Resident { anonymous_bytes: bytes("RssAnon"), file_bytes: bytes("RssFile") }
 }
 
 /// The bytes that the process has caused to be written to disk.
-pub(crate) fn written_bytes(pid: u32) -> u64 {
-    let io = read(pid, "io");
+pub(crate) fn written_bytes(process: &Process) -> u64 {
+    let io = read(process, "io");
     let bytes = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));
     bytes.and_then(|bytes| bytes.parse().ok()).unwrap_or(0)
 }

@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use oarlock_processes::Program;
+
 /// Debian's ZooKeeper library. Its manifest names the other libraries that it needs.
 const ZOOKEEPER_JAR: &str = "/usr/share/java/zookeeper.jar";
 
@@ -39,7 +41,7 @@ impl System {
     /// The name and version, such as `etcd 3.4.23`, or `None` if the store is not installed.
     pub(crate) fn version(self) -> Option<String> {
         let mut command = match self {
-            Self::Oarlock => oarlock_program(),
+            Self::Oarlock => oarlock_program().command(),
             Self::Etcd => Command::new("etcd"),
             Self::ZooKeeper => zookeeper_program("org.apache.zookeeper.version.VersionInfoMain"),
             Self::Redis => Command::new("redis-server"),
@@ -61,10 +63,10 @@ impl System {
     }
 }
 
-/// The command that runs the program under test: this build's, or the one that `OARLOCK` names.
-pub(crate) fn oarlock_program() -> Command {
+/// The program under test: this build's, or the one that `OARLOCK` names.
+pub(crate) fn oarlock_program() -> Program {
     let named = std::env::var_os("OARLOCK");
-    Command::new(named.unwrap_or_else(|| env!("CARGO_BIN_EXE_oarlock").into()))
+    Program::new(named.unwrap_or_else(|| env!("CARGO_BIN_EXE_oarlock").into()))
 }
 
 /// The command that runs one of ZooKeeper's main classes, with the class path of Debian's scripts.

@@ -16,7 +16,7 @@ type Outcome = Result<(), Box<dyn std::error::Error>>;
 
 thread_local! {
     /// The ports of the test that runs on this thread.
-    static PORTS: Vec<u16> = crate::ports::free_ports(10);
+    static PORTS: Vec<u16> = oarlock_processes::free_ports(10);
 }
 
 /// The address of this test's `nth` port.

@@ -1,30 +1,27 @@
 //! A cluster of one node with a certificate, and a Redis client that speaks TLS (no tests).
 
-use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Output, Stdio};
+use std::process::Output;
 use std::time::Instant;
 
 use oarlock::rpc::tcp::{Stream, TlsClient, TlsConnector as _, TlsFiles};
+use oarlock_processes::{Addrs, Process, Serve};
 
-use crate::processes::{PATIENCE, free_ports, oarlock, wait_for};
+use crate::processes::{PATIENCE, oarlock};
 
 /// Dropping it kills the node.
 pub(super) struct Node {
     pub(super) addr: String,
-    log: String,
-    child: Child,
+    process: Process,
 }
 
 /// The command line of a cluster of one node in `dir`, and its client address.
 pub(super) fn serve_line(dir: &Path, flags: &str) -> (String, String) {
-    let ports = free_ports(2);
-    let [addr, peer] = [ports[0], ports[1]].map(|port| format!("127.0.0.1:{port}"));
-    let dir = dir.join("node");
-    let dir = dir.display();
-    (format!("serve --id 1 --dir {dir} --client-addr {addr} --peer-addr {peer} {flags}"), addr)
+    let addrs = Addrs::free();
+    let serve = Serve::new(1, &dir.join("node"), addrs).flags(flags.split_whitespace());
+    (serve.args().join(" "), addrs.client.to_string())
 }
 
 pub(super) fn run_line(line: &str) -> Output {
@@ -40,34 +37,24 @@ impl Node {
     }
 
     pub(super) fn run(line: &str, addr: String, log: &Path) -> Self {
-        let file = File::create(log).unwrap();
-        let mut command = oarlock(line.split_whitespace());
-        command.stdin(Stdio::piped()).stdout(file.try_clone().unwrap()).stderr(file);
-        Self { addr, log: log.display().to_string(), child: command.spawn().unwrap() }
+        // A test may start several nodes with one log, one after the other.
+        std::fs::write(log, "").unwrap();
+        let process = Process::start(&mut oarlock(line.split_whitespace()), log).unwrap();
+        Self { addr, process }
     }
 
     pub(super) fn log(&self) -> String {
-        fs::read_to_string(&self.log).unwrap()
+        self.process.log().text()
     }
 
     #[track_caller]
     pub(super) fn wait_for_log(&self, words: &str) {
-        wait_for(words, || self.log().contains(words).then_some(()));
+        self.process.log().wait_for(words);
     }
 
     /// Runs a tool against this node.
     pub(super) fn tool(&self, line: &str) -> Output {
         run_line(&format!("{line} --addr {}", self.addr))
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
-        if std::thread::panicking() {
-            eprintln!("{}", self.log());
-        }
     }
 }
 

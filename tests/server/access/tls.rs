@@ -11,8 +11,7 @@ use socket2::{Domain, Socket, Type};
 use super::certificates::Authority;
 use super::secured::{Node, ask, connect, encode, encrypt, expect, run_line};
 use super::{assert_denied, assert_done};
-use crate::ports::reserve;
-use crate::processes::{free_ports, oarlock, wait_for};
+use crate::processes::{oarlock, wait_for};
 
 #[test]
 fn long_pipelines_and_values_pass_through_tls_in_both_directions() {
@@ -176,9 +175,8 @@ fn a_handshake_that_is_too_long_ends_its_connection() {
 fn clients_of_the_second_address_are_told_the_second_addresses_of_all_nodes() {
     let dir = tempfile::tempdir().unwrap();
     let ca = Authority::new(dir.path(), "ca");
-    let first =
-        std::iter::repeat_with(|| free_ports(1)[0]).find(|it| (it + 1..it + 6).all(reserve));
-    let [client, peer, tls] = [0, 2, 4].map(|offset| first.unwrap() + offset);
+    let first = oarlock_processes::consecutive_ports(6);
+    let [client, peer, tls] = [0, 2, 4].map(|offset| first + offset);
     let line = format!(
         "cluster --nodes 2 --groups 2 --dir {} --client-port {client} --peer-port {peer} --tls-port {tls} {}",
         dir.path().join("data").display(),

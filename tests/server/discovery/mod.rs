@@ -6,49 +6,56 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
 
+use oarlock_processes::{Addrs, Cluster, PATIENCE, Serve};
 use serde_json::Value;
 
-use crate::processes::{Nodes, free_ports, oarlock, run, run_err, run_ok, wait_for};
+use crate::processes::{Nodes, free_ports, program, run, run_err, run_ok, wait_for};
 
 /// Three machines with the same list. Dropping this value kills their nodes.
 struct Machines {
+    cluster: Cluster,
     dir: tempfile::TempDir,
-    /// The peer ports, and then the client ports.
-    ports: Vec<u16>,
-    children: [Option<Child>; 3],
 }
 
 impl Machines {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("secret"), "5e".repeat(32)).unwrap();
-        Self { dir, ports: free_ports(6), children: [None, None, None] }
+        let mut cluster = Cluster::of_machines(program(), dir.path());
+        (0..3).for_each(|machine| cluster.place(machine, Addrs::free()));
+        Self { cluster, dir }
     }
 
-    fn address(&self, port: usize) -> String {
-        format!("127.0.0.1:{}", self.ports[port])
+    fn peer_addr(&self, machine: usize) -> String {
+        self.cluster.addrs(machine).peer.to_string()
+    }
+
+    fn client_addr(&self, machine: usize) -> String {
+        self.cluster.client_addr(machine).to_string()
     }
 
     fn data(&self, machine: usize) -> PathBuf {
-        self.dir.path().join(format!("data-{machine}"))
+        self.cluster.dir_of(machine)
     }
 
+    /// What the node of `machine` has logged since its last start.
     fn log(&self, machine: usize) -> String {
-        fs::read_to_string(self.data(machine).with_extension("log")).unwrap_or_default()
+        self.cluster.log(machine).text()
     }
 
     fn start(&mut self, machine: usize, flags: &[&str]) {
-        let members = [0, 1, 2].map(|other| self.address(other)).join(",");
-        let mut command = oarlock(["serve", "--stop-with-stdin"]);
-        command.args(["--segment-bytes", "65536", "--members", &members]).args(flags);
-        command.args(["--peer-addr", &self.address(machine)]);
-        command.args(["--client-addr", &self.address(machine + 3)]);
-        command.arg("--dir").arg(self.data(machine)).current_dir(self.dir.path());
+        let members = [0, 1, 2].map(|other| self.peer_addr(other)).join(",");
+        let usual = ["--segment-bytes", "65536", "--members", &members];
+        self.start_with_only(machine, &[&usual, flags].concat());
+    }
 
-        let log = fs::File::create(self.data(machine).with_extension("log")).unwrap();
-        self.children[machine] = Some(command.stdin(Stdio::piped()).stderr(log).spawn().unwrap());
+    fn start_with_only(&mut self, machine: usize, flags: &[&str]) {
+        let serve = Serve::without_id(&self.data(machine), self.cluster.addrs(machine));
+        let mut command = serve.flags(flags).command(program().command());
+        command.current_dir(self.dir.path());
+        self.cluster.log(machine).clear().unwrap();
+        self.cluster.start(machine, command).unwrap();
     }
 
     fn start_all(&mut self) {
@@ -56,14 +63,17 @@ impl Machines {
     }
 
     fn kill(&mut self, machine: usize) {
-        if let Some(mut child) = self.children[machine].take() {
-            child.kill().unwrap();
-            child.wait().unwrap();
-        }
+        self.cluster.kill(machine);
     }
 
+    /// Waits until the node of `machine` has exited by itself, and returns its exit code.
+    fn exit_code(&mut self, machine: usize) -> Option<i32> {
+        self.cluster.wait_for_exit(machine, PATIENCE).unwrap().expect("the node exits").code()
+    }
+
+    #[track_caller]
     fn wait_for_line(&self, machine: usize, words: &str) {
-        wait_for(words, || self.log(machine).contains(words).then_some(()));
+        self.cluster.log(machine).wait_for(words);
     }
 
     /// Waits until every node sees three voters that answer at the listed addresses. Returns the
@@ -71,11 +81,11 @@ impl Machines {
     fn settled(&self) -> [u64; 3] {
         [0, 1, 2].map(|machine| {
             wait_for("three voters", || {
-                let output = run(&["status", "--json", "--addr", &self.address(machine + 3)]);
-                let status: Value = serde_json::from_slice(&output.stdout).ok()?;
+                let status = self.cluster.status(machine).ok()?;
                 let members = status["members"].as_array()?;
                 let is_well = |member: &Value| {
-                    let is_listed = (0..3).any(|other| member["peer_addr"] == self.address(other));
+                    let is_listed =
+                        (0..3).any(|other| member["peer_addr"] == self.peer_addr(other));
                     is_listed && member["role"] == "Voter" && member["status"]["leader"].is_u64()
                 };
                 (members.len() == 3 && members.iter().all(is_well))
@@ -85,18 +95,7 @@ impl Machines {
     }
 
     fn tool(&self, machine: usize, args: &[&str]) -> String {
-        run_ok(&[args, &["--addr", &self.address(machine + 3)]].concat())
-    }
-}
-
-impl Drop for Machines {
-    fn drop(&mut self) {
-        for machine in 0..3 {
-            self.kill(machine);
-            if std::thread::panicking() {
-                eprintln!("--- machine {machine}\n{}", self.log(machine));
-            }
-        }
+        self.cluster.ask(machine, args).unwrap()
     }
 }
 
@@ -148,7 +147,7 @@ fn two_wiped_nodes_wait_for_the_third_and_never_bootstrap_beside_it() {
         fs::remove_dir_all(machines.data(machine)).unwrap();
         machines.start(machine, &[]);
     }
-    machines.wait_for_line(0, &format!("No answer from {}", machines.address(2)));
+    machines.wait_for_line(0, &format!("No answer from {}", machines.peer_addr(2)));
 
     machines.start(2, &[]);
     machines.wait_for_line(0, "exists, but no leader");
@@ -192,8 +191,7 @@ fn a_directory_of_another_cluster_is_refused_and_left_as_it_is() {
     drop(theirs);
 
     ours.start(2, &[]);
-    let status = wait_for("its end", || ours.children[2].as_mut()?.try_wait().unwrap());
-    assert_eq!(status.code(), Some(3));
+    assert_eq!(ours.exit_code(2), Some(3));
     assert!(ours.log(2).contains("but most listed nodes"));
     assert!(ours.data(2).join("IDENTITY").exists());
 }
@@ -204,7 +202,7 @@ fn a_node_without_the_secret_takes_no_part() {
     let http = format!("127.0.0.1:{}", free_ports(1)[0]);
     machines.start(0, &["--secret-file", "secret"]);
     machines.start(1, &["--http-addr", &http]);
-    let refused = format!("No answer from {}: refused by the remote", machines.address(0));
+    let refused = format!("No answer from {}: refused by the remote", machines.peer_addr(0));
     machines.wait_for_line(1, &refused);
     assert!(machines.log(1).contains("expected a secret"));
 
@@ -244,21 +242,17 @@ fn a_client_port_among_the_members_is_named() {
     let mut machines = Machines::new();
     machines.start_all();
     machines.settled();
-    let named = format!("{} is the client address of node", machines.address(3));
-    let wrong = format!("--members={}", machines.address(3));
+    let named = format!("{} is the client address of node", machines.client_addr(0));
+    let wrong = format!("--members={}", machines.client_addr(0));
     machines.kill(1);
     machines.start(1, &[&wrong]);
 
-    let ports = free_ports(2);
-    let [peer, client] = [0, 1].map(|nth| format!("127.0.0.1:{}", ports[nth]));
-    let mut empty = oarlock(["serve", "--stop-with-stdin", &wrong, "--members", &peer]);
-    empty.args(["--peer-addr", &peer, "--client-addr", &client, "--dir"]).arg(machines.data(3));
-    let log = fs::File::create(machines.data(3).with_extension("log")).unwrap();
-    let mut empty = empty.stdin(Stdio::piped()).stderr(log).spawn().unwrap();
+    machines.cluster.place(3, Addrs::free());
+    machines.start_with_only(3, &[&wrong, "--members", &machines.peer_addr(3)]);
 
     machines.wait_for_line(1, &named);
     machines.wait_for_line(3, "it is an address for clients");
-    empty.wait().unwrap();
+    machines.cluster.stop(3);
 }
 
 #[test]
@@ -269,12 +263,11 @@ fn copies_that_were_restored_on_each_machine_are_named_and_the_last_never_serves
     for machine in 0..3 {
         machines.kill(machine);
         let dir = machines.data(machine).display().to_string();
-        let first =
-            format!("1{machine}={}/{}", machines.address(machine), machines.address(machine + 3));
+        let first = format!("1{machine}={}", machines.cluster.addrs(machine));
         run_ok(&["log", "new-cluster", &dir, &first]);
 
         // A node that joins would dial each member that the history names.
-        let old_member = machines.address((machine + 1) % 3).into_bytes();
+        let old_member = machines.peer_addr((machine + 1) % 3).into_bytes();
         let salvage = oarlock::storage::inspect::Salvage::read(&machines.data(machine)).unwrap();
         let names_it = |data: &[u8]| data.windows(old_member.len()).any(|it| it == old_member);
         let is_configuration = |tag| tag == oarlock_raft::EntryKind::Configuration.tag();
@@ -285,13 +278,12 @@ fn copies_that_were_restored_on_each_machine_are_named_and_the_last_never_serves
         machines.start(machine, &[]);
         machines.wait_for_line(machine, "serves clients on");
     }
-    let health = run(&["health", "--addr", &machines.address(4)]).stdout;
+    let health = run(&["health", "--addr", &machines.client_addr(1)]).stdout;
     let health = String::from_utf8_lossy(&health);
     assert!(health.contains("another cluster") && health.contains("only 1 of the 3"), "{health}");
 
     machines.start(2, &[]);
-    let status = wait_for("its end", || machines.children[2].as_mut()?.try_wait().unwrap());
-    assert_eq!(status.code(), Some(3));
+    assert_eq!(machines.exit_code(2), Some(3));
     let log = machines.log(2);
     assert!(log.contains("was restored") && !log.contains("serves clients on"), "{log}");
 }

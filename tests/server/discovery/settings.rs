@@ -1,7 +1,8 @@
 //! Settings from a file and the environment reach a node; completions and manual pages name its flags.
 
 use std::fs;
-use std::process::Stdio;
+
+use oarlock_processes::Process;
 
 use crate::processes::{free_ports, oarlock, run, run_ok, wait_for};
 
@@ -22,11 +23,11 @@ fn a_node_runs_from_a_file_and_the_environment() {
 
     let file = format!("dir = 'hidden'\nmembers = ['{peers}']\nclient_addr = '{clients}'");
     fs::write(dir.path().join("node.toml"), file).unwrap();
-    let mut node = command.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let mut node = Process::start(&mut command, dir.path().join("log")).unwrap();
     wait_for("a write", || {
         run(&["put", "a", "b", "--addr", &clients]).status.success().then_some(())
     });
-    assert!(node.wait().unwrap().success());
+    assert!(node.stop().success());
     assert!(dir.path().join("data/IDENTITY").exists() && !dir.path().join("hidden").exists());
 }
 

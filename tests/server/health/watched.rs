@@ -2,9 +2,11 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::process::{Child, Stdio};
+use std::path::Path;
 
-use crate::processes::{Nodes, PATIENCE, Start, free_ports, oarlock, wait_for};
+use oarlock_processes::{Addrs, Process, Serve, free_addr};
+
+use crate::processes::{Nodes, PATIENCE, Start, free_ports, program, wait_for};
 
 pub(super) struct Page {
     pub(super) code: u16,
@@ -55,7 +57,7 @@ pub(super) struct LoneNode {
     pub(super) http_port: u16,
     pub(super) client_addr: String,
     password: &'static str,
-    child: Child,
+    _process: Process,
     dir: tempfile::TempDir,
 }
 
@@ -67,22 +69,20 @@ impl LoneNode {
 
     /// Starts the node in `dir`, with further `flags`.
     pub(super) fn start_in(dir: tempfile::TempDir, password: &'static str, flags: &[&str]) -> Self {
-        let ports = free_ports(3);
-        let [client_addr, peer_addr, http_addr] =
-            [0, 1, 2].map(|it| format!("127.0.0.1:{}", ports[it]));
-
-        let mut command = oarlock(["serve", "--id=1", "--dir=node", "--segment-bytes=1048576"]);
-        command.args(["--client-addr", &client_addr, "--peer-addr", &peer_addr]);
-        command.args(["--http-addr", &http_addr, "--stop-with-stdin"]).args(flags);
+        let addrs = Addrs::free();
+        let http_addr = free_addr();
+        let mut serve = Serve::new(1, Path::new("node"), addrs).flag("--http-addr", http_addr);
+        serve = serve.flag("--segment-bytes", 1 << 20).flags(flags);
         if !password.is_empty() {
             std::fs::write(dir.path().join("password"), password).unwrap();
-            command.arg("--password-file=password");
+            serve = serve.flag("--password-file", "password");
         }
-        let child = command.current_dir(&dir).stdin(Stdio::piped()).stderr(Stdio::null()).spawn();
+        let mut command = serve.command(program().command());
+        let process = Process::start(command.current_dir(&dir), dir.path().join("log")).unwrap();
 
-        let node = Self { http_port: ports[2], client_addr, password, child: child.unwrap(), dir };
-        wait_until_ready(node.http_port);
-        node
+        wait_until_ready(http_addr.port());
+        let client_addr = addrs.client.to_string();
+        Self { http_port: http_addr.port(), client_addr, password, _process: process, dir }
     }
 
     pub(super) fn redis(&self) -> redis::Connection {
@@ -91,15 +91,8 @@ impl LoneNode {
         wait_for("a connection", || client.get_connection().ok())
     }
 
-    pub(super) fn path(&self) -> &std::path::Path {
+    pub(super) fn path(&self) -> &Path {
         self.dir.path()
-    }
-}
-
-impl Drop for LoneNode {
-    fn drop(&mut self) {
-        self.child.kill().expect("it is ours");
-        self.child.wait().expect("it is ours");
     }
 }
 

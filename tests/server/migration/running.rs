@@ -1,14 +1,16 @@
 //! From a running Redis of version 7.0 or later.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
+
+use oarlock_processes::Process;
 
 use super::{LEFT_OUT, check_common_keys, file_of, import_at, outcome, query};
 use crate::processes::{Nodes, free_ports, wait_for};
 
 /// A Redis that has loaded a file. Dropping this value kills it.
 struct Redis {
-    process: Child,
+    _process: Process,
     port: u16,
 }
 
@@ -18,7 +20,8 @@ impl Redis {
         let mut command = Command::new("redis-server");
         command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--dbfilename", file]);
         command.args(["--save", "", "--repl-diskless-sync-delay", "0"]).current_dir(dir);
-        let server = Self { process: command.stdout(Stdio::null()).spawn().unwrap(), port };
+        let process = Process::start(&mut command, dir.join("redis.log")).unwrap();
+        let server = Self { _process: process, port };
 
         let client = redis::Client::open(format!("redis://127.0.0.1:{port}")).unwrap();
         let connection = wait_for("Redis", || {
@@ -26,13 +29,6 @@ impl Redis {
             redis::cmd("DBSIZE").exec(&mut connection).ok().map(|()| connection)
         });
         (server, connection)
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        _ = self.process.kill();
-        _ = self.process.wait();
     }
 }
 

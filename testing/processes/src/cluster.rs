@@ -1,0 +1,208 @@
+//! Numbered nodes on this machine, each with its addresses, its directory and its log.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus};
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::command_line::Serve;
+use crate::log::Log;
+use crate::ports::Addrs;
+use crate::process::Process;
+use crate::program::Program;
+use crate::status::Leader;
+
+/// The nodes of a test. Dropping this value kills them.
+///
+/// A node is *up* from [`start`](Self::start) until a method here ends it or reports its exit.
+pub struct Cluster {
+    /// The program whose tools ask the nodes.
+    pub program: Program,
+    dir: PathBuf,
+    /// What a node is called in messages and in the names of its files.
+    noun: &'static str,
+    up: BTreeMap<usize, Process>,
+    places: BTreeMap<usize, Place>,
+}
+
+/// What a node keeps from one life to the next.
+struct Place {
+    addrs: Addrs,
+    log: Log,
+}
+
+impl Cluster {
+    /// A cluster without nodes, whose files will be in `dir`.
+    pub fn new(program: Program, dir: &Path) -> Self {
+        let dir = dir.to_owned();
+        Self { program, dir, noun: "node", up: BTreeMap::new(), places: BTreeMap::new() }
+    }
+
+    /// Like [`new`](Self::new), for nodes that choose their own ids. The numbers here are then those
+    /// of their machines.
+    pub fn of_machines(program: Program, dir: &Path) -> Self {
+        Self { noun: "machine", ..Self::new(program, dir) }
+    }
+
+    /// Gives node `id` its addresses, or new ones for its next start.
+    pub fn place(&mut self, id: usize, addrs: Addrs) {
+        let log = Log::new(self.dir_of(id).with_extension("log"));
+        self.places.insert(id, Place { addrs, log });
+    }
+
+    /// The nodes that have addresses.
+    pub fn ids(&self) -> Vec<usize> {
+        self.places.keys().copied().collect()
+    }
+
+    /// The nodes that are up.
+    pub fn running(&self) -> Vec<usize> {
+        self.up.keys().copied().collect()
+    }
+
+    /// Where all the nodes' directories and logs are.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// The directory of node `id`.
+    pub fn dir_of(&self, id: usize) -> PathBuf {
+        self.dir.join(format!("{}-{id}", self.noun))
+    }
+
+    /// The addresses of node `id`.
+    pub fn addrs(&self, id: usize) -> Addrs {
+        self.places[&id].addrs
+    }
+
+    /// Where node `id` listens for clients.
+    pub fn client_addr(&self, id: usize) -> SocketAddr {
+        self.addrs(id).client
+    }
+
+    /// The id and addresses of node `id`, in the form that `oarlock member` takes.
+    pub fn member(&self, id: usize) -> String {
+        format!("{id}={}", self.addrs(id))
+    }
+
+    /// The log of all lives of node `id`.
+    pub fn log(&self, id: usize) -> &Log {
+        &self.places[&id].log
+    }
+
+    /// The arguments that give node `id` its id, its directory and its addresses.
+    pub fn serve(&self, id: usize) -> Serve {
+        Serve::new(id, &self.dir_of(id), self.addrs(id))
+    }
+
+    /// Starts `command` as node `id`, which must not be running.
+    pub fn start(&mut self, id: usize, mut command: Command) -> anyhow::Result<()> {
+        let is_running = self.up.get_mut(&id).is_some_and(|process| process.ended().is_none());
+        ensure!(!is_running, "{} {id} is running already", self.noun);
+
+        let process = Process::start_with_log(&mut command, self.log(id))?;
+        self.up.insert(id, process);
+        Ok(())
+    }
+
+    /// The process of node `id`, if the node is up.
+    pub fn process(&self, id: usize) -> Option<&Process> {
+        self.up.get(&id)
+    }
+
+    /// Sends `signal` to node `id`, if it is up.
+    pub fn signal(&self, id: usize, signal: Signal) {
+        if let Some(process) = self.process(id) {
+            process.signal(signal);
+        }
+    }
+
+    /// Kills node `id` with SIGKILL, if it is up.
+    pub fn kill(&mut self, id: usize) {
+        self.up.remove(&id);
+    }
+
+    /// Kills all nodes at the same moment.
+    pub fn kill_all(&mut self) {
+        self.up.values().for_each(|process| process.signal(Signal::KILL));
+        self.up.clear();
+    }
+
+    /// [Stops](Process::stop) node `id`, if it is up.
+    pub fn stop(&mut self, id: usize) {
+        if let Some(mut process) = self.up.remove(&id) {
+            process.stop();
+        }
+    }
+
+    /// Sends `signal` to node `id`, and waits for its end. Fails if the node is down.
+    pub fn signal_and_wait(&mut self, id: usize, signal: Signal) -> anyhow::Result<ExitStatus> {
+        let Some(mut process) = self.up.remove(&id) else { bail!("{} {id} is down", self.noun) };
+        process.signal(signal);
+        Ok(process.wait())
+    }
+
+    /// Sends node `id` a SIGTERM, and waits for its end. Fails unless it exits with 0.
+    pub fn terminate(&mut self, id: usize) -> anyhow::Result<()> {
+        let status = self.signal_and_wait(id, Signal::TERM)?;
+        ensure!(status.success(), "{} {id} has stopped with {status}", self.noun);
+        Ok(())
+    }
+
+    /// The exit status of node `id`, which must be up, if it has exited. The node still counts as up.
+    #[track_caller]
+    pub fn ended(&mut self, id: usize) -> Option<ExitStatus> {
+        self.up.get_mut(&id).expect("the node is up").ended()
+    }
+
+    /// Waits until node `id` has exited. Fails if it is down, and returns `None` if it still runs
+    /// after `limit`.
+    pub fn wait_for_exit(
+        &mut self,
+        id: usize,
+        limit: Duration,
+    ) -> anyhow::Result<Option<ExitStatus>> {
+        let Some(process) = self.up.get_mut(&id) else { bail!("{} {id} is down", self.noun) };
+        let status = process.wait_within(limit);
+        if status.is_some() {
+            self.up.remove(&id);
+        }
+        Ok(status)
+    }
+
+    /// Whether node `id` was up and has exited.
+    pub fn has_exited(&mut self, id: usize) -> bool {
+        matches!(self.wait_for_exit(id, Duration::ZERO), Ok(Some(_)))
+    }
+
+    /// Fails if a node has exited by itself.
+    pub fn check_running(&mut self) -> anyhow::Result<()> {
+        for id in self.running() {
+            if let Some(status) = self.wait_for_exit(id, Duration::ZERO)? {
+                let log = self.log(id).path().display();
+                bail!("{} {id} has ended by itself, with {status}: see {log}", self.noun);
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a tool against node `id`, and returns what it prints. Fails unless it exits with 0.
+    pub fn ask(&self, id: usize, args: &[&str]) -> anyhow::Result<String> {
+        self.program.ask(self.client_addr(id), args)
+    }
+
+    /// What node `id` says of the cluster, as `oarlock status --json` prints it.
+    pub fn status(&self, id: usize) -> anyhow::Result<Value> {
+        self.program.status(self.client_addr(id))
+    }
+
+    /// The leader, according to the first node that is up and knows one.
+    pub fn leader(&self) -> Option<Leader> {
+        self.up.keys().find_map(|&id| Leader::of(&self.status(id).ok()?))
+    }
+}
