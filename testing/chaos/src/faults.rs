@@ -6,13 +6,12 @@ mod replicas;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
 use fastrand::Rng;
-use rustix::process::Signal;
+use oarlock_processes::{Process, Signal};
 
 use crate::cluster::{Cluster, stopped_cleanly};
 use crate::disk::can_mount;
@@ -190,7 +189,7 @@ impl Faults<'_> {
             }
 
             self.cluster.links.heal()?;
-            for id in self.cluster.exited_nodes()? {
+            for id in self.cluster.exited_nodes() {
                 self.failures.push(format!("node {id} ended by itself (after {})", kind.name()));
                 self.cluster.start_node(id)?;
             }
@@ -233,7 +232,7 @@ impl Faults<'_> {
     fn kill(&mut self) -> anyhow::Result<()> {
         let victims = self.random_nodes();
         for &id in &victims {
-            self.cluster.kill(id);
+            self.cluster.nodes.kill(id);
         }
         for id in victims {
             self.sleep_millis(0, 1500);
@@ -245,16 +244,16 @@ impl Faults<'_> {
     fn stop(&mut self) -> anyhow::Result<()> {
         let victims = self.random_nodes();
         for &id in &victims {
-            self.cluster.signal(id, Signal::TERM);
+            self.cluster.nodes.signal(id, Signal::TERM);
         }
         for id in victims {
-            match self.cluster.wait_for_exit(id, STOPS_WITHIN)? {
+            match self.cluster.nodes.wait_for_exit(id, STOPS_WITHIN)? {
                 Some(status) if stopped_cleanly(status) => {}
                 Some(status) => self.failures.push(format!("node {id} stopped with {status}")),
                 None => {
                     let late = format!("node {id} does not stop within {STOPS_WITHIN:?}");
                     self.failures.push(late);
-                    self.cluster.kill(id);
+                    self.cluster.nodes.kill(id);
                 }
             }
             self.sleep_millis(0, 1500);
@@ -266,11 +265,11 @@ impl Faults<'_> {
     fn pause(&mut self) {
         let victims = self.random_nodes();
         for &id in &victims {
-            self.cluster.signal(id, Signal::STOP);
+            self.cluster.nodes.signal(id, Signal::STOP);
         }
         self.sleep_millis(100, 3000);
         for &id in &victims {
-            self.cluster.signal(id, Signal::CONT);
+            self.cluster.nodes.signal(id, Signal::CONT);
         }
     }
 
@@ -317,7 +316,7 @@ impl Faults<'_> {
         let dies = self.rng.bool();
         if dies {
             self.sleep_millis(0, 500);
-            self.cluster.kill(node);
+            self.cluster.nodes.kill(node);
         }
         self.wait_while_cut();
         self.cluster.links.heal()?;
@@ -347,18 +346,17 @@ impl Faults<'_> {
     /// Makes every sync of one node fail. The node must exit by itself, with an error.
     fn fail_sync(&mut self) -> anyhow::Result<()> {
         let id = self.random_node();
-        let Some(pid) = self.cluster.pid(id) else { return Ok(()) };
-        let mut strace = fail_syncs_of(pid)?;
-        let end = self.cluster.wait_for_exit(id, STOPS_WITHIN)?;
-        drop(strace.kill());
-        strace.wait()?;
+        let Some(pid) = self.cluster.nodes.process(id).map(Process::id) else { return Ok(()) };
+        let strace = fail_syncs_of(pid)?;
+        let end = self.cluster.nodes.wait_for_exit(id, STOPS_WITHIN)?;
+        drop(strace);
         match end {
             Some(status) if status.success() => {
                 self.failures.push(format!("node {id}: its syncs fail, and it ends with success"));
             }
             Some(_) => {}
             // A node that had nothing to write has not synced.
-            None => self.cluster.kill(id),
+            None => self.cluster.nodes.kill(id),
         }
         self.sleep_millis(0, 1000);
         self.cluster.start_node(id)
@@ -370,15 +368,15 @@ fn both_ways(pairs: impl IntoIterator<Item = (usize, usize)>) -> Vec<(usize, usi
     pairs.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]).collect()
 }
 
-fn fail_syncs_of(pid: u32) -> anyhow::Result<Child> {
+fn fail_syncs_of(pid: u32) -> anyhow::Result<Process> {
     let pid = pid.to_string();
-    Command::new("strace")
+    let mut strace = Command::new("strace");
+    strace
         .args(["-f", "-qq", "-o"])
         .arg(Path::new("/dev/null"))
         .args(["-e", "trace=fdatasync,fsync,pwritev2"])
         .args(["-e", "inject=fdatasync,fsync,pwritev2:error=EIO", "-p", &pid])
         .stdin(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .context("strace does not start")
+        .stderr(Stdio::null());
+    Process::spawn(&mut strace)
 }

@@ -16,9 +16,13 @@
 //! traffic between nodes passes through proxies (`network/proxies.rs`). Both can cut a link in one
 //! direction or in both, and slow it down.
 //!
-//! [`Upgrade`] is a run of its own, without faults: a rolling upgrade from an earlier release.
-//! [`Lifecycle`] is another: nodes with one command line bootstrap, replace, grow and shrink.
+//! A round is one of four scenarios, which one runner plays (`scenario.rs`). The others have no faults
+//! of the network:
+//! - [`Upgrade`]: a rolling upgrade from an earlier release.
+//! - [`Lifecycle`]: nodes with one command line bootstrap, replace, grow and shrink.
+//! - [`Overload`]: nodes with little memory get more data and work than they can hold.
 
+mod checks;
 mod clients;
 mod cluster;
 mod disk;
@@ -27,9 +31,11 @@ mod groups;
 mod lifecycle;
 mod network;
 mod outage;
+mod overload;
 mod queues;
 mod record;
 mod round;
+mod scenario;
 mod summary;
 mod upgrade;
 
@@ -40,6 +46,8 @@ pub use faults::FaultKind;
 pub use lifecycle::Lifecycle;
 pub use network::{Network, NetworkChoice, Start, choose};
 pub use outage::recover_from_outage;
+pub use overload::Overload;
+pub use scenario::find_binary;
 pub use summary::Summary;
 pub use upgrade::Upgrade;
 

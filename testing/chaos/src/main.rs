@@ -1,4 +1,4 @@
-//! `oarlock-chaos`: a campaign from the command line.
+//! `oarlock-chaos`: a campaign, or another scenario, from the command line.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use clap::Parser as _;
-use oarlock_chaos::{Campaign, FaultKind, Lifecycle, NetworkChoice, Start, Upgrade, choose};
+use oarlock_chaos::{
+    Campaign, FaultKind, Lifecycle, NetworkChoice, Overload, Start, Upgrade, choose, find_binary,
+};
 
 /// Run clusters of real processes under faults, and check what their clients saw.
 ///
@@ -22,7 +24,8 @@ Examples:
   oarlock-chaos --faults kill,one-way        these faults only
   oarlock-chaos --groups --replicas 3        groups on three of five or six nodes
   oarlock-chaos upgrade ./oarlock-0.1.0      a rolling upgrade from that program
-  oarlock-chaos lifecycle --runs 20          nodes that look after themselves")]
+  oarlock-chaos lifecycle --runs 20          nodes that look after themselves
+  oarlock-chaos overload fill                more data than the nodes' memory holds")]
 struct Args {
     /// How long to go on; at least one round is run.
     #[arg(long, default_value = "2", value_name = "M")]
@@ -78,6 +81,8 @@ enum Command {
         #[arg(long, default_value_t = 7501, value_parser = clap::value_parser!(u16).range(1124..))]
         port: u16,
     },
+    /// Run nodes under `ulimit -d`, overload them, kill them all, and check that they serve again.
+    Overload(Overload),
 }
 
 fn upgrade(old: &Path, new: &Path, dir: &Path, port: u16) -> anyhow::Result<()> {
@@ -90,6 +95,21 @@ fn upgrade(old: &Path, new: &Path, dir: &Path, port: u16) -> anyhow::Result<()> 
     Ok(())
 }
 
+fn lifecycles(
+    binary: &Path,
+    dir: &Path,
+    first_seed: u64,
+    runs: u64,
+    port: u16,
+) -> anyhow::Result<()> {
+    for seed in (0..runs).map(|run| first_seed.wrapping_add(run)) {
+        let dir = dir.join(format!("lifecycle-{seed}"));
+        let groups = 1 + seed % 2;
+        println!("{}", Lifecycle { binary: binary.to_owned(), dir, seed, groups, port }.run()?);
+    }
+    Ok(())
+}
+
 fn main() -> anyhow::Result<ExitCode> {
     let args = Args::parse();
     ensure!(
@@ -97,30 +117,20 @@ fn main() -> anyhow::Result<ExitCode> {
         "--minutes {}: not a length of time",
         args.minutes
     );
-    let binary = match args.binary {
-        Some(binary) => binary,
-        None => std::env::current_exe()?.with_file_name("oarlock"),
-    };
-    let binary = binary.canonicalize().with_context(|| {
-        format!(
-            "{}: build it (`cargo build --release`), or name it with --binary",
-            binary.display()
-        )
-    })?;
-    if let Some(Command::Upgrade { old, port }) = &args.command {
-        return upgrade(old, &binary, &args.dir, *port).map(|()| ExitCode::SUCCESS);
-    }
-
+    let binary = find_binary(args.binary.clone())?;
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1 << 32));
-    if let Some(Command::Lifecycle { runs, port }) = args.command {
-        for seed in (0..runs).map(|run| seed.wrapping_add(run)) {
-            let dir = args.dir.join(format!("lifecycle-{seed}"));
-            let groups = 1 + seed % 2;
-            println!("{}", Lifecycle { binary: binary.clone(), dir, seed, groups, port }.run()?);
+    match &args.command {
+        None => return campaign(args, binary, seed),
+        Some(Command::Upgrade { old, port }) => upgrade(old, &binary, &args.dir, *port)?,
+        Some(Command::Lifecycle { runs, port }) => {
+            lifecycles(&binary, &args.dir, seed, *runs, *port)?;
         }
-        return Ok(ExitCode::SUCCESS);
+        Some(Command::Overload(overload)) => overload.run(&binary, &args.dir.join("overload"))?,
     }
+    Ok(ExitCode::SUCCESS)
+}
 
+fn campaign(args: Args, binary: PathBuf, seed: u64) -> anyhow::Result<ExitCode> {
     let network = match choose(args.network)? {
         Start::Here(network) => network,
         Start::Again(mut command) => {

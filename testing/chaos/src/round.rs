@@ -4,26 +4,27 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{self, File};
 use std::io;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use fastrand::Rng;
-use oarlock_linearizability::{Action, Verdict, check, picture};
+use oarlock_linearizability::Action;
+use oarlock_processes::{Polling, member_status};
 
 use crate::Campaign;
+use crate::checks::{check_history, missing_writes};
 use crate::clients::{self, Login, join};
 use crate::cluster::{Cluster, Layout, RECOVERS_WITHIN, SECRET_FILE};
 use crate::faults::{FaultKind, Faults};
 use crate::groups::{self, Operator, REPLICAS_MIN};
 use crate::queues::{QueueCounts, Queues};
 use crate::record::{CallResult, Observations, Record};
+use crate::scenario::{self, Scenario};
 
-pub(crate) const CHECK_BUDGET: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 6;
 /// How many nodes may join during a round.
 const SPARES: usize = 4;
@@ -44,21 +45,50 @@ pub(crate) struct RoundReport {
     dir: PathBuf,
 }
 
-/// Runs the round of `seed`.
-pub(crate) fn run(campaign: &Campaign, seed: u64) -> anyhow::Result<RoundReport> {
-    let mut rng = Rng::with_seed(seed);
-    let dir = empty_dir(campaign, seed)?;
-    let (layout, kinds) = choose_layout(campaign, &mut rng);
-    write_secret_sometimes(&dir, &mut rng)?;
+/// The round of one seed.
+struct Round<'a> {
+    campaign: &'a Campaign,
+    seed: u64,
+}
 
-    let mut cluster = Cluster::start(&campaign.binary, &dir, layout, &campaign.network)?;
+impl Scenario for Round<'_> {
+    type Report = RoundReport;
+
+    fn name(&self) -> String {
+        format!("the round of seed {}", self.seed)
+    }
+
+    fn play(&self, dir: &Path) -> anyhow::Result<RoundReport> {
+        play(self.campaign, self.seed, dir)
+    }
+
+    fn has_failed(report: &RoundReport) -> bool {
+        !report.failures.is_empty()
+    }
+}
+
+/// Runs the round of `seed`, in place of what an earlier run of that seed has left.
+pub(crate) fn run(campaign: &Campaign, seed: u64) -> anyhow::Result<RoundReport> {
+    let dir = campaign.dir.join(format!("round-{seed}"));
+    if dir.exists() {
+        fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
+    }
+    scenario::run(&Round { campaign, seed }, &dir)
+}
+
+fn play(campaign: &Campaign, seed: u64, dir: &Path) -> anyhow::Result<RoundReport> {
+    let mut rng = Rng::with_seed(seed);
+    let (layout, kinds) = choose_layout(campaign, &mut rng);
+    write_secret_sometimes(dir, &mut rng)?;
+
+    let mut cluster = Cluster::start(&campaign.binary, dir, layout, &campaign.network)?;
     let record = Arc::new(Record::new());
     let mut failures = Vec::new();
 
     wait_until_it_serves(&cluster, rng.fork()).context("a new cluster does not serve")?;
     let stop = Arc::new(AtomicBool::new(false));
     let workers = start_clients(&cluster, &record, &stop, &mut rng)?;
-    let churn = campaign.groups.then(|| start_churn(campaign, &cluster, &dir, &stop, rng.fork()));
+    let churn = campaign.groups.then(|| start_churn(campaign, &cluster, &stop, rng.fork()));
     let churn = churn.transpose()?;
 
     let mut faults = Faults {
@@ -92,23 +122,19 @@ pub(crate) fn run(campaign: &Campaign, seed: u64) -> anyhow::Result<RoundReport>
     }
 
     let record = check_and_stop(cluster, &record, &mut failures)?;
-    let network = campaign.network.name();
-    let mut report = RoundReport {
+    let findings = check_history(&record, dir, &format!("round of seed {seed}"))?;
+    failures.extend(findings.failures);
+    Ok(RoundReport {
         seed,
         nodes: layout.initial_voters,
         faults: counts,
         record,
         queues,
         failures,
-        undecided: false,
-        network,
-        dir,
-    };
-    report.judge()?;
-    if report.failures.is_empty() && !report.undecided {
-        fs::remove_dir_all(&report.dir)?;
-    }
-    Ok(report)
+        undecided: findings.is_undecided,
+        network: campaign.network.name(),
+        dir: dir.to_owned(),
+    })
 }
 
 /// Chooses the nodes of a round, and the faults that it may have.
@@ -129,21 +155,20 @@ fn choose_layout(campaign: &Campaign, rng: &mut Rng) -> (Layout, Vec<FaultKind>)
 fn start_churn(
     campaign: &Campaign,
     cluster: &Cluster,
-    dir: &Path,
     stop: &Arc<AtomicBool>,
     rng: Rng,
 ) -> anyhow::Result<thread::JoinHandle<io::Result<BTreeMap<String, usize>>>> {
-    let binary = campaign.binary.clone();
+    let program = cluster.nodes.program.clone();
     let nodes = cluster.client_addrs();
     let replicas = campaign.replicas;
     if let Some(count) = replicas {
-        groups::place(Operator { binary: &binary, node: nodes[0] }, count)
-            .map_err(|why| anyhow!("cannot place the groups in {}: {why}", dir.display()))?;
+        groups::place(Operator { program: &program, node: nodes[0] }, count)
+            .map_err(|why| anyhow!("cannot place the groups: {why}"))?;
     }
 
-    let log = File::create(dir.join("groups.log"))?;
+    let log = File::create(cluster.nodes.dir().join("groups.log"))?;
     let stop = Arc::clone(stop);
-    Ok(thread::spawn(move || groups::churn(&binary, &nodes, replicas, log, rng, &stop)))
+    Ok(thread::spawn(move || groups::churn(&program, &nodes, replicas, log, rng, &stop)))
 }
 
 /// Checks the nodes' data against `record`, stops the nodes, and checks their directories.
@@ -153,7 +178,7 @@ fn check_and_stop(
     failures: &mut Vec<String>,
 ) -> anyhow::Result<Observations> {
     last_reads(record, &cluster, failures);
-    failures.extend(wait_until_all_agree(&cluster)?);
+    failures.extend(wait_until_all_agree(&cluster).err().map(|why| format!("{why:#}")));
 
     let observations = record.take();
     if let Some(id) = cluster.ids().next() {
@@ -172,15 +197,6 @@ fn write_secret_sometimes(dir: &Path, rng: &mut Rng) -> anyhow::Result<()> {
         fs::write(dir.join(SECRET_FILE), secret).context("cannot write the nodes' secret")?;
     }
     Ok(())
-}
-
-fn empty_dir(campaign: &Campaign, seed: u64) -> anyhow::Result<PathBuf> {
-    let dir = campaign.dir.join(format!("round-{seed}"));
-    if dir.exists() {
-        fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
-    }
-    fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
-    Ok(dir)
 }
 
 fn start_clients(
@@ -219,22 +235,19 @@ fn possible_kinds(campaign: &Campaign, nodes: usize, rng: &mut Rng) -> (Vec<Faul
 
 /// Waits until every node has accepted a write.
 pub(crate) fn wait_until_it_serves(cluster: &Cluster, mut rng: Rng) -> anyhow::Result<()> {
-    let deadline = Instant::now() + RECOVERS_WITHIN;
-    for node in cluster.ids() {
-        loop {
+    let mut waiting = cluster.ids().peekable();
+    Polling::within(RECOVERS_WITHIN).every(Duration::from_millis(50)).retry(|| {
+        while let Some(&node) = waiting.peek() {
             let mut resp = clients::client(0, &[cluster.client_addr(node)], rng.fork())?;
-            match resp.put("is-it-up", "yes") {
-                CallResult::Answered(()) => break,
-                result if Instant::now() >= deadline => {
-                    anyhow::bail!(
-                        "node {node} takes no write within {RECOVERS_WITHIN:?}: {result:?}"
-                    )
-                }
-                _ => thread::sleep(Duration::from_millis(50)),
-            }
+            let result = resp.put("is-it-up", "yes");
+            ensure!(
+                matches!(result, CallResult::Answered(())),
+                "node {node} takes no write: {result:?}"
+            );
+            waiting.next();
         }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 /// Reads every shared key once more at every node, and adds the reads to the history.
@@ -256,59 +269,14 @@ fn last_reads(record: &Record, cluster: &Cluster, failures: &mut Vec<String>) {
 }
 
 /// Waits until all nodes have applied the same log.
-fn wait_until_all_agree(cluster: &Cluster) -> anyhow::Result<Option<String>> {
-    let deadline = Instant::now() + RECOVERS_WITHIN;
-    loop {
-        let mut applied = Vec::new();
-        for id in cluster.ids() {
-            applied.push(member(&cluster.status(id)?, id)["last_applied"].as_u64());
-        }
-        if applied[0].is_some() && applied.iter().all(|index| *index == applied[0]) {
-            return Ok(None);
-        }
-        if Instant::now() >= deadline {
-            return Ok(Some(format!("the nodes do not agree: last applied {applied:?}")));
-        }
-        thread::sleep(Duration::from_millis(100));
-    }
-}
-
-/// The entry of node `id` in the output of `oarlock status`; null if the node was not reached.
-pub(crate) fn member(status: &serde_json::Value, id: usize) -> &serde_json::Value {
-    let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
-    let member = members.iter().find(|member| member["id"].as_u64() == Some(id as u64));
-    member.map_or(&serde_json::Value::Null, |member| &member["status"])
-}
-
-/// Reads back the keys that were written only once. Returns a message if an acknowledged one is
-/// missing.
-pub(crate) fn missing_writes(
-    record: &Observations,
-    address: SocketAddr,
-    login: &Login,
-) -> Option<String> {
-    let mut missing = Vec::new();
-    let mut connection = match login.connect(address) {
-        Ok(connection) => connection,
-        Err(error) => return Some(format!("cannot read back the acknowledged writes: {error}")),
-    };
-    for chunk in record.acknowledged.chunks(100) {
-        let mut command = redis::pipe();
-        for (key, _) in chunk {
-            command.get(key);
-        }
-        let found: Vec<Option<String>> = match command.query(&mut connection) {
-            Ok(found) => found,
-            Err(error) => {
-                return Some(format!("cannot read back the acknowledged writes: {error}"));
-            }
-        };
-        let wrong =
-            chunk.iter().zip(found).filter(|((_, value), found)| found.as_ref() != Some(value));
-        missing.extend(wrong.map(|((key, _), _)| key.as_str()));
-    }
-    let count = missing.len();
-    (count > 0).then(|| format!("LOST: {count} acknowledged writes, such as {}", missing[0]))
+fn wait_until_all_agree(cluster: &Cluster) -> anyhow::Result<()> {
+    Polling::within(RECOVERS_WITHIN).every(Duration::from_millis(100)).retry(|| {
+        let applied_by = |id| member_status(&cluster.status(id), id)["last_applied"].as_u64();
+        let applied: Vec<_> = cluster.ids().map(applied_by).collect();
+        let agree = applied[0].is_some() && applied.iter().all(|index| *index == applied[0]);
+        ensure!(agree, "the nodes do not agree: last applied {applied:?}");
+        Ok(())
+    })
 }
 
 /// Runs `oarlock log verify` on every node's directory, and returns a message for each that fails.
@@ -316,7 +284,7 @@ fn verify(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
     let mut failures = Vec::new();
     for id in cluster.ids() {
         let dir = cluster.dir_of(id).display().to_string();
-        let output = cluster.program(&["log", "verify", &dir])?;
+        let output = cluster.nodes.program.run(&["log", "verify", &dir])?;
         if !output.status.success() {
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
             let error = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -324,32 +292,6 @@ fn verify(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
         }
     }
     Ok(failures)
-}
-
-impl RoundReport {
-    /// Checks the history for linearizability, and draws it unless it passes.
-    fn judge(&mut self) -> anyhow::Result<()> {
-        self.failures.append(&mut self.record.unexpected);
-        let history = &self.record.history;
-        let verdict = check(history, CHECK_BUDGET);
-        match &verdict {
-            Verdict::Linearizable => return Ok(()),
-            Verdict::Unknown(keys) => {
-                self.undecided = true;
-                self.failures.push(format!("undecided: {} keys", keys.len()));
-            }
-            Verdict::Illegal(violations) => self.failures.push(format!(
-                "NOT LINEARIZABLE: {} keys; {:?}",
-                violations.len(),
-                violations[0].operation
-            )),
-        }
-        let file = self.dir.join("history.html");
-        let title = format!("round of seed {}", self.seed);
-        fs::write(&file, picture(history, &verdict, &title))?;
-        self.failures.push(format!("picture: {}", file.display()));
-        Ok(())
-    }
 }
 
 impl fmt::Display for RoundReport {

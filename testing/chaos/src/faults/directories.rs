@@ -11,11 +11,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use oarlock_processes::member_status;
 
 use crate::clients::connect;
 use crate::cluster::RECOVERS_WITHIN;
 use crate::faults::{Faults, STOPS_WITHIN};
-use crate::round::member;
 
 /// Part of the health issue of a node whose directory was lost or rolled back.
 const DATA_LOST_MESSAGE: &str = "has lost what it had";
@@ -31,7 +31,7 @@ impl Faults<'_> {
     /// The directory of a node is removed while it is down.
     pub(super) fn lose_directory(&mut self) -> anyhow::Result<()> {
         let victim = self.random_node();
-        self.cluster.kill(victim);
+        self.cluster.nodes.kill(victim);
         fs::remove_dir_all(self.cluster.dir_of(victim))?;
         self.sleep_millis(0, 1500);
         self.replace_lost(victim, "lost its directory")
@@ -41,14 +41,14 @@ impl Faults<'_> {
     pub(super) fn roll_back_directory(&mut self) -> anyhow::Result<()> {
         let victim = self.random_node();
         let dir = self.cluster.dir_of(victim);
-        let copy = self.cluster.log_of(victim).with_extension("copy");
-        self.cluster.kill(victim);
+        let copy = self.cluster.nodes.dir_of(victim).with_extension("copy");
+        self.cluster.nodes.kill(victim);
         copy_directory(&dir, &copy)?;
         self.cluster.start_node(victim)?;
 
-        let is_older = self.applies_more(victim)?;
+        let is_older = self.applies_more(victim);
         if is_older {
-            self.cluster.kill(victim);
+            self.cluster.nodes.kill(victim);
             fs::remove_dir_all(&dir)?;
             copy_directory(&copy, &dir)?;
         }
@@ -60,17 +60,17 @@ impl Faults<'_> {
     pub(super) fn swap_directories(&mut self) -> anyhow::Result<()> {
         let (one, other) = self.random_pair();
         for id in [one, other] {
-            self.cluster.kill(id);
+            self.cluster.nodes.kill(id);
         }
         self.exchange(one, other)?;
         for id in [one, other] {
             self.cluster.start_node(id)?;
-            let end = self.cluster.wait_for_exit(id, STOPS_WITHIN)?;
+            let end = self.cluster.nodes.wait_for_exit(id, STOPS_WITHIN)?;
             if end.is_none_or(|status| status.success())
-                || !self.log_contains(id, FOREIGN_DIRECTORY_MESSAGE)?
+                || !self.log_contains(id, FOREIGN_DIRECTORY_MESSAGE)
             {
                 self.failures.push(format!("node {id} has another node's directory: {end:?}"));
-                self.cluster.kill(id);
+                self.cluster.nodes.kill(id);
             }
         }
         self.exchange(one, other)?;
@@ -90,18 +90,19 @@ impl Faults<'_> {
     }
 
     /// Waits until a node has applied entries that it did not have when it started.
-    fn applies_more(&mut self, id: usize) -> anyhow::Result<bool> {
+    fn applies_more(&mut self, id: usize) -> bool {
         let deadline = Instant::now() + RECOVERS_WITHIN;
         let mut had = None;
         while Instant::now() < deadline {
-            let status = self.cluster.status(id)?;
-            let applied = |id| member(&status, id)["last_applied"].as_u64().unwrap_or_default();
+            let status = self.cluster.status(id);
+            let applied =
+                |id| member_status(&status, id)["last_applied"].as_u64().unwrap_or_default();
             if applied(id) > 0 {
                 let had = *had.get_or_insert_with(|| {
                     self.cluster.ids().map(applied).max().unwrap_or_default()
                 });
                 if applied(id) > had + IN_FLIGHT {
-                    return Ok(true);
+                    return true;
                 }
             }
             if self.has_groups {
@@ -110,7 +111,7 @@ impl Faults<'_> {
             thread::sleep(POLL_INTERVAL);
         }
         self.failures.push(format!("node {id} applies nothing more"));
-        Ok(false)
+        false
     }
 
     /// Changes a setting a few times. The first group may have no slots, and so no client's writes.
@@ -128,10 +129,10 @@ impl Faults<'_> {
     fn replace_lost(&mut self, victim: usize, how: &str) -> anyhow::Result<()> {
         self.cluster.start_node(victim)?;
         let deadline = Instant::now() + RECOVERS_WITHIN;
-        while !self.reports_data_loss(victim)? {
+        while !self.reports_data_loss(victim) {
             // A node that once joined asks a member first, and does not even start.
-            if self.cluster.has_exited(victim)? {
-                if self.log_contains(victim, REJOIN_REFUSED_MESSAGE)? {
+            if self.cluster.nodes.has_exited(victim) {
+                if self.log_contains(victim, REJOIN_REFUSED_MESSAGE) {
                     break;
                 }
                 self.cluster.start_node(victim)?;
@@ -146,17 +147,19 @@ impl Faults<'_> {
 
         let new = self.cluster.unused_id().context("a fault that needs a new node has one")?;
         self.cluster.start_node(new)?;
-        if self.change(&["replace", &victim.to_string(), &self.member(new)], Some(new))? {
+        if self
+            .change(&["replace", &victim.to_string(), &self.cluster.nodes.member(new)], Some(new))?
+        {
             self.cluster.add_member(new);
             self.await_removed_node(victim)?;
         }
         Ok(())
     }
 
-    fn reports_data_loss(&self, id: usize) -> anyhow::Result<bool> {
-        let status = self.cluster.status(id)?;
-        let trouble = member(&status, id)["trouble"].as_str();
-        Ok(trouble.is_some_and(|trouble| trouble.contains(DATA_LOST_MESSAGE)))
+    fn reports_data_loss(&self, id: usize) -> bool {
+        let status = self.cluster.status(id);
+        let trouble = member_status(&status, id)["trouble"].as_str();
+        trouble.is_some_and(|trouble| trouble.contains(DATA_LOST_MESSAGE))
     }
 }
 

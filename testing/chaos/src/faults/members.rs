@@ -1,8 +1,10 @@
 //! Membership changes by `oarlock member`, with another fault during each change.
 
-use std::fs;
+use std::process::{Child, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
 
 use crate::cluster::RECOVERS_WITHIN;
 use crate::faults::{Faults, both_ways};
@@ -19,7 +21,7 @@ impl Faults<'_> {
     pub(super) fn change_members(&mut self) -> anyhow::Result<()> {
         let Some(new) = self.cluster.unused_id() else { return Ok(()) };
         self.cluster.start_node(new)?;
-        let member = self.member(new);
+        let member = self.cluster.nodes.member(new);
         if self.rng.bool() {
             let old = self.random_node();
             if self.change(&["replace", &old.to_string(), &member], Some(new))? {
@@ -34,11 +36,6 @@ impl Faults<'_> {
             }
         }
         Ok(())
-    }
-
-    /// The argument by which `oarlock member` names the node `new`.
-    pub(super) fn member(&self, new: usize) -> String {
-        format!("{new}={}/{}", self.cluster.links.peer_addr(new), self.cluster.client_addr(new))
     }
 
     /// Repeats `oarlock member` with the arguments `what` until it succeeds, and returns whether it
@@ -64,7 +61,7 @@ impl Faults<'_> {
             thread::sleep(RETRY_DELAY);
             // A joining node exits if no member answers it.
             if let Some(new) = new
-                && self.cluster.has_exited(new)?
+                && self.cluster.nodes.has_exited(new)
             {
                 self.cluster.start_node(new)?;
             }
@@ -72,11 +69,13 @@ impl Faults<'_> {
         }
     }
 
-    fn command(&mut self, what: &[&str]) -> anyhow::Result<std::process::Child> {
+    fn command(&mut self, what: &[&str]) -> anyhow::Result<Child> {
         let asked = self.random_node();
         let at = self.cluster.client_addr(asked).to_string();
         let at = ["--addr", &at, "--timeout", TIMEOUT_SECONDS];
-        self.cluster.spawn(&[&["member"], what, &at].concat())
+        let mut command = self.cluster.nodes.program.command();
+        command.arg("member").args(what).args(at).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.spawn().with_context(|| format!("cannot start {command:?}"))
     }
 
     /// Does nothing, or kills one node, or cuts its links. The victim may be the node `new`.
@@ -90,7 +89,7 @@ impl Faults<'_> {
         match self.rng.u32(..4) {
             0 => self.sleep_millis(0, 1500),
             1 => {
-                self.cluster.kill(victim);
+                self.cluster.nodes.kill(victim);
                 self.sleep_millis(0, 1500);
                 self.cluster.start_node(victim)?;
             }
@@ -110,22 +109,22 @@ impl Faults<'_> {
     /// Checks that a removed node, if it runs, learns of its removal and exits.
     pub(super) fn await_removed_node(&mut self, id: usize) -> anyhow::Result<()> {
         self.cluster.remove_member(id);
-        if self.cluster.pid(id).is_none() {
+        if self.cluster.nodes.process(id).is_none() {
             return Ok(());
         }
-        if self.cluster.wait_for_exit(id, RECOVERS_WITHIN)?.is_none() {
+        if self.cluster.nodes.wait_for_exit(id, RECOVERS_WITHIN)?.is_none() {
             self.failures.push(format!("node {id} was removed, and runs on"));
-            self.cluster.kill(id);
+            self.cluster.nodes.kill(id);
             return Ok(());
         }
-        if !self.log_contains(id, REMOVED_MESSAGE)? {
+        if !self.log_contains(id, REMOVED_MESSAGE) {
             self.failures.push(format!("node {id} was removed, and ended without knowing"));
         }
         Ok(())
     }
 
     /// Whether a node's standard error contains `words`.
-    pub(super) fn log_contains(&self, id: usize, words: &str) -> anyhow::Result<bool> {
-        Ok(fs::read_to_string(self.cluster.log_of(id))?.contains(words))
+    pub(super) fn log_contains(&self, id: usize, words: &str) -> bool {
+        self.cluster.nodes.log(id).text().contains(words)
     }
 }

@@ -24,7 +24,7 @@ impl Faults<'_> {
     /// A node starts without the folders of some of its further groups.
     pub(super) fn lose_groups(&mut self) -> anyhow::Result<()> {
         let victim = self.random_node();
-        self.cluster.kill(victim);
+        self.cluster.nodes.kill(victim);
         let mut folders: Vec<_> = group_dirs(&self.cluster.dir_of(victim)).into_values().collect();
         self.rng.shuffle(&mut folders);
         let count = if self.rng.bool() { 1 } else { folders.len() };
@@ -45,7 +45,7 @@ impl Faults<'_> {
     /// A node stays away until others have its replicas. Then it is removed or replaced, or it returns.
     pub(super) fn vanish(&mut self) -> anyhow::Result<()> {
         let victim = self.random_node();
-        self.cluster.kill(victim);
+        self.cluster.nodes.kill(victim);
         self.cluster.remove_member(victim);
         self.disturb(None)?;
         self.cluster.links.heal()?;
@@ -58,7 +58,8 @@ impl Faults<'_> {
             }
             (1, Some(new)) => {
                 self.cluster.start_node(new)?;
-                let is_done = self.change(&["replace", &old, &self.member(new)], Some(new))?;
+                let is_done =
+                    self.change(&["replace", &old, &self.cluster.nodes.member(new)], Some(new))?;
                 if is_done {
                     self.cluster.add_member(new);
                 }

@@ -2,9 +2,9 @@
 //! after the faults.
 
 use std::collections::BTreeSet;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use oarlock_processes::Polling;
 use oarlock_shards::node::{FIRST, Overview, Report, group_dirs};
 use serde_json::Value;
 
@@ -12,17 +12,11 @@ use super::REPLICAS_MIN;
 use super::operator::Operator;
 use crate::cluster::{Cluster, RECOVERS_WITHIN};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLLING: Polling = Polling::within(RECOVERS_WITHIN).every(Duration::from_millis(200));
 
 /// Repeats `check` until it passes. After [`RECOVERS_WITHIN`] it returns the last error.
 pub(super) fn eventually<T>(check: impl Fn() -> Result<T, String>) -> Result<T, String> {
-    let deadline = Instant::now() + RECOVERS_WITHIN;
-    loop {
-        match check() {
-            Err(_) if Instant::now() < deadline => thread::sleep(POLL_INTERVAL),
-            result => return result,
-        }
-    }
+    POLLING.retry(|| check().map_err(anyhow::Error::msg)).map_err(|why| format!("{why:#}"))
 }
 
 fn require(holds: bool, complaint: impl FnOnce() -> String) -> Result<(), String> {
@@ -30,7 +24,7 @@ fn require(holds: bool, complaint: impl FnOnce() -> String) -> Result<(), String
 }
 
 fn operator_at(cluster: &Cluster, id: usize) -> Operator<'_> {
-    Operator { binary: cluster.binary(), node: cluster.client_addr(id) }
+    Operator { program: &cluster.nodes.program, node: cluster.client_addr(id) }
 }
 
 fn any_operator(cluster: &Cluster) -> Operator<'_> {

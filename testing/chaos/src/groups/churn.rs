@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
+use oarlock_processes::Program;
 use oarlock_shards::node::{FIRST, Overview, REPLICAS_MAX, Report};
 
 use super::checks::eventually;
@@ -33,7 +33,7 @@ pub(crate) fn place(operator: Operator<'_>, replicas: u8) -> Result<(), String> 
 /// Changes the groups until `stop` is set, and writes each command with its result to `log`. Returns how
 /// often each subcommand has succeeded.
 pub(crate) fn churn(
-    binary: &Path,
+    program: &Program,
     nodes: &[SocketAddr],
     replicas: Option<u8>,
     mut log: File,
@@ -44,7 +44,7 @@ pub(crate) fn churn(
     let mut counts = BTreeMap::new();
     while !stop.load(Ordering::Relaxed) {
         thread::sleep(Duration::from_millis(rng.u64(..200)));
-        let operator = Operator { binary, node: nodes[rng.usize(..nodes.len())] };
+        let operator = Operator { program, node: nodes[rng.usize(..nodes.len())] };
         let Some((report, overview)) = operator.state() else { continue };
         let change = choose(&report, &overview, replicas, &mut rng);
 

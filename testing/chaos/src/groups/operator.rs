@@ -1,10 +1,9 @@
 //! Runs `oarlock group` at one node, and asks that node what it knows of the groups.
 
 use std::net::SocketAddr;
-use std::path::Path;
-use std::process::{Command, Stdio};
 use std::time::Instant;
 
+use oarlock_processes::Program;
 use oarlock_rpc::tcp::{EndOptions, TcpEnd};
 use oarlock_rpc::{End as _, Method, codec};
 use oarlock_shards::node::{
@@ -19,16 +18,15 @@ const TIMEOUT_SECONDS: &str = "30";
 /// An operator who works with the node at `node`.
 #[derive(Clone, Copy)]
 pub(crate) struct Operator<'a> {
-    pub(crate) binary: &'a Path,
+    pub(crate) program: &'a Program,
     pub(crate) node: SocketAddr,
 }
 
 impl Operator<'_> {
     /// Runs `oarlock group` with the arguments in `what`. An error has the last line that it printed.
     pub(super) fn group(&self, what: &str) -> Result<(), String> {
-        let mut command = Command::new("timeout");
-        command.arg(TIMEOUT_SECONDS).arg(self.binary).arg("group").args(what.split(' '));
-        command.args(["--addr", &self.node.to_string()]).stdin(Stdio::null());
+        let mut command = self.program.through(["timeout", TIMEOUT_SECONDS]).command();
+        command.arg("group").args(what.split(' ')).args(["--addr", &self.node.to_string()]);
         let output = command.output().map_err(|error| format!("timeout: {error}"))?;
         if output.status.success() {
             return Ok(());
@@ -52,9 +50,9 @@ impl Operator<'_> {
 
     /// The output of `oarlock health --json`; null if the node does not answer.
     pub(super) fn health(&self) -> serde_json::Value {
-        let mut command = Command::new(self.binary);
-        command.args(["health", "--json", "--addr", &self.node.to_string()]).stdin(Stdio::null());
-        let output = command.output().map(|output| output.stdout).unwrap_or_default();
+        // The exit code tells how well the cluster is, so any code may come with an answer.
+        let output = self.program.run(&["health", "--json", "--addr", &self.node.to_string()]);
+        let output = output.map(|output| output.stdout).unwrap_or_default();
         serde_json::from_slice(&output).unwrap_or_default()
     }
 }

@@ -1,15 +1,14 @@
 //! Five machines on one: each has a loopback address and a working directory, and all run the same
 //! command line.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, OpenOptions};
+use std::collections::BTreeSet;
+use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use oarlock_processes::{Addrs, Cluster, PATIENCE, Polling, Program};
 use serde_json::Value;
 
 use super::logins::OLD_PASSWORD;
@@ -25,41 +24,41 @@ const COMMAND_LINE: &str = "serve --dir data --members-file ../members --expect 
 const CLIENT_PORT_OFFSET: u16 = 100;
 
 /// How long any step may take, and how often its end is checked for.
-const PATIENCE: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLLING: Polling = Polling::within(PATIENCE).every(Duration::from_millis(200));
 
 /// Dropping this value kills the nodes.
 pub(super) struct Machines {
-    binary: PathBuf,
-    dir: PathBuf,
-    port: u16,
-    running: BTreeMap<usize, Child>,
-    /// The password that the tools give.
-    pub(super) password: &'static str,
+    /// Its tools give the password.
+    pub(super) cluster: Cluster,
+    /// The program without a password, for the nodes.
+    program: Program,
 }
 
 impl Machines {
-    pub(super) fn new(binary: PathBuf, dir: PathBuf, port: u16) -> anyhow::Result<Self> {
+    /// `port` is the peer port of each machine.
+    pub(super) fn new(binary: &Path, dir: &Path, port: u16) -> anyhow::Result<Self> {
         let secret = format!("{:032x}{:032x}", fastrand::u128(..), fastrand::u128(..));
         fs::write(dir.join("secret"), secret)?;
         fs::write(dir.join("password"), OLD_PASSWORD)?;
-        Ok(Self { binary, dir, port, running: BTreeMap::new(), password: OLD_PASSWORD })
+
+        let program = Program::new(binary);
+        let mut cluster = Cluster::of_machines(program.clone(), dir);
+        for machine in 0..MACHINES {
+            let at = |port| SocketAddr::from((Ipv4Addr::new(127, 0, 1, 11 + machine as u8), port));
+            cluster.place(machine, Addrs { client: at(port - CLIENT_PORT_OFFSET), peer: at(port) });
+        }
+        let mut machines = Self { cluster, program };
+        machines.use_password(OLD_PASSWORD);
+        Ok(machines)
+    }
+
+    /// From now on the tools give `password`.
+    pub(super) fn use_password(&mut self, password: &str) {
+        self.cluster.program = self.program.with_env("OARLOCK_PASSWORD", password);
     }
 
     fn peer_addr(&self, machine: usize) -> SocketAddr {
-        (Ipv4Addr::new(127, 0, 1, 11 + machine as u8), self.port).into()
-    }
-
-    pub(super) fn client_addr(&self, machine: usize) -> SocketAddr {
-        (self.peer_addr(machine).ip(), self.port - CLIENT_PORT_OFFSET).into()
-    }
-
-    fn home(&self, machine: usize) -> PathBuf {
-        self.dir.join(format!("machine-{machine}"))
-    }
-
-    pub(super) fn running(&self) -> Vec<usize> {
-        self.running.keys().copied().collect()
+        self.cluster.addrs(machine).peer
     }
 
     /// Makes the list of members name `machines`, as a name server would.
@@ -70,53 +69,38 @@ impl Machines {
 
     /// Replaces a file that all machines share.
     pub(super) fn replace(&self, name: &str, text: &str) -> anyhow::Result<()> {
-        let temporary = self.dir.join("new");
+        let temporary = self.cluster.dir().join("new");
         fs::write(&temporary, text)?;
-        Ok(fs::rename(temporary, self.dir.join(name))?)
+        Ok(fs::rename(temporary, self.cluster.dir().join(name))?)
     }
 
     /// Waits until every running node shows a certificate of this `authority`.
     pub(super) fn wait_for_certificates(&self, authority: &str) -> anyhow::Result<()> {
         self.replace("authority.crt", authority)?;
-        let file = self.dir.join("authority.crt").display().to_string();
-        let deadline = Instant::now() + PATIENCE;
-        for machine in self.running() {
-            while let Err(why) = self.ask(machine, &["status", "--tls-ca", &file]) {
-                ensure!(Instant::now() < deadline, "not within {PATIENCE:?}: {why:#}");
-                thread::sleep(POLL_INTERVAL);
-            }
-        }
-        Ok(())
+        let file = self.cluster.dir().join("authority.crt").display().to_string();
+        let shows_it =
+            |machine| self.cluster.ask(machine, &["status", "--tls-ca", &file]).map(drop);
+        POLLING.retry(|| self.cluster.running().into_iter().try_for_each(shows_it))
     }
 
     pub(super) fn start(&mut self, machine: usize) -> anyhow::Result<()> {
-        let home = self.home(machine);
+        let home = self.cluster.dir_of(machine);
         fs::create_dir_all(&home)?;
-        let log = OpenOptions::new().create(true).append(true).open(home.join("log"))?;
 
-        let mut command = Command::new(&self.binary);
+        let mut command = self.program.command();
         command.args(COMMAND_LINE.split_whitespace()).current_dir(home);
         // This machine has all the addresses, so a node cannot tell which is its own.
-        command.env("OARLOCK_PEER_ADDR", self.peer_addr(machine).to_string());
+        let peer_addr = self.peer_addr(machine);
+        command.env("OARLOCK_PEER_ADDR", peer_addr.to_string());
         // With a second address for TLS, the client address takes both plaintext and TLS.
-        let tls_addr = SocketAddr::new(self.peer_addr(machine).ip(), self.port - 1);
+        let tls_addr = SocketAddr::new(peer_addr.ip(), peer_addr.port() - 1);
         command.env("OARLOCK_TLS_ADDR", tls_addr.to_string());
-        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log);
-        self.running.insert(machine, command.spawn().context("cannot start a node")?);
-        Ok(())
-    }
-
-    /// `kill -9`.
-    pub(super) fn kill(&mut self, machine: usize) -> anyhow::Result<()> {
-        let mut child = self.running.remove(&machine).context("the node does not run")?;
-        child.kill()?;
-        child.wait()?;
-        Ok(())
+        self.cluster.start(machine, command)
     }
 
     pub(super) fn wipe(&mut self, machine: usize) -> anyhow::Result<()> {
-        self.kill(machine)?;
-        let data = self.home(machine).join("data");
+        self.cluster.kill(machine);
+        let data = self.cluster.dir_of(machine).join("data");
         // A node that was killed at once has no directory yet.
         if data.exists() {
             fs::remove_dir_all(data)?;
@@ -124,39 +108,21 @@ impl Machines {
         Ok(())
     }
 
-    /// Runs a tool against `machine`, and returns its output.
-    pub(super) fn ask(&self, machine: usize, args: &[&str]) -> anyhow::Result<Vec<u8>> {
-        let mut command = Command::new(&self.binary);
-        command.args(args).args(["--addr", &self.client_addr(machine).to_string()]);
-        let output = command.env("OARLOCK_PASSWORD", self.password).output()?;
-        let error = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "`{}` at machine {machine}: {error}", args.join(" "));
-        Ok(output.stdout)
-    }
-
     /// Waits until the voters of all groups are exactly the running nodes, and returns their ids.
     pub(super) fn wait_until_settled(&mut self) -> anyhow::Result<Vec<u64>> {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            for (machine, child) in &mut self.running {
-                if let Some(status) = child.try_wait()? {
-                    bail!("the node of machine {machine} has ended by itself, with {status}");
-                }
-            }
-            match self.voters_if_settled() {
-                Ok(voters) => return Ok(voters),
-                Err(why) => ensure!(Instant::now() < deadline, "not within {PATIENCE:?}: {why:#}"),
-            }
-            thread::sleep(POLL_INTERVAL);
-        }
+        POLLING.retry(|| match self.cluster.check_running() {
+            Ok(()) => self.voters_if_settled().map(Ok),
+            // No further look can mend this, so it ends the wait.
+            Err(ended) => Ok(Err(ended)),
+        })?
     }
 
     fn voters_if_settled(&self) -> anyhow::Result<Vec<u64>> {
         let mut views = BTreeSet::new();
         let mut nodes = BTreeSet::new();
         let mut retired = None;
-        for machine in self.running() {
-            let status: Value = serde_json::from_slice(&self.ask(machine, &["status", "--json"])?)?;
+        for machine in self.cluster.running() {
+            let status = self.cluster.status(machine)?;
             let members = status["members"].as_array().context("a status has members")?;
             let has_leader = |member: &Value| member["status"]["leader"].is_u64();
             let is_well = |member: &Value| member["role"] == "Voter" && has_leader(member);
@@ -170,7 +136,8 @@ impl Machines {
 
         // Removing a retired node again changes nothing, and is done once all groups have followed.
         if let Some((machine, node)) = retired {
-            self.ask(machine, &["member", "remove", &node.to_string(), "--timeout", "1"])?;
+            self.cluster
+                .ask(machine, &["member", "remove", &node.to_string(), "--timeout", "1"])?;
         }
         Ok(nodes)
     }
@@ -182,7 +149,7 @@ impl Machines {
         let mut numbers = BTreeSet::new();
         for machine in 0..MACHINES {
             let mut present = None;
-            for line in fs::read_to_string(self.home(machine).join("log"))?.lines() {
+            for line in self.cluster.log(machine).text().lines() {
                 if line.contains(" is empty: looking for ") {
                     present = None;
                 }
@@ -199,14 +166,5 @@ impl Machines {
         }
         ensure!(clusters.len() == 1, "NOT ONE CLUSTER: {clusters:?}");
         Ok(())
-    }
-}
-
-impl Drop for Machines {
-    fn drop(&mut self) {
-        for machine in self.running() {
-            // This fails only if the node has ended already.
-            drop(self.kill(machine));
-        }
     }
 }

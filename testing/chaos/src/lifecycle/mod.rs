@@ -9,19 +9,18 @@
 mod logins;
 mod machines;
 
-use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use fastrand::Rng;
-use oarlock_linearizability::{Verdict, check};
 
+use crate::checks::{check_history, missing_writes};
 use crate::clients::{self, Login};
 use crate::record::Record;
-use crate::round::{CHECK_BUDGET, missing_writes};
+use crate::scenario::{self, Scenario};
 use logins::{Logins, NEW_PASSWORD, OLD_PASSWORD, Writer};
 use machines::{MACHINES, Machines};
 
@@ -45,26 +44,28 @@ pub struct Lifecycle {
 impl Lifecycle {
     /// Makes the run, and returns a line about it.
     pub fn run(&self) -> anyhow::Result<String> {
-        let Self { seed, dir, .. } = self;
-        let shown = dir.display();
-        ensure!(!dir.exists(), "{shown} exists; remove it, or name another --dir");
-        fs::create_dir_all(dir).with_context(|| format!("cannot make {shown}"))?;
-
         let began = Instant::now();
-        let summary =
-            self.run_in_dir().with_context(|| format!("seed {seed} FAILED; see {shown}"))?;
-        fs::remove_dir_all(dir)?;
-        Ok(format!("seed {seed} ok in {:.0?}: {summary}", began.elapsed()))
+        let summary = scenario::run(self, &self.dir)?;
+        Ok(format!("{} ok in {:.0?}: {summary}", self.name(), began.elapsed()))
+    }
+}
+
+impl Scenario for Lifecycle {
+    type Report = String;
+
+    fn name(&self) -> String {
+        format!("seed {}", self.seed)
     }
 
-    fn run_in_dir(&self) -> anyhow::Result<String> {
+    fn play(&self, dir: &Path) -> anyhow::Result<String> {
         let mut rng = Rng::with_seed(self.seed);
-        let mut machines = Machines::new(self.binary.clone(), self.dir.clone(), self.port)?;
-        let addrs: Vec<_> = (0..MACHINES).map(|machine| machines.client_addr(machine)).collect();
+        let mut machines = Machines::new(&self.binary, dir, self.port)?;
+        let addrs: Vec<_> =
+            (0..MACHINES).map(|machine| machines.cluster.client_addr(machine)).collect();
         let record = Record::new();
         let stop = AtomicBool::new(false);
 
-        let logins = Logins::new(&self.dir);
+        let logins = Logins::new(dir);
         let [authority, certificate, key] = logins::issue("old", &addrs)?;
         machines.replace("node.crt", &certificate)?;
         machines.replace("node.key", &key)?;
@@ -89,20 +90,11 @@ impl Lifecycle {
         let seen = record.take();
         machines.check_logs()?;
         ensure!(!seen.acknowledged.is_empty(), "no write was answered");
-        let mut missing = machines
-            .running()
-            .into_iter()
-            .filter_map(|it| missing_writes(&seen, addrs[it], &logins.get()));
-        if let Some(failure) = seen.unexpected.first().cloned().or_else(|| missing.next()) {
-            bail!(failure);
+        let mut failures = check_history(&seen, dir, &self.name())?.failures;
+        for machine in machines.cluster.running() {
+            failures.extend(missing_writes(&seen, addrs[machine], &logins.get()));
         }
-        match check(&seen.history, CHECK_BUDGET) {
-            Verdict::Linearizable => {}
-            Verdict::Unknown(keys) => bail!("undecided: {} keys", keys.len()),
-            Verdict::Illegal(violations) => {
-                bail!("NOT LINEARIZABLE: {:?}", violations[0].operation)
-            }
-        }
+        ensure!(failures.is_empty(), "{}", failures.join("\n"));
 
         Ok(format!(
             "voters {voters}; {} calls answered, {} unknown; {} single writes read back",
@@ -131,7 +123,7 @@ impl Steps<'_> {
 
         let first = self.start(&order[..3], 0).context("the first start")?;
         for _ in 1..self.groups {
-            self.machines.ask(order[0], &["group", "add"])?;
+            self.machines.cluster.ask(order[0], &["group", "add"])?;
         }
         let wiped = order[self.rng.usize(..3)];
         let replaced = self.wipe(wiped).context("the replacement")?;
@@ -159,7 +151,7 @@ impl Steps<'_> {
 
         let killed = listed[self.rng.usize(..listed.len())];
         self.pause();
-        self.machines.kill(killed)?;
+        self.machines.cluster.kill(killed);
         self.machines.start(killed)?;
         self.machines.wait_until_settled()
     }
@@ -176,9 +168,9 @@ impl Steps<'_> {
 
     /// Changes the password and the authority. Old and new both work while the writers go over.
     fn renew(&mut self) -> anyhow::Result<()> {
-        let nodes: Vec<_> = (0..MACHINES).map(|it| self.machines.client_addr(it)).collect();
+        let nodes: Vec<_> = (0..MACHINES).map(|it| self.machines.cluster.client_addr(it)).collect();
         let [authority, certificate, key] = logins::issue("new", &nodes)?;
-        let asked = nodes[self.machines.running()[0]];
+        let asked = nodes[self.machines.cluster.running()[0]];
         let set_user = |rule: String| {
             let mut redis = self.logins.get().connect(asked)?;
             redis::cmd("ACL").arg(&["SETUSER", "default", &rule]).exec(&mut redis)
@@ -186,7 +178,7 @@ impl Steps<'_> {
 
         set_user(format!(">{NEW_PASSWORD}"))?;
         self.logins.change(NEW_PASSWORD, &format!("{}{authority}", self.authority))?;
-        self.machines.password = NEW_PASSWORD;
+        self.machines.use_password(NEW_PASSWORD);
         self.machines.replace("node.crt", &certificate)?;
         self.machines.replace("node.key", &key)?;
         self.machines.wait_for_certificates(&authority)?;
@@ -202,7 +194,7 @@ impl Steps<'_> {
         self.machines.list(kept)?;
         for &machine in gone {
             self.pause();
-            self.machines.kill(machine)?;
+            self.machines.cluster.kill(machine);
         }
         self.machines.wait_until_settled()
     }

@@ -5,14 +5,14 @@ use std::time::Instant;
 
 use anyhow::ensure;
 
-use crate::nodes::Nodes;
+use super::nodes::Nodes;
 
 const CLIENTS: usize = 8;
 
 /// The size of a pipeline's values, unless one value is larger.
 const PIPELINE_BYTES: usize = 1 << 20;
 
-pub(crate) fn run(nodes: &mut Nodes, data_bytes: usize, value_bytes: usize) -> anyhow::Result<()> {
+pub(super) fn run(nodes: &mut Nodes, data_bytes: usize, value_bytes: usize) -> anyhow::Result<()> {
     let keys = data_bytes / value_bytes;
     let keys_at_once = PIPELINE_BYTES.div_ceil(value_bytes);
     let pipelines_of = |client: usize| {

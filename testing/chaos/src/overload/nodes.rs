@@ -1,12 +1,10 @@
 //! The nodes' processes, and clients that repeat a pipeline until it succeeds.
 
-use std::fs::{self, OpenOptions};
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{bail, ensure};
+use oarlock_processes::{Addrs, Cluster, Program, loopback};
 use redis::{Connection, FromRedisValue, Pipeline, RedisResult};
 
 /// How long a client waits for an answer, and repeats a pipeline that fails.
@@ -18,109 +16,91 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// How far a node's port for peers lies above its port for clients.
 const PEER_PORT_OFFSET: u16 = 10;
 
-pub(crate) struct Setup {
-    pub(crate) binary: PathBuf,
-    pub(crate) dir: PathBuf,
-    pub(crate) count: u16,
-    pub(crate) port: u16,
+pub(super) struct Setup<'a> {
+    pub(super) binary: &'a Path,
+    pub(super) dir: &'a Path,
+    pub(super) count: u16,
+    pub(super) port: u16,
     /// Each node's `ulimit -d`; 0 for none.
-    pub(crate) memory_mib: u64,
+    pub(super) memory_mib: u64,
 }
 
 /// A running cluster. Dropping it kills the nodes.
-pub(crate) struct Nodes {
-    setup: Setup,
-    children: Vec<Child>,
+pub(super) struct Nodes {
+    cluster: Cluster,
+    /// The program under its limit of memory.
+    limited: Program,
 }
 
 impl Nodes {
     /// Starts a new cluster, and waits until it takes writes.
-    pub(crate) fn start(setup: Setup) -> anyhow::Result<Self> {
-        let mut nodes = Self { setup, children: Vec::new() };
+    pub(super) fn start(setup: Setup<'_>) -> anyhow::Result<Self> {
+        let program = Program::new(setup.binary);
+        let limit = format!(r#"ulimit -d {} && exec "$0" "$@""#, setup.memory_mib << 10);
+        let limited = if setup.memory_mib == 0 {
+            program.clone()
+        } else {
+            program.through(["sh", "-c", &limit])
+        };
+
+        let mut cluster = Cluster::new(program, setup.dir);
+        for (id, port) in (1..).zip(setup.port..setup.port + setup.count) {
+            cluster.place(
+                id,
+                Addrs { client: loopback(port), peer: loopback(port + PEER_PORT_OFFSET) },
+            );
+        }
+        let mut nodes = Self { cluster, limited };
         nodes.restart()?;
         Ok(nodes)
     }
 
     /// Kills all nodes and starts them again. Returns how long it took until they took a write.
-    pub(crate) fn restart(&mut self) -> anyhow::Result<Duration> {
+    pub(super) fn restart(&mut self) -> anyhow::Result<Duration> {
         self.check_running()?;
-        self.kill();
+        self.cluster.kill_all();
 
         let began = Instant::now();
-        for nth in 0..self.setup.count {
-            self.children.push(self.command(nth)?.spawn()?);
+        let ids = self.cluster.ids();
+        for &id in &ids {
+            let serve =
+                self.cluster.serve(id).peers(ids.len(), |other| self.cluster.addrs(other).peer);
+            self.cluster.start(id, serve.command(self.limited.command()))?;
         }
         let written = self.client(0).insist::<()>(redis::pipe().set("ready", 1));
         self.check_running()?;
         written.map(|()| began.elapsed())
     }
 
-    fn command(&self, nth: u16) -> anyhow::Result<Command> {
-        let Setup { binary, dir, count, port, memory_mib } = &self.setup;
-        let peer_addr = |nth| format!("127.0.0.1:{}", port + PEER_PORT_OFFSET + nth);
-        let limit = match memory_mib {
-            0 => String::new(),
-            mib => format!("ulimit -d {} &&", mib << 10),
-        };
-
-        let id = (nth + 1).to_string();
-        let mut command = Command::new("sh");
-        command.args(["-c", &format!(r#"{limit} exec "$0" "$@""#)]).arg(binary);
-        command.args(["serve", "--id", &id, "--dir"]).arg(dir.join(&id));
-        command.args(["--client-addr", &self.addr(nth.into()), "--peer-addr", &peer_addr(nth)]);
-        command.args((0..*count).map(|other| format!("--peer={}={}", other + 1, peer_addr(other))));
-
-        let log =
-            OpenOptions::new().create(true).append(true).open(dir.join(format!("{id}.log")))?;
-        command.arg("--stop-with-stdin").stdin(Stdio::piped()).stderr(log);
-        Ok(command)
-    }
-
-    fn addr(&self, nth: usize) -> String {
-        let Setup { port, count, .. } = self.setup;
-        format!("127.0.0.1:{}", usize::from(port) + nth % usize::from(count))
-    }
-
     /// The `nth` client. Clients are spread over the nodes.
-    pub(crate) fn client(&self, nth: usize) -> Client {
+    pub(super) fn client(&self, nth: usize) -> Client {
+        let id = 1 + nth % self.cluster.ids().len();
         Client {
-            url: format!("redis://{}/", self.addr(nth)),
+            url: format!("redis://{}/", self.cluster.client_addr(id)),
             connection: None,
             tally: Tally::default(),
         }
     }
 
     /// Adds a group to the cluster.
-    pub(crate) fn add_group(&self) -> anyhow::Result<()> {
-        let mut command = Command::new(&self.setup.binary);
-        let output = command.args(["group", "add", "--addr", &self.addr(0)]).output()?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        Ok(())
+    pub(super) fn add_group(&self) -> anyhow::Result<()> {
+        self.cluster.ask(1, &["group", "add"]).map(drop)
     }
 
     /// Fails if a node has ended.
-    pub(crate) fn check_running(&mut self) -> anyhow::Result<()> {
-        for (id, child) in (1..).zip(&mut self.children) {
-            if let Some(status) = child.try_wait()? {
-                bail!("node {id} ended with {status}: see {}/{id}.log", self.setup.dir.display());
-            }
-        }
-        Ok(())
+    pub(super) fn check_running(&mut self) -> anyhow::Result<()> {
+        self.cluster.check_running()
     }
 
     /// The most memory that `ulimit -d` counts for any node now, in MiB.
-    pub(crate) fn data_mib(&self) -> u64 {
-        let kib = |child: &Child| {
-            let status = fs::read_to_string(format!("/proc/{}/status", child.id())).ok()?;
-            let line = status.lines().find_map(|line| line.strip_prefix("VmData:"))?;
-            line.split_whitespace().next()?.parse::<u64>().ok()
-        };
-        self.children.iter().filter_map(kib).max().unwrap_or(0) >> 10
+    pub(super) fn data_mib(&self) -> u64 {
+        let kib = |id| self.cluster.process(id)?.status_field("VmData");
+        self.cluster.running().into_iter().filter_map(kib).max().unwrap_or(0) >> 10
     }
 
     /// Runs `work` for `count` clients, each on a thread and with its number. Returns what they saw,
     /// and the peak of [`data_mib`](Self::data_mib) meanwhile.
-    pub(crate) fn run_clients(
+    pub(super) fn run_clients(
         &mut self,
         count: usize,
         work: impl Fn(usize, &mut Client) -> anyhow::Result<()> + Sync,
@@ -147,23 +127,11 @@ impl Nodes {
             Ok((sum, peak_mib))
         })
     }
-
-    fn kill(&mut self) {
-        // These calls fail only for a node that has ended already.
-        self.children.iter_mut().for_each(|child| _ = child.kill());
-        self.children.drain(..).for_each(|mut child| _ = child.wait());
-    }
-}
-
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        self.kill();
-    }
 }
 
 /// What clients saw.
 #[derive(Debug, Default)]
-pub(crate) struct Tally {
+pub(super) struct Tally {
     answered: u64,
     failed: u64,
     last_error: Option<String>,
@@ -191,7 +159,7 @@ impl std::fmt::Display for Tally {
 }
 
 /// A client that connects again when its connection breaks.
-pub(crate) struct Client {
+pub(super) struct Client {
     url: String,
     connection: Option<Connection>,
     tally: Tally,
@@ -199,7 +167,7 @@ pub(crate) struct Client {
 
 impl Client {
     /// Sends `pipeline` once, and pauses if it fails.
-    pub(crate) fn send<T: FromRedisValue>(&mut self, pipeline: &Pipeline) -> RedisResult<T> {
+    pub(super) fn send<T: FromRedisValue>(&mut self, pipeline: &Pipeline) -> RedisResult<T> {
         let began = Instant::now();
         let result = self.connection().and_then(|connection| pipeline.query(connection));
         self.tally.longest_wait = self.tally.longest_wait.max(began.elapsed());
@@ -216,7 +184,7 @@ impl Client {
     }
 
     /// Sends `pipeline` until it succeeds.
-    pub(crate) fn insist<T: FromRedisValue>(&mut self, pipeline: &Pipeline) -> anyhow::Result<T> {
+    pub(super) fn insist<T: FromRedisValue>(&mut self, pipeline: &Pipeline) -> anyhow::Result<T> {
         let began = Instant::now();
         loop {
             match self.send(pipeline) {

@@ -4,14 +4,14 @@ use std::time::Instant;
 
 use anyhow::ensure;
 
-use crate::nodes::Nodes;
+use super::nodes::Nodes;
 
 const CLIENTS: usize = 4;
 const KEYS_AT_ONCE: usize = 1000;
 const TIME_TO_LIVE_SECONDS: u64 = 24 * 3600;
 const ENDLESS_SCRIPTS: usize = 10;
 
-pub(crate) fn run(nodes: &mut Nodes, keys: usize, kills: usize) -> anyhow::Result<()> {
+pub(super) fn run(nodes: &mut Nodes, keys: usize, kills: usize) -> anyhow::Result<()> {
     for round in 0..kills {
         let written = keys * round / kills;
         let end = keys * (round + 1) / kills;

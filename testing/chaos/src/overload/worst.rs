@@ -11,7 +11,7 @@ use clap::builder::PossibleValuesParser;
 use fastrand::Rng;
 use redis::Pipeline;
 
-use crate::nodes::{Client, Nodes};
+use super::nodes::{Client, Nodes};
 
 const CLIENTS: usize = 16;
 
@@ -142,7 +142,7 @@ const KINDS: &[Kind] = &[
 ];
 
 /// The parser of the names of kinds.
-pub(crate) fn kind_names() -> PossibleValuesParser {
+pub(super) fn kind_names() -> PossibleValuesParser {
     PossibleValuesParser::new(KINDS.iter().map(|kind| kind.name))
 }
 
@@ -174,7 +174,7 @@ fn prepare(client: &mut Client, tag: &str) -> anyhow::Result<()> {
 }
 
 /// Sends the kinds with these `names`, or all kinds if there is no name.
-pub(crate) fn run(
+pub(super) fn run(
     nodes: &mut Nodes,
     duration: Duration,
     groups: u16,

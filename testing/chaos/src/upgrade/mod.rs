@@ -8,11 +8,12 @@ mod nodes;
 mod states;
 mod writers;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::thread;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::bail;
 
+use crate::scenario::{self, Scenario};
 use nodes::{Build, IDS, Nodes};
 use writers::{EXPIRED_AFTER, Load, WRITERS, Writer};
 
@@ -37,20 +38,23 @@ pub struct Upgrade {
 impl Upgrade {
     /// Runs the upgrade, and prints a line for each step.
     pub fn run(&self) -> anyhow::Result<()> {
-        let dir = self.dir.display();
-        ensure!(!self.dir.exists(), "{dir} exists; remove it, or name another --dir");
-        std::fs::create_dir_all(&self.dir).with_context(|| format!("cannot make {dir}"))?;
+        scenario::run(self, &self.dir)
+    }
+}
 
-        self.run_in_dir().with_context(|| format!("the upgrade has failed; {dir} has the logs"))?;
-        Ok(std::fs::remove_dir_all(&self.dir)?)
+impl Scenario for Upgrade {
+    type Report = ();
+
+    fn name(&self) -> String {
+        "the upgrade".to_owned()
     }
 
-    fn run_in_dir(&self) -> anyhow::Result<()> {
-        let mut nodes = Nodes::new(&self.old, &self.new, &self.dir, self.port);
+    fn play(&self, dir: &Path) -> anyhow::Result<()> {
+        let mut nodes = Nodes::new(&self.old, &self.new, dir, self.port);
         nodes.bootstrap(self.groups)?;
 
         let load = Load::default();
-        let addrs = IDS.map(|id| nodes.client_addr(id));
+        let addrs = IDS.map(|id| nodes.cluster.client_addr(id));
         let writers = thread::scope(|scope| {
             let load = &load;
             let spawn = |number| scope.spawn(move || Writer::new(number, addrs).run(load));
@@ -100,17 +104,17 @@ impl Steps<'_> {
         self.check(2)
     }
 
-    fn restart(&mut self, id: u16, build: Build) -> anyhow::Result<()> {
+    fn restart(&mut self, id: usize, build: Build) -> anyhow::Result<()> {
         self.load.during_failover(|| self.nodes.stop(id))?;
         self.load.during_failover(|| self.nodes.start(id, build))
     }
 
     /// Keeps node `id` down until the other two have dropped the entries that it needs.
-    fn restart_with_snapshot(&mut self, id: u16, build: Build) -> anyhow::Result<()> {
+    fn restart_with_snapshot(&mut self, id: usize, build: Build) -> anyhow::Result<()> {
         self.load.during_failover(|| self.nodes.stop(id))?;
         self.nodes.wait_for_snapshots()?;
 
-        let before = self.nodes.snapshots_installed(id)?;
+        let before = self.nodes.snapshots_installed(id);
         self.load.during_failover(|| self.nodes.start(id, build))?;
         self.nodes.wait_for_installs(id, before)
     }

@@ -1,27 +1,22 @@
 //! Three nodes on this machine, each of which runs the old or the new program.
 
-use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
+use oarlock_processes::{Addrs, Cluster, Polling, Program, loopback, member_status};
 use oarlock_shards::node::group_dirs;
 use redis::Commands as _;
-use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
 
 use crate::clients::connect;
-use crate::round::member;
 
-pub(super) const IDS: [u16; 3] = [1, 2, 3];
+pub(super) const IDS: [usize; 3] = [1, 2, 3];
 
 /// How long any step may take, and how often its end is checked for.
 const PATIENCE: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const POLLING: Polling = Polling::within(PATIENCE).every(Duration::from_millis(50));
 
 /// Snapshots come about once a second under load, and seldom from the clock's ticks alone.
 const SNAPSHOT_LOG_BYTES: &str = "262144";
@@ -40,18 +35,21 @@ pub(super) enum Build {
 
 /// Dropping this value kills the nodes.
 pub(super) struct Nodes {
-    old: PathBuf,
-    new: PathBuf,
-    dir: PathBuf,
-    port: u16,
+    /// Its tools are those of the new program.
+    pub(super) cluster: Cluster,
+    old: Program,
     groups: u64,
-    running: BTreeMap<u16, Child>,
 }
 
 impl Nodes {
+    /// The nodes' client ports begin at `port`, and their peer ports follow.
     pub(super) fn new(old: &Path, new: &Path, dir: &Path, port: u16) -> Self {
-        let [old, new, dir] = [old, new, dir].map(Path::to_owned);
-        Self { old, new, dir, port, groups: 1, running: BTreeMap::new() }
+        let mut cluster = Cluster::new(Program::new(new), dir);
+        for (id, port) in IDS.into_iter().zip(port..) {
+            let peer = loopback(port + IDS.len() as u16);
+            cluster.place(id, Addrs { client: loopback(port), peer });
+        }
+        Self { cluster, old: Program::new(old), groups: 1 }
     }
 
     /// Makes a cluster of `groups` groups, with the old program alone.
@@ -59,83 +57,51 @@ impl Nodes {
         IDS.into_iter().try_for_each(|id| self.spawn(id, Build::Old))?;
         self.wait_until_all_serve()?;
         while self.groups < groups {
-            self.ask(&self.old, 1, &["group", "add"])?;
+            self.old.ask(self.cluster.client_addr(1), &["group", "add"])?;
             self.groups += 1;
         }
         self.wait_until_all_serve()
     }
 
-    pub(super) fn client_addr(&self, id: u16) -> SocketAddr {
-        (Ipv4Addr::LOCALHOST, self.port + id - 1).into()
-    }
-
-    fn peer_addr(&self, id: u16) -> SocketAddr {
-        (Ipv4Addr::LOCALHOST, self.port + id + 2).into()
-    }
-
-    fn dir_of(&self, id: u16) -> PathBuf {
-        self.dir.join(format!("node-{id}"))
-    }
-
-    fn log_of(&self, id: u16) -> PathBuf {
-        self.dir.join(format!("node-{id}.log"))
-    }
-
-    fn spawn(&mut self, id: u16, build: Build) -> anyhow::Result<()> {
-        let program = if build == Build::Old { &self.old } else { &self.new };
-        let mut command = Command::new(program);
-        command.args(["serve", "--stop-with-stdin", "--id", &id.to_string()]);
-        command.arg("--dir").arg(self.dir_of(id));
-        command.args(["--client-addr", &self.client_addr(id).to_string()]);
-        command.args(["--peer-addr", &self.peer_addr(id).to_string()]);
-        for other in IDS.into_iter().filter(|other| *other != id) {
-            let addrs = format!("{other}={}/{}", self.peer_addr(other), self.client_addr(other));
-            command.args(["--peer", &addrs]);
-        }
-        command.args(["--snapshot-log-bytes", SNAPSHOT_LOG_BYTES]);
+    fn spawn(&mut self, id: usize, build: Build) -> anyhow::Result<()> {
+        let mut serve = self.cluster.serve(id).peers(IDS.len(), |other| self.cluster.addrs(other));
+        serve = serve.flag("--snapshot-log-bytes", SNAPSHOT_LOG_BYTES);
         if build == Build::Holding {
-            command.args(["--hold-level", "1"]);
+            serve = serve.flag("--hold-level", 1);
         }
 
-        let log = OpenOptions::new().create(true).append(true).open(self.log_of(id))?;
+        let program = if build == Build::Old { &self.old } else { &self.cluster.program };
+        let mut command = serve.command(program.command());
         command.env("RUST_LOG", "info,LEAD=debug,SNAP=debug");
-        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log);
-        let child = command.spawn().with_context(|| format!("cannot run {}", program.display()))?;
-        self.running.insert(id, child);
-        Ok(())
+        self.cluster.start(id, command)
     }
 
     /// Starts node `id`, and waits until it has caught up.
-    pub(super) fn start(&mut self, id: u16, build: Build) -> anyhow::Result<()> {
+    pub(super) fn start(&mut self, id: usize, build: Build) -> anyhow::Result<()> {
         self.spawn(id, build)?;
         self.wait_until_all_serve()?;
 
-        let status = self.status(id)?;
-        let committed = IDS.map(|id| member(&status, id.into())["commit_index"].as_u64());
+        let status = self.cluster.status(id)?;
+        let committed = IDS.map(|id| member_status(&status, id)["commit_index"].as_u64());
         self.wait_for("the node catches up", |nodes| {
-            let applied = member(&nodes.status(id)?, id.into())["last_applied"].as_u64();
+            let applied = member_status(&nodes.cluster.status(id)?, id)["last_applied"].as_u64();
             Ok(committed.iter().all(|committed| applied >= *committed))
         })
     }
 
     /// Stops node `id` as an operator does, and waits until the others serve.
-    pub(super) fn stop(&mut self, id: u16) -> anyhow::Result<()> {
-        let mut child = self.running.remove(&id).context("the node does not run")?;
-        // `wait` would close the node's input, and the node would not transfer its leadership.
-        let _input = child.stdin.take();
-        kill_process(Pid::from_child(&child), Signal::TERM)?;
-        let status = child.wait()?;
-        ensure!(status.success(), "node {id} has stopped with {status}");
+    pub(super) fn stop(&mut self, id: usize) -> anyhow::Result<()> {
+        self.cluster.terminate(id)?;
         self.wait_until_all_serve()
     }
 
     fn wait_until_all_serve(&mut self) -> anyhow::Result<()> {
         self.wait_for("all running nodes take writes", |nodes| {
-            let serves = |&id: &u16| {
-                let Ok(mut redis) = connect(nodes.client_addr(id)) else { return false };
+            let serves = |id| {
+                let Ok(mut redis) = connect(nodes.cluster.client_addr(id)) else { return false };
                 PROBE_KEYS.iter().all(|key| redis.set::<_, _, ()>(key, "").is_ok())
             };
-            Ok(nodes.running.keys().all(serves))
+            Ok(nodes.cluster.running().into_iter().all(serves))
         })
     }
 
@@ -155,7 +121,7 @@ impl Nodes {
     fn newest_snapshots(&self) -> anyhow::Result<Vec<Option<PathBuf>>> {
         let is_snapshot = |path: &PathBuf| path.extension().is_some_and(|end| end == "snap");
         let mut newest = Vec::new();
-        for dir in self.running.keys().map(|&id| self.dir_of(id)) {
+        for dir in self.cluster.running().into_iter().map(|id| self.cluster.dir_of(id)) {
             for dir in group_dirs(&dir).into_values().chain([dir]) {
                 let files = fs::read_dir(dir)?.flatten().map(|entry| entry.path());
                 newest.push(files.filter(is_snapshot).max());
@@ -165,14 +131,14 @@ impl Nodes {
     }
 
     /// How many snapshots node `id` has received, according to its log.
-    pub(super) fn snapshots_installed(&self, id: u16) -> anyhow::Result<u64> {
-        Ok(fs::read_to_string(self.log_of(id))?.matches(" installs ").count() as u64)
+    pub(super) fn snapshots_installed(&self, id: usize) -> u64 {
+        self.cluster.log(id).text().matches(" installs ").count() as u64
     }
 
     /// Waits until node `id` has received a snapshot for each group, beyond the count `before`.
-    pub(super) fn wait_for_installs(&mut self, id: u16, before: u64) -> anyhow::Result<()> {
+    pub(super) fn wait_for_installs(&mut self, id: usize, before: u64) -> anyhow::Result<()> {
         self.wait_for("the node receives snapshots", |nodes| {
-            Ok(nodes.snapshots_installed(id)? >= before + nodes.groups)
+            Ok(nodes.snapshots_installed(id) >= before + nodes.groups)
         })
     }
 
@@ -183,7 +149,7 @@ impl Nodes {
     /// Checks that each node, old or new, reports `level` for all groups.
     pub(super) fn check_level(&self, level: u64) -> anyhow::Result<()> {
         for id in IDS {
-            let found = &self.status(id)?["group_levels"];
+            let found = &self.cluster.status(id)?["group_levels"];
             let is_right = (1..=self.groups).all(|group| found[group.to_string()] == level);
             ensure!(is_right, "node {id} reports the levels {found}, and not {level}");
         }
@@ -193,8 +159,8 @@ impl Nodes {
     /// Makes a backup of each node at the same time, and returns their directories.
     pub(super) fn back_up_each(&self) -> anyhow::Result<Vec<PathBuf>> {
         let back_up = |id| {
-            let dir = self.dir.join(format!("backup-{id}"));
-            self.ask(&self.new, id, &["backup", &dir.to_string_lossy()])?;
+            let dir = self.cluster.dir().join(format!("backup-{id}"));
+            self.cluster.ask(id, &["backup", &dir.to_string_lossy()])?;
             Ok(dir)
         };
         thread::scope(|scope| {
@@ -203,48 +169,17 @@ impl Nodes {
         })
     }
 
-    fn status(&self, id: u16) -> anyhow::Result<Value> {
-        Ok(serde_json::from_slice(&self.ask(&self.new, id, &["status", "--json"])?)?)
-    }
-
-    /// Runs a command of `program` against node `id`, and returns its output.
-    fn ask(&self, program: &Path, id: u16, args: &[&str]) -> anyhow::Result<Vec<u8>> {
-        let mut command = Command::new(program);
-        let output =
-            command.args(args).args(["--addr", &self.client_addr(id).to_string()]).output()?;
-        let error = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "`{}` at node {id}: {error}", args.join(" "));
-        Ok(output.stdout)
-    }
-
     /// Polls until `is_reached`. Fails at once if a node ends by itself.
     fn wait_for(
         &mut self,
         what: &str,
         is_reached: impl Fn(&Self) -> anyhow::Result<bool>,
     ) -> anyhow::Result<()> {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            for (id, child) in &mut self.running {
-                if let Some(status) = child.try_wait()? {
-                    bail!("node {id} has ended by itself, with {status}");
-                }
-            }
-            if is_reached(self)? {
-                return Ok(());
-            }
-            ensure!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
-            thread::sleep(POLL_INTERVAL);
-        }
-    }
-}
-
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        for child in self.running.values_mut() {
-            // These fail only if the node has ended already.
-            drop(child.kill());
-            drop(child.wait());
-        }
+        let mut look = || {
+            self.cluster.check_running()?;
+            Ok(is_reached(self)?.then_some(()))
+        };
+        let outcome = POLLING.find(|| look().transpose());
+        outcome.with_context(|| format!("not within {PATIENCE:?}: {what}"))?
     }
 }
