@@ -4,9 +4,11 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use oarlock::storage::inspect::Salvage;
 use redis::Commands as _;
 
-use crate::processes::{Nodes, PATIENCE, wait_for};
+use crate::groups::SetOnDrop;
+use crate::processes::{Nodes, PATIENCE, info_number, wait_for};
 
 /// Writes `key-0`, `key-1`, … at whichever node answers, until `stop` is set, and counts the
 /// acknowledged writes. A write that is not acknowledged is repeated unchanged.
@@ -48,20 +50,39 @@ fn assert_all_there(nodes: &Nodes, id: usize, acknowledged: u64) {
     }
 }
 
+/// Checks that node `id` has never begun an orderly stop, in which it would have finished its writes.
+#[track_caller]
+fn assert_only_crashed(nodes: &Nodes, id: usize) {
+    let log = nodes.log(id).text();
+    for orderly in ["told to stop", "has ended: stopping"] {
+        assert!(!log.contains(orderly), "node {id} has stopped in order");
+    }
+}
+
 #[test]
 fn writes_go_on_when_the_leader_is_killed_and_it_catches_up_afterwards() {
     let mut nodes = Nodes::start();
     let (stop, acknowledged) = (AtomicBool::new(false), AtomicU64::new(0));
     let addresses = [1, 2, 3].map(|id| nodes.client_addr(id));
     std::thread::scope(|scope| {
+        let _stop_writer = SetOnDrop(&stop);
         let writer = scope.spawn(|| write_until(&stop, &acknowledged, &addresses));
         let more = |than: u64| {
             wait_for("more writes", || (acknowledged.load(Ordering::SeqCst) > than).then_some(()));
         };
         more(50);
-        let leader = nodes.leader();
+        let killed = nodes.leadership();
+        let leader = killed.id;
         nodes.kill(leader);
         more(acknowledged.load(Ordering::SeqCst) + 50);
+
+        // Another node has been elected, and has committed entries that the killed node lacks.
+        let mut successor = nodes.redis(nodes.leadership_after(killed).id);
+        let committed = info_number(&mut successor, "raft_commit_index").expect("it answers");
+        let on_disk = Salvage::read(&nodes.dir_of(leader)).expect("its directory").last().index;
+        assert!(on_disk < committed, "the killed node has {on_disk} of {committed} entries");
+        assert_only_crashed(&nodes, leader);
+
         nodes.start_node(leader);
         more(acknowledged.load(Ordering::SeqCst) + 50);
         stop.store(true, Ordering::SeqCst);
@@ -75,7 +96,7 @@ fn writes_go_on_when_the_leader_is_killed_and_it_catches_up_afterwards() {
         wait_for("the restarted node catches up", || {
             let other = leader % 3 + 1;
             let (its, others) = (last_applied(leader)?, last_applied(other)?);
-            (its >= others && its > 100).then_some(())
+            (its >= others && its > 100 && its >= committed).then_some(())
         });
     });
     let acknowledged = acknowledged.load(Ordering::SeqCst);
@@ -92,6 +113,7 @@ fn a_leader_that_is_told_to_stop_passes_its_leadership_on_first() {
     let addresses: Vec<_> =
         (1..=3).filter(|&id| id != leader).map(|id| nodes.client_addr(id)).collect();
     std::thread::scope(|scope| {
+        let _stop_writer = SetOnDrop(&stop);
         let writer = scope.spawn(|| write_until(&stop, &acknowledged, &addresses));
         let more = |than: u64| {
             wait_for("more writes", || (acknowledged.load(Ordering::SeqCst) > than).then_some(()));
@@ -117,6 +139,7 @@ fn every_acknowledged_write_survives_the_kill_of_all() {
     for round in 1..=3 {
         let (stop, acknowledged) = (AtomicBool::new(false), AtomicU64::new(total));
         let addresses = [1, 2, 3].map(|id| nodes.client_addr(id));
+        let before = nodes.leadership();
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 // Once all nodes are dead, the writer's last write fails. Only acknowledged writes
@@ -133,6 +156,8 @@ fn every_acknowledged_write_survives_the_kill_of_all() {
         });
         total = acknowledged.load(Ordering::SeqCst);
         assert_all_there(&nodes, round, total);
+        nodes.leadership_after(before);
+        (1..=3).for_each(|id| assert_only_crashed(&nodes, id));
     }
     eprintln!("{total} acknowledged writes, all there after 3 kills of all nodes");
 }

@@ -8,7 +8,7 @@ use std::thread;
 use parking_lot::Mutex;
 use redis::Commands as _;
 
-use crate::processes::{Nodes, wait_for};
+use crate::processes::{Nodes, info_number, wait_for};
 
 const WORKERS: usize = 16;
 const RESTARTS: usize = 4;
@@ -72,16 +72,27 @@ impl Drop for EndOnDrop<'_> {
 fn is_drained(connection: &mut redis::Connection) -> Option<bool> {
     // `INFO` shows what the node has applied, so it stands between two linearizable reads.
     let len_before: usize = connection.llen("jobs").ok()?;
-    let info: redis::InfoDict = redis::cmd("INFO").arg("stats").query(connection).ok()?;
+    let pending = info_number(connection, "pending_deliveries")?;
     let len_after: usize = connection.llen("jobs").ok()?;
-    Some(len_before + info.get::<usize>("pending_deliveries")? + len_after == 0)
+    Some(len_before == 0 && pending == 0 && len_after == 0)
 }
 
-/// Ends the workers' node by `stop` several times, first as the leader. Returns the acknowledged jobs
-/// that no worker has got, and how many jobs came again.
-fn lost_and_repeated(stop: fn(&mut Nodes, usize)) -> (Vec<u64>, usize) {
+/// What has become of the jobs.
+struct Outcome {
+    /// The acknowledged jobs that no worker has got.
+    lost: Vec<u64>,
+    /// How many jobs came again.
+    repeated: usize,
+    /// How many jobs the store has put back into the list, because no node confirmed their delivery.
+    returned: u64,
+}
+
+/// Ends the workers' node by `stop` several times, first as the leader. Each time it has just had
+/// deliveries that were not confirmed.
+fn work_through_restarts(stop: fn(&mut Nodes, usize)) -> Outcome {
     let mut nodes = Nodes::start();
-    let workers_node = nodes.leader();
+    let first_leader = nodes.leadership();
+    let workers_node = first_leader.id;
     let other_node = workers_node % 3 + 1;
     let address = nodes.client_addr(workers_node);
 
@@ -96,6 +107,10 @@ fn lost_and_repeated(stop: fn(&mut Nodes, usize)) -> (Vec<u64>, usize) {
 
         for _ in 0..RESTARTS {
             queue.wait_for_more_jobs();
+            let mut connection = nodes.redis(workers_node);
+            wait_for("a delivery that is not confirmed", || {
+                info_number(&mut connection, "pending_deliveries").filter(|&count| count > 0)
+            });
             stop(&mut nodes, workers_node);
             nodes.start_node(workers_node);
         }
@@ -106,21 +121,27 @@ fn lost_and_repeated(stop: fn(&mut Nodes, usize)) -> (Vec<u64>, usize) {
         wait_for("the last job", || is_drained(&mut connection)?.then_some(()));
     });
 
+    nodes.leadership_after(first_leader);
+    let returned = info_number(&mut nodes.redis(other_node), "returned_elements");
+    let returned = returned.expect("the other node answers");
+
     let received = queue.received.into_inner();
     let distinct: BTreeSet<u64> = received.iter().copied().collect();
     let mut lost = queue.acknowledged.into_inner();
     lost.retain(|job| !distinct.contains(job));
-    (lost, received.len() - distinct.len())
+    Outcome { lost, repeated: received.len() - distinct.len(), returned }
 }
 
 #[test]
 fn every_acknowledged_job_arrives_although_the_workers_node_is_killed() {
-    let (lost, repeated) = lost_and_repeated(Nodes::kill);
+    let Outcome { lost, repeated, returned } = work_through_restarts(Nodes::kill);
     eprintln!("{repeated} jobs came twice after {RESTARTS} kills with {WORKERS} workers");
     assert_eq!(lost, [0; 0]);
+    assert!(returned > 0, "no kill has left a delivery unconfirmed");
 }
 
 #[test]
 fn an_orderly_restart_of_the_workers_node_repeats_no_job() {
-    assert_eq!(lost_and_repeated(Nodes::terminate), (Vec::new(), 0));
+    let Outcome { lost, repeated, .. } = work_through_restarts(Nodes::terminate);
+    assert_eq!((lost, repeated), (Vec::new(), 0));
 }

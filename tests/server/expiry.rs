@@ -146,11 +146,12 @@ fn check_expiry_through_failovers(clock: Clock) {
     let lockers = [clerk(&nodes), clerk(&nodes)];
     let mut held = thread::scope(|scope| {
         let killer = scope.spawn(|| {
+            let mut leader = nodes.leadership();
             for _ in 0..number_from("OARLOCK_FAILOVERS").unwrap_or(4) {
-                let leader = nodes.leader();
                 thread::sleep(Duration::from_millis(random.u64(100..700)));
-                nodes.kill(leader);
-                nodes.start_node_through(leader, &clock(&mut random));
+                nodes.kill(leader.id);
+                nodes.start_node_through(leader.id, &clock(&mut random));
+                leader = nodes.leadership_after(leader);
             }
         });
         let is_over = || killer.is_finished();

@@ -47,6 +47,16 @@ pub(crate) fn assert_fails_at(nodes: &Nodes, id: usize, line: &str, reason: &str
     assert!(error.contains(reason), "{line}: {error}");
 }
 
+/// Waits until `oarlock group list` shows these numbers of keys for the groups, in their order.
+#[track_caller]
+pub(crate) fn wait_for_keys_per_group(nodes: &Nodes, expected: &[&str]) {
+    wait_for("the keys are in their groups", || {
+        let list = run_at(nodes, 1, "group list");
+        let counts = list.lines().skip(1).filter_map(|row| row.split_whitespace().nth(2));
+        counts.take(expected.len()).eq(expected.iter().copied()).then_some(())
+    });
+}
+
 /// Three nodes with one group, in which `key N` has the value N.
 pub(crate) fn filled_cluster() -> Nodes {
     let nodes = Nodes::start();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use redis::{Commands as _, Connection, ErrorKind, RedisResult, ServerErrorKind};
 
+use crate::groups::wait_for_keys_per_group;
 use crate::processes::{Nodes, run_ok, wait_for};
 
 /// Three nodes at the level that has lists, their leader, and a follower.
@@ -103,4 +104,8 @@ fn listeners_follow_their_slot_to_another_group() {
     for expected in ["rpush", "lpop"] {
         assert_eq!(subscriber.get_message().unwrap().get_payload_bytes(), expected.as_bytes());
     }
+
+    // The slot did move.
+    let () = producer.set("a", "value").unwrap();
+    wait_for_keys_per_group(&nodes, &["0", "1"]);
 }

@@ -49,6 +49,13 @@ pub(crate) fn redis_at(address: impl Display) -> redis::Connection {
     wait_for("a connection", || client.get_connection().ok())
 }
 
+/// The number that `INFO` shows as `field`. `None` if the node does not answer.
+#[track_caller]
+pub(crate) fn info_number(redis: &mut redis::Connection, field: &str) -> Option<u64> {
+    let info: redis::InfoDict = redis::cmd("INFO").query(redis).ok()?;
+    Some(info.get(field).expect("INFO has the field"))
+}
+
 /// How nodes are started.
 #[derive(Default)]
 pub(crate) struct Start {
@@ -251,5 +258,12 @@ impl Nodes {
     #[track_caller]
     pub(crate) fn leadership(&self) -> Leader {
         wait_for("a leader", || self.cluster.leader())
+    }
+
+    /// Waits for a leader of a later term than that of `earlier`, which shows that there was an
+    /// election.
+    #[track_caller]
+    pub(crate) fn leadership_after(&self, earlier: Leader) -> Leader {
+        wait_for("an election", || self.cluster.leader().filter(|it| it.term > earlier.term))
     }
 }

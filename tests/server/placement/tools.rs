@@ -2,13 +2,14 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
-use std::process::Stdio;
 
+use oarlock::storage::inspect::Salvage;
+use oarlock_processes::Process;
 use serde_json::Value;
 
 use super::holders;
 use crate::groups::{check_keys, filled_cluster, query, run_at};
-use crate::processes::{Nodes, oarlock, run, run_err, run_ok, wait_for};
+use crate::processes::{Nodes, info_number, oarlock, run, run_err, run_ok, wait_for};
 
 const NODES: usize = 4;
 
@@ -56,12 +57,17 @@ fn a_backup_begins_again_if_slots_move_meanwhile() {
 
     let backup = nodes.new_place();
     let mut command = oarlock(["backup", &dir(&nodes, backup), "--addr"]);
-    let mut copying = command.arg(nodes.client_addr(second)).stdout(Stdio::null()).spawn().unwrap();
+    command.arg(nodes.client_addr(second));
+    let mut copying = Process::start(&mut command, nodes.path().join("backup.log")).unwrap();
     let copied = nodes.dir_of(backup).with_extension("incomplete").join("data/group-3");
     wait_for("a copy of group 3", || copied.exists().then_some(()));
+    let before_move = info_number(&mut nodes.redis(nodes.leader()), "raft_last_index").unwrap();
     run_at(&nodes, second, "group move 0-999 3");
     nodes.start_node(last);
-    assert!(copying.wait().unwrap().success());
+    assert!(copying.wait().success());
+
+    // The first group was copied before the move, so only a second copy has later entries.
+    assert!(Salvage::read(&nodes.dir_of(backup)).unwrap().last().index > before_move);
 
     run_ok(&["log", "new-cluster", &dir(&nodes, backup), &nodes.member(backup)]);
     nodes.start_node(backup);
