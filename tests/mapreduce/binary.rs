@@ -3,8 +3,9 @@
 use std::fs;
 use std::process::Command;
 
+use oarlock_processes::free_ports;
+
 use crate::folder::{Folder, Running};
-use crate::ports::free_ports;
 
 /// `echo apple | xz`.
 const XZ: &[u8] =
