@@ -39,7 +39,7 @@ fn listed(subcommand: &str) -> BTreeSet<String> {
 
 #[test]
 fn every_subcommand_and_flag_of_the_release_is_there() {
-    let path = file("0.1.0-command-line.txt");
+    let path = file("0.1.0/command-line.txt");
     let found = listed("");
     if std::env::var_os(RECORD).is_some() {
         let lines: Vec<_> = found.iter().map(String::as_str).collect();

@@ -116,6 +116,6 @@ pub(crate) fn hold(path: &Path, cluster: &Cluster, nth: u16) {
 fn a_new_cluster_answers_as_the_release_did() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let cluster = Cluster::start(dir.path());
-    hold(&crate::file("0.1.0-answers.txt"), &cluster, 0);
+    hold(&crate::file("0.1.0/answers.txt"), &cluster, 0);
     cluster.stop();
 }

@@ -9,7 +9,7 @@ use crate::{dialogue, file};
 
 /// Unpacks the directories of a cluster into `dir`.
 fn unpack(name: &str, dir: &Path) -> PathBuf {
-    let packed = file(&format!("0.1.0-{name}.tar.gz"));
+    let packed = file(&format!("0.1.0/{name}.tar.gz"));
     let unpacked = Command::new("tar").arg("-xzf").arg(packed).arg("-C").arg(dir).status();
     assert!(unpacked.expect("tar starts").success());
     dir.join(name)
@@ -30,7 +30,7 @@ fn check(name: &str) {
     for _life in 0..2 {
         let cluster = Cluster::start(&dir);
         for node in 0..3 {
-            dialogue::hold(&file("0.1.0-directories.txt"), &cluster, node);
+            dialogue::hold(&file("0.1.0/directories.txt"), &cluster, node);
         }
         cluster.stop();
     }
@@ -54,7 +54,7 @@ fn a_directory_that_is_lost_before_the_first_start_is_replaced() {
     fs::remove_dir_all(dir.join("node-3")).expect("its directory");
     let cluster = Cluster::start(&dir);
     for node in 0..3 {
-        dialogue::hold(&file("0.1.0-directories.txt"), &cluster, node);
+        dialogue::hold(&file("0.1.0/directories.txt"), &cluster, node);
     }
     cluster.stop();
     assert!(dir.join("node-4").exists(), "no new node");
@@ -96,6 +96,6 @@ fn all_keys_of_a_released_directory_move_to_another_group_and_back() {
             .output();
         assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
     }
-    dialogue::hold(&file("0.1.0-directories.txt"), &cluster, 0);
+    dialogue::hold(&file("0.1.0/directories.txt"), &cluster, 0);
     cluster.stop();
 }
