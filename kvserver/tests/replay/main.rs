@@ -1,23 +1,26 @@
 //! An entry replays to what was answered: seeded logs give the answers and the states that they give
-//! in release 4eba479.
+//! in the release that closed their level. That is 4eba479 for level 1, and bbccc67a for level 2.
 //!
-//! The logs hold every command on data, directly and in scripts, with good and bad arguments. Each
-//! test compares a digest of a transcript with the digest that the release produces. To see where two
-//! builds differ, run the test in both with `-- --nocapture` and `OARLOCK_TRANSCRIPT=1`.
+//! The logs hold every command on data, directly and in scripts, with good and bad arguments. Those of
+//! this file are about strings and keys, and `level_two` has all that level 2 added. Each test compares
+//! a digest of a transcript with the digest that the release produces. To see where two builds differ,
+//! run the test in both with `-- --nocapture` and `OARLOCK_TRANSCRIPT=1`.
 #![cfg(feature = "scripts")]
 
 mod generator;
+mod groups;
 mod independence;
+mod level_two;
+mod transcript;
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
-use oarlock_keyspace::commands::DATA_COMMANDS;
-use oarlock_kvserver::sharding::{Key, Scope, ShardCall, ShardState, Sharding, scope_of};
-use oarlock_kvserver::{Answer, Answers, KvMachine, Level, NodeClock, Now, Op, Request, keys_of};
+use oarlock_kvserver::{Answer, KvMachine, Level, NodeClock, Now, Op, Request};
 use oarlock_sync::random::SplitMix64;
 
 use generator::Generator;
+use groups::{one_of_several, routing_of};
+use transcript::Transcript;
 
 /// An answer of more bytes stands in the transcript with its length alone.
 const SHOWN_BYTES_MAX: usize = 1000;
@@ -33,7 +36,7 @@ fn replay(
     next_entry: fn(&mut Generator) -> Vec<Op>,
 ) -> u32 {
     let mut generator = Generator(SplitMix64::new(seed));
-    let mut transcript = String::new();
+    let mut transcript = Transcript::default();
     for nth in 1..=entries {
         let monotonic = Duration::from_millis(37 * nth);
         let now = Now { monotonic, wall: Duration::from_secs(2_000_000_000) + monotonic };
@@ -42,27 +45,14 @@ fn replay(
         let ops = next_entry(&mut generator);
         let answers = machine.execute_at(2 * nth + 1, &ops);
         for (op, answer) in ops.iter().zip(answers.iter()) {
-            writeln!(transcript, "{op:?} {} => {}", routing_of(op), show(answer)).unwrap();
+            let routing = routing_of(op, machine.level());
+            transcript.note(&format!("{op:?} {routing} => {}", show(answer)));
         }
         if nth % STATE_INTERVAL == 0 {
-            writeln!(transcript, "state {:08x}", crc32fast::hash(&machine.to_bytes())).unwrap();
+            transcript.note_state(&machine.to_bytes());
         }
     }
-
-    if std::env::var_os("OARLOCK_TRANSCRIPT").is_some() {
-        print!("{transcript}");
-    }
-    crc32fast::hash(transcript.as_bytes())
-}
-
-/// How the front end routes `op`. It refuses the commands of later levels, so they need no group.
-fn routing_of(op: &Op) -> String {
-    match op {
-        Op::Command { words, .. } if DATA_COMMANDS.resolve_at(Level::ONE, words).is_err() => {
-            format!("Ok({:?}) []", Scope::Any)
-        }
-        _ => format!("{:?} {:?}", scope_of(op), keys_of(op)),
-    }
+    transcript.digest()
 }
 
 fn show(answer: &Answer) -> String {
@@ -74,32 +64,9 @@ fn show(answer: &Answer) -> String {
     }
 }
 
-/// Makes a store one of several groups, and does nothing else.
-#[derive(Debug)]
-struct OneOfSeveral;
-
-impl ShardState for OneOfSeveral {
-    fn apply(&mut self, _: &mut KvMachine, _: u64, _: ShardCall<'_>) -> Answer {
-        Answer::Nil
-    }
-
-    fn read(&self, _: &KvMachine, _: &dyn Fn(&[Op]) -> Answers, _: ShardCall<'_>) -> Answer {
-        Answer::Nil
-    }
-
-    fn note(&mut self, _: &[Key]) {}
-
-    fn sharding(&self) -> Sharding {
-        Sharding { is_on: true, slots_held: 1, ..Sharding::default() }
-    }
-
-    fn snapshot_extension(&self) -> Vec<u8> {
-        Vec::new()
-    }
-
-    fn restore(&mut self, _: &[u8]) -> Result<(), String> {
-        Ok(())
-    }
+fn at_level_two(mut machine: KvMachine) -> KvMachine {
+    machine.apply_at(1, Request::raise_level(Level::TWO)).unwrap();
+    machine
 }
 
 #[test]
@@ -109,9 +76,7 @@ fn entries_of_one_group_replay_as_released() {
 
 #[test]
 fn entries_of_one_of_several_groups_replay_as_released() {
-    let mut machine = KvMachine::default();
-    machine.set_shard_state(Box::new(OneOfSeveral));
-    assert_eq!(replay(machine, 2, 10_000, Generator::entry), 0x2b34_bb8f, "seed 2");
+    assert_eq!(replay(one_of_several(), 2, 10_000, Generator::entry), 0x2b34_bb8f, "seed 2");
 }
 
 #[test]
@@ -121,4 +86,22 @@ fn entries_at_the_limit_of_their_answers_replay_as_released() {
         0x2943_06b5,
         "seed 3"
     );
+}
+
+#[test]
+fn strings_of_one_group_replay_as_released_at_level_two() {
+    let machine = at_level_two(KvMachine::default());
+    assert_eq!(replay(machine, 4, 15_000, Generator::entry), 0xdfd4_30f5, "seed 4");
+}
+
+#[test]
+fn strings_of_one_of_several_groups_replay_as_released_at_level_two() {
+    let machine = at_level_two(one_of_several());
+    assert_eq!(replay(machine, 5, 5000, Generator::entry), 0x3651_121b, "seed 5");
+}
+
+#[test]
+fn entries_at_the_limit_of_their_answers_replay_as_released_at_level_two() {
+    let machine = at_level_two(KvMachine::default());
+    assert_eq!(replay(machine, 6, 12, Generator::entry_at_limit), 0x0a14_4d5b, "seed 6");
 }

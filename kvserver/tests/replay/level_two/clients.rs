@@ -1,0 +1,272 @@
+//! The front ends, clerks and leaders that write the log of level 2. Like the real ones, they send a
+//! postponed command again, and settle the deliveries that they were told of.
+
+use std::time::Duration;
+
+use oarlock_kvserver::resp::Protocol;
+use oarlock_kvserver::{
+    Answer, Batch, Bytes, ClientId, Level, NodeClock, Now, Op, Receipt, Request, Settlement, Stamp,
+    Watched,
+};
+use oarlock_sync::random::SplitMix64;
+
+use super::commands::{self, CALLER, LIBRARIES, NUMBERER, PRODUCER, RESTORER, WORKER};
+use super::store::Store;
+use crate::generator::Generator;
+
+/// The time from one request to the next.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(37);
+
+/// After this pause all pending deliveries are overdue.
+const PAUSE: Duration = Duration::from_secs(11);
+
+/// The wall time at which the log begins.
+const BEGINNING: Duration = Duration::from_secs(2_000_000_000);
+
+const SESSIONS: usize = 3;
+
+pub(super) struct Clients {
+    random: SplitMix64,
+    /// Makes the commands on strings, and the typed operations.
+    strings: Generator,
+    term: u64,
+    elapsed: Duration,
+    /// The number of each session's last request.
+    numbers: [u64; SESSIONS],
+    /// The latest requests, some of which are sent twice.
+    sent: Vec<Request>,
+    /// The deliveries that have not been settled.
+    receipts: Vec<Receipt>,
+}
+
+impl Clients {
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            random: SplitMix64::new(seed),
+            strings: Generator(SplitMix64::new(seed)),
+            term: 1,
+            elapsed: Duration::ZERO,
+            numbers: [0; SESSIONS],
+            sent: Vec::new(),
+            receipts: Vec::new(),
+        }
+    }
+
+    /// Writes one entry, or a few that belong together.
+    pub(super) fn step(&mut self, store: &mut Store) {
+        let has_batches = store.level() >= Level::TWO;
+        match self.random.below(200) {
+            0 => self.pause(store),
+            1 => self.change_leader(store),
+            2..=4 => self.repeat_request(store),
+            5..=19 => self.tick(store),
+            20..=22 => {
+                let ops = self.strings.entry();
+                self.send(store, ops);
+            }
+            23..=27 => self.watch_and_execute(store),
+            28..=39 if has_batches => self.send_trial(store),
+            40..=139 if has_batches => self.send_batch(store),
+            _ => {
+                let ops = vec![self.any_op(), self.any_op()];
+                self.send(store, ops);
+            }
+        }
+    }
+
+    fn stamp(&mut self) -> Stamp {
+        self.elapsed += REQUEST_INTERVAL;
+        let now = Now { monotonic: self.elapsed, wall: BEGINNING + self.elapsed };
+        NodeClock::default().stamp(self.term, now)
+    }
+
+    fn tick(&mut self, store: &mut Store) {
+        store.apply(&Request::tick(self.stamp())).unwrap();
+    }
+
+    /// The first tick returns what was handed back, so the second returns only overdue deliveries.
+    fn pause(&mut self, store: &mut Store) {
+        self.tick(store);
+        self.elapsed += PAUSE;
+        self.tick(store);
+    }
+
+    /// A new leader ticks, and then a request with the stamp of the old one reaches the log.
+    fn change_leader(&mut self, store: &mut Store) {
+        let ops = vec![self.any_op()];
+        let mut late = self.request(ops);
+        late.stamp(self.stamp());
+
+        self.term += 1;
+        self.tick(store);
+        store.apply(&late).unwrap_err();
+    }
+
+    fn repeat_request(&mut self, store: &mut Store) {
+        /// Of so many requests, the sessions have forgotten the oldest.
+        const REPEATED_AMONG: u64 = 12;
+
+        let age = self.random.below(REPEATED_AMONG) as usize;
+        if let Some(mut request) = self.sent.iter().rev().nth(age).cloned() {
+            request.stamp(self.stamp());
+            // The transcript has the outcome, and a refusal is as good as answers here.
+            drop(store.apply(&request));
+        }
+    }
+
+    /// A transaction on a watched key, which another command may have changed.
+    fn watch_and_execute(&mut self, store: &mut Store) {
+        let key = self.fill("<key>").remove(0);
+        let answers = self.send(store, vec![Op::Watch { db: 0, key: key.clone() }]);
+        let [Answer::Integer(token)] = *answers else { panic!("no token in {answers:?}") };
+
+        let words = match self.random.below(2) {
+            0 => vec!["PEXPIRE".into(), key.clone(), "90000".into()],
+            _ => commands::any_command(&mut self.random),
+        };
+        let other = self.command(words);
+        self.send(store, vec![other]);
+
+        let guard = Op::IfUnchanged { watched: vec![Watched { db: 0, key, token }], ops: 1 };
+        let ops = vec![guard, self.any_op(), Op::Index];
+        self.send(store, ops);
+    }
+
+    /// A clerk's request. If its trial is postponed, it is logged again under the same number.
+    fn send_trial(&mut self, store: &mut Store) {
+        let ops = vec![self.any_op(), self.long_op()];
+        let mut request = self.request(ops);
+
+        let mut trial = request.clone();
+        trial.ops.push(Op::Batch(Batch::trial()));
+        trial.stamp(self.stamp());
+        if store.apply(&trial).unwrap()[0].is_postponed() {
+            request.stamp(self.stamp());
+            store.apply(&request).unwrap();
+        }
+    }
+
+    /// The pipelines and transactions of several clients. Those that are postponed follow in a turn.
+    fn send_batch(&mut self, store: &mut Store) {
+        let is_crowded = self.random.chance(1, 50);
+        let mut batch = Batch::default();
+        batch.notes_deliveries = self.random.chance(9, 10);
+
+        let mut ops = self.settlements();
+        batch.push(ops.len(), false);
+        for _ in 0..if is_crowded { 16 } else { 1 + self.random.below(3) } {
+            let is_long = is_crowded || self.random.chance(1, 30);
+            let mut part = vec![if is_long { self.long_op() } else { self.any_op() }];
+            part.extend((0..self.random.below(3)).map(|_| self.any_op()));
+            batch.push(part.len(), self.random.chance(1, 5));
+            ops.extend(part);
+        }
+
+        while !ops.is_empty() {
+            let answers = self.send(store, [&ops[..], &[Op::Batch(batch.clone())]].concat());
+            let postponed: Vec<_> =
+                (0..ops.len()).filter(|at| answers[*at].is_postponed()).collect();
+            ops = postponed.iter().map(|at| ops[*at].clone()).collect();
+            batch = batch.select(&postponed);
+            batch.takes_turn = true;
+        }
+    }
+
+    /// Settles about half of the open deliveries. A few of them will be settled a second time.
+    fn settlements(&mut self) -> Vec<Op> {
+        let mut ops = Vec::new();
+        for receipt in std::mem::take(&mut self.receipts) {
+            let is_settled = self.random.chance(1, 2);
+            if is_settled {
+                let settlement = self.random.pick(&[Settlement::Confirm, Settlement::HandBack]);
+                ops.push(Op::Settle { receipt, settlement });
+            }
+            if !is_settled || self.random.chance(1, 8) {
+                self.receipts.push(receipt);
+            }
+        }
+        ops
+    }
+
+    /// Applies `ops` as the next request of one of the sessions, and returns the answers.
+    fn send(&mut self, store: &mut Store, ops: Vec<Op>) -> Vec<Answer> {
+        let mut request = self.request(ops);
+        self.sent.push(request.clone());
+        request.stamp(self.stamp());
+
+        let answers = store.apply(&request).unwrap().to_vec();
+        for answer in &answers {
+            if let Answer::Delivered(delivered) = answer {
+                self.receipts.push(delivered.receipt);
+            }
+        }
+        answers
+    }
+
+    fn request(&mut self, ops: Vec<Op>) -> Request {
+        let nonce = self.random.below(SESSIONS as u64);
+        let number = &mut self.numbers[nonce as usize];
+        *number += 1;
+
+        let client = ClientId { born: 0, nonce: nonce + 1 };
+        Request { client, seq: *number, acked_below: *number - 1, ops }
+    }
+
+    fn any_op(&mut self) -> Op {
+        match self.random.below(100) {
+            0 => Op::eval(RESTORER, &self.fill("<key> <key>"), &[]),
+            1 => Op::eval(PRODUCER, &self.fill("<stream>"), &[]),
+            2 => Op::eval(LIBRARIES, &self.fill("<hash>"), &self.fill("<score>")),
+            3 => {
+                let kind = self.random.below(7) as u8;
+                Op::ScanKind { cursor: 0, count: 20, pattern: None, kind }
+            }
+            4 => Op::eval(NUMBERER, &self.fill("<stream>"), &[]),
+            5..=8 => {
+                let words = commands::blocking_command(&mut self.random);
+                self.command(words)
+            }
+            9..=14 => self.script_of_user(),
+            15..=16 => Op::eval_read_only(CALLER, &self.fill("<list>"), &self.any_command()),
+            17..=34 => Op::eval(CALLER, &self.fill("<list>"), &self.any_command()),
+            _ => {
+                let words = self.any_command();
+                self.command(words)
+            }
+        }
+    }
+
+    /// A script whose work lies around the limit of a trial, or beyond that of any script.
+    fn long_op(&mut self) -> Op {
+        let lines = match self.random.below(16) {
+            0 => 16_000,
+            _ => self.random.below(250),
+        };
+        Op::eval(WORKER, &self.fill("<list>"), &self.fill(&lines.to_string()))
+    }
+
+    fn script_of_user(&mut self) -> Op {
+        let mut words = vec!["eval".into(), CALLER.into(), "1".into(), "{a}list".into()];
+        words.extend(self.any_command());
+
+        let user = self.fill("<name>").remove(0);
+        Op::Restricted { db: 0, protocol: Protocol::Resp2, writes: true, words, user }
+    }
+
+    fn command(&mut self, words: Vec<Bytes>) -> Op {
+        Op::Command {
+            db: u8::from(self.random.chance(1, 20)),
+            protocol: self.random.pick(&[Protocol::Resp2, Protocol::Resp3]),
+            writes: self.random.chance(19, 20),
+            words,
+        }
+    }
+
+    fn any_command(&mut self) -> Vec<Bytes> {
+        commands::any_command(&mut self.random)
+    }
+
+    fn fill(&mut self, template: &str) -> Vec<Bytes> {
+        commands::fill(&mut self.random, template)
+    }
+}

@@ -1,0 +1,275 @@
+//! The cases that the log of level 2 is meant to pin. A digest alone would not show that the log has
+//! missed one of them.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+use oarlock_keyspace::{Database, execute};
+use oarlock_kvserver::resp::Protocol;
+use oarlock_kvserver::sharding::DELIVERIES;
+use oarlock_kvserver::{
+    Answer, ApplyResult, Batch, Bytes, ClientId, KvMachine, Level, Op, OpError, Refused, Request,
+    Settlement,
+};
+
+use super::commands::{KEYS_OF_TYPES, KNOWN, PRODUCER, RESTORER};
+
+/// A collection of more bytes has several chunks.
+const LARGE_BYTES: u64 = 16 << 10;
+
+const COLLECTION_TYPES: [&str; 5] = ["hash", "list", "set", "stream", "zset"];
+
+/// The commands whose second word belongs to their name.
+const CONTAINERS: [&str; 7] = ["ACL", "CLUSTER", "CONFIG", "MEMORY", "OBJECT", "XGROUP", "XINFO"];
+
+/// The replies that say that a command has found nothing.
+const EMPTY_REPLIES: [&str; 6] = ["$-1\r\n", "*-1\r\n", "_\r\n", "*0\r\n", "%0\r\n", "~0\r\n"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Mark {
+    UnknownBeforeRaise,
+    Raise,
+    UnknownAfterRaise,
+    WrongType,
+    CrossSlot,
+    OutOfMemory,
+    Expired,
+    WatchHeld,
+    WatchBroken,
+    Restored,
+    ManyPendingEntries,
+    ScriptOfUser,
+    CommandDeniedToUser,
+    UserDeleted,
+    Probe,
+    Delivered,
+    Confirmed,
+    HandedBack,
+    SettledTooLate,
+    ReturnedWhenOverdue,
+    NeedsTurn,
+    Deferred,
+    TrialPostponed,
+    ExecutedInTurn,
+    TransactionOverLimit,
+    Duplicate,
+    Forgotten,
+    StampOfOldLeader,
+    SnapshotWithDelivery,
+    SnapshotWithGarbage,
+    SnapshotWithUsers,
+}
+
+const ALL_MARKS: [Mark; 31] = [
+    Mark::UnknownBeforeRaise,
+    Mark::Raise,
+    Mark::UnknownAfterRaise,
+    Mark::WrongType,
+    Mark::CrossSlot,
+    Mark::OutOfMemory,
+    Mark::Expired,
+    Mark::WatchHeld,
+    Mark::WatchBroken,
+    Mark::Restored,
+    Mark::ManyPendingEntries,
+    Mark::ScriptOfUser,
+    Mark::CommandDeniedToUser,
+    Mark::UserDeleted,
+    Mark::Probe,
+    Mark::Delivered,
+    Mark::Confirmed,
+    Mark::HandedBack,
+    Mark::SettledTooLate,
+    Mark::ReturnedWhenOverdue,
+    Mark::NeedsTurn,
+    Mark::Deferred,
+    Mark::TrialPostponed,
+    Mark::ExecutedInTurn,
+    Mark::TransactionOverLimit,
+    Mark::Duplicate,
+    Mark::Forgotten,
+    Mark::StampOfOldLeader,
+    Mark::SnapshotWithDelivery,
+    Mark::SnapshotWithGarbage,
+    Mark::SnapshotWithUsers,
+];
+
+/// The numbers of a state whose changes show what an entry has done.
+#[derive(Clone, Copy)]
+pub(super) struct Counts {
+    level: Level,
+    keys: u64,
+    deliveries: u64,
+}
+
+impl Counts {
+    pub(super) fn of(machine: &KvMachine) -> Self {
+        Self {
+            level: machine.level(),
+            keys: machine.gauges().keys.load(Ordering::Relaxed),
+            deliveries: machine.keyspace().tree.totals()[DELIVERIES].records,
+        }
+    }
+}
+
+/// The cases that the log has reached so far.
+#[derive(Default)]
+pub(super) struct Marks {
+    reached: BTreeSet<Mark>,
+    /// The commands that have had a reply which is neither an error nor empty.
+    succeeded: BTreeSet<String>,
+    /// The types of which a snapshot has had a collection of several chunks.
+    large_types: BTreeSet<String>,
+    /// The ids of the requests that have been executed.
+    executed: BTreeSet<(ClientId, u64)>,
+    was_last_a_tick: bool,
+}
+
+impl Marks {
+    pub(super) fn note_entry(
+        &mut self,
+        request: &Request,
+        result: &ApplyResult,
+        before: Counts,
+        after: Counts,
+    ) {
+        let is_tick = matches!(request.ops[..], [Op::Stamp(_)]);
+        let follows_tick = std::mem::replace(&mut self.was_last_a_tick, is_tick);
+        let has_returned = is_tick && follows_tick && after.deliveries < before.deliveries;
+        self.mark_if(Mark::ReturnedWhenOverdue, has_returned);
+        self.mark_if(Mark::Expired, is_tick && after.keys < before.keys);
+        self.mark_if(Mark::Raise, before.level == Level::ONE && after.level == Level::TWO);
+        self.mark_if(Mark::Forgotten, *result == Err(Refused::Forgotten));
+        self.mark_if(Mark::StampOfOldLeader, *result == Err(Refused::TooEarly));
+
+        let (Ok(answers), [ops @ .., Op::Stamp(_)]) = (result, &request.ops[..]) else { return };
+        let (ops, batch) = Batch::split(ops);
+        if batch.is_some_and(|batch| batch.is_postponed_trial(answers)) {
+            self.reached.insert(Mark::TrialPostponed);
+            return;
+        }
+
+        let is_new = self.executed.insert((request.client, request.seq));
+        self.mark_if(Mark::Duplicate, !is_new && !is_tick);
+        let takes_turn = batch.is_some_and(|batch| batch.takes_turn);
+        for (op, answer) in ops.iter().zip(answers.iter()) {
+            self.reached.extend(mark_of_answer(op, answer));
+            if let (Some(words), Answer::Reply(reply)) = (op.words(), answer) {
+                let reply = String::from_utf8_lossy(reply);
+                self.mark_if(Mark::ExecutedInTurn, takes_turn && !reply.starts_with('-'));
+                self.note_reply(words, &reply, before.level);
+                self.note_rights(op, &reply);
+            }
+        }
+    }
+
+    fn note_reply(&mut self, words: &[Bytes], reply: &str, level: Level) {
+        let words: Vec<_> =
+            words.iter().take(2).map(|word| String::from_utf8_lossy(word)).collect();
+        let first = &*words[0];
+        let second = words.get(1).map_or("", |word| word);
+
+        let is_unknown = reply.starts_with("-ERR unknown command");
+        self.mark_if(
+            Mark::UnknownBeforeRaise,
+            is_unknown && level == Level::ONE && first == "HSET",
+        );
+        self.mark_if(Mark::UnknownAfterRaise, is_unknown && level == Level::TWO);
+        self.mark_if(Mark::WrongType, reply.starts_with("-WRONGTYPE"));
+        self.mark_if(Mark::CrossSlot, reply.contains("may touch only the slot"));
+        self.mark_if(Mark::Restored, second == RESTORER && reply == "+OK\r\n");
+        self.mark_if(Mark::ManyPendingEntries, second == PRODUCER && reply == ":1\r\n");
+
+        if !reply.starts_with('-') && !EMPTY_REPLIES.contains(&reply) {
+            self.succeeded.insert(name_of(first, second));
+        }
+    }
+
+    fn note_rights(&mut self, op: &Op, reply: &str) {
+        if let Op::Restricted { .. } = op {
+            self.mark_if(Mark::ScriptOfUser, reply.starts_with('*') && !reply.contains("\r\n-"));
+            self.mark_if(
+                Mark::CommandDeniedToUser,
+                reply.to_lowercase().contains("no permissions"),
+            );
+            self.mark_if(Mark::UserDeleted, reply.contains("user has been deleted"));
+        }
+    }
+
+    /// Notes what the state that `machine` has just restored holds.
+    pub(super) fn note_snapshot(&mut self, machine: &KvMachine) {
+        self.mark_if(Mark::SnapshotWithDelivery, Counts::of(machine).deliveries > 0);
+        self.mark_if(Mark::SnapshotWithGarbage, machine.keyspace().has_garbage());
+        self.mark_if(Mark::SnapshotWithUsers, machine.settings().users().get(b"ann").is_some());
+
+        for key in KEYS_OF_TYPES.iter().flat_map(|keys| keys.split('|')) {
+            let bytes = read(machine, &["MEMORY", "USAGE", key]).parse::<u64>();
+            if bytes.is_ok_and(|bytes| bytes > LARGE_BYTES) {
+                self.large_types.insert(read(machine, &["TYPE", key]));
+            }
+        }
+    }
+
+    fn mark_if(&mut self, mark: Mark, is_reached: bool) {
+        if is_reached {
+            self.reached.insert(mark);
+        }
+    }
+
+    #[track_caller]
+    pub(super) fn assert_all_reached_except(&self, exceptions: &[Mark]) {
+        let is_missed = |mark: &Mark| !self.reached.contains(mark) && !exceptions.contains(mark);
+        let missed: Vec<_> = ALL_MARKS.into_iter().filter(is_missed).collect();
+        assert!(missed.is_empty(), "the log has not reached {missed:?}");
+
+        let small: Vec<_> =
+            COLLECTION_TYPES.into_iter().filter(|name| !self.large_types.contains(*name)).collect();
+        assert!(small.is_empty(), "no snapshot has had a large collection of the types {small:?}");
+    }
+
+    #[track_caller]
+    pub(super) fn assert_all_commands_succeeded(&self) {
+        let mut names = BTreeSet::new();
+        for template in KNOWN.iter().flat_map(|templates| templates.split("; ")) {
+            let words: Vec<_> = template.split(' ').collect();
+            for first in words[0].split('|') {
+                names.extend(words[1].split('|').map(|second| name_of(first, second)));
+            }
+        }
+        let failed: Vec<_> = names.difference(&self.succeeded).collect();
+        assert!(failed.is_empty(), "these commands have never succeeded: {failed:?}");
+    }
+}
+
+fn mark_of_answer(op: &Op, answer: &Answer) -> Option<Mark> {
+    let mark = match (op, answer) {
+        (_, Answer::Error(OpError::NeedsTurn)) => Mark::NeedsTurn,
+        (_, Answer::Error(OpError::Deferred)) => Mark::Deferred,
+        (_, Answer::Error(OpError::OutOfMemory)) => Mark::OutOfMemory,
+        (_, Answer::Error(error)) if error.is_limit_of_transaction() => Mark::TransactionOverLimit,
+        (_, Answer::Delivered(_)) => Mark::Delivered,
+        (Op::Command { writes: false, .. }, Answer::Integer(_)) => Mark::Probe,
+        (Op::IfUnchanged { .. }, Answer::Ok) => Mark::WatchHeld,
+        (Op::IfUnchanged { .. }, Answer::Nil) => Mark::WatchBroken,
+        (Op::Settle { .. }, Answer::Integer(0)) => Mark::SettledTooLate,
+        (Op::Settle { settlement: Settlement::Confirm, .. }, Answer::Integer(1)) => Mark::Confirmed,
+        (Op::Settle { .. }, Answer::Integer(1)) => Mark::HandedBack,
+        _ => return None,
+    };
+    Some(mark)
+}
+
+fn name_of(first: &str, second: &str) -> String {
+    if CONTAINERS.contains(&first) { format!("{first} {second}") } else { first.to_owned() }
+}
+
+/// The number or the status that a command replies, without the protocol's bytes around it.
+fn read(machine: &KvMachine, words: &[&str]) -> String {
+    let words = words.iter().map(|word| (*word).into()).collect();
+    let op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: false, words };
+    let keyspace = machine.keyspace();
+    match &execute::<Bytes>(Database::reading(keyspace, keyspace.clock), &[op])[0] {
+        Answer::Reply(reply) => String::from_utf8_lossy(&reply[1..]).trim_end().to_owned(),
+        answer => panic!("a command was answered with {answer:?}"),
+    }
+}

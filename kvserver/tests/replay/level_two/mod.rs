@@ -1,0 +1,55 @@
+//! A log of all that level 2 added replays as in release 0.2.0, byte by byte.
+//!
+//! The log begins at level 1 and is raised. The digest covers each encoded request, each encoded reply,
+//! and the snapshots. The store restarts from each of these snapshots.
+//!
+//! `commands` makes the commands, `clients` makes requests of them, `store` applies those, and `marks`
+//! checks that the log has reached each case that it is meant to pin. Any change in the first three
+//! changes the log, and so its digest. None of them reads the table of commands or names the highest
+//! level, so a later level leaves the log as it is.
+
+mod clients;
+mod commands;
+mod marks;
+mod store;
+
+use oarlock_kvserver::{KvMachine, Level, Request};
+
+use crate::groups::one_of_several;
+use clients::Clients;
+use marks::Mark;
+use store::Store;
+
+/// So many steps come before the raise. The store must refuse their commands of level 2.
+const STEPS_AT_LEVEL_ONE: usize = 300;
+
+/// Applies the log of `seed` to `machine`.
+fn replay(machine: KvMachine, seed: u64, steps: usize) -> Store {
+    let mut store = Store::new(machine);
+    let mut clients = Clients::new(seed);
+    for step in 0..steps {
+        if step == STEPS_AT_LEVEL_ONE {
+            store.apply(&Request::raise_level(Level::TWO)).unwrap();
+        }
+        clients.step(&mut store);
+    }
+    store
+}
+
+#[test]
+fn all_kinds_of_entries_of_one_group_replay_as_released() {
+    let store = replay(KvMachine::default(), 7, 12_000);
+
+    store.marks.assert_all_reached_except(&[Mark::CrossSlot]);
+    store.marks.assert_all_commands_succeeded();
+    assert_eq!(store.digest(), 0x463c_0835, "seed 7");
+}
+
+#[test]
+fn all_kinds_of_entries_of_one_of_several_groups_replay_as_released() {
+    let store = replay(one_of_several(), 8, 6000);
+
+    // Such a store has no sessions in front of its commands.
+    store.marks.assert_all_reached_except(&[Mark::Duplicate, Mark::Forgotten]);
+    assert_eq!(store.digest(), 0x1281_40f9, "seed 8");
+}
