@@ -1,17 +1,7 @@
 //! A move at level 1 writes what release 0.1.0 wrote.
 
+use super::digest::Digest;
 use super::*;
-
-/// FNV-1a, which no version of Rust changes.
-struct Digest(u64);
-
-impl Digest {
-    fn write(&mut self, bytes: &[u8]) {
-        for byte in bytes {
-            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-        }
-    }
-}
 
 /// The entries hold the pages and cursors, and the snapshots hold the phases and the steps'
 /// answers.

@@ -1,7 +1,9 @@
 //! Moves between two groups with their shard states, one log entry at a time and on a fake clock.
 
 mod collections;
+mod digest;
 mod level_one;
+mod level_two;
 mod withdrawals;
 
 use std::collections::BTreeSet;

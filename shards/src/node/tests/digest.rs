@@ -1,0 +1,12 @@
+//! The digest by which tests compare entries, answers and snapshots with those of a release.
+
+/// FNV-1a, which no version of Rust changes.
+pub(super) struct Digest(pub(super) u64);
+
+impl Digest {
+    pub(super) fn write(&mut self, bytes: &[u8]) {
+        for byte in bytes {
+            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+        }
+    }
+}

@@ -1,0 +1,421 @@
+//! At level 2, two groups write and answer what release 0.2.0 wrote and answered.
+//!
+//! Clients work while a second group is added, and while a further move is withdrawn. The digest covers
+//! each encoded request, each encoded reply, and the snapshots. The clients send no script, because
+//! this crate can be built without them.
+
+use oarlock_kvserver::sharding::{CHUNKS, CURSORS_PER_SLOT, DELIVERIES};
+use oarlock_kvserver::{KvReply, Receipt, Settlement, Stamp};
+use oarlock_raft::PeerId;
+use oarlock_sync::random::SplitMix64;
+
+use super::digest::Digest;
+use super::*;
+use crate::migrator::migration::Goal;
+use crate::placement::Placement;
+use crate::replicas::roster::{Founding, ON_ROSTER, RosterStep};
+
+const SEED: u64 = 2;
+const PAGE_BYTES: u32 = 1500;
+
+/// The slot of this tag stays at the first group.
+const STAYING_TAG: &str = "{b}";
+
+/// A group takes a snapshot, and restarts from it, after every so many of its entries.
+const SNAPSHOT_INTERVAL: u64 = 5;
+
+/// `@` stands for a tag, `#` for a number, and `%` for a long element.
+const COMMANDS: &str = "RPUSH @list % % %; RPUSH @list % % %; BLPOP @list 0; LRANGE @list 0 1; \
+    HSET @hash # % # %; HDEL @hash #; SADD @set % %; SPOP @set; ZADD @zset # % # %; BZPOPMIN @zset 0; \
+    XADD @stream * job %; XGROUP CREATE @stream g 0 MKSTREAM; XREADGROUP GROUP g ann STREAMS @stream >; \
+    SET @text# % PX 300; PEXPIRE @hash 5000; COPY @list @copy REPLACE; DEL @copy; INCR @count; \
+    PUBLISH news #; GEOADD @places 13 38 #";
+
+/// What the log must reach, so that the digest pins it.
+const CASES: [&str; 17] = [
+    "a broadcast",
+    "a change of settings",
+    "a clerk's duplicate",
+    "a command that cannot be decoded",
+    "a delivery",
+    "a delivery at the new group",
+    "a flush during a move",
+    "a kept move",
+    "a page of a scan",
+    "a page with chunks",
+    "a postponed command",
+    "a postponed trial",
+    "a read",
+    "a refused change",
+    "a request that has passed no router",
+    "a settlement at the new group",
+    "an operation at the wrong group",
+];
+
+/// One group, and the index of its last entry.
+struct Replica {
+    machine: KvMachine,
+    index: u64,
+}
+
+struct Run {
+    replicas: [Replica; 2],
+    random: SplitMix64,
+    now: Duration,
+    numbering: Numbering,
+    /// The deliveries that have not been settled, all of the slot of [`TAG`].
+    receipts: Vec<Receipt>,
+    digest: Digest,
+    reached: BTreeSet<&'static str>,
+}
+
+impl Run {
+    fn new() -> Self {
+        Self {
+            replicas: [FIRST, SECOND].map(|id| Replica { machine: new_machine(id), index: 0 }),
+            random: SplitMix64::new(SEED),
+            now: Duration::from_secs(2_000_000_000),
+            numbering: Numbering::new(7),
+            receipts: Vec::new(),
+            digest: Digest(0),
+            reached: BTreeSet::new(),
+        }
+    }
+
+    fn replica(&mut self, group: GroupId) -> &mut Replica {
+        &mut self.replicas[usize::from(group != FIRST)]
+    }
+
+    fn mark_if(&mut self, case: &'static str, is_reached: bool) {
+        if is_reached {
+            self.reached.insert(case);
+        }
+    }
+
+    fn stamp(&mut self) -> Stamp {
+        self.now += Duration::from_millis(7);
+        NodeClock::default().stamp(1, Now { monotonic: self.now, wall: self.now })
+    }
+
+    fn note(&mut self, request: &Request, answers: &Answers) {
+        self.digest.write(&codec::encode(request).unwrap());
+        self.digest.write(&codec::encode(&KvReply::Answers(answers.clone())).unwrap());
+    }
+
+    fn apply_request(&mut self, group: GroupId, request: &Request) -> Answers {
+        let replica = self.replica(group);
+        replica.index += 1;
+        let entry = codec::encode(request).unwrap().into();
+        let answers = replica.machine.apply_entry_at(replica.index, &entry).unwrap().unwrap();
+
+        if replica.index.is_multiple_of(SNAPSHOT_INTERVAL) {
+            self.restart(group);
+        }
+        self.note(request, &answers);
+        answers
+    }
+
+    fn restart(&mut self, group: GroupId) {
+        let replica = self.replica(group);
+        let snapshot = replica.machine.to_bytes();
+        replica.machine = new_machine(group);
+        replica.machine.replace_by(&snapshot).unwrap();
+        self.digest.write(&snapshot);
+    }
+
+    /// Executes `ops` as a leader does: outside the log if they only read.
+    fn send(&mut self, group: GroupId, ops: Vec<Op>) -> Answers {
+        let seq = self.replica(group).index + 1;
+        let client = ClientId { born: 0, nonce: 1 };
+        let mut request = Request { client, seq, acked_below: seq, ops };
+        let stamp = self.stamp();
+
+        if request.ops.iter().all(Op::is_read) {
+            let answers = self.replica(group).machine.read_at(&request.ops, &stamp);
+            self.note(&request, &answers);
+            self.reached.insert("a read");
+            return answers;
+        }
+        request.stamp(stamp);
+        self.apply_request(group, &request)
+    }
+
+    /// Sends `command` as a router does, and returns the group's only answer.
+    fn route(&mut self, group: GroupId, command: &ShardCommand, batch: Option<Batch>) -> Answer {
+        let call = codec::encode(command).unwrap().into();
+        let mut ops = vec![Op::Sharded { writes: !command.is_read(), call }];
+        ops.extend(batch.map(Op::Batch));
+        self.send(group, ops)[0].clone()
+    }
+
+    fn call(&mut self, group: GroupId, command: &ShardCommand) -> ShardOutput {
+        output_of(&self.route(group, command, None))
+    }
+
+    fn ask_controller(&mut self, command: &ShardCommand) -> Placement {
+        match self.call(FIRST, command) {
+            ShardOutput::Placement(placement) => placement,
+            output => panic!("{command:?} was answered with {output:?}"),
+        }
+    }
+
+    /// A command on a key with either tag, and its slot.
+    fn any_command(&mut self) -> (u16, Op) {
+        let tag = self.random.pick(&[TAG, TAG, STAYING_TAG]);
+        let template = self.random.pick(&COMMANDS.split("; ").collect::<Vec<_>>());
+        let fill = |word: &str| {
+            let number = self.random.below(30);
+            let word = word.replace('@', tag).replace('#', &number.to_string());
+            word.replace('%', &format!("{number:0300}"))
+        };
+        let words: Vec<String> = template.split(' ').map(fill).collect();
+        (key_slot(tag.as_bytes()), command(&words.join(" ")))
+    }
+
+    /// Lets clients send one request, to a group that may not own their keys.
+    fn serve_clients(&mut self) {
+        let group = self.random.pick(&[FIRST, SECOND]);
+        match self.random.below(16) {
+            0 => self.broadcast(group),
+            1 => self.scan(group),
+            2 => self.send_as_clerk(group),
+            3 => self.settle(group),
+            4 => {
+                let answers = self.send(group, vec![increment(TAG)]);
+                let is_refused = matches!(*answers, [NOT_ROUTED, Answer::Integer(_)]);
+                self.mark_if("a request that has passed no router", is_refused);
+            }
+            _ => self.send_batch(group, Vec::new()),
+        }
+    }
+
+    /// Sends a pipeline that begins with `ops`, and the pipelines and transactions of other clients.
+    fn send_batch(&mut self, group: GroupId, mut ops: Vec<(u16, Op)>) {
+        let mut batch = Batch::default();
+        batch.notes_deliveries = true;
+        batch.push(ops.len(), false);
+        for _ in 0..2 {
+            ops.extend([self.any_command(), self.any_command()]);
+            batch.push(2, self.random.chance(1, 5));
+        }
+        let slots: Vec<u16> = ops.iter().map(|(slot, _)| *slot).collect();
+
+        let command = ShardCommand::Ops { ops, request_id: None };
+        let output = output_of(&self.route(group, &command, Some(batch)));
+        for (slot, answer) in slots.into_iter().zip(output.answers()) {
+            self.mark_if("an operation at the wrong group", *answer == NOT_ROUTED);
+            if let (true, Answer::Delivered(delivered)) = (slot == tag_slot(), answer) {
+                self.receipts.push(delivered.receipt);
+                self.reached.insert("a delivery");
+            }
+        }
+    }
+
+    /// Settles the oldest delivery, if there is one.
+    fn settle(&mut self, group: GroupId) {
+        let Some(&receipt) = self.receipts.first() else { return };
+        let settlement = self.random.pick(&[Settlement::Confirm, Settlement::HandBack]);
+        let ops = vec![(tag_slot(), Op::Settle { receipt, settlement })];
+
+        let output = self.call(group, &ShardCommand::Ops { ops, request_id: None });
+        if output.answers() != [NOT_ROUTED] {
+            self.receipts.remove(0);
+        }
+        let was_pending = output.answers() == [Answer::Integer(1)];
+        self.mark_if("a settlement at the new group", was_pending && group == SECOND);
+    }
+
+    fn broadcast(&mut self, group: GroupId) {
+        let op = match self.random.below(3) {
+            0 => Op::DbSize,
+            1 => Op::Keys { pattern: "*".into() },
+            _ => command("RANDOMKEY"),
+        };
+        let output = self.call(group, &ShardCommand::Broadcast(op));
+        self.mark_if("a broadcast", matches!(output, ShardOutput::Broadcast { .. }));
+    }
+
+    fn scan(&mut self, group: GroupId) {
+        let slot = self.random.pick(&[0, tag_slot()]);
+        let cursor = u64::from(slot) * CURSORS_PER_SLOT;
+        let ops = vec![(slot, Op::Scan { cursor, count: 1000, pattern: None })];
+        let output = self.call(group, &ShardCommand::Ops { ops, request_id: None });
+        self.mark_if("a page of a scan", matches!(output.answers(), [Answer::Page { .. }]));
+    }
+
+    /// Sends a clerk's request twice, first as a trial. It also asks for its fencing number.
+    fn send_as_clerk(&mut self, group: GroupId) {
+        let ops = vec![(tag_slot(), increment(TAG)), (tag_slot(), Op::Index)];
+        let request_id = Some(self.numbering.next(self.now.as_micros() as u64));
+        let command = ShardCommand::Ops { ops, request_id };
+
+        let first = self.route(group, &command, Some(Batch::trial()));
+        let second = self.route(group, &command, None);
+        let is_executed = matches!(output_of(&first).answers(), [Answer::Integer(_), _]);
+        self.mark_if("a clerk's duplicate", is_executed && first == second);
+    }
+
+    /// Sends more work than a trial may do: as a clerk's request, and as a transaction in a batch.
+    fn send_long_work(&mut self, group: GroupId) {
+        let mut ops = vec![(tag_slot(), increment(TAG))];
+        ops.extend(vec![(tag_slot(), Op::Keys { pattern: vec![b'x'; 1000].into() }); 110]);
+        let mut batch = Batch::default();
+        batch.push(ops.len(), true);
+
+        let request_id = Some(self.numbering.next(self.now.as_micros() as u64));
+        let of_clerk = ShardCommand::Ops { ops: ops.clone(), request_id };
+        let answer = self.route(group, &of_clerk, Some(Batch::trial()));
+        self.mark_if("a postponed trial", answer == Answer::Error(OpError::NeedsTurn));
+        self.route(group, &of_clerk, None);
+
+        let of_router = ShardCommand::Ops { ops, request_id: None };
+        let output = output_of(&self.route(group, &of_router, Some(batch.clone())));
+        self.mark_if("a postponed command", output.answers()[0].is_postponed());
+        batch.takes_turn = true;
+        self.route(group, &of_router, Some(batch));
+    }
+
+    /// Changes settings or users at the first group, and passes them on.
+    fn configure(&mut self, line: &str) {
+        let output = self.call(FIRST, &ShardCommand::Broadcast(command(line)));
+        if let ShardOutput::Configured { settings, .. } = output {
+            self.call(SECOND, &ShardCommand::AdoptSettings(settings));
+            self.reached.insert("a change of settings");
+        }
+    }
+
+    /// Sends at most `steps_max` steps of `migration`. Clients work between those of the tag's slot.
+    fn migrate(&mut self, migration: &mut Migration, steps_max: usize) {
+        for _ in 0..steps_max {
+            let Some((group, Command::Step(slot_move, step))) = migration.call() else { return };
+            if slot_move.slots.contains(&tag_slot()) {
+                self.serve_clients();
+            }
+            if let Step::Install(page) = &step {
+                let has_chunks = page.records.iter().any(|record| record.key.space() == CHUNKS);
+                self.mark_if("a page with chunks", has_chunks);
+            }
+            match self.call(group, &ShardCommand::Step(slot_move, step)) {
+                ShardOutput::Progress(progress) => migration.advance(progress).unwrap(),
+                output => panic!("expected the progress of a move, got {output:?}"),
+            }
+        }
+    }
+
+    fn finish(&mut self, mut migrations: Vec<Migration>) -> Vec<Migration> {
+        for migration in &mut migrations {
+            self.migrate(migration, usize::MAX);
+        }
+        migrations
+    }
+
+    /// Takes each kind of step with the roster. The last one was planned from an old version.
+    fn place_second_group(&mut self) {
+        let [one, two, three, four] = [1, 2, 3, 4].map(PeerId);
+        let founding = Founding { founder: one, processes: [(one, 11), (two, 22)].into() };
+        let steps = [
+            RosterStep::Found(SECOND, founding),
+            RosterStep::Open(SECOND),
+            RosterStep::Adopt(SECOND, [three].into()),
+            RosterStep::Drain([two, three].into()),
+            RosterStep::Replace { group: SECOND, old: two, node: four },
+            RosterStep::Drop(SECOND, three),
+            RosterStep::Add(SECOND, two),
+            RosterStep::Forget(three),
+        ];
+        for (version, step) in (0..).zip(steps) {
+            self.ask_controller(&ShardCommand::Steer { version, step });
+        }
+
+        let late = ShardCommand::Steer { version: 0, step: RosterStep::Open(SECOND) };
+        let output = self.call(FIRST, &late);
+        self.mark_if("a refused change", matches!(output, ShardOutput::Failed(_)));
+    }
+
+    fn change(&mut self, settled: u64, change: GroupChange) -> Placement {
+        let members = vec![ON_ROSTER.to_owned()];
+        self.ask_controller(&ShardCommand::Change { settled, change, members })
+    }
+
+    fn add_second_group(&mut self) {
+        let placement = self.change(1, GroupChange::Add(1));
+        self.place_second_group();
+        self.send_batch(FIRST, vec![(tag_slot(), command(&format!("BLPOP {TAG}list 0")))]);
+
+        self.finish(Migration::all(&placement, PAGE_BYTES));
+        let deliveries = self.replica(SECOND).machine.keyspace().tree.totals()[DELIVERIES].records;
+        self.mark_if("a delivery at the new group", deliveries > 0);
+        self.settle(SECOND);
+        self.call(FIRST, &ShardCommand::Settle(2));
+    }
+
+    /// Begins to move the tag's slot back to the first group, and withdraws that.
+    fn withdraw_a_move(&mut self) {
+        let placement = self.change(2, GroupChange::Move(tag_slot()..tag_slot() + 1, FIRST));
+        self.migrate(&mut Migration::all(&placement, PAGE_BYTES).remove(0), 6);
+
+        let flush = self.call(FIRST, &ShardCommand::Broadcast(command("FLUSHALL")));
+        self.mark_if("a flush during a move", flush.answers() == [NOT_ROUTED]);
+
+        self.ask_controller(&ShardCommand::Withdraw { settled: 2, reason: "no room".to_owned() });
+        let withdrawn = self.finish(Migration::of(placement.moves(), Goal::Withdraw, PAGE_BYTES));
+        let kept = withdrawn[0].kept().to_vec();
+        self.mark_if("a kept move", !kept.is_empty());
+
+        self.finish(Migration::of(placement.to_discard(&kept), Goal::Discard, PAGE_BYTES));
+        self.call(FIRST, &ShardCommand::SettleWithdrawn { num: 3, kept });
+    }
+
+    /// The leader of the release logged such a command, so a log may hold one.
+    fn send_cut_command(&mut self) {
+        let mut call = codec::encode(&ShardCommand::Broadcast(increment(TAG))).unwrap();
+        call.pop();
+        let answers = self.send(FIRST, vec![Op::Sharded { writes: true, call: call.into() }]);
+        self.mark_if("a command that cannot be decoded", *answers == [Answer::Nil]);
+    }
+}
+
+fn command(line: &str) -> Op {
+    let words = line.split(' ').map(Into::into).collect();
+    Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words }
+}
+
+fn output_of(answer: &Answer) -> ShardOutput {
+    match answer {
+        Answer::Bytes(output) => codec::decode(output).unwrap(),
+        answer => panic!("a group answered with {answer:?}"),
+    }
+}
+
+#[test]
+fn the_entries_answers_and_snapshots_of_two_groups_are_as_released() {
+    let mut run = Run::new();
+    run.send(FIRST, vec![increment(TAG)]);
+    for group in [FIRST, SECOND] {
+        run.apply_request(group, &Request::raise_level(Level::TWO));
+    }
+    run.configure("CONFIG SET maxmemory 1gb redeliver-pops all");
+    run.configure("ACL SETUSER shop on nopass ~shop:* +@read");
+    (0..60).for_each(|_| run.send_batch(FIRST, Vec::new()));
+
+    run.add_second_group();
+    run.send_long_work(SECOND);
+    run.send_cut_command();
+    (0..60).for_each(|_| run.serve_clients());
+    run.withdraw_a_move();
+
+    // The deliveries that are still pending return to their keys.
+    run.now += Duration::from_secs(11);
+    (0..30).for_each(|_| run.serve_clients());
+    run.call(FIRST, &ShardCommand::Script("0".repeat(40).as_str().into()));
+    run.ask_controller(&ShardCommand::Placement);
+    run.change(3, GroupChange::Replicas(Some(3)));
+    run.change(3, GroupChange::Cancel);
+    for group in [FIRST, SECOND] {
+        run.restart(group);
+    }
+
+    let missed: Vec<_> = CASES.iter().filter(|case| !run.reached.contains(*case)).collect();
+    assert!(missed.is_empty(), "the log has not reached {missed:?}");
+    assert_eq!(run.digest.0, 0x2b54_9fe0_cb76_5037, "seed {SEED}");
+}
