@@ -12,6 +12,7 @@
 
 mod acl;
 mod args;
+mod as_typed;
 mod bitmap;
 mod config;
 pub(crate) mod context;
@@ -40,6 +41,8 @@ use std::sync::LazyLock;
 pub use acl::bad_rule;
 pub(crate) use args::RunningArguments;
 pub use args::{Args, Arguments, database, integer, parse_integer};
+#[doc(hidden)]
+pub use as_typed::{ReplyForm, make_typed};
 pub use config::{ENCODING_PARAMETERS, FIXED_PARAMETERS, parameter_filter};
 pub use context::{CommandResult, Context, DataCommand, Handler, Planned};
 pub use error::{CommandError, quoted};

@@ -82,7 +82,8 @@ use crate::machine::KeyCounts;
 use crate::service::client::LocalClient;
 use crate::service::level::report::LevelReport;
 use crate::status::NodeStatus;
-use oarlock_keyspace::{Answers, Batch, Level, Op, Settings};
+use oarlock_keyspace::commands::{ReplyForm, make_typed};
+use oarlock_keyspace::{Answer, Answers, Batch, Level, Op, Settings};
 
 /// The store, as the front end uses it.
 ///
@@ -107,7 +108,19 @@ pub trait Store: Send + Sync + 'static {
     /// Like [`execute_batch`](Self::execute_batch), with a [`Batch`] that tells the clients apart. The
     /// front end calls this method, and sends an operation again if its answer says that it
     /// [is postponed](crate::Answer::is_postponed). By default no operation is.
-    fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
+    ///
+    /// Most commands arrive here as [`Op::Command`]. The default turns the commands on strings in
+    /// database 0 into typed operations, so the two methods above see `DEL` as [`Op::Del`] and `INCR` as
+    /// [`Op::IncrBy`]. A store that overrides this method saves that work, and sees the words.
+    fn execute_shared(&self, mut ops: Vec<Op>, batch: Batch, done: Done) {
+        let forms: Vec<_> = ops.iter_mut().map(make_typed).collect();
+        let reply = move |answers: Answers| {
+            let reply_to = |(answer, form): (&Answer, Option<ReplyForm>)| {
+                form.map_or_else(|| answer.clone(), |form| form.reply_to(answer))
+            };
+            Answers(answers.iter().zip(forms).map(reply_to).collect())
+        };
+        let done = Box::new(move |result: Result<Answers, _>| done(result.map(reply)));
         self.execute_batch(ops, batch.transactions().collect(), done);
     }
 

@@ -222,10 +222,15 @@ pub(crate) fn remove_expiry(data: &mut Database<'_>, key: &[u8]) -> Result<bool,
 /// `TTL key`
 fn ttl(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let key = args.take()?;
-    Ok(match millis_to_live(&mut context.data, key)? {
-        no_time @ (NO_EXPIRY | NO_SUCH_KEY) => Reply::Integer(no_time),
-        millis => Reply::Integer(millis.saturating_add(HALF_SECOND_MILLIS.into()) / 1000),
-    })
+    Ok(Reply::Integer(seconds_to_live(millis_to_live(&mut context.data, key)?)))
+}
+
+/// Rounds a result of [`millis_to_live`] to seconds.
+pub(crate) fn seconds_to_live(millis: i64) -> i64 {
+    match millis {
+        NO_EXPIRY | NO_SUCH_KEY => millis,
+        _ => millis.saturating_add(HALF_SECOND_MILLIS.into()) / 1000,
+    }
 }
 
 /// `PTTL key`

@@ -75,10 +75,13 @@ fn incrby(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 /// `DECRBY key decrement`
 fn decrby(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let key = args.take()?;
-    let Some(increment) = args.take_integer()?.checked_neg() else {
-        return Err(CommandError::new("decrement would overflow"));
-    };
+    let increment = negated(args.take_integer()?)?;
     Ok(Reply::Integer(add(&mut context.data, key, increment)?))
+}
+
+/// The increment that subtracts `decrement`.
+pub(crate) fn negated(decrement: i64) -> CommandResult<i64> {
+    decrement.checked_neg().ok_or_else(|| CommandError::new("decrement would overflow"))
 }
 
 /// Adds to the number in `key`, and returns the sum. A missing key counts as 0, and an existing one

@@ -170,6 +170,12 @@ fn getex(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 /// `DELEX key [IFEQ value | IFNE value]`
 fn delex(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let key = args.take()?;
+    let condition = parse_delete_condition(args)?;
+    Ok(Reply::integer(delete_if(&mut context.data, key, &condition)?))
+}
+
+/// Reads the arguments of `DELEX` that follow the key.
+pub(crate) fn parse_delete_condition(mut args: Args<'_>) -> CommandResult<Condition<&Bytes>> {
     let condition = match args.take_keyword().as_deref() {
         None => Condition::Always,
         Some(b"IFEQ") => Condition::Equals(args.take()?),
@@ -177,8 +183,7 @@ fn delex(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         Some(_) => return Err(CommandError::Syntax),
     };
     args.finish()?;
-
-    Ok(Reply::integer(delete_if(&mut context.data, key, &condition)?))
+    Ok(condition)
 }
 
 /// `DELIFEQ key value`

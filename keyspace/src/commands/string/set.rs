@@ -123,7 +123,22 @@ pub(crate) struct Written {
 fn set(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let key = args.take()?;
     let value = args.take()?;
+    let ParsedOptions { condition, expiry, returns_previous } = parse_options(args)?;
 
+    let options = SetOptions { condition: &condition, expiry, returns_previous };
+    let written = write(&mut context.data, key, value, &options)?;
+    Ok(if written.is_set && !returns_previous { Reply::ok() } else { written.previous.into() })
+}
+
+/// The [`SetOptions`] as they are read from a command's arguments.
+pub(crate) struct ParsedOptions<'a> {
+    pub(crate) condition: Condition<&'a Bytes>,
+    pub(crate) expiry: Expiry,
+    pub(crate) returns_previous: bool,
+}
+
+/// Reads the arguments of `SET` that follow the value.
+pub(crate) fn parse_options(mut args: Args<'_>) -> CommandResult<ParsedOptions<'_>> {
     // An option may be repeated, but may not contradict an earlier one.
     let mut condition = Condition::Always;
     let mut require = |wanted| {
@@ -157,10 +172,7 @@ fn set(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         None if keeps_expiry => Expiry::Keep,
         None => Expiry::Never,
     };
-
-    let options = SetOptions { condition: &condition, expiry, returns_previous };
-    let written = write(&mut context.data, key, value, &options)?;
-    Ok(if written.is_set && !returns_previous { Reply::ok() } else { written.previous.into() })
+    Ok(ParsedOptions { condition, expiry, returns_previous })
 }
 
 fn set_as_operation(arguments: &mut [Bytes]) -> CommandResult<Option<Op>> {

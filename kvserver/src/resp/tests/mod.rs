@@ -7,6 +7,7 @@ mod deliveries;
 mod disconnects;
 mod handshakes;
 mod memory;
+mod own_store;
 mod pipelines;
 mod port;
 mod settings;
