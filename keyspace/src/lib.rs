@@ -61,6 +61,8 @@ pub use commands::generic::scan::{CURSORS_PER_SLOT, typed_scan_of};
 pub use commands::parse_integer;
 pub use database::Database;
 pub use events::Message;
+#[doc(hidden)]
+pub use execute::execute_in_batch;
 pub use execute::{Unsupported, check_supported, execute, keys_of, merge_rule_of, scope_of};
 pub use key::{DATABASES, SLOTS, key_slot};
 pub use keyspace::moves::{MovingRecord, MovingValue};

@@ -55,8 +55,10 @@ pub use status::{MemberRole, MemberStatus, NodeRole, NodeStatus};
 /// What `oarlock-shards` needs to make a server one of several groups.
 #[doc(hidden)]
 pub mod sharding {
-    pub use crate::machine::sharded::{ShardCall, ShardState};
+    pub use crate::machine::sharded::ShardState;
     pub use crate::service::group::{GroupClient, Sighting, Standing};
+    pub use crate::service::messages::with_batch;
+    pub use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall};
     pub use oarlock_keyspace::commands::{Merge, Scope};
     pub use oarlock_keyspace::key::{CHUNKS, DELIVERIES, Key, Kind};
     pub use oarlock_keyspace::{

@@ -26,6 +26,9 @@ use serde::{Deserialize, Serialize};
 /// The upper bound for every type's [`Wire::MAX_BYTES`].
 pub const MAX_BYTES: usize = 64 << 20;
 
+/// The first size of the buffer for a value whose type gives no estimate.
+const LEN_HINT_DEFAULT: usize = 256;
+
 /// Setting a limit makes bincode count the bytes that lengths claim. [`decode_as`] then lowers the
 /// remaining budget to the size of the input.
 const CONFIG: Configuration<LittleEndian, Fixint, Limit<{ usize::MAX }>> =
@@ -53,7 +56,7 @@ pub trait Wire: Serialize + DeserializeOwned {
 
     /// The estimated encoded size, used to allocate the buffer. It is not a limit.
     fn len_hint(&self) -> usize {
-        256
+        LEN_HINT_DEFAULT
     }
 }
 
@@ -185,9 +188,25 @@ pub fn encode<T: Wire>(value: &T) -> Result<Vec<u8>, CodecError> {
 /// Like [`encode`], but appends to `bytes`. After an error, `bytes` may have a partial value
 /// appended.
 pub fn encode_behind<T: Wire>(value: &T, bytes: &mut Vec<u8>) -> Result<(), CodecError> {
+    append_as::<T>(value, value.len_hint(), bytes)
+}
+
+/// Like [`encode`] for a `T`, but takes a `value` of another type with the same encoding.
+#[doc(hidden)]
+pub fn encode_as<T: Wire>(value: &impl Serialize) -> Result<Vec<u8>, CodecError> {
+    let mut bytes = Vec::new();
+    append_as::<T>(value, LEN_HINT_DEFAULT, &mut bytes)?;
+    Ok(bytes)
+}
+
+fn append_as<T: Wire>(
+    value: &impl Serialize,
+    len_hint: usize,
+    bytes: &mut Vec<u8>,
+) -> Result<(), CodecError> {
     let type_name = std::any::type_name::<T>();
     let begin = bytes.len();
-    bytes.reserve(value.len_hint().min(T::MAX_BYTES));
+    bytes.reserve(len_hint.min(T::MAX_BYTES));
     bytes.push(T::SCHEMA);
     bincode::serde::encode_into_std_write(value, bytes, CONFIG)
         .map_err(|e| CodecError::Malformed { type_name, reason: e.to_string() })?;

@@ -47,7 +47,11 @@ pub fn check_supported<B: AsRef<[u8]>>(ops: &[Op<B>]) -> Result<(), Unsupported>
     if let [Op::RaiseLevel { level, release }] = ops {
         level.check_known(release.as_ref())?;
     }
+    check_features(ops)
+}
 
+/// Checks that this build has the features that the commands among `ops` need.
+fn check_features<B: AsRef<[u8]>>(ops: &[Op<B>]) -> Result<(), Unsupported> {
     // A build with every feature saves the search for each command.
     if cfg!(feature = "scripts") {
         return Ok(());
@@ -69,10 +73,20 @@ pub fn check_supported<B: AsRef<[u8]>>(ops: &[Op<B>]) -> Result<(), Unsupported>
 /// # Panics
 ///
 /// If `data` is [for reading](Database::reading) and an operation writes, or if an entry of the log
-/// fails [`check_supported`].
+/// has a command that fails [`check_supported`].
 pub fn execute<B: AsRef<[u8]>>(data: Database<'_>, ops: &[Op<B>]) -> Answers {
+    let (ops, batch) = Batch::split(ops);
+    execute_in_batch(data, ops, batch)
+}
+
+/// Like [`execute`], for a request whose `batch`, if it has one, is not among its operations.
+pub fn execute_in_batch<B: AsRef<[u8]>>(
+    data: Database<'_>,
+    ops: &[Op<B>],
+    batch: Option<&Batch>,
+) -> Answers {
     if data.index > 0
-        && let Err(unsupported) = check_supported(ops)
+        && let Err(unsupported) = check_features(ops)
     {
         panic!("entry {}: {unsupported}", data.index);
     }
@@ -85,9 +99,9 @@ pub fn execute<B: AsRef<[u8]>>(data: Database<'_>, ops: &[Op<B>]) -> Answers {
         notes_deliveries: false,
         user: None,
     };
-    let answers = match Batch::split(ops) {
-        (ops, Some(batch)) => batch::execute(&mut context, ops, batch),
-        (ops, None) => execute_all(&mut context, ops),
+    let answers = match batch {
+        Some(batch) => batch::execute(&mut context, ops, batch),
+        None => execute_all(&mut context, ops),
     };
     context.data.collect_garbage();
     answers.into()

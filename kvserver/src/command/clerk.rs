@@ -12,6 +12,7 @@ use super::error::Error;
 use super::value::Value;
 use crate::error::ClerkError;
 use crate::service::clerk::{Clerk, earlier, pause_until};
+use crate::service::messages::with_batch;
 use crate::service::waits::messages::{HOLD, KV_WAIT, Step, WaitCall, WaitReply};
 use crate::sessions::table::ClientId;
 
@@ -88,7 +89,7 @@ impl Link for ClerkLink<'_> {
     }
 
     fn execute(&mut self, op: Op, batch: Option<Batch>) -> Result<Answer, Error> {
-        let ops = [op].into_iter().chain(batch.map(Op::Batch)).collect();
+        let ops = with_batch(vec![op], batch);
         let deadline = Instant::now().checked_add(self.clerk.command_timeout);
         match (self.clerk.execute(ops, deadline), self.clerk.denial()) {
             (Err(ClerkError::NotExecuted), Some(denial)) => Err(Error::Denied(denial.clone())),

@@ -16,9 +16,7 @@ use oarlock_keyspace::clock::{Stamp, Timing};
 use oarlock_keyspace::tree::OlderTables;
 use oarlock_keyspace::tree::compaction::{Policy, parts_kept};
 use oarlock_keyspace::tree::section::Section;
-use oarlock_keyspace::{
-    Answers, Batch, Database, Keyspace, Level, LogEntry, Op, Settings, check_supported, execute,
-};
+use oarlock_keyspace::{Answers, Keyspace, Level, LogEntry, Op, Settings, check_supported};
 use oarlock_raft::{
     EntryId, Frozen, Part, RestoreError, Room, Snapshot, SnapshotMeta, Spill, StateMachine,
 };
@@ -32,6 +30,7 @@ pub(crate) use gauges::{PublishedLevel, PublishedSettings};
 use crate::listeners::Listeners;
 use crate::listeners::journal::Journal;
 use crate::service::messages::Request;
+use crate::service::request::{Action, ServiceRequest, Work};
 use crate::sessions::table::{Admission, Limits, Refused, SessionTable};
 use audience::Audience;
 use snapshot::Head;
@@ -188,42 +187,43 @@ impl KvMachine {
         request: Request<B>,
         entry: LogEntry<'_>,
     ) -> ApplyResult {
-        let seq = request.number();
-        let behind = request.behind();
-        let Request { client, acked_below, mut ops, .. } = request;
-
-        if let (0, [Op::RaiseLevel { level, .. }]) = (seq, &*ops) {
-            self.keyspace.raise_level(*level);
-            self.publish();
-            return Ok(Vec::new().into());
+        let request = ServiceRequest::of_entry(request);
+        if let Action::RaiseLevel { level, .. } = request.action {
+            self.keyspace.raise_level(level);
+        } else if let Some(stamp) = &request.stamp {
+            self.advance_clock(index, stamp, request.list_len())?;
         }
 
-        if let Some(Op::Stamp(stamp)) = ops.pop_if(|op| matches!(op, Op::Stamp(_))) {
-            self.advance_clock(index, &stamp, ops.len())?;
-            let is_tick = seq == 0 && ops.is_empty();
-            if is_tick {
-                self.publish();
-                return Ok(Vec::new().into());
-            }
-        }
-
-        self.sessions.lower_bytes_max(self.level().rules().session_bytes_max);
-        let result = match self.sessions.admit(index, client, seq, behind, acked_below) {
-            Admission::Remembered(answers) => Ok(answers),
-            Admission::Refused(reason) => Err(reason),
-            Admission::Execute => {
-                let answers = self.apply_as_shard(index, &ops).unwrap_or_else(|| {
-                    execute(Database::writing(&mut self.keyspace, index, entry), &ops)
-                });
-                let (_, batch) = Batch::split(&ops);
-                if !batch.is_some_and(|batch| batch.is_postponed_trial(&answers)) {
-                    self.sessions.remember(client, seq, Some(answers.clone()));
-                }
-                Ok(answers)
-            }
+        let result = if request.is_tick() || matches!(request.action, Action::RaiseLevel { .. }) {
+            Ok(Vec::new().into())
+        } else {
+            self.execute_once(index, &request, entry)
         };
         self.publish();
         result
+    }
+
+    /// Executes a client's request, unless its session has seen it before.
+    fn execute_once<B: AsRef<[u8]>>(
+        &mut self,
+        index: u64,
+        request: &ServiceRequest<B>,
+        entry: LogEntry<'_>,
+    ) -> ApplyResult {
+        let ServiceRequest { client, number, acked_below, ref batch, .. } = *request;
+
+        self.sessions.lower_bytes_max(self.level().rules().session_bytes_max);
+        match self.sessions.admit(index, client, number, request.predecessor(), acked_below) {
+            Admission::Remembered(answers) => Ok(answers),
+            Admission::Refused(reason) => Err(reason),
+            Admission::Execute => {
+                let answers = self.apply_work(index, &request.work(), entry);
+                if !batch.as_ref().is_some_and(|batch| batch.is_postponed_trial(&answers)) {
+                    self.sessions.remember(client, number, Some(answers.clone()));
+                }
+                Ok(answers)
+            }
+        }
     }
 
     /// Moves the clock to `stamp`, removes some expired keys, and returns some overdue deliveries.
@@ -249,14 +249,13 @@ impl KvMachine {
     ///
     /// If an operation writes: writes must go through the log.
     pub fn read(&self, ops: &[Op]) -> Answers {
-        self.read_at_time(ops, self.keyspace.clock)
+        self.read_work(&Work::of_list(ops), None)
     }
 
     /// Like [`read`](Self::read), at a leader. Times to live are counted from the leader's `stamp`, not
     /// from the last stamp in the log.
     pub fn read_at(&self, ops: &[Op], stamp: &Stamp) -> Answers {
-        let clock = self.keyspace.clock.after(stamp).unwrap_or(self.keyspace.clock);
-        self.read_at_time(ops, clock)
+        self.read_work(&Work::of_list(ops), Some(stamp))
     }
 
     /// The whole state as bytes. Equal states give equal bytes.

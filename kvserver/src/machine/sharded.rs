@@ -8,35 +8,19 @@ use std::fmt::Debug;
 use std::ops::Range;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
-use oarlock_keyspace::clock::Clock;
+use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::key::{Key, Kind};
 use oarlock_keyspace::{
-    Answer, Answers, Batch, Database, Keyspace, MovingRecord, Op, OpError, Settings, Sharding,
-    execute,
+    Answer, Answers, Database, Keyspace, LogEntry, MovingRecord, Op, Settings, Sharding, execute,
+    execute_in_batch,
 };
 
 use super::{KvMachine, snapshot};
-
-/// The content of an [`Op::Sharded`].
-#[derive(Clone, Copy, Debug)]
-pub struct ShardCall<'a> {
-    /// The encoded command for the shard state.
-    pub command: &'a [u8],
-    /// Describes the operations within the command, if they are those of independent clients.
-    pub batch: Option<&'a Batch>,
-}
-
-impl<'a> ShardCall<'a> {
-    /// The call that `ops` make, if they are addressed to a shard state.
-    fn of<B: AsRef<[u8]>>(ops: &'a [Op<B>]) -> Option<Self> {
-        let ([Op::Sharded { call, .. }], batch) = Batch::split(ops) else { return None };
-        Some(Self { command: call.as_ref(), batch })
-    }
-}
+use crate::service::request::{RequestOutcome, ShardCall, Work};
 
 /// The part of a group's replicated state that knows which slots the group owns.
 pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
-    /// Applies the `call` of an [`Op::Sharded`] in the entry at `index`.
+    /// Applies the `call` in the entry at `index`.
     fn apply(&mut self, store: &mut KvMachine, index: u64, call: ShardCall<'_>) -> Answer;
 
     /// Answers a `call` that only reads. The function `read` executes operations on the store.
@@ -151,41 +135,52 @@ impl KvMachine {
 }
 
 impl KvMachine {
-    /// Applies a request through the shard state. Returns `None` if the store is to execute it directly.
-    pub(super) fn apply_as_shard<B: AsRef<[u8]>>(
+    /// Executes the `work` of the entry at `index`, through the shard state if it is addressed to that.
+    pub(super) fn apply_work<B: AsRef<[u8]>>(
         &mut self,
         index: u64,
-        ops: &[Op<B>],
-    ) -> Option<Answers> {
-        let Some(call) = ShardCall::of(ops) else { return self.refuse_unrouted(index, ops) };
-
+        work: &Work<'_, B>,
+        entry: LogEntry<'_>,
+    ) -> Answers {
         // The shard state leaves the machine for the call, so that it can borrow the machine.
-        let mut shard_state = self.shard_state.take()?;
-        let answer = shard_state.apply(self, index, call);
-        self.set_shard_state(shard_state);
+        if let Work::Shard(call) = *work
+            && let Some(mut shard_state) = self.shard_state.take()
+        {
+            let answer = shard_state.apply(self, index, call);
+            self.set_shard_state(shard_state);
+            self.report_written_keys();
+            return vec![answer].into();
+        }
 
-        self.report_written_keys();
-        Some(vec![answer].into())
+        if self.needs_routing(work) {
+            return RequestOutcome::NotRouted { index }.into();
+        }
+        execute_on_store(Database::writing(&mut self.keyspace, index, entry), work)
     }
 
-    /// Answers reads at the time of `clock`, through the shard state if they are addressed to it.
-    pub(super) fn read_at_time(&self, ops: &[Op], clock: Clock) -> Answers {
-        let read = |ops: &[Op]| execute(Database::reading(&self.keyspace, clock), ops);
-        match (ShardCall::of(ops), &self.shard_state) {
-            (Some(call), Some(shard_state)) => vec![shard_state.read(self, &read, call)].into(),
-            _ => self.refuse_unrouted(0, ops).unwrap_or_else(|| read(ops)),
+    /// Like [`apply_work`](Self::apply_work), for `work` that only reads. Times to live are counted from
+    /// the leader's `stamp`, if there is one.
+    pub(crate) fn read_work<B: AsRef<[u8]>>(
+        &self,
+        work: &Work<'_, B>,
+        stamp: Option<&Stamp>,
+    ) -> Answers {
+        let logged_clock = self.keyspace.clock;
+        let clock = stamp.and_then(|stamp| logged_clock.after(stamp)).unwrap_or(logged_clock);
+        let data = || Database::reading(&self.keyspace, clock);
+
+        match (work, &self.shard_state) {
+            (Work::Shard(call), Some(shard_state)) => {
+                vec![shard_state.read(self, &|ops| execute(data(), ops), *call)].into()
+            }
+            _ if self.needs_routing(work) => RequestOutcome::NotRouted { index: 0 }.into(),
+            _ => execute_on_store(data(), work),
         }
     }
 
-    /// With several groups, refuses operations that have not come through a router.
-    ///
-    /// The second answer is the index of the entry. The node then routes the operations, and uses that
-    /// index as their request id for deduplication.
-    fn refuse_unrouted<B>(&self, index: u64, ops: &[Op<B>]) -> Option<Answers> {
-        if !self.keyspace.sharding().is_on || ops.is_empty() {
-            return None;
-        }
-        Some(vec![Answer::Error(OpError::NotRouted), Answer::Integer(index.cast_signed())].into())
+    /// With several groups, the store executes only operations that have come through a router.
+    fn needs_routing<B>(&self, work: &Work<'_, B>) -> bool {
+        self.keyspace.sharding().is_on && !work.is_empty()
     }
 
     /// Tells the shard state which records have changed, so that a migration copies them again.
@@ -193,5 +188,12 @@ impl KvMachine {
         if let Some(shard_state) = &mut self.shard_state {
             shard_state.note(&self.keyspace.take_written_keys());
         }
+    }
+}
+
+fn execute_on_store<B: AsRef<[u8]>>(data: Database<'_>, work: &Work<'_, B>) -> Answers {
+    match *work {
+        Work::Ops { ops, batch } => execute_in_batch(data, ops, batch),
+        Work::Shard(call) => execute_in_batch(data, &[call.to_stray_op()], call.batch),
     }
 }

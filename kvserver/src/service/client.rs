@@ -16,6 +16,7 @@ use crate::machine::KeyCounts;
 use crate::service::level::report::LevelReport;
 use crate::service::node::Node;
 use crate::service::pending::PendingRequests;
+use crate::service::request::{Action, RequestOutcome, ServiceRequest};
 use crate::service::requester::Requester;
 use crate::status::NodeStatus;
 
@@ -61,7 +62,7 @@ impl LocalClient {
         ops: Vec<Op>,
         done: impl FnOnce(Result<Answers, ExecuteError>) + Send + 'static,
     ) {
-        self.requester.attempts.execute(ops, Box::new(done));
+        self.requester.attempts.execute(ops, None, done);
     }
 
     /// Like [`execute_with`](Self::execute_with), for the commands of independent clients, which `batch`
@@ -69,14 +70,23 @@ impl LocalClient {
     /// [is postponed](crate::Answer::is_postponed); the caller then sends it again.
     pub fn execute_shared(
         &self,
-        mut ops: Vec<Op>,
+        ops: Vec<Op>,
         batch: Batch,
         done: impl FnOnce(Result<Answers, ExecuteError>) + Send + 'static,
     ) {
-        if self.node.level.get() >= Batch::LEVEL {
-            ops.push(Op::Batch(batch));
-        }
-        self.execute_with(ops, done);
+        self.requester.attempts.execute(ops, self.node.level.filter_batch(Some(batch)), done);
+    }
+
+    /// Like [`execute_shared`](Self::execute_shared), for any action, and with a typed outcome.
+    #[doc(hidden)]
+    pub fn submit(
+        &self,
+        action: Action,
+        batch: Option<Batch>,
+        done: impl FnOnce(Result<RequestOutcome, ExecuteError>) + Send + 'static,
+    ) {
+        let request = ServiceRequest::new(action, self.node.level.filter_batch(batch));
+        self.requester.attempts.submit(request, Box::new(done));
     }
 
     /// A queue whose requests are executed one at a time, in the order of their arrival.
@@ -84,7 +94,7 @@ impl LocalClient {
     #[expect(deprecated, reason = "this makes one")]
     pub fn line(&self) -> RequestLine {
         let attempts = Arc::clone(&self.requester.attempts);
-        RequestLine::new(move |ops, done| attempts.execute(ops, done))
+        RequestLine::new(move |ops, done| attempts.execute(ops, None, done))
     }
 
     /// The current status of this node.

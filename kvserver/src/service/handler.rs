@@ -11,6 +11,7 @@ use crate::service::group::relay::{KV_NEWS, Question};
 use crate::service::level::report::KV_LEVEL;
 use crate::service::messages::{KV_CLOCK, KV_REQUEST, KV_STATUS, KvCall};
 use crate::service::node::{Node, Route};
+use crate::service::request::ServiceRequest;
 use crate::service::turns::keeper::{KV_ASK_TURN, KV_GIVE_TURN};
 use crate::service::waits::Waits;
 use crate::service::waits::messages::KV_WAIT;
@@ -73,26 +74,26 @@ impl Service for KvService {
 
 impl KvService {
     /// Forwards `call` to the leader if that is allowed, and otherwise executes it at this peer.
-    fn serve(&self, mut call: KvCall, reply: ReplySlot) {
+    fn serve(&self, call: KvCall, reply: ReplySlot) {
+        let request = ServiceRequest::from(call.request);
         if self.forward
             && call.forwarded.is_none()
             && let (_, leader) = self.node.replicated.leader()
             && let Route::Peer(leader) = self.node.route_to(leader)
         {
             // The leader's reply goes back to the caller byte for byte.
-            call.set_forwarded();
-            match codec::encode(&call) {
-                Ok(args) => leader.start(call.method(), args, reply),
+            match request.encode_forwarded() {
+                Ok(args) => leader.start(request.method(), args, reply),
                 Err(error) => log::warn!(target: "CLNT", "a call cannot be forwarded: {error}"),
             }
             return;
         }
 
-        // A read is cancelled if its call is dropped, so the callback keeps the call alive. A write
-        // is encoded at once, and its call can be freed before the applier gets to it.
-        let call = Arc::new(call);
-        let pending_read = call.is_read().then(|| Arc::clone(&call));
-        self.node.execute_here(call, move |result| {
+        // A read is cancelled if it is dropped, so the callback keeps it alive. A write is encoded at
+        // once, and can be freed before the applier gets to it.
+        let request = Arc::new(request);
+        let pending_read = request.is_read().then(|| Arc::clone(&request));
+        self.node.execute_here(request, move |result| {
             answer(reply, result);
             drop(pending_read);
         });

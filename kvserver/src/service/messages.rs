@@ -1,17 +1,32 @@
-//! The requests and replies of the key-value service. A request is encoded in the same way in the
-//! log, from a clerk to a server, and from a follower to the leader.
+//! The requests and replies of the key-value service as they are logged and sent, and their conversion
+//! to and from the forms in memory, [`ServiceRequest`] and [`RequestOutcome`].
+//!
+//! A [`Request`] is encoded in the same way in the log, from a clerk to a server, and from a follower to
+//! the leader. It is one list of operations, some of which get their meaning from their position:
+//!
+//! | in memory | in the list |
+//! |---|---|
+//! | [`Action::Execute`] | the operations |
+//! | [`Action::CallShard`] | one [`Op::Sharded`] |
+//! | [`Action::AskReadIndex`] | one read of a command that no table has, to which a leader of the first release replies with an error |
+//! | [`Action::RaiseLevel`] | one [`Op::RaiseLevel`], as the whole of an entry without a sequence number |
+//! | the batch | then an [`Op::Batch`] |
+//! | the stamp | last an [`Op::Stamp`], in a log entry only |
+//!
+//! A clerk can put these operations anywhere else. Such a *stray* operation stays among the operations
+//! of [`Action::Execute`], and the store answers it with [`Answer::Nil`].
 
 use std::sync::Arc;
 
 use oarlock_keyspace::clock::Stamp;
-use oarlock_keyspace::commands::{DATA_COMMANDS, Group};
-use oarlock_keyspace::{Answers, Batch, Bytes, Level, Op};
+use oarlock_keyspace::{Answer, Answers, Batch, Bytes, Level, Op, OpError, Protocol};
 use oarlock_raft::{EntryId, PeerId, Vouch};
 use oarlock_rpc::Method;
-use oarlock_rpc::codec::Wire;
-use serde::{Deserialize, Serialize};
+use oarlock_rpc::codec::{self, CodecError, Wire};
+use serde::ser::SerializeSeq;
+use serde::{Deserialize, Serialize, Serializer};
 
-use crate::service::read_index;
+use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall, Work};
 use crate::sessions::table::{ClientId, Refused};
 
 /// The largest encoded request, in bytes.
@@ -130,79 +145,22 @@ impl KvCall {
         Self { forwarded: None, request }
     }
 
-    /// Marks the call as forwarded.
-    ///
-    /// A leader of an earlier release trusts a [`Vouch`] of its own term. No leader has term 0, so
-    /// such a leader confirms its leadership with a majority before it serves a read.
-    pub(crate) fn set_forwarded(&mut self) {
-        self.forwarded = Some(Vouch { peer: PeerId(0), term: 0, applied: 0 });
-    }
-
     /// Whether the call can bypass the log: it only reads, and has no sequence number.
     pub fn is_read(&self) -> bool {
         self.request.seq == 0 && self.request.ops.iter().all(Op::is_read)
     }
+}
 
-    /// How a leader whose store is at `level` keeps the call from holding up other clients.
-    pub(crate) fn admission(&self, level: Level) -> Admission {
-        let (ops, batch) = Batch::split(&self.request.ops);
-        match batch {
-            Some(batch) if batch.takes_turn => Admission::Turn,
-            None if read_index::is_question(ops) => Admission::AtOnce,
-            None if level >= Batch::LEVEL && ops.iter().any(may_be_long) => Admission::Trial,
-            // The log of a lower level cannot hold a trial.
-            None if ops.iter().any(is_script) => Admission::Turn,
-            _ => Admission::AtOnce,
-        }
-    }
-
-    /// The same call as a [trial](Batch::trial).
-    pub(crate) fn to_trial(&self) -> Self {
-        let mut trial = self.clone();
-        trial.request.ops.push(Op::Batch(Batch::trial()));
-        trial
-    }
-
-    /// The method by which to send the call. A call whose answer may be long uses the bulk
+impl ServiceRequest {
+    /// The method by which to send the request. A request whose answer may be long uses the bulk
     /// connection, so that it delays no other call.
     pub(crate) fn method(&self) -> Method {
-        let (ops, batch) = Batch::split(&self.request.ops);
-        let takes_turn = batch.is_some_and(|batch| batch.takes_turn);
-        if takes_turn || (self.is_read() && ops.iter().any(may_have_long_answer)) {
+        let takes_turn = self.batch.as_ref().is_some_and(|batch| batch.takes_turn);
+        if takes_turn || (self.is_read() && self.ops().iter().any(may_have_long_answer)) {
             return Method::bulk(KV_REQUEST.name);
         }
         KV_REQUEST
     }
-}
-
-/// When the leader executes a call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Admission {
-    /// The call is short, or is a batch that postpones its long commands.
-    AtOnce,
-    /// At once as a trial, and in a turn if the trial is postponed.
-    Trial,
-    /// When it is its turn.
-    Turn,
-}
-
-/// Whether the time of `op` can be out of proportion to its length.
-fn may_be_long(op: &Op) -> bool {
-    matches!(
-        op,
-        Op::Command { .. }
-            | Op::Restricted { .. }
-            | Op::Keys { .. }
-            | Op::Scan { .. }
-            | Op::ScanKind { .. }
-            | Op::Sharded { .. }
-    )
-}
-
-fn is_script(op: &Op) -> bool {
-    let Op::Command { words, .. } = op else { return false };
-    let command = words.first().and_then(|name| DATA_COMMANDS.find(name));
-    command.is_some_and(|command| command.group == Group::Scripting)
 }
 
 fn may_have_long_answer(op: &Op) -> bool {
@@ -220,8 +178,8 @@ impl Wire for KvCall {
     const MAX_BYTES: usize = REQUEST_BYTES_MAX + CALL_OVERHEAD_BYTES;
 }
 
-/// A call that waits at the leader, and the callback for its reply.
-pub(crate) type QueuedCall = (Arc<KvCall>, Box<dyn FnOnce(KvReply) + Send>);
+/// A request that waits at the leader, and the callback for its reply.
+pub(crate) type QueuedCall = (Arc<ServiceRequest>, Box<dyn FnOnce(KvReply) + Send>);
 
 /// The reply of a server to a [`KvCall`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -264,6 +222,263 @@ impl Wire for KvReply {
 
     fn len_hint(&self) -> usize {
         CALL_OVERHEAD_BYTES + if let Self::Answers(answers) = self { answers.len_hint() } else { 0 }
+    }
+}
+
+/// The name of the command that asks for the read index. No client can give a name with a blank.
+const READ_INDEX_COMMAND: &[u8] = b"read index";
+
+/// The first of the two answers to a request that was not routed.
+const NOT_ROUTED: Answer = Answer::Error(OpError::NotRouted);
+
+/// The mark of a forwarded call.
+///
+/// A leader of an earlier release trusts a [`Vouch`] of its own term. No leader has term 0, so such a
+/// leader confirms its leadership with a majority before it serves a read.
+const FORWARDED: Vouch = Vouch { peer: PeerId(0), term: 0, applied: 0 };
+
+/// The list of operations in which `ops` travel with their `batch`.
+pub fn with_batch<B>(mut ops: Vec<Op<B>>, batch: Option<Batch>) -> Vec<Op<B>> {
+    ops.extend(batch.map(Op::Batch));
+    ops
+}
+
+fn read_index_question() -> Op {
+    let words = vec![READ_INDEX_COMMAND.into()];
+    Op::Command { db: 0, protocol: Protocol::Resp2, writes: false, words }
+}
+
+fn is_read_index_question(ops: &[Op]) -> bool {
+    let [Op::Command { db: 0, protocol: Protocol::Resp2, writes: false, words }] = ops else {
+        return false;
+    };
+    matches!(&words[..], [name] if **name == *READ_INDEX_COMMAND)
+}
+
+impl<B> Action<B> {
+    /// The action of a list that has neither batch nor stamp.
+    fn of_list(mut ops: Vec<Op<B>>) -> Self {
+        let is_alone = ops.len() == 1;
+        match ops.pop_if(|op| is_alone && matches!(op, Op::Sharded { .. })) {
+            Some(Op::Sharded { writes, call }) => Self::CallShard { writes, command: call },
+            _ => Self::Execute(ops),
+        }
+    }
+}
+
+impl Action {
+    /// The operations that stand for this action in a list.
+    pub fn into_ops(self) -> Vec<Op> {
+        match self {
+            Self::Execute(ops) => ops,
+            Self::CallShard { writes, command } => vec![Op::Sharded { writes, call: command }],
+            Self::AskReadIndex => vec![read_index_question()],
+            Self::RaiseLevel { level, release } => vec![Op::RaiseLevel { level, release }],
+        }
+    }
+}
+
+impl<B> ServiceRequest<B> {
+    /// Reads the request in a log entry.
+    pub(crate) fn of_entry(mut entry: Request<B>) -> Self {
+        let may_raise = entry.number() == 0 && entry.ops.len() == 1;
+        let is_taken = |op: &mut Op<B>| match op {
+            Op::Stamp(_) => true,
+            Op::RaiseLevel { .. } => may_raise,
+            _ => false,
+        };
+
+        let last = entry.ops.pop_if(is_taken);
+        let mut request = Self::of_list(entry);
+        match last {
+            Some(Op::Stamp(stamp)) => request.stamp = Some(*stamp),
+            Some(Op::RaiseLevel { level, release }) => {
+                request.action = Action::RaiseLevel { level, release };
+            }
+            _ => {}
+        }
+        request
+    }
+
+    /// Reads the request id, the batch and the action.
+    fn of_list(request: Request<B>) -> Self {
+        let number = request.number();
+        let Request { client, seq, acked_below, mut ops } = request;
+        let batch = match ops.pop_if(|op| matches!(op, Op::Batch(_))) {
+            Some(Op::Batch(batch)) => Some(batch),
+            _ => None,
+        };
+
+        let predecessor_distance = (seq >> NUMBER_BITS) as u16;
+        let action = Action::of_list(ops);
+        Self { client, number, predecessor_distance, acked_below, action, batch, stamp: None }
+    }
+
+    /// The length of the request's list without the stamp.
+    pub(crate) fn list_len(&self) -> usize {
+        let action_len = if let Action::Execute(ops) = &self.action { ops.len() } else { 1 };
+        action_len + usize::from(self.batch.is_some())
+    }
+
+    fn seq(&self) -> u64 {
+        u64::from(self.predecessor_distance) << NUMBER_BITS | self.number
+    }
+}
+
+impl ServiceRequest {
+    /// A request without a request id. It is what a server would read from the list of `action` and
+    /// `batch`, so it has the same effect here and at another node.
+    pub fn new(action: Action, batch: Option<Batch>) -> Self {
+        let action = match action {
+            Action::Execute(ops) if batch.is_none() => return KvCall::reading(ops).request.into(),
+            Action::Execute(ops) => Action::of_list(ops),
+            other => other,
+        };
+        Self { action, batch, ..Self::of_list(KvCall::reading(Vec::new()).request) }
+    }
+
+    /// Whether the request tries to raise the level, also by a stray operation.
+    pub(crate) fn has_raise(&self) -> bool {
+        matches!(self.action, Action::RaiseLevel { .. })
+            || self.ops().iter().any(|op| matches!(op, Op::RaiseLevel { .. }))
+    }
+
+    /// Whether the request has a batch, also as a stray operation.
+    pub(crate) fn has_batch(&self) -> bool {
+        self.batch.is_some() || self.ops().iter().any(|op| matches!(op, Op::Batch(_)))
+    }
+
+    /// Removes the batch, and all stray ones.
+    pub(crate) fn remove_batches(&mut self) {
+        self.batch = None;
+        if let Action::Execute(ops) = &mut self.action {
+            ops.retain(|op| !matches!(op, Op::Batch(_)));
+            self.action = Action::of_list(std::mem::take(ops));
+        }
+    }
+
+    /// The bytes of this request as a log entry.
+    pub(crate) fn encode(&self) -> Result<Vec<u8>, CodecError> {
+        codec::encode_as::<Request>(&self.as_request())
+    }
+
+    /// The bytes of this request as a forwarded [`KvCall`].
+    pub(crate) fn encode_forwarded(&self) -> Result<Vec<u8>, CodecError> {
+        codec::encode_as::<KvCall>(&(Some(FORWARDED), self.as_request()))
+    }
+
+    /// A value that has the encoding of a [`Request`], and copies nothing.
+    fn as_request(&self) -> impl Serialize {
+        (self.client, self.seq(), self.acked_below, List(self))
+    }
+}
+
+/// Reads the request of a client. A stamp or a raise of the level in it is a stray operation.
+impl From<Request> for ServiceRequest {
+    fn from(request: Request) -> Self {
+        let mut request = Self::of_list(request);
+        if is_read_index_question(request.ops()) && request.batch.is_none() && request.is_read() {
+            request.action = Action::AskReadIndex;
+        }
+        request
+    }
+}
+
+impl From<ServiceRequest> for Request {
+    fn from(request: ServiceRequest) -> Self {
+        let seq = request.seq();
+        let ServiceRequest { client, acked_below, action, batch, stamp, .. } = request;
+        let mut ops = with_batch(action.into_ops(), batch);
+        ops.extend(stamp.map(|stamp| Op::Stamp(Box::new(stamp))));
+        Self { client, seq, acked_below, ops }
+    }
+}
+
+/// Has the encoding of the list of operations in a [`Request`].
+struct List<'a>(&'a ServiceRequest);
+
+impl Serialize for List<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        // These two variants of `Op` own their contents. Each is encoded as its position among the
+        // variants, followed by its content.
+        const STAMP_VARIANT: u32 = 23;
+        const BATCH_VARIANT: u32 = 26;
+
+        let ServiceRequest { action, batch, stamp, .. } = self.0;
+        let len = self.0.list_len() + usize::from(stamp.is_some());
+        let mut list = serializer.serialize_seq(Some(len))?;
+        match action {
+            Action::Execute(ops) => ops.iter().try_for_each(|op| list.serialize_element(op))?,
+            Action::CallShard { writes, command } => {
+                list.serialize_element(&Op::Sharded { writes: *writes, call: command })?;
+            }
+            Action::AskReadIndex => list.serialize_element(&read_index_question())?,
+            Action::RaiseLevel { level, release } => {
+                list.serialize_element(&Op::RaiseLevel { level: *level, release })?;
+            }
+        }
+        if let Some(batch) = batch {
+            list.serialize_element(&(BATCH_VARIANT, batch))?;
+        }
+        if let Some(stamp) = stamp {
+            list.serialize_element(&(STAMP_VARIANT, stamp))?;
+        }
+        list.end()
+    }
+}
+
+impl<'a> Work<'a, Bytes> {
+    /// Reads a borrowed list of operations that has no stamp.
+    pub(crate) fn of_list(list: &'a [Op]) -> Self {
+        match Batch::split(list) {
+            ([Op::Sharded { call, .. }], batch) => Self::Shard(ShardCall { command: call, batch }),
+            (ops, batch) => Self::Ops { ops, batch },
+        }
+    }
+}
+
+impl<'a> ShardCall<'a> {
+    /// The call as the stray operation that it is to a store without a shard state.
+    pub(crate) fn to_stray_op(self) -> Op<&'a [u8]> {
+        Op::Sharded { writes: false, call: self.command }
+    }
+}
+
+impl RequestOutcome {
+    /// Reads the `answers` to a request that executes operations, or calls a shard state.
+    pub fn of_answers(answers: Answers) -> Self {
+        match *answers {
+            [Answer::Error(OpError::NotRouted), Answer::Integer(index)] => {
+                Self::NotRouted { index: index.unsigned_abs() }
+            }
+            _ => Self::Answered(answers),
+        }
+    }
+
+    /// Reads the `answers` to a request with this `action`.
+    pub(crate) fn of_answers_to(action: &Action, answers: Answers) -> Self {
+        match (action, &*answers) {
+            (Action::AskReadIndex, [Answer::Integer(index), Answer::Integer(term)]) => {
+                Self::ReadIndex(EntryId::new(index.cast_unsigned(), term.cast_unsigned()))
+            }
+            _ => Self::of_answers(answers),
+        }
+    }
+}
+
+impl From<RequestOutcome> for Answers {
+    fn from(outcome: RequestOutcome) -> Self {
+        let integer = |number: u64| Answer::Integer(number.cast_signed());
+        let pair = match outcome {
+            RequestOutcome::Answered(answers) => return answers,
+            RequestOutcome::ReadIndex(id) => [integer(id.index), integer(id.term)],
+            RequestOutcome::NotRouted { index } => [NOT_ROUTED, integer(index)],
+            // Only a read that has never left this node can be too large to encode.
+            RequestOutcome::HandedBack(request) => {
+                [NOT_ROUTED, Answer::from_value(request.encode().ok())]
+            }
+        };
+        Self(pair.into())
     }
 }
 

@@ -2,14 +2,14 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `messages` | requests and replies, in the log and on the wire |
+//! | `request` | a request and its outcome, in memory |
+//! | `messages` | their forms in the log and on the wire, and the conversions |
 //! | `clock`, `timekeeper` | the node's time, with which the leader stamps requests |
 //! | `level` | how the members agree on the level of the store |
 //! | `node` | submits a request to the local peer, or sends it to the leader |
 //! | `pending`, `requester` | retry a request until it is answered |
 //! | `client` | the client inside a node, which the Redis front end uses |
 //! | `group` | the same for each further group, wherever its replicas are |
-//! | `read_index` | how a node learns what it must apply to have caught up |
 //! | `turns` | when a request may work for long |
 //! | `waits` | tells the clerks that wait for data when to try again |
 //! | `handler` | serves the calls of clerks and of other nodes |
@@ -25,7 +25,7 @@ pub(crate) mod lock;
 pub(crate) mod messages;
 pub(crate) mod node;
 mod pending;
-mod read_index;
+pub(crate) mod request;
 mod requester;
 pub(crate) mod timekeeper;
 pub(crate) mod turns;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 
 use oarlock_keyspace::clock::Stamp;
-use oarlock_keyspace::{Answer, Batch, Op, OpError};
+use oarlock_keyspace::{Answer, Batch, OpError};
 use oarlock_raft::{PeerId, ReadError, Replicated, SubmitError};
 use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, End};
@@ -17,8 +17,8 @@ use crate::machine::{
     ApplyResult, Gauges, KeyCounts, KvMachine, PublishedLevel, PublishedSettings,
 };
 use crate::service::level::keeper::LevelKeeper;
-use crate::service::messages::{Admission, KvCall, KvReply, QueuedCall};
-use crate::service::read_index;
+use crate::service::messages::{KvReply, QueuedCall};
+use crate::service::request::{Action, Admission, RequestOutcome, ServiceRequest};
 use crate::service::timekeeper::Timekeeper;
 use crate::service::turns::keeper::TurnKeeper;
 use crate::service::turns::lane::Turn;
@@ -72,80 +72,78 @@ impl Node {
         }
     }
 
-    /// Executes `call` at this peer, if it leads. `done` runs once, possibly on the applier, and
+    /// Executes `request` at this peer, if it leads. `done` runs once, possibly on the applier, and
     /// must not block.
     ///
-    /// For a read, the caller must keep a reference to `call`. Dropping it cancels the read.
+    /// For a read, the caller must keep a reference to `request`. Dropping it cancels the read.
     pub(crate) fn execute_here(
         self: &Arc<Self>,
-        call: Arc<KvCall>,
+        request: Arc<ServiceRequest>,
         done: impl FnOnce(KvReply) + Send + 'static,
     ) {
-        let ops = &call.request.ops;
-        if ops.iter().any(|op| matches!(op, Op::RaiseLevel { .. })) {
-            let answers = vec![Answer::Error(OpError::LeaderOnly); ops.len()];
+        if request.has_raise() {
+            let answers = vec![Answer::Error(OpError::LeaderOnly); request.list_len()];
             return done(KvReply::Answers(answers.into()));
         }
 
         if !self.level_keeper.delays_requests() {
-            return self.execute_now(call, done);
+            return self.execute_now(request, done);
         }
         let (_, leader) = self.replicated.leader();
         if leader != Some(self.me) {
             return done(KvReply::NotLeader { leader });
         }
-        if let Some((call, done)) = self.level_keeper.delay((call, Box::new(done))) {
-            self.execute_now(call, done);
+        if let Some((request, done)) = self.level_keeper.delay((request, Box::new(done))) {
+            self.execute_now(request, done);
         }
     }
 
     /// The body of the level thread: see [`LevelKeeper::run`].
     pub(crate) fn keep_level(self: &Arc<Self>, was_empty: bool) {
-        let resume = |(call, done): QueuedCall| self.execute_here(call, done);
+        let resume = |(request, done): QueuedCall| self.execute_here(request, done);
         self.level_keeper.run(self.me, was_empty, &self.replicated, resume);
     }
 
-    /// Like [`execute_here`](Self::execute_here), for a call that need not wait for the level.
+    /// Like [`execute_here`](Self::execute_here), for a request that need not wait for the level.
     fn execute_now(
         self: &Arc<Self>,
-        mut call: Arc<KvCall>,
+        mut request: Arc<ServiceRequest>,
         done: impl FnOnce(KvReply) + Send + 'static,
     ) {
         // A member of a lower level could not read an entry that has a batch.
-        let is_batch = |op: &Op| matches!(op, Op::Batch(_));
         let level = self.level.get();
-        if level < Batch::LEVEL && !call.is_read() && call.request.ops.iter().any(is_batch) {
-            Arc::make_mut(&mut call).request.ops.retain(|op| !is_batch(op));
+        if level < Batch::LEVEL && !request.is_read() && request.has_batch() {
+            Arc::make_mut(&mut request).remove_batches();
         }
-        match call.admission(level) {
-            Admission::AtOnce => self.submit(call, done),
-            Admission::Trial => self.try_first((call, Box::new(done))),
-            Admission::Turn => self.ask_for_turn((call, Box::new(done))),
+        match request.admission(level) {
+            Admission::AtOnce => self.submit(request, done),
+            Admission::Trial => self.try_first((request, Box::new(done))),
+            Admission::Turn => self.ask_for_turn((request, Box::new(done))),
         }
     }
 
-    /// Executes a call as a trial. If that is postponed, the call itself asks for a turn.
-    fn try_first(self: &Arc<Self>, (call, done): QueuedCall) {
+    /// Executes a request as a trial. If that is postponed, the request itself asks for a turn.
+    fn try_first(self: &Arc<Self>, (request, done): QueuedCall) {
         let node = Arc::downgrade(self);
-        let trial = Arc::new(call.to_trial());
+        let trial = Arc::new(request.to_trial());
         let pending_read = trial.is_read().then(|| Arc::clone(&trial));
         self.submit(trial, move |reply| {
             drop(pending_read);
             let needs_turn = match &reply {
                 KvReply::Answers(answers) => Batch::trial().is_postponed_trial(answers),
-                // The call may fit into an entry without the note.
+                // The request may fit into an entry without the note.
                 KvReply::TooLarge => true,
                 _ => false,
             };
             match (needs_turn, node.upgrade()) {
                 (false, _) => done(reply),
-                (true, Some(node)) => node.ask_for_turn((call, done)),
+                (true, Some(node)) => node.ask_for_turn((request, done)),
                 (true, None) => done(KvReply::Stopped { may_have_taken_effect: false }),
             }
         });
     }
 
-    fn ask_for_turn(self: &Arc<Self>, (call, done): QueuedCall) {
+    fn ask_for_turn(self: &Arc<Self>, (request, done): QueuedCall) {
         let (_, leader) = self.replicated.leader();
         if leader != Some(self.me) {
             return done(KvReply::NotLeader { leader });
@@ -153,17 +151,17 @@ impl Node {
 
         let node = Arc::downgrade(self);
         let claim = move |turn| match (turn, node.upgrade()) {
-            (Some(turn), Some(node)) => node.take_turn((call, done), turn),
+            (Some(turn), Some(node)) => node.take_turn((request, done), turn),
             (None, _) => done(KvReply::Busy),
             (_, None) => done(KvReply::Stopped { may_have_taken_effect: false }),
         };
         self.turns.ask(self.group, Box::new(claim));
     }
 
-    /// Executes a call that has the turn, and then ends the turn.
-    fn take_turn(self: &Arc<Self>, (call, done): QueuedCall, turn: Turn) {
+    /// Executes a request that has the turn, and then ends the turn.
+    fn take_turn(self: &Arc<Self>, (request, done): QueuedCall, turn: Turn) {
         let node = Arc::downgrade(self);
-        self.submit(call, move |reply| {
+        self.submit(request, move |reply| {
             done(reply);
 
             // A read is served after all entries that are committed by now, and after all earlier
@@ -174,22 +172,22 @@ impl Node {
         });
     }
 
-    /// Serves `call` as a read, or appends it to the log.
-    fn submit(&self, mut call: Arc<KvCall>, done: impl FnOnce(KvReply) + Send + 'static) {
-        let is_read = call.is_read();
-        let ops = &call.request.ops;
-        if is_read && read_index::is_question(ops) {
+    /// Serves `request` as a read, or appends it to the log.
+    fn submit(
+        &self,
+        mut request: Arc<ServiceRequest>,
+        done: impl FnOnce(KvReply) + Send + 'static,
+    ) {
+        if matches!(request.action, Action::AskReadIndex) {
             return self.replicated.ask_read_index(move |id| {
-                done(
-                    id.map_or_else(KvReply::from, |id| {
-                        KvReply::Answers(read_index::to_answers(id))
-                    }),
-                );
+                let answer = |id| KvReply::Answers(RequestOutcome::ReadIndex(id).into());
+                done(id.map_or_else(KvReply::from, answer));
             });
         }
 
+        let is_read = request.is_read();
         let needs_time =
-            if is_read { ops.iter().any(Op::needs_time) } else { self.timekeeper.must_stamp(ops) };
+            request.needs_time() || (!is_read && self.timekeeper.must_stamp(request.ops()));
         let stamp = match needs_time.then(|| self.replicated.leader()) {
             None => None,
             Some((term, leader)) if leader == Some(self.me) => Some(self.timekeeper.stamp(term)),
@@ -197,15 +195,15 @@ impl Node {
         };
 
         if is_read {
-            let call = Arc::downgrade(&call);
-            return self.replicated.read_with(move |machine| done(read(machine, &call, stamp)));
+            let request = Arc::downgrade(&request);
+            return self.replicated.read_with(move |machine| done(read(machine, &request, stamp)));
         }
 
-        if let Some(stamp) = stamp {
-            Arc::make_mut(&mut call).request.stamp(stamp);
+        if stamp.is_some() {
+            Arc::make_mut(&mut request).stamp = stamp;
         }
-        let has_predecessor = call.request.behind().is_some();
-        self.replicated.submit_with(&call.request, move |result| match result {
+        let has_predecessor = request.predecessor().is_some();
+        self.replicated.submit_encoded_with(request.encode(), move |result| match result {
             // Without a predecessor, `TooEarly` means that the stamp was of an earlier term. The
             // reply becomes `Superseded`, because every client retries after that one.
             Ok(Err(Refused::TooEarly)) if !has_predecessor => done(KvReply::Superseded),
@@ -213,19 +211,18 @@ impl Node {
         });
     }
 
-    /// Sends `call` to the peer behind `end`. `done` runs once, with the reply or with `None` if
+    /// Sends `request` to the peer behind `end`. `done` runs once, with the reply or with `None` if
     /// the call or its reply was lost, and must not block.
     pub(crate) fn execute_there(
         end: &dyn End,
-        call: &KvCall,
+        request: &ServiceRequest,
         done: impl FnOnce(Option<KvReply>) + Send + 'static,
     ) {
-        assert!(call.forwarded.is_some(), "an unmarked call could be forwarded in a circle");
-        match codec::encode(call) {
+        match request.encode_forwarded() {
             Err(_) => done(Some(KvReply::TooLarge)),
             Ok(args) => {
                 let done = |reply: Option<Vec<u8>>| done(reply.and_then(|bytes| decode(&bytes)));
-                end.start(call.method(), args, Completion::new(done));
+                end.start(request.method(), args, Completion::new(done));
             }
         }
     }
@@ -239,14 +236,13 @@ impl Node {
 /// Serves a read from the state machine, after this peer has confirmed that it still leads.
 fn read(
     machine: Result<&KvMachine, ReadError>,
-    call: &Weak<KvCall>,
+    request: &Weak<ServiceRequest>,
     stamp: Option<Stamp>,
 ) -> KvReply {
-    match (machine, call.upgrade()) {
-        (Ok(machine), Some(call)) => KvReply::Answers(match stamp {
-            Some(stamp) => machine.read_at(&call.request.ops, &stamp),
-            None => machine.read(&call.request.ops),
-        }),
+    match (machine, request.upgrade()) {
+        (Ok(machine), Some(request)) => {
+            KvReply::Answers(machine.read_work(&request.work(), stamp.as_ref()))
+        }
         // The caller has abandoned the request, or has replaced this attempt with another.
         (Ok(_), None) => KvReply::Superseded,
         (Err(error), _) => error.into(),

@@ -12,18 +12,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::{Answer, Answers, Op, OpError};
 use oarlock_raft::{EntryId, PeerId, Term};
-use oarlock_rpc::codec;
 use parking_lot::{Condvar, Mutex};
 
-use crate::error::{Done, ExecuteError};
-use crate::service::messages::{KvCall, KvReply};
+use crate::error::ExecuteError;
+use crate::service::messages::KvReply;
+use crate::service::request::{RequestOutcome, ServiceRequest};
 use crate::sessions::request_ids::{RequestId, RequestIds};
 use crate::sessions::table::Refused;
-
-/// The first answer of a group that does not own the request's keys.
-const NOT_ROUTED: Answer = Answer::Error(OpError::NotRouted);
 
 /// The most pending requests. Further requests fail with [`ExecuteError::Busy`].
 pub(super) const REQUESTS_MAX: usize = 16 << 10;
@@ -37,6 +33,9 @@ pub(super) type Leader = (Term, Option<PeerId>);
 /// The key of a request in [`PendingRequests`]. It never leaves this process.
 pub(super) type PendingId = u64;
 
+/// The callback that receives the outcome of a request.
+pub(super) type OnOutcome = Box<dyn FnOnce(Result<RequestOutcome, ExecuteError>) + Send>;
+
 /// What happens to a request after one of its attempts has ended.
 #[derive(Debug, PartialEq)]
 enum AfterReply {
@@ -45,13 +44,13 @@ enum AfterReply {
     /// Make another attempt after this pause.
     Retry(Duration),
     /// Deliver this result to the caller.
-    End(Result<Answers, ExecuteError>),
+    End(Result<RequestOutcome, ExecuteError>),
 }
 
 /// The result of trying to begin an attempt.
 pub(super) enum Attempt {
-    /// Send this call. The number identifies the attempt, counted from 1.
-    Send(Arc<KvCall>, u32),
+    /// Send this request. The number identifies the attempt, counted from 1.
+    Send(Arc<ServiceRequest>, u32),
     /// Send nothing: the same leader has not yet answered the last attempt.
     InFlight,
     /// Send nothing for now: the window of request ids is full.
@@ -60,8 +59,8 @@ pub(super) enum Attempt {
 
 /// A request whose caller has not got a result yet.
 pub(super) struct PendingRequest {
-    call: Arc<KvCall>,
-    done: Done,
+    request: Arc<ServiceRequest>,
+    done: OnOutcome,
     deadline: Instant,
     /// A read needs no request id, since executing it twice does no harm.
     pub(super) is_read_only: bool,
@@ -79,11 +78,10 @@ pub(super) struct PendingRequest {
 
 impl PendingRequest {
     /// A request that has not been sent. [`PendingRequests::add`] sets its deadline.
-    pub(super) fn new(ops: Vec<Op>, done: Done) -> Self {
-        let call = KvCall::reading(ops);
+    pub(super) fn new(request: ServiceRequest, done: OnOutcome) -> Self {
         Self {
-            is_read_only: call.is_read(),
-            call: Arc::new(call),
+            is_read_only: request.is_read(),
+            request: Arc::new(request),
             done,
             deadline: Instant::now(),
             request_id: None,
@@ -105,22 +103,22 @@ impl PendingRequest {
             self.request_id = ids.open();
         }
 
-        let call = Arc::make_mut(&mut self.call);
+        // This also cancels an earlier attempt of a read that still waits at this peer.
+        let request = Arc::make_mut(&mut self.request);
         match &self.request_id {
             Some(id) => {
-                call.request.client = id.client;
-                call.request.seq = id.seq;
-                call.request.acked_below = id.acked_below();
+                request.client = id.client;
+                request.number = id.seq;
+                request.acked_below = id.acked_below();
             }
             None if self.is_read_only => {}
             None => return Attempt::NoRequestId,
         }
-        call.set_forwarded();
 
         self.attempts_begun += 1;
         self.last_leader = leader;
         self.is_last_attempt_in_flight = true;
-        Attempt::Send(Arc::clone(&self.call), self.attempts_begun)
+        Attempt::Send(Arc::clone(&self.request), self.attempts_begun)
     }
 
     /// Records the end of `attempt`. `reply` is `None` if the call or its reply was lost.
@@ -133,10 +131,14 @@ impl PendingRequest {
         let no_other_may_execute = have_all_ended && !self.may_be_executed;
 
         match reply {
-            Some(KvReply::Answers(answers)) if answers.first() == Some(&NOT_ROUTED) => {
-                AfterReply::End(self.return_for_routing())
-            }
-            Some(KvReply::Answers(answers)) => AfterReply::End(Ok(answers)),
+            Some(KvReply::Answers(answers)) => AfterReply::End(Ok(
+                match RequestOutcome::of_answers_to(&self.request.action, answers) {
+                    RequestOutcome::NotRouted { .. } => {
+                        RequestOutcome::HandedBack(Arc::clone(&self.request))
+                    }
+                    outcome => outcome,
+                },
+            )),
 
             // The session was evicted, and the request was never executed. So it can start again
             // with a request id of a new session.
@@ -178,23 +180,16 @@ impl PendingRequest {
         }
     }
 
-    /// The answers that give the encoded request back to the caller, which routes it to another
-    /// group. This spares the caller a copy of every request while the store has only one group.
-    fn return_for_routing(&self) -> Result<Answers, ExecuteError> {
-        let request = codec::encode(&self.call.request).map_err(|_| ExecuteError::TooLarge)?;
-        Ok(vec![NOT_ROUTED, Answer::Bytes(request.into())].into())
-    }
-
     fn unknown_result(&self) -> ExecuteError {
         ExecuteError::UnknownResult { id: self.entry, term: self.last_leader.0 }
     }
 
     /// Delivers `result`. The request id is released first, so that the callback's next request
     /// finds room in the window.
-    fn end(self, result: Result<Answers, ExecuteError>) {
-        let Self { request_id, call, done, .. } = self;
+    fn end(self, result: Result<RequestOutcome, ExecuteError>) {
+        let Self { request_id, request, done, .. } = self;
         drop(request_id);
-        drop(call);
+        drop(request);
         done(result);
     }
 

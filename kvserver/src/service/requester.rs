@@ -9,17 +9,17 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use oarlock_keyspace::{Answers, Op};
+use oarlock_keyspace::{Answers, Batch, Op};
 use oarlock_raft::{EntryId, Index, PeerId};
 use parking_lot::Mutex;
 
-use crate::error::{Done, ExecuteError};
+use crate::error::ExecuteError;
 use crate::service::messages::KvReply;
 use crate::service::node::{Node, Route};
 use crate::service::pending::{
-    Attempt, DueRequest, Leader, PendingId, PendingRequest, PendingRequests, RETRY_PAUSE,
+    Attempt, DueRequest, Leader, OnOutcome, PendingId, PendingRequest, PendingRequests, RETRY_PAUSE,
 };
-use crate::service::read_index;
+use crate::service::request::{Action, RequestOutcome, ServiceRequest};
 use crate::sessions::request_ids::RequestIds;
 
 /// An error message calls a member silent if it has not answered the leader for this long, or for
@@ -120,9 +120,20 @@ impl Drop for Requester {
 }
 
 impl Attempts {
-    /// Executes `ops` at most once, and passes the result to `done`.
-    pub(super) fn execute(self: &Arc<Self>, ops: Vec<Op>, done: Done) {
-        let request = PendingRequest::new(ops, done);
+    /// Like [`submit`](Self::submit), for a caller that takes every outcome as a list of answers.
+    pub(super) fn execute(
+        self: &Arc<Self>,
+        ops: Vec<Op>,
+        batch: Option<Batch>,
+        done: impl FnOnce(Result<Answers, ExecuteError>) + Send + 'static,
+    ) {
+        let request = ServiceRequest::new(Action::Execute(ops), batch);
+        self.submit(request, Box::new(move |result| done(result.map(Answers::from))));
+    }
+
+    /// Executes `request` at most once, and passes the result to `done`.
+    pub(super) fn submit(self: &Arc<Self>, request: ServiceRequest, done: OnOutcome) {
+        let request = PendingRequest::new(request, done);
         if !request.is_read_only {
             self.ids.begin(|| self.guide.applied());
         }
@@ -131,19 +142,20 @@ impl Attempts {
         }
     }
 
-    /// Asks the leader for a [read index](read_index).
+    /// Asks the leader for a [read index](Action::AskReadIndex).
     pub(super) fn ask_read_index(
         self: &Arc<Self>,
         done: impl FnOnce(Result<EntryId, ExecuteError>) + Send + 'static,
     ) {
-        let entry_in = |answers: Answers| {
-            let reason = "the leader is of an earlier release".to_owned();
-            read_index::from_answers(&answers).ok_or(ExecuteError::NoLeader { reason })
+        let entry_in = |outcome| {
+            let RequestOutcome::ReadIndex(id) = outcome else {
+                let reason = "the leader is of an earlier release".to_owned();
+                return Err(ExecuteError::NoLeader { reason });
+            };
+            Ok(id)
         };
-        self.execute(
-            vec![read_index::question()],
-            Box::new(move |result| done(result.and_then(entry_in))),
-        );
+        let question = ServiceRequest::new(Action::AskReadIndex, None);
+        self.submit(question, Box::new(move |result| done(result.and_then(entry_in))));
     }
 
     /// Sends a request to the leader, unless an attempt is in flight to that leader. If no leader
@@ -156,7 +168,7 @@ impl Attempts {
         }
 
         match self.requests.begin_attempt(id, leader, &self.ids) {
-            Some(Attempt::Send(call, attempt)) => {
+            Some(Attempt::Send(request, attempt)) => {
                 // A reply that never comes must not keep the peer alive, which the guide owns.
                 let attempts = Arc::downgrade(self);
                 let on_reply = move |reply| {
@@ -165,8 +177,8 @@ impl Attempts {
                     }
                 };
                 match route {
-                    Route::Peer(end) => Node::execute_there(&*end, &call, on_reply),
-                    Route::Here(node) => node.execute_here(call, move |it| on_reply(Some(it))),
+                    Route::Peer(end) => Node::execute_there(&*end, &request, on_reply),
+                    Route::Here(node) => node.execute_here(request, move |it| on_reply(Some(it))),
                     Route::Nowhere => unreachable!("no attempt begins without a route"),
                 }
             }

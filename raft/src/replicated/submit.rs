@@ -56,7 +56,17 @@ impl<M: StateMachine> Replicated<M> {
         command: &M::Command,
         done: impl FnOnce(Result<M::Output, SubmitError>) + Send + 'static,
     ) {
-        match self.encode(command) {
+        self.submit_encoded_with(codec::encode(command), done);
+    }
+
+    /// Like [`submit_with`](Self::submit_with), for the result of encoding the command.
+    #[doc(hidden)]
+    pub fn submit_encoded_with(
+        &self,
+        encoded: Result<Vec<u8>, CodecError>,
+        done: impl FnOnce(Result<M::Output, SubmitError>) + Send + 'static,
+    ) {
+        match self.check(encoded) {
             Ok(bytes) => _ = self.start([(bytes, Box::new(done) as SubmitDone<M>)].into_iter()),
             Err(error) => done(Err(error)),
         }
@@ -88,7 +98,12 @@ impl<M: StateMachine> Replicated<M> {
     }
 
     fn encode(&self, command: &M::Command) -> Result<Payload, SubmitError> {
-        let bytes = codec::encode(command).map_err(SubmitError::Encode)?;
+        self.check(codec::encode(command))
+    }
+
+    /// Fails unless the `encoded` command fits into an entry, and every peer can read it.
+    fn check(&self, encoded: Result<Vec<u8>, CodecError>) -> Result<Payload, SubmitError> {
+        let bytes = encoded.map_err(SubmitError::Encode)?;
         let len = bytes.len();
         let limit = self.command_bytes_max;
         if len > limit {

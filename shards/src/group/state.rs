@@ -4,7 +4,7 @@
 //! [`Group`](crate::Group) and the groups of a node only translate their messages for it, and add what
 //! their snapshots hold besides.
 
-use oarlock_kvserver::sharding::{CHUNKS, CURSORS_PER_SLOT, Key};
+use oarlock_kvserver::sharding::{CHUNKS, CURSORS_PER_SLOT, Key, with_batch};
 use oarlock_kvserver::{Answer, Answers, Batch, Bytes, KvMachine, Op, OpError, key_slot};
 use oarlock_raft::Index;
 use serde::{Deserialize, Serialize};
@@ -99,15 +99,15 @@ fn execute_owned(
     execute: impl FnOnce(&[Op]) -> Answers,
 ) -> Answers {
     let slots: Vec<u16> = ops.iter().map(|(slot, _)| *slot).collect();
-    let mut owned_ops: Vec<Op> =
+    let owned_ops: Vec<Op> =
         ops.into_iter().filter(|(slot, _)| owned.contains(*slot)).map(|(_, op)| op).collect();
-    if let Some(batch) = batch {
+    let owned_batch = batch.map(|batch| {
         let positions: Vec<usize> =
             (0..slots.len()).filter(|at| owned.contains(slots[*at])).collect();
-        owned_ops.push(Op::Batch(batch.select(&positions)));
-    }
+        batch.select(&positions)
+    });
 
-    let owned_answers = execute(&owned_ops);
+    let owned_answers = execute(&with_batch(owned_ops, owned_batch));
     let mut owned_answers = owned_answers.iter().cloned();
     let answer_for = |slot| {
         let answer = if owned.contains(slot) { owned_answers.next() } else { None };

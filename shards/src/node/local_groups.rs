@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use oarlock_kvserver::resp::{CaughtUp, Store};
-use oarlock_kvserver::sharding::{GroupClient, Standing};
-use oarlock_kvserver::{Answer, Answers, Batch, ExecuteError, KvServer, Level, LocalClient, Op};
+use oarlock_kvserver::sharding::{GroupClient, RequestOutcome, Standing};
+use oarlock_kvserver::{Answer, Batch, ExecuteError, KvServer, Level, LocalClient};
 use oarlock_raft::{Configuration, PeerId};
 use oarlock_rpc::{Router, codec};
 use parking_lot::{Mutex, RwLock};
@@ -221,17 +221,13 @@ impl LocalGroups {
         batch: Option<Batch>,
         done: impl FnOnce(Result<ShardOutput, ExecuteError>) + Send + 'static,
     ) {
-        let Ok(bytes) = codec::encode(command) else { return done(Err(ExecuteError::TooLarge)) };
-        let ops = vec![Op::Sharded { writes: !command.is_read(), call: bytes.into() }];
-        let done = |answers: Result<Answers, _>| done(answers.and_then(decode_output));
+        let Ok(action) = command.to_action() else { return done(Err(ExecuteError::TooLarge)) };
+        let done = |outcome: Result<RequestOutcome, _>| done(outcome.and_then(decode_output));
 
-        match (self.client(group), batch) {
-            (Some(client), batch) => client.execute(ops, batch, Box::new(done)),
-            (None, Some(batch)) if group == FIRST => {
-                self.first_client.execute_shared(ops, batch, done);
-            }
-            (None, None) if group == FIRST => self.first_client.execute_with(ops, done),
-            (None, _) => done(Err(ExecuteError::Stopped)),
+        match self.client(group) {
+            Some(client) => client.submit(action, batch, done),
+            None if group == FIRST => self.first_client.submit(action, batch, done),
+            None => done(Err(ExecuteError::Stopped)),
         }
     }
 
@@ -268,8 +264,9 @@ fn catch_up_in_turn(mut clients: Vec<Arc<GroupClient>>, done: CaughtUp) {
     }));
 }
 
-/// Unwraps the answer to an `Op::Sharded`.
-fn decode_output(answers: Answers) -> Result<ShardOutput, ExecuteError> {
+/// Unwraps the answer of a shard state.
+fn decode_output(outcome: RequestOutcome) -> Result<ShardOutput, ExecuteError> {
+    let RequestOutcome::Answered(answers) = outcome else { return Err(UNKNOWN_RESULT) };
     match &*answers {
         [Answer::Bytes(bytes)] => codec::decode(bytes).map_err(|_| UNKNOWN_RESULT),
         _ => Err(UNKNOWN_RESULT),

@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oarlock_kvserver::{Answer, Answers, Bytes, Op, REQUEST_BYTES_MAX, Settings};
+use oarlock_kvserver::{Answer, Answers, Bytes, Op, REQUEST_BYTES_MAX, Settings, sharding};
 use oarlock_raft::PeerId;
 use oarlock_rpc::Method;
-use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc::codec::{self, CodecError, Wire};
 use serde::{Deserialize, Serialize};
 
 use crate::config::GroupId;
@@ -21,7 +21,7 @@ use crate::slots::{SlotSet, Slots};
 
 /// A command for the shard state of a group.
 ///
-/// It travels encoded in an `Op::Sharded`, and is stored in the group's log. So the order of
+/// It travels encoded in a request of the store, and is stored in the group's log. So the order of
 /// variants and fields is part of the format on disk.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ShardCommand {
@@ -63,6 +63,12 @@ impl ShardCommand {
             Action::Withdraw(_) => Some(Self::Withdraw { settled, reason: action.to_string() }),
             Action::Release(_) => None,
         }
+    }
+
+    /// What a request with this command asks of a group.
+    pub(super) fn to_action(&self) -> Result<sharding::Action, CodecError> {
+        let command = codec::encode(self)?.into();
+        Ok(sharding::Action::CallShard { writes: !self.is_read(), command })
     }
 
     /// Whether the command changes nothing, and so needs no log entry.

@@ -23,9 +23,8 @@ use std::time::Instant;
 
 use crossbeam_channel::{Receiver, Sender, at, never, select};
 use oarlock_kvserver::resp::Done;
-use oarlock_kvserver::sharding::typed_scan_of;
-use oarlock_kvserver::{Answer, Answers, ExecuteError, Op, OpError, Request};
-use oarlock_rpc::codec;
+use oarlock_kvserver::sharding::{RequestOutcome, typed_scan_of};
+use oarlock_kvserver::{Answers, ExecuteError, Op};
 use parking_lot::Mutex;
 
 use self::request::{Atomicity, GroupCall, PendingRequest};
@@ -80,17 +79,14 @@ impl Router {
         &self,
         atomicity: Atomicity,
         done: Done,
-    ) -> impl FnOnce(Result<Answers, ExecuteError>) + use<> {
+    ) -> impl FnOnce(Result<RequestOutcome, ExecuteError>) + use<> {
         let router = self.clone();
-        move |result| match result.as_deref() {
-            Ok([Answer::Error(OpError::NotRouted), Answer::Bytes(request)]) => {
-                let Ok(Request { mut ops, .. }) = codec::decode(request) else {
-                    return done(Err(ExecuteError::TooLarge));
-                };
-                ops.pop_if(|op| matches!(op, Op::Batch(_)));
+        move |result| match result {
+            Ok(RequestOutcome::HandedBack(request)) => {
+                let ops = Arc::unwrap_or_clone(request).action.into_ops();
                 router.route(ops, atomicity, None, done);
             }
-            _ => done(result),
+            result => done(result.map(Answers::from)),
         }
     }
 

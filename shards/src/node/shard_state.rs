@@ -8,10 +8,11 @@
 //! - **Watches.** A transaction fails if the slot of a watched key has moved.
 //! - **Fencing numbers.** The new owner's numbers continue above those of the old owner.
 
-use std::iter;
 use std::sync::Arc;
 
-use oarlock_kvserver::sharding::{Key, Scope, ShardCall, ShardState, Sharding, scope_of};
+use oarlock_kvserver::sharding::{
+    Key, Scope, ShardCall, ShardState, Sharding, scope_of, with_batch,
+};
 use oarlock_kvserver::{Answer, Answers, Batch, KvMachine, Op, OpError, key_slot};
 use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
@@ -32,7 +33,7 @@ use crate::slots::{SLOTS, SlotSet};
 /// new owner of a slot never mistakes a watch from the old owner for one of its own.
 const WATCH_BITS: u32 = 44;
 
-/// The shard state of one member of a group. The member's store calls it for every `Op::Sharded`.
+/// The shard state of one member of a group. The member's store passes it every [`ShardCall`].
 #[derive(Debug)]
 pub(super) struct GroupShardState {
     state: NodeGroupState,
@@ -231,10 +232,10 @@ fn script_in(store: &KvMachine, hash: &[u8]) -> ShardOutput {
 
 /// The request for a single operation.
 fn alone(op: Op, batch: Option<&Batch>) -> Vec<Op> {
-    iter::once(op).chain(batch.cloned().map(Op::Batch)).collect()
+    with_batch(vec![op], batch.cloned())
 }
 
-/// Wraps `output` into the answer to an `Op::Sharded`. The postponement of a trial stays unwrapped,
+/// Wraps `output` into the answer to a [`ShardCall`]. The postponement of a trial stays unwrapped,
 /// because the store and its leader act on it.
 fn encode_output(output: &ShardOutput, batch: Option<&Batch>) -> Answer {
     if batch.is_some_and(|batch| batch.is_postponed_trial(output.answers())) {

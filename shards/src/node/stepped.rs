@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use oarlock_kvserver::sharding::{Scope, scope_of};
+use oarlock_kvserver::sharding::{Scope, scope_of, with_batch};
 use oarlock_kvserver::{Answer, Batch, ClientId, KvMachine, Level, Op, OpError, Stamp};
 use oarlock_raft::Index;
 use oarlock_rpc::codec;
@@ -104,8 +104,7 @@ impl ShardRequest {
 
     /// The store's request for the entry at `index`. No session keeps it from being executed twice.
     pub fn to_entry(&self, index: Index) -> oarlock_kvserver::Request {
-        let call = codec::encode(&self.0).expect("the command fits into an entry");
-        let ops = vec![Op::Sharded { writes: !self.is_read(), call: call.into() }];
+        let ops = self.0.to_action().expect("the command fits into an entry").into_ops();
         let client = ClientId { born: 0, nonce: 0 };
         oarlock_kvserver::Request { client, seq: index, acked_below: index, ops }
     }
@@ -160,7 +159,7 @@ impl NodeGroup {
             if let ShardCommand::Ops { ops, .. } = &command.0 {
                 batch.push(ops.len(), false);
             }
-            request.ops.push(Op::Batch(batch));
+            request.ops = with_batch(request.ops, Some(batch));
         }
         request.stamp(stamp);
 

@@ -22,8 +22,9 @@ use self::whereabouts::Whereabouts;
 pub use self::whereabouts::{Sighting, Standing};
 use super::client::LocalClient;
 use super::node::EndTo;
+use super::request::{Action, RequestOutcome, ServiceRequest};
 use super::requester::Requester;
-use crate::error::{CaughtUp, Done};
+use crate::error::{CaughtUp, Done, ExecuteError};
 use crate::machine::PublishedLevel;
 
 /// Executes operations at one group. Any number of threads may do so at once.
@@ -71,9 +72,19 @@ impl GroupClient {
     }
 
     /// Like [`LocalClient::execute_shared`], or without a `batch` like [`LocalClient::execute_with`].
-    pub fn execute(&self, mut ops: Vec<Op>, batch: Option<Batch>, done: Done) {
-        ops.extend(batch.filter(|_| self.level.get() >= Batch::LEVEL).map(Op::Batch));
-        self.requester.attempts.execute(ops, done);
+    pub fn execute(&self, ops: Vec<Op>, batch: Option<Batch>, done: Done) {
+        self.requester.attempts.execute(ops, self.level.filter_batch(batch), done);
+    }
+
+    /// Like [`LocalClient::submit`].
+    pub fn submit(
+        &self,
+        action: Action,
+        batch: Option<Batch>,
+        done: impl FnOnce(Result<RequestOutcome, ExecuteError>) + Send + 'static,
+    ) {
+        let request = ServiceRequest::new(action, self.level.filter_batch(batch));
+        self.requester.attempts.submit(request, Box::new(done));
     }
 
     /// Calls `done` once this node's listeners have the news of every write that the group has answered

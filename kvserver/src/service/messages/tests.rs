@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use oarlock_keyspace::{Answer, Condition, Expiry, OpError, Protocol, Watched};
-use oarlock_rpc::codec::{self, assert_encoded};
+use oarlock_keyspace::{Condition, Expiry, Watched};
+use oarlock_rpc::codec::assert_encoded;
 
 use super::*;
 use crate::{KvMachine, NodeClock, Now};
@@ -138,14 +138,18 @@ fn encoding_of_replies_is_stable() {
     }
 }
 
+fn method_of(call: &KvCall) -> Method {
+    ServiceRequest::from(call.request.clone()).method()
+}
+
 #[test]
 fn reads_with_long_answers_use_the_bulk_connection() {
     let mut call = KvCall::reading(vec![Op::Get { key: Bytes::from(b"k") }]);
-    assert_eq!(call.method(), KV_REQUEST);
+    assert_eq!(method_of(&call), KV_REQUEST);
     call.request.ops.push(Op::MGet { keys: vec![Bytes::from(b"k")] });
-    assert_eq!(call.method(), Method::bulk("Kv.Request"));
+    assert_eq!(method_of(&call), Method::bulk("Kv.Request"));
     call.request.seq = 1;
-    assert_eq!(call.method(), KV_REQUEST);
+    assert_eq!(method_of(&call), KV_REQUEST);
 }
 
 #[test]
@@ -186,4 +190,113 @@ fn call_is_a_read_only_if_all_operations_read_and_it_has_no_sequence_number() {
     let mut numbered = KvCall::reading(vec![get]);
     numbered.request.seq = 1;
     assert!(!numbered.is_read());
+}
+
+fn stamp() -> Stamp {
+    let now = Now { monotonic: Duration::from_micros(7), wall: Duration::from_micros(8) };
+    NodeClock::default().stamp(3, now)
+}
+
+fn batch() -> Batch {
+    let mut batch = Batch::default();
+    batch.push(1, false);
+    batch
+}
+
+fn put() -> Op {
+    Op::Put { key: "k".into(), value: "v".into() }
+}
+
+fn sharded() -> Op {
+    Op::Sharded { writes: true, call: "command".into() }
+}
+
+fn raise() -> Op {
+    Request::raise_level(Level::TWO).ops.remove(0)
+}
+
+/// Every list of up to four operations out of a put and those whose position matters, with each kind
+/// of sequence number.
+fn all_short_requests() -> Vec<Request> {
+    let stamp = Op::Stamp(Box::new(stamp()));
+    let ops = [put(), sharded(), raise(), read_index_question(), Op::Batch(batch()), stamp];
+    let mut lists = vec![Vec::new()];
+    let mut next = 0;
+    while lists[next].len() < 4 {
+        let shorter = lists[next].clone();
+        lists.extend(ops.iter().map(|op| [&shorter[..], std::slice::from_ref(op)].concat()));
+        next += 1;
+    }
+
+    let seqs = [0, 5, 2 << NUMBER_BITS | 5, u64::MAX << NUMBER_BITS];
+    lists
+        .into_iter()
+        .flat_map(|ops| seqs.map(|seq| Request { seq, ..request(ops.clone()) }))
+        .collect()
+}
+
+#[test]
+fn every_list_keeps_its_bytes_through_the_form_in_memory() {
+    for request in all_short_requests() {
+        let call = KvCall { forwarded: Some(FORWARDED), request: request.clone() };
+        let of_client = ServiceRequest::from(request.clone());
+        assert_eq!(of_client.encode_forwarded(), codec::encode(&call), "{request:?}");
+        assert_eq!(of_client.is_read(), call.is_read(), "{request:?}");
+        assert_eq!(of_client.list_len(), request.ops.len(), "{request:?}");
+
+        for in_memory in [of_client, ServiceRequest::of_entry(request.clone())] {
+            assert_eq!(in_memory.encode(), codec::encode(&request), "{request:?}");
+            assert_eq!(in_memory.predecessor(), request.behind());
+            assert_eq!(Request::from(in_memory), request);
+        }
+    }
+}
+
+#[test]
+fn only_an_operation_in_its_place_becomes_a_field() {
+    let stamp_op = || Op::Stamp(Box::new(stamp()));
+    let of_entry = |seq, ops| {
+        let ServiceRequest { action, batch, stamp, .. } =
+            ServiceRequest::of_entry(Request { seq, ..request(ops) });
+        (action, batch.is_some(), stamp.is_some())
+    };
+
+    let call = Action::CallShard { writes: true, command: "command".into() };
+    assert_eq!(of_entry(1, vec![sharded(), Op::Batch(batch()), stamp_op()]), (call, true, true));
+    assert!(matches!(of_entry(0, vec![raise()]), (Action::RaiseLevel { .. }, false, false)));
+
+    for strays in [
+        vec![raise()],
+        vec![put(), sharded()],
+        vec![Op::Batch(batch()), put()],
+        vec![stamp_op(), put()],
+        vec![read_index_question()],
+    ] {
+        assert_eq!(of_entry(1, strays.clone()), (Action::Execute(strays), false, false));
+    }
+    let late_batch = of_entry(1, vec![stamp_op(), Op::Batch(batch())]);
+    assert_eq!(late_batch, (Action::Execute(vec![stamp_op()]), true, false));
+
+    // A client can neither set the clock nor raise the level.
+    for ops in [vec![put(), stamp_op()], vec![raise()]] {
+        let request = ServiceRequest::from(KvCall::reading(ops.clone()).request);
+        assert_eq!((request.action, request.stamp), (Action::Execute(ops), None));
+    }
+}
+
+#[test]
+fn outcomes_travel_as_the_released_pairs_of_answers() {
+    let read_index = RequestOutcome::ReadIndex(EntryId::new(9, 2));
+    let numbers = Answers::from(read_index.clone());
+    assert_eq!(*numbers, [Answer::Integer(9), Answer::Integer(2)]);
+    assert_eq!(RequestOutcome::of_answers_to(&Action::AskReadIndex, numbers.clone()), read_index);
+    assert_eq!(RequestOutcome::of_answers(numbers.clone()), RequestOutcome::Answered(numbers));
+
+    let refusal = Answers::from(RequestOutcome::NotRouted { index: 9 });
+    assert_eq!(*refusal, [NOT_ROUTED, Answer::Integer(9)]);
+    assert_eq!(RequestOutcome::of_answers(refusal), RequestOutcome::NotRouted { index: 9 });
+
+    let handed_back = RequestOutcome::HandedBack(Arc::new(request(vec![put()]).into()));
+    let encoded = codec::encode(&request(vec![put()])).unwrap();
+    assert_eq!(*Answers::from(handed_back), [NOT_ROUTED, Answer::Bytes(encoded.into())]);
 }

@@ -8,7 +8,8 @@ use oarlock_rpc::{Completion, codec};
 
 use crate::KvServer;
 use crate::server::tests::{Cluster, append, disturbed_client, get, steady, text};
-use crate::service::messages::{Admission, KV_REQUEST, KvCall, KvReply, Request};
+use crate::service::messages::{KV_REQUEST, KvCall, KvReply, Request};
+use crate::service::request::{Action, Admission, ServiceRequest};
 
 const LONG: Duration = Duration::from_secs(10);
 
@@ -144,10 +145,10 @@ fn scripts_take_turns_at_a_level_that_has_no_trials() {
     let words = vec!["EVAL".into(), "return 1".into(), "0".into()];
     let script = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
     let admissions = |ops| {
-        let call = KvCall::reading(ops);
-        [Level::ONE, Level::TWO].map(|level| call.admission(level))
+        let request = ServiceRequest::new(Action::Execute(ops), None);
+        [Level::ONE, Level::TWO].map(|level| request.admission(level))
     };
     assert_eq!(admissions(vec![script]), [Admission::Turn, Admission::Trial]);
     assert_eq!(admissions(get("k")), [Admission::AtOnce; 2]);
-    assert_eq!(admissions(vec![super::read_index::question()]), [Admission::AtOnce; 2]);
+    assert_eq!(admissions(Action::AskReadIndex.into_ops()), [Admission::AtOnce; 2]);
 }

@@ -1,15 +1,17 @@
 //! Whether a request waits, is retried or ends after each kind of reply.
 
-use oarlock_keyspace::Bytes;
+use oarlock_keyspace::{Bytes, Op};
 
 use super::*;
+use crate::service::request::Action;
 
 const LEADER: Option<PeerId> = Some(PeerId(1));
 
 /// A write with this many attempts in flight, each to the leader of another term.
 fn sent(attempts: u32) -> PendingRequest {
     let key = Bytes::from(b"k");
-    let mut request = PendingRequest::new(vec![Op::GetDel { key }], Box::new(drop));
+    let write = ServiceRequest::new(Action::Execute(vec![Op::GetDel { key }]), None);
+    let mut request = PendingRequest::new(write, Box::new(drop));
     (1..=attempts).for_each(|attempt| send(&mut request, attempt));
     request
 }

@@ -10,7 +10,8 @@
 
 use std::sync::Arc;
 
-use oarlock_kvserver::{Answer, ExecuteError, KV_REQUEST, KvCall, KvReply, Op, OpError, Request};
+use oarlock_kvserver::sharding::{RequestOutcome, ServiceRequest};
+use oarlock_kvserver::{ExecuteError, KV_REQUEST, KvCall, KvReply};
 use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
 
 use super::{Atomicity, Router};
@@ -38,7 +39,7 @@ impl Service for ClerkService {
                 return slot.complete(reply);
             };
             if let Ok(KvCall { request, .. }) = codec::decode(&call) {
-                route(&router, request, index, slot);
+                route(&router, request.into(), index, slot);
             }
         };
         self.first.handle(method, args, ReplySlot::new(on_reply))
@@ -51,20 +52,18 @@ fn index_of_rejection(reply: &[u8]) -> Option<u64> {
         return None;
     }
     let Ok(KvReply::Answers(answers)) = codec::decode(reply) else { return None };
-    match *answers {
-        [Answer::Error(OpError::NotRouted), Answer::Integer(index)] => Some(index.unsigned_abs()),
+    match RequestOutcome::of_answers(answers) {
+        RequestOutcome::NotRouted { index } => Some(index),
         _ => None,
     }
 }
 
 /// Executes `request` with `index` as its request number, and replies to the clerk. A request that is
 /// no batch is one transaction.
-fn route(router: &Router, mut request: Request, index: u64, slot: ReplySlot) {
+fn route(router: &Router, request: ServiceRequest, index: u64, slot: ReplySlot) {
     let request_id = Numbering::new(request.client.nonce).next(index);
-    let atomicity = match request.ops.pop_if(|op| matches!(op, Op::Batch(_))) {
-        Some(Op::Batch(batch)) => Atomicity::Batch(batch),
-        _ => Atomicity::whole(&request.ops),
-    };
+    let ops = request.action.into_ops();
+    let atomicity = request.batch.map_or_else(|| Atomicity::whole(&ops), Atomicity::Batch);
 
     let done = move |result| {
         let reply = match result {
@@ -78,5 +77,5 @@ fn route(router: &Router, mut request: Request, index: u64, slot: ReplySlot) {
         };
         slot.complete(codec::encode(&reply).ok());
     };
-    router.route(request.ops, atomicity, Some(request_id), Box::new(done));
+    router.route(ops, atomicity, Some(request_id), Box::new(done));
 }

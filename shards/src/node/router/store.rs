@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oarlock_kvserver::resp::{CaughtUp, Done, Store};
-use oarlock_kvserver::sharding::scope_of;
+use oarlock_kvserver::sharding::{Action, scope_of};
 use oarlock_kvserver::{Batch, KeyCounts, Level, LevelReport, Listeners, NodeStatus, Op, Settings};
 use oarlock_raft::PeerId;
 
@@ -27,7 +27,8 @@ impl Store for Router {
         if self.groups.view.is_sharded() {
             return self.route(ops, atomicity, None, done);
         }
-        self.groups.first_client.execute_with(ops, self.route_if_handed_back(atomicity, done));
+        let done = self.route_if_handed_back(atomicity, done);
+        self.groups.first_client.submit(Action::Execute(ops), None, done);
     }
 
     fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
@@ -35,7 +36,7 @@ impl Store for Router {
             return self.route(ops, Atomicity::Batch(batch), None, done);
         }
         let done = self.route_if_handed_back(Atomicity::Batch(batch.clone()), done);
-        self.groups.first_client.execute_shared(ops, batch, done);
+        self.groups.first_client.submit(Action::Execute(ops), Some(batch), done);
     }
 
     fn must_wait(&self, ops: &[Op]) -> bool {

@@ -1,0 +1,198 @@
+//! A request and its outcome, as the service and the state machine hold them in memory.
+//!
+//! In the log and on the wire, a request is a list of operations and its outcome a list of answers.
+//! [`messages`](super::messages) converts between the two forms.
+
+use std::sync::Arc;
+
+use oarlock_keyspace::clock::Stamp;
+use oarlock_keyspace::commands::{DATA_COMMANDS, Group};
+use oarlock_keyspace::{Answers, Batch, Bytes, Level, Op};
+use oarlock_raft::{EntryId, Index};
+
+use crate::sessions::table::ClientId;
+
+/// One request to a group. `B` is the type of keys and values, which may borrow from a log entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ServiceRequest<B = Bytes> {
+    /// The client that sent the request.
+    pub client: ClientId,
+    /// The client's sequence number for the request, or 0 if the request needs no session.
+    pub(crate) number: u64,
+    /// How much lower the number of the [predecessor](Self::predecessor) is, or 0 if there is none.
+    pub(crate) predecessor_distance: u16,
+    /// The client never sends a request with a lower number again.
+    pub(crate) acked_below: u64,
+    /// What the group is asked to do.
+    pub action: Action<B>,
+    /// Tells apart the clients that share the request, or marks it as a [trial](Batch::trial).
+    pub batch: Option<Batch>,
+    /// The leader's time, to which the state machine advances its clock first.
+    pub(crate) stamp: Option<Stamp>,
+}
+
+/// What a request asks of a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Action<B = Bytes> {
+    /// Execute these operations on the store.
+    Execute(Vec<Op<B>>),
+    /// Pass a command to the group's shard state.
+    CallShard {
+        /// Whether the request must go through the log.
+        writes: bool,
+        /// The encoded command.
+        command: B,
+    },
+    /// Tell the *read index*: an entry that is no older than any write answered so far. A node that has
+    /// applied that entry has caught up. The question never enters the log.
+    AskReadIndex,
+    /// Raise the level of the store. Only a leader's own log entry has this action.
+    RaiseLevel {
+        /// The new level.
+        level: Level,
+        /// Its first release.
+        release: B,
+    },
+}
+
+/// What has become of a request that a group has accepted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RequestOutcome {
+    /// The group has executed the request.
+    Answered(Answers),
+    /// The leader's answer to [`Action::AskReadIndex`].
+    ReadIndex(EntryId),
+    /// Nothing was executed: there are several groups, and the operations have not come through a router.
+    NotRouted {
+        /// The request's log entry, or 0 for a read. Every retry gets the same index, so it can serve
+        /// as a request id at the group that owns the keys.
+        index: Index,
+    },
+    /// How this node's client reports [`NotRouted`](Self::NotRouted). It returns the request, so that a
+    /// router need not copy every request while there is only one group.
+    HandedBack(Arc<ServiceRequest>),
+}
+
+/// The part of a request that the state machine executes.
+#[derive(Debug)]
+pub(crate) enum Work<'a, B> {
+    Ops { ops: &'a [Op<B>], batch: Option<&'a Batch> },
+    Shard(ShardCall<'a>),
+}
+
+/// A command for the shard state of a group.
+#[derive(Clone, Copy, Debug)]
+pub struct ShardCall<'a> {
+    /// The encoded command for the shard state.
+    pub command: &'a [u8],
+    /// Describes the operations within the command, if they are those of independent clients.
+    pub batch: Option<&'a Batch>,
+}
+
+/// When the leader executes a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Admission {
+    /// The request is short, or is a batch that postpones its long commands.
+    AtOnce,
+    /// At once as a trial, and in a turn if the trial is postponed.
+    Trial,
+    /// When it is its turn.
+    Turn,
+}
+
+impl<B: AsRef<[u8]>> ServiceRequest<B> {
+    /// The operations on the store. Only [`Action::Execute`] has any.
+    pub(crate) fn ops(&self) -> &[Op<B>] {
+        if let Action::Execute(ops) = &self.action { ops } else { &[] }
+    }
+
+    /// What the state machine executes for this request.
+    pub(crate) fn work(&self) -> Work<'_, B> {
+        let batch = self.batch.as_ref();
+        match &self.action {
+            Action::CallShard { command, .. } => {
+                Work::Shard(ShardCall { command: command.as_ref(), batch })
+            }
+            _ => Work::Ops { ops: self.ops(), batch },
+        }
+    }
+
+    /// The number of the client's request that must be executed before this one, if there is one.
+    pub(crate) fn predecessor(&self) -> Option<u64> {
+        let distance = u64::from(self.predecessor_distance);
+        (distance > 0).then(|| self.number.saturating_sub(distance))
+    }
+
+    /// Whether the request only advances the clock.
+    pub(crate) fn is_tick(&self) -> bool {
+        self.stamp.is_some() && self.number == 0 && self.work().is_empty()
+    }
+
+    /// Whether the request can bypass the log: it only reads, and has no sequence number.
+    pub(crate) fn is_read(&self) -> bool {
+        let only_reads = match &self.action {
+            Action::Execute(ops) => ops.iter().all(Op::is_read),
+            Action::CallShard { writes, .. } => !writes,
+            Action::AskReadIndex => true,
+            Action::RaiseLevel { .. } => false,
+        };
+        only_reads && self.number == 0 && self.predecessor_distance == 0
+    }
+
+    /// Whether the leader must stamp the request, even if no key has a deadline.
+    pub(crate) fn needs_time(&self) -> bool {
+        self.calls_shard() || self.ops().iter().any(Op::needs_time)
+    }
+
+    /// How a leader whose store is at `level` keeps the request from holding up other clients.
+    pub(crate) fn admission(&self, level: Level) -> Admission {
+        let is_unbounded = || self.calls_shard() || self.ops().iter().any(may_be_long);
+        match &self.batch {
+            Some(batch) if batch.takes_turn => Admission::Turn,
+            None if level >= Batch::LEVEL && is_unbounded() => Admission::Trial,
+            // The log of a lower level cannot hold a trial.
+            None if self.ops().iter().any(is_script) => Admission::Turn,
+            _ => Admission::AtOnce,
+        }
+    }
+
+    fn calls_shard(&self) -> bool {
+        matches!(self.action, Action::CallShard { .. })
+    }
+}
+
+impl ServiceRequest {
+    /// The same request as a [trial](Batch::trial).
+    pub(crate) fn to_trial(&self) -> Self {
+        Self { batch: Some(Batch::trial()), ..self.clone() }
+    }
+}
+
+impl<B> Work<'_, B> {
+    /// Whether there is nothing to execute, as in the request with which a clerk opens its session.
+    pub(crate) fn is_empty(&self) -> bool {
+        matches!(self, Self::Ops { ops: [], batch: None })
+    }
+}
+
+/// Whether the time of `op` can be out of proportion to its length.
+fn may_be_long<B>(op: &Op<B>) -> bool {
+    matches!(
+        op,
+        Op::Command { .. }
+            | Op::Restricted { .. }
+            | Op::Keys { .. }
+            | Op::Scan { .. }
+            | Op::ScanKind { .. }
+            | Op::Sharded { .. }
+    )
+}
+
+fn is_script<B: AsRef<[u8]>>(op: &Op<B>) -> bool {
+    let Op::Command { words, .. } = op else { return false };
+    let command = words.first().and_then(|name| DATA_COMMANDS.find(name.as_ref()));
+    command.is_some_and(|command| command.group == Group::Scripting)
+}
