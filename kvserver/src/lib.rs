@@ -55,7 +55,7 @@ pub use status::{MemberRole, MemberStatus, NodeRole, NodeStatus};
 /// What `oarlock-shards` needs to make a server one of several groups.
 #[doc(hidden)]
 pub mod sharding {
-    pub use crate::machine::sharded::ShardState;
+    pub use crate::machine::sharded::{CommandCheck, ShardState, UnreadableCommand};
     pub use crate::service::group::{GroupClient, Sighting, Standing};
     pub use crate::service::messages::with_batch;
     pub use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall};

@@ -182,6 +182,7 @@ impl KvServer {
         let journal = first.map(|first| machine.join_listeners(Arc::clone(&first.listeners)));
         let listeners = machine.listeners();
         let gauges = machine.gauges();
+        let check_shard_command = machine.command_check();
         let key_counts = Arc::clone(&machine.key_counts);
         let settings = Arc::clone(&machine.published_settings);
         let level = Arc::clone(&machine.published_level);
@@ -213,6 +214,7 @@ impl KvServer {
             settings,
             level,
             level_keeper,
+            check_shard_command,
             listeners,
             journal,
             on_new_leader: OnceLock::new(),

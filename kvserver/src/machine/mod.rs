@@ -162,10 +162,14 @@ impl KvMachine {
 
     /// Executes the request in the entry at `index`. A request that was executed before gets the answers
     /// that its session remembers.
+    ///
+    /// # Panics
+    ///
+    /// If this build cannot execute the request as other builds do.
     pub fn apply_at(&mut self, index: u64, request: Request) -> ApplyResult {
         let result = self.apply_request(index, request, None);
         self.audience.end_entry(index);
-        result
+        result.unwrap_or_else(|error| panic!("entry {index}: {error}"))
     }
 
     /// Like [`apply_at`](Self::apply_at), for the request that is encoded as `entry`. Long keys and
@@ -176,7 +180,7 @@ impl KvMachine {
         entry: &Payload,
     ) -> Result<ApplyResult, CodecError> {
         let request = decode_request(entry)?;
-        let result = self.apply_request(index, request, Some(&Arc::new(entry.clone())));
+        let result = self.apply_request(index, request, Some(&Arc::new(entry.clone())))?;
         self.audience.end_entry(index);
         Ok(result)
     }
@@ -186,21 +190,23 @@ impl KvMachine {
         index: u64,
         request: Request<B>,
         entry: LogEntry<'_>,
-    ) -> ApplyResult {
+    ) -> Result<ApplyResult, CodecError> {
         let request = ServiceRequest::of_entry(request);
         if let Action::RaiseLevel { level, .. } = request.action {
             self.keyspace.raise_level(level);
-        } else if let Some(stamp) = &request.stamp {
-            self.advance_clock(index, stamp, request.list_len())?;
+        } else if let Some(stamp) = &request.stamp
+            && let Err(refused) = self.advance_clock(index, stamp, request.list_len())
+        {
+            return Ok(Err(refused));
         }
 
         let result = if request.is_tick() || matches!(request.action, Action::RaiseLevel { .. }) {
             Ok(Vec::new().into())
         } else {
-            self.execute_once(index, &request, entry)
+            self.execute_once(index, &request, entry)?
         };
         self.publish();
-        result
+        Ok(result)
     }
 
     /// Executes a client's request, unless its session has seen it before.
@@ -209,21 +215,23 @@ impl KvMachine {
         index: u64,
         request: &ServiceRequest<B>,
         entry: LogEntry<'_>,
-    ) -> ApplyResult {
+    ) -> Result<ApplyResult, CodecError> {
         let ServiceRequest { client, number, acked_below, ref batch, .. } = *request;
 
         self.sessions.lower_bytes_max(self.level().rules().session_bytes_max);
-        match self.sessions.admit(index, client, number, request.predecessor(), acked_below) {
+        let admission =
+            self.sessions.admit(index, client, number, request.predecessor(), acked_below);
+        Ok(match admission {
             Admission::Remembered(answers) => Ok(answers),
             Admission::Refused(reason) => Err(reason),
             Admission::Execute => {
-                let answers = self.apply_work(index, &request.work(), entry);
+                let answers = self.apply_work(index, &request.work(), entry)?;
                 if !batch.as_ref().is_some_and(|batch| batch.is_postponed_trial(&answers)) {
                     self.sessions.remember(client, number, Some(answers.clone()));
                 }
                 Ok(answers)
             }
-        }
+        })
     }
 
     /// Moves the clock to `stamp`, removes some expired keys, and returns some overdue deliveries.

@@ -14,13 +14,30 @@ use oarlock_keyspace::{
     Answer, Answers, Database, Keyspace, LogEntry, MovingRecord, Op, Settings, Sharding, execute,
     execute_in_batch,
 };
+use oarlock_rpc::codec::CodecError;
 
 use super::{KvMachine, snapshot};
 use crate::service::request::{RequestOutcome, ShardCall, Work};
 
+/// Why this build cannot read a command for a shard state.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum UnreadableCommand {
+    /// No build can read the bytes. An entry with them has no effect.
+    #[error("it is malformed ({0})")]
+    Malformed(CodecError),
+    /// A later build executes the command. An entry with it stops this peer.
+    #[error("it is of a later build ({0})")]
+    OfLaterBuild(CodecError),
+}
+
+/// Checks that this build can read a command for a shard state.
+pub type CommandCheck = fn(&[u8]) -> Result<(), UnreadableCommand>;
+
 /// The part of a group's replicated state that knows which slots the group owns.
 pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
-    /// Applies the `call` in the entry at `index`.
+    /// Applies the `call` in the entry at `index`. A command that fails the
+    /// [check](Self::command_check) must have no effect, and be answered with [`Answer::Nil`].
     fn apply(&mut self, store: &mut KvMachine, index: u64, call: ShardCall<'_>) -> Answer;
 
     /// Answers a `call` that only reads. The function `read` executes operations on the store.
@@ -30,6 +47,11 @@ pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
         read: &dyn Fn(&[Op]) -> Answers,
         call: ShardCall<'_>,
     ) -> Answer;
+
+    /// The check that a command must pass before a leader appends it. By default every command passes.
+    fn command_check(&self) -> CommandCheck {
+        |_| Ok(())
+    }
 
     /// Is told the records that were written, or removed after they had expired.
     fn note(&mut self, keys: &[Key]);
@@ -135,13 +157,19 @@ impl KvMachine {
 }
 
 impl KvMachine {
+    /// The check of the shard state's commands. Without a shard state every command passes.
+    pub(crate) fn command_check(&self) -> CommandCheck {
+        self.shard_state.as_ref().map_or(|_| Ok(()), |shard_state| shard_state.command_check())
+    }
+
     /// Executes the `work` of the entry at `index`, through the shard state if it is addressed to that.
+    /// Fails if it is a command of a later build.
     pub(super) fn apply_work<B: AsRef<[u8]>>(
         &mut self,
         index: u64,
         work: &Work<'_, B>,
         entry: LogEntry<'_>,
-    ) -> Answers {
+    ) -> Result<Answers, CodecError> {
         // The shard state leaves the machine for the call, so that it can borrow the machine.
         if let Work::Shard(call) = *work
             && let Some(mut shard_state) = self.shard_state.take()
@@ -149,13 +177,31 @@ impl KvMachine {
             let answer = shard_state.apply(self, index, call);
             self.set_shard_state(shard_state);
             self.report_written_keys();
-            return vec![answer].into();
+            if answer == Answer::Nil {
+                self.check_skipped(index, call)?;
+            }
+            return Ok(vec![answer].into());
         }
 
         if self.needs_routing(work) {
-            return RequestOutcome::NotRouted { index }.into();
+            return Ok(RequestOutcome::NotRouted { index }.into());
         }
-        execute_on_store(Database::writing(&mut self.keyspace, index, entry), work)
+        Ok(execute_on_store(Database::writing(&mut self.keyspace, index, entry), work))
+    }
+
+    /// Fails if the shard state has skipped a `call` that the peers of a later build execute.
+    fn check_skipped(&self, index: u64, call: ShardCall<'_>) -> Result<(), CodecError> {
+        match self.command_check()(call.command) {
+            Ok(()) => {}
+            Err(error @ UnreadableCommand::Malformed(_)) => {
+                log::warn!(target: "CLNT", "skipped the command in entry {index}: {error}");
+            }
+            Err(error @ UnreadableCommand::OfLaterBuild(_)) => {
+                let reason = error.to_string();
+                return Err(CodecError::Malformed { type_name: "a command for a group", reason });
+            }
+        }
+        Ok(())
     }
 
     /// Like [`apply_work`](Self::apply_work), for `work` that only reads. Times to live are counted from

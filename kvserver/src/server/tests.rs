@@ -264,6 +264,7 @@ pub(crate) fn client_with_ends(
         turns: Arc::clone(&node.turns),
         group: 0,
         level_keeper: Arc::clone(&node.level_keeper),
+        check_shard_command: node.check_shard_command,
         listeners: Arc::clone(&node.listeners),
         journal: None,
         on_new_leader: std::sync::OnceLock::new(),

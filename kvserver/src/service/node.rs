@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use crate::listeners::Listeners;
 use crate::listeners::journal::Journal;
+use crate::machine::sharded::CommandCheck;
 use crate::machine::{
     ApplyResult, Gauges, KeyCounts, KvMachine, PublishedLevel, PublishedSettings,
 };
@@ -49,6 +50,7 @@ pub(crate) struct Node {
     pub(crate) settings: Arc<PublishedSettings>,
     pub(crate) level: Arc<PublishedLevel>,
     pub(crate) level_keeper: Arc<LevelKeeper>,
+    pub(crate) check_shard_command: CommandCheck,
     pub(crate) listeners: Arc<Listeners>,
     /// Present in every group but the first.
     pub(crate) journal: Option<Arc<Journal>>,
@@ -115,6 +117,15 @@ impl Node {
         if level < Batch::LEVEL && !request.is_read() && request.has_batch() {
             Arc::make_mut(&mut request).remove_batches();
         }
+
+        if let Action::CallShard { command, .. } = &request.action
+            && !request.is_read()
+            && let Err(error) = (self.check_shard_command)(command)
+        {
+            log::warn!(target: "CLNT", "refused a command for this group: {error}");
+            return done(KvReply::Answers(vec![Answer::Nil].into()));
+        }
+
         match request.admission(level) {
             Admission::AtOnce => self.submit(request, done),
             Admission::Trial => self.try_first((request, Box::new(done))),

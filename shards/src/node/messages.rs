@@ -24,10 +24,10 @@ use crate::slots::{SlotSet, Slots};
 /// It travels encoded in a request of the store, and is stored in the group's log. So the order of
 /// variants and fields is part of the format on disk.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum ShardCommand {
+pub(super) enum ShardCommand<Ops = Vec<(u16, Op)>> {
     /// Executes operations, each given with its slot. A clerk's operations share a slot, and carry
     /// a request id for deduplication.
-    Ops { ops: Vec<(u16, Op)>, request_id: Option<RequestId> },
+    Ops { ops: Ops, request_id: Option<RequestId> },
     /// Executes an operation that is sent to every group, such as `DBSIZE` or `SCRIPT LOAD`.
     Broadcast(Op),
     /// Applies one step of a move.

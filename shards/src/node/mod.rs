@@ -11,6 +11,7 @@
 //! | `server` | [`ShardedNode`], which starts and stops everything below |
 //! | `shard_state` | the replicated state that a group has beside its store |
 //! | `messages` | the commands for that state, and the calls of `oarlock group` |
+//! | `command_check` | finds the commands that this build cannot read |
 //! | `view` | this node's copy of the controller's state, and which group owns which slot |
 //! | `host`, `local_groups` | the replicas on this node, and its client of each group |
 //! | `surveyor` | learns from the other nodes where replicas and leaders are |
@@ -23,6 +24,7 @@
 //! | `merge` | merges the groups of a backup into one, for a new cluster |
 //! | `stepped` | groups without a node, for the simulation |
 
+mod command_check;
 mod host;
 mod links;
 mod local_groups;

@@ -32,7 +32,7 @@ use crate::config::{FIRST, GroupId};
 
 /// A running node of the Redis store. Dropping it kills the node.
 pub struct ShardedNode {
-    groups: Arc<LocalGroups>,
+    pub(super) groups: Arc<LocalGroups>,
     router: Router,
     /// The node's directory.
     dir: PathBuf,

@@ -11,12 +11,13 @@
 use std::sync::Arc;
 
 use oarlock_kvserver::sharding::{
-    Key, Scope, ShardCall, ShardState, Sharding, scope_of, with_batch,
+    CommandCheck, Key, Scope, ShardCall, ShardState, Sharding, scope_of, with_batch,
 };
 use oarlock_kvserver::{Answer, Answers, Batch, KvMachine, Op, OpError, key_slot};
 use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
 
+use super::command_check::check_command;
 use super::messages::{ShardCommand, ShardOutput};
 use super::view::SharedView;
 use crate::config::{FIRST, GroupId};
@@ -291,6 +292,7 @@ impl GroupShardState {
 
 impl ShardState for GroupShardState {
     fn apply(&mut self, store: &mut KvMachine, index: u64, call: ShardCall<'_>) -> Answer {
+        // The store decides whether a command that cannot be read stops the peer.
         let Ok(command) = codec::decode(call.command) else { return Answer::Nil };
         let is_from_client =
             matches!(command, ShardCommand::Ops { .. } | ShardCommand::Broadcast(_));
@@ -327,6 +329,10 @@ impl ShardState for GroupShardState {
             _ => self.state.placement(),
         };
         encode_output(&output, call.batch)
+    }
+
+    fn command_check(&self) -> CommandCheck {
+        check_command
     }
 
     fn note(&mut self, keys: &[Key]) {

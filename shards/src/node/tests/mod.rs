@@ -4,6 +4,8 @@ mod collections;
 mod digest;
 mod level_one;
 mod level_two;
+pub(super) mod single_node;
+mod unreadable;
 mod withdrawals;
 
 use std::collections::BTreeSet;

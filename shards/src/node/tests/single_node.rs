@@ -1,0 +1,60 @@
+//! A running cluster of one node, for the tests that need leaders and a router.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::after;
+use oarlock_kvserver::{KvOptions, Op};
+use oarlock_raft::{Cluster, PeerId};
+use oarlock_storage::{DiskOptions, MemoryPersister};
+use tempfile::TempDir;
+
+use crate::controller::cluster::GroupChange;
+use crate::node::local_groups::LocalGroups;
+use crate::node::messages::{ShardCommand, ShardOutput};
+use crate::node::server::ShardedNode;
+use crate::replicas::roster::ON_ROSTER;
+
+/// How long a test waits for what is sure to happen.
+pub(in crate::node) const PATIENCE: Duration = Duration::from_secs(30);
+
+pub(in crate::node) struct SingleNode {
+    pub(in crate::node) node: ShardedNode,
+    _dir: TempDir,
+}
+
+impl SingleNode {
+    /// A node whose only group has a leader, and is at the highest level.
+    pub(in crate::node) fn with_one_group() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let cluster = Cluster::of(PeerId(1), BTreeMap::new());
+        let persister = Box::new(MemoryPersister::new());
+        let options = KvOptions { request_timeout: PATIENCE, ..KvOptions::default() };
+        let node = ShardedNode::open(cluster, persister, options, dir.path(), DiskOptions::new(1));
+
+        let node = node.unwrap();
+        node.store().execute(vec![Op::Index]).unwrap();
+        Self { node, _dir: dir }
+    }
+
+    /// A node whose second group has got its half of the slots.
+    pub(in crate::node) fn with_two_groups() -> Self {
+        let single = Self::with_one_group();
+        let members = vec![ON_ROSTER.to_owned()];
+        let add = ShardCommand::Change { settled: 1, change: GroupChange::Add(1), members };
+        let output = single.groups().ask_controller(&add);
+        assert!(matches!(output, Ok(ShardOutput::Placement(_))), "{output:?}");
+
+        let deadline = Instant::now() + PATIENCE;
+        while single.node.is_moving() {
+            assert!(Instant::now() < deadline, "the slots are still moving");
+            after(Duration::from_millis(10)).recv().unwrap();
+        }
+        single
+    }
+
+    pub(in crate::node) fn groups(&self) -> &Arc<LocalGroups> {
+        &self.node.groups
+    }
+}

@@ -1,0 +1,76 @@
+//! Commands for the shard state that this build cannot read: at the leader, and in the log.
+
+use oarlock_kvserver::sharding::with_batch;
+
+use super::single_node::SingleNode;
+use super::*;
+
+fn put_command() -> Vec<u8> {
+    let put = Op::Put { key: TAG.into(), value: "v".into() };
+    codec::encode(&ShardCommand::Ops { ops: vec![(tag_slot(), put)], request_id: None }).unwrap()
+}
+
+/// A command of a new kind, and a known command with an operation of a new kind.
+fn commands_of_a_later_build() -> [Vec<u8>; 2] {
+    // The schema, the command's variant, the number of operations and the slot come before it.
+    const OP_VARIANT_AT: usize = 1 + 4 + 8 + 2;
+
+    let mut with_new_op = put_command();
+    with_new_op[OP_VARIANT_AT] = 200;
+    [vec![1, 200, 0, 0, 0], with_new_op]
+}
+
+fn bytes_that_are_no_command() -> [Vec<u8>; 5] {
+    let cut = put_command()[..20].to_vec();
+    let padded = [put_command(), vec![0]].concat();
+    [Vec::new(), b"junk".to_vec(), b"\x01junk".to_vec(), cut, padded]
+}
+
+fn call_of(command: Vec<u8>) -> Vec<Op> {
+    vec![Op::Sharded { writes: true, call: command.into() }]
+}
+
+fn entry_of(command: Vec<u8>) -> Entry {
+    let client = ClientId { born: 0, nonce: 1 };
+    let request = Request { client, seq: 1, acked_below: 1, ops: call_of(command) };
+    let data = codec::encode(&request).unwrap().into();
+    Entry { id: EntryId::new(1, 1), tag: EntryKind::Command.tag(), data }
+}
+
+#[test]
+fn an_entry_with_a_command_of_a_later_build_stops_the_peer_and_a_replay() {
+    for command in commands_of_a_later_build() {
+        let entry = entry_of(command);
+        let error = new_machine(FIRST).apply_entry_at(1, &entry.data).unwrap_err().to_string();
+        assert!(error.contains("later build"), "{error}");
+        assert!(Replayed::new(FIRST, None, &[entry]).is_err());
+    }
+}
+
+#[test]
+fn an_entry_with_bytes_that_are_no_command_replays_without_an_effect() {
+    for bytes in bytes_that_are_no_command() {
+        let mut machine = new_machine(FIRST);
+        let answers = machine.apply_entry_at(1, &entry_of(bytes).data).unwrap().unwrap();
+        assert_eq!(*answers, [Answer::Nil]);
+        assert_eq!(machine.value(TAG.as_bytes()), None);
+    }
+}
+
+#[test]
+fn the_leader_appends_only_a_command_that_it_can_read() {
+    let single = SingleNode::with_one_group();
+    let first = single.node.first();
+    let entries_for = |ops| {
+        let before = first.status().last_index;
+        let answers = first.client().execute(ops).unwrap();
+        (first.status().last_index - before, answers[0] == Answer::Nil)
+    };
+
+    for bytes in bytes_that_are_no_command().into_iter().chain(commands_of_a_later_build()) {
+        for batch in [None, Some(Batch::trial())] {
+            assert_eq!(entries_for(with_batch(call_of(bytes.clone()), batch)), (0, true));
+        }
+    }
+    assert_eq!(entries_for(call_of(put_command())), (1, false));
+}
