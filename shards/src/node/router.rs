@@ -187,3 +187,6 @@ impl Drop for Round {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -304,3 +304,6 @@ impl Drop for PendingRequest {
         done(Err(if is_partly_executed { UNKNOWN_RESULT } else { error }));
     }
 }
+
+#[cfg(test)]
+mod tests;

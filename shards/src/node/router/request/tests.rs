@@ -1,0 +1,176 @@
+//! The rounds of one request, with a stated view and stated answers of the groups.
+
+use std::sync::{Arc, mpsc};
+
+use oarlock_kvserver::resp::Protocol;
+use oarlock_kvserver::{Answers, key_slot};
+
+use super::*;
+use crate::config::Change;
+use crate::controller::cluster::ClusterController;
+use crate::slots::SLOTS;
+
+const SECOND: GroupId = GroupId(2);
+const NOT_ROUTED: Answer = Answer::Error(OpError::NotRouted);
+
+/// A key whose slot stays with the first group when the second is added, and one whose slot moves.
+const STAYS: &str = "b";
+const MOVES: &str = "a";
+
+/// The view of a node while the second group gets its slots, or after that.
+fn view(is_moving: bool) -> View {
+    let mut controller = ClusterController::new();
+    let next = controller.placement.settled.changed(&Change::join(SECOND, ["all nodes"])).unwrap();
+    let owners = [STAYS, MOVES].map(|key| next.owner(key_slot(key.as_bytes())));
+    assert_eq!(owners, [Some(FIRST), Some(SECOND)]);
+
+    if is_moving {
+        controller.placement.next = Some(next);
+    } else {
+        controller.placement.settled = next;
+    }
+    View { controller: Arc::new(controller), ..View::default() }
+}
+
+fn increment(key: &str) -> Op {
+    Op::IncrBy { key: key.into(), by: 1 }
+}
+
+fn answers(answers: &[Answer]) -> ShardOutput {
+    ShardOutput::Answers(answers.to_vec().into())
+}
+
+fn count_in(slots: Range<u16>, keys: i64) -> ShardOutput {
+    let mut owned = SlotSet::default();
+    owned.set(&slots, true);
+    ShardOutput::Broadcast { owned, answer: Answer::Integer(keys) }
+}
+
+/// A request, the view by which it is routed, and the channel for its result.
+struct Routing {
+    request: PendingRequest,
+    view: View,
+    result: mpsc::Receiver<Result<Answers, ExecuteError>>,
+}
+
+impl Routing {
+    /// A request whose operations need not be atomic.
+    fn of_pipeline(ops: Vec<Op>, view: View) -> Self {
+        Self::new(ops, Atomicity::Transactions(Vec::new()), view)
+    }
+
+    fn new(ops: Vec<Op>, atomicity: Atomicity, view: View) -> Self {
+        let (sender, result) = mpsc::channel();
+        let done = Box::new(move |result| sender.send(result).unwrap());
+        let request = PendingRequest::new(ops, atomicity, None, view.is_moving(), done);
+        Self { request, view, result }
+    }
+
+    /// Runs a round, which must make exactly the `expected` calls: each to this group, for the
+    /// operations at these positions, and with this result. Returns whether another round follows.
+    #[track_caller]
+    fn round<const N: usize>(
+        &mut self,
+        expected: [(GroupId, &[usize], Result<ShardOutput, ExecuteError>); N],
+    ) -> bool {
+        let first = self.request.first_unanswered().expect("an operation is unanswered");
+        let calls = self.request.next_calls(first, &self.view);
+        let made: Vec<_> = calls.iter().map(|call| (call.group, &call.positions[..])).collect();
+        assert_eq!(made, expected.iter().map(|call| (call.0, call.1)).collect::<Vec<_>>());
+
+        let mut end = first;
+        for (_, positions, result) in expected {
+            end = end.max(positions[positions.len() - 1] + 1);
+            self.request.record(positions, result);
+        }
+        self.request.end_round(first..end).is_some()
+    }
+
+    fn finish(self) -> Result<Vec<Answer>, ExecuteError> {
+        drop(self.request);
+        self.result.try_recv().expect("a request sends its result").map(|it| it.to_vec())
+    }
+}
+
+#[test]
+fn only_a_refused_operation_is_sent_again_and_its_two_possible_owners_are_asked_in_turn() {
+    let mut routing = Routing::of_pipeline(vec![increment(STAYS), increment(MOVES)], view(true));
+    assert!(routing.round([(FIRST, &[0, 1], Ok(answers(&[Answer::Integer(1), NOT_ROUTED])))]));
+    assert!(routing.round([(SECOND, &[1], Ok(answers(&[NOT_ROUTED])))]));
+    assert!(routing.round([(FIRST, &[1], Ok(answers(&[NOT_ROUTED])))]));
+    assert!(!routing.round([(SECOND, &[1], Ok(answers(&[Answer::Integer(7)])))]));
+    assert_eq!(routing.finish(), Ok(vec![Answer::Integer(1), Answer::Integer(7)]));
+}
+
+#[test]
+fn a_slot_without_an_owner_fails_the_request_which_is_unknown_only_after_a_write() {
+    for (other, is_unknown) in [(Op::StrLen { key: STAYS.into() }, false), (increment(STAYS), true)] {
+        let mut routing = Routing::of_pipeline(vec![other, increment(MOVES)], view(true));
+        assert!(routing.round([(FIRST, &[0, 1], Ok(answers(&[Answer::Integer(1), NOT_ROUTED])))]));
+
+        *routing.request.misses.since.as_mut().expect("the round has missed") -= 2 * SLOT_TIMEOUT;
+        assert!(!routing.round([(SECOND, &[1], Ok(answers(&[NOT_ROUTED])))]));
+
+        let error = routing.finish().unwrap_err();
+        assert_eq!(error.may_have_taken_effect(), is_unknown, "{error}");
+        assert_eq!(error.to_string().contains("between two groups"), !is_unknown, "{error}");
+    }
+}
+
+#[test]
+fn a_group_without_a_client_is_asked_again_and_any_other_error_ends_the_request() {
+    let mut routing = Routing::of_pipeline(vec![increment(MOVES)], view(false));
+    assert!(routing.round([(SECOND, &[0], Err(ExecuteError::Stopped))]));
+    assert!(!routing.round([(SECOND, &[0], Err(ExecuteError::Busy))]));
+    assert_eq!(routing.finish(), Err(ExecuteError::Busy));
+}
+
+#[test]
+fn a_broadcast_has_its_own_round_which_is_repeated_until_each_slot_is_covered_once() {
+    const HALF: u16 = SLOTS / 2;
+    let ops = vec![increment(STAYS), Op::DbSize, increment(STAYS)];
+    let mut routing = Routing::of_pipeline(ops, view(true));
+    assert!(routing.round([(FIRST, &[0], Ok(answers(&[Answer::Integer(1)])))]));
+
+    // First a slot is at neither group, and then at both.
+    for (second_from, keys) in [(HALF + 1, 100), (HALF - 1, 200), (HALF, 3)] {
+        assert!(routing.round([
+            (FIRST, &[1], Ok(count_in(0..HALF, 2))),
+            (SECOND, &[1], Ok(count_in(second_from..SLOTS, keys))),
+        ]));
+    }
+    assert!(!routing.round([(FIRST, &[2], Ok(answers(&[Answer::Integer(2)])))]));
+    assert_eq!(routing.finish(), Ok([1, 5, 2].map(Answer::Integer).to_vec()));
+}
+
+#[test]
+fn a_postponed_operation_postpones_the_unsent_ones_of_its_own_client_only() {
+    let needs_turn = Answer::Error(OpError::NeedsTurn);
+    let mut batch = Batch::default();
+    batch.push(2, false);
+    batch.push(1, false);
+    let ops = vec![increment(STAYS), Op::DbSize, increment(MOVES)];
+
+    let mut routing = Routing::new(ops, Atomicity::Batch(batch), view(false));
+    assert!(routing.round([(FIRST, &[0], Ok(answers(std::slice::from_ref(&needs_turn))))]));
+    assert!(!routing.round([(SECOND, &[2], Ok(answers(&[Answer::Integer(1)])))]));
+    let deferred = Answer::Error(OpError::Deferred);
+    assert_eq!(routing.finish(), Ok(vec![needs_turn, deferred, Answer::Integer(1)]));
+}
+
+#[test]
+fn a_transaction_over_two_slots_and_a_flush_during_a_move_reach_no_group() {
+    let ops = vec![increment(STAYS), increment(MOVES)];
+    let routing = Routing::new(ops.clone(), Atomicity::whole(&ops), view(false));
+    assert_eq!(routing.request.first_unanswered(), None);
+    assert_eq!(routing.finish(), Ok(vec![Answer::Error(OpError::CrossSlot); 2]));
+
+    let words = vec!["FLUSHALL".into()];
+    let flush = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
+    let at_rest = Routing::of_pipeline(vec![flush.clone()], view(false));
+    assert_eq!(at_rest.request.first_unanswered(), Some(0));
+    assert_eq!(at_rest.finish(), Err(ExecuteError::Stopped));
+
+    let during_move = Routing::of_pipeline(vec![flush], view(true));
+    assert_eq!(during_move.finish(), Ok(vec![Answer::Reply(FLUSH_REFUSED.into())]));
+}

@@ -1,0 +1,138 @@
+//! The router of a running node with two groups. The test takes the place of the router thread, and so
+//! sees every round but the first.
+
+use crossbeam_channel::{bounded, unbounded};
+use oarlock_kvserver::resp::{Protocol, Store};
+use oarlock_kvserver::sharding::Action;
+use oarlock_kvserver::{Answer, Batch, ClientId, KV_REQUEST, KvCall, KvReply, Request, key_slot};
+use oarlock_rpc::{ReplySlot, Service, codec};
+
+use super::clerk_service::ClerkService;
+use super::*;
+use crate::config::FIRST;
+use crate::node::tests::single_node::{PATIENCE, SingleNode};
+
+const SECOND: GroupId = GroupId(2);
+const OF_FIRST: &str = "b";
+const OF_SECOND: &str = "a";
+
+struct TestRouter {
+    router: Router,
+    next_rounds: Receiver<NextRound>,
+    single: SingleNode,
+}
+
+impl TestRouter {
+    fn new() -> Self {
+        let single = SingleNode::with_two_groups();
+        let view = single.groups().view.get();
+        let owners = [OF_FIRST, OF_SECOND].map(|key| view.likely_owner(key_slot(key.as_bytes())));
+        assert_eq!(owners, [FIRST, SECOND]);
+
+        let (sender, next_rounds) = unbounded();
+        let groups = Arc::clone(single.groups());
+        let router = Router { groups, next_rounds: sender, scripts: Arc::default() };
+        Self { router, next_rounds, single }
+    }
+
+    /// Begins a request with `send`, and runs its rounds. Returns its answers and the number of rounds.
+    fn run(&self, send: impl FnOnce(Done)) -> (Vec<Answer>, usize) {
+        let (sender, result) = bounded(1);
+        send(Box::new(move |result| sender.send(result).unwrap()));
+
+        let mut rounds = 1;
+        loop {
+            select! {
+                recv(result) -> result => return (result.unwrap().unwrap().to_vec(), rounds),
+                recv(self.next_rounds) -> round => self.router.start_round(round.unwrap().request),
+                default(PATIENCE) => panic!("the request has no result after {rounds} rounds"),
+            }
+            rounds += 1;
+        }
+    }
+
+    fn command(&self, words: &[&str]) -> (Vec<Answer>, usize) {
+        let words = words.iter().map(|word| (*word).into()).collect();
+        let op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
+        self.run(|done| self.router.execute_with(vec![op], done))
+    }
+
+    fn keys_in(&self, group: GroupId) -> u64 {
+        self.single.node.member_of(group).unwrap().status().keys
+    }
+}
+
+fn increment(key: &str) -> Op {
+    Op::IncrBy { key: key.into(), by: 1 }
+}
+
+fn reply_of(service: &dyn Service, call: &KvCall) -> Answers {
+    let (sender, reply) = bounded(1);
+    let slot = ReplySlot::new(move |reply: Option<Vec<u8>>| sender.send(reply).unwrap());
+    service.handle(KV_REQUEST.name, &codec::encode(call).unwrap(), slot).unwrap();
+
+    match codec::decode(&reply.recv_timeout(PATIENCE).unwrap().expect("a reply")).unwrap() {
+        KvReply::Answers(answers) => answers,
+        other => panic!("{call:?} was answered with {other:?}"),
+    }
+}
+
+#[test]
+fn a_request_that_the_first_group_hands_back_is_routed_and_takes_effect_once() {
+    let test = TestRouter::new();
+    let mut batch = Batch::default();
+    batch.push(2, false);
+
+    // A node that has not yet applied the second group's arrival sends its requests in this way.
+    let (sender, was_handed_back) = bounded(1);
+    let (answers, _) = test.run(|done| {
+        let route = test.router.route_if_handed_back(Atomicity::Batch(batch.clone()), done);
+        let action = Action::Execute(vec![increment(OF_FIRST), increment(OF_SECOND)]);
+        test.router.groups.first_client.submit(action, Some(batch), move |outcome| {
+            sender.send(matches!(outcome, Ok(RequestOutcome::HandedBack(_)))).unwrap();
+            route(outcome);
+        });
+    });
+
+    assert!(was_handed_back.recv().unwrap());
+    assert_eq!(answers, [Answer::Integer(1), Answer::Integer(1)]);
+    assert_eq!([FIRST, SECOND].map(|group| test.keys_in(group)), [1, 1]);
+}
+
+#[test]
+fn a_clerks_call_that_the_first_group_rejects_takes_effect_once_however_often_it_is_sent() {
+    let test = TestRouter::new();
+    let first = test.single.node.first().service();
+    let clerks = ClerkService { first: Arc::clone(&first), router: test.router.clone() };
+    let call = |seq| {
+        let client = ClientId { born: 0, nonce: 7 };
+        let request = Request { client, seq, acked_below: seq, ops: vec![increment(OF_SECOND)] };
+        KvCall { forwarded: None, request }
+    };
+
+    let rejection = RequestOutcome::of_answers(reply_of(&*first, &call(1)));
+    assert!(matches!(rejection, RequestOutcome::NotRouted { index: 1.. }), "{rejection:?}");
+    for (seq, count) in [(1, 1), (1, 1), (2, 2), (2, 2)] {
+        assert_eq!(*reply_of(&clerks, &call(seq)), [Answer::Integer(count)]);
+    }
+}
+
+#[test]
+fn a_script_is_brought_to_another_group_in_a_round_of_its_own_and_only_once() {
+    const SCRIPT: &str = "return 1";
+    const HASH: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
+    let one = || vec![Answer::Reply(":1\r\n".into())];
+
+    let test = TestRouter::new();
+    assert_eq!(test.command(&["EVAL", SCRIPT, "1", OF_FIRST]), (one(), 1));
+    assert_eq!(test.command(&["EVALSHA", HASH, "1", OF_SECOND]), (one(), 2));
+    assert_eq!(test.command(&["EVALSHA", HASH, "1", OF_SECOND]), (one(), 1));
+
+    // The router learns from the error that the group has lost the script. It then searches once more.
+    test.command(&["SCRIPT", "FLUSH"]);
+    for expected_rounds in [1, 2] {
+        let (answers, rounds) = test.command(&["EVALSHA", HASH, "1", OF_SECOND]);
+        assert!(matches!(&answers[..], [Answer::Reply(it)] if it.starts_with(b"-NOSCRIPT")));
+        assert_eq!(rounds, expected_rounds);
+    }
+}
