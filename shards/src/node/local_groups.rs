@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use oarlock_kvserver::resp::{CaughtUp, Store};
 use oarlock_kvserver::sharding::{GroupClient, RequestOutcome, Standing};
-use oarlock_kvserver::{Answer, Batch, ExecuteError, KvServer, Level, LocalClient};
+use oarlock_kvserver::{Answer, Batch, ExecuteError, KvServer, LocalClient};
 use oarlock_raft::{Configuration, PeerId};
 use oarlock_rpc::{Router, codec};
 use parking_lot::{Mutex, RwLock};
@@ -158,11 +158,6 @@ impl LocalGroups {
         self.first.replicated().raft().configuration()
     }
 
-    /// Whether all nodes know the roster, so that the controller can look after the replicas.
-    pub(super) fn can_steer(&self) -> bool {
-        self.first.level() >= Level::TWO
-    }
-
     /// Lets `judge` look at all that this node knows of the replicas.
     pub(super) fn look<T>(&self, judge: impl FnOnce(Situation<'_>) -> T) -> T {
         let census = self.census.lock().clone();
@@ -177,7 +172,7 @@ impl LocalGroups {
 
     /// What the controller does next, according to `situation`.
     pub(super) fn plan(&self, situation: Situation<'_>) -> Plan {
-        if self.can_steer() { situation.plan() } else { Plan::default() }
+        if self.has_planner() { situation.plan() } else { Plan::default() }
     }
 
     fn client(&self, group: GroupId) -> Option<Arc<GroupClient>> {

@@ -19,6 +19,7 @@
 //! | `settings` | carries the settings to all groups |
 //! | `supervisor` | creates and deletes replicas, changes members and leaders, and runs the migrator |
 //! | `node_changes` | adds nodes, and drains those that are removed |
+//! | `level_one` | what a node does differently while the cluster is at level 1 |
 //! | `links` | lets all groups share one connection between two nodes |
 //! | `operator_service` | answers `oarlock group` |
 //! | `merge` | merges the groups of a backup into one, for a new cluster |
@@ -26,6 +27,7 @@
 
 mod command_check;
 mod host;
+mod level_one;
 mod links;
 mod local_groups;
 mod merge;

@@ -8,7 +8,6 @@ use oarlock_raft::{Change, ChangeError, ChangeState, Stopped};
 use super::local_groups::LocalGroups;
 use super::messages::ShardCommand;
 use crate::config::FIRST;
-use crate::replicas::duties::change_at_level_one;
 use crate::replicas::planner::Situation;
 
 impl LocalGroups {
@@ -22,7 +21,7 @@ impl LocalGroups {
             if !self.host.is_current() {
                 return Ok(ChangeState::Committing(nodes));
             }
-            if self.can_steer()
+            if self.has_planner()
                 && let Some(state) = self.look(|situation| self.drain(situation, change))
             {
                 return state;
@@ -66,17 +65,8 @@ impl LocalGroups {
 
     /// Whether the other groups have finished following the last change of the nodes.
     pub(super) fn have_groups_followed(&self) -> bool {
-        if self.can_steer() {
-            return self.look(|situation| situation.have_groups_followed());
-        }
-
-        let nodes = self.cluster_members();
-        let has_followed = |group| {
-            let Some(server) = self.server(group) else { return false };
-            let members = server.replicated().raft().configuration();
-            !members.is_joint() && change_at_level_one(&nodes, &members).is_none()
-        };
-        self.view.get().groups().into_iter().skip(1).all(has_followed)
+        self.have_groups_followed_at_level_one()
+            .unwrap_or_else(|| self.look(|situation| situation.have_groups_followed()))
     }
 
     /// See [`ShardedNode::is_needed`](super::ShardedNode::is_needed).

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use oarlock_kvserver::{KV_STATUS, Level, NodeStatus};
+use oarlock_kvserver::{KV_STATUS, NodeStatus};
 use oarlock_raft::PeerId;
 use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
 
@@ -21,7 +21,7 @@ use crate::controller::cluster::{ClusterController, Course, GroupChange};
 use crate::error::Error;
 use crate::placement::Placement;
 use crate::replicas::plan::{Plan, Wait};
-use crate::replicas::roster::{Lineup, ON_ROSTER, encode_voters};
+use crate::replicas::roster::{Lineup, ON_ROSTER};
 
 /// How long the nodes may take to say that they are there, before a group is added.
 const ROLL_CALL_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -59,11 +59,7 @@ fn begin_change(groups: Arc<LocalGroups>, settled: u64, change: GroupChange, slo
     if let Err(reason) = check(&groups, &change) {
         return slot.complete(codec::encode(&GroupsReply(Err(Error::Invalid(reason)))).ok());
     }
-    let members = if groups.can_steer() {
-        vec![ON_ROSTER.to_owned()]
-    } else {
-        encode_voters(&groups.cluster_members())
-    };
+    let members = groups.new_members_at_level_one().unwrap_or_else(|| vec![ON_ROSTER.to_owned()]);
     pass_on(groups, &ShardCommand::Change { settled, change, members }, slot);
 }
 
@@ -85,10 +81,7 @@ fn check(groups: &LocalGroups, change: &GroupChange) -> Result<(), String> {
     let view = groups.view.get();
     let with_slots = view.controller.placement.groups();
     let mut roster = view.controller.oversight.roster.clone();
-    if matches!(change, GroupChange::Replicas(_) | GroupChange::Cancel) && !groups.can_steer() {
-        groups.first_client.check_level(Level::TWO)?;
-        return Err("the cluster is rising to level 2; try again".to_owned());
-    }
+    groups.check_level_for(change)?;
     let new_groups = match *change {
         GroupChange::Add(count) => usize::from(count),
         GroupChange::Replicas(replicas) => {
@@ -182,7 +175,7 @@ pub(super) fn overview(groups: &LocalGroups) -> Overview {
         let ClusterController { placement, oversight, .. } = situation.controller;
         // A node that has just started has an old state until a leader tells it what is committed.
         let is_informed = groups.host.is_current() && groups.leader(FIRST).is_some();
-        let plan = if groups.can_steer() && !is_informed {
+        let plan = if groups.has_planner() && !is_informed {
             Plan { action: None, waits: vec![Wait::Leader(FIRST)] }
         } else {
             groups.plan(situation)
@@ -196,11 +189,7 @@ pub(super) fn overview(groups: &LocalGroups) -> Overview {
         let mut waits = Vec::from_iter(course.map(str::to_owned));
         waits.extend(plan.action.as_ref().map(ToString::to_string));
         waits.extend(plan.waits.iter().map(Wait::to_string));
-        if !groups.can_steer() {
-            let groups_without_leader =
-                placement.groups().into_iter().filter(|it| groups.leader(*it).is_none());
-            waits.extend(groups_without_leader.map(|group| Wait::Leader(group).to_string()));
-        }
+        waits.extend(groups.waits_at_level_one(placement).iter().map(Wait::to_string));
 
         let zone_of = |node| Some((node, situation.census.zone(node)?.to_owned()));
         let nodes_of = |group| match oversight.roster.groups.get(&group) {

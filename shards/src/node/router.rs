@@ -136,8 +136,7 @@ impl Router {
                 hashes.filter(|it| !self.scripts.contains(*group, *it)).map(|it| (*group, it)),
             );
         }
-        // Level 1 has no way to ask a group for a script.
-        missing.retain(|_| self.groups.can_steer());
+        missing.retain(|_| self.groups.can_fetch_scripts());
         missing
     }
 

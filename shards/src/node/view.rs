@@ -49,12 +49,6 @@ impl View {
         self.controller.oversight.roster.groups.get(&group)
     }
 
-    /// Whether no group follows the first group as at level 1.
-    pub(super) fn is_steered(&self) -> bool {
-        let is_steered = |group| self.lineup(group).is_some() || !self.is_open(group);
-        self.groups().into_iter().skip(1).all(is_steered)
-    }
-
     /// Whether the moves of a change are under way.
     pub(super) fn is_moving(&self) -> bool {
         self.controller.placement.next.is_some()

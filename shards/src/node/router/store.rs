@@ -94,11 +94,7 @@ impl Store for Router {
 
     fn check_level(&self, needed: Level) -> Result<(), String> {
         self.groups.first_client.check_level(needed)?;
-        if self.groups.first.level() >= needed && self.groups.view.get().is_steered() {
-            // A replica that is being copied is at level 1, and its group is not.
-            return Ok(());
-        }
-        self.groups.other_servers().iter().try_for_each(|other| other.client().check_level(needed))
+        self.groups.check_level_of_other_groups(needed)
     }
 
     fn listeners(&self) -> Option<Arc<Listeners>> {

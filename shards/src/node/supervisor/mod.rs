@@ -20,7 +20,6 @@ use oarlock_rpc::promise;
 use self::hosting::Hosting;
 use self::room::Reclaimer;
 use super::local_groups::LocalGroups;
-use super::messages::{ShardCommand, ShardOutput};
 use super::view::Pace;
 use crate::config::FIRST;
 
@@ -80,15 +79,9 @@ fn catch_up_once(groups: &LocalGroups, stop: &Receiver<()>) {
         groups.first_client.catch_up(Box::new(|result| promise.keep(result)));
         matches!(awaited.wait(), Some(Ok(())))
     };
-    // A leader of the first release does not tell how far it is, but it tells its placement.
-    let has_leaders_placement = || {
-        let output = groups.ask_controller(&ShardCommand::Placement);
-        let own = &groups.view.get().controller.placement;
-        matches!(output, Ok(ShardOutput::Placement(placement)) if placement == *own)
-    };
 
     while groups.first.replicated().raft().stopped().is_none() {
-        if has_caught_up() || (!groups.can_steer() && has_leaders_placement()) {
+        if has_caught_up() || groups.has_caught_up_at_level_one() {
             groups.host.set_current();
             return groups.view.wake_watchers();
         }

@@ -104,7 +104,8 @@ fn only_a_refused_operation_is_sent_again_and_its_two_possible_owners_are_asked_
 
 #[test]
 fn a_slot_without_an_owner_fails_the_request_which_is_unknown_only_after_a_write() {
-    for (other, is_unknown) in [(Op::StrLen { key: STAYS.into() }, false), (increment(STAYS), true)] {
+    for (other, is_unknown) in [(Op::StrLen { key: STAYS.into() }, false), (increment(STAYS), true)]
+    {
         let mut routing = Routing::of_pipeline(vec![other, increment(MOVES)], view(true));
         assert!(routing.round([(FIRST, &[0, 1], Ok(answers(&[Answer::Integer(1), NOT_ROUTED])))]));
 

@@ -1,0 +1,96 @@
+//! What a node does differently while its cluster is at level 1.
+//!
+//! Nodes of that level know no desired placement, and no planner runs. Every group has a replica on
+//! every node, and follows the members of the first group. After the raise, a group stays like that
+//! until the planner has taken it over.
+
+use oarlock_kvserver::Level;
+
+use super::local_groups::LocalGroups;
+use super::messages::{ShardCommand, ShardOutput};
+use crate::controller::cluster::GroupChange;
+use crate::placement::Placement;
+use crate::replicas::duties::change_at_level_one;
+use crate::replicas::plan::Wait;
+use crate::replicas::roster::encode_voters;
+
+impl LocalGroups {
+    fn is_at_level_one(&self) -> bool {
+        self.first.level() < Level::TWO
+    }
+
+    /// Whether the planner places the replicas, and drains a node before that is removed.
+    pub(super) fn has_planner(&self) -> bool {
+        !self.is_at_level_one()
+    }
+
+    /// Whether a group can be asked for the source of a script.
+    pub(super) fn can_fetch_scripts(&self) -> bool {
+        !self.is_at_level_one()
+    }
+
+    /// Fails, with a sentence for the operator, if the cluster's level does not know `change`.
+    pub(super) fn check_level_for(&self, change: &GroupChange) -> Result<(), String> {
+        let needs_planner = matches!(change, GroupChange::Replicas(_) | GroupChange::Cancel);
+        if needs_planner && self.is_at_level_one() {
+            self.first_client.check_level(Level::TWO)?;
+            return Err("the cluster is rising to level 2; try again".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Fails if a group other than the first is known to stay below the level `needed`.
+    pub(super) fn check_level_of_other_groups(&self, needed: Level) -> Result<(), String> {
+        // A replica that the planner has copied here is at level 1 at first, and its group is not.
+        if self.first.level() >= needed && self.has_planner_taken_all_groups() {
+            return Ok(());
+        }
+        self.other_servers().iter().try_for_each(|other| other.client().check_level(needed))
+    }
+
+    fn has_planner_taken_all_groups(&self) -> bool {
+        let view = self.view.get();
+        let is_taken = |group| view.lineup(group).is_some() || !view.is_open(group);
+        view.groups().into_iter().skip(1).all(is_taken)
+    }
+
+    /// At level 1, the addresses of a new group: all nodes, which bootstrap it together.
+    pub(super) fn new_members_at_level_one(&self) -> Option<Vec<String>> {
+        self.is_at_level_one().then(|| encode_voters(&self.cluster_members()))
+    }
+
+    /// At level 1, whether all other groups have the voters of the first.
+    pub(super) fn have_groups_followed_at_level_one(&self) -> Option<bool> {
+        if !self.is_at_level_one() {
+            return None;
+        }
+
+        let nodes = self.cluster_members();
+        let has_followed = |group| {
+            let Some(server) = self.server(group) else { return false };
+            let members = server.replicated().raft().configuration();
+            !members.is_joint() && change_at_level_one(&nodes, &members).is_none()
+        };
+        Some(self.view.get().groups().into_iter().skip(1).all(has_followed))
+    }
+
+    /// At level 1, a wait for each group of `placement` that has no leader. Otherwise the planner tells.
+    pub(super) fn waits_at_level_one(&self, placement: &Placement) -> Vec<Wait> {
+        if !self.is_at_level_one() {
+            return Vec::new();
+        }
+        let groups = placement.groups().into_iter();
+        groups.filter(|group| self.leader(*group).is_none()).map(Wait::Leader).collect()
+    }
+
+    /// Whether this node is at level 1 and has its leader's placement. A leader of the first release
+    /// tells no read index, so this must do as the sign that the node has caught up. Waits for the leader.
+    pub(super) fn has_caught_up_at_level_one(&self) -> bool {
+        if !self.is_at_level_one() {
+            return false;
+        }
+        let output = self.ask_controller(&ShardCommand::Placement);
+        let own = &self.view.get().controller.placement;
+        matches!(output, Ok(ShardOutput::Placement(placement)) if placement == *own)
+    }
+}
