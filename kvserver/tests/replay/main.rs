@@ -11,6 +11,7 @@ mod generator;
 mod groups;
 mod independence;
 mod level_two;
+mod stray;
 mod transcript;
 
 use std::time::Duration;

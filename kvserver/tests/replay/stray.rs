@@ -1,0 +1,101 @@
+//! A clerk can put a stamp, a batch, a raise of the level or a call to the shard state anywhere in its
+//! list. Every such list replays as in release bbccc67a, which has produced the digest.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use oarlock_kvserver::sharding::{Key, ShardCall, ShardState, Sharding};
+use oarlock_kvserver::{
+    Answer, Answers, Batch, ClientId, KvMachine, Level, NodeClock, Now, Op, Request,
+};
+
+const LIST_LEN_MAX: u32 = 4;
+const KINDS_OF_OPS: u64 = 7;
+
+/// A shard state whose answers show what it was passed.
+#[derive(Debug)]
+struct Echo {
+    is_one_of_several: bool,
+}
+
+impl ShardState for Echo {
+    fn apply(&mut self, _: &mut KvMachine, index: u64, call: ShardCall<'_>) -> Answer {
+        Answer::Bytes(format!("{index} {:?} {:?}", call.command, call.batch).into_bytes().into())
+    }
+
+    fn read(&self, _: &KvMachine, _: &dyn Fn(&[Op]) -> Answers, call: ShardCall<'_>) -> Answer {
+        Answer::Bytes(format!("{:?} {:?}", call.command, call.batch).into_bytes().into())
+    }
+
+    fn note(&mut self, _: &[Key]) {}
+
+    fn sharding(&self) -> Sharding {
+        Sharding { is_on: self.is_one_of_several, slots_held: 1, ..Sharding::default() }
+    }
+
+    fn snapshot_extension(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn restore(&mut self, _: &[u8]) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+/// The operation of this `kind` for the entry at `index`.
+fn op_of(kind: u64, index: u64, level: Level) -> Op {
+    match kind {
+        0 => Op::IncrBy { key: "count".into(), by: 1 },
+        1 => Op::Get { key: "count".into() },
+        2 => Op::Sharded { writes: false, call: "command".into() },
+        3 => Request::raise_level(level).ops.remove(0),
+        4 => Op::Batch(Batch::trial()),
+        5 => {
+            let mut batch = Batch::default();
+            batch.push(1, false);
+            Op::Batch(batch)
+        }
+        _ => {
+            let time = Duration::from_millis(index);
+            Op::Stamp(Box::new(NodeClock::default().stamp(1, Now { monotonic: time, wall: time })))
+        }
+    }
+}
+
+/// Applies every list, with and without a sequence number, and also reads those that only read.
+fn replay_all_lists(mut machine: KvMachine, level: Level, transcript: &mut String) {
+    let mut index = 1;
+    machine.apply_at(index, Request::raise_level(level)).unwrap();
+
+    for len in 0..=LIST_LEN_MAX {
+        for list in 0..KINDS_OF_OPS.pow(len) {
+            for has_number in [false, true] {
+                index += 1;
+                let kinds = (0..len).map(|nth| list / KINDS_OF_OPS.pow(nth) % KINDS_OF_OPS);
+                let ops: Vec<Op> = kinds.map(|kind| op_of(kind, index, level)).collect();
+                let read = ops.iter().all(Op::is_read).then(|| machine.read(&ops));
+
+                let seq = if has_number { index } else { 0 };
+                let client = ClientId { born: 0, nonce: 1 };
+                let result =
+                    machine.apply_at(index, Request { client, seq, acked_below: seq, ops });
+                writeln!(transcript, "{read:?} {result:?} {:?}", machine.timing()).unwrap();
+            }
+        }
+        writeln!(transcript, "state {:08x}", crc32fast::hash(&machine.to_bytes())).unwrap();
+    }
+}
+
+#[test]
+fn lists_with_stray_operations_replay_as_released() {
+    let mut transcript = String::new();
+    for level in [Level::ONE, Level::TWO] {
+        replay_all_lists(KvMachine::default(), level, &mut transcript);
+        for is_one_of_several in [false, true] {
+            let mut machine = KvMachine::default();
+            machine.set_shard_state(Box::new(Echo { is_one_of_several }));
+            replay_all_lists(machine, level, &mut transcript);
+        }
+    }
+    assert_eq!(crc32fast::hash(transcript.as_bytes()), 0x1689_110d);
+}
