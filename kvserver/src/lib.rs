@@ -13,8 +13,6 @@
 //!
 //! **Boundary:** `oarlock-raft` does the consensus, and nothing here looks at its messages or its log.
 
-use std::thread::{self, JoinHandle};
-
 pub mod command;
 mod deprecated;
 mod error;
@@ -65,13 +63,4 @@ pub mod sharding {
         CURSORS_PER_SLOT, MovingRecord, MovingValue, Sharding, merge_rule_of, scope_of,
         typed_scan_of,
     };
-}
-
-/// Joins a thread that is about to end; if it has panicked, so does the caller.
-fn join(thread: JoinHandle<()>) {
-    if let Err(panic) = thread.join()
-        && !thread::panicking()
-    {
-        std::panic::resume_unwind(panic);
-    }
 }

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use oarlock_keyspace::Level;
 use oarlock_raft::{Cluster, OpenError, Options, PeerId, Peers, Replicated, ReplicatedOptions};
 use oarlock_rpc::{Router, Service};
 use oarlock_storage::Persister;
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use crate::machine::KvMachine;
@@ -111,6 +111,8 @@ impl KvExtras {
 }
 
 /// A handle to a running node. Dropping the last handle kills the node.
+///
+/// If one of the node's threads panics, its Raft peer stops, and the reason names that thread.
 #[derive(Clone)]
 pub struct KvServer {
     inner: Arc<Inner>,
@@ -121,7 +123,7 @@ struct Inner {
     service: Arc<KvService>,
     client: Arc<LocalClient>,
     /// The leader watcher, the clock thread and the level thread.
-    threads: Mutex<Vec<JoinHandle<()>>>,
+    threads: Mutex<Vec<Thread>>,
 }
 
 impl KvServer {
@@ -229,10 +231,11 @@ impl KvServer {
     /// Starts the client, the service and the threads of `node`.
     fn start(node: Arc<Node>, request_timeout: Duration, forward: bool) -> Result<Self, OpenError> {
         let me = node.me;
+        let _entered = node.replicated.raft().thread_supervisor().enter();
         let was_empty = node.replicated.status().last_index == 0;
         let client = LocalClient::start(Arc::clone(&node), request_timeout)?;
-        let builder = thread::Builder::new().name(format!("kv{me}-watch"));
-        let leader_watcher = builder.spawn(client.leader_watcher())?;
+        let leader_watcher =
+            Thread::needed(format!("kv{me}-watch")).spawn(client.leader_watcher())?;
 
         // If a further thread cannot be started, dropping `inner` stops the others.
         let inner = Inner {
@@ -245,16 +248,14 @@ impl KvServer {
             client: Arc::new(client),
             threads: Mutex::new(vec![leader_watcher]),
         };
-        let builder = thread::Builder::new().name(format!("kv{me}-level"));
-        let level_thread = builder.spawn({
+        let level_thread = Thread::needed(format!("kv{me}-level")).spawn({
             let node = Arc::clone(&node);
-            oarlock_sync::log_scope::inherit(move || node.keep_level(was_empty))
+            move || node.keep_level(was_empty)
         })?;
         inner.threads.lock().push(level_thread);
 
-        let builder = thread::Builder::new().name(format!("kv{me}-clock"));
-        let clock =
-            builder.spawn(move || node.timekeeper.run(me, &node.replicated, Request::tick))?;
+        let keep_time = move || node.timekeeper.run(me, &node.replicated, Request::tick);
+        let clock = Thread::needed(format!("kv{me}-clock")).spawn(keep_time)?;
         inner.threads.lock().push(clock);
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -324,7 +325,7 @@ impl Inner {
         if let Some(journal) = &self.node.journal {
             journal.close();
         }
-        self.threads.lock().drain(..).for_each(crate::join);
+        self.threads.lock().drain(..).for_each(Thread::finish_or_raise);
     }
 }
 

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::panic;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::thread;
 
 use crossbeam_channel::unbounded;
 use oarlock_rpc::Service;
+use oarlock_sync::threads::Thread;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::delivery::Delivery;
@@ -34,7 +35,7 @@ pub struct NoSuchServer(pub String);
 /// network down.
 struct Owner {
     shared: Arc<Shared>,
-    delivery: Mutex<Option<JoinHandle<(Topology, Workers)>>>,
+    delivery: Mutex<Option<Thread<(Topology, Workers)>>>,
 }
 
 impl Network {
@@ -47,8 +48,7 @@ impl Network {
         let shared = Arc::new(Shared { state: Mutex::new(State::new(seed)), messages: sender });
 
         let delivery = Delivery::new(Arc::clone(&shared), receiver);
-        let delivery = thread::Builder::new()
-            .name("labrpc-delivery".to_owned())
+        let delivery = Thread::optional("labrpc-delivery")
             .spawn(move || delivery.run())
             .expect("the system has room for another thread");
         Self(Arc::new(Owner { shared, delivery: Mutex::new(Some(delivery)) }))
@@ -179,7 +179,7 @@ impl Owner {
         self.shared.send(Message::Stop);
 
         let mut thread_panic = None;
-        if delivery.thread().id() != thread::current().id() {
+        if !delivery.is_current() {
             thread_panic = match delivery.join() {
                 Ok((topology, workers)) => {
                     // The servers go first: a handler may block until its server is dropped.

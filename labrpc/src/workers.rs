@@ -4,10 +4,10 @@
 //! worker that has finished one job waits on a channel for the next. If no worker is waiting, a new
 //! one starts: a job never queues behind a blocked one.
 
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use oarlock_sync::threads::Thread;
 
 use crate::state::Panic;
 
@@ -18,7 +18,7 @@ pub(crate) struct Workers {
     /// A channel without a buffer: `try_send` succeeds only if a worker is waiting to receive.
     sender: Sender<Job>,
     receiver: Receiver<Job>,
-    threads: Vec<JoinHandle<()>>,
+    threads: Vec<Thread>,
     /// A worker ends when it has waited this long for a job.
     idle_max: Duration,
 }
@@ -37,11 +37,10 @@ impl Workers {
     }
 
     /// Waits until all workers have ended, except the calling thread. Returns the first panic.
-    pub(crate) fn join(self) -> Option<Panic> {
-        drop(self.sender);
-        let this_thread = thread::current().id();
-        let others = self.threads.into_iter().filter(|worker| worker.thread().id() != this_thread);
-        others.map(|worker| worker.join().err()).fold(None, Option::or)
+    pub(crate) fn join(mut self) -> Option<Panic> {
+        let threads = std::mem::take(&mut self.threads);
+        drop(self);
+        threads.into_iter().map(Thread::finish).fold(None, Option::or)
     }
 
     fn spawn(&mut self, first_job: Job) {
@@ -53,15 +52,23 @@ impl Workers {
                 job();
             }
         };
-        let worker = thread::Builder::new().name("labrpc-worker".to_owned()).spawn(work);
+        let worker = Thread::optional("labrpc-worker").spawn(work);
 
         self.threads.retain(|worker| !worker.is_finished());
         self.threads.push(worker.expect("the system has room for another thread"));
     }
 }
 
+impl Drop for Workers {
+    fn drop(&mut self) {
+        // A handler may block for ever.
+        self.threads.drain(..).for_each(Thread::detach);
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::thread;
     use std::time::Instant;
 
     use super::*;
@@ -115,7 +122,7 @@ mod tests {
         drop(start_blocked(&mut workers, 10));
 
         let deadline = Instant::now() + SOON;
-        while !workers.threads.iter().all(JoinHandle::is_finished) {
+        while !workers.threads.iter().all(Thread::is_finished) {
             assert!(Instant::now() < deadline, "an idle worker has not ended");
             thread::sleep(Duration::from_millis(1));
         }

@@ -20,6 +20,7 @@ use crossbeam_channel::{Receiver, Sender};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{End, ReplySlot, Service, UnknownMethod};
 use oarlock_storage::{Payload, Persister, Recovered, SnapshotStage};
+use oarlock_sync::threads::ThreadSupervisor;
 
 use self::apply_channel::ChannelSink;
 use crate::cluster::{Cluster, Peers};
@@ -177,6 +178,9 @@ impl Raft {
         let shared = Shared::new(rules);
         let inner = Inner { shared: Arc::clone(&shared), stage, is_replicated };
         let raft = Self { inner: Arc::new(inner) };
+
+        // The threads of the connections belong to this peer's node, too.
+        let _entered = shared.supervisor.enter();
         let sink = sink(&shared);
         spawn(&shared, me, "log-writer", move |shared| log_writer_thread(shared, writer))?;
         spawn(&shared, me, APPLIER, move |shared| applier_thread(shared, sink))?;
@@ -206,6 +210,12 @@ impl Raft {
             Start { index, term: rules.current_term(), is_leader: id.is_some() }
         });
         started.unwrap_or_else(|_| refused())
+    }
+
+    /// The supervisor that stops this peer when its node loses a thread.
+    #[doc(hidden)]
+    pub fn thread_supervisor(&self) -> &ThreadSupervisor {
+        &self.inner.shared.supervisor
     }
 
     /// The current term, and whether this peer believes it leads.
@@ -310,7 +320,7 @@ impl Inner {
     /// state machine only with `raises_all`.
     fn end(&self, raises_all: bool) {
         self.shared.stop(Stopped::killed());
-        let Err(panic) = self.shared.join_threads() else { return };
+        let Some(panic) = self.shared.join_threads() else { return };
         match panic.downcast::<StateMachinePanic>() {
             _ if thread::panicking() => {}
             Ok(panic) if raises_all => resume_unwind(panic.0),

@@ -16,6 +16,8 @@ pub mod random;
 #[cfg(feature = "interleavings")]
 mod scheduler;
 pub mod stages;
+#[doc(hidden)]
+pub mod threads;
 
 #[cfg(feature = "interleavings")]
 pub use clock::now;

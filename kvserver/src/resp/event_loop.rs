@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use oarlock_sync::stages;
+use oarlock_sync::threads::Thread;
 
 use self::scheduling::with_default_scheduling;
 use super::connection::unconfirmed::HOLD_MAX;
@@ -70,6 +71,7 @@ impl EventLoop {
     /// Serves connections until the port has shut down.
     pub(super) fn run(mut self) -> io::Result<()> {
         while !self.has_shut_down() {
+            Thread::checkpoint();
             let ready_sockets = self.events.poller.wait(self.next_deadline())?;
             self.driver.now = Instant::now();
 
@@ -167,7 +169,10 @@ impl EventLoop {
         for token in events.to_disconnect {
             self.drive(token, |driver, socket| driver.on_disconnect(token, socket));
         }
-        if let Some(deadline) = events.shutdown_deadline {
+        // A node that has lost a thread closes its port before `shutdown` is called.
+        if let Some(deadline) = events.shutdown_deadline
+            && self.shutdown_deadline.is_none()
+        {
             self.begin_shutdown(deadline);
         }
     }

@@ -7,10 +7,10 @@ use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use oarlock_rpc::tcp::{Accepting, Listener, Stream, TlsAcceptor};
+use oarlock_sync::threads::{LossHandler, LostThread, Thread, ThreadSupervisor};
 use parking_lot::{Condvar, Mutex};
 
 use super::connection::tls::SESSION_BYTES;
@@ -52,11 +52,19 @@ impl RespTls {
 }
 
 /// A port that Redis clients connect to. Dropping it calls [`RespListener::shutdown`].
+///
+/// If a thread of the port fails, the port closes. A store of this crate or of `oarlock-shards` then
+/// stops too, with a reason that names the thread. The port also closes if such a store loses a thread.
 pub struct RespListener {
-    dispatcher: Arc<Dispatcher>,
+    acceptors: Arc<Acceptors>,
     local_addr: SocketAddr,
-    accept_threads: Mutex<Vec<Accepting>>,
-    event_loops: Mutex<Vec<JoinHandle<()>>>,
+    event_loops: Mutex<Vec<Thread>>,
+}
+
+/// The accept threads of a port, and the dispatcher that they feed.
+struct Acceptors {
+    dispatcher: Arc<Dispatcher>,
+    threads: Mutex<Vec<Accepting>>,
 }
 
 /// Passes new connections to the event loops in turn.
@@ -98,6 +106,10 @@ impl RespListener {
 
         let listener = listener.into();
         let local_addr = listener.local_addr()?;
+        let supervisor =
+            front.store.thread_supervisor().or_else(ThreadSupervisor::current).unwrap_or_default();
+        let _entered = supervisor.enter();
+
         let threads = front.options.threads.max(1);
         let loops = (0..threads).map(|_| Ok(LoopHandle::new(EventQueue::new(Poller::new()?))));
         let loops = loops.collect::<io::Result<_>>()?;
@@ -112,16 +124,14 @@ impl RespListener {
         });
 
         // If a later step fails, dropping this value stops the threads that have started.
-        let this = Self {
-            dispatcher: Arc::clone(&dispatcher),
-            local_addr,
-            accept_threads: Mutex::default(),
-            event_loops: Mutex::default(),
-        };
+        let acceptors =
+            Acceptors { dispatcher: Arc::clone(&dispatcher), threads: Mutex::default() };
+        let this =
+            Self { acceptors: Arc::new(acceptors), local_addr, event_loops: Mutex::default() };
         for number in 0..threads {
             let port = Arc::clone(&dispatcher.port);
-            let builder = thread::Builder::new().name(format!("resp-{number}"));
-            let thread = builder.spawn(move || run_event_loop(port, number))?;
+            let body = move || run_event_loop(port, number);
+            let thread = Thread::needed(format!("resp-{number}")).spawn_fallible(body)?;
             this.event_loops.lock().push(thread);
         }
 
@@ -132,8 +142,9 @@ impl RespListener {
                 dispatcher.wait_for_room();
                 dispatcher.dispatch(stream, entrance);
             })?;
-            this.accept_threads.lock().push(accept_thread);
+            this.acceptors.threads.lock().push(accept_thread);
         }
+        supervisor.stop_on_loss(&this.acceptors);
         Ok(this)
     }
 
@@ -144,12 +155,13 @@ impl RespListener {
 
     /// The number of bytes received from clients so far.
     pub fn bytes_in(&self) -> u64 {
-        self.dispatcher.port.front.stats.bytes_in.load(Ordering::Relaxed)
+        self.acceptors.dispatcher.port.front.stats.bytes_in.load(Ordering::Relaxed)
     }
 
     /// Serves a connection that was accepted elsewhere.
     pub fn serve_stream(&self, stream: TcpStream) {
-        self.dispatcher.dispatch(stream, self.dispatcher.entrance);
+        let dispatcher = &self.acceptors.dispatcher;
+        dispatcher.dispatch(stream, dispatcher.entrance);
     }
 
     /// Closes the port: stops accepting, answers the commands that have already arrived, closes all
@@ -159,9 +171,24 @@ impl RespListener {
     ///
     /// Must not be called from one of the port's own threads.
     pub fn shutdown(&self) {
+        self.acceptors.close();
+        let event_loops = std::mem::take(&mut *self.event_loops.lock());
+        event_loops.into_iter().for_each(Thread::finish_or_raise);
+    }
+}
+
+impl Drop for RespListener {
+    fn drop(&mut self) {
+        self.shutdown();
+    }
+}
+
+impl Acceptors {
+    /// Ends the accept threads, and tells the event loops to end.
+    fn close(&self) {
         *self.dispatcher.is_closing.lock() = true;
         self.dispatcher.closing.notify_all();
-        let accept_threads = std::mem::take(&mut *self.accept_threads.lock());
+        let accept_threads = std::mem::take(&mut *self.threads.lock());
         drop(accept_threads);
 
         let deadline = Instant::now() + self.dispatcher.port.front.options.shutdown_grace;
@@ -169,15 +196,12 @@ impl RespListener {
             // An event loop that has ended has nothing to close.
             let _ = handle.events.push(|events| events.shutdown_deadline = Some(deadline));
         }
-
-        let event_loops = std::mem::take(&mut *self.event_loops.lock());
-        event_loops.into_iter().for_each(crate::join);
     }
 }
 
-impl Drop for RespListener {
-    fn drop(&mut self) {
-        self.shutdown();
+impl LossHandler for Acceptors {
+    fn on_loss(&self, _: &LostThread) {
+        self.close();
     }
 }
 
@@ -214,14 +238,11 @@ impl Dispatcher {
 }
 
 /// The body of an event loop's thread.
-fn run_event_loop(port: Arc<PortState>, number: usize) {
+fn run_event_loop(port: Arc<PortState>, number: usize) -> io::Result<()> {
     let queue = Arc::clone(&port.loops[number].events);
     let _close = CloseOnDrop(&queue);
     use_batch_scheduling();
-    let event_loop = EventLoop::new(port, number);
-    if let Err(error) = event_loop.run() {
-        log::error!(target: "CLNT", "an event loop of the Redis front end has failed: {error}");
-    }
+    EventLoop::new(port, number).run()
 }
 
 /// Closes an event loop's queue when its thread ends, even by a panic.

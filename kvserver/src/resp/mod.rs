@@ -72,6 +72,7 @@ use std::time::Duration;
 
 use oarlock_raft::PeerId;
 use oarlock_rpc::promise;
+use oarlock_sync::threads::ThreadSupervisor;
 
 #[expect(deprecated, reason = "`Store::line` makes one")]
 use crate::deprecated::RequestLine;
@@ -145,6 +146,13 @@ pub trait Store: Send + Sync + 'static {
         awaited.wait().unwrap_or(Err(ExecuteError::Stopped))
     }
 
+    /// The supervisor of the store's threads. A port of the store puts its own threads under it, so
+    /// that store and port stop together.
+    #[doc(hidden)]
+    fn thread_supervisor(&self) -> Option<ThreadSupervisor> {
+        None
+    }
+
     /// A queue whose requests are executed one at a time, in the order of their arrival.
     #[deprecated(note = "the front end does not need it; an implementation may leave it out")]
     #[expect(deprecated, reason = "this makes one")]
@@ -211,6 +219,10 @@ pub trait Store: Send + Sync + 'static {
 impl Store for LocalClient {
     fn execute_with(&self, ops: Vec<Op>, done: Done) {
         LocalClient::execute_with(self, ops, done);
+    }
+
+    fn thread_supervisor(&self) -> Option<ThreadSupervisor> {
+        Some(LocalClient::thread_supervisor(self).clone())
     }
 
     fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {

@@ -272,7 +272,7 @@ pub(crate) fn client_with_ends(
         client_addrs: Mutex::default(),
     });
     let client = LocalClient::start(node, Duration::from_secs(5)).unwrap();
-    thread::spawn(client.leader_watcher());
+    std::thread::spawn(client.leader_watcher());
     client
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use oarlock_keyspace::{Answers, Batch, Level, Op, Settings};
 use oarlock_rpc::promise;
+use oarlock_sync::threads::{Thread, ThreadSupervisor};
 
 #[expect(deprecated, reason = "`LocalClient::line` returns it")]
 use crate::deprecated::RequestLine;
@@ -149,6 +150,11 @@ impl LocalClient {
         Arc::clone(&self.node.listeners)
     }
 
+    /// The supervisor of this node's threads.
+    pub(crate) fn thread_supervisor(&self) -> &ThreadSupervisor {
+        self.node.replicated.raft().thread_supervisor()
+    }
+
     /// Fails all pending requests, and rejects further ones. A second call does nothing.
     pub(crate) fn close(&self) {
         self.requester.close();
@@ -163,11 +169,13 @@ fn watch_leader(node: &Node, requests: &PendingRequests, request_timeout: Durati
     const IDLE_WAIT: Duration = Duration::from_secs(3600);
 
     let Node { me, replicated, timekeeper, listeners, .. } = node;
+    let _close = CloseOnExit { node, requests };
     let mut seen = (0, None);
     let mut last_leader = seen;
     // When the subscribers have been without a leader for as long as a request would wait.
     let mut cut_off_at = None;
     while replicated.raft().stopped().is_none() {
+        Thread::checkpoint();
         let had_leader = seen.1.is_some();
         let deadline = cut_off_at.unwrap_or_else(|| Instant::now() + IDLE_WAIT);
         seen = replicated.wait_for_leader_change(seen, deadline);
@@ -192,10 +200,20 @@ fn watch_leader(node: &Node, requests: &PendingRequests, request_timeout: Durati
             }
         }
     }
+}
 
-    requests.close();
-    listeners.wake_all();
-    timekeeper.close();
+/// Closes client and timekeeper when the watcher ends, even by a panic.
+struct CloseOnExit<'a> {
+    node: &'a Node,
+    requests: &'a PendingRequests,
+}
+
+impl Drop for CloseOnExit<'_> {
+    fn drop(&mut self) {
+        self.requests.close();
+        self.node.listeners.wake_all();
+        self.node.timekeeper.close();
+    }
 }
 
 #[cfg(test)]

@@ -6,11 +6,11 @@
 
 use std::io;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use oarlock_keyspace::{Answers, Batch, Op};
 use oarlock_raft::{EntryId, Index, PeerId};
+use oarlock_sync::threads::{LossHandler, LostThread, Thread, ThreadSupervisor};
 use parking_lot::Mutex;
 
 use crate::error::ExecuteError;
@@ -74,7 +74,7 @@ impl Guide for Arc<Node> {
 /// The handle of the retry thread. Dropping it fails all pending requests.
 pub(super) struct Requester {
     pub(super) attempts: Arc<Attempts>,
-    retry_thread: Mutex<Option<JoinHandle<()>>>,
+    retry_thread: Mutex<Option<Thread>>,
 }
 
 /// The state that the callers and the retry thread share.
@@ -95,7 +95,11 @@ impl Requester {
         let requests = PendingRequests::default();
         let ids = Arc::new(RequestIds::new());
         let attempts = Arc::new(Attempts { guide, requests, ids, request_timeout });
-        let retry_thread = thread::Builder::new().name(name).spawn({
+        if let Some(supervisor) = ThreadSupervisor::current() {
+            supervisor.stop_on_loss(&attempts);
+        }
+
+        let retry_thread = Thread::needed(name).spawn({
             let attempts = Arc::clone(&attempts);
             move || attempts.run_retries()
         })?;
@@ -106,16 +110,21 @@ impl Requester {
     pub(super) fn close(&self) {
         self.attempts.requests.close();
         let Some(thread) = self.retry_thread.lock().take() else { return };
-        // A callback may drop the last reference to its client on the retry thread itself.
-        if thread.thread().id() != thread::current().id() {
-            crate::join(thread);
-        }
+        thread.finish_or_raise();
     }
 }
 
 impl Drop for Requester {
     fn drop(&mut self) {
         self.close();
+    }
+}
+
+/// The lost thread may be the retry thread, which otherwise fails the requests.
+impl LossHandler for Attempts {
+    fn on_loss(&self, _: &LostThread) {
+        self.requests.close();
+        self.fail_pending();
     }
 }
 
@@ -201,6 +210,7 @@ impl Attempts {
 
     /// The body of the retry thread. When the requester closes, it fails all pending requests.
     fn run_retries(self: &Arc<Self>) {
+        Thread::checkpoint();
         while let Some(due) = self.requests.wait_for_due() {
             match due {
                 DueRequest::Retry(id) => self.attempt(id),
@@ -213,7 +223,10 @@ impl Attempts {
                 }
             }
         }
+        self.fail_pending();
+    }
 
+    fn fail_pending(&self) {
         self.requests.take_all().for_each(|request| request.give_up(|| ExecuteError::Stopped));
     }
 }

@@ -11,6 +11,7 @@ use oarlock_keyspace::Op;
 use oarlock_keyspace::clock::{Stamp, Timing};
 use oarlock_raft::{PeerId, Raft, Replicated, StateMachine, Term};
 use oarlock_rpc::{Completion, codec};
+use oarlock_sync::threads::Thread;
 use parking_lot::{Condvar, Mutex};
 
 use crate::service::clock::{ClockReport, NodeClock, Now};
@@ -116,6 +117,7 @@ impl Timekeeper {
         replicated: &Replicated<M>,
         tick: fn(Stamp) -> M::Command,
     ) {
+        Thread::checkpoint();
         while let Some(task) = self.wait_for_task() {
             match task {
                 ClockTask::PollVoters => self.poll_voters(me, replicated.raft()),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use oarlock_rpc::Service;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::tcp::{Identity, Secret, ServerOptions, TcpServer};
+use oarlock_sync::threads::Thread;
 use serde::{Deserialize, Serialize};
 
 use super::coordinator::{Coordinator, CoordinatorOptions, await_end_at_peers};
@@ -238,6 +239,7 @@ impl RunningJob {
 
     /// Starts the workers of this process. They end by themselves when the job does.
     fn start_workers(&self, count: usize) -> io::Result<()> {
+        let _entered = self.coordinator.thread_supervisor().enter();
         let pool = WorkerPool::of_coordinator(
             &self.description,
             self.service(),
@@ -253,8 +255,7 @@ impl RunningJob {
                 state.stop(format!("its workers cannot run: {error}"));
             }
         };
-        thread::Builder::new().name("job-workers".to_owned()).spawn(run)?;
-        Ok(())
+        Thread::needed("job-workers").spawn_detached(run)
     }
 
     /// Listens for workers at `address`, which is `host:port`. Returns the address with the actual
@@ -266,6 +267,7 @@ impl RunningJob {
             .serve_clients(self.service());
         options.secret.clone_from(&self.secret);
 
+        let _entered = self.coordinator.thread_supervisor().enter();
         let server = TcpServer::bind(address, options)?;
         let address = bound_address(address, &server);
         self.keep(server);

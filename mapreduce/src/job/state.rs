@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use oarlock_raft::{EntryId, RestoreError, StateMachine};
 use oarlock_rpc::codec::{self, Wire};
+use oarlock_sync::threads::{LossHandler, LostThread, ThreadSupervisor};
 use parking_lot::{Condvar, Mutex};
 use serde::{Deserialize, Serialize};
 
@@ -75,6 +76,19 @@ pub struct JobState(Arc<Shared>);
 struct Shared {
     applied: Mutex<Applied>,
     changed: Condvar,
+}
+
+impl Shared {
+    fn stop(&self, reason: String) {
+        self.applied.lock().stopped.get_or_insert(reason);
+        self.changed.notify_all();
+    }
+}
+
+impl LossHandler for Shared {
+    fn on_loss(&self, lost: &LostThread) {
+        self.stop(lost.to_string());
+    }
 }
 
 /// The result of all entries that were applied so far.
@@ -189,8 +203,12 @@ impl JobState {
 
     /// Records that this coordinator has stopped, and wakes all waiters. The first reason is kept.
     pub(super) fn stop(&self, reason: String) {
-        self.0.applied.lock().stopped.get_or_insert(reason);
-        self.0.changed.notify_all();
+        self.0.stop(reason);
+    }
+
+    /// Makes the loss of a thread of `supervisor` [stop](Self::stop) this coordinator.
+    pub(super) fn stop_on_loss(&self, supervisor: &ThreadSupervisor) {
+        supervisor.stop_on_loss(&self.0);
     }
 
     /// Whether the job has begun and `is_true` holds for it.

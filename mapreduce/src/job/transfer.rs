@@ -7,11 +7,11 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
-use std::thread;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use oarlock_rpc::tcp::{EndOptions, Secret, TcpEnd};
 use oarlock_rpc::{End, ReplySlot, Service, UnknownMethod, codec};
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use super::folder::{FileName, Folder};
@@ -37,8 +37,8 @@ impl FileService {
             let requests = requests.clone();
             let folder = folder.clone();
             let inputs = Arc::clone(&inputs);
-            let thread = thread::Builder::new().name("job-files".to_owned());
-            thread.spawn(move || serve(&requests, &folder, &inputs))?;
+            Thread::needed("job-files")
+                .spawn_detached(move || serve(&requests, &folder, &inputs))?;
         }
         Ok(Self(sender))
     }

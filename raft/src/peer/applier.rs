@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use oarlock_sync::large_work;
+use oarlock_sync::threads::Thread;
 
 use crate::error::{self, StateMachinePanic, Stopped};
 use crate::peer::Shared;
@@ -50,10 +51,12 @@ pub(crate) fn applier_thread(shared: &Arc<Shared>, mut sink: impl Sink) {
                 let at = last_index.map_or_else(String::new, |last| {
                     format!(" at log entries {} to {last}", applied + 1)
                 });
-                shared.stop(Stopped(format!("the state machine panicked{at}: {text}")));
+                let reason = format!("the state machine panicked{at}: {text}");
+                shared.stop(Stopped(reason.clone()));
                 // Fail the waiting callers. A second panic in their callbacks must not hide the
                 // first.
                 drop(catch_unwind(AssertUnwindSafe(|| sink.end(shared))));
+                Thread::report_failure(reason);
                 resume_unwind(Box::new(StateMachinePanic(panic)));
             }
         }

@@ -39,7 +39,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use oarlock_rpc::ReplySlot;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_sync::stages::{self, Stage};
-use oarlock_sync::thread::{self, JoinHandle};
+use oarlock_sync::threads::{LossHandler, LostThread, Panic, Thread, ThreadSupervisor};
 use oarlock_sync::{Condvar, Mutex, MutexGuard};
 
 use crate::error::Stopped;
@@ -56,7 +56,7 @@ struct State {
     /// Replies that wait for the disk, oldest first.
     outbox: Vec<(Until, ReplySlot, Vec<u8>)>,
     stopped: Option<Stopped>,
-    threads: Vec<JoinHandle<()>>,
+    threads: Vec<Thread>,
     /// The number of callers that are joining this peer's threads.
     joining: usize,
     /// The connections to the other members.
@@ -83,10 +83,18 @@ pub(crate) struct Shared {
     joined: Condvar,
     jobs: Condvar,
     stop_signal: Receiver<()>,
+    /// The supervisor of the node that this peer belongs to.
+    pub(crate) supervisor: ThreadSupervisor,
+}
+
+impl LossHandler for Shared {
+    fn on_loss(&self, lost: &LostThread) {
+        self.stop(Stopped(lost.to_string()));
+    }
 }
 
 impl Shared {
-    /// Wraps the rules of a starting peer.
+    /// Wraps the rules of a starting peer. The peer stops when its node loses a thread.
     pub(crate) fn new(rules: Rules) -> Arc<Self> {
         let (sender, receiver) = bounded(0);
         let state = State {
@@ -100,7 +108,7 @@ impl Shared {
             stop_signal: Some(sender),
             counters: Counters::default(),
         };
-        Arc::new_cyclic(|this| Self {
+        let shared = Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             state: Mutex::new(state),
             election: Condvar::new(),
@@ -113,7 +121,10 @@ impl Shared {
             joined: Condvar::new(),
             jobs: Condvar::new(),
             stop_signal: receiver,
-        })
+            supervisor: ThreadSupervisor::current().unwrap_or_default(),
+        });
+        shared.supervisor.stop_on_loss(&shared);
+        shared
     }
 
     /// The current time, for code that may not read the clock itself.
@@ -175,6 +186,7 @@ impl Shared {
         wake: &Condvar,
         mut look: impl FnMut(&mut State, Instant) -> Due<T>,
     ) -> Result<T, Stopped> {
+        Thread::checkpoint();
         let mut state = self.running()?;
         loop {
             let now = oarlock_sync::now();
@@ -314,26 +326,26 @@ impl Shared {
     }
 
     /// Keeps a thread of this peer, to be joined when it is killed.
-    pub(crate) fn keep_thread(&self, thread: JoinHandle<()>) {
+    pub(crate) fn keep_thread(&self, thread: Thread) {
         self.state.lock().threads.push(thread);
     }
 
     /// Joins all threads of this peer. Concurrent callers all wait until the last thread has ended.
-    /// Returns a thread's panic as the error.
-    pub(crate) fn join_threads(&self) -> thread::Result<()> {
+    /// Returns the first panic that the caller must raise again.
+    pub(crate) fn join_threads(&self) -> Option<Panic> {
         let threads = {
             let mut state = self.state.lock();
             state.joining += 1;
             std::mem::take(&mut state.threads)
         };
-        let joined = threads.into_iter().map(JoinHandle::join).fold(Ok(()), Result::and);
+        let panic = threads.into_iter().map(Thread::finish).fold(None, Option::or);
         let mut state = self.state.lock();
         state.joining -= 1;
         self.joined.notify_all();
         while state.joining > 0 {
             self.joined.wait(&mut state);
         }
-        joined
+        panic
     }
 
     /// Queues `job` for the snapshot thread.

@@ -1,12 +1,10 @@
 //! Starts the threads of a peer. Each thread loops: it takes work from the rules, does the slow
 //! part without the lock, and reports the result to the rules.
 
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
-use oarlock_sync::{log_scope, thread};
+use oarlock_sync::threads::Thread;
 
-use crate::error::Stopped;
 use crate::peer::Shared;
 use crate::types::PeerId;
 
@@ -25,19 +23,13 @@ pub(crate) fn spawn(
     body: impl FnOnce(&Arc<Shared>) + Send + 'static,
 ) -> std::io::Result<()> {
     let for_body = Arc::clone(shared);
-    let mut builder = thread::Builder::new();
+    let mut builder = Thread::needed(format!("raft-{me}-{name}"));
     if name == APPLIER && stack_bytes().is_some_and(|bytes| bytes < APPLIER_STACK_BYTES_MIN) {
-        builder = builder.stack_size(APPLIER_STACK_BYTES_MIN);
+        builder = builder.stack_bytes(APPLIER_STACK_BYTES_MIN);
     }
 
-    let name = format!("raft-{me}-{name}");
-    let thread = builder.name(name.clone()).spawn(log_scope::inherit(move || {
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| body(&for_body))) {
-            for_body.stop(Stopped(format!("thread {name} panicked")));
-            resume_unwind(panic);
-        }
-    }))?;
-    shared.keep_thread(thread);
+    let _entered = shared.supervisor.enter();
+    shared.keep_thread(builder.spawn(move || body(&for_body))?);
     Ok(())
 }
 

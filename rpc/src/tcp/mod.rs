@@ -83,7 +83,6 @@ mod names;
 mod server;
 mod socket;
 mod stream;
-mod threads;
 #[cfg(feature = "tls")]
 mod tls;
 

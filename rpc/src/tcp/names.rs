@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use crate::tcp::address::Address;
@@ -67,8 +67,12 @@ impl Names {
         name.is_asked = true;
         drop(known);
         let asked = address.to_owned();
-        let thread = thread::Builder::new().name("rpc-look-up".to_owned());
-        if let Err(error) = thread.spawn(move || self.answered(&asked, (self.look_up)(&asked))) {
+        let look_up = move || {
+            Thread::checkpoint();
+            self.answered(&asked, (self.look_up)(&asked));
+        };
+        // Without its answer, this name would never be looked up again.
+        if let Err(error) = Thread::needed("rpc-look-up").spawn_detached(look_up) {
             self.answered(address, Err(format!("no thread for it can be started: {error}")));
         }
     }
@@ -105,6 +109,7 @@ fn look_up(address: &str) -> Answer {
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::thread;
 
     use crossbeam_channel::unbounded;
 

@@ -1,12 +1,12 @@
 //! One member of the replicated controller. While the member leads, it runs the migrator.
 
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
 
 use crossbeam_channel::{Receiver, Sender, bounded, select};
 use oarlock_raft::{Cluster, OpenError, PeerId, Replicated, ReplicatedOptions, Term};
 use oarlock_rpc::Router;
 use oarlock_storage::Persister;
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use crate::controller::machine::{Controller, ControllerCommand};
@@ -20,7 +20,7 @@ pub struct ControllerServer(Arc<Member>);
 
 struct Member {
     handler: Arc<Handler<Controller>>,
-    threads: Mutex<Vec<JoinHandle<()>>>,
+    threads: Mutex<Vec<Thread>>,
 }
 
 impl ControllerServer {
@@ -129,7 +129,8 @@ fn migrate_while_leading(
 
 impl Member {
     fn spawn(&self, name: &str, body: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
-        let thread = thread::Builder::new().name(name.to_owned()).spawn(body)?;
+        let _entered = self.handler.replicated.raft().thread_supervisor().enter();
+        let thread = Thread::needed(name).spawn(body)?;
         self.threads.lock().push(thread);
         Ok(())
     }
@@ -139,13 +140,7 @@ impl Member {
         self.handler.replicated.raft().kill();
 
         let threads = std::mem::take(&mut *self.threads.lock());
-        for thread in threads {
-            if let Err(panic) = thread.join()
-                && !thread::panicking()
-            {
-                std::panic::resume_unwind(panic);
-            }
-        }
+        threads.into_iter().for_each(Thread::finish_or_raise);
     }
 }
 

@@ -7,10 +7,10 @@
 pub(crate) mod migration;
 
 use std::collections::BTreeMap;
-use std::thread;
 use std::time::Duration;
 
 use oarlock_rpc::Lane;
+use oarlock_sync::threads::Thread;
 
 use crate::config::GroupId;
 use crate::error::Error;
@@ -61,10 +61,9 @@ impl Migrator<'_> {
 
     /// Brings `moves` to their `goal`, and returns those that were withdrawn.
     fn run_all(&self, moves: Vec<Move>, goal: Goal) -> Option<Vec<Move>> {
-        thread::scope(|scope| {
+        Thread::scope(|scope| {
             let spawn = |migration| {
-                thread::Builder::new()
-                    .name("oarlock-migration".to_owned())
+                Thread::needed("oarlock-migration")
                     .spawn_scoped(scope, || self.run_migration(migration))
                     .inspect_err(|error| {
                         log::warn!(target: "MOVE", "cannot start a migration's thread: {error}");
@@ -82,6 +81,7 @@ impl Migrator<'_> {
     }
 
     fn run_migration(&self, mut migration: Migration) -> Result<Vec<Move>, Error> {
+        Thread::checkpoint();
         let mut remotes = BTreeMap::new();
         while let Some((group, command)) = migration.call() {
             let remote = remotes.entry(group).or_insert_with(|| {

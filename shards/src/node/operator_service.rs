@@ -2,12 +2,12 @@
 //! groups.
 
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use oarlock_kvserver::{KV_STATUS, NodeStatus};
 use oarlock_raft::PeerId;
 use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
+use oarlock_sync::threads::Thread;
 
 use super::host::check_memory;
 use super::local_groups::LocalGroups;
@@ -46,8 +46,8 @@ impl Service for OperatorService {
             // The checks wait for other nodes, which a connection's thread must not do. If no thread can
             // be started, the caller gets no reply.
             Ok(GroupsCall(Some((settled, change)))) => {
-                let thread = thread::Builder::new().name("groups-change".to_owned());
-                _ = thread.spawn(move || begin_change(groups, settled, change, slot));
+                let begin = move || begin_change(groups, settled, change, slot);
+                _ = Thread::optional("groups-change").spawn_detached(begin);
             }
             Err(_) => {}
         }

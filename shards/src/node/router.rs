@@ -25,6 +25,7 @@ use crossbeam_channel::{Receiver, Sender, at, never, select};
 use oarlock_kvserver::resp::Done;
 use oarlock_kvserver::sharding::{RequestOutcome, typed_scan_of};
 use oarlock_kvserver::{Answers, ExecuteError, Op};
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use self::request::{Atomicity, GroupCall, PendingRequest};
@@ -156,6 +157,7 @@ impl Router {
     pub(super) fn run(&self, next_rounds: &Receiver<NextRound>, stop: &Receiver<()>) {
         let mut waiting: Vec<NextRound> = Vec::new();
         loop {
+            Thread::checkpoint();
             let timer = waiting.iter().map(|round| round.due).min().map_or_else(never, at);
             select! {
                 recv(next_rounds) -> round => waiting.extend(round),

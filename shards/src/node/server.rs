@@ -5,13 +5,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::{self, JoinHandle};
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use oarlock_kvserver::resp::Store;
 use oarlock_kvserver::{KvExtras, KvOptions, KvServer, Level};
 use oarlock_raft::{Change, ChangeError, ChangeState, Cluster, Configuration, OpenError, PeerId};
 use oarlock_storage::{DiskOptions, Persister};
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use super::host::{Host, PlacementOptions};
@@ -31,6 +31,9 @@ use super::view::SharedView;
 use crate::config::{FIRST, GroupId};
 
 /// A running node of the Redis store. Dropping it kills the node.
+///
+/// If one of the node's threads panics, the Raft peers of all its groups stop, and their reason names
+/// that thread.
 pub struct ShardedNode {
     pub(super) groups: Arc<LocalGroups>,
     router: Router,
@@ -41,7 +44,7 @@ pub struct ShardedNode {
     alarm: Arc<Alarm>,
     /// Dropping this sender stops the `threads`.
     stop: Mutex<Option<Sender<()>>>,
-    threads: Mutex<Vec<JoinHandle<()>>>,
+    threads: Mutex<Vec<Thread>>,
 }
 
 impl ShardedNode {
@@ -117,7 +120,8 @@ impl ShardedNode {
     }
 
     fn spawn(&self, name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
-        let thread = thread::Builder::new().name(name.to_owned()).spawn(body)?;
+        let _entered = self.first().replicated().raft().thread_supervisor().enter();
+        let thread = Thread::needed(name).spawn(body)?;
         self.threads.lock().push(thread);
         Ok(())
     }
@@ -235,11 +239,11 @@ impl ShardedNode {
     /// Transfers the leadership of all groups but the first to other nodes, in parallel. Call this
     /// before stopping the node.
     pub fn hand_over(&self) {
-        thread::scope(|scope| {
+        Thread::scope(|scope| {
             for server in self.groups.other_servers() {
                 let transfer =
                     move || server.replicated().transfer_leadership(LEADERSHIP_TRANSFER_TIMEOUT);
-                _ = thread::Builder::new().spawn_scoped(scope, transfer);
+                _ = Thread::optional("groups-hand-over").spawn_scoped(scope, transfer);
             }
         });
     }
@@ -250,9 +254,7 @@ impl ShardedNode {
         self.first().kill();
 
         let threads = std::mem::take(&mut *self.threads.lock());
-        for thread in threads {
-            _ = thread.join();
-        }
+        drop(threads);
 
         // The supervisor has ended, so no further group can be opened.
         for server in self.groups.other_servers() {

@@ -9,6 +9,7 @@ use crossbeam_channel::{Receiver, after, never, select};
 use oarlock_kvserver::sharding::{GroupClient, Sighting, Standing};
 use oarlock_raft::{Change, PeerId};
 use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod, codec};
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use super::links::Links;
@@ -45,6 +46,7 @@ impl Surveyor {
         let mut pace = Pace::default();
         let mut asked_at: Option<Instant> = None;
         loop {
+            Thread::checkpoint();
             let view = self.groups.view.get();
             let interval = pace.interval(&view);
             let is_sharded = view.groups().len() > 1;

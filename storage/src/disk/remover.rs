@@ -4,14 +4,15 @@
 //! writer nor recovery should wait for that.
 
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+
+use oarlock_sync::threads::Thread;
 
 use super::files::Files;
 
 /// Removes files in the background. Dropping it waits for the pending removals.
 pub(crate) struct Remover {
     files: Arc<Files>,
-    threads: Vec<JoinHandle<()>>,
+    threads: Vec<Thread>,
 }
 
 impl Remover {
@@ -33,7 +34,7 @@ impl Remover {
                 log::warn!("an old file stays until the next opening: {error}");
             }
         };
-        match thread::Builder::new().name("oarlock-remove".to_owned()).spawn(remove) {
+        match Thread::optional("oarlock-remove").spawn(remove) {
             Ok(thread) => self.threads.push(thread),
             Err(error) => log::warn!("old files stay until the next opening: no thread: {error}"),
         }
@@ -41,16 +42,6 @@ impl Remover {
 
     /// Waits for all pending removals.
     pub(crate) fn wait(&mut self) {
-        for thread in self.threads.drain(..) {
-            if thread.join().is_err() {
-                log::error!("the thread that removes old files panicked");
-            }
-        }
-    }
-}
-
-impl Drop for Remover {
-    fn drop(&mut self) {
-        self.wait();
+        self.threads.clear();
     }
 }

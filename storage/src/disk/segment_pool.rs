@@ -11,7 +11,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use oarlock_sync::thread::{self, JoinHandle};
+use oarlock_sync::threads::Thread;
 use oarlock_sync::{Condvar, Mutex, MutexGuard, now, planted};
 
 use super::files::Files;
@@ -32,7 +32,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(if cfg!(test) { 5 } else { 5
 /// The spare segments, and the thread that makes them.
 pub(crate) struct SegmentPool {
     shared: Arc<Shared>,
-    thread: Option<JoinHandle<()>>,
+    thread: Option<Thread>,
 }
 
 struct Shared {
@@ -120,8 +120,7 @@ impl SegmentPool {
         }
 
         let shared = Arc::clone(&self.shared);
-        let thread = thread::Builder::new().name("oarlock-spare".to_owned());
-        match thread.spawn(move || shared.run()) {
+        match Thread::needed("oarlock-spare").spawn(move || shared.run()) {
             Ok(thread) => self.thread = Some(thread),
             Err(error) => {
                 log::warn!("no thread to prepare segments: {error}");
@@ -173,9 +172,7 @@ impl Drop for SegmentPool {
     fn drop(&mut self) {
         self.shared.state.lock().is_stopped = true;
         self.shared.changed.notify_all();
-        if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
-            log::error!("the thread that prepares segments panicked");
-        }
+        drop(self.thread.take());
 
         let mut state = self.shared.state.lock();
         while state.lending > 0 {
@@ -244,6 +241,7 @@ impl Shared {
             }
             drop(state);
             self.notify_unless("a segment is ready without a notification");
+            Thread::checkpoint();
         }
     }
 

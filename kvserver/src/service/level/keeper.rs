@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use oarlock_keyspace::Level;
 use oarlock_raft::{PeerId, Raft, Replicated, Term};
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use super::report::{LevelQuestion, LevelReport};
@@ -169,6 +170,7 @@ impl LevelKeeper {
             delayed.into_iter().for_each(&resume);
         };
 
+        Thread::checkpoint();
         let mut known = (0, None);
         let mut first_leader = None;
         while self.level.get() < Level::HIGHEST && replicated.raft().stopped().is_none() {

@@ -10,13 +10,13 @@ use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::sync::Arc;
 use std::task::Wake;
-use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use oarlock_keyspace::commands::{Attempt, DATA_COMMANDS, Finding, WaitingCall};
 use oarlock_keyspace::{Bytes, Protocol};
 use oarlock_rpc::{ReplySlot, codec};
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use self::messages::{HOLD, Step, WaitCall, WaitReply};
@@ -38,7 +38,7 @@ pub(crate) struct Waits(Mutex<State>);
 enum State {
     #[default]
     Unused,
-    Running(Sender<Event>, JoinHandle<()>),
+    Running(Sender<Event>, Thread),
     Closed,
 }
 
@@ -81,9 +81,8 @@ impl Waits {
     /// Drops all places, and refuses further ones.
     pub(crate) fn close(&self) {
         let state = std::mem::replace(&mut *self.0.lock(), State::Closed);
-        if let State::Running(events, thread) = state {
-            _ = events.send(Event::Close);
-            crate::join(thread);
+        if let State::Running(_, thread) = state {
+            thread.finish_or_raise();
         }
     }
 }
@@ -97,8 +96,13 @@ fn start(node: &Node) -> io::Result<State> {
         deadlines: BTreeSet::new(),
         bytes: 0,
     };
-    let builder = thread::Builder::new().name(format!("kv{}-waits", node.me));
-    Ok(State::Running(sender, builder.spawn(move || places.run(&events))?))
+
+    // The caller is a thread of the network, which the embedding program may have started.
+    let _entered = node.replicated.raft().thread_supervisor().enter();
+    let thread =
+        Thread::needed(format!("kv{}-waits", node.me)).spawn(move || places.run(&events))?;
+    let close = sender.clone();
+    Ok(State::Running(sender, thread.stopped_by(move || _ = close.send(Event::Close))))
 }
 
 struct Bell {
@@ -135,6 +139,7 @@ struct Place {
 impl Places {
     fn run(mut self, events: &Receiver<Event>) {
         loop {
+            Thread::checkpoint();
             let event = match self.deadlines.first() {
                 Some((deadline, _)) => events.recv_deadline(*deadline).ok(),
                 None => events.recv().ok(),

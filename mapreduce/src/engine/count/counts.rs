@@ -6,7 +6,8 @@
 use std::cmp::Reverse;
 use std::io::{self, ErrorKind, Write};
 use std::sync::mpsc::sync_channel;
-use std::thread;
+
+use oarlock_sync::threads::Thread;
 
 use super::spill::Spill;
 use super::table::{Key, Sorted};
@@ -112,13 +113,13 @@ impl Counts {
             merge(&mut KeyRange::new(&self.runs, from, to)?)
         };
 
-        thread::scope(|scope| {
+        Thread::scope(|scope| {
             let mut receivers = Vec::new();
             for thread in 0..threads {
                 let (sender, receiver) = sync_channel(1);
                 receivers.push(receiver);
                 let merge_range = &merge_range;
-                thread::Builder::new().spawn_scoped(scope, move || {
+                Thread::optional("count-merge").spawn_scoped(scope, move || {
                     for range in (thread..ranges).step_by(threads) {
                         // Sending fails once the caller has returned with an error.
                         if sender.send(merge_range(range)).is_err() {

@@ -36,7 +36,7 @@ mod tally;
 #[cfg(test)]
 mod tests;
 
-use std::thread;
+use oarlock_sync::threads::{ScopedJoinHandle, Thread};
 
 pub use counts::{Counts, write_line};
 pub(crate) use keys::words;
@@ -149,12 +149,12 @@ fn on_threads<T: Send, R: Send>(
     items: impl IntoIterator<Item = T>,
     work: impl Fn(T) -> Result<R, Error> + Sync,
 ) -> Result<Vec<R>, Error> {
-    thread::scope(|scope| {
+    Thread::scope(|scope| {
         let work = &work;
-        let spawn = |item| thread::Builder::new().spawn_scoped(scope, move || work(item));
+        let spawn = |item| Thread::optional("count").spawn_scoped(scope, move || work(item));
         let threads: Result<Vec<_>, _> = items.into_iter().map(spawn).collect();
 
-        let join = |thread: thread::ScopedJoinHandle<'_, _>| {
+        let join = |thread: ScopedJoinHandle<'_, _>| {
             thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         };
         threads.map_err(Error::Thread)?.into_iter().map(join).collect()

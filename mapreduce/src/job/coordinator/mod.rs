@@ -14,13 +14,13 @@ mod workers;
 
 use std::io;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Sender, bounded, unbounded};
 use oarlock_raft::{Leadership, Replicated};
 use oarlock_rpc::tcp::{EndOptions, Secret, TcpEnd};
 use oarlock_rpc::{End as _, Router, Service};
+use oarlock_sync::threads::{Thread, ThreadSupervisor};
 
 use super::folder::Folder;
 use super::message::{AWAIT_END, Description, Inputs};
@@ -44,7 +44,7 @@ pub(super) struct Coordinator {
     service: Arc<dyn Service>,
     state: JobState,
     replicated: Replicated<JobState>,
-    threads: Vec<JoinHandle<()>>,
+    threads: Vec<Thread>,
 }
 
 /// Everything that a coordinator is started with.
@@ -72,6 +72,10 @@ impl Coordinator {
         let node_id = description.node_id;
         let has_peers = description.has_several_coordinators();
         let (notices, inbox) = unbounded();
+
+        let supervisor = replicated.raft().thread_supervisor().clone();
+        state.stop_on_loss(&supervisor);
+        let _entered = supervisor.enter();
 
         let files = FileService::start(&folder, Arc::clone(&inputs))?;
         let job = JobService::new(notices.clone(), description)?;
@@ -107,7 +111,7 @@ impl Coordinator {
     }
 
     fn spawn(&mut self, name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
-        let thread = thread::Builder::new().name(name.to_owned()).spawn(body)?;
+        let thread = Thread::needed(name).spawn(body)?;
         self.threads.push(thread);
         Ok(())
     }
@@ -115,6 +119,11 @@ impl Coordinator {
     /// The service that workers call: the methods `Job.…` and `Files.…`.
     pub(super) fn service(&self) -> Arc<dyn Service> {
         Arc::clone(&self.service)
+    }
+
+    /// The supervisor that stops the job at this coordinator when it loses a thread.
+    pub(super) fn thread_supervisor(&self) -> &ThreadSupervisor {
+        self.replicated.raft().thread_supervisor()
     }
 
     pub(super) fn state(&self) -> &JobState {
@@ -136,9 +145,7 @@ impl Drop for Coordinator {
         // Every thread ends once it sees that the log has stopped. The notice wakes the scheduler.
         self.replicated.kill();
         let _ = self.scheduler.send(Notice::Leads(false));
-        for thread in self.threads.drain(..) {
-            let _ = thread.join();
-        }
+        self.threads.clear();
     }
 }
 

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crossbeam_channel::{Receiver, Sender};
 use oarlock_raft::{Replicated, SubmitError};
 use oarlock_rpc::ReplySlot;
+use oarlock_sync::threads::Thread;
 
 use super::collect::Collector;
 use super::workers::{OpenRequest, Workers};
@@ -333,9 +333,8 @@ impl Scheduler {
         let collector = Arc::clone(&self.setup.collector);
         let notices = self.setup.notices.clone();
         let collect = move || drop(notices.send(Notice::Collected(collector.run(&job))));
-        // The thread ends by itself, so it is never joined.
-        match thread::Builder::new().name("job-collector".to_owned()).spawn(collect) {
-            Ok(_) => self.is_collecting = true,
+        match Thread::needed("job-collector").spawn_detached(collect) {
+            Ok(()) => self.is_collecting = true,
             Err(error) => log::warn!(target: "JOB", "no thread to collect the output: {error}"),
         }
     }

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use oarlock_rpc::Service;
 use oarlock_rpc::tcp::{Identity, Secret, ServerOptions, TcpServer};
+use oarlock_sync::threads::Thread;
 
 use super::budget::TaskBudget;
 use super::folder::Folder;
@@ -157,7 +158,7 @@ impl WorkerPool {
         let mut threads = Vec::new();
         for slot in 0..fitting as u32 {
             let pool = Arc::clone(&pool);
-            let thread = thread::Builder::new().name(format!("job-worker-{slot}"));
+            let thread = Thread::optional(format!("job-worker-{slot}"));
             match thread.spawn(move || pool.run_worker(slot, budget)) {
                 Ok(thread) => threads.push(thread),
                 Err(error) if threads.is_empty() => return Err(error.into()),

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use log::Level;
+use oarlock_sync::threads::Thread;
 
 use crate::Lane;
 use crate::tcp::client::dial::{DialError, dial};
 use crate::tcp::client::link::{CloseOnExit, Link};
 use crate::tcp::connection::incoming::{ReadError, Remote, read_frames};
-use crate::tcp::connection::outgoing::{Outgoing, Writer};
+use crate::tcp::connection::outgoing::{Outgoing, spawn_writer};
 use crate::tcp::frame::Frame;
 use crate::tcp::stream::Parts;
 
@@ -18,6 +19,7 @@ use crate::tcp::stream::Parts;
 pub(crate) fn run(link: &Link) {
     // A completion that panics must not leave callers waiting.
     let _close = CloseOnExit(link);
+    Thread::checkpoint();
     let options = &link.options;
     let mut last_failure = None;
     let mut pause = Duration::ZERO;
@@ -56,7 +58,7 @@ pub(crate) fn run(link: &Link) {
 /// Reads replies until the connection ends, and returns the reason.
 fn receive(link: &Link, Parts { socket, sealer, opener }: Parts) -> ReadError {
     let out = Arc::new(Outgoing::new(socket, sealer, link.options.unsent_bytes_max));
-    let writer = match Writer::spawn(&out, link.options.thread_name(link.lane, "out")) {
+    let writer = match spawn_writer(&out, link.options.thread_name(link.lane, "out")) {
         Ok(writer) => writer,
         Err(e) => return e.into(),
     };

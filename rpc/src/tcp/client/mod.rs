@@ -9,13 +9,14 @@ mod timer;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread::{self, JoinHandle};
+
+use oarlock_sync::log_scope;
+use oarlock_sync::threads::Thread;
 
 pub use dial::{DialError, try_connect};
 pub use options::EndOptions;
 
 use crate::tcp::frame;
-use crate::tcp::threads::join;
 use crate::{Completion, End, Lane, Method};
 use link::{CloseOnExit, Link};
 use timer::Timer;
@@ -33,7 +34,7 @@ pub struct TcpEnd {
     /// The urgent lane and the bulk lane.
     links: [Arc<Link>; 2],
     timer: Arc<Timer>,
-    threads: Vec<JoinHandle<()>>,
+    threads: Vec<Thread>,
 }
 
 impl TcpEnd {
@@ -54,6 +55,7 @@ impl TcpEnd {
         end.spawn(options.thread_name(Lane::Urgent, "time"), move || {
             // A completion that panics must not leave callers waiting.
             let _close = links.each_ref().map(|link| CloseOnExit(link));
+            Thread::checkpoint();
             timer.run(|now| links.iter().filter_map(|link| link.expire(now)).min());
         })?;
         for link in end.links.clone() {
@@ -63,7 +65,8 @@ impl TcpEnd {
     }
 
     fn spawn(&mut self, name: String, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
-        let thread = thread::Builder::new().name(name).spawn(body)?;
+        // All groups of a node share the end, whichever of them has made it.
+        let thread = log_scope::within(None, || Thread::needed(name).spawn(body))?;
         self.threads.push(thread);
         Ok(())
     }
@@ -91,6 +94,6 @@ impl Drop for TcpEnd {
     fn drop(&mut self) {
         self.timer.stop();
         self.links.iter().for_each(|link| link.close());
-        self.threads.drain(..).for_each(join);
+        self.threads.clear();
     }
 }

@@ -10,8 +10,8 @@
 use std::io::{self, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
-use std::thread::JoinHandle;
 
+use oarlock_sync::threads::Thread;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::write_buffer::WriteBuffer;
@@ -222,30 +222,25 @@ impl Drop for Cork<'_> {
     }
 }
 
-/// The writer thread of a connection. Dropping it closes the connection and joins the thread.
+/// Starts the writer thread of a connection, under `name`. Dropping the result closes the connection.
 ///
 /// The thread never runs a handler or a completion, so any thread may join it.
-pub(crate) struct Writer {
-    out: Arc<Outgoing>,
-    thread: Option<JoinHandle<()>>,
+pub(crate) fn spawn_writer(out: &Arc<Outgoing>, name: String) -> io::Result<Thread> {
+    let writer = Arc::clone(out);
+    let thread = Thread::optional(name).spawn(move || {
+        let _close = CloseOnDrop(&writer);
+        writer.write_all();
+    })?;
+    let out = Arc::clone(out);
+    Ok(thread.stopped_by(move || out.close()))
 }
 
-impl Writer {
-    /// Starts the thread, under `name`.
-    pub(crate) fn spawn(out: &Arc<Outgoing>, name: String) -> io::Result<Self> {
-        let out = Arc::clone(out);
-        let writer = Arc::clone(&out);
-        let thread = std::thread::Builder::new().name(name).spawn(move || writer.write_all())?;
-        Ok(Self { out, thread: Some(thread) })
-    }
-}
+/// Closes a connection when its writer ends, even by a panic.
+struct CloseOnDrop<'a>(&'a Outgoing);
 
-impl Drop for Writer {
+impl Drop for CloseOnDrop<'_> {
     fn drop(&mut self) {
-        self.out.close();
-        if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
-            log::error!(target: "NETW", "the writer of a connection panicked");
-        }
+        self.0.close();
     }
 }
 
@@ -284,7 +279,7 @@ mod tests {
         const SENDERS: u64 = 4;
         const FRAMES: u64 = 2000;
         let (near, far) = connection_sealed(sealer);
-        let _writer = Writer::spawn(&near, "test-writer".into()).unwrap();
+        let _writer = spawn_writer(&near, "test-writer".into()).unwrap();
         std::thread::scope(|scope| {
             for sender in 0..SENDERS {
                 let near = &near;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use crate::tcp::connection::incoming::{ReadError, Remote, read_frames};
-use crate::tcp::connection::outgoing::{Outgoing, Writer};
+use crate::tcp::connection::outgoing::{Outgoing, spawn_writer};
 use crate::tcp::frame::{self, Frame};
 use crate::tcp::handshake::{self, HandshakeError, Hello, Refusal, Role};
 use crate::tcp::server::gate::{Admission, Caller, Gate};
@@ -121,7 +121,7 @@ fn serve_requests(
     hello: &Hello,
 ) -> io::Result<ReadError> {
     let out = Arc::new(Outgoing::new(socket, sealer, shared.options.unsent_bytes_max));
-    let _writer = Writer::spawn(&out, shared.thread_name("out"))?;
+    let _writer = spawn_writer(&out, shared.thread_name("out"))?;
     let mut unknown_logged = false;
     let caller = if *is_guest { Remote::Guest } else { Remote::Caller };
     Ok(read_frames(&out, opener, caller, |frame| {

@@ -7,15 +7,14 @@ use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
+use oarlock_sync::threads::Thread;
 use rustix::io::Errno;
 use socket2::SockRef;
 
 use crate::tcp::socket;
-use crate::tcp::threads::join;
 
 /// The length of the accept queue. With the usual 128, up to 1,863 of 3,000 simultaneous
 /// connections waited a second or more; with this length none did. The kernel's own limit
@@ -92,8 +91,8 @@ impl Listener {
             let ended = ended.clone();
             let serve = Arc::clone(&serve);
             let accepted = Arc::clone(&socket);
-            let thread = thread::Builder::new().name(thread_name.to_owned());
-            let thread = thread.spawn(move || accept_all(|| accepted.accept(), &ended, &*serve))?;
+            let body = move || accept_all(|| accepted.accept(), &ended, &*serve);
+            let thread = Thread::needed(thread_name).spawn(body)?;
             accepting.threads.push((socket, thread));
         }
         Ok(accepting)
@@ -118,7 +117,7 @@ fn is_missing_here(error: &io::Error) -> bool {
 pub struct Accepting {
     /// The threads accept until this is dropped.
     until: Option<Sender<Infallible>>,
-    threads: Vec<(Arc<TcpListener>, JoinHandle<()>)>,
+    threads: Vec<(Arc<TcpListener>, Thread)>,
 }
 
 impl Drop for Accepting {
@@ -126,9 +125,12 @@ impl Drop for Accepting {
         drop(self.until.take());
         for (listener, thread) in self.threads.drain(..) {
             match socket::wake_listener(&listener) {
-                Ok(()) => join(thread),
+                Ok(()) => drop(thread),
                 // Leak the thread rather than block for ever.
-                Err(e) => log::error!(target: "NETW", "a listener cannot be closed: {e}"),
+                Err(e) => {
+                    log::error!(target: "NETW", "a listener cannot be closed: {e}");
+                    thread.detach();
+                }
             }
         }
     }
@@ -141,6 +143,7 @@ fn accept_all(
 ) {
     let mut failures = 0;
     loop {
+        Thread::checkpoint();
         let accepted = accept();
         if ended.try_recv() == Err(TryRecvError::Disconnected) {
             return;

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::{Shutdown, TcpStream};
-use std::thread::{self, JoinHandle};
 
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
-
-use crate::tcp::threads::join;
 
 /// Why a connection was not admitted.
 #[derive(Debug, thiserror::Error)]
@@ -29,8 +27,8 @@ struct State {
     stopped: bool,
     next_id: u64,
     live: BTreeMap<u64, Entry>,
-    /// The readers of connections that have ended, to be joined.
-    finished: Vec<JoinHandle<()>>,
+    /// The readers of connections that have ended. They are joined outside the lock.
+    finished: Vec<Thread>,
 }
 
 #[derive(Debug)]
@@ -38,7 +36,7 @@ struct Entry {
     /// A second handle to the socket, for shutting it down.
     stream: TcpStream,
     stage: Stage,
-    reader: JoinHandle<()>,
+    reader: Thread,
 }
 
 impl Entry {
@@ -83,7 +81,7 @@ impl Registry {
         let finished = std::mem::take(&mut state.finished);
         let outcome = state.admit(stream, thread_name, read);
         drop(state);
-        finished.into_iter().for_each(join);
+        drop(finished);
         outcome
     }
 
@@ -139,7 +137,7 @@ impl Registry {
             // This fails only if the remote has closed the connection already.
             let _ = entry.stream.shutdown(Shutdown::Both);
         }
-        live.into_values().map(|entry| entry.reader).chain(finished).for_each(join);
+        live.into_values().map(|entry| entry.reader).chain(finished).for_each(drop);
     }
 }
 
@@ -165,8 +163,7 @@ impl State {
         self.next_id += 1;
 
         // Spawn under the lock, so that the entry exists before its thread can call `leave`.
-        let reader = thread::Builder::new()
-            .name(thread_name)
+        let reader = Thread::optional(thread_name)
             .spawn(move || read(id))
             .map_err(|e| NotAdmitted::Refused(format!("its thread could not be started: {e}")))?;
         self.live.insert(id, Entry { stream, stage: Stage::Silent, reader });

@@ -9,6 +9,7 @@ use oarlock_kvserver::resp::{CaughtUp, Done, Store};
 use oarlock_kvserver::sharding::{Action, scope_of};
 use oarlock_kvserver::{Batch, KeyCounts, Level, LevelReport, Listeners, NodeStatus, Op, Settings};
 use oarlock_raft::PeerId;
+use oarlock_sync::threads::ThreadSupervisor;
 
 use super::Router;
 use super::request::{Atomicity, slot_of};
@@ -17,6 +18,10 @@ use crate::replicas::census::Figures;
 use crate::slots::Slots;
 
 impl Store for Router {
+    fn thread_supervisor(&self) -> Option<ThreadSupervisor> {
+        Some(self.groups.first.replicated().raft().thread_supervisor().clone())
+    }
+
     fn execute_with(&self, ops: Vec<Op>, done: Done) {
         let transaction = 0..ops.len();
         self.execute_batch(ops, vec![transaction], done);

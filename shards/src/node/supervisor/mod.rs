@@ -11,11 +11,11 @@ mod moves;
 mod room;
 
 use std::sync::Arc;
-use std::thread::{self, ScopedJoinHandle};
 
 use crossbeam_channel::{Receiver, after, never, select};
 use oarlock_kvserver::resp::Store as _;
 use oarlock_rpc::promise;
+use oarlock_sync::threads::{ScopedJoinHandle, Thread};
 
 use self::hosting::Hosting;
 use self::room::Reclaimer;
@@ -28,9 +28,9 @@ pub(super) fn run(mut hosting: Hosting, wakeups: &Receiver<()>, stop: &Receiver<
     let groups = &Arc::clone(&hosting.groups);
     hosting.start_stored_replicas();
 
-    thread::scope(|scope| {
+    Thread::scope(|scope| {
         // This node's replicas must vote meanwhile, and report their failures.
-        let catch_up = thread::Builder::new().name("groups-catch-up".to_owned());
+        let catch_up = Thread::needed("groups-catch-up");
         if let Err(error) = catch_up.spawn_scoped(scope, || catch_up_once(groups, stop)) {
             hosting.fail(format!("cannot start a thread: {error}"));
         }
@@ -39,6 +39,7 @@ pub(super) fn run(mut hosting: Hosting, wakeups: &Receiver<()>, stop: &Receiver<
         let mut reclaimer = Reclaimer::default();
         let mut migrator: Option<ScopedJoinHandle<'_, ()>> = None;
         loop {
+            Thread::checkpoint();
             hosting.report_failed_replicas();
             let is_current = groups.host.is_current();
             let view = groups.view.get();
@@ -52,7 +53,7 @@ pub(super) fn run(mut hosting: Hosting, wakeups: &Receiver<()>, stop: &Receiver<
             if is_current && !is_migrating && view.controller.may_migrate() && groups.leads(FIRST) {
                 // If the thread cannot be started, the next check tries again.
                 let controller = Arc::clone(&view.controller);
-                let thread = thread::Builder::new().name("groups-migrator".to_owned());
+                let thread = Thread::needed("groups-migrator");
                 let migrate = move || moves::carry_out(groups, &controller, stop);
                 migrator = thread.spawn_scoped(scope, migrate).ok();
             }
@@ -80,6 +81,7 @@ fn catch_up_once(groups: &LocalGroups, stop: &Receiver<()>) {
         matches!(awaited.wait(), Some(Ok(())))
     };
 
+    Thread::checkpoint();
     while groups.first.replicated().raft().stopped().is_none() {
         if has_caught_up() || groups.has_caught_up_at_level_one() {
             groups.host.set_current();

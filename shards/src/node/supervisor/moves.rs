@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crossbeam_channel::Receiver;
 use oarlock_rpc::{Completion, End, Method, codec};
+use oarlock_sync::threads::Thread;
 
 use crate::config::{Config, FIRST, GroupId};
 use crate::controller::cluster::ClusterController;
@@ -25,6 +26,7 @@ pub(super) fn carry_out(
     controller: &ClusterController,
     stop: &Receiver<()>,
 ) {
+    Thread::checkpoint();
     let placement = &controller.placement;
     let Some(num) = placement.next.as_ref().map(Config::num) else { return };
     let course = controller.oversight.course;

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::thread;
+
+use oarlock_sync::threads::Thread;
 
 use super::replay::{SegmentBytes, Split, split_entries};
 use super::scan::{Defect, End, Scan};
@@ -72,7 +73,7 @@ impl SegmentReader<'_> {
             });
         }
 
-        thread::scope(|scope| {
+        Thread::scope(|scope| {
             // The threads take segments round-robin, so it is known which thread has the next one.
             // Each blocks when it is two segments ahead, which bounds the memory.
             let readers: Vec<Receiver<Result<ReadSegment, StorageError>>> = (0..threads)
@@ -88,8 +89,7 @@ impl SegmentReader<'_> {
                             }
                         }
                     };
-                    let builder = thread::Builder::new().name("oarlock-open".to_owned());
-                    builder.spawn_scoped(scope, read).map(|_| receiver)
+                    Thread::optional("oarlock-open").spawn_scoped(scope, read).map(|_| receiver)
                 })
                 .collect::<Result<_, _>>()
                 .map_err(|error| self.files.io("start a thread for", error))?;

@@ -6,7 +6,8 @@ use std::ops::Range;
 use std::panic::resume_unwind;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::thread;
+
+use oarlock_sync::threads::Thread;
 
 use crate::disk::files::{CURE, File};
 use crate::format::{CHUNK_BYTES, HEAD_BYTES};
@@ -101,9 +102,8 @@ impl Unverified<'_> {
 
         let half = (end / 2).next_multiple_of(PIECE_CHUNKS);
         let second_half = || self.verify_chunks(half..end, |_| {});
-        thread::scope(|scope| {
-            let builder = thread::Builder::new().name("oarlock-open".to_owned());
-            let other = builder.spawn_scoped(scope, second_half);
+        Thread::scope(|scope| {
+            let other = Thread::optional("oarlock-open").spawn_scoped(scope, second_half);
             let first_result = self.verify_chunks(0..half, |done| report(2 * done))?;
             let second = match other {
                 Ok(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),

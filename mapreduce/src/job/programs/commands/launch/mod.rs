@@ -5,7 +5,8 @@ mod process_groups;
 use std::io::{self, BufWriter, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, Command, Stdio};
-use std::thread::{self, ScopedJoinHandle};
+
+use oarlock_sync::threads::{ScopedJoinHandle, Thread};
 
 pub(super) use self::process_groups::ProcessGroups;
 use super::check::check_program_file;
@@ -89,11 +90,12 @@ impl Launcher {
         let stderr = child.stderr.take().expect("it is a pipe");
 
         // The closure owns the pipes. On an early return they close, and the command ends.
-        let stderr = thread::scope(move |scope| {
-            let named = |name: &str| thread::Builder::new().name(name.to_owned());
-            let reader = named("job-stderr").spawn_scoped(scope, move || Stderr::read(stderr));
+        let stderr = Thread::scope(move |scope| {
+            let reader =
+                Thread::optional("job-stderr").spawn_scoped(scope, move || Stderr::read(stderr));
             let reader = reader.map_err(no_thread)?;
-            let feeder = named("job-stdin").spawn_scoped(scope, move || write_input(stdin, feed));
+            let feeder =
+                Thread::optional("job-stdin").spawn_scoped(scope, move || write_input(stdin, feed));
             let feeder = feeder.map_err(no_thread)?;
 
             take(&mut stdout)?;

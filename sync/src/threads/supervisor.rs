@@ -1,0 +1,134 @@
+//! Stops a node that has lost a needed thread.
+//!
+//! Each node has one supervisor, and a process may run several nodes. The outermost part of a node
+//! makes the supervisor, and enters it while the other parts start. So a part that is used alone has
+//! a supervisor of its own.
+
+use std::cell::RefCell;
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::{Arc, Weak};
+
+// This lock is never held across a switch of the scheduler's threads.
+use parking_lot::Mutex;
+#[cfg(feature = "interleavings")]
+use shuttle::thread_local;
+
+thread_local! {
+    static CURRENT: RefCell<Option<ThreadSupervisor>> = const { RefCell::new(None) };
+}
+
+/// A needed thread that has panicked, or has ended with an error.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LostThread {
+    pub(super) name: String,
+    pub(super) group: Option<u64>,
+    /// How the thread has ended, as the rest of a sentence that begins with its name.
+    pub(super) end: String,
+}
+
+impl LostThread {
+    /// The thread's name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+}
+
+impl fmt::Display for LostThread {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, group, end } = self;
+        // Most nodes have only the first group, and never speak of it.
+        match group {
+            Some(group @ 2..) => write!(f, "thread {name} of group {group} {end}"),
+            _ => write!(f, "thread {name} {end}"),
+        }
+    }
+}
+
+impl std::error::Error for LostThread {}
+
+/// A part of a node that must stop when the node loses a thread.
+pub trait LossHandler: Send + Sync {
+    /// Stops this part. It is called at most once, usually on the lost thread, so it must not wait
+    /// for a thread that may wait for the lost one.
+    fn on_loss(&self, lost: &LostThread);
+}
+
+/// A handle on the supervisor of one node's threads.
+#[derive(Clone, Default)]
+pub struct ThreadSupervisor(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    is_reporting: bool,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The first thread that was lost.
+    lost: Option<LostThread>,
+    handlers: Vec<Weak<dyn LossHandler>>,
+}
+
+impl ThreadSupervisor {
+    /// A supervisor whose owner reports the [lost](Self::lost) thread as an error. Stopping the node
+    /// then does not raise that thread's panic again.
+    pub fn reporting() -> Self {
+        Self(Arc::new(Shared { is_reporting: true, state: Mutex::default() }))
+    }
+
+    /// The supervisor that the calling thread has entered or inherited.
+    pub fn current() -> Option<Self> {
+        CURRENT.with(|current| current.borrow().clone())
+    }
+
+    /// Until the result is dropped, the threads that the caller starts belong to this supervisor.
+    pub fn enter(&self) -> Entered {
+        let outer = CURRENT.with(|current| current.replace(Some(self.clone())));
+        Entered { outer, stays_on_its_thread: PhantomData }
+    }
+
+    /// Tells `handler` of the first lost thread, as long as the handler lives. If a thread is lost
+    /// already, the handler is told at once.
+    pub fn stop_on_loss(&self, handler: &Arc<impl LossHandler + 'static>) {
+        let mut state = self.0.state.lock();
+        if let Some(lost) = state.lost.clone() {
+            drop(state);
+            return handler.on_loss(&lost);
+        }
+        state.handlers.retain(|handler| handler.strong_count() > 0);
+        state.handlers.push(Arc::downgrade(handler) as _);
+    }
+
+    /// The first thread that was lost, if there is one.
+    pub fn lost(&self) -> Option<LostThread> {
+        self.0.state.lock().lost.clone()
+    }
+
+    pub(super) fn is_reporting(&self) -> bool {
+        self.0.is_reporting
+    }
+
+    /// Calls the handlers in the order in which they were added, unless a thread is lost already.
+    pub(super) fn report(&self, lost: LostThread) {
+        let mut state = self.0.state.lock();
+        let lost = state.lost.get_or_insert(lost).clone();
+        let handlers = std::mem::take(&mut state.handlers);
+        drop(state);
+        handlers.iter().filter_map(Weak::upgrade).for_each(|handler| handler.on_loss(&lost));
+    }
+}
+
+/// Dropping this guard takes the thread back to the supervisor that it had before.
+#[must_use = "the thread leaves the supervisor when this is dropped"]
+pub struct Entered {
+    outer: Option<ThreadSupervisor>,
+    stays_on_its_thread: PhantomData<*const ()>,
+}
+
+impl Drop for Entered {
+    fn drop(&mut self) {
+        CURRENT.with(|current| current.replace(self.outer.take()));
+    }
+}
