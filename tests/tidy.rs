@@ -80,8 +80,8 @@ fn half_of(first: &str) -> &'static str {
 #[test]
 fn one_file_names_the_codec() {
     let name = ["bin", "code"].concat();
-    // The labs' library is copied into students' crates, so it cannot use `oarlock-rpc`.
-    let files = ["rpc/src/codec.rs", "lab/src/codec.rs"];
+    // The labs' library is copied into students' crates, so it cannot use `oarlock-codec`.
+    let files = ["rpc/codec/src/lib.rs", "lab/src/codec.rs"];
     check("only these name it", |path, text| {
         text.contains(&name) && !files.iter().any(|file| path.ends_with(file))
     });

@@ -11,7 +11,6 @@
 //! **Boundary:** this crate does not know what the bytes mean.
 
 mod call;
-pub mod codec;
 mod denial;
 #[cfg(all(test, feature = "interleavings"))]
 mod interleavings;
@@ -21,5 +20,7 @@ pub mod tcp;
 
 pub use call::{Call, Completion, End, Lane, Method, ReplySlot, Service, UnknownMethod};
 pub use denial::Denial;
+#[doc(inline)]
+pub use oarlock_codec as codec;
 pub use promise::{Awaited, Promise, promise};
 pub use router::Router;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use oarlock_rpc::codec::Wire;
+use oarlock_codec::Wire;
 use serde::{Deserialize, Serialize};
 
 use crate::bytes::Bytes;

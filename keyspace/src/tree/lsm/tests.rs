@@ -9,7 +9,7 @@
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use oarlock_rpc::codec;
+use oarlock_codec as codec;
 use oarlock_storage::Payload;
 use oarlock_storage::SnapshotMeta;
 

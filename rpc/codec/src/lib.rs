@@ -224,7 +224,7 @@ fn append_as<T: Wire>(
 /// parentheses.
 ///
 /// ```
-/// # use oarlock_rpc::codec::{Wire, assert_encoded};
+/// # use oarlock_codec::{Wire, assert_encoded};
 /// #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 /// struct Add(u64);
 /// impl Wire for Add {}
