@@ -1,5 +1,6 @@
 //! The settings of a [`TcpEnd`](super::TcpEnd).
 
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,6 +50,11 @@ pub struct EndOptions {
     /// Default: 64 MiB.
     pub unsent_bytes_max: usize,
 }
+
+// Only `tls` hides these traits. The options never change the connector, which is shared between
+// threads and so has to outlast the panic of one of them anyway.
+impl UnwindSafe for EndOptions {}
+impl RefUnwindSafe for EndOptions {}
 
 impl EndOptions {
     /// The options with which the peer `dialer` dials the peer `listener_id` of its own cluster.
@@ -119,5 +125,18 @@ impl EndOptions {
             Lane::Bulk => 'b',
         };
         format!("rpc{}-{lane}-{duty}", self.dialer.node_id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_can_cross_catch_unwind_by_reference_and_by_value() {
+        let options = EndOptions::client("localhost:1");
+        let borrowed = &options;
+        assert!(std::panic::catch_unwind(|| borrowed.clone()).is_ok());
+        assert!(std::panic::catch_unwind(move || drop(options)).is_ok());
     }
 }
