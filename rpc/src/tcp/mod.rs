@@ -100,6 +100,9 @@ pub use rustls;
 pub use server::{Accepting, Admission, Caller, Gate, Listener, ServerOptions, TcpServer};
 pub use stream::Stream;
 #[cfg(feature = "tls")]
+#[doc(hidden)]
+pub use tls::certificate_end;
+#[cfg(feature = "tls")]
 pub use tls::{ClientCertificates, TlsClient, TlsFiles, TlsServer};
 
 /// The id of a node and of its cluster.

@@ -6,14 +6,13 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
 
-use oarlock_rpc::tcp::TlsServer;
+use oarlock_rpc::tcp::{TlsServer, certificate_end};
+use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor as verify;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, Error, RootCertStore};
 
 use super::host::shown_by;
 use crate::health::certificate::{Expiry, Holder};
@@ -33,10 +32,10 @@ pub(super) fn of(server: &TlsServer, authorities: Option<&Path>) -> Expiry {
     let all = authorities.map(read).unwrap_or_default();
     let signers: Vec<_> = all.iter().filter(has_signed).cloned().collect();
     let counted = if signers.is_empty() { all } else { signers };
-    let ends: Option<Vec<_>> = counted.iter().map(end_of).collect();
+    let ends: Option<Vec<_>> = counted.iter().map(|it| certificate_end(it)).collect();
     let last = ends.into_iter().flatten().max().map(|at| Expiry { at, of: Holder::Authority });
 
-    let between = intermediates.iter().filter_map(end_of);
+    let between = intermediates.iter().filter_map(|it| certificate_end(it));
     between.map(|at| Expiry { at, of: Holder::Intermediate }).chain(last).fold(own, Expiry::min)
 }
 
@@ -49,19 +48,6 @@ fn read(path: &Path) -> Vec<CertificateDer<'static>> {
     let text = text.replace("-----BEGIN", "\n-----BEGIN");
     let lines: Vec<&str> = text.lines().map(str::trim).collect();
     CertificateDer::pem_slice_iter(lines.join("\n").as_bytes()).flatten().collect()
-}
-
-/// When `certificate` ends. rustls tells that only in its error for a later time, and not for X.509
-/// version 1.
-fn end_of(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
-    let parsed = ParsedCertificate::try_from(certificate).ok()?;
-    let end_of_time = UnixTime::since_unix_epoch(Duration::MAX);
-    match verify(&parsed, &RootCertStore::empty(), &[], end_of_time, &[]) {
-        Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
-            Some(SystemTime::UNIX_EPOCH + Duration::from_secs(not_after.as_secs()))
-        }
-        _ => None,
-    }
 }
 
 #[cfg(test)]

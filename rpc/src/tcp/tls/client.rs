@@ -187,7 +187,7 @@ fn check_known(certificate: &CertificateDer<'_>) -> Result<(), CertificateError>
         Err(CertificateError::Expired)
     } else if fields.not_before.time() > now {
         Err(CertificateError::NotValidYet)
-    } else if !fields.is_for_servers() {
+    } else if !fields.is_for_servers {
         Err(CertificateError::InvalidPurpose)
     } else {
         Ok(())
@@ -204,7 +204,7 @@ impl ResolvesClientCert for OwnCertificate {
         let identity = self.0.as_ref()?;
         let mut issuers = identity.cert.iter().map(|der| fields(der).issuer);
         let is_wanted = authorities.is_empty() || issuers.any(|it| authorities.contains(&it));
-        (is_wanted && fields(&identity.cert[0]).is_for_clients()).then(|| Arc::clone(identity))
+        (is_wanted && fields(&identity.cert[0]).is_for_clients).then(|| Arc::clone(identity))
     }
 
     fn has_certs(&self) -> bool {

@@ -13,6 +13,7 @@ mod files;
 mod server;
 mod session;
 
+pub use certificate::certificate_end;
 pub use client::TlsClient;
 pub use files::TlsFiles;
 pub use server::{ClientCertificates, TlsServer};

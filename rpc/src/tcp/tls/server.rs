@@ -76,13 +76,13 @@ fn build(contents: &Contents, clients: ClientCertificates) -> Result<Settings, T
         return Err(TlsError("a server needs a certificate and its key".to_owned()));
     };
     let own = fields(&identity.cert[0]);
-    if !own.is_for_servers() {
+    if !own.is_for_servers {
         return Err(
             file.error("is not for servers; sign it again with extendedKeyUsage=serverAuth")
         );
     }
     let expires_at = own.not_after.time();
-    let is_for_clients = own.is_for_clients();
+    let is_for_clients = own.is_for_clients;
 
     let mut verifier = WebPkiClientVerifier::no_client_auth();
     if let Some(file) = &contents.authorities {

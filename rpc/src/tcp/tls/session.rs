@@ -73,7 +73,7 @@ impl TlsSession for Session {
 
     fn certificate_name(&self) -> Option<String> {
         let chain = self.connection.peer_certificates().filter(|_| !self.is_handshaking())?;
-        Some(Certificate::parse(chain.first()?)?.common_name()?.to_owned())
+        Some(Certificate::parse(chain.first()?)?.common_name?.to_owned())
     }
 }
 
