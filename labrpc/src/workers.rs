@@ -37,10 +37,9 @@ impl Workers {
     }
 
     /// Waits until all workers have ended, except the calling thread. Returns the first panic.
-    pub(crate) fn join(mut self) -> Option<Panic> {
-        let threads = std::mem::take(&mut self.threads);
-        drop(self);
-        threads.into_iter().map(Thread::finish).fold(None, Option::or)
+    pub(crate) fn join(self) -> Option<Panic> {
+        drop(self.sender);
+        self.threads.into_iter().map(Thread::finish).fold(None, Option::or)
     }
 
     fn spawn(&mut self, first_job: Job) {
@@ -55,14 +54,8 @@ impl Workers {
         let worker = Thread::optional("labrpc-worker").spawn(work);
 
         self.threads.retain(|worker| !worker.is_finished());
-        self.threads.push(worker.expect("the system has room for another thread"));
-    }
-}
-
-impl Drop for Workers {
-    fn drop(&mut self) {
-        // A handler may block for ever.
-        self.threads.drain(..).for_each(Thread::detach);
+        self.threads
+            .push(worker.expect("the system has room for another thread").detached_on_drop());
     }
 }
 

@@ -4,6 +4,7 @@ use std::io;
 
 use oarlock_node::StartError;
 use oarlock_raft::Stopped;
+use oarlock_sync::threads::LostThread;
 
 /// Why a node has not started, or has ended. A message names a field of [`Config`](crate::Config) by
 /// its flag of `oarlock serve`: `--listen-host` is `listen_host`.
@@ -36,6 +37,10 @@ pub enum Error {
     /// The node has lost a further group, or its directory. Remove the cause, and start the node again.
     #[error("{0}")]
     Failed(String),
+    /// A thread that the node needs has panicked or failed. Start the node again, and report the message
+    /// as a bug.
+    #[error("{0}; the node has stopped")]
+    ThreadLost(LostThread),
     /// The directory of a node with a [list of members](crate::ListedMembers) is of no more use to its
     /// cluster. Start the node again unchanged: it then sets its files aside, and joins as a new node.
     #[error("this node must join anew; start it again")]

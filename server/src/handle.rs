@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use oarlock_sync::threads::{LossHandler, LostThread, ThreadSupervisor};
 use parking_lot::{Condvar, Mutex};
 
 /// A second request to stop cuts short what a removed node still waits for. More are of no use.
@@ -21,6 +22,20 @@ struct Shared {
     stop_requests: Receiver<Stop>,
     progress: Mutex<Progress>,
     progressed: Condvar,
+    supervisor: ThreadSupervisor,
+}
+
+impl Shared {
+    fn request(&self, stop: Stop) {
+        // If the channel is full, enough requests are waiting already.
+        _ = self.stop.try_send(stop);
+    }
+}
+
+impl LossHandler for Shared {
+    fn on_loss(&self, _: &LostThread) {
+        self.request(Stop::AtOnce);
+    }
 }
 
 /// A node that serves clients.
@@ -68,20 +83,27 @@ struct Progress {
 impl Default for Handle {
     fn default() -> Self {
         let (stop, stop_requests) = bounded(STOP_REQUESTS_MAX);
-        let progress = Mutex::default();
-        Self(Arc::new(Shared { stop, stop_requests, progress, progressed: Condvar::new() }))
+        let shared = Arc::new(Shared {
+            stop,
+            stop_requests,
+            progress: Mutex::default(),
+            progressed: Condvar::new(),
+            supervisor: ThreadSupervisor::reporting(),
+        });
+        shared.supervisor.stop_on_loss(&shared);
+        Self(shared)
     }
 }
 
 impl Handle {
     /// Asks the node to stop, and returns at once. A node that leads passes its leadership on first.
     pub fn stop(&self) {
-        self.request(Stop::AfterHandOver);
+        self.0.request(Stop::AfterHandOver);
     }
 
     /// Like [`stop`](Self::stop), but the node passes no leadership on. Use it to stop all nodes together.
     pub fn stop_without_hand_over(&self) {
-        self.request(Stop::AtOnce);
+        self.0.request(Stop::AtOnce);
     }
 
     /// The node's id, once the node knows it.
@@ -96,9 +118,11 @@ impl Handle {
         matches!(self.0.progress.lock().stage, Stage::Opening | Stage::Waiting)
     }
 
-    fn request(&self, stop: Stop) {
-        // If the channel is full, enough requests are waiting already.
-        _ = self.0.stop.try_send(stop);
+    /// The supervisor of the node's threads. A program enters it to start further threads that the node
+    /// needs.
+    #[doc(hidden)]
+    pub fn thread_supervisor(&self) -> &ThreadSupervisor {
+        &self.0.supervisor
     }
 
     pub(crate) fn stop_requests(&self) -> &Receiver<Stop> {

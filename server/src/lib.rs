@@ -54,4 +54,5 @@ pub use lifecycle::memory::{NODE_BYTES_MIN, check_memory};
 pub use oarlock_kvserver::Level;
 pub use oarlock_rpc::tcp::{ClientCertificates, Secret};
 pub use oarlock_shards::node::PlacementOptions;
+pub use oarlock_sync::threads::LostThread;
 pub use server::Server;

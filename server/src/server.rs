@@ -1,9 +1,9 @@
 //! [`Server`]: starts a node on a thread of its own, and waits for its end.
 
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use oarlock_node::StartError;
+use oarlock_sync::threads::Thread;
 
 use crate::config::Config;
 use crate::error::Error;
@@ -18,7 +18,7 @@ const STACK_BYTES: usize = 2 << 20;
 #[must_use = "dropping a server stops its node"]
 pub struct Server {
     handle: Handle,
-    thread: Option<JoinHandle<Result<(), Error>>>,
+    thread: Option<Thread<Result<(), Error>>>,
 }
 
 impl Server {
@@ -43,7 +43,8 @@ impl Server {
         }
 
         let running = Running(handle.clone());
-        let builder = thread::Builder::new().name("node".to_owned()).stack_size(STACK_BYTES);
+        let _entered = handle.thread_supervisor().enter();
+        let builder = Thread::needed("node").stack_bytes(STACK_BYTES);
         let thread = builder.spawn(move || running.run(&config)).map_err(StartError::Thread)?;
         let mut server = Self { handle, thread: Some(thread) };
 
@@ -88,9 +89,13 @@ impl Server {
 
     fn join(&mut self) -> Result<(), Error> {
         let Some(thread) = self.thread.take() else { return Ok(()) };
-        thread
-            .join()
-            .unwrap_or_else(|_| Err(Error::Failed("the thread node has panicked".to_owned())))
+        let ended = thread.join();
+
+        // The loss of a thread stops the node's parts, whose errors then only follow from it.
+        match self.handle.thread_supervisor().lost() {
+            Some(lost) => Err(Error::ThreadLost(lost)),
+            None => ended.expect("the supervisor knows of a panic of the thread node"),
+        }
     }
 }
 

@@ -49,12 +49,13 @@ pub struct Thread<T = ()> {
     is_finished: Arc<AtomicBool>,
     /// Whether the owner of the thread's supervisor reports a panic of the thread.
     is_reported: bool,
+    is_joined_on_drop: bool,
 }
 
 impl Thread {
     /// Prepares a thread that its node cannot do without.
     ///
-    /// The thread's body must pass a [`checkpoint`](Self::checkpoint).
+    /// If `oarlock serve` runs the thread, its body must pass a [`checkpoint`](Self::checkpoint).
     pub fn needed(name: impl Into<String>) -> Builder {
         Builder { name: name.into(), is_needed: true, stack_bytes: None }
     }
@@ -106,9 +107,14 @@ impl<T> Thread<T> {
     }
 
     /// Lets the thread end by itself, without waiting for it.
-    pub fn detach(mut self) {
-        self.stop = None;
-        self.handle = None;
+    pub fn detach(self) {
+        drop(self.detached_on_drop());
+    }
+
+    /// For a thread that may block: dropping the result neither stops the thread nor waits for it.
+    pub fn detached_on_drop(mut self) -> Self {
+        self.is_joined_on_drop = false;
+        self
     }
 
     /// Stops the thread, and waits for its result. The thread itself must not call this.
@@ -141,7 +147,9 @@ impl<T> Thread<T> {
 impl<T> Drop for Thread<T> {
     fn drop(&mut self) {
         // The panic hook has shown a panic, and the supervisor knows that of a needed thread.
-        drop(self.end());
+        if self.is_joined_on_drop {
+            drop(self.end());
+        }
     }
 }
 
@@ -181,7 +189,13 @@ impl Builder {
             let _finish = finish;
             body()
         })?;
-        Ok(Thread { handle: Some(handle), stop: None, is_finished, is_reported })
+        Ok(Thread {
+            handle: Some(handle),
+            stop: None,
+            is_finished,
+            is_reported,
+            is_joined_on_drop: true,
+        })
     }
 
     /// Starts a needed thread, which is also lost if `body` returns an error.

@@ -8,11 +8,11 @@ use std::io::{BufReader, Write as _};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use crossbeam_channel::{Receiver, after, bounded, select};
+use oarlock_sync::threads::Thread;
 use rustix::io::retry_on_intr;
 use rustix::process::{
     Pid, Resource, Rlimit, Signal, WaitId, WaitIdOptions, kill_process_group, prlimit, waitid,
@@ -323,13 +323,14 @@ fn wait(
 ) -> anyhow::Result<(Waited, ExitStatus)> {
     let pid = Pid::from_child(child);
     let (ended, exited) = bounded::<()>(0);
-    let thread = thread::Builder::new().name("lab-wait".to_owned()).spawn(move || {
+    let thread = Thread::optional("lab-wait").spawn(move || {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         // `waitid` does not fail for our own child. If it did, `child.wait()` below would still
         // wait.
         let _ = retry_on_intr(|| waitid(WaitId::Pid(pid), options));
         drop(ended);
-    })?;
+    });
+    let thread = thread?.detached_on_drop();
 
     let waited = select! {
         recv(exited) -> _ => Waited::Exited,

@@ -1,9 +1,9 @@
 //! The worker threads that execute a schedule. Each runs one test process at a time.
 
 use std::num::NonZeroUsize;
-use std::thread;
 
 use crossbeam_channel::{Receiver, Sender, bounded, select, unbounded};
+use oarlock_sync::threads::Thread;
 
 use super::job::{Case, Run, RunSettings};
 use super::schedule::{Schedule, ScheduledRun};
@@ -33,12 +33,11 @@ pub(crate) fn run_all(
     let (events, finished) = unbounded();
     // Nothing is sent on this channel: dropping `stop` tells all workers to stop.
     let (stop, stopped) = bounded::<()>(0);
-    thread::scope(|scope| {
+    Thread::scope(|scope| {
         for number in 0..jobs.get() {
             let events = events.clone();
             let stopped = stopped.clone();
-            thread::Builder::new()
-                .name(format!("lab-{number}"))
+            Thread::optional(format!("lab-{number}"))
                 .spawn_scoped(scope, move || work(settings, cases, schedule, &stopped, &events))?;
         }
         drop(events);

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -16,6 +15,7 @@ use oarlock_mapreduce::job::rules::End;
 use oarlock_mapreduce::job::{
     CommandProgram, Commands, Files, Index, Program, Recipe, WorkError, WorkerOptions, work,
 };
+use oarlock_sync::threads::Thread;
 
 use super::job::OPEN_FILES;
 use super::temporary::TemporaryFolder;
@@ -68,7 +68,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let allows_commands = args.allow_commands;
     let commands_folder = folder.path().join("commands");
     let (sender, result) = bounded(1);
-    thread::Builder::new().name("job-workers".to_owned()).spawn(move || {
+    Thread::optional("job-workers").spawn_detached(move || {
         let end = work(&options, |job| {
             let program = program_for(&job.recipe, allows_commands, &commands_folder)?;
             output::remark(format!("helps with {} tasks at a time", options.workers));

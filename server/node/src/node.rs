@@ -18,6 +18,7 @@ use oarlock_raft::{PeerId, Replicated, ReplicatedOptions, StateMachine};
 use oarlock_rpc::Router;
 use oarlock_rpc::codec::Wire;
 use oarlock_rpc::tcp::TcpServer;
+use oarlock_sync::threads::ThreadSupervisor;
 use stated_level::StatedLevel;
 
 use crate::site::{Site, SiteOptions, StartError};
@@ -31,8 +32,8 @@ use crate::site::{Site, SiteOptions, StartError};
 /// Dropping a node stops it and joins its threads, so a callback must not drop it: keep the node in
 /// an [`Arc`], and give callbacks a [`Weak`](std::sync::Weak).
 ///
-/// A node stops by itself if its disk fails, if `apply` panics, or if it is removed from its
-/// cluster. The process goes on: wait for `node.raft().stop_signal()`, and ask
+/// A node stops by itself if its disk fails, if `apply` or one of the node's threads panics, or if it is
+/// removed from its cluster. The process goes on: wait for `node.raft().stop_signal()`, and ask
 /// `node.raft().stopped()` for the reason.
 pub struct Node<M: StateMachine> {
     id: PeerId,
@@ -64,6 +65,7 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
         options: ReplicatedOptions,
     ) -> Result<Self, StartError> {
         let timeout = options.timeout;
+        let _entered = ThreadSupervisor::default().enter();
         let (cluster, persister, listener) = Site::prepare(site)?.split();
         let replicated =
             Replicated::open_in(site.id, cluster, Box::new(persister), machine, options)?;

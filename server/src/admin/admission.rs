@@ -8,7 +8,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use oarlock_kvserver::{KvServer, Level, LevelQuestion, LevelReport};
@@ -16,6 +15,7 @@ use oarlock_raft::{CatchingUp, Change, Index, PeerId};
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::Wire;
 use oarlock_rpc::tcp::TcpEnd;
+use oarlock_sync::threads::Thread;
 use serde::{Deserialize, Serialize};
 
 use super::reach::Prober;
@@ -71,7 +71,7 @@ impl Admission {
     ) {
         let prober = Arc::clone(prober);
         let check = move || done(self.judge(&self.ask(&prober)));
-        _ = thread::Builder::new().name("admission".to_owned()).spawn(check);
+        _ = Thread::optional("admission").spawn_detached(check);
     }
 
     /// The reports of the new nodes that answer.

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::thread;
 
 use oarlock_kvserver::{KV_STATUS, KvServer, Level, MemberStatus, NodeStatus};
 use oarlock_raft::{Change, ChangeError, ChangeState, PeerId, Peers, Raft};
@@ -11,6 +10,7 @@ use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::{FIRST, ShardedNode};
+use oarlock_sync::threads::Thread;
 
 use super::messages::{
     Ask, AskGroup, CHANGE, CLUSTER, CLUSTER_LEVELS, ChangeReply, ChangeRequest, ClusterLevels,
@@ -162,7 +162,7 @@ impl NodeService {
         };
         // The probe waits for other machines, which a connection's thread must not do. If no thread
         // can be started, the reply slot is dropped, and the command asks again.
-        let _ = thread::Builder::new().name("reach".to_owned()).spawn(probe);
+        let _ = Thread::optional("reach").spawn_detached(probe);
     }
 
     /// Asks all peers of `member` for their status at once, and replies when the last has answered

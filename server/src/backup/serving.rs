@@ -5,7 +5,6 @@
 //! and its memory cannot be freed until the backup ends. So a node runs one backup at a time, and
 //! ends it after a minute without a request.
 
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
@@ -15,6 +14,7 @@ use oarlock_rpc::codec::{self, Wire};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::{FIRST, ShardedNode};
 use oarlock_storage::Entry;
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use super::message::{BeginReply, Contents, Piece, PieceRequest, Position, Relay, SnapshotHead};
@@ -34,7 +34,7 @@ struct RunningBackup {
     number: u64,
     /// Requests for pieces, to the backup's thread.
     piece_requests: Sender<(Position, ReplySlot)>,
-    sender_thread: JoinHandle<()>,
+    sender_thread: Thread,
 }
 
 impl Backups {
@@ -81,9 +81,9 @@ impl Backups {
         let number = fastrand::u64(..);
         let contents = contents(&committed, number, cluster_id);
         let (piece_requests, requests) = unbounded();
-        let sender_thread = thread::Builder::new().name("backup".to_owned());
-        match sender_thread.spawn(move || send_pieces(&committed, &requests)) {
+        match Thread::optional("backup").spawn(move || send_pieces(&committed, &requests)) {
             Ok(sender_thread) => {
+                let sender_thread = sender_thread.detached_on_drop();
                 *running = Some(RunningBackup { number, piece_requests, sender_thread });
                 Some(BeginReply::Ready(contents))
             }

@@ -12,6 +12,7 @@ use oarlock_raft::{
     Change, ChangeError, ChangeState, Configuration, HealthIssue, PeerId, Raft, Status, Term,
 };
 use oarlock_shards::node::ShardedNode;
+use oarlock_sync::threads::Thread;
 
 use super::leader::{Decision, SILENT_AFTER, Seat, Situation};
 use super::notice::Notice;
@@ -69,6 +70,7 @@ impl Reconciler {
     pub(super) fn run(mut self, stopped: &Receiver<()>) -> Option<Dismissal> {
         let mut look_up_at = Instant::now();
         loop {
+            Thread::checkpoint();
             if Instant::now() >= look_up_at {
                 let error = self.reports.refresh_list(&self.members);
                 let warning = error.map(|error| format!("{error}; meanwhile no member is removed"));

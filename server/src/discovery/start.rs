@@ -3,7 +3,6 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
@@ -13,6 +12,7 @@ use oarlock_raft::{Cluster, Configuration, PeerId};
 use oarlock_rpc::Service;
 use oarlock_rpc::tcp::{Identity, Secret, ServerOptions, TcpServer};
 use oarlock_shards::node::ShardedNode;
+use oarlock_sync::threads::Thread;
 
 use super::list::{client_addr_beside, own_among};
 use super::newcomer::Newcomer;
@@ -179,7 +179,8 @@ impl Discovery {
                 _ = sender.send(dismissal);
             }
         };
-        let thread = thread::Builder::new().name("discovery".to_owned()).spawn(body);
+        // The thread may hang in the look-up of a name, so nothing waits for it.
+        let thread = Thread::needed("discovery").spawn_detached(body);
         thread.map_err(|reason| Error::io("cannot start the thread for discovery", reason))?;
         Ok((server, dismissals))
     }

@@ -8,7 +8,6 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, TrySendError, at, bounded, select};
@@ -16,6 +15,7 @@ use oarlock_kvserver::resp::FrontEnd;
 use oarlock_kvserver::{KvServer, Level, MemberRole};
 use oarlock_rpc::ReplySlot;
 use oarlock_shards::node::{Overview, ShardedNode};
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use super::assessment::Health;
@@ -74,12 +74,6 @@ pub(crate) struct Monitor {
     askers: (Sender<ReplySlot>, Receiver<ReplySlot>),
 }
 
-/// The thread of a [`Monitor`]. Dropping this value ends it.
-pub(crate) struct Watching {
-    stop: Option<Sender<()>>,
-    thread: Option<JoinHandle<()>>,
-}
-
 impl Monitor {
     /// The monitor of node `me`. It knows no other node until it [watches](Self::watch).
     pub(crate) fn new(me: u64, groups: Arc<ShardedNode>) -> Arc<Self> {
@@ -96,12 +90,13 @@ impl Monitor {
         })
     }
 
-    /// Starts the thread, and lets `front` show the health. `dir` is the node's directory.
+    /// Starts the thread, which ends when the result is dropped, and lets `front` show the health. `dir` is
+    /// the node's directory.
     pub(crate) fn watch(
         self: &Arc<Self>,
         front: &Arc<FrontEnd>,
         dir: PathBuf,
-    ) -> io::Result<Watching> {
+    ) -> io::Result<Thread> {
         let monitor = Arc::clone(self);
         front.show_health_of(move || monitor.health().for_redis_clients());
 
@@ -121,9 +116,8 @@ impl Monitor {
 
         let monitor = Arc::clone(self);
         let (stop, stopped) = bounded(0);
-        let thread = thread::Builder::new().name("health".to_owned());
-        let thread = thread.spawn(move || monitor.run(&stopped))?;
-        Ok(Watching { stop: Some(stop), thread: Some(thread) })
+        let thread = Thread::needed("health").spawn(move || monitor.run(&stopped))?;
+        Ok(thread.stopped_by(move || drop(stop)))
     }
 
     /// This node's id.
@@ -220,6 +214,7 @@ impl Monitor {
     fn run(&self, stopped: &Receiver<()>) {
         let mut askers = Vec::new();
         loop {
+            Thread::checkpoint();
             let began = Instant::now();
             askers.extend(self.askers.1.try_iter());
             self.collect_notes();
@@ -280,12 +275,4 @@ fn report_of(server: &KvServer) -> MemberReport {
         status.leader = None;
     }
     MemberReport { status, writing_for: raft.counters().writing_for }
-}
-
-impl Drop for Watching {
-    fn drop(&mut self) {
-        drop(self.stop.take());
-        // A panic of the thread has been printed already.
-        drop(self.thread.take().map(JoinHandle::join));
-    }
 }

@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use oarlock_rpc::tcp::{Accepting, Listener};
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 const CONNECTIONS_MAX: usize = 32;
@@ -43,9 +43,9 @@ pub(super) fn accept(
     listener.accept("http-accept", move |socket| {
         let mut socket = TimedSocket::admit(socket, &open);
         let serve = Arc::clone(&serve);
-        let thread = thread::Builder::new().name("http".to_owned()).stack_size(STACK_BYTES);
+        let thread = Thread::optional("http").stack_bytes(STACK_BYTES);
         // Without a thread the connection is closed. A client's errors concern only that client.
-        drop(thread.spawn(move || serve(&mut socket).and_then(|()| socket.close())));
+        _ = thread.spawn_detached(move || _ = serve(&mut socket).and_then(|()| socket.close()));
     })
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use oarlock_kvserver::resp::{FrontEnd, FrontEndFigures};
 use oarlock_raft::Histogram;
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 use serde::Serialize;
 
@@ -48,6 +49,7 @@ impl History {
     pub(super) fn run(&self, front: &FrontEnd, monitor: &Monitor, stopped: &Receiver<()>) {
         let mut earlier = Reading::now(front, monitor);
         while stopped.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            Thread::checkpoint();
             let reading = Reading::now(front, monitor);
             let mut samples = self.0.lock();
             if samples.len() == SAMPLES_MAX {

@@ -22,11 +22,11 @@ mod startup;
 
 use std::io;
 use std::sync::Arc;
-use std::thread;
 
-use crossbeam_channel::{Sender, bounded};
+use crossbeam_channel::bounded;
 use oarlock_kvserver::resp::FrontEnd;
 use oarlock_rpc::tcp::{Accepting, Listener, TlsAcceptor as _, TlsServer};
+use oarlock_sync::threads::Thread;
 
 use self::connections::TimedSocket;
 use self::encrypted::Encrypted;
@@ -42,8 +42,7 @@ use crate::health::monitor::Monitor;
 pub(crate) struct HttpServer {
     routes: Arc<Routes>,
     _accepting: Accepting,
-    /// The thread of the history ends when this is dropped.
-    stop_history: Option<Sender<()>>,
+    history_thread: Option<Thread>,
 }
 
 /// Answers the one request of a connection. A node with a certificate takes plaintext too, so that
@@ -91,7 +90,7 @@ impl HttpServer {
             connections::accept(listener, move |socket| serve(socket, &served, tls.as_deref()));
         let accepting =
             accepting.map_err(|reason| Error::io("cannot start the thread for HTTP", reason))?;
-        Ok(Self { routes, _accepting: accepting, stop_history: None })
+        Ok(Self { routes, _accepting: accepting, history_thread: None })
     }
 
     /// From now on the address shows the node, which has started.
@@ -109,12 +108,12 @@ impl HttpServer {
             })
         }));
 
-        let (stop_history, stopped) = bounded(0);
-        self.stop_history = Some(stop_history);
-        let thread = thread::Builder::new().name("http-history".to_owned());
-        let thread = thread.spawn(move || node.history.run(&node.front, &node.monitor, &stopped));
-        thread
-            .map(drop)
-            .map_err(|reason| Error::io("cannot start the thread for the console's charts", reason))
+        let (stop, stopped) = bounded(0);
+        let sample = move || node.history.run(&node.front, &node.monitor, &stopped);
+        let thread = Thread::needed("http-history").spawn(sample).map_err(|reason| {
+            Error::io("cannot start the thread for the console's charts", reason)
+        })?;
+        self.history_thread = Some(thread.stopped_by(move || drop(stop)));
+        Ok(())
     }
 }

@@ -7,6 +7,7 @@ use oarlock_kvserver::KvServer;
 use oarlock_raft::{LeadershipTransferError, Stopped};
 use oarlock_shards::node::ShardedNode;
 use oarlock_storage::DiskPersister;
+use oarlock_sync::threads::Thread;
 
 use super::saved_users::SavedUsers;
 use crate::config::Config;
@@ -37,7 +38,7 @@ pub(super) fn wait_for_end(
 ) -> Result<(), Error> {
     let kv = groups.first();
     let dir = config.dir.display();
-    let dismissed = dismissals.as_ref().map_or_else(never, |it| it.received.clone());
+    let mut dismissed = dismissals.as_ref().map_or_else(never, |it| it.received.clone());
     let mut failed = kv.replicated().raft().stop_signal();
     let directory_check = tick(DIRECTORY_CHECK_INTERVAL);
     let mut saved_users = SavedUsers::default();
@@ -59,10 +60,11 @@ pub(super) fn wait_for_end(
                 failed = never();
             }
             recv(dismissed) -> dismissal => {
-                return Err(match dismissals.take().zip(dismissal.ok()) {
-                    Some((dismissals, dismissal)) => dismissals.accept(dismissal),
-                    None => Error::Failed("the thread discovery has ended".to_owned()),
-                });
+                if let Some((dismissals, dismissal)) = dismissals.take().zip(dismissal.ok()) {
+                    return Err(dismissals.accept(dismissal));
+                }
+                // The thread `discovery` is lost, and its supervisor asks the node to stop.
+                dismissed = never();
             }
             recv(groups.failed()) -> why => {
                 let why = why.unwrap_or_else(|_| "the groups have stopped".to_owned());
@@ -70,6 +72,7 @@ pub(super) fn wait_for_end(
                 return Err(if is_unusable { Error::Unusable(why) } else { Error::Failed(why) });
             }
             recv(directory_check) -> _ => {
+                Thread::checkpoint();
                 if matches!(DiskPersister::read_identity(&config.dir), Ok(None)) {
                     return Err(Error::Failed(format!(
                         "{dir} was removed, moved away or unmounted while the node ran: it has stopped"

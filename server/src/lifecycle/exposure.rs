@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use oarlock_keyspace::users::DEFAULT_USER;
 use oarlock_kvserver::KvServer;
 use oarlock_kvserver::resp::{Claim, FrontEnd, NotAllowed, Visitor};
+use oarlock_sync::threads::Thread;
 
 use crate::error::Error;
 
@@ -59,8 +59,7 @@ pub(super) fn warn_if_open(
             );
         }
     };
-    let thread = thread::Builder::new().name("exposure".to_owned()).spawn(check);
-    thread
-        .map(drop)
+    Thread::optional("exposure")
+        .spawn_detached(check)
         .map_err(|reason| Error::io("cannot start the thread that checks for a password", reason))
 }

@@ -4,17 +4,18 @@ use std::sync::Arc;
 
 use oarlock_kvserver::resp::FrontEnd;
 use oarlock_rpc::tcp::TlsServer;
+use oarlock_sync::threads::Thread;
 
 use crate::config::Config;
 use crate::error::Error;
-use crate::health::monitor::{Monitor, Watching};
+use crate::health::monitor::Monitor;
 use crate::http::{HttpServer, Startup};
 
 /// Dropping this value closes the HTTP address, and ends the threads.
 pub(super) struct Monitoring {
     http: Option<HttpServer>,
     pub(super) startup: Arc<Startup>,
-    watching: Option<Watching>,
+    watching: Option<Thread>,
 }
 
 impl Monitoring {

@@ -9,14 +9,14 @@ mod renewal;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
 use std::time::{Duration, SystemTime};
 
-use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
+use crossbeam_channel::{RecvTimeoutError, bounded};
 use oarlock_kvserver::KvServer;
 use oarlock_kvserver::resp::{FrontEnd, RespOptions, RespTls};
 use oarlock_rpc::Router;
 use oarlock_rpc::tcp::{Listener, TcpServer, TlsServer};
+use oarlock_sync::threads::Thread;
 
 use self::addresses::TlsAddress;
 use self::host::Host;
@@ -41,8 +41,7 @@ pub(crate) struct Tls {
     requires_certificates: bool,
     /// The host that the certificate must name.
     host: Option<Arc<Host>>,
-    /// The thread ends when the sender is dropped.
-    thread: Option<(Sender<()>, JoinHandle<()>)>,
+    thread: Option<Thread>,
 }
 
 impl Tls {
@@ -136,8 +135,9 @@ impl Tls {
         }
 
         let asking = self.addr.as_ref().map(|_| (first_group.clone(), Arc::clone(front)));
-        let (stop, stopped) = bounded(0);
+        let (stop, stopped) = bounded::<()>(0);
         let run = move || loop {
+            Thread::checkpoint();
             renewal.look(SystemTime::now());
             if let Some((group, front)) = &asking {
                 addresses::ask_members(group, front);
@@ -146,26 +146,15 @@ impl Tls {
                 break;
             }
         };
-        let thread = thread::Builder::new().name("tls".to_owned()).spawn(run);
-        self.thread = Some((
-            stop,
-            thread.map_err(|reason| Error::io("cannot start the thread for TLS", reason))?,
-        ));
+        let thread = Thread::needed("tls").spawn(run);
+        let thread =
+            thread.map_err(|reason| Error::io("cannot start the thread for TLS", reason))?;
+        self.thread = Some(thread.stopped_by(move || drop(stop)));
 
         let rpc = Arc::clone(rpc);
         let mut tls = RespTls::new(server);
         tls.second_listener = self.listener.take();
         tls.serve_other = Some(Arc::new(move |stream| rpc.serve(stream)));
         Ok(Some(tls))
-    }
-}
-
-impl Drop for Tls {
-    fn drop(&mut self) {
-        if let Some((stop, thread)) = self.thread.take() {
-            drop(stop);
-            // A panic of the thread has been logged.
-            let _ = thread.join();
-        }
     }
 }

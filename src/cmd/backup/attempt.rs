@@ -3,7 +3,6 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::thread;
 
 use anyhow::Context as _;
 use oarlock_cli::signals;
@@ -11,6 +10,7 @@ use oarlock_rpc::End;
 use oarlock_server::backup::disk_error;
 use oarlock_server::backup::incomplete::Incomplete;
 use oarlock_server::backup::source::release;
+use oarlock_sync::threads::Thread;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::{Handle, Signals};
 
@@ -33,10 +33,10 @@ impl Attempt {
         let attempt = Self { incomplete, node: OnceLock::new() };
 
         // After a request the scope does not end, so the error that `build` then gets is never shown.
-        let outcome = thread::scope(|scope| {
+        let outcome = Thread::scope(|scope| {
             let _listening = Listening(requests.handle());
             let listen = || requests.forever().for_each(|signal| attempt.abandon(signal));
-            let listener = thread::Builder::new().name("signals".to_owned());
+            let listener = Thread::optional("signals");
             listener.spawn_scoped(scope, listen).context("cannot listen for signals")?;
             build(&attempt)
         });

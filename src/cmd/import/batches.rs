@@ -4,12 +4,12 @@
 //! cluster always has the next one while it commits the last.
 
 use std::collections::BTreeSet;
-use std::thread;
 
 use anyhow::anyhow;
 use crossbeam_channel::{Sender, bounded};
 use oarlock_keyspace::key_slot;
 use oarlock_keyspace::rdb_file::KeyRecord;
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use super::target::{Session, Target};
@@ -65,10 +65,10 @@ pub(super) fn run<T: Send>(
         }
     };
 
-    let filled = thread::scope(|scope| {
+    let filled = Thread::scope(|scope| {
         let mut batches = Batches { filling: Vec::new(), bytes: 0, to_workers, shared: &shared };
         for _ in 0..WORKERS {
-            thread::Builder::new().name("import".to_owned()).spawn_scoped(scope, worker)?;
+            Thread::optional("import").spawn_scoped(scope, worker)?;
         }
         fill(&mut batches).and_then(|()| batches.flush())
     });

@@ -3,12 +3,13 @@
 //! The cluster's time passes during a suspend, and the lock expires. `Instant` stands still, and so
 //! does every time-out of the standard library.
 
+use std::io;
 use std::ops::{Add, Sub};
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
-use std::{io, thread};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded, select_biased};
+use oarlock_sync::threads::Thread;
 use rustix::io::retry_on_intr;
 use rustix::time::{
     ClockId, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, clock_gettime,
@@ -72,7 +73,7 @@ impl Alarm {
         let timer = timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC)?;
         let watched = timer.try_clone()?;
         let (ring, rings) = bounded(0);
-        thread::Builder::new().name("alarm".to_owned()).spawn(move || {
+        Thread::optional("alarm").spawn_detached(move || {
             let wait = || retry_on_intr(|| rustix::io::read(&watched, &mut [0; size_of::<u64>()]));
             while wait().is_ok() && ring.send(()).is_ok() {}
         })?;

@@ -1,8 +1,9 @@
 //! The processes that descend from this one, whatever their process group or session.
 
-use std::{fs, io, thread};
+use std::{fs, io};
 
 use oarlock_cli::output;
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::process::{self, Pid, Signal, WaitOptions};
@@ -50,7 +51,7 @@ pub(super) fn signal_one(pid: Pid, signal: Signal) {
         name.trim_end()
     );
     // Standard error may block. Without a thread, the message is lost.
-    let _ = thread::Builder::new().spawn(move || output::remark(text));
+    let _ = Thread::optional("remark").spawn_detached(move || output::remark(text));
 }
 
 /// Kills all descendants, and returns when none is left.

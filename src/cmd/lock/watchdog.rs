@@ -6,11 +6,11 @@
 
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::ExitStatus;
-use std::thread;
 
 use anyhow::Context as _;
 use crossbeam_channel::{Receiver, unbounded};
 use oarlock_cli::{exit, signals};
+use oarlock_sync::threads::Thread;
 use rustix::process::{Pid, Signal, WaitOptions, getpgid, getppid, setpgid, setsid, wait};
 use signal_hook::consts::{SIGALRM, SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
@@ -47,14 +47,16 @@ pub(super) fn run(args: &Args, parent: i32) -> anyhow::Result<u8> {
     let (release, released) = unbounded();
     let holder_args = args.clone();
     let holder_sender = sender.clone();
-    thread::Builder::new().name("signals".to_owned()).spawn(move || {
-        signals.forever().try_for_each(|signal| sender.send(Event::Signal(signal)))
+    Thread::optional("signals").spawn_detached(move || {
+        // Sending fails once the watchdog has ended.
+        _ = signals.forever().try_for_each(|signal| sender.send(Event::Signal(signal)));
     })?;
-    let holder = thread::Builder::new().name("holder".to_owned()).spawn(move || {
+    let holder = Thread::optional("holder").spawn(move || {
         if let Err(error) = holder::hold(&holder_args, &holder_sender, &released) {
             let _ = holder_sender.send(Event::Failed(error));
         }
-    })?;
+    });
+    let holder = holder?.detached_on_drop();
 
     let code = match events.recv()? {
         Event::Taken { fencing_number, valid_until } => {

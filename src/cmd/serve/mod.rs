@@ -20,6 +20,10 @@ use crate::cmd::shared::process::{logging, memory};
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     memory::settle(args.memory).map_err(with_exit_code)?;
+
+    // The node also needs the threads for its log, its signals and its standard input.
+    let handle = Handle::default();
+    let _entered = handle.thread_supervisor().enter();
     let logging = logging::start(&args.log).context("cannot start the thread that logs")?;
     let config = args.config()?;
     if args.lease_reads.is_some() {
@@ -29,7 +33,6 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     }
     open_files::raise();
 
-    let handle = Handle::default();
     logging::name_node(handle.clone(), !group_dirs(&args.dir).is_empty());
     stop::at_signals(handle.clone()).context("cannot listen for signals")?;
     if args.stop_with_stdin {

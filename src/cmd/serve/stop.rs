@@ -3,33 +3,35 @@
 //! A node that is still opening may hang in the look-up of a name, so the process then ends at once.
 
 use std::io::{self, Read as _};
-use std::thread;
 
 use oarlock_cli::signals;
 use oarlock_server::Handle;
+use oarlock_sync::threads::Thread;
 
 /// Stops `node` at each signal that asks for it.
 pub(super) fn at_signals(node: Handle) -> io::Result<()> {
     let requests = signals::stop_requests()?;
     let body = move || {
+        Thread::checkpoint();
         for () in requests {
             exit_if_opening(&node);
             node.stop();
         }
     };
-    thread::Builder::new().name("stop-requests".to_owned()).spawn(body).map(drop)
+    Thread::needed("stop-requests").spawn_detached(body)
 }
 
 /// Stops `node` when standard input ends, which happens when the parent process ends.
 pub(super) fn at_end_of_stdin(node: Handle) -> io::Result<()> {
     let body = move || {
+        Thread::checkpoint();
         let mut discarded = [0; 64];
         while io::stdin().read(&mut discarded).is_ok_and(|count| count > 0) {}
         exit_if_opening(&node);
         log::info!("the program that started this node has ended: stopping");
         node.stop_without_hand_over();
     };
-    thread::Builder::new().name("stdin".to_owned()).spawn(body).map(drop)
+    Thread::needed("stdin").spawn_detached(body)
 }
 
 fn exit_if_opening(node: &Handle) {

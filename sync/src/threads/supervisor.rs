@@ -55,16 +55,16 @@ pub trait LossHandler: Send + Sync {
 }
 
 /// A handle on the supervisor of one node's threads.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ThreadSupervisor(Arc<Shared>);
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Shared {
     is_reporting: bool,
     state: Mutex<State>,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct State {
     /// The first thread that was lost.
     lost: Option<LostThread>,

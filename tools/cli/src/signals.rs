@@ -3,6 +3,7 @@
 use std::io;
 
 use crossbeam_channel::{Receiver, bounded};
+use oarlock_sync::threads::Thread;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -14,7 +15,8 @@ pub fn stop_requests() -> io::Result<Receiver<()>> {
     if !ignores(SIGHUP) {
         signals.add_signal(SIGHUP)?;
     }
-    std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
+    Thread::needed("signals").spawn_detached(move || {
+        Thread::checkpoint();
         for _ in signals.forever() {
             // If the channel is full, enough requests are waiting already.
             let _ = sender.try_send(());

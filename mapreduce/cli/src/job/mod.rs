@@ -19,13 +19,13 @@ mod workspace;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, ensure};
 use crossbeam_channel::{Receiver, bounded, select};
 use oarlock_mapreduce::job::{JobError, JobState, Output, RunningJob, detailed_bars};
 use oarlock_mapreduce::timeline;
+use oarlock_sync::threads::Thread;
 
 use super::inputs;
 pub(super) use args::JobArgs;
@@ -133,8 +133,8 @@ impl Course<'_> {
             drop(workspace);
             let _ = sender.send(value);
         };
-        let thread = thread::Builder::new().name("job-step".to_owned());
-        thread.spawn(body).context("no thread can be started")?;
+        let thread = Thread::optional("job-step");
+        thread.spawn_detached(body).context("no thread can be started")?;
 
         select! {
             recv(result) -> value => value.context("the job ended by a panic, as it says above"),

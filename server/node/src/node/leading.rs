@@ -1,7 +1,6 @@
 //! The service that a leader offers to the other nodes: it replicates forwarded commands, tells the
 //! read index, and changes the membership.
 
-use std::thread;
 use std::time::Duration;
 
 use oarlock_raft::{
@@ -10,6 +9,7 @@ use oarlock_raft::{
 };
 use oarlock_rpc::codec::{self, CodecError, Wire};
 use oarlock_rpc::{Method, ReplySlot, Service, UnknownMethod};
+use oarlock_sync::threads::Thread;
 use serde::{Deserialize, Serialize};
 
 /// Takes an encoded command, and replies with a [`Submitted`].
@@ -174,7 +174,7 @@ impl<M: StateMachine<Output: Wire>> LeaderService<M> {
             };
             answer::<Changed>(reply, changed);
         };
-        if let Err(error) = thread::Builder::new().name("members-change".to_owned()).spawn(change) {
+        if let Err(error) = Thread::optional("members-change").spawn_detached(change) {
             log::error!(target: "CONF", "cannot start a thread to change the members: {error}");
         }
     }

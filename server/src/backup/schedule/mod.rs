@@ -13,12 +13,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use oarlock_raft::PeerId;
 use oarlock_rpc::{Completion, End, Method, ReplySlot, Service, UnknownMethod, codec};
 use oarlock_shards::node::ShardedNode;
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use self::directory::BackupDirectory;
@@ -85,8 +85,7 @@ impl Schedule {
             others: BTreeMap::new(),
             failed_at: None,
         };
-        let builder = thread::Builder::new().name("backup-schedule".to_owned());
-        builder.spawn(move || maker.run())?;
+        Thread::needed("backup-schedule").spawn_detached(move || maker.run())?;
         Ok(schedule)
     }
 
@@ -156,6 +155,7 @@ impl Maker {
         // Nodes that start together must not take each other for down.
         let others = raft.configuration().members().into_iter().filter(|&id| id != me);
         self.others = others.map(|id| (id.0, (Activity::Ready, 0))).collect();
+        Thread::checkpoint();
         while stopped.recv_timeout(interval).is_err_and(|error| error.is_timeout()) {
             let has_rested =
                 self.failed_at.is_none_or(|at| at.elapsed() >= FAILURE_PAUSE.min(self.every));

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TrySendError, bounded};
 use log::{Level, Log, Metadata, Record};
 use oarlock_server::Handle;
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use self::args::Format;
@@ -59,7 +60,7 @@ pub(crate) fn start(args: &LogArgs) -> io::Result<Logging> {
     let level_max = filter.filter();
     let (sender, receiver) = bounded(EVENTS_MAX);
     let write = move || write_all(&receiver, format, level_max <= Level::Info, io::stderr());
-    thread::Builder::new().name("oarlock-log".to_owned()).spawn(write)?;
+    Thread::needed("oarlock-log").spawn_detached(write)?;
 
     let queue = Mutex::new(Queue { sender: sender.clone(), lost: 0, allowance: WAIT_ALLOWANCE });
     log::set_boxed_logger(Box::new(Logger { filter, queue })).map_err(io::Error::other)?;
@@ -101,7 +102,7 @@ pub(crate) fn print_with_timeout(text: String) {
         output::remark_on_line(line);
         drop::<Sender<()>>(written);
     };
-    if thread::Builder::new().spawn(say).is_ok() {
+    if Thread::optional("last-error").spawn_detached(say).is_ok() {
         let _ = is_written.recv_timeout(FLUSH_TIMEOUT);
     }
 }
@@ -122,6 +123,7 @@ fn write_all(queue: &Receiver<Queued>, format: Format, holds_repeats: bool, mut 
     // An error of standard error cannot be reported anywhere.
     let mut write = |event: Event| _ = out.write_all(line_of(&event, format).as_bytes());
     loop {
+        Thread::checkpoint();
         let next = match repeats.deadline() {
             Some(deadline) => queue.recv_deadline(deadline),
             None => queue.recv().map_err(RecvTimeoutError::from),
