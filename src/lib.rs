@@ -48,6 +48,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 /// Compiles the page's example.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/library/embedding.md")]

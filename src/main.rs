@@ -1,5 +1,6 @@
 //! The `oarlock` program: picks a subcommand, prints its error, sets the exit code.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod cmd;

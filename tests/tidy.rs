@@ -101,3 +101,14 @@ fn few_files_are_unsafe() {
         text.contains(&block) && !files.iter().any(|file| path.starts_with(file))
     });
 }
+
+#[test]
+fn clippy_checks_how_each_product_crate_starts_threads() {
+    let not_the_product = ["lab/src", "lab/answers", "lab/skeleton", "testing", "tests", "benches"];
+    check("a crate's root switches the lint on", |path, text| {
+        let is_root = path.ends_with("src/lib.rs") || path.ends_with("src/main.rs");
+        is_root
+            && !not_the_product.iter().any(|folder| path.starts_with(folder))
+            && !text.contains("warn(clippy::disallowed_methods)")
+    });
+}

@@ -30,6 +30,8 @@
 //! assert_eq!(*answers, [Answer::Reply(":7\r\n".into()), Answer::Bytes("7".into())]);
 //! ```
 
+#![warn(clippy::disallowed_methods)]
+
 mod activity;
 mod budget;
 mod bytes;

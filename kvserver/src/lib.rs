@@ -13,6 +13,8 @@
 //!
 //! **Boundary:** `oarlock-raft` does the consensus, and nothing here looks at its messages or its log.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 pub mod command;
 mod deprecated;
 mod error;

@@ -82,6 +82,8 @@
 //! assert_eq!(network.total_count(), 2);
 //! ```
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod calls;
 mod delivery;
 mod end;

@@ -36,6 +36,7 @@
 //!
 //! **Boundary:** this crate knows no store and no command. Only the module `vm` is `unsafe`.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![expect(
     clippy::cast_possible_wrap,
     clippy::cast_precision_loss,

@@ -4,6 +4,8 @@
 //! - [`job`] spreads the tasks of a job over workers, on this machine and on others.
 //! - [`timeline`] draws which worker ran which task, and when.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 pub mod engine;
 pub mod job;
 pub mod timeline;

@@ -18,6 +18,8 @@
 //! **Boundary:** this crate does not know what a command means, which network carries the messages,
 //! or how the log is laid out on disk.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod change;
 mod cluster;
 mod configuration;

@@ -10,6 +10,8 @@
 //!
 //! **Boundary:** this crate does not know what the bytes mean.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod call;
 mod denial;
 #[cfg(all(test, feature = "interleavings"))]

@@ -23,6 +23,7 @@
 //! files. It logs through the crate `log`. Hidden modules are for the program `oarlock`, and any
 //! release may change them.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 #[doc(hidden)]

@@ -70,6 +70,8 @@
 //! [`Controller`], [`Group`] and the types in `rules` are deterministic: they read no clock, take
 //! no lock and send no message.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod clerk;
 mod config;
 mod controller;

@@ -4,6 +4,8 @@
 //! feature `interleavings` replaces them with equivalents under a scheduler that picks the next
 //! thread, so that tests can explore the interleavings of the shipped code: see `model`.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 #[cfg(feature = "interleavings")]
 mod clock;
 pub mod large_work;

@@ -68,6 +68,7 @@ pub fn explore(schedules: usize, body: impl Fn() + Send + Sync + 'static) {
 }
 
 /// Runs `job` on a new thread, because a thread cannot run another execution after a failed one.
+#[expect(clippy::disallowed_methods, reason = "this thread runs the scheduler, not under it")]
 fn on_new_thread<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> T {
     std::thread::spawn(job).join().unwrap_or_else(|panic| resume_unwind(panic))
 }

@@ -7,7 +7,7 @@
 //!
 //! A new thread inherits the supervisor and the [log scope](crate::log_scope) of the thread that
 //! starts it. Clippy forbids the standard library's ways to start a thread in the product.
-#![expect(clippy::disallowed_methods, reason = "this is the module that starts threads")]
+#![allow(clippy::disallowed_methods, reason = "this is the module that starts threads")]
 
 #[cfg(debug_assertions)]
 mod faults;

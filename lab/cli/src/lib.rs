@@ -12,6 +12,7 @@
 //!
 //! Only the program `oarlock` uses this crate, and any release may change its names.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod binary;

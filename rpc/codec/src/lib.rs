@@ -11,6 +11,8 @@
 //! Encoded types must not contain recursive types, maps without a fixed order, floats, or
 //! zero-sized elements (bincode accepts a vector of those with any length).
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;

@@ -3,6 +3,8 @@
 //!
 //! The crate `oarlock` re-exports all of this, and its front page has an example.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod addresses;
 mod node;
 mod site;

@@ -8,6 +8,7 @@
 //! | `access`, `secret` | who a tool is, and how it connects |
 //! | `address`, `size` | the values of flags |
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 #[doc(hidden)]
