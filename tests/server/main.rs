@@ -28,6 +28,7 @@
 //! - `levels`: a node holds the level back, and the cluster rises when it lets go.
 //! - `listeners`: clients that wait for a list or subscribe, while leaders die and slots move.
 //! - `lost_directories`: nodes that restart without their data.
+//! - `lost_threads`: each needed thread panics, in the program and in an embedded store.
 //! - `locks`: `oarlock lock`, and locks that Redis clients make of scripts.
 //! - `logs`: what a node logs, and a standard error that is not read.
 //! - `lab`: `oarlock lab`, on a script that acts like a test binary, and on a student's crate.
@@ -57,6 +58,7 @@ mod locks;
 mod logs;
 mod long_commands;
 mod lost_directories;
+mod lost_threads;
 mod members;
 mod memory;
 mod migration;

@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use oarlock::rpc::tcp::TlsFiles;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
-pub(super) struct Authority {
+pub(crate) struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     dir: PathBuf,
     pub(super) file: String,
 }
 
 /// The paths of a certificate and its key.
-pub(super) struct Pair {
-    pub(super) cert: String,
-    pub(super) key: String,
+pub(crate) struct Pair {
+    pub(crate) cert: String,
+    pub(crate) key: String,
 }
 
 impl Pair {
@@ -39,7 +39,7 @@ fn save(dir: &Path, name: &str, text: &str) -> String {
 
 impl Authority {
     /// An authority whose files are in the new directory `name` in `dir`.
-    pub(super) fn new(dir: &Path, name: &str) -> Self {
+    pub(crate) fn new(dir: &Path, name: &str) -> Self {
         let mut params = params(name, &[]);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
@@ -48,7 +48,7 @@ impl Authority {
     }
 
     /// A certificate for the host 127.0.0.1 with the common name `name`.
-    pub(super) fn sign(&self, name: &str) -> Pair {
+    pub(crate) fn sign(&self, name: &str) -> Pair {
         self.sign_with(name, |_| {})
     }
 

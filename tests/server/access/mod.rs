@@ -1,6 +1,6 @@
 //! Passwords and TLS, for Redis clients and for the program's own commands.
 
-mod certificates;
+pub(crate) mod certificates;
 mod console;
 mod denials;
 mod files;

@@ -1,0 +1,227 @@
+//! Each needed thread of `oarlock serve` is made to panic while its node serves.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::Write as _;
+use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use oarlock_kvserver::Clerk;
+use oarlock_processes::{Addrs, PATIENCE, Process, Serve, free_addr, wait_for};
+use oarlock_rpc::tcp::{EndOptions, TcpEnd};
+
+use crate::access::certificates::Authority;
+use crate::processes::oarlock;
+
+/// How a test brings a thread to its checkpoint.
+#[derive(Clone, Copy, PartialEq)]
+enum Cue {
+    /// The thread halts there when it starts. The node serves nevertheless, if only `PING`.
+    Start,
+    /// Like `Start`, at a node that dials a peer which is down.
+    StartWithPeer,
+    /// The thread passes there again and again.
+    Time,
+    Write,
+    ClientConnection,
+    PeerConnection,
+    HttpConnection,
+    WaitingClerk,
+    NewGroup,
+}
+
+const NEEDED_THREADS: &[(&str, Cue)] = &[
+    ("backup-schedule", Cue::Start),
+    ("discovery", Cue::Time),
+    ("group2-requests", Cue::NewGroup),
+    ("groups-catch-up", Cue::Start),
+    ("groups-migrator", Cue::NewGroup),
+    ("groups-router", Cue::Start),
+    ("groups-supervisor", Cue::NewGroup),
+    ("groups-surveyor", Cue::NewGroup),
+    ("health", Cue::Time),
+    ("http-accept", Cue::HttpConnection),
+    ("http-history", Cue::Time),
+    ("kv1-clock", Cue::Start),
+    ("kv1-level", Cue::Start),
+    ("kv1-requests", Cue::Start),
+    ("kv1-waits", Cue::WaitingClerk),
+    ("kv1-watch", Cue::Start),
+    ("node", Cue::Time),
+    ("oarlock-log", Cue::Start),
+    ("oarlock-migration", Cue::NewGroup),
+    ("oarlock-spare", Cue::Write),
+    ("raft-1-applier", Cue::Write),
+    ("raft-1-election", Cue::Start),
+    ("raft-1-log-writer", Cue::Write),
+    ("raft-1-members", Cue::Start),
+    ("raft-1-replication", Cue::Start),
+    ("raft-1-snapshots", Cue::Start),
+    ("resp-0", Cue::Write),
+    ("resp-accept", Cue::ClientConnection),
+    ("rpc-look-up", Cue::StartWithPeer),
+    ("rpc1-accept", Cue::PeerConnection),
+    ("rpc1-b-in", Cue::StartWithPeer),
+    ("rpc1-u-in", Cue::StartWithPeer),
+    ("rpc1-u-time", Cue::StartWithPeer),
+    ("signals", Cue::Start),
+    ("stdin", Cue::Start),
+    ("stop-requests", Cue::Start),
+    ("tls", Cue::Time),
+];
+
+/// A node with all that a node can have.
+struct Node {
+    process: Process,
+    addrs: Addrs,
+    http_addr: SocketAddr,
+    /// The run of `oarlock group add`, once it has begun.
+    group_add: Option<Process>,
+    dir: tempfile::TempDir,
+}
+
+impl Node {
+    fn start(has_peer: bool, doomed: Option<&str>) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let faults = dir.path().join("faults");
+        fs::create_dir(&faults).unwrap();
+        fs::create_dir(dir.path().join("backups")).unwrap();
+        if let Some(thread) = doomed {
+            fs::write(faults.join(format!("doomed-{thread}")), "").unwrap();
+        }
+
+        let addrs = Addrs::free();
+        let http_addr = free_addr();
+        let data = dir.path().join("data");
+        let serve = if has_peer {
+            Serve::new(1, &data, addrs)
+                .flag("--peer", format!("2=localhost:{}", free_addr().port()))
+        } else {
+            Serve::without_id(&data, addrs).flag("--members", addrs.peer)
+        };
+        let certificate = Authority::new(dir.path(), "authority").sign("node");
+        let serve = serve
+            .flag("--tls-cert", certificate.cert)
+            .flag("--tls-key", certificate.key)
+            .flag("--tls-addr", free_addr())
+            .flag("--http-addr", http_addr)
+            .flag("--backup-dir", dir.path().join("backups").display())
+            .flag("--segment-bytes", 64 << 10)
+            .flag("--snapshot-log-bytes", 64 << 10);
+
+        let mut command = serve.command(oarlock::<&str>([]));
+        command.env("OARLOCK_THREAD_FAULTS", faults);
+        let process = Process::start(&mut command, dir.path().join("log")).unwrap();
+        let node = Self { process, addrs, http_addr, group_add: None, dir };
+        wait_for("it serves", || redis::cmd("PING").exec(&mut node.redis()?).ok());
+        node
+    }
+
+    fn redis(&self) -> Option<redis::Connection> {
+        let client = redis::Client::open(format!("redis://{}/", self.addrs.client)).unwrap();
+        client.get_connection().ok()
+    }
+
+    fn fault_file(&self, name: &str) -> PathBuf {
+        self.dir.path().join("faults").join(name)
+    }
+
+    fn wait_for_first_write(&self) {
+        wait_for("a write", || redis::cmd("INCR").arg("writes").exec(&mut self.redis()?).ok());
+    }
+
+    /// Gives `cue`, without waiting for an answer: the thread that would give it may halt.
+    fn give(&mut self, cue: Cue) {
+        let connect = |addr| TcpStream::connect(addr).expect("the node listens");
+        match cue {
+            Cue::Start | Cue::StartWithPeer | Cue::Time => {}
+            Cue::Write => {
+                let set = redis::cmd("SET").arg("k").arg(vec![7_u8; 16 << 10]).get_packed_command();
+                connect(self.addrs.client).write_all(&set).unwrap();
+            }
+            Cue::ClientConnection => drop(connect(self.addrs.client)),
+            Cue::PeerConnection => drop(connect(self.addrs.peer)),
+            Cue::HttpConnection => drop(connect(self.http_addr)),
+            Cue::WaitingClerk => {
+                let end = TcpEnd::connect(EndOptions::client(self.addrs.client.to_string()));
+                let mut clerk = Clerk::new(vec![Arc::new(end.unwrap())]);
+                std::thread::spawn(move || clerk.pop("jobs", Duration::from_millis(200)));
+            }
+            Cue::NewGroup => {
+                let mut add = oarlock(["group", "add", "--addr", &self.addrs.client.to_string()]);
+                let log = self.dir.path().join("group-add.log");
+                self.group_add.get_or_insert_with(|| Process::start(&mut add, log).unwrap());
+            }
+        }
+    }
+
+    /// The names of the needed threads that the node has started so far.
+    fn needed_threads(&self) -> BTreeSet<String> {
+        let files = fs::read_dir(self.fault_file("")).unwrap();
+        let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+        names.filter_map(|name| Some(name.strip_prefix("started-")?.to_owned())).collect()
+    }
+}
+
+/// Threads whose names differ only in their numbers have the same body.
+fn without_numbers(name: &str) -> String {
+    name.replace(|letter: char| letter.is_ascii_digit(), "")
+}
+
+#[track_caller]
+fn assert_all_threads_are_listed(node: &Node) {
+    let listed: Vec<String> = NEEDED_THREADS.iter().map(|(it, _)| without_numbers(it)).collect();
+    for thread in node.needed_threads() {
+        assert!(listed.contains(&without_numbers(&thread)), "add {thread} to NEEDED_THREADS");
+    }
+}
+
+fn lose(thread: &str, cue: Cue) {
+    let is_doomed_at_start = matches!(cue, Cue::Start | Cue::StartWithPeer);
+    let mut node = Node::start(cue == Cue::StartWithPeer, is_doomed_at_start.then_some(thread));
+    if !is_doomed_at_start {
+        node.wait_for_first_write();
+        fs::write(node.fault_file(&format!("doomed-{thread}")), "").unwrap();
+    }
+
+    let halted = node.fault_file("halted");
+    wait_for(&format!("{thread} reaches its checkpoint"), || {
+        node.give(cue);
+        halted.exists().then_some(())
+    });
+    assert_eq!(node.process.ended(), None, "{thread} has not panicked yet");
+    fs::remove_file(halted).unwrap();
+
+    let status = node.process.wait_within(PATIENCE);
+    assert_eq!(status.map(|status| status.code()), Some(Some(1)), "without {thread}");
+    let log = node.process.log().text();
+    let error = log.lines().find(|line| line.starts_with("oarlock: ")).unwrap_or_default();
+    assert!(error.contains(&format!("thread {thread} ")), "{error:?} does not name {thread}");
+    assert!(error.contains("a test has asked for it"), "{error}");
+    assert_all_threads_are_listed(&node);
+}
+
+#[test]
+fn each_needed_thread_that_panics_ends_its_node_with_code_1_and_its_name() {
+    for &(thread, cue) in NEEDED_THREADS {
+        lose(thread, cue);
+    }
+}
+
+#[test]
+fn a_node_at_work_has_no_needed_thread_but_the_listed_ones() {
+    let mut node = Node::start(false, None);
+    node.wait_for_first_write();
+    for &(thread, cue) in NEEDED_THREADS.iter().filter(|(_, cue)| *cue != Cue::StartWithPeer) {
+        wait_for(&format!("{thread} starts"), || {
+            node.give(cue);
+            node.needed_threads().contains(thread).then_some(())
+        });
+    }
+    assert!(node.group_add.as_mut().unwrap().wait_within(PATIENCE).unwrap().success());
+
+    assert!(node.process.terminate().success());
+    assert_all_threads_are_listed(&node);
+}
