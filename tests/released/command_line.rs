@@ -1,4 +1,4 @@
-//! Every subcommand, argument and flag of a release is still there.
+//! Every subcommand, argument, flag and variable of a release is still there, with its default.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,47 +6,77 @@ use std::process::Command;
 
 use crate::{RECORD, file, oarlock};
 
-/// What `--help` lists of `subcommand` and of those below it: `member add`, `member add <ID=…>`, `member add --addr`.
+/// The folders of the releases. Each list lacks what an earlier one has.
+const RELEASES: [&str; 3] = ["0.1.0", "0.1.0-second", "0.2.0"];
+
+/// What `--help` lists of `subcommand` and of those below it: `member add`, `member add <ID=…>`,
+/// `member add --addr`, `member add --addr $OARLOCK_ADDR`, `member add --timeout = 60`.
 fn listed(subcommand: &str) -> BTreeSet<String> {
     let words = subcommand.split_whitespace();
     let output = Command::new(oarlock()).args(words).arg("--help").output().expect("it starts");
     let help = String::from_utf8(output.stdout).expect("text");
+    let name_of = |word: &str| format!("{subcommand} {word}").trim().to_owned();
+
     let mut found = BTreeSet::new();
     let mut section = "";
-    for line in help.lines() {
-        if !line.starts_with(' ') && !line.is_empty() {
+    let mut flag = None;
+    for line in help.lines().filter(|line| !line.trim().is_empty()) {
+        if !line.starts_with(' ') {
             section = line;
+            flag = None;
             continue;
         }
-        let mut words = line.split_whitespace();
-        // `-h, --help`
-        let word = words.find(|word| !word.ends_with(','));
-        let Some(word) = word else { continue };
-        let name = format!("{subcommand} {word}").trim().to_owned();
+
         let is_entry = line.find(|c: char| c != ' ') <= Some(6);
+        let mut words = line.split_whitespace();
+        let first = words.next().expect("the line is not blank");
         match section {
-            "Commands:" if is_entry && word != "help" => {
-                found.extend(listed(&name));
-                found.insert(name);
+            _ if !is_entry => {}
+            "Commands:" if first != "help" => {
+                found.extend(listed(&name_of(first)));
+                found.insert(name_of(first));
             }
-            "Arguments:" if is_entry && word.starts_with(['<', '[']) => _ = found.insert(name),
-            "Options:" if is_entry && word.starts_with("--") => _ = found.insert(name),
+            "Arguments:" if first.starts_with(['<', '[']) => _ = found.insert(name_of(first)),
+            _ if first.starts_with('-') => {
+                // `-o, --output`
+                let short = first.strip_suffix(',');
+                found.extend(short.filter(|short| *short != "-h").map(name_of));
+                flag = if short.is_some() { words.next() } else { Some(first) }.map(name_of);
+                found.extend(flag.clone());
+            }
             _ => {}
+        }
+        if let Some(flag) = &flag {
+            found.extend(variable_and_default(flag, line));
         }
     }
     found
 }
 
+/// What a `line` of the help says of `flag`. A default of several words is a description, and is left out.
+fn variable_and_default(flag: &str, line: &str) -> impl Iterator<Item = String> {
+    let value_after = |label: &str| Some(line.split_once(label)?.1.split_once(']')?.0);
+    let variable = value_after("[env: ").and_then(|setting| setting.split('=').next());
+    let default = value_after("[default: ").filter(|default| !default.contains(' '));
+
+    let variable = variable.map(|name| format!("{flag} ${name}"));
+    variable.into_iter().chain(default.map(|default| format!("{flag} = {default}")))
+}
+
 #[test]
-fn every_subcommand_and_flag_of_the_release_is_there() {
-    let path = file("0.1.0/command-line.txt");
+fn every_subcommand_and_flag_of_each_release_is_there() {
     let found = listed("");
-    if std::env::var_os(RECORD).is_some() {
-        let lines: Vec<_> = found.iter().map(String::as_str).collect();
-        fs::write(&path, lines.join("\n") + "\n").expect("the file can be written");
+    let mut released = BTreeSet::new();
+    for release in RELEASES {
+        let path = file(&format!("{release}/command-line.txt"));
+        if std::env::var_os(RECORD).is_some() && !path.exists() {
+            let new: Vec<_> = found.difference(&released).map(String::as_str).collect();
+            fs::write(&path, new.join("\n") + "\n").expect("the file can be written");
+        }
+        let list = fs::read_to_string(&path).expect("the list of the release");
+        assert!(list.lines().count() > 50, "the list of {release} is too short");
+        released.extend(list.lines().map(str::to_owned));
     }
-    let released = fs::read_to_string(&path).expect("the list of the release");
-    assert!(released.lines().count() > 100, "a list of everything");
-    let missing: Vec<_> = released.lines().filter(|line| !found.contains(*line)).collect();
+    let missing: Vec<_> = released.difference(&found).collect();
     assert!(missing.is_empty(), "missing: {missing:#?}");
 }

@@ -1,121 +1,187 @@
-//! What a node answered when it was released, byte by byte, and what it answers now.
-//!
-//! A dialogue is a text file. `> SET a b` is a request: words between blanks, with `\xNN`, `\r` and `\n` for other
-//! bytes and `""` for an empty word. The line below is the whole answer as it is on the wire, written the same way;
-//! `~ a b` instead asks only that the answer contains these words. `= ` opens a new connection.
+//! Holds a dialogue with the program: compares what clients and tools get now with what they got when
+//! the program was released.
 
-use std::fmt::Write as _;
 use std::fs;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::Path;
-use std::time::Duration;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
-use crate::RECORD;
+use tempfile::TempDir;
+
+use crate::connection::Connection;
 use crate::program::Cluster;
+use crate::steps::{Action, Outcome, Step, parse};
+use crate::{RECORD, file, oarlock};
 
-struct Connection(BufReader<TcpStream>);
+/// A step that waits for a state fails after this time, which is far longer than any of them takes.
+const PATIENCE: Duration = Duration::from_secs(60);
 
-impl Connection {
-    fn open(port: u16) -> Self {
-        let stream = TcpStream::connect(("127.0.0.1", port)).expect("a node listens");
-        stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a time-out that is not 0");
-        Self(BufReader::new(stream))
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The clients and the shell of one dialogue.
+struct Session<'a> {
+    /// The client port of the node; `None` if the dialogue needs no node.
+    port: Option<u16>,
+    connection: Option<Connection>,
+    other_connection: Option<Connection>,
+    /// The folder of the release's files.
+    release: &'a Path,
+    /// The shell's working directory.
+    dir: TempDir,
+}
+
+impl Session<'_> {
+    fn connection(&mut self) -> &mut Connection {
+        let port = self.port.expect("this dialogue has no node");
+        self.connection.get_or_insert_with(|| Connection::open(port))
     }
 
-    fn ask(&mut self, words: &[Vec<u8>]) -> Vec<u8> {
-        let mut request = format!("*{}\r\n", words.len()).into_bytes();
-        for word in words {
-            request.extend(format!("${}\r\n", word.len()).bytes());
-            request.extend(word);
-            request.extend(b"\r\n");
-        }
-        self.0.get_mut().write_all(&request).expect("the connection is open");
-        let mut answer = Vec::new();
-        self.read_value(&mut answer);
-        answer
-    }
-
-    /// Reads one value with all that is in it.
-    fn read_value(&mut self, answer: &mut Vec<u8>) {
-        let from = answer.len();
-        self.0.read_until(b'\n', answer).expect("an answer in time");
-        let line = String::from_utf8_lossy(&answer[from..]).into_owned();
-        // Null has the length -1, and nothing behind it.
-        let length = || line[1..].trim_end().parse::<usize>().unwrap_or(0);
-        match line.as_bytes().first() {
-            Some(b'$' | b'=') if !line.starts_with("$-1") => {
-                let body = length() + 2;
-                let at = answer.len();
-                answer.resize(at + body, 0);
-                self.0.read_exact(&mut answer[at..]).expect("as long as it says");
+    fn take(&mut self, step: &Step<'_>) -> Outcome {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let outcome = self.act(&step.action);
+            if !step.waits || step.accepts(&outcome) {
+                return outcome;
             }
-            Some(b'*' | b'~' | b'>') => (0..length()).for_each(|_| self.read_value(answer)),
-            Some(b'%') => (0..2 * length()).for_each(|_| self.read_value(answer)),
-            Some(_) => {}
-            None => panic!("the node closed the connection"),
+            assert!(
+                Instant::now() < deadline,
+                "after {PATIENCE:?}, `{}` still gets\n{}",
+                step.line,
+                outcome.describe()
+            );
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    fn act(&mut self, action: &Action<'_>) -> Outcome {
+        match action {
+            Action::Ask(words) => {
+                self.connection().send(words);
+                return Outcome::Answer(self.connection().receive());
+            }
+            Action::Receive => return Outcome::Answer(self.connection().receive()),
+            Action::Run(line) => return self.run(line),
+            Action::Send(words) => self.connection().send(words),
+            Action::Reconnect => self.connection = None,
+            Action::SwitchConnection => {
+                std::mem::swap(&mut self.connection, &mut self.other_connection);
+            }
+            Action::Nothing => {}
+        }
+        Outcome::Nothing
+    }
+
+    fn run(&self, line: &str) -> Outcome {
+        // The caller's own settings must not reach the program.
+        let variables = std::env::vars_os();
+        let variables =
+            variables.filter(|(name, _)| !name.as_encoded_bytes().starts_with(b"OARLOCK_"));
+
+        let output = Command::new("sh")
+            .args(["-c", &format!("oarlock() {{ \"$PROGRAM\" \"$@\"; }}; {line}")])
+            .current_dir(&self.dir)
+            .env_clear()
+            .envs(variables)
+            .env("LC_ALL", "C")
+            .env("PROGRAM", oarlock())
+            .env("RELEASE", self.release)
+            .envs(self.port.map(|port| ("NODE", format!("127.0.0.1:{port}"))))
+            .stdin(Stdio::null())
+            .output()
+            .expect("the shell starts");
+        Outcome::Exit {
+            stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
+            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+            code: output.status.code(),
         }
     }
 }
 
-/// The bytes that a word of a dialogue stands for.
-fn bytes_of(word: &str) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    let mut rest = if word == "\"\"" { "" } else { word };
-    while let Some((plain, escaped)) = rest.split_once('\\') {
-        bytes.extend(plain.bytes());
-        let (byte, length) = match escaped.as_bytes().first() {
-            Some(b'r') => (b'\r', 1),
-            Some(b'n') => (b'\n', 1),
-            Some(b'x') => (u8::from_str_radix(&escaped[1..3], 16).expect("two digits"), 3),
-            _ => panic!("what is \\{escaped}?"),
-        };
-        bytes.push(byte);
-        rest = &escaped[length..];
-    }
-    bytes.extend(rest.bytes());
-    bytes
-}
-
-/// Replays the dialogue in the file `path` against the `nth` node of `cluster`, or records the
-/// node's answers.
+/// Holds the dialogue in the file `path` with the `nth` node of `cluster`.
 #[track_caller]
 pub(crate) fn hold(path: &Path, cluster: &Cluster, nth: u16) {
+    hold_at(path, Some(cluster.first_port + nth));
+}
+
+/// Holds a dialogue with the node at `port`, or without a node. In a recording, fills in its gaps.
+#[track_caller]
+fn hold_at(path: &Path, port: Option<u16>) {
     let text =
         fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    let open = || Connection::open(cluster.first_port + nth);
-    let (mut connection, mut answer) = (open(), None);
-    let (mut recorded, mut wrong) = (String::new(), Vec::new());
-    for (number, line) in (1..).zip(text.lines()) {
-        let mut line = line.to_owned();
-        if let Some(request) = line.strip_prefix("> ") {
-            let words: Vec<_> = request.split(' ').map(bytes_of).collect();
-            answer = Some(connection.ask(&words).escape_ascii().to_string());
-        } else if line == "= " {
-            connection = open();
-        } else if let Some(answer) = answer.take() {
-            let is_same = match line.strip_prefix("~ ") {
-                Some(words) => words.split(' ').all(|word| answer.contains(word)),
-                None => line == answer,
-            };
-            if !is_same {
-                wrong.push(format!("{}:{number}: {line}\n  is now {answer}", path.display()));
-                line = answer;
-            }
+    let mut session = Session {
+        port,
+        connection: None,
+        other_connection: None,
+        release: path.parent().expect("a file is in a folder"),
+        dir: tempfile::tempdir().expect("a temporary directory"),
+    };
+    let is_recording = std::env::var_os(RECORD).is_some();
+
+    let mut recorded = Vec::new();
+    let mut differences = Vec::new();
+    for step in parse(&text) {
+        let outcome = session.take(&step);
+        recorded.push(step.line.to_owned());
+        if is_recording && step.is_unrecorded() {
+            recorded.extend(outcome.lines());
+            continue;
         }
-        writeln!(recorded, "{line}").expect("a string takes everything");
+
+        recorded.extend(step.expected.iter().map(|line| (*line).to_owned()));
+        if !step.accepts(&outcome) {
+            let Step { line_number, line, expected, .. } = &step;
+            let (path, expected, found) = (path.display(), expected.join("\n"), outcome.describe());
+            differences
+                .push(format!("{path}:{line_number}: {line}\n{expected}\n  is now\n{found}"));
+        }
     }
-    if std::env::var_os(RECORD).is_some() {
+
+    let recorded = recorded.join("\n") + "\n";
+    if is_recording && recorded != text {
         fs::write(path, recorded).expect("the file can be written");
-    } else {
-        assert!(wrong.is_empty(), "node {}: {}", nth + 1, wrong.join("\n"));
     }
+    assert!(differences.is_empty(), "port {port:?}:\n{}", differences.join("\n\n"));
+}
+
+#[track_caller]
+fn hold_with_new_cluster(name: &str) {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let cluster = Cluster::start(dir.path());
+    hold(&file(name), &cluster, 0);
+    cluster.stop();
 }
 
 #[test]
-fn a_new_cluster_answers_as_the_release_did() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let cluster = Cluster::start(dir.path());
-    hold(&crate::file("0.1.0/answers.txt"), &cluster, 0);
-    cluster.stop();
+fn a_new_cluster_answers_as_the_first_release_did() {
+    hold_with_new_cluster("0.1.0/answers.txt");
+}
+
+#[test]
+fn a_new_cluster_answers_as_the_second_release_did() {
+    hold_with_new_cluster("0.1.0-second/answers.txt");
+}
+
+#[test]
+fn a_new_cluster_answers_as_0_2_0_did() {
+    hold_with_new_cluster("0.2.0/answers.txt");
+}
+
+#[test]
+fn the_tools_print_and_exit_as_in_the_second_release() {
+    hold_with_new_cluster("0.1.0-second/tools.txt");
+}
+
+#[test]
+fn the_tools_print_and_exit_as_in_0_2_0() {
+    hold_with_new_cluster("0.2.0/tools.txt");
+}
+
+#[test]
+fn jobs_give_the_results_of_the_second_release() {
+    hold_at(&file("0.1.0-second/jobs.txt"), None);
+}
+
+#[test]
+fn jobs_give_the_results_of_0_2_0() {
+    hold_at(&file("0.2.0/jobs.txt"), None);
 }

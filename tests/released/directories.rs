@@ -7,16 +7,16 @@ use std::process::{Command, Stdio};
 use crate::program::{Cluster, three_ports};
 use crate::{dialogue, file};
 
-/// Unpacks the directories of a cluster into `dir`.
+/// Unpacks the directories of a cluster into `dir`. `name` is such as `0.1.0/killed`.
 fn unpack(name: &str, dir: &Path) -> PathBuf {
-    let packed = file(&format!("0.1.0/{name}.tar.gz"));
+    let packed = file(&format!("{name}.tar.gz"));
     let unpacked = Command::new("tar").arg("-xzf").arg(packed).arg("-C").arg(dir).status();
     assert!(unpacked.expect("tar starts").success());
-    dir.join(name)
+    dir.join(Path::new(name).file_name().expect("a name"))
 }
 
-/// Starts a cluster on the directories twice, and asks every node for what they hold.
-fn check(name: &str) {
+/// Starts a cluster on the directories twice, and holds the dialogue `contents` with every node.
+fn check(name: &str, contents: &str) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let dir = unpack(name, dir.path());
     for node in 1..=3 {
@@ -30,7 +30,7 @@ fn check(name: &str) {
     for _life in 0..2 {
         let cluster = Cluster::start(&dir);
         for node in 0..3 {
-            dialogue::hold(&file("0.1.0/directories.txt"), &cluster, node);
+            dialogue::hold(&file(contents), &cluster, node);
         }
         cluster.stop();
     }
@@ -38,19 +38,44 @@ fn check(name: &str) {
 
 #[test]
 fn directories_of_a_cluster_that_was_stopped_open_whole() {
-    check("stopped");
+    check("0.1.0/stopped", "0.1.0/directories.txt");
 }
 
 #[test]
 fn directories_of_a_cluster_that_was_killed_open_whole() {
-    check("killed");
+    check("0.1.0/killed", "0.1.0/directories.txt");
+}
+
+#[test]
+fn expiry_scripts_and_locks_of_the_second_release_open_whole() {
+    check("0.1.0-second/databases", "0.1.0-second/databases.txt");
+}
+
+#[test]
+fn groups_of_the_second_release_open_whole() {
+    check("0.1.0-second/groups", "0.1.0-second/groups.txt");
+}
+
+#[test]
+fn a_move_that_the_second_release_began_comes_to_its_end() {
+    check("0.1.0-second/moving", "0.1.0-second/moving.txt");
+}
+
+#[test]
+fn collections_users_and_a_pending_delivery_of_0_2_0_open_whole() {
+    check("0.2.0/collections", "0.2.0/collections.txt");
+}
+
+#[test]
+fn placed_groups_of_0_2_0_open_whole_and_stay_on_their_nodes() {
+    check("0.2.0/placed", "0.2.0/placed.txt");
 }
 
 /// One of three directories is lost before the new version has ever run: a new node takes its place, and all is there.
 #[test]
 fn a_directory_that_is_lost_before_the_first_start_is_replaced() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let dir = unpack("killed", dir.path());
+    let dir = unpack("0.1.0/killed", dir.path());
     fs::remove_dir_all(dir.join("node-3")).expect("its directory");
     let cluster = Cluster::start(&dir);
     for node in 0..3 {
@@ -65,7 +90,7 @@ fn a_directory_that_is_lost_before_the_first_start_is_replaced() {
 #[test]
 fn nodes_without_directories_found_no_cluster_beside_a_released_one() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let dir = unpack("stopped", dir.path());
+    let dir = unpack("0.1.0/stopped", dir.path());
     for id in [1, 2] {
         fs::remove_dir_all(dir.join(format!("node-{id}"))).expect("its directory");
     }
@@ -86,7 +111,7 @@ fn nodes_without_directories_found_no_cluster_beside_a_released_one() {
 #[test]
 fn all_keys_of_a_released_directory_move_to_another_group_and_back() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let cluster = Cluster::start(&unpack("killed", dir.path()));
+    let cluster = Cluster::start(&unpack("0.1.0/killed", dir.path()));
     let addr = format!("127.0.0.1:{}", cluster.first_port);
     for change in ["add", "move 0-16383 2", "remove 2"] {
         let output = Command::new(crate::oarlock())

@@ -3,13 +3,15 @@
 
 mod api;
 mod command_line;
+mod connection;
 mod dialogue;
 mod directories;
 mod program;
+mod steps;
 
 use std::path::PathBuf;
 
-/// Names the program of a release: the tests then write down what it does, instead of comparing.
+/// Names the program of a release: the tests then run that program, and write down what the files lack.
 const RECORD: &str = "OARLOCK_RECORD";
 
 /// The program under test, or the one to be recorded.
