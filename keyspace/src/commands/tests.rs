@@ -237,5 +237,5 @@ fn only_canonical_numbers_are_integers() {
 fn periodic_dumps_can_be_switched_off_but_not_on() {
     let mut store = TestStore::new();
     assert_eq!(store.call(["CONFIG", "SET", "save", ""]), "+OK");
-    store.check("CONFIG SET save 60 => can't set immutable config");
+    store.check("CONFIG SET save 60 => -ERR CONFIG SET failed (possibly related to argument 'save') - can't set immutable config");
 }

@@ -105,8 +105,9 @@ fn a_member_returns_with_its_score_unless_it_was_added_again() {
     let mut store = store_with("ZADD z 1.5 a 2 b 3 c");
     store.pop("BZPOPMIN z 0");
     store.pop("BZMPOP 0 1 z MAX COUNT 2");
-    store
-        .check("ZADD z 9 b; 10001; ZRANGE z 0 -1 WITHSCORES => *6 $1 a $3 1.5 $1 c $1 3 $1 b $1 9");
+    store.check(
+        "ZADD z 9 b; 10001; ZRANGE z 0 -1 WITHSCORES => :1 *6 $1 a $3 1.5 $1 c $1 3 $1 b $1 9",
+    );
 }
 
 #[test]
@@ -151,7 +152,7 @@ fn a_key_that_returns_gets_the_time_that_it_had_to_live() {
         store_with("RPUSH q a; PEXPIRE q 3000; RPUSH kept a b; PEXPIRE kept 3000; 1000");
     store.pop("BLPOP q 0");
     store.pop("BLPOP kept 0");
-    store.check("PERSIST kept; 10001; PTTL q; PTTL kept => :2000 :-1");
+    store.check("PERSIST kept; 10001; PTTL q; PTTL kept => :1 :2000 :-1");
 }
 
 #[test]
@@ -162,12 +163,12 @@ fn a_flush_drops_the_deliveries_of_its_databases() {
         store.check("RPUSH q a b");
         store.pop("BLPOP q 0");
     }
-    store.check("FLUSHDB; 10001; LLEN q => :0");
+    store.check("FLUSHDB; 10001; LLEN q => +OK :0");
     store.db = 2;
     store.check("LLEN q => :2");
 
     store.pop("BLPOP q 0");
-    store.check("FLUSHALL; 10001; LLEN q => :0");
+    store.check("FLUSHALL; 10001; LLEN q => +OK :0");
 }
 
 #[test]

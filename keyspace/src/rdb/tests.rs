@@ -46,9 +46,9 @@ fn contents_of(value: &str) -> &'static str {
         "zset" => "ZRANGE k 0 -1 WITHSCORES => *6 $1 b $4 -inf $1 a $3 1.5 $1 7 $1 3",
         "stream" => {
             "XRANGE k - + => *2 *2 $3 1-5 *2 $1 f $1 a *2 $3 3-1 *4 $1 g $1 c $1 h $1 4
-             XPENDING k g; XGROUP CREATECONSUMER k g bob => :2 $3 1-5 $3 2-0 *1 *2 $3 ann $1 2 :0
-             XREADGROUP GROUP g bob STREAMS k > => *1 *2 $3 3-1 *4 $1 g $1 c $1 h $1 4
-             XADD k 3-* f v => 3-2"
+             XPENDING k g; XGROUP CREATECONSUMER k g bob => *4 :2 $3 1-5 $3 2-0 *1 *2 $3 ann $1 2 :0
+             XREADGROUP GROUP g bob STREAMS k > => *1 *2 $1 k *1 *2 $3 3-1 *4 $1 g $1 c $1 h $1 4
+             XADD k 3-* f v => $3 3-2"
         }
         _ => unreachable!("{value} has no contents"),
     }
@@ -148,7 +148,7 @@ fn a_value_that_redis_could_not_hold_is_refused_and_replaces_nothing() {
 
     let (.., expiring) = samples().find(|sample| sample.0 == "expiring-hash").unwrap();
     assert!(restore(&mut store, &expiring).contains("the RDB type 22 is not supported"));
-    store.check("GET k => v");
+    store.check("GET k => $1 v");
 }
 
 /// A list of `count` elements, each of which is `repeats` times 264 compressed bytes.

@@ -102,7 +102,9 @@ fn collections_that_share_their_positions_are_freed_apart() {
     let mut store = with_list(2000);
     store.keyspace.last_collection_number += (1 << 22) - 1;
     fill(&mut store, "{k}2", 3000);
-    store.check("COPY {k}2 j; DEL k; 0; LPOS {k}2 job:0002999; LPOS j job:0002999 => :2999 :2999");
+    store.check(
+        "COPY {k}2 j; DEL k; 0; LPOS {k}2 job:0002999; LPOS j job:0002999 => :1 :1 :2999 :2999",
+    );
 }
 
 #[test]
@@ -115,8 +117,8 @@ fn a_queue_takes_one_byte_for_each_element_besides_its_ids() {
 #[test]
 fn chunks_count_for_maxmemory() {
     with_list(20_000).check(
-        "CONFIG SET maxmemory 100kb; RPUSH k more => > 'maxmemory'.
-         LTRIM k 0 99; RPUSH k more => :101",
+        "CONFIG SET maxmemory 100kb; RPUSH k more => +OK -OOM command not allowed when used memory > 'maxmemory'.
+         LTRIM k 0 99; RPUSH k more => +OK :101",
     );
 }
 
@@ -144,7 +146,7 @@ fn a_script_keeps_one_version_of_each_chunk_and_is_rolled_back_whole() {
         return string.rep('x', 2e9)";
     assert!(store.call(["EVAL_RO", endless, "0"]).starts_with('-'));
     assert!(store.call(["EVAL", endless, "0"]).contains("nothing was done"));
-    store.check("SCRIPT FLUSH; EXISTS j; LLEN k; LINDEX k 0 => :0 :2000 $11 job:0000000");
+    store.check("SCRIPT FLUSH; EXISTS j; LLEN k; LINDEX k 0 => +OK :0 :2000 $11 job:0000000");
     assert!(encode(&store.keyspace).len() < before.len());
 }
 

@@ -50,12 +50,14 @@ impl TestStore {
         self.call(line.split_whitespace())
     }
 
-    /// Runs a dialogue. Each line has commands, separated by `;`. After an optional `=>` follows the
-    /// expected end of their replies. A number in place of a command lets so many milliseconds pass.
+    /// Runs a dialogue. Each line has commands, separated by `;`. After `=>` follow all their replies.
+    /// A line without `=>` prepares data, and none of its commands may fail. A number in place of a
+    /// command lets so many milliseconds pass.
     #[track_caller]
     pub(crate) fn check(&mut self, dialogue: &str) {
         for line in dialogue.lines() {
-            let (commands, expected) = line.split_once("=>").unwrap_or((line, ""));
+            let mut sides = line.splitn(2, "=>").map(str::trim);
+            let commands = sides.next().unwrap();
             let mut replies = Vec::new();
             for command in commands.split(';') {
                 match command.trim().parse::<i64>() {
@@ -63,8 +65,13 @@ impl TestStore {
                     Err(_) => replies.push(self.send(command)),
                 }
             }
-            let replies = replies.join(" ");
-            assert!(replies.ends_with(expected.trim()), "{}, but: {replies}", line.trim());
+
+            if let Some(expected) = sides.next() {
+                assert_eq!(replies.join(" ").trim(), expected, "{commands}");
+            } else {
+                let has_failed = replies.iter().any(|reply| reply.starts_with('-'));
+                assert!(!has_failed, "{commands}: {replies:?}");
+            }
         }
         self.check_chunks();
     }

@@ -16,19 +16,19 @@ fn a_small_hash_keeps_the_order_of_insertion_and_its_last_field_deletes_it() {
          HGET k a; HMGET k x b; HMGET j x; HSTRLEN k c; HEXISTS k x => $1 2 *2 $-1 $1 3 *1 $-1 :2 :0
          HSCAN k 0 MATCH c COUNT 1; HLEN k => *2 $1 0 *2 $1 c $2 44 :4
          HDEL k a x b c; HGETALL k; HDEL k d; EXISTS k => :3 *2 $1 d $1 6 :1 :0
-         HSET k a 1 b => wrong number of arguments for 'hset' command",
+         HSET k a 1 b => -ERR wrong number of arguments for 'hset' command",
     );
 }
 
 #[test]
 fn an_increment_that_fails_creates_no_key() {
     check(
-        "HINCRBY k n 9223372036854775807; HINCRBY k n 1 => would overflow
+        "HINCRBY k n 9223372036854775807; HINCRBY k n 1 => :9223372036854775807 -ERR increment or decrement would overflow
          HINCRBYFLOAT k f 0.1; HINCRBYFLOAT k f 0.2 => $3 0.1 $3 0.3
-         HINCRBY k f 1 => hash value is not an integer
-         HSET k t x; HINCRBYFLOAT k t 1 => hash value is not a float
+         HINCRBY k f 1 => -ERR hash value is not an integer
+         HSET k t x; HINCRBYFLOAT k t 1 => :1 -ERR hash value is not a float
          HINCRBYFLOAT j f inf; EXISTS j => -ERR value is NaN or Infinity :0
-         SET s v; HINCRBYFLOAT s f x => value is not a valid float",
+         SET s v; HINCRBYFLOAT s f x => +OK -ERR value is not a valid float",
     );
 }
 
@@ -36,9 +36,9 @@ fn an_increment_that_fails_creates_no_key() {
 fn pairs_are_nested_in_resp3_only() {
     let mut store = TestStore::new();
     store.check(
-        "HSET k a 1; HRANDFIELD k -2 WITHVALUES => *4 $1 a $1 1 $1 a $1 1
+        "HSET k a 1; HRANDFIELD k -2 WITHVALUES => :1 *4 $1 a $1 1 $1 a $1 1
          HRANDFIELD k; HRANDFIELD k 5; HRANDFIELD j; HRANDFIELD j 1 => $1 a *1 $1 a $-1 *0
-         HRANDFIELD k -9223372036854775807 WITHVALUES => value is out of range",
+         HRANDFIELD k -9223372036854775807 WITHVALUES => -ERR value is out of range",
     );
     store.protocol = Protocol::Resp3;
     store.check(

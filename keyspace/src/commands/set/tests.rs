@@ -21,7 +21,7 @@ fn a_member_is_in_a_set_once() {
         "SADD k b a b; SADD k a; SCARD k; SMEMBERS k => :2 :0 :2 *2 $1 b $1 a
          SISMEMBER k a; SMISMEMBER k x b; SMISMEMBER j x => :1 *2 :0 :1 *1 :0
          SMOVE k k a; SMOVE k j x; SMOVE k j a; SMEMBERS j => :1 :0 :1 *1 $1 a
-         SET s v; SMOVE k s b; SCARD k => wrong kind of value :1
+         SET s v; SMOVE k s b; SCARD k => +OK -WRONGTYPE Operation against a key holding the wrong kind of value :1
          SMOVE none s b; SREM k b x; EXISTS k => :0 :1 :0",
     );
 }
@@ -42,10 +42,10 @@ fn a_small_set_of_integers_is_listed_sorted() {
 #[test]
 fn sets_are_combined_and_a_result_replaces_any_key() {
     check(
-        "SADD a 1 2 3; SADD b 2 3 4 5; SADD c 3; SINTER a b; SINTER a none => *2 $1 2 $1 3 *0
+        "SADD a 1 2 3; SADD b 2 3 4 5; SADD c 3; SINTER a b; SINTER a none => :3 :4 :1 *2 $1 2 $1 3 *0
          SDIFF a b; SDIFF a none c; SDIFF none a; SDIFF a a => *1 $1 1 *2 $1 1 $1 2 *0 *0
          SINTERCARD 2 a b; SINTERCARD 2 a b LIMIT 1; SINTERCARD 3 a b => :2 :1 -ERR Number of keys can't be greater than number of args
-         SET s v EX 9; SINTER none s => wrong kind of value
+         SET s v EX 9; SINTER none s => +OK -WRONGTYPE Operation against a key holding the wrong kind of value
          SUNIONSTORE s a b; TTL s; SDIFFSTORE s s a; SMEMBERS s => :5 :-1 :2 *2 $1 4 $1 5
          SINTERSTORE s s a; EXISTS s => :0 :0",
     );
@@ -91,7 +91,7 @@ fn resp3_has_a_type_for_sets() {
     let mut store = TestStore::new();
     store.protocol = Protocol::Resp3;
     store.check(
-        "SADD k a; SUNION k; SRANDMEMBER k 1; SPOP k 1; SMEMBERS k => ~1 $1 a *1 $1 a ~1 $1 a ~0",
+        "SADD k a; SUNION k; SRANDMEMBER k 1; SPOP k 1; SMEMBERS k => :1 ~1 $1 a *1 $1 a ~1 $1 a ~0",
     );
 }
 

@@ -17,21 +17,21 @@ fn the_options_of_zadd_choose_which_scores_change() {
         "ZADD k XX 1 a; EXISTS k; ZADD k 1 a 2 b 3 a; ZADD k NX CH 9 a 4 c => :0 :0 :2 :1
          ZADD k GT CH 2 a 5 b; ZADD k LT INCR 1 a; ZINCRBY k 0.5 a => :1 $-1 $3 3.5
          ZMSCORE k a b x; ZADD k CH 5 b => *3 $3 3.5 $1 5 $-1 :0
-         ZADD k inf a; ZINCRBY k -inf a => resulting score is not a number (NaN)
+         ZADD k inf a; ZINCRBY k -inf a => :0 -ERR resulting score is not a number (NaN)
          ZADD k 1 x nan y; ZSCORE k x => -ERR value is not a valid float $-1
-         ZADD k NX 1; ZADD k NX GT 1 a => syntax error -ERR GT, LT, and/or NX options at the same time are not compatible",
+         ZADD k NX 1; ZADD k NX GT 1 a => -ERR syntax error -ERR GT, LT, and/or NX options at the same time are not compatible",
     );
 }
 
 #[test]
 fn ranges_count_from_the_end_at_which_they_begin() {
     check(
-        "ZADD k -inf a -1 b 0 c 0 d inf e; ZRANGE k 1 2 REV => *2 $1 d $1 c
+        "ZADD k -inf a -1 b 0 c 0 d inf e; ZRANGE k 1 2 REV => :5 *2 $1 d $1 c
          ZRANGE k (inf -1 BYSCORE REV LIMIT 1 -1 WITHSCORES => *4 $1 c $1 0 $1 b $2 -1
          ZRANGEBYSCORE k -inf inf LIMIT -1 9; ZRANGE k 4 4 LIMIT 3 -1 => *0 *1 $1 e
          ZCOUNT k (-inf -0; ZCOUNT k (0 1e999; ZCOUNT k 1 0; ZCOUNT k ( 0 => :3 :1 :0 :0
          ZRANGEBYLEX k (a [c; ZLEXCOUNT k + -; ZREVRANK k b WITHSCORE => *2 $1 b $1 c :0 *2 :3 $2 -1
-         EXPIRE k 9; ZRANGESTORE k k 0 1 REV; TTL k; ZRANGE k 0 -1 => :2 :-1 *2 $1 d $1 e
+         EXPIRE k 9; ZRANGESTORE k k 0 1 REV; TTL k; ZRANGE k 0 -1 => :1 :2 :-1 *2 $1 d $1 e
          ZRANGESTORE k j 0 -1; EXISTS k => :0 :0",
     );
 }
@@ -39,7 +39,7 @@ fn ranges_count_from_the_end_at_which_they_begin() {
 #[test]
 fn pops_take_from_the_first_key_that_exists() {
     check(
-        "ZADD k 1 a 2 b 3 c 4 d; ZPOPMIN k 0; ZPOPMAX k; ZPOPMIN j => *0 *2 $1 d $1 4 *0
+        "ZADD k 1 a 2 b 3 c 4 d; ZPOPMIN k 0; ZPOPMAX k; ZPOPMIN j => :4 *0 *2 $1 d $1 4 *0
          BZPOPMIN j k 0 => *3 $1 k $1 a $1 1
          ZMPOP 2 j k MAX COUNT 5; EXISTS k => *2 $1 k *2 *2 $1 c $1 3 *2 $1 b $1 2 :0
          BZMPOP 0 1 k MIN; BZPOPMAX k -1 => *-1 -ERR timeout is negative",
@@ -51,7 +51,7 @@ fn resp3_pairs_members_with_their_scores_except_in_a_single_pop() {
     let mut store = TestStore::new();
     store.protocol = Protocol::Resp3;
     store.check(
-        "ZADD k 1 a 2.5 b; ZRANGE k 0 0 WITHSCORES; ZSCAN k 0 MATCH b => *1 *2 $1 a ,1 *2 $1 0 *2 $1 b $3 2.5
+        "ZADD k 1 a 2.5 b; ZRANGE k 0 0 WITHSCORES; ZSCAN k 0 MATCH b => :2 *1 *2 $1 a ,1 *2 $1 0 *2 $1 b $3 2.5
          ZPOPMIN k; ZRANDMEMBER k -2 WITHSCORES => *2 $1 a ,1 *2 *2 $1 b ,2.5 *2 $1 b ,2.5
          ZPOPMIN k 1 => *1 *2 $1 b ,2.5",
     );
@@ -79,8 +79,8 @@ fn combinations_weigh_and_aggregate_scores() {
          ZINTER 2 k i WITHSCORES; ZUNION 1 i WEIGHTS 3 WITHSCORES => *2 $1 a $1 2 *2 $1 a $1 3
          ZINTERCARD 2 k j; ZINTERCARD 2 k j LIMIT 1; ZINTERCARD 2 k x => :2 :1 :0
          ZUNIONSTORE k 2 k k WEIGHTS 0 0; ZSCORE k c; ZINTERSTORE k 2 k x; EXISTS k => :3 $1 0 :0 :0
-         ZUNION 0 k => at least 1 input key is needed for 'zunion' command
-         SET s v; ZDIFF 2 j s WEIGHTS => wrong kind of value",
+         ZUNION 0 k => -ERR at least 1 input key is needed for 'zunion' command
+         SET s v; ZDIFF 2 j s WEIGHTS => +OK -WRONGTYPE Operation against a key holding the wrong kind of value",
     );
 }
 

@@ -26,25 +26,25 @@ fn with_group() -> TestStore {
 #[test]
 fn ids_only_grow_and_an_empty_stream_remembers_the_last() {
     check(
-        "XADD k 0-* f v; 7; XADD k * f v; XADD k * f v; XADD k 7-* f v => 0-1 $3 7-0 $3 7-1 $3 7-2
-         XADD k 9-18446744073709551615 f v; XADD k * f v => 10-0
-         XTRIM k MAXLEN 0; EXISTS k; XADD k 10 f v => smaller than the target stream top item
-         XADD k 9-* f v => smaller than the target stream top item
-         XSETID k 5; XADD k 6 f v; XSETID k 5 => smaller than the target stream top item
-         XADD k 18446744073709551615-18446744073709551615 f v; XADD k * f v => add more items
-         XADD j NOMKSTREAM * f v; XADD j 0 f v; EXISTS j => greater than 0-0 :0
-         XADD j 1-2-* f v => Invalid stream ID specified as stream command argument",
+        "XADD k 0-* f v; 7; XADD k * f v; XADD k * f v; XADD k 7-* f v => $3 0-1 $3 7-0 $3 7-1 $3 7-2
+         XADD k 9-18446744073709551615 f v; XADD k * f v => $22 9-18446744073709551615 $4 10-0
+         XTRIM k MAXLEN 0; EXISTS k; XADD k 10 f v => :6 :1 -ERR The ID specified in XADD is equal or smaller than the target stream top item
+         XADD k 9-* f v => -ERR The ID specified in XADD is equal or smaller than the target stream top item
+         XSETID k 5; XADD k 6 f v; XSETID k 5 => +OK $3 6-0 -ERR The ID specified in XSETID is smaller than the target stream top item
+         XADD k 18446744073709551615-18446744073709551615 f v; XADD k * f v => $41 18446744073709551615-18446744073709551615 -ERR The stream has exhausted the last possible ID, unable to add more items
+         XADD j NOMKSTREAM * f v; XADD j 0 f v; EXISTS j => $-1 -ERR The ID specified in XADD must be greater than 0-0 :0
+         XADD j 1-2-* f v => -ERR Invalid stream ID specified as stream command argument",
     );
 }
 
 #[test]
 fn ranges_may_exclude_their_bounds() {
     check(
-        "XADD k 1-1 a b; XADD k 2-1 c d; XADD k 2-2 e f g h; XLEN k => :3
+        "XADD k 1-1 a b; XADD k 2-1 c d; XADD k 2-2 e f g h; XLEN k => $3 1-1 $3 2-1 $3 2-2 :3
          XRANGE k (1-1 (2-2 => *1 *2 $3 2-1 *2 $1 c $1 d
          XREVRANGE k 2 - COUNT 1 => *1 *2 $3 2-2 *4 $1 e $1 f $1 g $1 h
          XRANGE k 2 1; XRANGE k - + COUNT 0; XRANGE k - (0-0 => *0 *-1 -ERR invalid end ID for the interval
-         XDEL k 1-1 x; XDEL k 2-2 2-2 9; XLEN k => argument :1 :2",
+         XDEL k 1-1 x; XDEL k 2-2 2-2 9; XLEN k => -ERR Invalid stream ID specified as stream command argument :1 :2",
     );
 }
 
@@ -56,7 +56,7 @@ fn approximate_trimming_is_exact_up_to_its_limit() {
     }
     store.check(
         "XLEN k; XTRIM k MINID ~ 400 LIMIT 50; XTRIM k MINID 400; XLEN k => :300 :50 :149 :101
-         XTRIM k MAXLEN 1 LIMIT 5 => without the special ~ option
+         XTRIM k MAXLEN 1 LIMIT 5 => -ERR syntax error, LIMIT cannot be used without the special ~ option
          XRANGE k - 400 => *1 *2 $5 400-0 *2 $5 field $29 a-value-that-fills-the-leaves",
     );
 }
@@ -77,18 +77,18 @@ fn delivered_entries_are_pending_until_they_are_acknowledged() {
     with_group().check(
         "5; XREADGROUP GROUP g b STREAMS k k > > => *1 *2 $1 k *1 *2 $3 3-0 *2 $1 f $1 3
          XPENDING k g => *4 :3 $3 1-0 $3 3-0 *2 *2 $1 a $1 2 *2 $1 b $1 1
-         XDEL k 1; XREADGROUP GROUP g a STREAMS k 0 => *2 *2 $3 1-0 *-1 *2 $3 2-0 *2 $1 f $1 2
+         XDEL k 1; XREADGROUP GROUP g a STREAMS k 0 => :1 *1 *2 $1 k *2 *2 $3 1-0 *-1 *2 $3 2-0 *2 $1 f $1 2
          XPENDING k g - + 9 a => *2 *4 $3 1-0 $1 a :5 :1 *4 $3 2-0 $1 a :0 :2
          XPENDING k g IDLE 5 - + 9 => *1 *4 $3 1-0 $1 a :5 :1
          XACK k g 1 1 9; XGROUP DELCONSUMER k g b; XPENDING k g => :1 :1 *4 :1 $3 2-0 $3 2-0 *1 *2 $1 a $1 1
-         XGROUP SETID k g 0; XREADGROUP GROUP g b STREAMS k >; XPENDING k g - + 9 a => *0",
+         XGROUP SETID k g 0; XREADGROUP GROUP g b STREAMS k >; XPENDING k g - + 9 a => +OK *1 *2 $1 k *2 *2 $3 2-0 *2 $1 f $1 2 *2 $3 3-0 *2 $1 f $1 3 *0",
     );
 }
 
 #[test]
 fn a_read_that_fails_at_one_stream_delivers_from_none() {
     with_group().check(
-        "XREADGROUP GROUP g b STREAMS k j > > => in XREADGROUP with GROUP option
+        "XREADGROUP GROUP g b STREAMS k j > > => -NOGROUP No such key 'j' or consumer group 'g' in XREADGROUP with GROUP option
          XPENDING k g => *4 :2 $3 1-0 $3 2-0 *1 *2 $1 a $1 2",
     );
 }
@@ -97,22 +97,22 @@ fn a_read_that_fails_at_one_stream_delivers_from_none() {
 fn only_idle_entries_are_claimed_and_lost_ones_are_dropped() {
     with_group().check(
         "9; XCLAIM k g b 10 1 3; 1; XCLAIM k g b 10 1 3 JUSTID => *0 *1 $3 1-0
-         XCLAIM k g b 99 3 FORCE IDLE 4; XPENDING k g 3 + 1 => *1 *4 $3 3-0 $1 b :4 :2
-         XDEL k 1; XAUTOCLAIM k g c 5 - COUNT 2 => *3 $3 3-0 *1 *2 $3 2-0 *2 $1 f $1 2 *1 $3 1-0
+         XCLAIM k g b 99 3 FORCE IDLE 4; XPENDING k g 3 + 1 => *1 *2 $3 3-0 *2 $1 f $1 3 *1 *4 $3 3-0 $1 b :4 :2
+         XDEL k 1; XAUTOCLAIM k g c 5 - COUNT 2 => :1 *3 $3 3-0 *1 *2 $3 2-0 *2 $1 f $1 2 *1 $3 1-0
          XAUTOCLAIM k g c 5 3; XPENDING k g - 2 9 => *3 $3 0-0 *0 *0 *1 *4 $3 2-0 $1 c :0 :2
-         XINFO CONSUMERS k g => $1 c $7 pending :1 $4 idle :0 $8 inactive :0",
+         XINFO CONSUMERS k g => *3 *8 $4 name $1 a $7 pending :0 $4 idle :10 $8 inactive :10 *8 $4 name $1 b $7 pending :1 $4 idle :0 $8 inactive :0 *8 $4 name $1 c $7 pending :1 $4 idle :0 $8 inactive :0",
     );
 }
 
 #[test]
 fn the_lag_is_unknown_while_a_deleted_entry_lies_ahead() {
     with_group().check(
-        "XINFO GROUPS k => entries-read :2 $3 lag :1
-         XADD k 4 f 4; XDEL k 3; XINFO GROUPS k => entries-read :2 $3 lag $-1
-         XREADGROUP GROUP g a NOACK STREAMS k >; XINFO GROUPS k => entries-read :4 $3 lag :0
-         XADD k MAXLEN 0 5 f 5; XINFO GROUPS k => lag :0
-         XADD k 6 f 6; XINFO GROUPS k => lag :1
-         XREADGROUP GROUP g a STREAMS k >; XINFO GROUPS k => entries-read :6 $3 lag :0",
+        "XINFO GROUPS k => *1 *12 $4 name $1 g $9 consumers :1 $7 pending :2 $17 last-delivered-id $3 2-0 $12 entries-read :2 $3 lag :1
+         XADD k 4 f 4; XDEL k 3; XINFO GROUPS k => $3 4-0 :1 *1 *12 $4 name $1 g $9 consumers :1 $7 pending :2 $17 last-delivered-id $3 2-0 $12 entries-read :2 $3 lag $-1
+         XREADGROUP GROUP g a NOACK STREAMS k >; XINFO GROUPS k => *1 *2 $1 k *1 *2 $3 4-0 *2 $1 f $1 4 *1 *12 $4 name $1 g $9 consumers :1 $7 pending :2 $17 last-delivered-id $3 4-0 $12 entries-read :4 $3 lag :0
+         XADD k MAXLEN 0 5 f 5; XINFO GROUPS k => $3 5-0 *1 *12 $4 name $1 g $9 consumers :1 $7 pending :2 $17 last-delivered-id $3 4-0 $12 entries-read :4 $3 lag :0
+         XADD k 6 f 6; XINFO GROUPS k => $3 6-0 *1 *12 $4 name $1 g $9 consumers :1 $7 pending :2 $17 last-delivered-id $3 4-0 $12 entries-read :4 $3 lag :1
+         XREADGROUP GROUP g a STREAMS k >; XINFO GROUPS k => *1 *2 $1 k *1 *2 $3 6-0 *2 $1 f $1 6 *1 *12 $4 name $1 g $9 consumers :1 $7 pending :3 $17 last-delivered-id $3 6-0 $12 entries-read :6 $3 lag :0",
     );
 }
 
@@ -132,8 +132,8 @@ fn many_groups_keep_their_pending_entries_apart_and_leave_no_chunks() {
 
     for group in 0..140 {
         let pending = 1 + group % 5;
-        let owners = format!("$3 {pending}-0 *1 *2 $1 c $1 {pending}");
-        store.check(&format!("XPENDING k g{group}; XGROUP DESTROY k g{group} => {owners} :1"));
+        let summary = format!("*4 :{pending} $3 1-0 $3 {pending}-0 *1 *2 $1 c $1 {pending}");
+        store.check(&format!("XPENDING k g{group}; XGROUP DESTROY k g{group} => {summary} :1"));
     }
     assert_eq!(store.chunk_count(), 0);
 }

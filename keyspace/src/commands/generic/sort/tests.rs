@@ -14,10 +14,10 @@ fn check(dialogue: &str) {
 #[test]
 fn elements_are_sorted_as_numbers_or_as_texts() {
     check(
-        "RPUSH k 10 9 -0 1e0 0; SORT k => *5 $2 -0 $1 0 $3 1e0 $1 9 $2 10
+        "RPUSH k 10 9 -0 1e0 0; SORT k => :5 *5 $2 -0 $1 0 $3 1e0 $1 9 $2 10
          SORT_RO k ALPHA DESC LIMIT 1 2; SORT k LIMIT 9 1; SORT j => *2 $3 1e0 $2 10 *0 *0
-         RPUSH k x; SORT k LIMIT 0 0 => can't be converted into double
-         SORT_RO k STORE j; SET s v; SORT s => wrong kind of value",
+         RPUSH k x; SORT k LIMIT 0 0 => :6 -ERR One or more scores can't be converted into double
+         SORT_RO k STORE j; SET s v; SORT s => -ERR syntax error +OK -WRONGTYPE Operation against a key holding the wrong kind of value",
     );
 }
 
@@ -34,16 +34,16 @@ fn patterns_name_strings_and_fields_of_hashes() {
 #[test]
 fn a_constant_pattern_keeps_the_order_of_lists_and_sorted_sets() {
     check(
-        "RPUSH k c a b; SORT k BY none DESC LIMIT 1 5 => *2 $1 a $1 c
-         ZADD z 1 c 2 a 3 b; SORT z BY none DESC LIMIT 0 2 => *2 $1 b $1 a
-         SADD s c a b; SORT s BY none => *3 $1 a $1 b $1 c",
+        "RPUSH k c a b; SORT k BY none DESC LIMIT 1 5 => :3 *2 $1 a $1 c
+         ZADD z 1 c 2 a 3 b; SORT z BY none DESC LIMIT 0 2 => :3 *2 $1 b $1 a
+         SADD s c a b; SORT s BY none => :3 *3 $1 a $1 b $1 c",
     );
 }
 
 #[test]
 fn the_stored_result_replaces_its_key_or_deletes_it() {
     check(
-        "SADD k 2 1; EXPIRE k 9; SORT k GET # GET x* STORE k; TTL k => :4 :-1
+        "SADD k 2 1; EXPIRE k 9; SORT k GET # GET x* STORE k; TTL k => :2 :1 :4 :-1
          LRANGE k 0 -1; SORT j STORE k; EXISTS k => *4 $1 1 $0  $1 2 $0 :0 :0",
     );
 }
