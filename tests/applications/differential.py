@@ -1,9 +1,13 @@
 #!/usr/bin/env python3
-"""Compares Oarlock's replies on collections with those of Redis 7.2.
+"""Compares Oarlock's replies on all data types with those of Redis 7.2.
 
 It starts three nodes and one Redis in a temporary folder. Each case sends the same random commands to a follower and to
 Redis, in RESP2 or RESP3: alone, in a transaction, or from a script. Then it compares the keys, has each server restore
 the other's DUMP of them, and compares them again. It prints a shortened case for each kind of difference, and then exits with 1.
+
+With --record it starts only Redis, and writes the dialogues that `cargo test recorded` replays. Each run writes the same file:
+
+    tests/applications/differential.py --record kvserver/testdata/redis-dialogues.txt /usr/bin/redis-server
 """
 
 import argparse
@@ -18,29 +22,30 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 
+import dialogues
 import random_commands
 from cluster import NODES, PATIENCE_SECONDS, Cluster
+from replies import Reply, comparable
 
-# `kind` is RESP's first character. `value` is a tuple of replies, or text.
-Reply = collections.namedtuple("Reply", "kind value")
 # `way` is "alone", "multi", "exchange" (of dumps), or the source of a script. Only "multi" has several commands.
 Step = collections.namedtuple("Step", "way commands")
 Difference = collections.namedtuple("Difference", "position command ours theirs")
 
 STEPS_PER_CASE = 120
 SCRIPTS = [f"redis.setresp({protocol}) return redis.{call}(unpack(ARGV))" for protocol in (2, 3) for call in ("call", "pcall")]
-STORED_KEYS = random_commands.COLLECTIONS + [random_commands.LEX_KEY]
-READERS = [["LRANGE", "0", "-1"], ["HGETALL"], ["SMEMBERS"], ["ZRANGE", "0", "-1", "WITHSCORES"], ["TTL"]]
+STORED_KEYS = random_commands.COLLECTIONS + [random_commands.LEX_KEY] + random_commands.STRING_KEYS
+READERS = [["GET"], ["LRANGE", "0", "-1"], ["HGETALL"], ["SMEMBERS"], ["ZRANGE", "0", "-1", "WITHSCORES"], ["TTL"]]
 READ_ALL = [Step("alone", [[name, key, *rest]]) for key in STORED_KEYS for name, *rest in READERS]
 READ_ALL += [Step("alone", [["XINFO", "STREAM", key, "FULL", "COUNT", "0"]]) for key in STORED_KEYS]
 READ_ALL += [Step("alone", [["PFCOUNT", key]]) for key in random_commands.COUNTER_KEYS]
 EXCHANGE = Step("exchange", [["RESTORE"]])
 
-UNORDERED = {"HKEYS", "HVALS", "SMEMBERS", "SINTER", "SUNION", "SDIFF", "SPOP"}
-RANDOM = {"HRANDFIELD", "SRANDMEMBER", "ZRANDMEMBER"}
-UNSTABLE_FIELDS = {"idle", "inactive", "seen-time", "active-time", "radix-tree-keys", "radix-tree-nodes"}
-HIDDEN = Reply("?", "")
+# A recording has one case for each family in each protocol, with this many steps.
+RECORDED_STEPS = 100
+# Each reply that holds a long element repeats it, which would make the file large.
+RECORDED_WORD_MAX = 100
 
 
 class Server:
@@ -81,57 +86,6 @@ def on_the_wire(step):
     if step.way == "multi":
         return [["MULTI"], *step.commands, ["EXEC"]]
     return step.commands if step.way == "alone" else [["EVAL", step.way, "0", *step.commands[0]]]
-
-
-def comparable(words, reply):
-    """`reply` without what depends on chance, on the clock, or on the order of a hash table."""
-    name, (kind, value) = words[0], reply
-    if kind == "-":
-        return reply
-    if name in RANDOM:
-        return shape(reply)
-    if name == "TTL":
-        return HIDDEN if int(value) > 0 else reply
-    if name.startswith(("Z", "BZ")) and name != "ZSCAN":
-        return without_negative_zero(reply)
-    if isinstance(value, str):
-        return reply
-    if name in UNORDERED:
-        return Reply(kind, sorted(value))
-    if name == "HGETALL":
-        return Reply(kind, sorted(zip(value[::2], value[1::2])))
-    if name in ("HSCAN", "SSCAN", "ZSCAN"):
-        cursor, page = value
-        if name == "ZSCAN":
-            # Scores are compared as numbers, so that -0 equals 0.
-            page = Reply(page.kind, [Reply(it.kind, float(it.value)) if n % 2 else it for n, it in enumerate(page.value)])
-        return Reply(kind, (cursor, comparable(["SMEMBERS" if name == "SSCAN" else "HGETALL"], page)))
-    return without_times(reply) if name in ("XINFO", "XPENDING") else reply
-
-
-def shape(reply):
-    return Reply(reply.kind, "" if isinstance(reply.value, str) else [shape(item) for item in reply.value])
-
-
-def without_negative_zero(reply):
-    """Oarlock stores the score -0 as 0."""
-    if isinstance(reply.value, str):
-        return Reply(reply.kind, "0") if reply.value == "-0" else reply
-    return Reply(reply.kind, [without_negative_zero(item) for item in reply.value])
-
-
-def without_times(reply):
-    if isinstance(reply.value, str):
-        return reply
-    items = [without_times(item) for item in reply.value]
-    kinds = "".join(item.kind for item in items)
-    if kinds in ("$$::", "$::"):
-        # A pending entry has its time before its count of deliveries.
-        items[-2] = HIDDEN
-    for at in range(1, len(items), 2):
-        if items[at - 1].kind == "$" and items[at - 1].value in UNSTABLE_FIELDS:
-            items[at] = HIDDEN
-    return Reply(reply.kind, items)
 
 
 def play(servers, protocol, steps):
@@ -176,11 +130,15 @@ def shorten(servers, protocol, steps, difference):
 
 
 def draw_steps(source, families):
-    steps = [Step("alone", [words]) for words in random_commands.first_commands(source)]
-    chosen = source.choices(families, k=3)
-    for _ in range(STEPS_PER_CASE):
+    steps = [Step("alone", [words]) for words in random_commands.first_commands(source, [0, 0, 0, 0, 140, 600])]
+    return steps + draw_commands(source, source.choices(families, k=3), STEPS_PER_CASE)
+
+
+def draw_commands(source: random.Random, families: list[str], count: int) -> list[Step]:
+    steps = []
+    for _ in range(count):
         way = source.choices(["alone", "multi", source.choice(SCRIPTS)], [6, 1, 2])[0]
-        commands = [random_commands.command(source.choice(chosen), source) for _ in range(3 if way == "multi" else 1)]
+        commands = [random_commands.command(source.choice(families), source) for _ in range(3 if way == "multi" else 1)]
         # Redis refuses BLOCK in a script.
         steps.append(Step("alone" if way in SCRIPTS and "BLOCK" in commands[0] else way, commands))
     return steps
@@ -189,7 +147,9 @@ def draw_steps(source, families):
 def text_of(item):
     if isinstance(item, Reply):
         return item.kind + text_of(item.value)
-    return repr(item) if isinstance(item, (str, float)) else "[" + " ".join(map(text_of, item)) + "]"
+    if item is None:
+        return "?"
+    return repr(item) if isinstance(item, str) else "[" + " ".join(map(text_of, item)) + "]"
 
 
 def report(seed, protocol, steps, difference):
@@ -247,15 +207,62 @@ def compare(servers, arguments):
             return 1 if kinds else 0
 
 
+def recorded_lines(redis: Server, step: Step) -> Iterator[str]:
+    """Runs `step`, and yields each of its commands with the reply."""
+    request = on_the_wire(step)
+    *queued, last = redis.pipeline(request)
+    if step.way != "multi":
+        last = comparable(step.commands[0], last)
+    elif last.kind == "*":
+        last = Reply("*", [comparable(words, reply) for words, reply in zip(step.commands, last.value)])
+    for words, reply in zip(request, [*queued, last]):
+        yield dialogues.line(words, reply)
+
+
+def recorded_case(redis: Server, family: str, protocol: int) -> Iterator[str]:
+    """Fills the keys, runs commands of `family`, and reads the keys."""
+    source = random.Random(f"{family} {protocol}")
+    steps = draw_commands(source, [family], RECORDED_STEPS)
+    fills = [Step("alone", [words]) for words in random_commands.first_commands(source, [0] * 19 + [140])]
+    steps = [step for step in fills + steps if all(len(word) <= RECORDED_WORD_MAX for words in step.commands for word in words)]
+
+    redis.pipeline([["HELLO", str(protocol)], ["FLUSHALL"]])
+    yield f"\n[RESP{protocol}] {family}"
+    for step in steps:
+        yield from recorded_lines(redis, step)
+    for step in READ_ALL:
+        # Most readers do not fit their key: it is missing, or has another type.
+        yield from (line for line in recorded_lines(redis, step) if not re.search(r' => (-.*|[*~%]0|[$]-1|_)$', line))
+
+
+def record(redis: Server, path: str) -> int:
+    version = re.findall(r"redis_version:(\d+\.\d+)", redis.pipeline([["INFO", "server"]])[0].value)[0]
+    if version != "7.2":
+        sys.exit(f"this Redis has version {version}, and Oarlock follows 7.2")
+    lines = [f"Recorded from Redis {version} by tests/applications/differential.py --record."]
+    for family, protocol in itertools.product(random_commands.FAMILIES, (2, 3)):
+        lines += recorded_case(redis, family, protocol)
+    with open(path, "w", encoding="ascii") as file:
+        file.write("\n".join(lines) + "\n")
+    return 0
+
+
 def main():
     families = list(random_commands.FAMILIES)
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("oarlock", help="the program under test")
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("oarlock", nargs="?", help="the program under test; not with --record")
     parser.add_argument("redis_server", help="the program redis-server, of version 7.2")
     parser.add_argument("--seed", type=int, default=random.randrange(10**9), help="of the first case (default: a fresh one)")
     parser.add_argument("--seconds", type=float, default=60, help="how long to go on; 0 runs one case (default: 60)")
     parser.add_argument("--families", nargs="+", choices=families, default=families, help="a seed replays with the same ones only")
+    parser.add_argument("--record", metavar="FILE", help="write dialogues with Redis into this file, and compare nothing")
     arguments = parser.parse_args()
+    if bool(arguments.oarlock) == bool(arguments.record):
+        parser.error("name either the program under test, or a file with --record")
+
+    if arguments.record:
+        with tempfile.TemporaryDirectory() as folder, running_redis(arguments.redis_server, folder) as redis:
+            return record(connect_when_ready(redis), arguments.record)
 
     with tempfile.TemporaryDirectory() as folder, Cluster(arguments.oarlock, folder) as cluster:
         with running_redis(arguments.redis_server, folder) as redis:

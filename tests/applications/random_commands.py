@@ -1,4 +1,4 @@
-"""Random commands on collections, drawn from a small grammar.
+"""Random commands on all data types, drawn from a small grammar.
 
 In a rule, a word in lower case names another rule or an entry of WORDS, and any other word stands for itself.
 `( A | B )` is a choice, `[ A | B ]` a choice that may be left out, and `{ A }` stands for one to three of A.
@@ -12,6 +12,7 @@ TEXT_KEY = "text"
 # All members of this sorted set have one score, so that their order is that of their bytes.
 LEX_KEY = "lex"
 COUNTER_KEYS = ["p1", "p2"]
+STRING_KEYS = ["t1", "t2"]
 
 NO_INTEGERS = ["", "x", "1.5", "+1", "01", " 1", "9223372036854775808"]
 SHORT = ["a", "b", "c", "d", "1", "2", "3", "10", "-7"]
@@ -26,6 +27,12 @@ WORDS = {kind: usually(keys, COLLECTIONS + [TEXT_KEY]) for kind, keys in KEYS.it
     "key": usually(COLLECTIONS, [TEXT_KEY]),
     "lex": usually([LEX_KEY], [TEXT_KEY]),
     "counter": usually(COUNTER_KEYS, [TEXT_KEY, "l1"]),
+    "string": usually(STRING_KEYS, ["l1", "missing"]),
+    "offset": usually(range(40), NO_INTEGERS + [-1]),
+    "position": usually(range(-12, 13), [130, -130]),
+    "bit": usually([0, 1], [2, "x"]),
+    "width": usually(["i5", "u5", "i8", "u8", "i16", "i64", "u63"], ["u64", "i0", "x"]),
+    "lifetime": usually([10**8], [0, -1, "x", 2**63 - 1], 0.15),
     "element": usually(SHORT, ["", "007", "1.5", "é\r\n", "a\0", "y" * 70, "z" * 1500, "9223372036854775807"], 0.15),
     "index": usually(range(-6, 7), NO_INTEGERS + [130, -130, 2**31, 2**62, -2**62], 0.1),
     "count": usually(range(5), NO_INTEGERS + [-1, 200, 2**63 - 1], 0.1),
@@ -65,6 +72,23 @@ RULES = {
 }
 
 FAMILIES = {
+    "strings": """
+        SET string element [ NX | XX ] [ GET ] [ EX lifetime | PX lifetime | KEEPTTL ]
+        ( SETNX | GETSET | APPEND ) string element
+        ( SETEX | PSETEX ) string lifetime element
+        ( GET | GETDEL | STRLEN | TTL ) string
+        GETEX string [ EX lifetime | PERSIST ]
+        ( ( MSET | MSETNX ) { string element } | MGET { string } )
+        ( ( INCR | DECR ) string | ( INCRBY | DECRBY ) string index | INCRBYFLOAT string fraction )
+        ( GETRANGE string index index | SETRANGE string offset element )
+        LCS string string [ LEN | IDX [ MINMATCHLEN position ] [ WITHMATCHLEN ] ]""",
+    "bits": """
+        ( SETBIT string offset bit | GETBIT string offset )
+        BITCOUNT string [ position position [ BYTE | BIT ] ]
+        BITPOS string bit [ position [ position [ BYTE | BIT ] ] ]
+        BITOP ( AND | OR | XOR | NOT ) string { string }
+        BITFIELD string { GET width offset | [ OVERFLOW ( WRAP | SAT | FAIL ) ] ( SET | INCRBY ) width offset index }
+        BITFIELD_RO string { GET width offset }""",
     "lists": """
         ( LPUSH | RPUSH | RPUSH | LPUSHX | RPUSHX ) list { element }
         ( LPOP | RPOP ) list [ count ]
@@ -180,15 +204,16 @@ def expand(alternatives, random):
 def command(family, random):
     """A command of `family`. A few have a word too many."""
     words = list(expand(PARSED_FAMILIES[family], random))
-    return words + ["EXTRA"] if random.random() < 0.02 and words[0] != "SPOP" else words
+    return words + ["EXTRA"] if random.random() < 0.02 and words[0] not in ("SPOP", "BITCOUNT", "BITPOS") else words
 
 
-def first_commands(random):
-    """Commands that fill some of the keys, now and then with more than one chunk holds."""
+def first_commands(random, further_counts):
+    """Commands that fill some of the keys. Each collection gets a few short elements, and one of `further_counts` more."""
     def elements():
-        return random.sample(SHORT, random.randint(1, 6)) + [str(100 + n) for n in range(random.choice([0, 0, 0, 0, 140, 600]))]
+        return random.sample(SHORT, random.randint(1, 6)) + [str(100 + n) for n in range(random.choice(further_counts))]
 
     commands = [["SET", TEXT_KEY, "a"], ["MSET", *(word for name in SHORT for word in (f"w_{name}", str(random.randint(0, 5))))]]
+    commands += [["SET", key, random.choice(SHORT)] for key in STRING_KEYS]
     commands += [["RPUSH", key, *elements()] for key in KEYS["list"]]
     commands += [["SADD", key, *elements()] for key in KEYS["set"]]
     commands += [["HSET", key, *(word for field in elements() for word in (field, random.choice(SHORT)))] for key in KEYS["hash"]]

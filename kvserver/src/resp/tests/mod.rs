@@ -10,6 +10,8 @@ mod memory;
 mod own_store;
 mod pipelines;
 mod port;
+#[cfg(feature = "scripts")]
+mod recorded;
 mod settings;
 mod sockets;
 mod subscribers;
@@ -213,6 +215,20 @@ impl TestClient {
         Self { store, connection, front }
     }
 
+    /// A client of a store at the highest level.
+    fn at_highest_level() -> Self {
+        Self::new().raised()
+    }
+
+    /// Raises the level of this client's new store to the highest.
+    fn raised(self) -> Self {
+        let mut state = self.store.state.lock();
+        state.index += 1;
+        state.machine.apply_at(1, Request::raise_level(crate::Level::HIGHEST)).unwrap();
+        drop(state);
+        self
+    }
+
     /// Sends each line as an inline command, and returns all replies.
     fn send_lines(&mut self, lines: &str) -> String {
         let bytes: String = lines.lines().map(|line| line.trim().to_owned() + "\r\n").collect();
@@ -221,6 +237,12 @@ impl TestClient {
 
     /// Sends raw bytes. Returns all replies, and whether the conversation needs input or is closed.
     fn send(&mut self, bytes: &[u8]) -> (String, Flow) {
+        let (replies, flow) = self.send_bytes(bytes);
+        (String::from_utf8(replies).unwrap(), flow)
+    }
+
+    /// Like [`send`](Self::send), for replies that need not be text.
+    fn send_bytes(&mut self, bytes: &[u8]) -> (Vec<u8>, Flow) {
         self.connection.feed(bytes);
         let mut replies = Vec::new();
         loop {
@@ -228,7 +250,7 @@ impl TestClient {
             let flow = self.connection.advance(&mut out);
             replies.append(&mut out);
             if flow != Flow::More {
-                return (String::from_utf8(replies).unwrap(), flow);
+                return (replies, flow);
             }
         }
     }

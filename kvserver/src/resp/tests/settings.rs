@@ -1,26 +1,21 @@
 //! `CONFIG`, `maxmemory`, and the errors that name a limit.
 
-use oarlock_keyspace::{Answer, Level, OpError, VALUE_BYTES_MAX};
+use oarlock_keyspace::{Answer, OpError, VALUE_BYTES_MAX};
 use oarlock_raft::StateMachine as _;
 
 use super::*;
 
 const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
 
-/// A client of a store at the highest level.
 fn client() -> TestClient {
-    let client = TestClient::new();
-    let mut state = client.store.state.lock();
-    state.index += 1;
-    state.machine.apply_at(1, Request::raise_level(Level::HIGHEST)).unwrap();
-    drop(state);
-    client
+    TestClient::at_highest_level()
 }
 
 /// A client of a store that holds `a`, `b` and `lock`, and is above its `maxmemory`.
 fn client_of_full_store() -> TestClient {
     let mut client = client();
-    client.check_dialogue("MSET a 1 b 2; SET lock me PX 500; CONFIG SET maxmemory 1 => +OK");
+    client
+        .check_dialogue("MSET a 1 b 2; SET lock me PX 500; CONFIG SET maxmemory 1 => +OK +OK +OK");
     client
 }
 
@@ -36,22 +31,22 @@ fn restart(client: &TestClient) {
 #[test]
 fn settings_take_the_units_and_give_the_errors_of_redis() {
     client().check_dialogue(
-        "CONFIG SET maxmemory 100mb; CONFIG GET maxmemory => *2 $9 maxmemory $9 104857600
-         CONFIG SET MaxMemory 2K; CONFIG GET MAXMEM?RY => *2 $9 maxmemory $4 2000
-         CONFIG SET maxmemory 1Gb; CONFIG GET maxmemory => $10 1073741824
-         CONFIG SET maxmemory 1.5mb => 'maxmemory') - argument must be a memory value
-         CONFIG SET maxmemory -1 => argument must be a memory value
-         CONFIG SET maxmemory mb => argument must be a memory value
-         CONFIG SET maxmemory 99999999999gb => argument must be a memory value
-         CONFIG SET maxmemory 1 MAXMEMORY 2 => 'MAXMEMORY') - duplicate parameter
+        "CONFIG SET maxmemory 100mb; CONFIG GET maxmemory => +OK *2 $9 maxmemory $9 104857600
+         CONFIG SET MaxMemory 2K; CONFIG GET MAXMEM?RY => +OK *2 $9 maxmemory $4 2000
+         CONFIG SET maxmemory 1Gb; CONFIG GET maxmemory => +OK *2 $9 maxmemory $10 1073741824
+         CONFIG SET maxmemory 1.5mb => -ERR CONFIG SET failed (possibly related to argument 'maxmemory') - argument must be a memory value
+         CONFIG SET maxmemory -1 => -ERR CONFIG SET failed (possibly related to argument 'maxmemory') - argument must be a memory value
+         CONFIG SET maxmemory mb => -ERR CONFIG SET failed (possibly related to argument 'maxmemory') - argument must be a memory value
+         CONFIG SET maxmemory 99999999999gb => -ERR CONFIG SET failed (possibly related to argument 'maxmemory') - argument must be a memory value
+         CONFIG SET maxmemory 1 MAXMEMORY 2 => -ERR CONFIG SET failed (possibly related to argument 'MAXMEMORY') - duplicate parameter
          CONFIG SET maxmemory 1 odd => -ERR syntax error
          CONFIG SET maxmemory x Fly 1 => -ERR Unknown option or number of arguments for CONFIG SET - 'Fly'
-         CONFIG SET databases 1 => 'databases') - can't set immutable config
+         CONFIG SET databases 1 => -ERR CONFIG SET failed (possibly related to argument 'databases') - can't set immutable config
          CONFIG SET maxmemory-policy NoEviction => +OK
-         CONFIG SET maxmemory-policy allkeys-lru => noeviction. Oarlock evicts no key; give keys an expiry instead
-         CONFIG SET script-max-steps many => argument couldn't be parsed into an integer
-         CONFIG SET maxmemory 5 script-max-steps -1 => must be between 1000000 and 75000000 inclusive
-         CONFIG GET maxmemory => $10 1073741824
+         CONFIG SET maxmemory-policy allkeys-lru => -ERR CONFIG SET failed (possibly related to argument 'maxmemory-policy') - argument(s) must be one of the following: noeviction. Oarlock evicts no key; give keys an expiry instead
+         CONFIG SET script-max-steps many => -ERR CONFIG SET failed (possibly related to argument 'script-max-steps') - argument couldn't be parsed into an integer
+         CONFIG SET maxmemory 5 script-max-steps -1 => -ERR CONFIG SET failed (possibly related to argument 'script-max-steps') - argument must be between 1000000 and 75000000 inclusive
+         CONFIG GET maxmemory => *2 $9 maxmemory $10 1073741824
          CONFIG SET script-max-steps 2000000 maxmemory 7 => +OK
          CONFIG GET s[ac]* maxmemory => *6 $9 maxmemory $1 7 $4 save $0  $16 script-max-steps $7 2000000",
     );
@@ -60,9 +55,9 @@ fn settings_take_the_units_and_give_the_errors_of_redis() {
 #[test]
 fn the_limits_of_encodings_are_accepted_and_change_nothing() {
     client().check_dialogue(
-        "CONFIG SET List-max-ziplist-size 5 maxmemory 7; CONFIG GET list-max-zip* => size $2 -2
-         CONFIG SET maxmemory 8 list-compress-depth deep => couldn't be parsed into an integer
-         CONFIG GET maxmemory => $1 7",
+        "CONFIG SET List-max-ziplist-size 5 maxmemory 7; CONFIG GET list-max-zip* => +OK *2 $21 list-max-ziplist-size $2 -2
+         CONFIG SET maxmemory 8 list-compress-depth deep => -ERR CONFIG SET failed (possibly related to argument 'list-compress-depth') - argument couldn't be parsed into an integer
+         CONFIG GET maxmemory => *2 $9 maxmemory $1 7",
     );
 }
 
@@ -70,12 +65,12 @@ fn the_limits_of_encodings_are_accepted_and_change_nothing() {
 fn config_get_asks_the_store_for_settings_and_answers_without_it_if_need_be() {
     let mut client = client();
     client.store.state.lock().is_lagging = true;
-    client.check_dialogue(
-        "CONFIG SET maxmemory 7; CONFIG GET maxmemory => $1 7
-         HELLO 3; CONFIG GET maxmemory => %1 $9 maxmemory $1 7",
-    );
+    client
+        .check_dialogue("CONFIG SET maxmemory 7; CONFIG GET maxmemory => +OK *2 $9 maxmemory $1 7");
+    client.send_lines("HELLO 3");
+    client.check_dialogue("CONFIG GET maxmemory => %1 $9 maxmemory $1 7");
     client.requests();
-    client.check_dialogue("CONFIG GET appendonly => $3 yes");
+    client.check_dialogue("CONFIG GET appendonly => %1 $10 appendonly $3 yes");
     assert_eq!(client.requests(), []);
 
     client.fail_next(ExecuteError::Busy);
@@ -88,7 +83,7 @@ fn a_held_level_refuses_config_set_before_the_log() {
     client.store.state.lock().level_obstacle = Some("node 3 is behind".to_owned());
     client.check_dialogue(
         "CONFIG SET maxmemory 7 => -ERR CONFIG SET is not available: node 3 is behind
-         MULTI; CONFIG SET maxmemory 7; EXEC => because of previous errors.
+         MULTI; CONFIG SET maxmemory 7; EXEC => +OK -ERR CONFIG SET is not available: node 3 is behind -EXECABORT Transaction discarded because of previous errors.
          CONFIG GET maxmemory => *2 $9 maxmemory $1 0",
     );
     assert_eq!(client.requests(), []);
@@ -113,17 +108,17 @@ fn maxmemory_refuses_growth_and_serves_reads_deletes_and_expiry() {
          PEXPIRE lock 900 => :1
          DELEX lock IFEQ me => :1
          RENAME b c => +OK
-         PEXPIRE c 5; DEL a; 10; SET new value => +OK",
+         PEXPIRE c 5; DEL a; 10; SET new value => :1 :1 +OK",
     );
 }
 
 #[test]
 fn maxmemory_refuses_a_transaction_whole_or_not_at_all() {
     client_of_full_store().check_dialogue(&format!(
-        "MULTI; DEL a; SET c 1; EXEC => -EXECABORT Transaction discarded because of: {}
-         MULTI; DEL b; GET a; EXEC => *2 :1 $1 1
-         CONFIG SET maxmemory 20
-         MULTI; SETRANGE c 99 x; SET d 1; EXEC => *2 :100 +OK
+        "MULTI; DEL a; SET c 1; EXEC => +OK +QUEUED +QUEUED -EXECABORT Transaction discarded because of: {}
+         MULTI; DEL b; GET a; EXEC => +OK +QUEUED +QUEUED *2 :1 $1 1
+         CONFIG SET maxmemory 20 => +OK
+         MULTI; SETRANGE c 99 x; SET d 1; EXEC => +OK +QUEUED +QUEUED *2 :100 +OK
          SET e 1 => {OOM}",
         &OOM[1..]
     ));
@@ -132,10 +127,10 @@ fn maxmemory_refuses_a_transaction_whole_or_not_at_all() {
 #[test]
 fn settings_and_the_counted_size_hold_in_a_replay() {
     let mut client = client();
-    client.check_dialogue("CONFIG SET maxmemory 100; SETRANGE a 49 x => :50");
+    client.check_dialogue("CONFIG SET maxmemory 100; SETRANGE a 49 x => +OK :50");
     restart(&client);
     client.check_dialogue(&format!(
-        "SETRANGE b 46 x; SET c '' => +OK
+        "SETRANGE b 46 x; SET c '' => :47 +OK
          SET d '' => +OK
          SET e '' => {OOM}"
     ));
@@ -144,14 +139,16 @@ fn settings_and_the_counted_size_hold_in_a_replay() {
 #[test]
 fn a_name_that_is_too_long_is_told_its_limit() {
     let name = "n".repeat(257);
-    client().check_dialogue(&format!("CLIENT SETNAME {name} => cannot exceed 256 bytes"));
+    client().check_dialogue(&format!(
+        "CLIENT SETNAME {name} => -ERR Client names cannot exceed 256 bytes"
+    ));
 }
 
 #[test]
 fn restore_takes_the_dump_of_the_longest_value() {
     let mut client = client();
     client.check_dialogue(&format!(
-        "SETRANGE a {VALUE_BYTES_MAX} x => (proto-max-bulk-len) of 4194304 bytes
+        "SETRANGE a {VALUE_BYTES_MAX} x => -ERR string exceeds maximum allowed size (proto-max-bulk-len) of 4194304 bytes
          SETRANGE a {} x => :{VALUE_BYTES_MAX}",
         VALUE_BYTES_MAX - 1
     ));

@@ -2,18 +2,12 @@
 
 use super::port::{Port, exchange, read_all};
 use super::*;
-use crate::Level;
 
 const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
 
 /// A client of a store at the highest level, with all rights.
 fn admin_with(options: RespOptions) -> TestClient {
-    let client = TestClient::with(options);
-    let mut state = client.store.state.lock();
-    state.index += 1;
-    state.machine.apply_at(1, Request::raise_level(Level::HIGHEST)).unwrap();
-    drop(state);
-    client
+    TestClient::with(options).raised()
 }
 
 fn admin() -> TestClient {
@@ -41,16 +35,16 @@ impl TestClient {
 #[test]
 fn a_user_has_its_rights_also_in_transactions() {
     let mut admin = admin();
-    admin.check_dialogue("ACL SETUSER app on >a ~app:* +@all -@dangerous; SET secret 1 => +OK");
+    admin.check_dialogue("ACL SETUSER app on >a ~app:* +@all -@dangerous; SET secret 1 => +OK +OK");
     admin.beside().check_dialogue(
         "AUTH app b => -WRONGPASS invalid username-password pair or user is disabled.
          AUTH app a; ACL WHOAMI => +OK $3 app
          SET app:1 v; GET secret; GET app:1 => +OK -NOPERM No permissions to access a key $1 v
          FLUSHALL => -NOPERM User app has no permissions to run the 'flushall' command
-         ACL SETUSER app ~* => no permissions to run the 'acl|setuser' command
+         ACL SETUSER app ~* => -NOPERM User app has no permissions to run the 'acl|setuser' command
          WATCH secret => -NOPERM No permissions to access a key
-         MULTI; DEL app:1; DEL secret; EXEC => -EXECABORT Transaction discarded because of previous errors.
-         RESET; EXISTS app:1 secret => :2",
+         MULTI; DEL app:1; DEL secret; EXEC => +OK +QUEUED -NOPERM No permissions to access a key -EXECABORT Transaction discarded because of previous errors.
+         RESET; EXISTS app:1 secret => +RESET :2",
     );
 
     let log = admin.send_lines("ACL LOG 1").replace("\r\n", " ");
@@ -59,8 +53,8 @@ fn a_user_has_its_rights_also_in_transactions() {
         "{log}"
     );
     admin.check_dialogue(
-        "ACL DRYRUN app GET secret => User app has no permissions to access the 'secret' key
-         ACL SETUSER app +gte => '+gte': Unknown command or category name in ACL
+        "ACL DRYRUN app GET secret => $54 User app has no permissions to access the 'secret' key
+         ACL SETUSER app +gte => -ERR Error in ACL SETUSER modifier '+gte': Unknown command or category name in ACL
          ACL SETUSER app -shutdown -@geo +oarlock|backup; ACL USERS => +OK *2 $3 app $7 default",
     );
 }
@@ -72,16 +66,18 @@ fn a_script_is_restricted_also_if_its_user_loses_a_right_before_exec() {
     let mut app = admin.beside();
     admin.check_dialogue("ACL SETUSER app on >a ~* &* +@all => +OK");
     app.send_lines("AUTH app a\nMULTI\nEVAL \"return redis.call('flushall')\" 0");
-    admin.check_dialogue("ACL SETUSER app -flushall; SET k v => +OK");
+    admin.check_dialogue("ACL SETUSER app -flushall; SET k v => +OK +OK");
     assert!(app.send_lines("EXEC").contains("ACL failure in script"));
     assert!(
         app.send_lines("EVAL \"return redis.call('flushall')\" 0")
             .contains("ACL failure in script")
     );
 
-    app.check_dialogue("MULTI; DEL k => +QUEUED");
+    app.check_dialogue("MULTI; DEL k => +OK +QUEUED");
     admin.check_dialogue("ACL SETUSER app -del => +OK");
-    app.check_dialogue("EXEC; GET k => previous errors. $1 v");
+    app.check_dialogue(
+        "EXEC; GET k => -EXECABORT Transaction discarded because of previous errors. $1 v",
+    );
 }
 
 #[test]
@@ -93,7 +89,7 @@ fn a_password_is_changed_without_an_error() {
     admin.check_dialogue(
         "AUTH file; ACL SETUSER default >new; AUTH new; AUTH file => +OK +OK +OK +OK",
     );
-    admin.check_dialogue("ACL SETUSER default <file; AUTH file => user is disabled.");
+    admin.check_dialogue("ACL SETUSER default <file; AUTH file => +OK -WRONGPASS invalid username-password pair or user is disabled.");
     old.check_dialogue("SET k v => +OK");
 
     // The node's password stays in force if the store has none.
@@ -138,7 +134,7 @@ fn subscribers_and_waiters_get_nothing_that_they_have_lost_the_right_to() {
 fn a_node_that_has_not_applied_the_users_lets_no_one_in() {
     let mut admin = admin();
     admin.check_dialogue(
-        "ACL SETUSER admin on >a ~* +@all; ACL SETUSER default off; SET k v => +OK",
+        "ACL SETUSER admin on >a ~* +@all; ACL SETUSER default off; SET k v => +OK +OK +OK",
     );
 
     assert_eq!(admin.of_restarted_node().send_lines("GET k\nCLIENT LIST"), NOAUTH.repeat(2));
@@ -179,5 +175,5 @@ fn a_follower_that_lags_knows_a_new_password_and_a_new_right_at_once() {
     // The node that has answered a change applies it to the very next command.
     admin.check_dialogue("AUTH app a => +OK");
     admin.beside().check_dialogue("ACL SETUSER app -get => +OK");
-    admin.check_dialogue("GET k => no permissions to run the 'get' command");
+    admin.check_dialogue("GET k => -NOPERM User app has no permissions to run the 'get' command");
 }

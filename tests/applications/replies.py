@@ -1,0 +1,74 @@
+"""Replies in RESP, and what two servers must agree on in the reply to a command."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+
+class Reply(NamedTuple):
+    """`kind` is RESP's first character. `value` is a sequence of replies, or text, or None if any value will do."""
+
+    kind: str
+    value: Any
+
+
+class AnyOrder(list[Any]):
+    """The sorted elements of a set, or the sorted pairs of a hash."""
+
+
+UNORDERED = {"HKEYS", "HVALS", "SMEMBERS", "SINTER", "SUNION", "SDIFF", "SPOP"}
+RANDOM = {"HRANDFIELD", "SRANDMEMBER", "ZRANDMEMBER"}
+UNSTABLE_FIELDS = {"idle", "inactive", "seen-time", "active-time", "radix-tree-keys", "radix-tree-nodes"}
+
+
+def comparable(words: list[str], reply: Reply) -> Reply:
+    """`reply` without what depends on chance, on the clock, or on the order of a hash table."""
+    name, (kind, value) = words[0], reply
+    if kind == "-":
+        return reply
+    if name in RANDOM:
+        return shape(reply)
+    if name == "TTL":
+        return shape(reply) if int(value) > 0 else reply
+    if name.startswith(("Z", "BZ")) and name != "ZSCAN":
+        return without_negative_zero(reply)
+    if isinstance(value, str):
+        return reply
+    if name in UNORDERED:
+        return Reply(kind, AnyOrder(sorted(value)))
+    if name == "HGETALL":
+        return Reply(kind, AnyOrder(sorted(zip(value[::2], value[1::2]))))
+    if name in ("HSCAN", "SSCAN", "ZSCAN"):
+        cursor, page = value
+        if name == "ZSCAN":
+            page = without_negative_zero(page)
+        return Reply(kind, (cursor, comparable(["SMEMBERS" if name == "SSCAN" else "HGETALL"], page)))
+    return without_times(reply) if name in ("XINFO", "XPENDING") else reply
+
+
+def shape(reply: Reply) -> Reply:
+    """The kinds and the lengths of `reply`, without its values. A null has no value to leave out."""
+    if not isinstance(reply.value, str):
+        return Reply(reply.kind, [shape(item) for item in reply.value])
+    return reply if reply.kind in ("$-1", "*-1", "_") else Reply(reply.kind, None)
+
+
+def without_negative_zero(reply: Reply) -> Reply:
+    """Oarlock stores the score -0 as 0."""
+    if isinstance(reply.value, str):
+        return Reply(reply.kind, "0") if reply.value == "-0" else reply
+    return Reply(reply.kind, [without_negative_zero(item) for item in reply.value])
+
+
+def without_times(reply: Reply) -> Reply:
+    if isinstance(reply.value, str):
+        return reply
+    items = [without_times(item) for item in reply.value]
+    kinds = "".join(item.kind for item in items)
+    if kinds in ("$$::", "$::"):
+        # A pending entry has its time before its count of deliveries.
+        items[-2] = shape(items[-2])
+    for at in range(1, len(items), 2):
+        if items[at - 1].kind == "$" and items[at - 1].value in UNSTABLE_FIELDS:
+            items[at] = shape(items[at])
+    return Reply(reply.kind, items)
