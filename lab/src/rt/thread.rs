@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::current::Current;
 use super::monitor::Monitor;
-use super::task::{Ended, Process, Wait};
+use super::task::{Ended, Line, Process, Wait};
 use super::time::sleep;
 
 const NO_ROOM: &str = "the system has room for another thread";
@@ -59,14 +59,17 @@ pub fn spawn<T: Send + 'static>(body: impl FnOnce() -> T + Send + 'static) -> Jo
     let current = Current::get();
     current.step(at);
     let (handle, code) = prepare(body);
-    let code = move || _ = code();
+    start(&current, at, Box::new(move || _ = code()));
+    handle
+}
+
+/// Takes boxed code, so that the standard library's large `spawn` is compiled once, and not again
+/// for each closure of the suites and of a student's crate.
+fn start(current: &Current, at: Line, code: Box<dyn FnOnce() + Send>) {
     match &current.world {
-        Some(world) => {
-            _ = world.add_task(at, current.task.process(), Duration::ZERO, Some(Box::new(code)));
-        }
+        Some(world) => _ = world.add_task(at, current.task.process(), Duration::ZERO, Some(code)),
         None => _ = thread::spawn(code),
     }
-    handle
 }
 
 /// Starts a thread of the harness, which belongs to no server and begins after `delay`.
@@ -107,6 +110,12 @@ impl<'scope> Scope<'scope, '_> {
         let current = Current::get();
         current.step(at);
         let (handle, code) = prepare(body);
+        self.start(current, at, Box::new(code));
+        handle
+    }
+
+    /// Takes boxed code, for the same reason as [`start`].
+    fn start(&self, current: Current, at: Line, code: Box<dyn FnOnce() -> bool + Send + 'scope>) {
         let children = Arc::clone(&self.children);
         children.peek(|children| children.running += 1);
         let code = move || {
@@ -124,7 +133,6 @@ impl<'scope> Scope<'scope, '_> {
         } else {
             self.inner.spawn(code);
         }
-        handle
     }
 }
 
