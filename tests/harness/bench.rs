@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use oarlock_lab::harness::{Describe, EndId, Origin, Platform};
 use oarlock_labrpc::Network;
@@ -20,6 +21,20 @@ use super::{cpu, seed, threads, trace};
 /// The labs' clerks retry for ever. Ours give up shortly before the watchdog aborts the test, so
 /// that the failure message names the call that got no answer.
 pub(super) const PATIENCE: Duration = Duration::from_secs(100);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Polls until `poll` returns a value. `what` names that value in the failure message.
+#[track_caller]
+pub(super) fn wait_for<T>(what: &str, deadline: Instant, mut poll: impl FnMut() -> Option<T>) -> T {
+    loop {
+        if let Some(found) = poll() {
+            return found;
+        }
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
+        thread::sleep(POLL_INTERVAL);
+    }
+}
 
 /// What a new peer starts from.
 pub(super) struct Boot {

@@ -3,23 +3,27 @@
 //!
 //! - [`bench`] is the platform: `oarlock-labrpc`, and real time. [`durable`] keeps a server's state
 //!   across a crash, in memory or on disk.
-//! - [`mapreduce`], [`rafts`], [`stores`] and [`versioned`] are Oarlock's parts as the subjects of
-//!   the library's suites.
+//! - [`mapreduce`], [`rafts`], [`stores`], [`versioned`] and [`shards`] are Oarlock's parts as the
+//!   subjects of the library's suites.
 //! - [`rsm_cluster`] runs counters that are replicated through the `StateMachine` interface.
-//! - [`shards`] runs groups with a controller of either form, or one group with versioned puts.
+//! - [`standalone`] runs one group with versioned puts. [`group_member`] starts a server of any group,
+//!   and [`client_ends`] connects a client to the groups.
 //! - [`own_process`] gives each test a process, and [`seed`] repeats its random choices.
 //!   [`watchdog`] ends a test that hangs, and [`threads`] finds leaked threads. [`trace`] and
 //!   [`cpu`] tell what the test did and what it cost.
 
 mod bench;
+mod client_ends;
 mod cpu;
 mod durable;
+mod group_member;
 mod mapreduce;
 mod own_process;
 mod rafts;
 mod rsm_cluster;
 mod seed;
 pub(crate) mod shards;
+pub(crate) mod standalone;
 mod stores;
 mod threads;
 mod trace;

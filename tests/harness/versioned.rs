@@ -1,21 +1,17 @@
 //! One standalone group of `oarlock-shards`, with a single server, as the subject of lab 2 of 2025.
 
 use std::sync::Arc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use oarlock_kvserver::KvOptions;
 use oarlock_lab::PutError;
-use oarlock_lab::harness::{Contender, Origin, Peer, Versioned, VersionedClerk};
-use oarlock_raft::{Cluster, PeerId, ReplicatedOptions};
-use oarlock_rpc::Service;
-use oarlock_shards::{Clerk, Error, Group, GroupId, GroupServer, Lock};
+use oarlock_lab::harness::{Contender, Origin, Versioned, VersionedClerk};
+use oarlock_shards::{Clerk, Error, Group, GroupId, Lock};
 
-use super::bench::{Bench, Boot, PATIENCE};
+use super::bench::{Bench, PATIENCE, wait_for};
+use super::group_member::GroupMember;
 
 /// The log is kept short, because one test measures the heap.
 const SNAPSHOT_LOG_BYTES: u64 = 100_000;
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Oarlock's server, clerks and locks, on a new [`Bench`].
 pub(crate) fn versioned() -> Versioned {
@@ -27,7 +23,7 @@ pub(crate) fn versioned() -> Versioned {
     let for_locks = make_clerk.clone();
     Versioned {
         platform: Arc::clone(&bench) as _,
-        start: Box::new(move |origin| Arc::new(start(&bench, origin))),
+        start: Box::new(move |origin| Arc::new(start(&bench, origin, deadline))),
         make_clerk: Box::new(move |end| Box::new(make_clerk(end))),
         make_lock: Box::new(move |end, name| {
             Box::new(OarlockLock {
@@ -40,59 +36,23 @@ pub(crate) fn versioned() -> Versioned {
 }
 
 /// Starts the server, and waits until it leads.
-fn start(bench: &Bench, origin: &Origin<'_>) -> OarlockServer {
-    let server = bench.boot(origin, |Boot { ends, persister, seed, .. }| {
-        let KvOptions { mut raft, snapshot_log_bytes, snapshot_log_bytes_max, .. } =
-            KvOptions::lab(Some(SNAPSHOT_LOG_BYTES));
-        raft.seed = seed;
-        // Lingering saves messages to followers, and a single server has none.
-        raft.linger = Duration::ZERO;
-        let options = ReplicatedOptions {
-            raft,
-            snapshot_log_bytes,
-            snapshot_log_bytes_max,
-            timeout: PATIENCE,
-        };
-
-        let members = Cluster::of(PeerId(0), (0..).map(PeerId).zip(ends).collect());
-        let server = GroupServer::open(
-            PeerId(0),
-            members,
-            persister,
-            Group::standalone(GroupId(0)),
-            options,
-        )
-        .unwrap_or_else(|error| panic!("S0 does not start: {error}"));
-        let services = Arc::new(server.services()) as Arc<dyn Service>;
-        (server, services)
-    });
-    while !server.replicated().raft().get_state().1 {
-        thread::sleep(POLL_INTERVAL);
-    }
-    OarlockServer(server)
+fn start(bench: &Bench, origin: &Origin<'_>, deadline: Instant) -> GroupMember {
+    let group = Group::standalone(GroupId(0));
+    let server = GroupMember::start(bench, origin, group, Some(SNAPSHOT_LOG_BYTES));
+    wait_for("the server to lead", deadline, || server.leading_term());
+    server
 }
 
-struct OarlockServer(GroupServer);
-
-impl Peer for OarlockServer {
-    fn kill(&self) {
-        self.0.kill();
-    }
-
-    fn describe(&self) -> String {
-        format!("{:?}", self.0.replicated().status())
-    }
-}
-
-struct OarlockClerk {
-    clerk: Clerk,
-    deadline: Instant,
+pub(super) struct OarlockClerk {
+    pub(super) clerk: Clerk,
+    pub(super) deadline: Instant,
 }
 
 impl VersionedClerk for OarlockClerk {
     fn get(&mut self, key: &str) -> Option<(String, u64)> {
         let found = self.clerk.get_versioned(key.as_bytes(), self.deadline);
         let (value, version) = found.unwrap_or_else(|error| panic!("Get({key:?}): {error}"))?;
+        assert_ne!(version, 0, "Get({key:?}) found a key of version 0");
         Some((String::from_utf8(value).expect("the suites write only text"), version))
     }
 

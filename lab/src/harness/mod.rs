@@ -3,7 +3,8 @@
 //!
 //! [`Servers`] starts, crashes and connects the servers of a [`Platform`]. [`RaftCluster`] adds the
 //! readers of the apply channels, and [`KvCluster`] adds clerks and the history of their calls.
-//! [`VersionedCluster`] does the same for one server with versioned puts.
+//! [`VersionedCluster`] does the same for one server with versioned puts, and `ShardCluster` runs
+//! several groups with their controller.
 
 mod applied;
 mod command;
@@ -15,6 +16,8 @@ mod raft_cluster;
 mod random;
 mod report;
 mod servers;
+mod shard_cluster;
+mod shard_services;
 mod versioned_cluster;
 mod versioned_history;
 
@@ -27,6 +30,15 @@ pub use raft_cluster::{RaftCluster, RaftPeer, Rafts, Setup, Start};
 pub use random::Random;
 pub use report::{Counters, Report};
 pub use servers::{Peer, Servers};
+pub(crate) use shard_cluster::CONTROLLERS;
+#[doc(hidden)]
+pub use shard_cluster::ShardCluster;
+#[doc(hidden)]
+pub use shard_services::{
+    ChangeResult, Overheard, ShardAdmin, ShardClients, ShardController, ShardServers,
+    StoredShardClients, Switch,
+};
+pub use shard_services::{Shards, StoredShards};
 pub use versioned_cluster::{
     Contender, Versioned, VersionedClerk, VersionedClient, VersionedCluster,
 };

@@ -288,7 +288,9 @@ impl<P: Peer + Clone> Servers<P> {
     /// Crashes all servers, at the end of a test that has passed so far.
     pub fn end(&self) {
         self.stop();
-        self.platform.end(true);
+        if self.is_first {
+            self.platform.end(true);
+        }
     }
 
     fn stop(&self) {

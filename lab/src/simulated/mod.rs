@@ -12,12 +12,12 @@ mod shards;
 mod stored;
 mod versioned;
 
+pub use crate::harness::{Shards, StoredShards};
 pub use kv::stores;
 pub(crate) use kv::stores_on;
 pub(crate) use platform::Simulated;
 pub use raft::rafts;
 pub(crate) use raft::rafts_on;
-pub(crate) use sharded::Sharded;
-pub use shards::{Shards, shards};
-pub use stored::{StoredShards, stored_shards};
+pub use shards::shards;
+pub use stored::stored_shards;
 pub use versioned::versioned;

@@ -1,202 +1,46 @@
-//! A cluster of several groups, and of the *root*: the servers that keep the configurations.
-//!
-//! The root's servers have the first numbers of the network. Those of the groups 1, 2 and so on
-//! follow, without a gap.
+//! Runs the servers of a sharded service, in either of its forms, and overhears their network.
 
-use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::time::Duration;
 
 use super::platform::Simulated;
-use crate::harness::{Counters, Origin, Peer, Platform, Report, Servers};
-use crate::net::{Directory, End, Request, deliver_again};
-use crate::plain::Plain;
-use crate::record::FIRST_CLERK;
-use crate::rt::{self, Instant, sleep};
-use crate::shards::{GroupId, Groups};
-use crate::trace;
-
-const GROUP_SERVERS: usize = 3;
-/// A call that takes this long fails the test. No test keeps a shard away for half as long.
-const CALL_MAX: Duration = Duration::from_secs(45);
-const WATCH_EVERY: Duration = Duration::from_secs(1);
-/// The time between two requests that are delivered again, so that they arrive in order.
-const REPEAT_GAP: Duration = Duration::from_millis(5);
-
-/// The servers of a group, or those of the root.
-type Group = Servers<Arc<dyn Peer>>;
+use crate::harness::{Origin, Overheard, Peer, Platform, ShardServers};
+use crate::net::{Request, deliver_again};
+use crate::shards::GroupId;
 
 /// The servers' code, and the platform that it runs on.
-pub(crate) struct Programs {
+pub(super) struct Programs {
     pub(super) simulated: Arc<Simulated>,
-    pub(super) root_servers: usize,
     pub(super) start_root: fn(&Simulated, &Origin<'_>) -> Arc<dyn Peer>,
     /// Starts a server of a group, with the given `maxraftstate`.
     pub(super) start_member: fn(&Simulated, &Origin<'_>, GroupId, Option<u64>) -> Arc<dyn Peer>,
 }
 
-/// The cluster of one test. Ends with [`Sharded::end`].
-pub(crate) struct Sharded {
-    programs: Programs,
-    pub(crate) maxraftstate: Option<u64>,
-    began: Instant,
-    clients: AtomicUsize,
-    calls: Arc<Plain<Calls>>,
-    report: Report,
-    groups: Plain<BTreeMap<GroupId, Arc<Group>>>,
-    pub(crate) root: Group,
-}
+impl ShardServers for Programs {
+    fn platform(&self) -> Arc<dyn Platform> {
+        Arc::clone(&self.simulated) as _
+    }
 
-/// The calls that the test makes on clerks.
-#[derive(Default)]
-struct Calls {
-    count: u64,
-    /// Those that have not returned, oldest first, with their beginnings and descriptions.
-    pending: BTreeMap<u64, (Instant, String)>,
-    /// What a scene has staged last. A failure ends with this text.
-    suspicion: String,
-}
+    /// The course's controller and store take no snapshots.
+    fn start_root(&self, origin: &Origin<'_>, _maxraftstate: Option<u64>) -> Arc<dyn Peer> {
+        (self.start_root)(&self.simulated, origin)
+    }
 
-impl Sharded {
-    /// Starts the root.
-    pub(crate) fn new(
-        programs: Programs,
-        name: &str,
-        reliable: bool,
+    fn start_member(
+        &self,
+        origin: &Origin<'_>,
+        group: GroupId,
         maxraftstate: Option<u64>,
-    ) -> Self {
-        let platform = Arc::clone(&programs.simulated);
-        let root = Servers::new(platform, name, programs.root_servers, reliable);
-        let cluster = Self {
-            programs,
-            maxraftstate,
-            began: Instant::now(),
-            clients: AtomicUsize::new(0),
-            calls: Arc::default(),
-            report: root.report(name, Counters::default()),
-            groups: Plain::default(),
-            root,
+    ) -> Arc<dyn Peer> {
+        (self.start_member)(&self.simulated, origin, group, maxraftstate)
+    }
+
+    fn overhear(&self, meanwhile: Box<dyn FnOnce() + '_>) -> Vec<Overheard> {
+        let repeatable = |request: Request| {
+            let network = Arc::clone(&self.simulated.network);
+            let Request { from, to, .. } = request;
+            let deliver = move |to| deliver_again(&network, request.redirected(to));
+            Overheard { from, to, deliver: Arc::new(deliver) }
         };
-        (0..cluster.root.n).for_each(|i| cluster.start_root(&cluster.root, i));
-        let calls = Arc::clone(&cluster.calls);
-        rt::spawn(move || watch(&calls));
-        cluster
-    }
-
-    /// Ends the test.
-    pub(crate) fn end(&self) {
-        let rpcs = self.programs.simulated.traffic().0;
-        let counters = Counters { rpcs, ops: self.calls.lock().count, ..Counters::default() };
-        let groups = self.groups.lock().clone();
-        for group in groups.values() {
-            group.end();
-        }
-        self.root.end();
-        self.report.kv_passed(counters);
-    }
-
-    /// Starts and connects server `i` of `servers`, with the root's code.
-    pub(crate) fn start_root(&self, servers: &Group, i: usize) {
-        let Programs { simulated, start_root, .. } = &self.programs;
-        servers.start_with(i, |origin| start_root(simulated, origin));
-        servers.connect(i);
-    }
-
-    /// The numbers that the servers of `group` have in the network.
-    pub(crate) fn servers_of(&self, group: GroupId) -> Range<usize> {
-        let first = self.root.n + (group as usize - 1) * GROUP_SERVERS;
-        first..first + GROUP_SERVERS
-    }
-
-    /// `groups` with the names of their servers.
-    pub(crate) fn named(&self, groups: &[GroupId]) -> Groups {
-        let names = |group| self.servers_of(group).map(Directory::name_of).collect();
-        groups.iter().map(|&group| (group, names(group))).collect()
-    }
-
-    /// The servers of `group`, whether they run or not.
-    pub(crate) fn group(&self, group: GroupId) -> Arc<Group> {
-        let create = || Arc::new(self.root.beside(self.servers_of(group).start, GROUP_SERVERS));
-        Arc::clone(self.groups.lock().entry(group).or_insert_with(create))
-    }
-
-    /// Starts server `i` of `group` from what it had persisted, and connects it.
-    pub(crate) fn start_server(&self, group: GroupId, i: usize) {
-        let Programs { simulated, start_member, .. } = &self.programs;
-        let servers = self.group(group);
-        servers.start_with(i, |origin| start_member(simulated, origin, group, self.maxraftstate));
-        servers.connect(i);
-    }
-
-    pub(crate) fn start_group(&self, group: GroupId) {
-        trace!("TEST", "group {group} starts: {}", self.named(&[group])[&group].join(" "));
-        (0..GROUP_SERVERS).for_each(|i| self.start_server(group, i));
-    }
-
-    pub(crate) fn crash_group(&self, group: GroupId) {
-        trace!("TEST", "group {group} crashes");
-        (0..GROUP_SERVERS).for_each(|i| self.group(group).crash1(i));
-    }
-
-    /// A new client: its number, its ends to the root, and its directory.
-    pub(crate) fn connect_client(&self) -> (usize, Vec<End>, Directory) {
-        let client = self.clients.fetch_add(1, SeqCst);
-        let directory = Directory::new(&self.programs.simulated.network, FIRST_CLERK + client);
-        (client, (0..self.root.n).map(|server| directory.end_to(server)).collect(), directory)
-    }
-
-    /// Makes the call that `what` describes, and fails the test if it takes too long. Also returns
-    /// the times at which the call began and returned.
-    pub(crate) fn call<T>(&self, what: String, call: impl FnOnce() -> T) -> (T, Range<Duration>) {
-        let began = Instant::now();
-        let id = {
-            let Calls { count, pending, .. } = &mut *self.calls.lock();
-            *count += 1;
-            pending.insert(*count, (began, what));
-            *count
-        };
-        let result = call();
-        self.calls.lock().pending.remove(&id);
-        (result, began - self.began..self.began.elapsed())
-    }
-
-    /// Adds `sentence` to the failures from here on: what a scene has staged, and its lesson.
-    pub(crate) fn suspect(&self, sentence: &str) {
-        self.calls.lock().suspicion = format!("; {sentence}");
-    }
-
-    /// Fails the test because of `what`.
-    #[track_caller]
-    pub(crate) fn fail(&self, what: &str) -> ! {
-        let suspicion = self.calls.lock().suspicion.clone();
-        panic!("{what}{suspicion}")
-    }
-
-    /// Runs `meanwhile`, and returns all requests that were sent in that time, oldest first.
-    pub(crate) fn overhear(&self, meanwhile: impl FnOnce()) -> Vec<Request> {
-        self.programs.simulated.network.overhear(meanwhile)
-    }
-
-    /// Delivers duplicates of `requests`, one after the other.
-    pub(crate) fn repeat(&self, requests: &[Request]) {
-        trace!("TEST", "{} old requests arrive again", requests.len());
-        for request in requests {
-            deliver_again(&self.programs.simulated.network, request.clone());
-            sleep(REPEAT_GAP);
-        }
-    }
-}
-
-/// Fails the test as soon as a call has taken too long.
-fn watch(calls: &Plain<Calls>) {
-    loop {
-        sleep(WATCH_EVERY);
-        let oldest = calls.lock().pending.values().next().cloned();
-        if let Some((_, what)) = oldest.filter(|(began, _)| began.elapsed() > CALL_MAX) {
-            let suspicion = calls.lock().suspicion.clone();
-            panic!("{what} has not returned after {CALL_MAX:?}{suspicion}");
-        }
+        self.simulated.network.overhear(meanwhile).into_iter().map(repeatable).collect()
     }
 }

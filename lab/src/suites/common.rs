@@ -23,6 +23,19 @@ pub(super) fn await_beat(clients: usize) -> usize {
     (now / period + 1) as usize
 }
 
+/// `in_virtual_time` or `in_real_time`, as the test runs. Real time has the course's numbers. In
+/// virtual time a call costs almost no time, but as much work as ever, so tests make fewer calls.
+pub(super) fn by_time<T>(in_virtual_time: T, in_real_time: T) -> T {
+    if rt::is_virtual() { in_virtual_time } else { in_real_time }
+}
+
+/// Pauses a loop of calls, which needs no pause in real time.
+pub(super) fn pause_in_virtual_time(pause: Duration) {
+    if rt::is_virtual() {
+        rt::sleep(pause);
+    }
+}
+
 /// Stops the clients if the test panics, because a thread scope waits for its threads.
 pub struct StopOnDrop<'a>(pub &'a AtomicBool);
 

@@ -14,4 +14,6 @@ pub mod raft_2d;
 mod shards;
 
 pub use common::{ELECTION_TIMEOUT, StopOnDrop};
+#[doc(hidden)]
+pub use shards::{lab_2022, lab_2025};
 pub use shards::{shardctrler_4a, shardkv_4b, shardkv_5a, shardkv_5b, shardkv_5c};

@@ -1,16 +1,15 @@
-//! The test harness for `oarlock-shards`.
+//! `oarlock-shards` as the subject of the suites 4A to 5C.
 //!
-//! - [`cluster`] runs the controller and the groups.
-//! - [`client_ends`] connects a client to them, and can cut it off.
-//! - [`client`] records the calls of a clerk.
-//! - [`tap`] holds back and repeats the calls of a controller.
+//! - [`service`] runs the servers, and has what both forms of the lab share.
+//! - [`replicated`] has the clients of the replicated controller of 2022.
+//! - [`stored`] has the controllers and the clerks of 2025.
+//! - [`tap`] overhears, repeats and holds back requests.
 
-mod client;
-mod client_ends;
-mod cluster;
+mod replicated;
+mod service;
+mod stored;
 mod tap;
 
-pub(crate) use client::{Client, Pace, PutCounts};
-pub(crate) use client_ends::ClientEnds;
-pub(crate) use cluster::{ROOT, RootKind, ShardCluster};
-pub(crate) use tap::Tap;
+pub(crate) use replicated::shards;
+pub(crate) use service::ShardService;
+pub(crate) use stored::stored_shards;

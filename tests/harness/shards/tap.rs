@@ -1,81 +1,118 @@
-//! Sits between a controller and the groups, to hold its calls back or to repeat them later.
+//! Sits between the clients and the servers, to overhear their requests, to repeat them later, and
+//! to hold those of controllers back.
 
 use std::sync::Arc;
 
+use oarlock_lab::harness::Overheard;
+use oarlock_labrpc::Network;
 use oarlock_rpc::{Completion, End, Method};
-use oarlock_shards::Connect;
+use oarlock_shards::{Connect, GroupId};
 use parking_lot::Mutex;
 
-#[derive(Clone)]
-struct Call {
-    end: Arc<dyn End>,
-    method: Method,
-    args: Vec<u8>,
+use crate::harness::client_ends::ClientEnds;
+
+/// A sender of requests, with its number in the network.
+#[derive(Clone, Copy)]
+pub(super) enum Party {
+    Clerk(usize),
+    Controller(usize),
 }
 
-#[derive(Default)]
-pub(crate) struct Tap(Mutex<State>);
+pub(crate) struct Tap {
+    /// The ends through which requests are repeated. Those of their senders may be gone.
+    repeater: Arc<ClientEnds>,
+    state: Mutex<State>,
+}
 
 #[derive(Default)]
 struct State {
-    /// All calls so far, oldest first.
-    calls: Vec<Call>,
-    /// Requests of at least this many bytes are held back.
+    /// All requests since a scene began to listen; `None` if none listens.
+    overheard: Option<Vec<Overheard>>,
+    /// Controllers' requests of at least this many bytes are held back.
     hold_from: Option<usize>,
-    held: Vec<(Call, Completion)>,
-    /// Keeps the controller's ends in the network when the controller is gone.
-    connect: Option<Connect>,
+    held: Vec<HeldCall>,
+}
+
+struct HeldCall {
+    end: Arc<dyn End>,
+    method: Method,
+    args: Vec<u8>,
+    done: Completion,
 }
 
 impl Tap {
-    /// Like `connect`, but the ends go through this tap.
-    pub(super) fn around(self: &Arc<Self>, connect: Connect) -> Connect {
-        self.0.lock().connect = Some(Arc::clone(&connect));
+    pub(super) fn new(network: &Network) -> Arc<Self> {
+        Arc::new(Self { repeater: ClientEnds::new(network), state: Mutex::default() })
+    }
+
+    /// The function with which `from` creates ends in `ends` that go through this tap.
+    pub(super) fn connect(self: &Arc<Self>, from: Party, ends: Arc<ClientEnds>) -> Connect {
         let tap = Arc::clone(self);
-        Arc::new(move |group, server| {
-            Some(Arc::new(TappedEnd { end: connect(group, server)?, tap: Arc::clone(&tap) }))
+        Arc::new(move |_, name| {
+            let to = name.strip_prefix('S').and_then(|number| number.parse().ok());
+            let to = to.unwrap_or_else(|| panic!("no server has the name {name:?}"));
+            Some(Arc::new(TappedEnd { end: ends.end_to(to), from, to, tap: Arc::clone(&tap) }))
         })
     }
 
-    /// Holds back the requests of at least `bytes` bytes from now on. Those held so far go on.
+    /// Runs `meanwhile`, and returns all requests that were sent in that time, oldest first.
+    pub(super) fn overhear(&self, meanwhile: impl FnOnce()) -> Vec<Overheard> {
+        self.state.lock().overheard = Some(Vec::new());
+        meanwhile();
+        self.state.lock().overheard.take().unwrap_or_default()
+    }
+
+    /// Holds back controllers' requests of at least `bytes` bytes from now on. Those held so far go
+    /// on.
     pub(crate) fn hold_from(&self, bytes: Option<usize>) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.hold_from = bytes;
         let held = std::mem::take(&mut state.held);
         drop(state);
-        for (call, done) in held {
-            call.end.start(call.method, call.args, done);
+        for HeldCall { end, method, args, done } in held {
+            end.start(method, args, done);
         }
     }
 
     pub(crate) fn is_holding(&self) -> bool {
-        !self.0.lock().held.is_empty()
+        !self.state.lock().held.is_empty()
     }
+}
 
-    /// Makes all calls so far again, one after the other.
-    pub(crate) fn repeat_all(&self) {
-        let calls = self.0.lock().calls.clone();
-        log::debug!(target: "TEST", "{} calls of an old controller arrive", calls.len());
-        for call in calls {
-            call.end.call(call.method, call.args).wait();
-        }
-    }
+/// The end that `connect` makes to a server of the root.
+pub(super) fn end_to(connect: &Connect, server: usize) -> Arc<dyn End> {
+    connect(GroupId(0), &format!("S{server}")).expect("the tap reaches every server")
 }
 
 struct TappedEnd {
     end: Arc<dyn End>,
+    from: Party,
+    to: usize,
     tap: Arc<Tap>,
+}
+
+impl TappedEnd {
+    /// Each delivery of the request waits for the reply, so that requests arrive in order.
+    fn repeatable(&self, method: Method, args: Vec<u8>) -> Overheard {
+        let (Party::Clerk(from) | Party::Controller(from)) = self.from;
+        let repeater = Arc::clone(&self.tap.repeater);
+        let deliver = move |to| drop(repeater.end_to(to).call(method, args.clone()).wait());
+        Overheard { from, to: self.to, deliver: Arc::new(deliver) }
+    }
 }
 
 impl End for TappedEnd {
     fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
-        let call = Call { end: Arc::clone(&self.end), method, args };
-        let mut state = self.tap.0.lock();
-        state.calls.push(call.clone());
-        if state.hold_from.is_some_and(|bytes| call.args.len() >= bytes) {
-            return state.held.push((call, done));
+        let mut state = self.tap.state.lock();
+        if let Some(overheard) = &mut state.overheard {
+            overheard.push(self.repeatable(method, args.clone()));
+        }
+
+        let is_large = state.hold_from.is_some_and(|bytes| args.len() >= bytes);
+        if is_large && matches!(self.from, Party::Controller(_)) {
+            return state.held.push(HeldCall { end: Arc::clone(&self.end), method, args, done });
         }
         drop(state);
-        self.end.start(method, call.args, done);
+        self.end.start(method, args, done);
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crossbeam_channel::bounded;
 
 use super::scenario::{run, speed};
-use crate::harness::shards::{Client, ROOT, RootKind, ShardCluster};
+use crate::harness::standalone::{Client, GroupCluster};
 use crate::harness::{KvSetup, own_process};
 use crate::kv_scenario::Scenario;
 use crate::{ELECTION_TIMEOUT, sleep};
@@ -26,11 +26,11 @@ fn one_partition_4b() {
     own_process!();
     let name = "(4B): progress in majority, none in minority, completion after heal";
     let setup = KvSetup { name, servers: 5, reliable: false, maxraftstate: None };
-    let cluster = &ShardCluster::new(RootKind::Standalone, setup);
+    let cluster = &GroupCluster::new(setup);
     let [mut client, mut putter, mut getter] = [(); 3].map(|()| Client::new(cluster));
     let version = client.put_until_certain("1", "13", 0);
 
-    let (majority, minority) = cluster.sides_around(cluster.leader(ROOT));
+    let (majority, minority) = cluster.sides_around(cluster.leader());
     cluster.partition(&majority, &minority);
     client.ends.reach_only(&majority);
     let waiting = [putter.ends.clone(), getter.ends.clone()];

@@ -2,7 +2,7 @@
 
 use super::scenario::{run, speed, three_servers};
 use crate::harness::own_process;
-use crate::harness::shards::Client;
+use crate::harness::standalone::Client;
 use crate::kv_scenario::{Scenario, check_sizes};
 use crate::{ELECTION_TIMEOUT, sleep};
 

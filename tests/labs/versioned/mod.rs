@@ -4,7 +4,7 @@
 
 mod kvraft_4b;
 mod kvraft_4c;
-pub(crate) mod scenario;
+mod scenario;
 
 use oarlock_lab::harness::Versioned;
 use oarlock_lab::run::Test;

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::harness::KvSetup;
-use crate::harness::shards::{Client, Pace, PutCounts, ROOT, RootKind, ShardCluster};
+use crate::harness::standalone::{Client, GroupCluster, PutCounts};
 use crate::kv_scenario::{SPEED_CALL_MAX, SPEED_CALLS, Scenario, check_sizes, partition_at_random};
 use crate::{ELECTION_TIMEOUT, StopOnDrop, sleep};
 
@@ -17,23 +17,22 @@ const RACE_TIME: Duration = Duration::from_secs(1);
 const RANDOM_KEYS: usize = 100;
 
 /// `k0`, `k1` and so on.
-pub(crate) fn keys(count: usize) -> Vec<String> {
+fn keys(count: usize) -> Vec<String> {
     (0..count).map(|i| format!("k{i}")).collect()
 }
 
 /// Lets `clients` clients [race](Client::race) while `meanwhile` runs. `meanwhile` can stop them
 /// earlier by setting the flag that it is given.
-pub(crate) fn race(
-    cluster: &ShardCluster,
+fn race(
+    cluster: &GroupCluster,
     clients: usize,
     keys: &[String],
-    pace: Pace,
     meanwhile: impl FnOnce(&AtomicBool),
 ) -> PutCounts {
     let done = &AtomicBool::new(false);
     thread::scope(|scope| {
         let stop = StopOnDrop(done);
-        let spawn_client = |_| scope.spawn(move || Client::new(cluster).race(keys, pace, done));
+        let spawn_client = |_| scope.spawn(move || Client::new(cluster).race(keys, done));
         let clients: Vec<_> = (0..clients).map(spawn_client).collect();
 
         meanwhile(done);
@@ -46,16 +45,15 @@ pub(crate) fn race(
 /// The generic test of 2025.
 pub(super) fn run(scenario: Scenario) {
     let Scenario { name, servers, reliable, maxraftstate, .. } = scenario;
-    let cluster =
-        &ShardCluster::new(RootKind::Standalone, KvSetup { name, servers, reliable, maxraftstate });
+    let cluster = &GroupCluster::new(KvSetup { name, servers, reliable, maxraftstate });
     let keys = keys(if scenario.random_keys { RANDOM_KEYS } else { 1 });
     let mut checker = Client::new(cluster);
     let mut puts = Vec::new();
 
     for _ in 0..ITERATIONS {
         // Wait for a leader first, so that the race is not spent on an election.
-        cluster.leader(ROOT);
-        puts.push(race(cluster, scenario.clients, &keys, Pace::Steady, |done| {
+        cluster.leader();
+        puts.push(race(cluster, scenario.clients, &keys, |done| {
             sleep(RACE_TIME);
             if scenario.partitions {
                 thread::scope(|scope| {
@@ -69,9 +67,9 @@ pub(super) fn run(scenario: Scenario) {
         }));
 
         if scenario.crash {
-            cluster.crash_group(ROOT);
+            cluster.crash_all();
             sleep(ELECTION_TIMEOUT);
-            cluster.start_group(ROOT);
+            cluster.start_all();
         }
 
         // Check on a reliable network: a hundred reads would take long on an unreliable one.
@@ -84,11 +82,8 @@ pub(super) fn run(scenario: Scenario) {
 }
 
 /// Starts three servers on a reliable network.
-pub(super) fn three_servers(name: &'static str, maxraftstate: Option<u64>) -> ShardCluster {
-    ShardCluster::new(
-        RootKind::Standalone,
-        KvSetup { name, servers: 3, reliable: true, maxraftstate },
-    )
+pub(super) fn three_servers(name: &'static str, maxraftstate: Option<u64>) -> GroupCluster {
+    GroupCluster::new(KvSetup { name, servers: 3, reliable: true, maxraftstate })
 }
 
 /// One thousand puts, one after the other, must complete at a rate of at least three for each

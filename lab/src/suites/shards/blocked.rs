@@ -2,22 +2,27 @@
 
 use std::time::Duration;
 
+use crate::harness::ShardCluster;
 use crate::rt;
 use crate::shards::GroupId;
-use crate::simulated::Sharded;
+use crate::suites::common::by_time;
 
 /// If no call has returned for this long, the remaining calls are taken to be blocked.
 pub(super) const SILENCE: Duration = Duration::from_secs(2);
 
+/// In real time, many new clerks at once may take this long for a key that is served.
+const SLOW_CALL_MAX: Duration = Duration::from_secs(20);
+
 /// Returns the keys that are served while `group` is down, in ascending order.
 ///
 /// Crashes the group, and runs `check` for each of the keys `0..keys` at once. A key counts as served
-/// if its check returns before [`SILENCE`] sets in. Then restarts the group, so that the remaining
-/// checks return too.
+/// if its check returns before [`SILENCE`] sets in. The first `awaited` checks may be slower in real
+/// time. Then restarts the group, so that the remaining checks return too.
 pub(super) fn served_without(
-    cluster: &Sharded,
+    cluster: &ShardCluster,
     group: GroupId,
     keys: usize,
+    awaited: usize,
     check: impl Fn(usize) + Sync,
 ) -> Vec<usize> {
     cluster.crash_group(group);
@@ -32,8 +37,12 @@ pub(super) fn served_without(
             });
         }
 
-        let mut served: Vec<_> =
-            std::iter::from_fn(|| checked.recv_timeout(SILENCE).ok()).collect();
+        let silence =
+            |count| if count < awaited { by_time(SILENCE, SLOW_CALL_MAX) } else { SILENCE };
+        let mut served = Vec::new();
+        while let Ok(key) = checked.recv_timeout(silence(served.len())) {
+            served.push(key);
+        }
         served.sort_unstable();
         cluster.start_group(group);
         served

@@ -6,39 +6,43 @@ use std::time::Duration;
 
 use oarlock_linearizability::{Action, History, Operation};
 
-use crate::harness::linearizable;
-use crate::net::{Directory, End};
+use super::blocked::SILENCE;
+use crate::harness::{
+    CONTROLLERS, KvClerk, KvSetup, ShardAdmin, ShardClients, ShardCluster, Shards, linearizable,
+};
 use crate::plain::Plain;
+use crate::record::FIRST_CLERK;
 use crate::rt::current::say;
 use crate::rt::{self, sleep};
-use crate::shards::{Config, GroupId, LabControllerClerk, LabShardClerk, shard_of};
-use crate::simulated::{Sharded, Shards};
+use crate::shards::{Config, GroupId, SHARDS, shard_of};
 use crate::suites::common::StopOnDrop;
 use crate::suites::kv_scenario::check_sizes;
 use crate::trace;
 
-/// The course's groups 0, 1 and 2.
-pub(super) const A: GroupId = 1;
-pub(super) const B: GroupId = 2;
-pub(super) const C: GroupId = 3;
-pub(super) const ALL: [GroupId; 3] = [A, B, C];
+/// The course's group 0.
+pub const A: GroupId = 1;
+/// The course's group 1.
+pub const B: GroupId = 2;
+/// The course's group 2.
+pub const C: GroupId = 3;
+/// All three groups.
+pub const ALL: [GroupId; 3] = [A, B, C];
 
 /// A value in a failure is cut to its last characters, this many.
 const SHOWN_MAX: usize = 40;
 
 /// The service of one test. Ends with [`Lab::end`].
-pub(super) struct Lab {
+pub struct Lab {
     name: &'static str,
-    pub(super) make_admin: fn(Vec<End>) -> Box<dyn LabControllerClerk>,
-    pub(super) make_clerk: fn(Vec<End>, Directory) -> Box<dyn LabShardClerk>,
+    clients: Box<dyn ShardClients>,
     history: Plain<History>,
-    cluster: Sharded,
+    cluster: ShardCluster,
 }
 
 impl Deref for Lab {
-    type Target = Sharded;
+    type Target = ShardCluster;
 
-    fn deref(&self) -> &Sharded {
+    fn deref(&self) -> &ShardCluster {
         &self.cluster
     }
 }
@@ -50,7 +54,7 @@ impl Lab {
     }
 
     /// Starts a controller, and three groups that have not joined it yet.
-    pub(super) fn new(
+    pub fn new(
         shards: Shards,
         name: &'static str,
         reliable: bool,
@@ -66,17 +70,18 @@ impl Lab {
         maxraftstate: Option<u64>,
         groups: &[GroupId],
     ) -> Self {
-        let Shards { programs, make_admin, make_clerk } = shards;
-        let cluster = Sharded::new(programs, name, reliable, maxraftstate);
+        let Shards { servers, clients } = shards;
+        let setup = KvSetup { name, servers: CONTROLLERS, reliable, maxraftstate };
+        let cluster = ShardCluster::new(servers, setup);
         for &group in groups {
             cluster.start_group(group);
         }
-        Self { name, make_admin, make_clerk, history: Plain::default(), cluster }
+        Self { name, clients, history: Plain::default(), cluster }
     }
 
     /// Ends the test. It passes if the history of the clients' calls is linearizable.
     #[track_caller]
-    pub(super) fn end(&self) {
+    pub fn end(&self) {
         let platform = &self.root.platform;
         let history = std::mem::take(&mut *self.history.lock());
         let undecided =
@@ -94,30 +99,33 @@ impl Lab {
         }
     }
 
-    pub(super) fn admin(&self) -> Admin<'_> {
-        let (_, controllers, _) = self.connect_client();
-        Admin { lab: self, clerk: (self.make_admin)(controllers) }
+    /// A new clerk of the controller.
+    pub fn admin(&self) -> Admin<'_> {
+        Admin { lab: self, clerk: self.clients.admin(self.new_client(), 0..CONTROLLERS) }
     }
 
     pub(super) fn client(&self) -> Client<'_> {
-        let (number, controllers, directory) = self.connect_client();
-        Client { lab: self, number, clerk: (self.make_clerk)(controllers, directory) }
+        let party = self.new_client();
+        let clerk = self.clients.clerk(party, 0..CONTROLLERS);
+        Client { lab: self, number: party - FIRST_CLERK, clerk }
     }
 }
 
 /// A clerk of the controller. Changes can be chained.
-pub(super) struct Admin<'a> {
+pub struct Admin<'a> {
     pub(super) lab: &'a Lab,
-    clerk: Box<dyn LabControllerClerk>,
+    clerk: Box<dyn ShardAdmin>,
 }
 
 impl Admin<'_> {
-    pub(super) fn join(&mut self, groups: &[GroupId]) -> &mut Self {
+    /// Lets `groups` join in one change.
+    pub fn join(&mut self, groups: &[GroupId]) -> &mut Self {
         let named = self.lab.named(groups);
         self.change(format!("Join({groups:?})"), |clerk| clerk.join(named))
     }
 
-    pub(super) fn leave(&mut self, groups: &[GroupId]) -> &mut Self {
+    /// Lets `groups` leave in one change.
+    pub fn leave(&mut self, groups: &[GroupId]) -> &mut Self {
         self.change(format!("Leave({groups:?})"), |clerk| clerk.leave(groups))
     }
 
@@ -125,15 +133,18 @@ impl Admin<'_> {
         self.change(format!("Move({shard}, {to})"), |clerk| clerk.move_shard(shard, to))
     }
 
-    pub(super) fn query(&mut self, num: Option<u64>) -> Config {
+    /// See [`ShardAdmin::await_moves`].
+    pub fn await_moves(&mut self) -> &mut Self {
+        self.clerk.await_moves();
+        self
+    }
+
+    /// The configuration `num`, or the newest.
+    pub fn query(&mut self, num: Option<u64>) -> Config {
         self.lab.call(format!("Query({num:?})"), || self.clerk.query(num)).0
     }
 
-    fn change(
-        &mut self,
-        what: String,
-        make: impl FnOnce(&mut dyn LabControllerClerk),
-    ) -> &mut Self {
+    fn change(&mut self, what: String, make: impl FnOnce(&mut dyn ShardAdmin)) -> &mut Self {
         trace!("TEST", "{what}");
         self.lab.call(what, || make(&mut *self.clerk));
         self
@@ -144,7 +155,7 @@ impl Admin<'_> {
 pub(super) struct Client<'a> {
     lab: &'a Lab,
     number: usize,
-    clerk: Box<dyn LabShardClerk>,
+    clerk: Box<dyn KvClerk>,
 }
 
 impl Client<'_> {
@@ -191,6 +202,11 @@ impl Client<'_> {
     }
 }
 
+/// Those of the first ten keys that `group` owns in `config`.
+pub(super) fn keys_of(config: &Config, group: GroupId) -> Vec<usize> {
+    (0..SHARDS).filter(|key| config.owners[shard_of(&key.to_string())] == group).collect()
+}
+
 fn describe(call: &str, key: &str) -> String {
     format!("{call}({key:?}) of shard {}", shard_of(key))
 }
@@ -204,7 +220,7 @@ fn shown(value: &str) -> String {
 
 /// The keys `0`, `1` and so on, with the values that they must have. Each of the first ten keys is
 /// in another shard.
-pub(super) struct Data<'a> {
+pub struct Data<'a> {
     client: Client<'a>,
     pub(super) values: Vec<String>,
     /// The length of each random text that is put or appended.
@@ -213,7 +229,7 @@ pub(super) struct Data<'a> {
 
 impl<'a> Data<'a> {
     /// Creates `keys` keys with random values.
-    pub(super) fn put(lab: &'a Lab, keys: usize, len: usize) -> Self {
+    pub fn put(lab: &'a Lab, keys: usize, len: usize) -> Self {
         let mut data = Self { client: lab.client(), values: vec![String::new(); keys], len };
         (0..keys).for_each(|key| data.put_again(key));
         data
@@ -246,6 +262,49 @@ impl<'a> Data<'a> {
             self.client.append(&key.to_string(), &suffix);
             self.values[key] += &suffix;
         }
+    }
+
+    /// Reads, overwrites and reads again each key that `group` owns in `config`.
+    #[track_caller]
+    pub fn use_keys_of(&mut self, config: &Config, group: GroupId) {
+        for key in keys_of(config, group) {
+            self.check(key);
+            self.put_again(key);
+            self.check(key);
+        }
+    }
+
+    /// Checks that group A serves exactly its own keys to clerks that take it for the owner of all.
+    /// Those clerks ask a second controller, which knows only group A.
+    #[track_caller]
+    pub fn check_rejection(&self, config: &Config) {
+        let lab = self.client.lab;
+        let outdated = lab.servers_of(C + 1);
+        let second = lab.root.beside(outdated.start, outdated.len());
+        (0..second.n).for_each(|i| lab.start_root(&second, i));
+        let mut admin = lab.clients.admin(lab.new_client(), outdated.clone());
+        lab.call(format!("Join([{A}])"), || admin.join(lab.named(&[A])));
+
+        // Half of these threads never end.
+        let (on_found, found) = rt::channel();
+        for key in 0..SHARDS {
+            let mut clerk = lab.clients.clerk(lab.new_client(), outdated.clone());
+            let on_found = on_found.clone();
+            rt::spawn(move || on_found.send((key, clerk.get(&key.to_string()))));
+        }
+
+        let mut served = Vec::new();
+        let owned = keys_of(config, A);
+        while let Ok((key, value)) = found.recv_timeout(SILENCE) {
+            assert!(owned.contains(&key), "group {A} answered Get(\"{key}\"), a key of group {B}");
+            assert_eq!(value, self.values[key], "Get(\"{key}\")");
+            served.push(key);
+        }
+        assert!(
+            served.len() == owned.len() && owned.len() == SHARDS / 2,
+            "group {A} served {served:?} of its keys {owned:?}, which must be half of the keys"
+        );
+        second.end();
     }
 
     /// Runs `meanwhile` while one client for each key keeps appending to it, with a `pause` after

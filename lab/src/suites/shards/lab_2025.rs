@@ -1,5 +1,5 @@
-//! The fixture of 5A to 5C: a store for the controllers, groups that join and leave, and thirty keys
-//! with known values.
+//! The fixture of 5A to 5C: a store for the controllers, groups that join and leave, and keys with
+//! known values: thirty in virtual time, and sixty in real time.
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, Range};
@@ -7,22 +7,26 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use super::blocked::served_without;
-use crate::harness::{CallKind, VersionedCall, VersionedHistory};
-use crate::net::{Directory, End};
+use crate::harness::{
+    CallKind, ChangeResult, KvSetup, ShardCluster, ShardController, StoredShardClients,
+    StoredShards, VersionedCall, VersionedClerk, VersionedHistory,
+};
 use crate::plain::Plain;
-use crate::rt::{self, sleep};
+use crate::rt::{self, Instant, sleep};
 use crate::shards::{Config, GroupId, SHARDS, shard_of};
-use crate::simulated::{Sharded, StoredShards};
-use crate::stored::{LabGroupClerk, LabStoredController};
-use crate::suites::common::{StopOnDrop, await_beat};
+use crate::suites::common::{StopOnDrop, await_beat, by_time};
 use crate::trace;
 use crate::versioned::PutError;
 
 /// The group that is there from the start.
-pub(super) const FIRST: GroupId = 1;
+pub const FIRST: GroupId = 1;
 pub(super) const SECOND: Duration = Duration::from_secs(1);
-pub(super) const KEYS: usize = 3 * SHARDS;
 pub(super) const PAUSE_AFTER_CHANGE: Duration = Duration::from_millis(200);
+
+/// In real time, clients race without a pause as in the course, but only in bursts. Otherwise they
+/// would keep a core busy for up to a minute. A burst begins this often, and lasts this long.
+const BURST_EVERY_MS: u128 = 100;
+const BURST_MS: u128 = 20;
 
 /// The name of a key. Ten keys in a row are in ten shards.
 fn name_of(key: usize) -> String {
@@ -30,9 +34,8 @@ fn name_of(key: usize) -> String {
 }
 
 /// The service of one test. Ends with [`Lab::end`].
-pub(super) struct Lab {
-    make_controller: fn(End, Directory) -> Box<dyn LabStoredController>,
-    make_clerk: fn(End, Directory) -> Box<dyn LabGroupClerk>,
+pub struct Lab {
+    pub(super) clients: Box<dyn StoredShardClients>,
     /// The value of each key.
     values: Vec<String>,
     /// The version of every key.
@@ -41,37 +44,38 @@ pub(super) struct Lab {
     /// The configurations that a query has returned, by number.
     seen: Plain<BTreeMap<u64, Config>>,
     history: Plain<VersionedHistory>,
-    cluster: Sharded,
+    cluster: ShardCluster,
 }
 
 impl Deref for Lab {
-    type Target = Sharded;
+    type Target = ShardCluster;
 
-    fn deref(&self) -> &Sharded {
+    fn deref(&self) -> &ShardCluster {
         &self.cluster
     }
 }
 
 impl Lab {
     /// Starts the store and the first group, and writes the keys.
-    pub(super) fn new(shards: StoredShards, name: &str, reliable: bool) -> Self {
+    pub fn new(shards: StoredShards, name: &'static str, reliable: bool) -> Self {
         Self::with(shards, name, reliable, None, 20)
     }
 
     /// Like [`new`](Self::new), with snapshots and with values of `value_len` bytes.
-    pub(super) fn with(
+    pub fn with(
         shards: StoredShards,
-        name: &str,
+        name: &'static str,
         reliable: bool,
         maxraftstate: Option<u64>,
         value_len: usize,
     ) -> Self {
-        let StoredShards { programs, make_controller, make_clerk } = shards;
-        let cluster = Sharded::new(programs, name, reliable, maxraftstate);
+        let StoredShards { servers, clients } = shards;
+        let cluster =
+            ShardCluster::new(servers, KvSetup { name, servers: 1, reliable, maxraftstate });
+        let keys = by_time(3, 6) * SHARDS;
         let lab = Self {
-            make_controller,
-            make_clerk,
-            values: (0..KEYS).map(|_| cluster.root.random.text(value_len)).collect(),
+            clients,
+            values: (0..keys).map(|_| cluster.root.random.text(value_len)).collect(),
             version: AtomicU64::new(0),
             groups_started: AtomicU64::new(0),
             seen: Plain::default(),
@@ -79,14 +83,14 @@ impl Lab {
             cluster,
         };
         let first = lab.toggled(&Config::default(), lab.new_group());
-        lab.call("Init".to_owned(), || lab.controller().0.init(first));
+        lab.call("Init".to_owned(), || lab.controller().init(first));
         lab.put_all();
         lab
     }
 
     /// Ends the test. It passes if the history of the clients' calls is linearizable.
     #[track_caller]
-    pub(super) fn end(&self) {
+    pub fn end(&self) {
         let verdict = self.history.lock().check();
         if let Err(reason) = verdict {
             self.fail(&format!("the history is not linearizable: {reason}"));
@@ -95,18 +99,21 @@ impl Lab {
     }
 
     pub(super) fn client(&self) -> Client<'_> {
-        let (_, mut store, directory) = self.connect_client();
-        Client { lab: self, clerk: (self.make_clerk)(store.remove(0), directory) }
+        Client { lab: self, clerk: self.clients.clerk(self.new_client()) }
     }
 
-    /// A new controller, and the directory with which a test can cut it off.
-    pub(super) fn controller(&self) -> (Box<dyn LabStoredController>, Directory) {
-        let (_, mut store, directory) = self.connect_client();
-        ((self.make_controller)(store.remove(0), directory.clone()), directory)
+    /// A new controller.
+    pub fn controller(&self) -> Box<dyn ShardController> {
+        self.clients.controller(self.new_client())
+    }
+
+    /// The numbers of the fixture's keys.
+    pub(super) fn keys(&self) -> Range<usize> {
+        0..self.values.len()
     }
 
     /// Puts each key's value again, which raises its version.
-    pub(super) fn put_all(&self) {
+    pub fn put_all(&self) {
         let version = self.version.fetch_add(1, SeqCst);
         self.each_key(|client, key| {
             let name = name_of(key);
@@ -118,8 +125,22 @@ impl Lab {
         });
     }
 
-    pub(super) fn check_all(&self) {
+    /// Checks the value and the version of each key.
+    pub fn check_all(&self) {
         self.each_key(Client::check);
+    }
+
+    /// Like [`check_all`](Self::check_all), but each get must return within `limit`.
+    pub(super) fn check_all_within(&self, limit: Duration) {
+        self.each_key(|client, key| {
+            let began = Instant::now();
+            client.check(key);
+            let took = began.elapsed();
+            if took > limit {
+                let call = describe("Get", &name_of(key));
+                self.fail(&format!("{call} took {took:?}, more than {limit:?}"));
+            }
+        });
     }
 
     /// Calls `act` with each key, from one client for each shard.
@@ -129,30 +150,35 @@ impl Lab {
             for first in 0..SHARDS {
                 scope.spawn(move || {
                     let mut client = self.client();
-                    (first..KEYS).step_by(SHARDS).for_each(|key| act(&mut client, key));
+                    self.keys().skip(first).step_by(SHARDS).for_each(|key| act(&mut client, key));
                 });
             }
         });
     }
 
-    /// Checks that exactly the keys of `group` are not served while it is down.
+    /// Checks that exactly the keys of `group` are not served while it is down, and that all keys
+    /// are served afterwards.
     #[track_caller]
     pub(super) fn check_shutdown(&self, group: GroupId) {
         let config = self.query();
-        let others: Vec<_> = (0..KEYS).filter(|&key| owner_of(&config, key) != group).collect();
-        let served = served_without(self, group, KEYS, |key| self.client().check(key));
+        let others: Vec<_> = self.keys().filter(|&key| owner_of(&config, key) != group).collect();
+        assert!(others.len() < self.keys().len(), "group {group} owns no key");
+        let served = served_without(self, group, self.keys().len(), others.len(), |key| {
+            self.client().check(key);
+        });
         assert!(
             served == others,
             "the keys {served:?} were served while group {group} was down, but the other groups \
              own {others:?}"
         );
+        self.check_all();
     }
 
     /// Asks a new controller for the current configuration, and compares it with earlier answers.
     #[track_caller]
-    pub(super) fn query(&self) -> Config {
+    pub fn query(&self) -> Config {
         let newest = self.seen.lock().keys().last().copied().unwrap_or(0);
-        let (config, _) = self.call("Query".to_owned(), || self.controller().0.query());
+        let (config, _) = self.call("Query".to_owned(), || self.controller().query());
         let num = config.num;
         if num < newest {
             self.fail(&format!("the current configuration went back from {newest} to {num}"));
@@ -166,7 +192,7 @@ impl Lab {
 
     /// Checks that `expected` is the current configuration, as it must be after `what`.
     #[track_caller]
-    pub(super) fn check_current(&self, expected: &Config, what: &str) {
+    pub fn check_current(&self, expected: &Config, what: &str) {
         let found = self.query();
         if found != *expected {
             let [found, expected] =
@@ -177,13 +203,18 @@ impl Lab {
 
     /// The configuration after `config` in which `group` has joined, or has left if it was a member.
     ///
-    /// Group `g` claims every `g`th shard, and the highest claim wins. So few shards move, and each of
-    /// up to ten groups owns one. The shards are not balanced, because that is the task of 4A.
-    pub(super) fn toggled(&self, config: &Config, group: GroupId) -> Config {
+    /// Unless the service divides the shards itself, group `g` claims every `g`th shard, and the
+    /// highest claim wins. So few shards move, and each of up to ten groups owns one. The shards are
+    /// not balanced, because that is the task of 4A.
+    pub fn toggled(&self, config: &Config, group: GroupId) -> Config {
         let mut groups = config.groups.clone();
         if groups.remove(&group).is_none() {
             groups.extend(self.named(&[group]));
         }
+        if let Some(next) = self.clients.next_config(config, &groups) {
+            return next;
+        }
+
         let lowest = *groups.keys().next().expect("no test lets the last group leave");
         let claimant = |shard| groups.keys().rfind(|&&id| (shard as u64 + 1).is_multiple_of(id));
         let owners = std::array::from_fn(|shard| claimant(shard).copied().unwrap_or(lowest));
@@ -191,7 +222,7 @@ impl Lab {
     }
 
     /// Starts a new group, which has not joined yet.
-    pub(super) fn new_group(&self) -> GroupId {
+    pub fn new_group(&self) -> GroupId {
         let group = self.groups_started.fetch_add(1, SeqCst) + 1;
         self.start_group(group);
         group
@@ -199,11 +230,12 @@ impl Lab {
 
     /// Lets `group` join, or leave if it is a member, through a new controller that has no rival.
     #[track_caller]
-    pub(super) fn toggle(&self, group: GroupId) {
+    pub fn toggle(&self, group: GroupId) {
         let next = self.toggled(&self.query(), group);
         let what = describe_change(&next, group);
         trace!("TEST", "{what}");
-        self.call(what.clone(), || self.controller().0.change_to(next.clone()));
+        let (result, _) = self.call(what.clone(), || self.controller().change_to(next.clone()));
+        check_result(result, ChangeResult::Made, &what);
         self.check_current(&next, &what);
     }
 
@@ -227,30 +259,76 @@ impl Lab {
     }
 
     /// Runs `meanwhile` while `clients` clients race for the next version of a key. On each beat they
-    /// turn to a key of the next shard. Then checks all keys.
-    pub(super) fn race_during(&self, clients: usize, meanwhile: impl FnOnce()) {
+    /// turn to a key of the next shard. In real time the race lasts at least the course's `time`.
+    /// Then checks all keys.
+    pub(super) fn race_during(&self, clients: usize, time: Duration, meanwhile: impl FnOnce()) {
         let done = &AtomicBool::new(false);
+        let certain = &AtomicU64::new(0);
+        let doubtful = &AtomicU64::new(0);
         let race = |number: usize| {
             let mut client = self.client();
             while !done.load(SeqCst) {
-                let key = format!("{}race", await_beat(clients) % SHARDS);
+                let beat = if rt::is_virtual() { await_beat(clients) } else { await_burst() };
+                let key = format!("{}race", beat % SHARDS);
                 let (_, version) = client.get(&key).unwrap_or_default();
-                _ = client.put(&key, &format!("client {number} at {version}"), version);
+                match client.put(&key, &format!("client {number} at {version}"), version) {
+                    Ok(()) => _ = certain.fetch_add(1, SeqCst),
+                    Err(PutError::Maybe) => _ = doubtful.fetch_add(1, SeqCst),
+                    Err(PutError::Version) => {}
+                    Err(PutError::NoKey) => self.fail(&format!(
+                        "{} at version {version}, which a get has found: NoKey",
+                        describe("Put", &key)
+                    )),
+                }
             }
         };
+        let began = Instant::now();
         rt::scope(|scope| {
             let _stop = StopOnDrop(done);
             for number in 0..clients {
                 scope.spawn(move || race(number));
             }
             meanwhile();
+            if !rt::is_virtual() {
+                sleep(time.saturating_sub(began.elapsed()));
+            }
         });
 
-        // A put that no get has seen yet gets its witness.
+        // These gets are also the witnesses of the puts that no get has seen yet.
         let mut client = self.client();
-        (0..SHARDS).for_each(|digit| drop(client.get(&format!("{digit}race"))));
+        let version_in = |shard| client.get(&format!("{shard}race")).unwrap_or_default().1;
+        let versions: u64 = (0..SHARDS).map(version_in).sum();
+        let certain = certain.load(SeqCst);
+        let doubtful = doubtful.load(SeqCst);
+        if !(certain..=certain + doubtful).contains(&versions) {
+            self.fail(&format!(
+                "the versions add up to {versions}, but {certain} puts took effect and {doubtful} \
+                 more may have"
+            ));
+        }
         self.check_all();
     }
+}
+
+/// Waits for the next burst unless one is under way, and returns the burst's number.
+fn await_burst() -> usize {
+    let now_ms = rt::now().of_run().as_millis();
+    let burst = (now_ms / BURST_EVERY_MS) as usize;
+    let into_ms = now_ms % BURST_EVERY_MS;
+    if into_ms < BURST_MS {
+        return burst;
+    }
+    sleep(Duration::from_millis((BURST_EVERY_MS - into_ms) as u64));
+    burst + 1
+}
+
+/// Checks that a controller that reports its results has reported `expected` for the change `what`.
+#[track_caller]
+pub(super) fn check_result(result: ChangeResult, expected: ChangeResult, what: &str) {
+    assert!(
+        result == expected || result == ChangeResult::Unreported,
+        "{what} returned {result:?}, not {expected:?}"
+    );
 }
 
 pub(super) fn owner_of(config: &Config, key: usize) -> GroupId {
@@ -265,7 +343,7 @@ pub(super) fn describe_change(next: &Config, group: GroupId) -> String {
 /// A clerk of the groups, whose calls are recorded.
 pub(super) struct Client<'a> {
     lab: &'a Lab,
-    clerk: Box<dyn LabGroupClerk>,
+    clerk: Box<dyn VersionedClerk>,
 }
 
 impl Client<'_> {

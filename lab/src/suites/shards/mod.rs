@@ -1,9 +1,8 @@
-//! The suites of shards, and their fixtures. They run only on the simulated platform, and know the
-//! service only through its clerks.
+//! The suites of shards, and their fixtures. They know the service only through its clerks.
 
 mod blocked;
-mod lab_2022;
-mod lab_2025;
+pub mod lab_2022;
+pub mod lab_2025;
 pub mod shardctrler_4a;
 pub mod shardkv_4b;
 pub mod shardkv_5a;

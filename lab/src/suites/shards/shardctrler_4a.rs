@@ -1,9 +1,9 @@
 //! Lab 4A: the replicated controller. No servers run for the groups that join it.
 
 use super::lab_2022::{Admin, Lab};
+use crate::harness::Shards;
 use crate::rt;
 use crate::shards::{Config, GroupId, SHARDS};
-use crate::simulated::Shards;
 
 const MORE_GROUPS: [GroupId; 5] = [11, 12, 13, 14, 15];
 

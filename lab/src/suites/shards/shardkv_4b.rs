@@ -1,20 +1,17 @@
 //! Lab 4B, with both challenges: groups serve the shards that the controller gives them.
 //!
-//! Every test ends with a check that its whole history is linearizable. In virtual time a call costs
-//! almost no time, but as much work as ever. So on a reliable network, clients pause for longer than
-//! the course's do.
+//! Every test ends with a check that its whole history is linearizable.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
-use super::blocked::{SILENCE, served_without};
-use super::lab_2022::{A, ALL, Admin, B, C, Data, Lab};
-use crate::net::Request;
+use super::blocked::served_without;
+use super::lab_2022::{A, ALL, Admin, B, C, Data, Lab, keys_of};
+use crate::harness::{Overheard, Shards};
 use crate::record::FIRST_CLERK;
 use crate::rt::{self, Instant, sleep};
-use crate::shards::{Config, GroupId, SHARDS, shard_of};
-use crate::simulated::Shards;
-use crate::suites::common::StopOnDrop;
+use crate::shards::SHARDS;
+use crate::suites::common::{StopOnDrop, by_time};
 
 fn sleep_ms(millis: u64) {
     sleep(Duration::from_millis(millis));
@@ -27,22 +24,31 @@ fn begin(lab: &Lab, keys: usize, len: usize) -> (Admin<'_>, Data<'_>) {
     (admin, Data::put(lab, keys, len))
 }
 
-/// Those of the first ten keys that `group` owns in `config`.
-fn keys_of(config: &Config, group: GroupId) -> Vec<usize> {
-    (0..SHARDS).filter(|key| config.owners[shard_of(&key.to_string())] == group).collect()
+/// The pause after each call of a client: a longer one in virtual time, and otherwise the course's.
+fn pause_ms(in_virtual_time: u64, in_real_time: u64) -> Duration {
+    Duration::from_millis(by_time(in_virtual_time, in_real_time))
+}
+
+/// Waits for the last moves on a reliable network, checks all keys once more, and ends the test.
+#[track_caller]
+fn end(mut admin: Admin<'_>, mut data: Data<'_>) {
+    admin.lab.root.set_reliable(true);
+    admin.await_moves();
+    data.check_all();
+    admin.lab.end();
 }
 
 /// `TestStaticShards`: with one of two groups down, exactly the shards of the other are served.
 pub fn static_shards_4b(shards: Shards) {
     let lab = &Lab::new(shards, "(4B): static shards", true, None);
-    let config = lab.admin().join(&[A]).join(&[B]).query(None);
+    let config = lab.admin().join(&[A]).join(&[B]).await_moves().query(None);
     let mut data = Data::put(lab, 10, 20);
     data.check_all();
     lab.check_logs();
 
     let values = &data.values;
     let served =
-        served_without(lab, B, 10, |key| lab.client().check(&key.to_string(), &values[key]));
+        served_without(lab, B, 10, 0, |key| lab.client().check(&key.to_string(), &values[key]));
     let owned = keys_of(&config, A);
     assert!(
         served == owned && owned.len() == SHARDS / 2,
@@ -53,40 +59,13 @@ pub fn static_shards_4b(shards: Shards) {
     lab.end();
 }
 
-/// `TestRejection5A` (2024): a group refuses the keys of another group. The clerks ask a second
-/// controller, which knows only group A.
+/// `TestRejection5A` (2024): a group refuses the keys of another group.
 pub fn rejection_4b(shards: Shards) {
     let lab = &Lab::new(shards, "(4B): rejection by the wrong group", true, None);
-    let config = lab.admin().join(&[A]).join(&[B]).query(None);
+    let config = lab.admin().join(&[A]).join(&[B]).await_moves().query(None);
     let mut data = Data::put(lab, 10, 20);
     data.check_all();
-
-    let outdated = lab.servers_of(C + 1);
-    let second = lab.root.beside(outdated.start, outdated.len());
-    (0..second.n).for_each(|i| lab.start_root(&second, i));
-    let connect = || {
-        let (_, _, directory) = lab.connect_client();
-        (outdated.clone().map(|server| directory.end_to(server)).collect(), directory)
-    };
-    lab.call(format!("Join([{A}])"), || (lab.make_admin)(connect().0).join(lab.named(&[A])));
-
-    // Half of these threads never end.
-    let (on_found, found) = rt::channel();
-    for key in 0..10_usize {
-        let (controllers, directory) = connect();
-        let mut clerk = (lab.make_clerk)(controllers, directory);
-        let on_found = on_found.clone();
-        rt::spawn(move || on_found.send((key, clerk.get(&key.to_string()))));
-    }
-    let mut served = Vec::new();
-    let owned = keys_of(&config, A);
-    while let Ok((key, value)) = found.recv_timeout(SILENCE) {
-        assert!(owned.contains(&key), "group {A} answered Get(\"{key}\"), a key of group {B}");
-        assert_eq!(value, data.values[key], "Get(\"{key}\")");
-        served.push(key);
-    }
-    assert!(served.len() == owned.len(), "group {A} served only {served:?} of its keys {owned:?}");
-    second.end();
+    data.check_rejection(&config);
     lab.end();
 }
 
@@ -103,6 +82,7 @@ pub fn join_leave_4b(shards: Shards) {
     data.check_and_append();
 
     sleep_ms(1000);
+    admin.await_moves();
     lab.check_logs();
     lab.crash_group(A);
     lab.suspect("the group that left a second ago is down. Had its shards arrived by then?");
@@ -127,8 +107,7 @@ pub fn snapshot_4b(shards: Shards) {
     lab.check_logs();
 
     restart_all(lab);
-    data.check_all();
-    lab.end();
+    end(admin, data);
 }
 
 fn restart_all(lab: &Lab) {
@@ -156,6 +135,7 @@ pub fn miss_change_4b(shards: Shards) {
     admin.join(&[B]);
     data.check_and_append();
 
+    admin.await_moves();
     start_in_each(0);
     data.check_and_append();
 
@@ -164,16 +144,16 @@ pub fn miss_change_4b(shards: Shards) {
     admin.join(&[A]).leave(&[C]);
     data.check_and_append();
 
+    admin.await_moves();
     start_in_each(1);
-    data.check_all();
-    lab.end();
+    end(admin, data);
 }
 
 /// `TestConcurrent1`: each append takes effect once, while groups join, leave and crash.
 pub fn concurrent1_4b(shards: Shards) {
     let lab = &Lab::new(shards, "(4B): concurrent puts and configuration changes", true, Some(100));
     let (mut admin, mut data) = begin(lab, 10, 5);
-    data.append_during(Duration::from_millis(25), || {
+    data.append_during(pause_ms(25, 10), || {
         sleep_ms(150);
         admin.join(&[B]);
         sleep_ms(500);
@@ -198,7 +178,7 @@ pub fn concurrent1_4b(shards: Shards) {
         admin.join(&[B]);
         sleep_ms(1000);
     });
-    lab.end();
+    end(admin, data);
 }
 
 /// `TestConcurrent2`: like `concurrent1_4b`, but without snapshots, so that a restart applies all
@@ -208,7 +188,7 @@ pub fn concurrent2_4b(shards: Shards) {
     let mut admin = lab.admin();
     admin.join(&[B]).join(&[A]).join(&[C]);
     let mut data = Data::put(lab, 10, 1);
-    data.append_during(Duration::from_millis(200), || {
+    data.append_during(pause_ms(200, 50), || {
         admin.leave(&[A]).leave(&[C]);
         sleep_ms(3000);
         admin.join(&[A]).join(&[C]).leave(&[B]);
@@ -222,7 +202,7 @@ pub fn concurrent2_4b(shards: Shards) {
         lab.start_group(C);
         sleep_ms(2000);
     });
-    lab.end();
+    end(admin, data);
 }
 
 /// `TestConcurrent3`: all groups crash again and again, at any point of a move.
@@ -230,7 +210,7 @@ pub fn concurrent3_4b(shards: Shards) {
     let name = "(4B): concurrent configuration change and restart";
     let lab = &Lab::new(shards, name, true, Some(300));
     let (mut admin, mut data) = begin(lab, 10, 1);
-    data.append_during(Duration::from_millis(80), || {
+    data.append_during(pause_ms(80, 0), || {
         let pause = || sleep_ms(lab.root.random.range(0..=899));
         let began = Instant::now();
         while began.elapsed() < Duration::from_secs(12) {
@@ -243,7 +223,7 @@ pub fn concurrent3_4b(shards: Shards) {
         }
         sleep_ms(2000);
     });
-    lab.end();
+    end(admin, data);
 }
 
 /// `TestUnreliable1`: moves on a network that loses messages.
@@ -254,7 +234,7 @@ pub fn unreliable1_4b(shards: Shards) {
     (0..2).for_each(|_| data.check_and_append());
     admin.join(&[A]).leave(&[B]);
     (0..2).for_each(|_| data.check_all());
-    lab.end();
+    end(admin, data);
 }
 
 /// Lets groups join and leave for some seconds, and then makes the network reliable.
@@ -270,6 +250,7 @@ fn join_and_leave(admin: &mut Admin<'_>) {
     }
     admin.join(&[B]).join(&[A]);
     sleep_ms(2000);
+    admin.await_moves();
     admin.lab.root.set_reliable(true);
 }
 
@@ -277,7 +258,7 @@ fn join_and_leave(admin: &mut Admin<'_>) {
 pub fn unreliable2_4b(shards: Shards) {
     let lab = &Lab::new(shards, "(4B): unreliable 2", false, Some(100));
     let (mut admin, mut data) = begin(lab, 10, 5);
-    data.append_during(Duration::from_millis(1), || join_and_leave(&mut admin));
+    data.append_during(pause_ms(1, 0), || join_and_leave(&mut admin));
     lab.end();
 }
 
@@ -296,7 +277,7 @@ pub fn unreliable3_4b(shards: Shards) {
                 50..55 => client.put(key, &random.text(5)),
                 _ => drop(client.get(key)),
             }
-            sleep_ms(1);
+            sleep(pause_ms(1, 0));
         }
     };
     rt::scope(|scope| {
@@ -319,6 +300,7 @@ pub fn missed_configs_4b(shards: Shards) {
     admin.leave(&[B]);
     lab.start_group(B);
     lab.suspect("a group that was down must take the configurations that it missed one by one");
+    admin.await_moves();
     data.check_all();
     lab.end();
 }
@@ -338,9 +320,12 @@ pub fn repeat_after_move_4b(shards: Shards) {
         .retain(|request| request.from >= FIRST_CLERK && lab.servers_of(A).contains(&request.to));
     admin.join(&[B]).leave(&[A]);
     sleep_ms(1000);
+    admin.await_moves();
     data.check_all();
 
-    let to_each = |request: &Request| lab.servers_of(B).map(|to| request.redirected(to)).collect();
+    let to_each = |request: &Overheard| {
+        lab.servers_of(B).map(|to| Overheard { to, ..request.clone() }).collect()
+    };
     lab.repeat(&appends.iter().flat_map::<Vec<_>, _>(to_each).collect::<Vec<_>>());
     sleep_ms(500);
     lab.suspect("the record of the clerks' requests must move with its shard");
@@ -356,12 +341,16 @@ pub fn late_handover_4b(shards: Shards) {
     let mut handover = lab.overhear(|| {
         admin.join(&[B]);
         sleep_ms(1000);
+        admin.await_moves();
         data.check_and_append();
     });
-    let leads = |call: &Request, from, to| {
-        lab.servers_of(from).contains(&call.from) && lab.servers_of(to).contains(&call.to)
+    // A move's messages come to a group from the other group, or from the controller.
+    let comes_from_outside = |request: &Overheard, group| {
+        let servers = lab.servers_of(group);
+        servers.contains(&request.to) && !servers.contains(&request.from)
     };
-    handover.retain(|request| leads(request, A, B) || leads(request, B, A));
+    handover.retain(|request| request.from < FIRST_CLERK);
+    handover.retain(|request| comes_from_outside(request, A) || comes_from_outside(request, B));
     let repeat = || {
         lab.repeat(&handover);
         sleep_ms(500);
@@ -373,6 +362,7 @@ pub fn late_handover_4b(shards: Shards) {
 
     admin.leave(&[B]);
     sleep_ms(1000);
+    admin.await_moves();
     data.check_and_append();
     repeat();
     lab.suspect(
@@ -385,8 +375,7 @@ pub fn late_handover_4b(shards: Shards) {
     sleep_ms(1000);
     repeat();
     lab.start_group(A);
-    data.check_all();
-    lab.end();
+    end(admin, data);
 }
 
 /// `TestChallenge1Delete`: a group deletes the shards that have moved to another group.
@@ -414,32 +403,22 @@ pub fn challenge1_delete_4b(shards: Shards) {
         bytes <= BYTES_MAX,
         "the groups keep {bytes} bytes, more than {BYTES_MAX}: delete a shard once its new group has it"
     );
-    data.check_all();
-    lab.end();
-}
-
-/// Reads, overwrites and reads again each key that `group` owns in `config`.
-fn use_keys_of(data: &mut Data<'_>, config: &Config, group: GroupId) {
-    for key in keys_of(config, group) {
-        data.check(key);
-        data.put_again(key);
-        data.check(key);
-    }
+    end(admin, data);
 }
 
 /// `TestChallenge2Unaffected`: shards that stay are served while others cannot move.
 pub fn challenge2_unaffected_4b(shards: Shards) {
     let lab = &Lab::new(shards, "(4B): unaffected shard access (challenge 2)", false, Some(100));
     let (mut admin, mut data) = begin(lab, 10, 3);
-    let config = admin.join(&[B]).query(None);
+    let config = admin.join(&[B]).await_moves().query(None);
     sleep_ms(1000);
-    use_keys_of(&mut data, &config, B);
+    data.use_keys_of(&config, B);
 
     lab.crash_group(A);
     admin.leave(&[A]);
     sleep_ms(1000);
     lab.suspect("a shard that stays must be served while its group waits for other shards");
-    use_keys_of(&mut data, &config, B);
+    data.use_keys_of(&config, B);
     lab.end();
 }
 
@@ -448,7 +427,7 @@ pub fn challenge2_partial_4b(shards: Shards) {
     let name = "(4B): partial migration shard access (challenge 2)";
     let lab = &Lab::new(shards, name, false, Some(100));
     let mut admin = lab.admin();
-    let config = admin.join(&ALL).query(None);
+    let config = admin.join(&ALL).await_moves().query(None);
     sleep_ms(1000);
     let mut data = Data::put(lab, 10, 3);
 
@@ -456,6 +435,6 @@ pub fn challenge2_partial_4b(shards: Shards) {
     admin.leave(&[A, C]);
     sleep_ms(1000);
     lab.suspect("a shard must be served when it arrives, even if its group waits for other shards");
-    use_keys_of(&mut data, &config, C);
+    data.use_keys_of(&config, C);
     lab.end();
 }

@@ -1,16 +1,16 @@
 //! Lab 5A of 2025: a controller that does not fail moves shards between groups.
 //!
-//! Every test of lab 5 ends with a check that its whole history is linearizable. Clerks race only as
-//! long as groups join and leave; the course's go on for a fixed time.
+//! Every test of lab 5 ends with a check that its whole history is linearizable. In virtual time,
+//! clerks race only as long as groups join and leave; in real time they go on for the course's time.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
-use super::lab_2025::{FIRST, KEYS, Lab, PAUSE_AFTER_CHANGE, SECOND, owner_of};
+use super::lab_2025::{FIRST, Lab, PAUSE_AFTER_CHANGE, SECOND, owner_of};
+use crate::harness::StoredShards;
 use crate::rt::{self, Instant, sleep};
 use crate::shards::{Config, GroupId};
-use crate::simulated::StoredShards;
-use crate::suites::common::StopOnDrop;
+use crate::suites::common::{StopOnDrop, pause_in_virtual_time};
 
 const MANY_GROUPS: usize = 8;
 
@@ -52,10 +52,12 @@ pub fn delete_basic_5a(shards: StoredShards) {
         // The puts cause new snapshots, and the followers learn of them with the next heartbeat.
         (0..2).for_each(|_| lab.put_all());
         sleep(SECOND);
-        groups.iter().map(|&group| lab.group(group).snapshot_size()).sum()
+        let sizes: Vec<_> = groups.iter().map(|&group| lab.group(group).snapshot_size()).collect();
+        assert!(!sizes.contains(&0), "the groups {groups:?} have snapshots of {sizes:?} bytes");
+        sizes.iter().sum()
     };
     let before = stored(&[FIRST]);
-    let all_values = (KEYS * VALUE_BYTES) as u64;
+    let all_values = (lab.keys().len() * VALUE_BYTES) as u64;
     assert!(before >= all_values, "a snapshot of {before} bytes cannot hold all keys");
 
     let second = lab.join_new(1)[0];
@@ -106,7 +108,7 @@ pub fn progress_shutdown_5a(shards: StoredShards) {
 
     let mut client = lab.client();
     let began = Instant::now();
-    for key in (0..KEYS).filter(|&key| up.contains(&owner_of(&config, key))) {
+    for key in lab.keys().filter(|&key| up.contains(&owner_of(&config, key))) {
         client.check(key);
     }
     assert!(began.elapsed() < 2 * SECOND, "the gets took {:?}, more than 2 s", began.elapsed());
@@ -123,8 +125,13 @@ pub fn progress_join_5a(shards: StoredShards) {
     let visitor = lab.new_group();
     let before = lab.query();
     let after = lab.toggled(&before, visitor);
-    let keys: Vec<_> =
-        (0..KEYS).filter(|&key| owner_of(&before, key) == owner_of(&after, key)).collect();
+    let stays = |&key: &usize| owner_of(&before, key) == owner_of(&after, key);
+    let (mut keys, moving): (Vec<_>, Vec<_>) = lab.keys().partition(stays);
+    if !rt::is_virtual() {
+        // Gets without a pause would mostly count the groups that no move concerns.
+        let donors: Vec<_> = moving.iter().map(|&key| owner_of(&before, key)).collect();
+        keys.retain(|&key| donors.contains(&owner_of(&before, key)));
+    }
 
     let done = &AtomicBool::new(false);
     rt::scope(|scope| {
@@ -132,7 +139,7 @@ pub fn progress_join_5a(shards: StoredShards) {
         scope.spawn(move || {
             while !done.load(SeqCst) {
                 lab.toggle(visitor);
-                sleep(PAUSE_AFTER_CHANGE);
+                pause_in_virtual_time(PAUSE_AFTER_CHANGE);
             }
         });
 
@@ -142,7 +149,7 @@ pub fn progress_join_5a(shards: StoredShards) {
         while began.elapsed() < 4 * SECOND {
             client.check(keys[gets % keys.len()]);
             gets += 1;
-            sleep(PAUSE_AFTER_GET);
+            pause_in_virtual_time(PAUSE_AFTER_GET);
         }
         let took = began.elapsed();
         assert!(
@@ -154,7 +161,7 @@ pub fn progress_join_5a(shards: StoredShards) {
 }
 
 /// Eight groups join and leave, and no key is lost.
-fn many_join_leave(shards: StoredShards, name: &str, reliable: bool) {
+fn many_join_leave(shards: StoredShards, name: &'static str, reliable: bool) {
     let lab = Lab::new(shards, name, reliable);
     let joined = lab.join_new(MANY_GROUPS);
     // With lost messages, a silence does not show that a call is blocked.
@@ -167,9 +174,9 @@ fn many_join_leave(shards: StoredShards, name: &str, reliable: bool) {
 }
 
 /// Clerks put while eight groups join and leave.
-fn concurrent_clerks(shards: StoredShards, name: &str, clerks: usize, reliable: bool) {
+fn concurrent_clerks(shards: StoredShards, name: &'static str, clerks: usize, reliable: bool) {
     let lab = Lab::new(shards, name, reliable);
-    lab.race_during(clerks, || lab.retire(&lab.join_new(MANY_GROUPS)));
+    lab.race_during(clerks, 20 * SECOND, || lab.retire(&lab.join_new(MANY_GROUPS)));
     lab.end();
 }
 

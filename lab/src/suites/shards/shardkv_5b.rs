@@ -1,16 +1,12 @@
 //! Lab 5B of 2025: a change continues after a group or the controller has failed.
 
-use std::time::Duration;
-
 use super::lab_2025::{FIRST, Lab, SECOND};
 use super::stuck::{Change, supersede_controllers};
+use crate::harness::{ChangeResult, StoredShards};
 use crate::rt::{self, Instant, sleep};
-use crate::simulated::StoredShards;
 
 /// `TestJoinLeave5B`: a move waits for its old group, and for its new one.
 pub fn join_leave_5b(shards: StoredShards) {
-    /// The course's 2 s for the moves, and the 5 s that 2A allows for the group's election.
-    const AFTER_RESTART_MAX: Duration = Duration::from_secs(7);
     let lab = Lab::new(shards, "(5B): join and leave while a group is down", true);
     let second = lab.new_group();
     for (down, group) in [(FIRST, second), (second, FIRST)] {
@@ -18,9 +14,12 @@ pub fn join_leave_5b(shards: StoredShards) {
         let next = change.next.clone();
         lab.start_group(down);
         let began = Instant::now();
-        change.finish();
+        change.finish_as(ChangeResult::Made);
         let took = began.elapsed();
-        assert!(took <= AFTER_RESTART_MAX, "the change ended {took:?} after its group was back");
+        assert!(
+            took <= lab.clients.resume_time_max(),
+            "the change ended {took:?} after its group was back"
+        );
         lab.check_current(&next, "the change has ended");
     }
     lab.check_all();
@@ -50,7 +49,7 @@ pub fn restart_in_a_move_5b(shards: StoredShards) {
         sleep(3 * SECOND);
         lab.start_group(group);
     });
-    change.finish();
+    change.finish_as(ChangeResult::Made);
     lab.check_all();
     lab.end();
 }

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use super::lab_2025::{FIRST, Lab, PAUSE_AFTER_CHANGE, SECOND, describe_change};
+use super::lab_2025::{FIRST, Lab, PAUSE_AFTER_CHANGE, SECOND, check_result, describe_change};
 use super::stuck::{Change, supersede_controllers};
+use crate::harness::{ChangeResult, StoredShards};
 use crate::record::FIRST_CLERK;
 use crate::rt::{self, Instant, sleep};
 use crate::shards::GroupId;
-use crate::simulated::StoredShards;
+use crate::suites::common::pause_in_virtual_time;
 
 /// `TestPartitionControllerJoin5C`: a controller that was superseded does no harm when it comes
 /// back.
@@ -19,7 +20,7 @@ pub fn partition_controller_join_5c(shards: StoredShards) {
     lab.put_all();
 
     lab.suspect("the steps of a superseded controller must change nothing");
-    old.finish();
+    old.finish_as(ChangeResult::Made);
     sleep(SECOND);
     lab.check_all();
     lab.end();
@@ -52,7 +53,7 @@ pub fn late_steps_5c(shards: StoredShards) {
          configuration is older than the last that it has seen for the shard",
     );
     lab.crash_group(group);
-    lab.check_all();
+    lab.check_all_within(5 * SECOND);
     lab.end();
 }
 
@@ -70,8 +71,8 @@ pub fn rival_changes_5c(shards: StoredShards) {
     lab.suspect(
         "of two changes with one number, only the one that was stored first may move shards",
     );
-    first.finish();
-    second.finish();
+    first.finish_as(ChangeResult::Made);
+    second.finish_as(ChangeResult::Superseded);
     lab.check_current(&expected, "both changes have ended");
     lab.crash_group(other);
     lab.check_all();
@@ -79,22 +80,28 @@ pub fn rival_changes_5c(shards: StoredShards) {
 }
 
 /// For two seconds, four threads keep creating controllers that compete with each other.
-fn concurrent_controllers(shards: StoredShards, name: &str, reliable: bool) {
+fn concurrent_controllers(shards: StoredShards, name: &'static str, reliable: bool) {
     const THREADS: usize = 4;
     let lab = &Lab::new(shards, name, reliable);
+    let groups: Vec<_> = (0..THREADS).map(|_| lab.new_group()).collect();
     let began = Instant::now();
     rt::scope(|scope| {
-        for _ in 0..THREADS {
-            let group = lab.new_group();
+        for &group in &groups {
             scope.spawn(move || {
                 while began.elapsed() < 2 * SECOND {
                     compete_to_join_and_leave(lab, group);
-                    sleep(PAUSE_AFTER_CHANGE);
+                    pause_in_virtual_time(PAUSE_AFTER_CHANGE);
                 }
             });
         }
     });
-    assert!(lab.query().num >= 3, "no controller completed a join and a leave");
+    let last = lab.query();
+    assert!(last.num >= 3, "no controller completed a join and a leave");
+
+    // No key needs a group that has left.
+    for group in groups.into_iter().filter(|group| !last.groups.contains_key(group)) {
+        lab.crash_group(group);
+    }
     lab.check_all();
     lab.end();
 }
@@ -103,24 +110,36 @@ fn concurrent_controllers(shards: StoredShards, name: &str, reliable: bool) {
 /// until the group has left again.
 fn compete_to_join_and_leave(lab: &Lab, group: GroupId) {
     const PAUSE_AFTER_ATTEMPT: Duration = Duration::from_millis(20);
-    let (mut controller, _) = lab.controller();
+    let mut controller = lab.controller();
     lab.call("Recover".to_owned(), || controller.recover());
     let mut config = lab.query();
     loop {
         let next = lab.toggled(&config, group);
-        lab.call(describe_change(&next, group), || controller.change_to(next));
-        sleep(PAUSE_AFTER_ATTEMPT);
+        let what = describe_change(&next, group);
+        let joins = next.groups.contains_key(&group);
+        let (result, _) = lab.call(what.clone(), || controller.change_to(next));
+        pause_in_virtual_time(PAUSE_AFTER_ATTEMPT);
         config = lab.query();
-        if !config.groups.contains_key(&group) {
+
+        // No other thread lets this group join or leave.
+        let is_member = config.groups.contains_key(&group);
+        if result != ChangeResult::Unknown {
+            let expected =
+                if is_member == joins { ChangeResult::Made } else { ChangeResult::Superseded };
+            check_result(result, expected, &what);
+        }
+        if !is_member {
             return;
         }
     }
 }
 
 /// Controllers are cut off, superseded and connected again, while `clerks` put.
-fn partition_recovery(shards: StoredShards, name: &str, clerks: usize, reliable: bool) {
+fn partition_recovery(shards: StoredShards, name: &'static str, clerks: usize, reliable: bool) {
     let lab = Lab::new(shards, name, reliable);
-    lab.race_during(clerks, || supersede_controllers(&lab, if reliable { 5 } else { 3 }, true));
+    let rounds = if reliable { 5 } else { 3 };
+    let race_time = if clerks == 0 { Duration::ZERO } else { 60 * SECOND };
+    lab.race_during(clerks, race_time, || supersede_controllers(&lab, rounds, true));
     lab.end();
 }
 

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use super::lab_2025::{FIRST, Lab, SECOND, describe_change};
-use crate::net::Directory;
+use super::lab_2025::{FIRST, Lab, SECOND, check_result, describe_change};
+use crate::harness::{ChangeResult, Switch};
 use crate::rt::{self, JoinHandle, sleep};
 use crate::shards::{Config, GroupId};
 use crate::trace;
@@ -14,8 +14,8 @@ pub(super) struct Change<'a> {
     lab: &'a Lab,
     pub(super) next: Config,
     what: String,
-    directory: Directory,
-    thread: JoinHandle<()>,
+    set_cut_off: Switch,
+    thread: JoinHandle<ChangeResult>,
 }
 
 impl<'a> Change<'a> {
@@ -24,11 +24,12 @@ impl<'a> Change<'a> {
         let next = lab.toggled(&lab.query(), group);
         let what = describe_change(&next, group);
         trace!("TEST", "{what}");
-        let (mut controller, directory) = lab.controller();
+        let mut controller = lab.controller();
+        let set_cut_off = controller.switch();
         let theirs = next.clone();
         let thread = rt::spawn(move || controller.change_to(theirs));
         sleep(2 * SECOND);
-        Self { lab, next, what, directory, thread }
+        Self { lab, next, what, set_cut_off, thread }
     }
 
     /// Crashes the group `down`, and then [begins](Self::begin) a change that needs it.
@@ -37,6 +38,7 @@ impl<'a> Change<'a> {
         let before = lab.query();
         lab.crash_group(down);
         let change = Self::begin(lab, group);
+        lab.controller().await_change(change.next.num);
         let what = &change.what;
         assert!(!change.thread.is_finished(), "{what} returned while group {down} is down");
         lab.check_current(&before, &format!("{what} has begun, whose moves are not done"));
@@ -47,26 +49,35 @@ impl<'a> Change<'a> {
     #[track_caller]
     pub(super) fn supersede(&self, down: GroupId) {
         trace!("TEST", "the controller is cut off");
-        self.directory.set_cut_off(true);
+        (self.set_cut_off)(true);
         sleep(Duration::from_millis(self.lab.root.random.range(0..=999)));
         self.lab.start_group(down);
         trace!("TEST", "a new controller recovers");
-        self.lab.call("Recover".to_owned(), || self.lab.controller().0.recover());
+        self.lab.call("Recover".to_owned(), || self.lab.controller().recover());
         self.lab.check_current(&self.next, &format!("Recover of the unfinished {}", self.what));
     }
 
     /// Connects the controller, if it was cut off, and waits for the end of its call.
-    pub(super) fn finish(self) {
+    pub(super) fn finish(self) -> ChangeResult {
         trace!("TEST", "the test waits for {}", self.what);
-        self.directory.set_cut_off(false);
-        self.lab.call(self.what, || self.thread.join());
+        (self.set_cut_off)(false);
+        self.lab.call(self.what, || self.thread.join()).0
+    }
+
+    /// Like [`finish`](Self::finish), for a change whose result is certain.
+    #[track_caller]
+    pub(super) fn finish_as(self, expected: ChangeResult) {
+        let what = self.what.clone();
+        check_result(self.finish(), expected, &what);
     }
 }
 
 /// In each of `rounds`, a controller gets stuck in the join or the leave of a group, and is cut off.
 /// A new controller finishes the change, and the group leaves and is shut down. With `reconnects`,
-/// the old controller then comes back.
+/// the old controller then comes back. Otherwise the old controllers come back after the last
+/// round, if at all.
 pub(super) fn supersede_controllers(lab: &Lab, rounds: usize, reconnects: bool) {
+    let mut cut_off = Vec::new();
     for round in 0..rounds {
         let group = lab.new_group();
         let is_join = round % 2 == 0;
@@ -83,13 +94,25 @@ pub(super) fn supersede_controllers(lab: &Lab, rounds: usize, reconnects: bool) 
         lab.crash_group(group);
 
         if reconnects {
-            let current = lab.query();
-            lab.suspect(
-                "a controller whose change another has finished must notice that, and do no harm",
-            );
-            old.finish();
-            lab.check_current(&current, "an old controller came back");
+            reconnect(lab, [old]);
+        } else {
+            cut_off.push(old);
         }
         lab.check_all();
     }
+
+    if lab.clients.ends_all_threads() {
+        reconnect(lab, cut_off);
+        lab.check_all();
+    }
+}
+
+/// Lets controllers come back whose changes another has finished.
+fn reconnect<'a>(lab: &Lab, superseded: impl IntoIterator<Item = Change<'a>>) {
+    let current = lab.query();
+    lab.suspect("a controller whose change another has finished must notice that, and do no harm");
+    for old in superseded {
+        old.finish();
+    }
+    lab.check_current(&current, "an old controller came back");
 }

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use oarlock_labrpc::Network;
 use oarlock_rpc::End;
-use oarlock_shards::Connect;
 use parking_lot::Mutex;
 
 static NEXT_END_NUMBER: AtomicU64 = AtomicU64::new(0);
@@ -18,15 +17,15 @@ pub(crate) struct ClientEnds {
 }
 
 struct State {
-    /// The name of each end, with the name of its server.
-    ends: Vec<(String, String)>,
+    /// The name of each end, with the number of its server.
+    ends: Vec<(String, usize)>,
     /// The servers that the client can reach; `None` if it can reach all.
-    reachable: Option<Vec<String>>,
+    reachable: Option<Vec<usize>>,
 }
 
 impl State {
-    fn reaches(&self, server: &str) -> bool {
-        self.reachable.as_ref().is_none_or(|names| names.iter().any(|name| name == server))
+    fn reaches(&self, server: usize) -> bool {
+        self.reachable.as_ref().is_none_or(|servers| servers.contains(&server))
     }
 }
 
@@ -38,37 +37,31 @@ impl ClientEnds {
     }
 
     /// Creates another end to `server`.
-    pub(super) fn end_to(&self, server: &str) -> Arc<dyn End> {
+    pub(super) fn end_to(&self, server: usize) -> Arc<dyn End> {
         let name = format!("client end {}", NEXT_END_NUMBER.fetch_add(1, Ordering::SeqCst));
         let end = self.network.make_end(&name);
         self.network.connect(&name, server);
 
         let mut state = self.state.lock();
         self.network.enable(&name, state.reaches(server));
-        state.ends.push((name, server.to_owned()));
+        state.ends.push((name, server));
         end
-    }
-
-    /// The function with which a clerk or a controller creates its ends.
-    pub(super) fn connect(self: &Arc<Self>) -> Connect {
-        let ends = Arc::clone(self);
-        Arc::new(move |_, server| Some(ends.end_to(server)))
     }
 
     /// Cuts the client off from all servers except `servers`.
     pub(crate) fn reach_only(&self, servers: &[usize]) {
-        self.set_reachable(Some(servers.iter().map(usize::to_string).collect()));
+        self.set_reachable(Some(servers.to_vec()));
     }
 
     pub(crate) fn reach_all(&self) {
         self.set_reachable(None);
     }
 
-    fn set_reachable(&self, reachable: Option<Vec<String>>) {
+    fn set_reachable(&self, reachable: Option<Vec<usize>>) {
         let mut state = self.state.lock();
         state.reachable = reachable;
         for (name, server) in &state.ends {
-            self.network.enable(name, state.reaches(server));
+            self.network.enable(name, state.reaches(*server));
         }
     }
 }
