@@ -152,7 +152,7 @@ impl Batches {
         for kind in [RequestKind::Writes, RequestKind::Reads, RequestKind::Repeats] {
             while let Some(due) = self.queues[kind as usize].pop_due_request(now) {
                 let DueRequest { ops, batch, parts, charge } = due;
-                let delivery = Delivery {
+                let completion = Completion {
                     events: Arc::clone(&self.events),
                     kind,
                     submitted_at: now,
@@ -161,10 +161,10 @@ impl Batches {
                     result: Err(ExecuteError::Stopped),
                 };
                 if charge.is_none() {
-                    delivery.deliver(Err(ExecuteError::Busy));
+                    completion.complete(Err(ExecuteError::Busy));
                     continue;
                 }
-                let done = Box::new(move |result| delivery.deliver(result));
+                let done = Box::new(move |result| completion.complete(result));
                 self.store.execute_shared(ops, batch, done);
             }
         }
@@ -315,7 +315,7 @@ impl CommandQueue {
 ///
 /// The result is sent on drop, so the clients get an answer even if the store drops the callback
 /// without calling it.
-struct Delivery {
+struct Completion {
     events: Arc<EventQueue>,
     kind: RequestKind,
     submitted_at: Instant,
@@ -325,13 +325,13 @@ struct Delivery {
     result: Result<Answers, ExecuteError>,
 }
 
-impl Delivery {
-    fn deliver(mut self, result: Result<Answers, ExecuteError>) {
+impl Completion {
+    fn complete(mut self, result: Result<Answers, ExecuteError>) {
         self.result = result;
     }
 }
 
-impl Drop for Delivery {
+impl Drop for Completion {
     fn drop(&mut self) {
         let answered = AnsweredBatch {
             kind: self.kind,
