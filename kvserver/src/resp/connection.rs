@@ -2,43 +2,45 @@
 //! event loop has to wait for next.
 
 mod backlog;
-mod closing;
-mod encrypted;
-pub(super) mod evicted;
 mod eviction;
 pub(super) mod permit;
 pub(super) mod plaintext;
 pub(super) mod replies;
-mod subscriber;
 pub(super) mod tls;
 pub(super) mod unconfirmed;
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::Answer;
+use oarlock_keyspace::{Answer, Bytes, Message};
+use oarlock_rpc::tcp::{TlsError, TlsSession};
 use socket2::{SockRef, TcpKeepalive};
 
 use self::backlog::Backlog;
 use self::eviction::Eviction;
 use self::permit::Permit;
 use self::plaintext::PlaintextRefusal;
-use self::replies::{Replies, count_replies};
+use self::replies::{Replies, SharedPayload, count_replies};
 use self::tls::Tls;
 use self::unconfirmed::Unconfirmed;
 use super::batch::closed_loop::ClosedLoopDetector;
 use super::conversation::{Conversation, Next};
-use super::event_queue::Entrance;
 use super::event_queue::poller::Interest;
+use super::event_queue::{CatchUpResult, Entrance};
 use super::pipeline::StoreRequest;
-use super::server_state::account::Counted;
+use super::server_state::account::{Counted, MemoryAccount};
+use super::server_state::subscriptions::BACKLOG_BYTES_MAX;
 use super::server_state::{FrontEnd, is_retried_by_clients};
 use crate::error::ExecuteError;
 
 /// A client that reads no replies restarts its write time-out each time it sends this many bytes.
 const PROGRESS_BYTES: usize = 16 << 10;
+
+/// In one time slice, the commands in this many pieces of an evicted client's backlog are counted.
+const COUNTED_PIECES_MAX: usize = 8;
 
 /// While a client waits for the store, reading pauses at about this many unparsed bytes.
 const READ_AHEAD_BYTES: usize = 64 << 10;
@@ -112,6 +114,18 @@ pub(super) struct Arrival {
     pub(super) login_deadline: Option<Instant>,
 }
 
+/// What is done to a client that holds the most memory. Each step follows the one before it only
+/// if that has not freed enough.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum EvictionStep {
+    /// The commands that have not been executed get an error.
+    RefusedCommands,
+    /// The replies of which no byte has been sent are replaced by errors.
+    DroppedReplies,
+    /// The connection must be closed within a reply.
+    MustClose,
+}
+
 /// One connection.
 pub(super) struct ClientSocket {
     /// Declared before `stream`, so that it is dropped first: the client leaves `CLIENT LIST`
@@ -123,7 +137,7 @@ pub(super) struct ClientSocket {
     /// The client's address, which a broken socket no longer tells.
     pub(super) addr: String,
     pub(super) registered: Registration,
-    /// When the protocol detection or the lingering ends, or an evicted client has its next turn.
+    /// When the protocol detection or the lingering ends, or an evicted client has its next time slice.
     pub(super) deadline: Option<Instant>,
     /// When the write time-out ends.
     pub(super) write_deadline: Option<Instant>,
@@ -240,7 +254,7 @@ impl ClientSocket {
     /// stay small enough that an eviction can spare them.
     pub(super) fn may_run_ahead(&self, front: &FrontEnd) -> bool {
         let Some(conversation) = self.conversation() else { return false };
-        // Other clients rely on a waiter to take its turn, even if it reads no replies.
+        // Other clients rely on a woken waiter to make its attempt, even if it reads no replies.
         if conversation.is_paused() {
             return true;
         }
@@ -338,7 +352,7 @@ impl ClientSocket {
 
     /// The memory that is held for this client alone, in bytes.
     pub(super) fn kept_bytes(&self) -> usize {
-        // The backlog of an evicted client is freed within its next turns.
+        // The backlog of an evicted client is freed within its next time slices.
         let input = self
             .eviction
             .as_ref()
@@ -439,7 +453,8 @@ impl ClientSocket {
 
     /// The readiness that the connection needs in order to make progress.
     pub(super) fn wanted_interest(&self) -> Interest {
-        // A connection that has yielded asks for writability, which gives it its next turn at once.
+        // A connection that has yielded asks for writability, which gives it its next time
+        // slice at once.
         let write = self.has_replies() || self.has_yielded;
 
         let is_paused = self.is_paused();
@@ -461,6 +476,195 @@ impl ClientSocket {
     /// See [`Conversation::is_paused`].
     pub(super) fn is_paused(&self) -> bool {
         self.conversation().is_some_and(Conversation::is_paused)
+    }
+
+    // Closing: the input is cut off, and the connection lingers after its last reply.
+
+    /// Limits reading to the bytes that have arrived by now. An earlier cutoff stays in force.
+    pub(super) fn cut_off_input(&mut self) {
+        let unread = usize::try_from(unread_bytes(&self.stream)).unwrap_or(usize::MAX);
+        let is_waiting = self.conversation().is_some_and(Conversation::is_waiting);
+        let is_busy = unread > 0 || is_waiting || self.has_replies();
+
+        let mut cutoff = InputCutoff { bytes_left: unread, was_busy: is_busy };
+        if let Some(earlier) = self.input.cutoff {
+            cutoff.bytes_left = cutoff.bytes_left.min(earlier.bytes_left);
+            cutoff.was_busy |= earlier.was_busy;
+        }
+        self.input.cutoff = Some(cutoff);
+        self.input.has_ended |= cutoff.bytes_left == 0;
+    }
+
+    /// Whether the cutoff has been reached on a busy connection, whose client may still be sending.
+    pub(super) fn was_cut_off_while_busy(&self) -> bool {
+        matches!(self.input.cutoff, Some(InputCutoff { bytes_left: 0, was_busy: true }))
+    }
+
+    /// Closes the sending direction, and waits at most `timeout` for the client to close its own.
+    pub(super) fn linger(&mut self, now: Instant, timeout: Duration) -> io::Result<()> {
+        self.phase = Phase::Lingering { until: now + timeout };
+        self.input.backlog = Backlog::default();
+        self.eviction = None;
+        self.arrival.login_deadline = None;
+        self.end_tls();
+        self.stream.shutdown(Shutdown::Write)?;
+        self.input.cutoff = None;
+        self.input.has_ended = false;
+        self.extend_linger(now);
+        Ok(())
+    }
+
+    /// Postpones the closing of a lingering connection, because its client has sent more bytes.
+    pub(super) fn extend_linger(&mut self, now: Instant) {
+        if let Phase::Lingering { until } = self.phase {
+            self.deadline = Some(until.min(now + SILENCE_MAX));
+        }
+    }
+
+    // TLS.
+
+    /// From now on the connection's bytes pass through `session`.
+    pub(super) fn begin_tls(
+        &mut self,
+        session: Box<dyn TlsSession>,
+        account: Arc<MemoryAccount>,
+    ) -> io::Result<()> {
+        self.unconfirmed.is_encrypted = true;
+        self.tls = Some(Box::new(Tls::new(session, account)));
+        self.stream.set_nodelay(true)
+    }
+
+    /// Whether the connection has begun a handshake or must make one, and has not completed it.
+    pub(super) fn owes_handshake(&self) -> bool {
+        let is_required = self.arrival.entrance != Entrance::Open;
+        matches!(self.phase, Phase::Detecting { .. })
+            && self.tls.as_ref().map_or(is_required, |tls| tls.is_handshaking())
+    }
+
+    /// The plaintext that the `received` bytes yield: they themselves, or else what TLS has put into
+    /// `buffer`.
+    pub(super) fn decrypt<'a>(
+        &mut self,
+        received: &'a [u8],
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<&'a [u8], TlsError> {
+        let Some(tls) = &mut self.tls else { return Ok(received) };
+        buffer.clear();
+        self.input.has_ended |= tls.open(received, buffer)?;
+        Ok(buffer)
+    }
+
+    /// Ends TLS, and tells the client so if the socket takes that at once. Replies that are unsent
+    /// stay so, and the client then sees a connection that was cut off.
+    pub(super) fn end_tls(&mut self) {
+        let is_whole = self.out.is_empty();
+        if let Some(tls) = self.tls.take().filter(|tls| is_whole && tls.sealed_bytes() == 0) {
+            self.wire_bytes += tls.end(&self.stream);
+        }
+    }
+
+    // Eviction: the client's memory is freed in steps, and it gets errors.
+
+    /// Frees memory of this client by the next step, and returns that step.
+    pub(super) fn evict(&mut self, now: Instant) -> EvictionStep {
+        let Phase::Active(conversation) = &mut self.phase else { return EvictionStep::MustClose };
+        match &mut self.eviction {
+            None => {
+                let (parser, refused) = conversation.abandon_input();
+                let mut eviction = Eviction::new(parser, refused, now);
+                if self.request.retry.take().is_some() {
+                    eviction.add_unanswered(conversation.abandon_request());
+                }
+                self.eviction = Some(Box::new(eviction));
+                EvictionStep::RefusedCommands
+            }
+            Some(eviction) if !eviction.are_replies_dropped => {
+                eviction.are_replies_dropped = true;
+                eviction.add_dropped(self.out.drop_unsent());
+                EvictionStep::DroppedReplies
+            }
+            Some(_) => EvictionStep::MustClose,
+        }
+    }
+
+    pub(super) fn is_evicted(&self) -> bool {
+        self.eviction.is_some()
+    }
+
+    /// Queues the next errors for an evicted client. Returns false if none is due.
+    pub(super) fn push_errors(&mut self, now: Instant) -> bool {
+        let is_due = !self.has_replies() && !self.is_waiting_for_store();
+        let eviction = self.eviction.as_mut().filter(|_| is_due);
+        eviction.is_some_and(|eviction| eviction.write_errors(&mut self.out.open, now))
+    }
+
+    /// Counts the commands in a part of an evicted client's backlog. Returns true if more remains.
+    pub(super) fn count_backlog(&mut self, now: Instant) -> bool {
+        let Some(eviction) = &mut self.eviction else { return false };
+        for piece in std::iter::from_fn(|| self.input.backlog.pop()).take(COUNTED_PIECES_MAX) {
+            eviction.feed(&piece, now);
+        }
+        !self.input.backlog.is_empty()
+    }
+
+    /// When to close the connection of an evicted client that has all its replies.
+    pub(super) fn eviction_ends_at(&self, now: Instant) -> Option<Instant> {
+        if self.input.has_ended {
+            return Some(now);
+        }
+        self.eviction.as_ref()?.closes_at(self.input.silent_since.unwrap_or(now))
+    }
+
+    // Messages, which join the replies of a subscriber up to a limit.
+
+    pub(super) fn is_subscriber(&self) -> bool {
+        self.conversation().is_some_and(Conversation::is_subscriber)
+    }
+
+    /// The bytes of the unsent payloads that this client shares with others.
+    pub(super) fn shared_bytes(&self) -> usize {
+        self.out.shared_bytes()
+    }
+
+    /// Queues a message, whose payload may be `shared`. Returns false if the client is too far
+    /// behind for it.
+    pub(super) fn push_message(
+        &mut self,
+        message: &Message,
+        shared: Option<&Arc<SharedPayload>>,
+        pattern: Option<&Bytes>,
+    ) -> bool {
+        let Phase::Active(conversation) = &mut self.phase else { return true };
+        conversation.review_login();
+        if !conversation.subscribes_to(message, pattern) {
+            return true;
+        }
+        if self.out.unsent_bytes() + conversation.held_message_bytes() > BACKLOG_BYTES_MAX {
+            return false;
+        }
+
+        // A message that must wait for a reply is kept in one piece.
+        let shared = shared.filter(|_| !conversation.is_waiting());
+        conversation.push_message(message, pattern, shared.is_none(), &mut self.out.open);
+        match shared {
+            Some(payload) => self.out.push_shared(Arc::clone(payload)),
+            None => self.out.seal(),
+        }
+        true
+    }
+
+    /// Begins to close the connection of a subscriber. It still gets the messages that are queued.
+    pub(super) fn close_subscriber(&mut self) {
+        if let Phase::Active(conversation) = &mut self.phase {
+            conversation.close_subscriber();
+            self.cut_off_input();
+        }
+    }
+
+    pub(super) fn on_caught_up(&mut self, caught_up: &CatchUpResult) {
+        if let Phase::Active(conversation) = &mut self.phase {
+            conversation.on_caught_up(caught_up.offset, &caught_up.result);
+        }
     }
 }
 

@@ -8,9 +8,8 @@ use oarlock_keyspace::Answer;
 
 use super::permits::LARGE_BYTES_MIN;
 use super::{Disposition, Driver, LINGER_MAX, READ_BYTES};
-use crate::resp::connection::evicted::EvictionStep;
 use crate::resp::connection::permit::{Permit, Purpose};
-use crate::resp::connection::{ClientSocket, unread_bytes};
+use crate::resp::connection::{ClientSocket, EvictionStep, unread_bytes};
 use crate::resp::conversation::Conversation;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::drops::DropReason;
