@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 
 use oarlock_keyspace::commands::CommandError;
 
+use super::commands::context::Mute;
+
 /// One error rejects at most this many further bytes of commands. Most pipelines are smaller, and later
 /// commands may come from other users of a shared connection.
 const REJECTED_BYTES_MAX: u64 = 8 << 20;
@@ -28,7 +30,7 @@ const DURATION_MAX: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) struct RejectedPipeline {
     /// The error that each of its commands gets.
-    pub(super) error: CommandError,
+    error: CommandError,
     /// A command belongs to the pipeline if it begins before this offset.
     end: u64,
     end_max: u64,
@@ -63,6 +65,12 @@ impl RejectedPipeline {
     /// Whether the command that begins at `offset` belongs to the pipeline.
     pub(super) fn covers(&self, offset: u64) -> bool {
         offset < self.end
+    }
+
+    /// The error for the command that begins at `offset`, if it belongs to the pipeline. A client
+    /// that has turned replies off sees no error, and so retries nothing.
+    pub(super) fn error_at(&self, offset: u64, mute: Mute) -> Option<&CommandError> {
+        (mute != Mute::Always && self.covers(offset)).then_some(&self.error)
     }
 }
 

@@ -46,9 +46,9 @@ const BUSY_STORE_DELAY: Duration = Duration::from_millis(200);
 
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// How often in a row a conversation may continue after [`Next::More`], before it must yield to
+/// How many further time slices a conversation gets after [`Next::More`], before it must yield to
 /// other connections. Commands that need no store may be many, and slow.
-const TURNS_MAX: usize = 4;
+const FURTHER_SLICES_MAX: usize = 4;
 
 /// A protocol that shares the port with Redis clients.
 #[derive(Clone)]
@@ -212,7 +212,7 @@ impl Driver {
 
         // If these replies get the client evicted, errors can replace them only before they begin.
         if bytes >= LARGE_BYTES_MIN && bytes > self.port.front.memory.free_bytes() {
-            self.yield_turn(socket);
+            self.yield_to_others(socket);
             return Ok(Disposition::Keep);
         }
         self.make_progress(token, socket)
@@ -302,9 +302,9 @@ impl Driver {
     }
 
     /// Executes commands and writes replies until the connection has to wait: for the store, for
-    /// more input, for room in the socket, or for its next turn.
+    /// more input, for room in the socket, or for its next time slice.
     fn make_progress(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<Disposition> {
-        let mut turns = 0;
+        let mut further_slices = 0;
         socket.has_yielded = false;
         if socket.is_evicted() {
             return self.serve_evicted(socket);
@@ -325,9 +325,9 @@ impl Driver {
 
             self.send_retry(token, socket);
             match socket.advance(self.now) {
-                Some(Next::More) if turns < TURNS_MAX => turns += 1,
+                Some(Next::More) if further_slices < FURTHER_SLICES_MAX => further_slices += 1,
                 Some(Next::More) => {
-                    self.yield_turn(socket);
+                    self.yield_to_others(socket);
                     return Ok(Disposition::Keep);
                 }
                 // Replies keep their order, so none can be written before the store answers.
@@ -399,7 +399,7 @@ impl Driver {
 
     /// Lets other connections run. This one continues when its socket is writable, which is usually
     /// in the event loop's next round.
-    fn yield_turn(&self, socket: &mut ClientSocket) {
+    fn yield_to_others(&self, socket: &mut ClientSocket) {
         socket.has_yielded = true;
         socket.start_write_timeout(&self.port.front, self.now);
     }

@@ -1,68 +1,82 @@
 //! A command that waits for data, such as `BLPOP`.
 //!
 //! The command alternates between attempts, each a request of its own, and sleep. The node's
-//! [`Listeners`](crate::Listeners) say when the next attempt is due. A time-out or `CLIENT UNBLOCK`
+//! [`Listeners`] say when the next attempt is due. A time-out or `CLIENT UNBLOCK`
 //! takes effect only between attempts, so it never drops an element that was taken.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use oarlock_keyspace::Answer;
-use oarlock_keyspace::commands::{CommandError, CommandId, CommandResult, Finding, WaitingCall};
-use oarlock_keyspace::reply::{Reply, Writer};
+use oarlock_keyspace::commands::{
+    Attempt, CommandError, CommandId, CommandResult, Finding, WaitingCall,
+};
+use oarlock_keyspace::reply::Reply;
 
-use super::Conversation;
-use super::in_flight::Sent;
-use super::pending::Blocked;
-use crate::listeners::Waiter;
-use crate::resp::pipeline::{StoreRequest, error_code_of};
-use crate::resp::server_state::clients::Blocking;
+use crate::listeners::{Listeners, Waiter};
+use crate::resp::commands::context::ClientState;
+use crate::resp::pipeline::{Sharing, StoreRequest, error_code_of};
+use crate::resp::server_state::clients::{Blocking, Client};
 
-impl Conversation {
-    /// Whether a command is under way that may sleep.
-    pub(in crate::resp) fn is_paused(&self) -> bool {
-        self.blocked.is_some() || self.subscribing.catch_up.is_some()
-    }
+/// About how much memory a waiter's place in the line of one key takes.
+const LINE_BYTES: usize = 512;
 
-    /// When the conversation must advance, even if it is not woken.
-    pub(in crate::resp) fn wakes_at(&self) -> Option<Instant> {
-        match &self.subscribing.catch_up {
-            Some(catch_up) => Some(catch_up.deadline),
-            None => self.blocked.as_ref().filter(|_| !self.is_waiting())?.deadline,
-        }
-    }
+/// What a blocked command does next, while it has no attempt in flight.
+pub(super) enum Step {
+    /// It sends this request.
+    Attempt(StoreRequest),
+    /// It begins its first sleep.
+    FallsAsleep,
+    Sleeps,
+    /// It ends without data, with this reply.
+    GivesUp(CommandResult),
+    /// It ends without a reply, because the connection is ending.
+    Closes,
+}
 
-    /// Says that the connection is ending. The conversation then closes where it would wait for data.
-    pub(in crate::resp) fn forbid_sleep(&mut self) {
-        self.may_sleep = false;
-    }
+/// What the result of an attempt means for a blocked command.
+pub(super) enum Outcome<'a> {
+    /// It ends, and this answer is its reply.
+    Answered {
+        answer: &'a Answer,
+        error_code: Option<&'a str>,
+    },
+    /// It ends without data, with this reply.
+    GivesUp(CommandResult),
+    GoesOn,
+}
 
-    /// Blocks this thread until the conversation, which has no event loop, can advance.
-    pub(in crate::resp) fn sleep(&self) {
-        self.state.client.sleep(self.wakes_at());
-    }
+/// The command that a conversation waits in.
+pub(super) struct Blocked {
+    id: CommandId,
+    call: WaitingCall,
+    /// About how much memory the arguments take.
+    bytes: usize,
+    waiter: Waiter,
+    /// The attempt to send next. `None` during an attempt, and during sleep.
+    next: Option<Attempt>,
+    /// Whether `next` is made even after the time-out: it is the first attempt, or follows a probe
+    /// that has found data.
+    is_next_owed: bool,
+    deadline: Option<Instant>,
+    has_slept: bool,
+    /// Whether the client is evicted, so that the attempt in flight is the last.
+    is_abandoned: bool,
+}
 
-    /// Begins a command that may wait. Its arguments take about `bytes` of memory.
-    pub(super) fn block(
-        &mut self,
+impl Blocked {
+    /// Joins the lines of the keys of `call`, whose arguments take about `bytes` of memory.
+    pub(super) fn new(
         id: CommandId,
         call: WaitingCall,
         bytes: usize,
+        listeners: Arc<Listeners>,
+        state: &ClientState,
         now: Instant,
-        out: &mut Vec<u8>,
-    ) {
-        if let Some(error) = self.rejection_at(self.parser.begun()).cloned() {
-            return self.reply_to_call(id, Err(error), out);
-        }
-        let Some(listeners) = self.front.listeners.clone() else {
-            let error =
-                CommandError::new("this store cannot wait; use a command that does not block");
-            return self.reply_to_call(id, Err(error), out);
-        };
-
-        let waker = Arc::clone(&self.state.client).into();
-        let (waiter, attempt) = Waiter::join(listeners, &call, self.state.expects_data, waker);
-        self.blocked = Some(Box::new(Blocked {
+    ) -> Self {
+        let waker = Arc::clone(&state.client).into();
+        let (waiter, attempt) = Waiter::join(listeners, &call, state.expects_data, waker);
+        Self {
             id,
             deadline: call.timeout().and_then(|timeout| now.checked_add(timeout)),
             call,
@@ -72,107 +86,107 @@ impl Conversation {
             is_next_owed: true,
             has_slept: false,
             is_abandoned: false,
-        }));
+        }
     }
 
-    /// Goes on with the blocked command, which has no attempt in flight. Returns the request for the
-    /// next attempt. Otherwise the command sleeps, or has ended.
-    pub(super) fn continue_wait(
-        &mut self,
-        now: Instant,
-        out: &mut Vec<u8>,
-    ) -> Option<StoreRequest> {
-        let blocked = self.blocked.as_mut()?;
-        let is_owed = blocked.next.is_some() && blocked.is_next_owed;
-        if !self.may_sleep && (blocked.has_slept || !is_owed) {
-            self.end_wait();
-            self.state.is_closing = true;
-            return None;
+    pub(super) fn id(&self) -> CommandId {
+        self.id
+    }
+
+    pub(super) fn call(&self) -> &WaitingCall {
+        &self.call
+    }
+
+    /// When the command times out.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.deadline
+    }
+
+    /// Goes on with the command, which has no attempt in flight. Unless it `may_sleep`, it makes only
+    /// an attempt that it owes.
+    pub(super) fn step(&mut self, client: &Client, may_sleep: bool, now: Instant) -> Step {
+        let is_owed = self.next.is_some() && self.is_next_owed;
+        if !may_sleep && (self.has_slept || !is_owed) {
+            return Step::Closes;
         }
 
-        let is_late = !is_owed && blocked.deadline.is_some_and(|deadline| deadline <= now);
-        let result = match self.state.client.blocking() {
+        let is_late = !is_owed && self.deadline.is_some_and(|deadline| deadline <= now);
+        match client.blocking() {
             Blocking::Unblocked { is_error: true } => {
-                Err(CommandError::with_code("UNBLOCKED", "client unblocked via CLIENT UNBLOCK"))
+                let message = "client unblocked via CLIENT UNBLOCK";
+                Step::GivesUp(Err(CommandError::with_code("UNBLOCKED", message)))
             }
-            Blocking::Unblocked { is_error: false } => Ok(Reply::NullArray),
-            _ if is_late => Ok(Reply::NullArray),
-            _ => return self.attempt_or_sleep(now),
-        };
-        self.state.expects_data = false;
-        let id = self.end_wait()?;
-        self.reply_to_call(id, result, out);
-        None
+            Blocking::Unblocked { is_error: false } => Step::GivesUp(Ok(Reply::NullArray)),
+            _ if is_late => Step::GivesUp(Ok(Reply::NullArray)),
+            _ => self.attempt_or_sleep(),
+        }
     }
 
-    fn attempt_or_sleep(&mut self, now: Instant) -> Option<StoreRequest> {
-        let blocked = self.blocked.as_mut()?;
-        if let Some(attempt) = blocked.next.take().or_else(|| blocked.waiter.take_call()) {
-            let request = blocked.request(attempt);
-            return Some(self.send(request.clone(), Sent::Attempt(request)));
+    fn attempt_or_sleep(&mut self) -> Step {
+        if let Some(attempt) = self.next.take().or_else(|| self.waiter.take_call()) {
+            return Step::Attempt(self.request(attempt));
         }
+        if self.has_slept {
+            return Step::Sleeps;
+        }
+        self.has_slept = true;
+        Step::FallsAsleep
+    }
 
-        if !blocked.has_slept {
-            blocked.has_slept = true;
-            self.report_to_client_list(now, self.parser.unread_bytes());
-            self.state.client.update(|details| details.blocking = Blocking::Yes);
+    /// The request for an attempt.
+    fn request(&self, attempt: Attempt) -> StoreRequest {
+        let planned = self.call.plan(attempt);
+        StoreRequest {
+            sharing: if planned.op.is_read() { Sharing::Reads } else { Sharing::Writes },
+            ops: [planned.op].into(),
+            bytes: self.bytes,
+            answer_bytes_max: planned.answer_bytes_max,
+            is_transaction: false,
         }
-        None
     }
 
     /// Takes the result of an attempt that was not postponed.
-    pub(super) fn on_attempt(
+    pub(super) fn on_attempt<'a>(
         &mut self,
-        result: CommandResult<&Answer>,
-        took: Duration,
-        out: &mut Vec<u8>,
-    ) {
-        let blocked = self.blocked.as_mut().expect("an attempt belongs to a blocked command");
-        let id = blocked.id;
-        let result = match result.map(|answer| (blocked.call.on_answer(answer), answer)) {
-            Ok((Finding::Reply, answer)) => {
+        result: CommandResult<&'a Answer>,
+        state: &mut ClientState,
+    ) -> Outcome<'a> {
+        let answer = match result {
+            Ok(answer) => answer,
+            Err(error) => return Outcome::GivesUp(Err(error)),
+        };
+        match self.call.on_answer(answer) {
+            Finding::Reply => {
                 let error_code = error_code_of(answer);
                 if error_code.is_none() {
-                    blocked.waiter.set_taken();
+                    self.waiter.set_taken();
                 }
-                self.state.expects_data = error_code.is_none() && !blocked.has_slept;
-                self.end_wait();
-                self.front.stats.count_call(id, took, error_code);
-                if !self.state.mute.take() {
-                    Writer { out, protocol: self.state.protocol }.answer(answer);
-                }
-                return;
+                state.expects_data = error_code.is_none() && !self.has_slept;
+                Outcome::Answered { answer, error_code }
             }
-            Ok(_) if blocked.is_abandoned => Ok(Reply::NullArray),
-            Ok((finding, _)) => {
-                blocked.next = blocked.waiter.next_attempt(finding);
-                blocked.is_next_owed = finding != Finding::Nothing;
-                return;
+            _ if self.is_abandoned => Outcome::GivesUp(Ok(Reply::NullArray)),
+            finding => {
+                self.next = self.waiter.next_attempt(finding);
+                self.is_next_owed = finding != Finding::Nothing;
+                Outcome::GoesOn
             }
-            Err(error) => Err(error),
-        };
-        self.end_wait();
-        self.reply_to_call(id, result, out);
-    }
-
-    /// Ends the blocked command without a reply, and returns its id.
-    pub(super) fn end_wait(&mut self) -> Option<CommandId> {
-        let blocked = self.blocked.take()?;
-        if blocked.has_slept {
-            self.state.client.update(|details| details.blocking = Blocking::No);
         }
-        Some(blocked.id)
     }
 
-    /// Counts a call that the store has not answered, and replies to it.
-    pub(super) fn reply_to_call(
-        &mut self,
-        id: CommandId,
-        result: CommandResult,
-        out: &mut Vec<u8>,
-    ) {
-        let error_code = result.as_ref().err().map(CommandError::code);
-        self.front.stats.count_call(id, Duration::ZERO, error_code);
-        self.reply(result, out);
+    /// Makes the attempt in flight the last one, because the client is evicted.
+    pub(super) fn abandon(&mut self) {
+        self.is_abandoned = true;
+    }
+
+    /// Notes in the client list that the command waits no more.
+    pub(super) fn end(&self, client: &Client) {
+        if self.has_slept {
+            client.update(|details| details.blocking = Blocking::No);
+        }
+    }
+
+    /// About how much memory the wait takes, in bytes.
+    pub(super) fn kept_bytes(&self) -> usize {
+        2 * self.bytes + LINE_BYTES * self.call.keys().len()
     }
 }

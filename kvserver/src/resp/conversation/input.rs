@@ -1,94 +1,62 @@
-//! Takes the next command from a client's bytes, checks it, and decides who executes it.
+//! What a conversation makes of the next bytes of its client, and who then executes the command.
 
-use oarlock_keyspace::commands::{Arguments, CommandError, Flag, WaitingCall};
-use oarlock_keyspace::{Level, OpError};
+use oarlock_keyspace::OpError;
+use oarlock_keyspace::commands::{Arguments, CommandError, Planned, WaitingCall};
 
-use super::Conversation;
-use super::pending::Input;
-use super::rights::NotAdmitted;
-use crate::resp::commands::context::{ClientState, Command, Handler};
-use crate::resp::commands::table::COMMANDS;
-use crate::resp::parse::{Parsed, TooLarge, memory_bytes};
+use crate::resp::commands::context::Command;
+use crate::resp::parse::{TooLarge, memory_bytes};
 use crate::service::messages::REQUEST_BYTES_MAX;
 
-impl Conversation {
-    /// The command that is held, or else the next one, if all of it has arrived.
-    pub(super) fn next_input(&mut self) -> Option<Input> {
-        match self.held.take() {
-            Some(Input::Unchecked(command, arguments)) => {
-                return Some(self.assign(command, arguments));
-            }
-            Some(held) => return Some(held),
-            None => {}
-        }
+/// The next thing that the client has sent.
+pub(super) enum Input {
+    /// A command for the store, which takes about `bytes` of memory.
+    Data { command: &'static Command, planned: Planned, bytes: usize },
+    /// A command on data that waits if it finds nothing.
+    Waits { command: &'static Command, call: Box<WaitingCall>, bytes: usize },
+    /// A command that the front end answers itself, or that is queued for `EXEC`.
+    Local(&'static Command, Arguments),
+    /// A command that cannot be judged before the users have been read from the leader.
+    NeedsUsers(&'static Command, Arguments),
+    /// That command, once the read has begun.
+    Unchecked(&'static Command, Arguments),
+    /// A command on data that fails without reaching the store.
+    Failed(&'static Command, CommandError),
+    /// Bytes that are no command, or a command that this client may not give.
+    Rejected { command: Option<&'static Command>, error: CommandError, closes: bool },
+}
 
-        // Only an authenticated client may go on after a command that is too large.
-        let (error, closes) = match self.parser.next() {
-            Ok(None) => return None,
-            Ok(Some(Parsed::Command(arguments))) => return Some(self.classify(arguments)),
-            Ok(Some(Parsed::TooLarge(reason))) if !self.state.is_authenticated() => {
-                (CommandError::new(reason.protocol_error().to_string()), true)
-            }
-            Ok(Some(Parsed::TooLarge(TooLarge::Argument))) => (OpError::ValueTooLong.into(), false),
-            Ok(Some(Parsed::TooLarge(_))) => {
+impl Input {
+    /// A command that is too large. Only an authenticated client may go on after it.
+    pub(super) fn too_large(reason: TooLarge, is_authenticated: bool) -> Self {
+        let error = match reason {
+            _ if !is_authenticated => CommandError::new(reason.protocol_error().to_string()),
+            TooLarge::Argument => OpError::ValueTooLong.into(),
+            TooLarge::Command => {
                 let message = format!("the command exceeds {REQUEST_BYTES_MAX} bytes; split it up");
-                (CommandError::new(message), false)
-            }
-            Err(error) => (CommandError::new(error.to_string()), true),
-        };
-        Some(Input::Rejected { command: None, error, closes })
-    }
-
-    /// Finds the command's row, and decides what becomes of the command.
-    fn classify(&mut self, arguments: Arguments) -> Input {
-        let command = match COMMANDS.resolve(&arguments) {
-            Ok(command) => command,
-            Err(error) => {
-                return Input::Rejected { command: None, error, closes: is_http(&arguments[0]) };
+                CommandError::new(message)
             }
         };
-        if !command.accepts(arguments.len()) {
-            let error = CommandError::WrongArity(command.name);
-            return Input::Rejected { command: Some(command), error, closes: false };
-        }
-        self.assign(command, arguments)
+        Self::Rejected { command: None, error, closes: !is_authenticated }
     }
 
-    /// Checks that the client may give `command`, and decides who executes it.
-    fn assign(&mut self, command: &'static Command, mut arguments: Arguments) -> Input {
-        let reject = |error| Input::Rejected { command: Some(command), error, closes: false };
-        match self.admit(command, &mut arguments) {
-            Ok(()) => {}
-            Err(NotAdmitted::Yet) => return Input::NeedsUsers(command, arguments),
-            Err(NotAdmitted::Ever(error)) => return reject(error),
-        }
-        if let Err(error) = self.check_subscribed_mode(command) {
-            return reject(error);
-        }
-        if command.level > Level::ONE
-            && let Err(why) = self.front.store.check_level(command.level)
-        {
-            let name = command.name.replace('|', " ").to_uppercase();
-            return reject(CommandError::new(format!("{name} is not available: {why}")));
-        }
-        if command.has(Flag::DenyOom)
-            && let Err(error) = self.front.check_address_space()
-        {
-            return reject(error);
-        }
+    /// A command whose `name` is in no row.
+    pub(super) fn unknown(name: &[u8], error: CommandError) -> Self {
+        Self::Rejected { command: None, error, closes: is_http(name) }
+    }
 
-        let (Handler::Data(data_command), None) = (command.handler, &self.state.transaction) else {
-            return Input::Local(command, arguments);
-        };
-        self.unreported_command = Some(command);
-        let bytes = memory_bytes(&arguments);
-        let ClientState { db, protocol, .. } = self.state;
-        if let Some(call) = WaitingCall::of(data_command, &arguments, db, protocol) {
-            return Input::Waits { command, call: Box::new(call), bytes };
-        }
-        match self.state.plan(data_command, arguments, db) {
-            Ok(planned) => Input::Data { command, planned, bytes },
-            Err(error) => Input::Failed(command, error),
+    /// A known command that is not executed.
+    pub(super) fn rejected(command: &'static Command, error: CommandError) -> Self {
+        Self::Rejected { command: Some(command), error, closes: false }
+    }
+
+    /// About how much memory the arguments take, if they are kept for later.
+    pub(super) fn kept_bytes(&self) -> Option<usize> {
+        match self {
+            Self::Local(_, arguments)
+            | Self::NeedsUsers(_, arguments)
+            | Self::Unchecked(_, arguments) => Some(memory_bytes(arguments)),
+            Self::Waits { bytes, .. } => Some(*bytes),
+            _ => None,
         }
     }
 }

@@ -64,7 +64,7 @@ impl MemoryAccount {
         self.bytes_max.saturating_sub(self.held_bytes())
     }
 
-    /// Whether so much is in use that long pipelines must take turns.
+    /// Whether so much is in use that long pipelines must wait for permits.
     pub(in crate::resp) fn is_scarce(&self) -> bool {
         self.held_bytes() + self.reserved.get() > self.bytes_max / 4
     }

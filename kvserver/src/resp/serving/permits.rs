@@ -1,4 +1,4 @@
-//! Lets clients with large values take turns while the clients' memory is scarce.
+//! Serves clients with large values one after another while the clients' memory is scarce.
 //!
 //! Two hundred clients that each send or fetch 4 MiB at the same moment may not fit into the
 //! clients' share, though none of them is at fault. So a connection needs a *permit* before it

@@ -1,0 +1,208 @@
+//! Whether a client may give a command.
+//!
+//! This node's users may lag behind the leader's. So a conversation reads them from the leader before it
+//! refuses a command or a password. A new password then works at every node as soon as it is set.
+
+use oarlock_keyspace::commands::{Arguments, CommandError, Flag};
+use oarlock_keyspace::users::{DEFAULT_USER, Denial, PasswordHash};
+use oarlock_keyspace::{Answer, Bytes};
+
+use super::in_flight::{UsersRead, error_reply};
+use crate::error::ExecuteError;
+use crate::resp::commands::acl;
+use crate::resp::commands::connection::credentials_in;
+use crate::resp::commands::context::{ClientState, Command, Handler};
+use crate::resp::commands::table::COMMANDS;
+use crate::resp::parse::Parser;
+use crate::resp::pipeline::{Pipeline, Sharing, StoreRequest};
+use crate::resp::rejection::RejectedPipeline;
+use crate::resp::server_state::FrontEnd;
+use crate::resp::server_state::denials::Refusal;
+use crate::resp::server_state::users::{Proof, Read};
+
+/// About how much memory a read of the users takes.
+const READ_BYTES: usize = 64;
+
+/// Why a command cannot go on.
+pub(super) enum NotAdmitted {
+    /// The users must be read from the leader first.
+    Yet,
+    Ever(CommandError),
+}
+
+/// What a conversation keeps in order to judge commands by current users.
+#[derive(Default)]
+pub(super) struct Admission {
+    /// The commands that end at this offset in the input, or before it, need no further read of the users.
+    read_up_to: u64,
+    /// Why that read has failed, if it has.
+    read_error: Option<CommandError>,
+    /// Whether the client has given a command that changes users, and the store has not answered it.
+    changes_users: bool,
+}
+
+impl Admission {
+    /// Fails unless the client may give `command` now.
+    pub(super) fn admit(
+        &mut self,
+        applicant: &Applicant<'_>,
+        command: &Command,
+        arguments: &mut Arguments,
+    ) -> Result<(), NotAdmitted> {
+        let is_current = applicant.are_users_current;
+        let checked =
+            applicant.state.login.as_ref().map(|login| login.user.check(command, arguments));
+
+        let is_doubtful = !is_current
+            && (applicant.reaches_store(command)
+                || applicant.front.store.status().leader.is_some());
+        let needs_read = is_doubtful
+            || matches!(checked, Some(Err(_)))
+            || (checked.is_none() && applicant.state.client.certificate_name().is_some())
+            || (checked.is_some() && acl::shows_users(command))
+            || applicant.is_failing_login(command, arguments);
+        let follows_change = self.changes_users && !applicant.pipeline.is_empty();
+        if follows_change || (needs_read && applicant.parser.next_begins() > self.read_up_to) {
+            return Err(NotAdmitted::Yet);
+        }
+
+        if !is_current && let Some(error) = self.error_without_users(applicant, command, arguments)
+        {
+            return Err(NotAdmitted::Ever(error));
+        }
+        let result = match checked {
+            None if !command.has(Flag::NoAuth) => {
+                Err(CommandError::with_code("NOAUTH", "Authentication required."))
+            }
+            Some(Err(denial)) => Err(applicant.record_denial(&denial)),
+            _ if command.name == "acl|setuser" => {
+                acl::setuser::prepare(applicant.front, &COMMANDS, arguments)
+            }
+            _ => Ok(()),
+        };
+        self.changes_users |= result.is_ok() && acl::changes_users(command);
+        result.map_err(NotAdmitted::Ever)
+    }
+
+    /// The error for a command that must not be judged by this node's users, if their read has failed.
+    fn error_without_users(
+        &self,
+        applicant: &Applicant<'_>,
+        command: &Command,
+        arguments: &[Bytes],
+    ) -> Option<CommandError> {
+        let has_tried = applicant.parser.next_begins() <= self.read_up_to;
+        let error = self.read_error.clone().filter(|_| has_tried)?;
+
+        if applicant.reaches_store(command) {
+            // A request of a rejected pipeline gets the error by itself, and is not sent.
+            let makes_request = match (command.handler, &applicant.state.transaction) {
+                (Handler::Exec, Some(transaction)) => !transaction.ops.is_empty(),
+                (handler, _) => matches!(handler, Handler::Data(_) | Handler::Watch),
+            };
+            let is_rejected = makes_request && applicant.is_in_rejected_pipeline();
+            return (!is_rejected).then_some(error);
+        }
+
+        if acl::shows_users(command) {
+            return Some(error);
+        }
+
+        // Clients give up after a wrong password, and this one may be right.
+        let (name, _) = credentials_in(command, arguments)?;
+        let users = &applicant.front.users;
+        let has_only_own = users.own_password().is_some() && users.stored().is_empty();
+        let is_sure = has_only_own && name == DEFAULT_USER.as_bytes();
+        (!is_sure && applicant.is_failing_login(command, arguments)).then_some(error)
+    }
+
+    /// Begins a read of the users, which will hold for the first `fed` bytes of the client's input.
+    pub(super) fn begin_read(&mut self, front: &FrontEnd, fed: u64) -> UsersRead {
+        let (op, read) = front.users.begin_read();
+        let request = StoreRequest {
+            answer_bytes_max: op.answer_bytes_max(),
+            ops: [op].into(),
+            bytes: READ_BYTES,
+            sharing: Sharing::Reads,
+            is_transaction: false,
+        };
+        self.read_up_to = fed;
+        UsersRead { read, request }
+    }
+
+    /// Takes the result of that read. Returns the error for the client's commands, if this node
+    /// cannot judge them.
+    pub(super) fn end_read(
+        &mut self,
+        front: &FrontEnd,
+        read: Read,
+        result: Result<&[Answer], &ExecuteError>,
+    ) -> Option<CommandError> {
+        let error = match result {
+            Ok([answer]) if front.users.end_read(read, answer) => None,
+            Ok(_) => Some(&ExecuteError::Busy),
+            Err(error) => Some(error),
+        };
+        self.read_error = error.map(|error| error_reply(error, false, &*front.store));
+        self.read_error.clone().filter(|_| !front.users.are_current())
+    }
+
+    /// Called when the store has answered commands. If they changed users, no later command at this node
+    /// may be judged by the old ones.
+    pub(super) fn on_answered(&mut self, front: &FrontEnd) {
+        if self.changes_users {
+            front.users.doubt();
+            self.read_up_to = 0;
+        }
+    }
+
+    /// Called when those commands have their replies. A change of users may still be in `pipeline`.
+    pub(super) fn on_replied(&mut self, pipeline: &Pipeline) {
+        self.changes_users &= !pipeline.is_empty();
+    }
+}
+
+/// The client that gives a command, just after that command was parsed.
+pub(super) struct Applicant<'a> {
+    pub(super) front: &'a FrontEnd,
+    /// Whether this node's users were current before the client's login was last reviewed.
+    pub(super) are_users_current: bool,
+    pub(super) state: &'a ClientState,
+    pub(super) parser: &'a Parser,
+    /// The client's earlier commands that have not been sent.
+    pub(super) pipeline: &'a Pipeline,
+    pub(super) rejected: Option<&'a RejectedPipeline>,
+}
+
+impl Applicant<'_> {
+    /// Whether `command` reads or changes data now, or begins to get messages.
+    fn reaches_store(&self, command: &Command) -> bool {
+        match command.handler {
+            Handler::Exec => true,
+            Handler::Data(_) | Handler::Watch | Handler::Subscription(_) => {
+                self.state.transaction.is_none()
+            }
+            _ => false,
+        }
+    }
+
+    fn is_failing_login(&self, command: &Command, arguments: &[Bytes]) -> bool {
+        credentials_in(command, arguments).is_some_and(|(name, password)| {
+            let login = self.front.users.log_in(name, Proof::Password(PasswordHash::of(password)));
+            login.is_none_or(|login| login.user.passwords().is_none())
+        })
+    }
+
+    fn is_in_rejected_pipeline(&self) -> bool {
+        let offset = self.parser.begun();
+        self.rejected.is_some_and(|rejected| rejected.error_at(offset, self.state.mute).is_some())
+    }
+
+    /// Notes a denial for `ACL LOG`, and returns its error.
+    fn record_denial(&self, denial: &Denial) -> CommandError {
+        let user = &self.state.login.as_ref().expect("only a user is denied").user;
+        let refusal = Refusal::of_command(user.name(), denial, self.state.transaction.is_some());
+        self.front.denials.record(refusal, self.state.client.line());
+        denial.to_error(user)
+    }
+}

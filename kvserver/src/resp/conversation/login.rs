@@ -1,0 +1,83 @@
+//! What becomes of a client when its user is changed or deleted.
+
+use oarlock_keyspace::commands::{Attempt, WaitingCall};
+use oarlock_keyspace::users::{Denial, User};
+
+use crate::resp::commands::context::{ClientState, Queued, Transaction};
+use crate::resp::commands::table::COMMANDS;
+use crate::resp::server_state::FrontEnd;
+use crate::resp::server_state::drops::DropReason;
+use crate::resp::server_state::subscriptions::Topic;
+use crate::resp::server_state::users::{Login, Review};
+
+/// What a review of its login means for a client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Standing {
+    Stays,
+    MustLeave,
+}
+
+/// Takes up the changes of the user of a client that may be `blocked` in a command. As in Redis, the
+/// connection ends if the user is gone, or has lost the right to what the client waits for.
+pub(super) fn review(
+    front: &FrontEnd,
+    state: &mut ClientState,
+    blocked: Option<&WaitingCall>,
+) -> Standing {
+    // The user that a certificate names may have been unknown when the client connected.
+    let may_be_named = state.login.as_ref().is_some_and(Login::is_provisional)
+        && state.client.certificate_name().is_some()
+        && state.transaction.is_none()
+        && state.subscriber.is_none();
+    let Some(login) = state.login.as_mut().filter(|_| !may_be_named) else {
+        state.set_login(front.users.log_in_without_password(state.client.certificate_name()));
+        return Standing::Stays;
+    };
+    let review = front.users.review(login);
+    if review == Review::Unchanged {
+        return Standing::Stays;
+    }
+
+    let user = login.user.clone();
+    let is_waiting = state.subscriber.is_some() || blocked.is_some();
+    let why = match review {
+        Review::OtherRights if may_go_on_waiting(&user, state, blocked) => {
+            if let Some(transaction) = &mut state.transaction {
+                transaction.is_aborted |= authorize_queued(transaction, &user).is_err();
+            }
+            return Standing::Stays;
+        }
+        Review::Lapsed if !is_waiting => {
+            if let Some(transaction) = &mut state.transaction {
+                transaction.is_aborted = true;
+            }
+            state.set_login(None);
+            return Standing::Stays;
+        }
+        Review::Deleted => "has been deleted",
+        _ => "has lost the right to what it waits for",
+    };
+
+    let why = format_args!("its user {} {why}", user.name());
+    front.stats.drops.record(DropReason::Killed, &state.client.addr, why);
+    state.set_login(None);
+    Standing::MustLeave
+}
+
+fn may_go_on_waiting(user: &User, state: &ClientState, blocked: Option<&WaitingCall>) -> bool {
+    let may_get = |topic| {
+        let mut names = state.subscriber.iter().flat_map(|subscriber| subscriber.names(topic));
+        names.all(|name| user.may_subscribe(name, topic == Topic::Pattern))
+    };
+    [Topic::Channel, Topic::Pattern, Topic::ShardChannel].into_iter().all(may_get)
+        && blocked.is_none_or(|call| user.authorize(&mut call.plan(Attempt::Take).op).is_ok())
+}
+
+/// Checks the commands of a transaction again.
+fn authorize_queued(transaction: &mut Transaction, user: &User) -> Result<(), Denial> {
+    transaction.ops.iter_mut().try_for_each(|op| user.authorize(op))?;
+    transaction.commands.iter().try_for_each(|queued| match queued {
+        Queued::Local(id, arguments) => user.check(&COMMANDS.rows()[usize::from(*id)], arguments),
+        _ => Ok(()),
+    })
+}

@@ -1,0 +1,171 @@
+//! A conversation's part in publish and subscribe.
+//!
+//! A node may lag behind the leader. So it *catches up* before it changes a client's subscriptions: a
+//! new subscriber then gets no old message, and one that leaves has got all earlier ones. It also does
+//! so before it answers a subscriber's `PING`, whose reply so proves that no message is missing.
+
+use std::mem;
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::commands::CommandError;
+use oarlock_keyspace::reply::Writer;
+use oarlock_keyspace::{Bytes, Message};
+
+use crate::error::ExecuteError;
+use crate::resp::commands::context::{ClientState, Command, Handler, Queued};
+use crate::resp::commands::table::COMMANDS;
+use crate::resp::event_queue::CatchUpResult;
+use crate::resp::parse::Parser;
+use crate::resp::server_state::{FrontEnd, error_reply};
+
+/// A command fails if its node has not caught up after this long. The wait for a leader is shorter.
+const CATCH_UP_MAX: Duration = Duration::from_millis(2500);
+
+/// What a conversation keeps for the sake of subscriptions.
+#[derive(Default)]
+pub(super) struct Subscribing {
+    /// Present while the held command waits for the node to catch up.
+    catch_up: Option<CatchUp>,
+    /// The commands that end at this offset in the input, or before it, need not wait again.
+    caught_up_to: u64,
+    /// Messages that came while a request was in flight. Its replies go first, as in Redis.
+    held_messages: Vec<u8>,
+}
+
+struct CatchUp {
+    deadline: Instant,
+    /// How many bytes had arrived when the wait began.
+    fed: u64,
+}
+
+impl Subscribing {
+    /// Whether the node must catch up before it executes the local `command`, which was parsed last.
+    pub(super) fn must_catch_up(
+        &self,
+        command: &Command,
+        state: &ClientState,
+        parser: &Parser,
+    ) -> bool {
+        let is_needed = match (&state.transaction, command.handler) {
+            (Some(transaction), Handler::Exec) => transaction.commands.iter().any(|queued| {
+                matches!(queued, Queued::Local(id, _) if is_subscription(&COMMANDS.rows()[usize::from(*id)]))
+            }),
+            (Some(_), _) => false,
+            (None, _) => is_subscription(command) || (state.subscriber.is_some() && command.name == "ping"),
+        };
+        is_needed && parser.next_begins() > self.caught_up_to && state.client.handle.is_some()
+    }
+
+    /// Lets the node catch up for the command that was parsed last.
+    pub(super) fn begin_catch_up(
+        &mut self,
+        front: &FrontEnd,
+        state: &ClientState,
+        parser: &Parser,
+        now: Instant,
+    ) {
+        let handle = state.client.handle.clone().expect("only a socket's client catches up");
+        let offset = parser.begun();
+        self.catch_up = Some(CatchUp { deadline: now + CATCH_UP_MAX, fed: parser.fed() });
+
+        front.store.catch_up(Box::new(move |result| {
+            let caught_up = CatchUpResult { token: handle.token, offset, result };
+            // If the event loop has ended, so has the connection.
+            let _ = handle.events.push(|events| events.published.caught_up.push(caught_up));
+        }));
+    }
+
+    /// When the catching up that is under way fails.
+    pub(super) fn catch_up_deadline(&self) -> Option<Instant> {
+        self.catch_up.as_ref().map(|catch_up| catch_up.deadline)
+    }
+
+    /// Takes the result of the catching up. Fails if the held command must fail.
+    pub(super) fn end_catch_up(
+        &mut self,
+        result: &Result<(), ExecuteError>,
+    ) -> Result<(), CommandError> {
+        let Some(catch_up) = self.catch_up.take() else { return Ok(()) };
+        result.as_ref().map_err(error_reply)?;
+        self.caught_up_to = catch_up.fed;
+        Ok(())
+    }
+
+    /// Ends the catching up and fails, if the node has taken too long.
+    pub(super) fn check_catch_up(&mut self, now: Instant) -> Result<(), CommandError> {
+        if self.catch_up.take_if(|catch_up| catch_up.deadline <= now).is_none() {
+            return Ok(());
+        }
+        let message = "this node is behind the leader; nothing was done. Send it again in a \
+                       second, or use another node";
+        Err(CommandError::with_code("TRYAGAIN", message))
+    }
+
+    pub(super) fn cancel_catch_up(&mut self) {
+        self.catch_up = None;
+    }
+
+    /// Notes that a request is sent. It may publish messages, which later subscriptions must not
+    /// overtake.
+    pub(super) fn on_sent(&mut self) {
+        self.caught_up_to = 0;
+    }
+
+    /// The buffer for the messages that wait for the replies to a request.
+    pub(super) fn held_messages(&mut self) -> &mut Vec<u8> {
+        &mut self.held_messages
+    }
+
+    /// The length of those messages.
+    pub(super) fn held_message_bytes(&self) -> usize {
+        self.held_messages.len()
+    }
+
+    /// The memory that those messages take.
+    pub(super) fn kept_bytes(&self) -> usize {
+        self.held_messages.capacity()
+    }
+
+    /// Appends the messages that have waited for the last replies.
+    pub(super) fn release_messages(&mut self, out: &mut Vec<u8>) {
+        if !self.held_messages.is_empty() {
+            out.extend(mem::take(&mut self.held_messages));
+        }
+    }
+}
+
+/// Writes a message that has matched a subscription, by `pattern` or else by its channel, up to its
+/// payload.
+pub(super) fn write_envelope(writer: &mut Writer<'_>, message: &Message, pattern: Option<&Bytes>) {
+    if let Some(pattern) = pattern {
+        writer.push(4);
+        writer.bulk(b"pmessage");
+        writer.bulk(pattern);
+    } else {
+        writer.push(3);
+        writer.bulk(if message.is_sharded { b"smessage" } else { b"message" });
+    }
+    writer.bulk(&message.channel);
+}
+
+/// Fails if the client is in the subscribed mode, and that forbids `command`.
+pub(super) fn check_subscribed_mode(
+    state: &ClientState,
+    command: &Command,
+) -> Result<(), CommandError> {
+    let name = command.name;
+    if !state.is_in_subscribed_mode()
+        || is_subscription(command)
+        || matches!(name, "ping" | "quit" | "reset")
+    {
+        return Ok(());
+    }
+    Err(CommandError::new(format!(
+        "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
+         are allowed in this context"
+    )))
+}
+
+fn is_subscription(command: &Command) -> bool {
+    matches!(command.handler, Handler::Subscription(_))
+}
