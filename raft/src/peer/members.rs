@@ -73,22 +73,31 @@ impl Members {
     }
 
     /// Connects to the members in `wanted`, and disconnects from all others.
+    ///
+    /// A member with a new address keeps its old connection until the new one takes its place. Other
+    /// threads would take a member without a connection for one that is down.
     fn update_connections(&mut self, shared: &Shared, wanted: Addresses) {
-        self.connected.retain(|&peer, address| {
-            let stays = wanted.get(&peer) == Some(address);
+        self.connected.retain(|&peer, _| {
+            let stays = wanted.contains_key(&peer);
             if !stays {
                 shared.set_end(peer, None);
             }
             stays
         });
         for (&peer, address) in &wanted {
-            if self.connected.contains_key(&peer) {
+            if self.connected.get(&peer) == Some(address) {
                 continue;
             }
             if let Some(end) = self.connect.connect(peer, address) {
                 shared.set_end(peer, Some(end));
                 self.connected.insert(peer, address.clone());
-            } else if self.known.get(&peer) != Some(address) {
+                continue;
+            }
+
+            if self.connected.remove(&peer).is_some() {
+                shared.set_end(peer, None);
+            }
+            if self.known.get(&peer) != Some(address) {
                 log::warn!(target: "CONF", "node {peer} cannot be reached at the address {address:?}");
             }
         }

@@ -4,10 +4,17 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use crate::tests::{Add, Cluster};
-use crate::{Change, ChangeError, ChangeState, Configuration, PeerId};
+use oarlock_rpc::{Completion, End, Method};
+use oarlock_storage::MemoryPersister;
+use parking_lot::Mutex;
+
+use crate::tests::{Add, Cluster, Counter};
+use crate::{
+    Change, ChangeError, ChangeState, Configuration, Connect, PeerId, Replicated, ReplicatedOptions,
+};
 
 /// Far longer than a membership change takes in these tests.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -200,4 +207,51 @@ fn a_replaced_member_needs_no_more_than_its_successor_and_the_others() {
     cluster.start(second);
     assert_eq!(cluster.add(1), 3);
     assert_eq!(cluster.peers[&PeerId(4)].raft().configuration(), replaced);
+}
+
+struct Nowhere;
+
+impl End for Nowhere {
+    fn start(&self, _: Method, _: Vec<u8>, _: Completion) {}
+}
+
+/// Reports each address that it is to dial, and stands still until the test drops the sender that
+/// comes with the address.
+struct HeldDialer(Mutex<mpsc::Sender<(String, mpsc::Sender<()>)>>);
+
+impl Connect for HeldDialer {
+    fn connect(&self, _: PeerId, address: &str) -> Option<Arc<dyn End>> {
+        let (hold, release) = mpsc::channel();
+        self.0.lock().send((address.to_owned(), hold)).ok()?;
+        _ = release.recv();
+        Some(Arc::new(Nowhere))
+    }
+}
+
+#[test]
+fn a_member_has_a_connection_throughout_a_change_of_its_address() {
+    let [me, other] = [1, 2].map(PeerId);
+    let (dialled, dials) = mpsc::channel();
+    let connect = Arc::new(HeldDialer(Mutex::new(dialled)));
+    let cluster = crate::Cluster { initial: Configuration::of_voters([me]), connect };
+    let disk = Box::new(MemoryPersister::new());
+    let options = ReplicatedOptions::default();
+    let peer = Replicated::open_in(me, cluster, disk, Counter::default(), options).unwrap();
+
+    let pursue_until_dialled = |change: Change| {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let state = peer.raft().pursue_change(&change);
+            if let Ok(dial) = dials.recv_timeout(Duration::from_millis(10)) {
+                return dial;
+            }
+            assert!(Instant::now() < deadline, "{change:?}: {state:?}");
+        }
+    };
+    assert_eq!(pursue_until_dialled(Change::default().adding(other, "old")).0, "old");
+
+    let (address, hold) = pursue_until_dialled(Change::default().relocating(other, "new"));
+    let has_end = peer.raft().end_to(other).is_some();
+    drop(hold);
+    assert_eq!((address.as_str(), has_end), ("new", true));
 }
