@@ -71,6 +71,24 @@ pub trait End: Send + Sync + 'static {
         self.start(method, args, done);
         call
     }
+
+    /// Like [`start`](Self::start), for a caller that takes a missing reply to mean that the server is
+    /// down. Such an *inquiry* does not fail because of an earlier dial or an old connection: it waits
+    /// for a dial that begins after it. The server may get it twice, so it must change nothing.
+    ///
+    /// Default: `start`.
+    #[doc(hidden)]
+    fn start_inquiry(&self, method: Method, args: Vec<u8>, done: Completion) {
+        self.start(method, args, done);
+    }
+
+    /// Starts an [inquiry](Self::start_inquiry) and returns the handle to wait on.
+    #[doc(hidden)]
+    fn inquire(&self, method: Method, args: Vec<u8>) -> Call {
+        let (call, done) = Call::pair();
+        self.start_inquiry(method, args, done);
+        call
+    }
 }
 
 /// The callback that receives the result of a call.

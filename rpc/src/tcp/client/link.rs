@@ -3,7 +3,8 @@
 //!
 //! A call stays in the table until it ends by a reply, a time-out, a broken connection or the end
 //! being dropped. The thread that removes the call completes it, so each completion runs exactly
-//! once, and never under the lock.
+//! once, and never under the lock. An [inquiry](crate::End::start_inquiry) also stays through one
+//! failed dial or broken connection, and through the pause after it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,9 +52,20 @@ enum Phase {
     Closed,
 }
 
+/// What becomes of a call if the link is down, or goes down.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CallKind {
+    /// It fails.
+    Plain,
+    /// It waits for the next dial, once.
+    Inquiry,
+}
+
 struct InFlight {
     deadline: Instant,
     done: Completion,
+    /// The frame of an inquiry, until a dial has begun after the inquiry's start.
+    frame_for_next_dial: Option<Vec<u8>>,
 }
 
 struct Held {
@@ -64,6 +76,18 @@ struct Held {
 impl Phase {
     fn dialling() -> Self {
         Self::Dialling { held: Vec::new(), held_len: 0, waits_for: None }
+    }
+}
+
+impl State {
+    /// Ends the pause. The new dial holds the inquiries that have waited for it.
+    fn dial_again(&mut self) {
+        let to_hold = |(&call_id, call): (&u64, &mut InFlight)| {
+            Some(Held { call_id, frame: call.frame_for_next_dial.take()? })
+        };
+        let held: Vec<Held> = self.calls.iter_mut().filter_map(to_hold).collect();
+        let held_len = held.iter().map(|it| it.frame.len()).sum();
+        self.phase = Phase::Dialling { held, held_len, waits_for: None };
     }
 }
 
@@ -79,8 +103,10 @@ impl Link {
     }
 
     /// Starts a call: sends it, holds it, or fails it, but never waits.
-    pub(crate) fn start(&self, call_id: u64, frame: Vec<u8>, done: Completion) {
+    pub(crate) fn start(&self, kind: CallKind, call_id: u64, frame: Vec<u8>, done: Completion) {
         let deadline = Instant::now() + self.options.call_timeout;
+        let is_inquiry = kind == CallKind::Inquiry;
+        let frame_for_next_dial = is_inquiry.then(|| frame.clone());
         let mut state = self.state.lock();
         let unsent_max = self.options.unsent_bytes_max;
         if matches!(state.phase, Phase::Unused) {
@@ -95,6 +121,7 @@ impl Link {
                 held.push(Held { call_id, frame });
                 None
             }
+            Phase::Down(_) if is_inquiry => None,
             Phase::Down(Some(denial)) => {
                 let denial = denial.clone();
                 drop(state);
@@ -105,11 +132,13 @@ impl Link {
                 return done.complete(None);
             }
         };
-        state.calls.insert(call_id, InFlight { deadline, done });
+        state.calls.insert(call_id, InFlight { deadline, done, frame_for_next_dial });
         drop(state);
         self.timer.arm(deadline);
+        // A connection that refuses a frame may have just broken, so an inquiry stays.
         if let Some((out, frame)) = send
             && !out.send(frame)
+            && !is_inquiry
         {
             self.finish(call_id, None);
         }
@@ -164,7 +193,7 @@ impl Link {
                 Phase::Down(_) if Instant::now() < deadline => {
                     self.changed.wait_until(&mut state, deadline);
                 }
-                Phase::Down(_) => state.phase = Phase::dialling(),
+                Phase::Down(_) => state.dial_again(),
                 Phase::Dialling { .. } | Phase::Connected(_) => return true,
                 Phase::Closed => return false,
             }
@@ -206,12 +235,17 @@ impl Link {
         true
     }
 
-    /// Enters the down phase after a failed dial or a broken connection, and fails all calls.
+    /// Enters the down phase after a failed dial or a broken connection, and fails all calls but
+    /// the inquiries that wait for the next dial.
     pub(crate) fn down(&self, denial: Option<&Denial>) {
         let mut state = self.state.lock();
         if !matches!(state.phase, Phase::Closed) {
             let phase = std::mem::replace(&mut state.phase, Phase::Down(denial.cloned()));
-            let calls = std::mem::take(&mut state.calls);
+            let (waiting, calls): (BTreeMap<_, _>, BTreeMap<_, _>) =
+                std::mem::take(&mut state.calls)
+                    .into_iter()
+                    .partition(|(_, call)| call.frame_for_next_dial.is_some());
+            state.calls = waiting;
             drop(state);
             drop(phase);
             if let Some(denial) = denial {

@@ -18,7 +18,7 @@ pub use options::EndOptions;
 
 use crate::tcp::frame;
 use crate::{Completion, End, Lane, Method};
-use link::{CloseOnExit, Link};
+use link::{CallKind, CloseOnExit, Link};
 use timer::Timer;
 
 /// The client side of a TCP connection to one address.
@@ -70,18 +70,26 @@ impl TcpEnd {
         self.threads.push(thread);
         Ok(())
     }
-}
 
-impl End for TcpEnd {
-    fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
+    fn start_as(&self, kind: CallKind, method: Method, args: &[u8], done: Completion) {
         let call_id = self.next_call_id.fetch_add(1, Ordering::Relaxed);
-        match frame::request(call_id, method.name, &args) {
-            Ok(frame) => self.links[method.lane as usize].start(call_id, frame, done),
+        match frame::request(call_id, method.name, args) {
+            Ok(frame) => self.links[method.lane as usize].start(kind, call_id, frame, done),
             Err(e) => {
                 log::error!(target: "NETW", "a call of {method} could not be sent: {e}");
                 done.complete(None);
             }
         }
+    }
+}
+
+impl End for TcpEnd {
+    fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
+        self.start_as(CallKind::Plain, method, &args, done);
+    }
+
+    fn start_inquiry(&self, method: Method, args: Vec<u8>, done: Completion) {
+        self.start_as(CallKind::Inquiry, method, &args, done);
     }
 
     /// Reports on the urgent lane, since the bulk lane is dialled only on first use.

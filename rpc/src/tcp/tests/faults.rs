@@ -5,6 +5,7 @@ use std::net::TcpListener;
 
 use super::*;
 use crate::Call;
+use crate::tcp::frame;
 
 /// Accepts one connection and completes its handshake. Returns the stream for the test to use.
 fn shake_hands(listener: &TcpListener) -> TcpStream {
@@ -24,6 +25,82 @@ fn calls_fail_at_once_where_nothing_listens() {
         assert_eq!(end.call(ECHO, vec![1]).wait(), None);
     }
     assert!(started.elapsed() < PATIENCE);
+}
+
+/// Accepts the next dial, and answers its first request, which must be the call with this id.
+fn answer_next_dial(listener: &TcpListener, call_id: u64) -> TcpStream {
+    let mut stream = shake_hands(listener);
+    expect_request(&mut stream, call_id);
+    stream.write_all(&frame::reply(call_id, b"up").unwrap()).unwrap();
+    stream
+}
+
+fn expect_request(stream: &mut TcpStream, call_id: u64) {
+    let expected = frame::request(call_id, ECHO.name, &[]).unwrap();
+    let mut received = vec![0; expected.len()];
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.read_exact(&mut received).unwrap();
+    assert_eq!(received, expected);
+}
+
+/// A listener, and an end that pauses for at least a quarter of a second between its dials.
+fn slowly_dialled() -> (TcpListener, TcpEnd) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let mut options = EndOptions::peer(address, node(fresh_id()), fresh_id());
+    options.backoff_min = Duration::from_millis(500);
+    options.backoff_max = options.backoff_min;
+    (listener, patient(options))
+}
+
+#[test]
+fn an_inquiry_between_two_dials_waits_for_the_next_one() {
+    let (listener, end) = slowly_dialled();
+    let plain = end.call(ECHO, Vec::new());
+    drop(listener.accept().unwrap());
+    assert_eq!(plain.wait(), None);
+
+    let inquiry = end.inquire(ECHO, Vec::new());
+    assert!(!inquiry.is_done());
+    let _stream = answer_next_dial(&listener, 2);
+    assert_eq!(inquiry.wait(), Some(b"up".to_vec()));
+}
+
+#[test]
+fn an_inquiry_outlasts_a_dial_that_began_before_it() {
+    let (listener, end) = slowly_dialled();
+    let early_dial = listener.accept().unwrap();
+    let inquiry = end.inquire(ECHO, Vec::new());
+    let plain = end.call(ECHO, Vec::new());
+    drop(early_dial);
+    assert_eq!(plain.wait(), None);
+
+    let _stream = answer_next_dial(&listener, 1);
+    assert_eq!(inquiry.wait(), Some(b"up".to_vec()));
+}
+
+#[test]
+fn an_inquiry_on_a_connection_that_breaks_is_sent_again_on_the_next_one() {
+    let (listener, end) = slowly_dialled();
+    let mut old = shake_hands(&listener);
+    let inquiry = end.inquire(ECHO, Vec::new());
+    expect_request(&mut old, 1);
+    drop(old);
+
+    let _stream = answer_next_dial(&listener, 1);
+    assert_eq!(inquiry.wait(), Some(b"up".to_vec()));
+}
+
+#[test]
+fn an_inquiry_fails_with_the_first_dial_that_began_after_it() {
+    let (listener, end) = slowly_dialled();
+    let early_dial = listener.accept().unwrap();
+    let inquiry = end.inquire(ECHO, Vec::new());
+    drop(early_dial);
+    drop(listener.accept().unwrap());
+
+    // A third dial would hang, and the inquiry with it.
+    assert_eq!(inquiry.wait_until(Instant::now() + PATIENCE / 2).ok(), Some(None));
 }
 
 /// A peer that returns after a long time must be dialled at once, because it learns of no leader
