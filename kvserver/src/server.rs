@@ -290,6 +290,13 @@ impl KvServer {
         self.inner.node.level_keeper.report()
     }
 
+    /// Like [`LocalClient::check_level`], but asks the members now, and waits up to half a second.
+    #[doc(hidden)]
+    pub fn check_level_afresh(&self, needed: Level) -> Result<(), String> {
+        let node = &self.inner.node;
+        node.level_keeper.check_afresh(needed, node.me, node.replicated.raft())
+    }
+
     /// The level that a new member must [offer](LevelReport::offer): that of this node's state, or
     /// the one to which this node is raising the store. [`LevelQuestion`](crate::LevelQuestion) asks a
     /// node for its offer.

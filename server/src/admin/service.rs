@@ -273,7 +273,8 @@ fn ask_all<T: Wire + Send + 'static>(
     question: &impl Wire,
     done: impl FnOnce(BTreeMap<u64, T>) + Send + 'static,
 ) {
-    let gathering = Gathering { answers: BTreeMap::new(), done: Some(Box::new(done)) };
+    let gathering =
+        Gathering { answers: BTreeMap::new(), done: Some(Box::new(done)), _ends: peers.clone() };
     let gathering = Arc::new(parking_lot::Mutex::new(gathering));
 
     for (&peer, end) in peers {
@@ -284,7 +285,7 @@ fn ask_all<T: Wire + Send + 'static>(
                 gathering.lock().answers.insert(peer.node().0, answer);
             }
         });
-        end.start(method, args, on_reply);
+        end.start_inquiry(method, args, on_reply);
     }
 }
 
@@ -295,6 +296,8 @@ type OnAnswers<T> = Box<dyn FnOnce(BTreeMap<u64, T>) + Send>;
 struct Gathering<T> {
     answers: BTreeMap<u64, T>,
     done: Option<OnAnswers<T>>,
+    /// Raft drops the end to a member that gets a new address, which would fail the call on it.
+    _ends: Peers,
 }
 
 impl<T> Drop for Gathering<T> {

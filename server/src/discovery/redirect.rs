@@ -58,6 +58,11 @@ impl End for MovableEnd {
         end.start(method, args, done);
     }
 
+    fn start_inquiry(&self, method: Method, args: Vec<u8>, done: Completion) {
+        let end = Arc::clone(&self.0.lock());
+        end.start_inquiry(method, args, done);
+    }
+
     fn is_connected(&self) -> bool {
         self.0.lock().is_connected()
     }

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, Sender, TrySendError, at, bounded, select};
 use oarlock_kvserver::resp::FrontEnd;
 use oarlock_kvserver::{KvServer, Level, MemberRole};
+use oarlock_raft::PeerId;
 use oarlock_rpc::ReplySlot;
 use oarlock_shards::node::{Overview, ShardedNode};
 use oarlock_sync::threads::Thread;
@@ -220,7 +221,7 @@ impl Monitor {
             self.collect_notes();
 
             let (in_flight, all_ended) = bounded(0);
-            self.peers.ask(&self.local_members(), &in_flight);
+            let ends = self.peers.ask(&self.local_members(), &in_flight);
             drop(in_flight);
             select! {
                 recv(all_ended) -> _ => {}
@@ -229,9 +230,10 @@ impl Monitor {
             }
 
             self.peers.end_round(began);
+            drop(ends);
             let picture = self.picture(Instant::now());
             self.trends.lock().observe(&picture, self.groups.is_moving(), began);
-            let overview = self.overview();
+            let overview = self.overview(&picture);
             self.trends.lock().observe_steering(overview, began);
             if !askers.is_empty() {
                 let health = serde_json::to_vec(&self.health()).ok();
@@ -248,10 +250,11 @@ impl Monitor {
     }
 
     /// The controller's overview, if it looks after the replicas of any group.
-    fn overview(&self) -> Option<Overview> {
+    fn overview(&self, picture: &Picture) -> Option<Overview> {
         let steers =
             self.groups.first().level() >= Level::TWO && self.groups.slot_counts().len() > 1;
-        steers.then(|| self.groups.overview())
+        let answering = picture.reports().map(|(node, _)| PeerId(node)).collect();
+        steers.then(|| self.groups.overview_knowing(&answering))
     }
 
     fn collect_notes(&self) {

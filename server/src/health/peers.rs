@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
 use oarlock_kvserver::{KV_STATUS, KvServer, NodeStatus};
-use oarlock_rpc::{Completion, codec};
+use oarlock_rpc::{Completion, End, codec};
 use parking_lot::Mutex;
 
 use super::calls::REPORT;
@@ -33,7 +33,15 @@ struct Peer {
 impl Peers {
     /// Asks the other members of `groups`, without waiting. Each call holds a clone of `in_flight`
     /// until it has ended.
-    pub(super) fn ask(&self, groups: &[(u64, KvServer)], in_flight: &Sender<()>) {
+    ///
+    /// Returns the ends, for the caller to keep during the round. Raft drops the end to a member that
+    /// gets a new address, which would fail the calls on it.
+    pub(super) fn ask(
+        &self,
+        groups: &[(u64, KvServer)],
+        in_flight: &Sender<()>,
+    ) -> Vec<Arc<dyn End>> {
+        let mut ends = Vec::new();
         let mut members = BTreeSet::new();
         for (group, server) in groups {
             let group = *group;
@@ -44,12 +52,17 @@ impl Peers {
                     self.0.lock().entry(node.0).or_insert_with(Peer::new).report.is_some();
                 if group == FIRST {
                     let on_reply = self.on_reply(node.0, in_flight, Peer::take_report);
-                    end.start(REPORT, Vec::new(), on_reply);
+                    end.start_inquiry(REPORT, Vec::new(), on_reply);
                 }
                 if !has_report {
                     let take = move |peer: &mut Peer, reply| peer.take_status(group, reply);
-                    end.start(KV_STATUS, Vec::new(), self.on_reply(node.0, in_flight, take));
+                    end.start_inquiry(
+                        KV_STATUS,
+                        Vec::new(),
+                        self.on_reply(node.0, in_flight, take),
+                    );
                 }
+                ends.push(end);
             }
             if group == FIRST {
                 // The first group has removed these nodes, so no further report comes from them.
@@ -59,6 +72,7 @@ impl Peers {
             }
         }
         self.0.lock().retain(|node, _| members.contains(node));
+        ends
     }
 
     fn on_reply(

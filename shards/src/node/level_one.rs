@@ -29,11 +29,12 @@ impl LocalGroups {
         !self.is_at_level_one()
     }
 
-    /// Fails, with a sentence for the operator, if the cluster's level does not know `change`.
+    /// Fails, with a sentence for the operator, if the cluster's level does not know `change`. May wait
+    /// for the other nodes.
     pub(super) fn check_level_for(&self, change: &GroupChange) -> Result<(), String> {
         let needs_planner = matches!(change, GroupChange::Replicas(_) | GroupChange::Cancel);
         if needs_planner && self.is_at_level_one() {
-            self.first_client.check_level(Level::TWO)?;
+            self.first.check_level_afresh(Level::TWO)?;
             return Err("the cluster is rising to level 2; try again".to_owned());
         }
         Ok(())

@@ -115,11 +115,27 @@ struct GroupEnd {
     link: Arc<Link>,
 }
 
+impl GroupEnd {
+    /// Adds the trailer for `method` to `args`, and returns the method under which the call travels.
+    fn wrap(&self, method: Method, args: &mut Vec<u8>) -> Method {
+        append_trailer(args, (self.group, self.generation), method.name);
+        Method { name: MEMBER_CALL, lane: method.lane }
+    }
+
+    fn end_to_node(&self) -> Arc<dyn End> {
+        Arc::clone(&self.link.lock())
+    }
+}
+
 impl End for GroupEnd {
     fn start(&self, method: Method, mut args: Vec<u8>, done: Completion) {
-        append_trailer(&mut args, (self.group, self.generation), method.name);
-        let end = Arc::clone(&self.link.lock());
-        end.start(Method { name: MEMBER_CALL, lane: method.lane }, args, done);
+        let method = self.wrap(method, &mut args);
+        self.end_to_node().start(method, args, done);
+    }
+
+    fn start_inquiry(&self, method: Method, mut args: Vec<u8>, done: Completion) {
+        let method = self.wrap(method, &mut args);
+        self.end_to_node().start_inquiry(method, args, done);
     }
 
     fn is_connected(&self) -> bool {

@@ -22,6 +22,7 @@
 //! | `level_one` | what a node does differently while the cluster is at level 1 |
 //! | `links` | lets all groups share one connection between two nodes |
 //! | `operator_service` | answers `oarlock group` |
+//! | `roll_call` | asks nodes whether they are up now |
 //! | `merge` | merges the groups of a backup into one, for a new cluster |
 //! | `stepped` | groups without a node, for the simulation |
 
@@ -34,6 +35,7 @@ mod merge;
 mod messages;
 mod node_changes;
 mod operator_service;
+mod roll_call;
 mod router;
 mod server;
 mod settings;

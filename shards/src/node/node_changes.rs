@@ -49,6 +49,14 @@ impl LocalGroups {
         situation: Situation<'_>,
         change: &Change,
     ) -> Option<Result<ChangeState, ChangeError>> {
+        // A node whose first report is still to come would count as broken.
+        let is_surveyed = situation.controller.groups().len() > 1;
+        if is_surveyed
+            && situation.nodes.voters().iter().any(|it| situation.awaits_first_report(*it))
+        {
+            return Some(Ok(ChangeState::Committing(situation.nodes.clone())));
+        }
+
         let before = situation.before_drain(change).transpose()?;
         Some(before.and_then(|before| {
             let state = self.first.replicated().raft().pursue_change(&before)?;

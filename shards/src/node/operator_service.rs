@@ -1,10 +1,10 @@
 //! Serves `oarlock group`: passes changes on to the controller, and reports the state of all
 //! groups.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use oarlock_kvserver::{KV_STATUS, NodeStatus};
 use oarlock_raft::PeerId;
 use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
 use oarlock_sync::threads::Thread;
@@ -15,6 +15,7 @@ use super::messages::{
     GROUPS_CALL, GROUPS_OVERVIEW, GroupReport, GroupsCall, GroupsReply, Overview, Report,
     ShardCommand, ShardOutput,
 };
+use super::roll_call::{Presence, roll_call};
 use super::view::View;
 use crate::config::{FIRST, GroupId};
 use crate::controller::cluster::{ClusterController, Course, GroupChange};
@@ -26,6 +27,10 @@ use crate::replicas::roster::{Lineup, ON_ROSTER};
 /// How long the nodes may take to say that they are there, before a group is added.
 const ROLL_CALL_TIMEOUT: Duration = Duration::from_millis(1500);
 
+/// How long an overview waits for the nodes that have missed the surveyor's last question. It is short,
+/// because tools ask several times a second, also while a node hangs.
+const SECOND_LOOK_TIMEOUT: Duration = Duration::from_millis(400);
+
 pub(super) struct OperatorService {
     pub(super) groups: Arc<LocalGroups>,
 }
@@ -33,7 +38,7 @@ pub(super) struct OperatorService {
 impl Service for OperatorService {
     fn handle(&self, method: &str, args: &[u8], slot: ReplySlot) -> Result<(), UnknownMethod> {
         if method == GROUPS_OVERVIEW.name {
-            slot.complete(codec::encode(&overview(&self.groups)).ok());
+            answer_overview(Arc::clone(&self.groups), slot);
             return Ok(());
         }
         if method != GROUPS_CALL.name {
@@ -43,11 +48,8 @@ impl Service for OperatorService {
         let groups = Arc::clone(&self.groups);
         match codec::decode(args) {
             Ok(GroupsCall(None)) => pass_on(groups, &ShardCommand::Placement, slot),
-            // The checks wait for other nodes, which a connection's thread must not do. If no thread can
-            // be started, the caller gets no reply.
             Ok(GroupsCall(Some((settled, change)))) => {
-                let begin = move || begin_change(groups, settled, change, slot);
-                _ = Thread::optional("groups-change").spawn_detached(begin);
+                wait_elsewhere(move || begin_change(groups, settled, change, slot));
             }
             Err(_) => {}
         }
@@ -100,7 +102,9 @@ fn check(groups: &LocalGroups, change: &GroupChange) -> Result<(), String> {
         return Ok(());
     }
 
-    let obstacles = roll_call(groups, hosts.iter().copied());
+    let presences = roll_call(groups, &hosts, ROLL_CALL_TIMEOUT);
+    let obstacles: Vec<String> =
+        presences.iter().filter_map(|(node, presence)| obstacle(*node, presence)).collect();
     if hosts.len() - obstacles.len() >= replicas {
         return Ok(());
     }
@@ -110,29 +114,45 @@ fn check(groups: &LocalGroups, change: &GroupChange) -> Result<(), String> {
     ))
 }
 
-/// Asks `nodes` how they are. Returns a sentence for each that cannot take a replica.
-fn roll_call(groups: &LocalGroups, nodes: impl Iterator<Item = PeerId>) -> Vec<String> {
-    let deadline = Instant::now() + ROLL_CALL_TIMEOUT;
-    let ends = groups.first.replicated().raft().ends();
-    let ask = |node| (node, ends.get(&node).map(|end| end.call(KV_STATUS, Vec::new())));
-    let calls: Vec<_> = nodes.map(ask).collect();
-
-    let mut obstacles = Vec::new();
-    for (node, call) in calls {
-        let reply = call.and_then(|call| call.wait_until(deadline).ok().flatten());
-        let status: Option<NodeStatus> = reply.and_then(|bytes| codec::decode(&bytes).ok());
-        obstacles.extend(match status.or_else(|| (node == groups.me).then(|| groups.first.status())) {
-            None => Some(format!(
-                "node {node} does not answer (start it, or if it is gone for good, type `oarlock \
-                 member remove {node}`)"
-            )),
-            Some(status) if status.trouble.is_some() => {
-                Some(format!("node {node} has lost its data (see `oarlock health`)"))
-            }
-            Some(status) => (!status.has_room).then(|| format!("the disk of node {node} is full")),
-        });
+/// The sentence for a `node` that cannot take a replica.
+fn obstacle(node: PeerId, presence: &Presence) -> Option<String> {
+    match presence {
+        Presence::Silent => Some(format!(
+            "node {node} does not answer (start it, or if it is gone for good, type `oarlock \
+             member remove {node}`)"
+        )),
+        Presence::NotAsked => {
+            Some(format!("this node has no connection to node {node} yet (try again)"))
+        }
+        Presence::Answers(status) if status.trouble.is_some() => {
+            Some(format!("node {node} has lost its data (see `oarlock health`)"))
+        }
+        Presence::Answers(status) => {
+            (!status.has_room).then(|| format!("the disk of node {node} is full"))
+        }
     }
-    obstacles
+}
+
+/// Replies with the [`Overview`]. Before that calls a node silent, the node is asked once more: it may
+/// have started since the surveyor's last question.
+fn answer_overview(groups: Arc<LocalGroups>, slot: ReplySlot) {
+    let silent = groups.look(|situation| groups.plan(situation).silent_nodes());
+    if silent.is_empty() {
+        return slot.complete(codec::encode(&overview(&groups, &BTreeSet::new())).ok());
+    }
+
+    wait_elsewhere(move || {
+        let mut presences = roll_call(&groups, &silent, SECOND_LOOK_TIMEOUT);
+        presences.retain(|_, presence| matches!(presence, Presence::Answers(_)));
+        let answering = presences.into_keys().collect();
+        slot.complete(codec::encode(&overview(&groups, &answering)).ok());
+    });
+}
+
+/// Runs `work`, which waits for other nodes, on a new thread. A connection's thread must not wait. If
+/// no thread can be started, `work` is dropped, and its caller gets no reply.
+fn wait_elsewhere(work: impl FnOnce() + Send + 'static) {
+    _ = Thread::optional("groups-change").spawn_detached(work);
 }
 
 /// Combines the controller's current `placement` with what this node knows of the groups.
@@ -169,17 +189,18 @@ fn report(groups: &LocalGroups, placement: Placement) -> Report {
     }
 }
 
-/// What this node knows of the replicas.
-pub(super) fn overview(groups: &LocalGroups) -> Overview {
+/// What this node knows of the replicas, and that the nodes `answering` are up.
+pub(super) fn overview(groups: &LocalGroups, answering: &BTreeSet<PeerId>) -> Overview {
     groups.look(|situation| {
         let ClusterController { placement, oversight, .. } = situation.controller;
         // A node that has just started has an old state until a leader tells it what is committed.
         let is_informed = groups.host.is_current() && groups.leader(FIRST).is_some();
-        let plan = if groups.has_planner() && !is_informed {
+        let mut plan = if groups.has_planner() && !is_informed {
             Plan { action: None, waits: vec![Wait::Leader(FIRST)] }
         } else {
             groups.plan(situation)
         };
+        plan.note_answers_of(answering);
 
         let course = match oversight.course {
             Course::Forward => None,

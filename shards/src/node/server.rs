@@ -1,6 +1,6 @@
 //! A node with all its groups: starts and stops them, and provides the node's RPC services.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -143,7 +143,13 @@ impl ShardedNode {
 
     /// Where the replicas are, and what the controller waits for, as far as this node knows.
     pub fn overview(&self) -> Overview {
-        overview(&self.groups)
+        self.overview_knowing(&BTreeSet::new())
+    }
+
+    /// Like [`overview`](Self::overview), for a caller that has just heard from the nodes `answering`.
+    #[doc(hidden)]
+    pub fn overview_knowing(&self, answering: &BTreeSet<PeerId>) -> Overview {
+        overview(&self.groups, answering)
     }
 
     /// The level of each group that runs on this node.

@@ -96,7 +96,7 @@ impl Surveyor {
                 }
                 asked.lock().remove(&node);
             };
-            end.start(REPORT, Vec::new(), Completion::new(on_reply));
+            end.start_inquiry(REPORT, Vec::new(), Completion::new(on_reply));
         }
     }
 

@@ -1,5 +1,6 @@
 //! What the planner does next and what it waits for, and the words for both.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use oarlock_raft::PeerId;
@@ -42,6 +43,8 @@ pub enum Wait {
     Turn(GroupId),
     /// The group needs this node, which does not answer.
     Silent(GroupId, PeerId),
+    /// The group needs this node, which may be up, but whose report has not arrived yet.
+    Report(GroupId, PeerId),
     /// The group needs this node, which cannot take a replica.
     Unfit(GroupId, PeerId),
     /// The leaving node still has replicas.
@@ -53,6 +56,24 @@ impl Plan {
     pub fn is_at_rest(&self) -> bool {
         let is_for_node = |wait: &Wait| matches!(wait, Wait::Silent(..) | Wait::Unfit(..));
         self.action.is_none() && self.waits.iter().all(is_for_node)
+    }
+
+    /// The nodes that are waited for because they have not answered.
+    pub(crate) fn silent_nodes(&self) -> BTreeSet<PeerId> {
+        let node_of =
+            |wait: &Wait| if let Wait::Silent(_, node) = wait { Some(*node) } else { None };
+        self.waits.iter().filter_map(node_of).collect()
+    }
+
+    /// Takes the news that `nodes` have answered another question just now, so they are not silent.
+    pub(crate) fn note_answers_of(&mut self, nodes: &BTreeSet<PeerId>) {
+        for wait in &mut self.waits {
+            if let Wait::Silent(group, node) = *wait
+                && nodes.contains(&node)
+            {
+                *wait = Wait::Report(group, node);
+            }
+        }
     }
 }
 
@@ -103,6 +124,7 @@ impl fmt::Display for Wait {
                 "{group} waits for node {node}, which does not answer: start it, or type \
                  `oarlock member remove {node}`"
             ),
+            Self::Report(group, node) => write!(f, "{group} waits for a report of node {node}"),
             Self::Unfit(group, node) => write!(
                 f,
                 "{group} waits for node {node}, whose disk is full or was lost: see `oarlock health`"

@@ -97,9 +97,20 @@ impl Situation<'_> {
         !self.answers(node) && self.census.silence(node, self.now) >= time
     }
 
+    /// Whether it is too early to tell if `node` is up, because the first question to it has not ended.
+    pub(crate) fn awaits_first_report(&self, node: PeerId) -> bool {
+        self.census.is_unheard(node) && !self.is_silent_for(node, REPORT_LIFETIME)
+    }
+
     /// Why `node` cannot take a replica of `group` now.
     fn wait_for(&self, group: GroupId, node: PeerId) -> Wait {
-        if self.answers(node) { Wait::Unfit(group, node) } else { Wait::Silent(group, node) }
+        if self.answers(node) {
+            Wait::Unfit(group, node)
+        } else if self.awaits_first_report(node) {
+            Wait::Report(group, node)
+        } else {
+            Wait::Silent(group, node)
+        }
     }
 }
 
@@ -178,10 +189,8 @@ impl<'a> Planner<'a> {
         }
 
         // The nodes that answer first would otherwise get all new groups.
-        if self.hosts.iter().any(|node| {
-            self.at.census.is_unheard(*node) && !self.at.is_silent_for(*node, REPORT_LIFETIME)
-        }) {
-            return Err(Wait::Turn(group));
+        if let Some(node) = self.hosts.iter().find(|node| self.at.awaits_first_report(**node)) {
+            return Err(Wait::Report(group, *node));
         }
 
         let mut spare = self.hosts.clone();

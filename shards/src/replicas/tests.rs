@@ -222,6 +222,24 @@ fn a_new_group_waits_for_a_silent_node_and_is_then_withdrawn() {
 }
 
 #[test]
+fn a_node_is_not_called_silent_before_the_first_question_to_it_has_ended() {
+    let mut world = World::new("---", 1, 3);
+    world.silent.insert(PeerId(3));
+    world.steer(RosterStep::Drain([PeerId(2)].into()));
+    let waits_with_node_3_unheard = |situation: Situation<'_>| {
+        let census = &mut Census::default();
+        census.expect(situation.nodes, situation.now);
+        for node in [1, 2].map(PeerId) {
+            census.hear(node, Some(world.report_of(node)), situation.now);
+        }
+        Situation { census, ..situation }.plan().waits
+    };
+
+    assert_eq!(world.look(waits_with_node_3_unheard)[0], Wait::Report(GroupId(2), PeerId(3)));
+    assert_eq!(world.look(|it| it.plan().waits)[0], Wait::Silent(GroupId(2), PeerId(3)));
+}
+
+#[test]
 fn a_node_is_not_drained_while_its_groups_need_it_for_a_majority() {
     let mut world = World::new("---", 2, 3);
     world.silent.insert(PeerId(3));

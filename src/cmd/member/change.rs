@@ -341,6 +341,12 @@ fn pursue(
             None | Some(Err(ChangeError::Stopped(_))) => {
                 end = end_to(addrs.next().expect("the cycle has no end"), connector)?;
             }
+            Some(Err(ChangeError::Unreachable { .. }))
+                if !watch.observe_unreachable(Instant::now()) =>
+            {
+                thread::sleep(RETRY_PAUSE);
+                continue;
+            }
             Some(Err(error)) => bail!("{error}"),
         }
 

@@ -10,6 +10,10 @@ use oarlock_shards::node::Overview;
 /// How long a change may take without progress, unless the operator gives a time.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// For this long the leader may say that too few voters answer. It goes by its latest contacts, and so
+/// takes a moment to notice a node that has just started.
+const UNREACHABLE_FOR_MAX: Duration = Duration::from_secs(2);
+
 pub(super) struct Watch {
     began: Instant,
     /// The operator's limit, which no progress extends.
@@ -22,6 +26,8 @@ pub(super) struct Watch {
     news_at: Instant,
     /// What the replicas of the other groups wait for, if the change waits for them.
     waits: Vec<String>,
+    /// Since when the leader has been saying that too few voters answer.
+    unreachable_since: Option<Instant>,
 }
 
 impl Watch {
@@ -34,6 +40,7 @@ impl Watch {
             seen: BTreeSet::new(),
             news_at: now,
             waits: Vec::new(),
+            unreachable_since: None,
         }
     }
 
@@ -45,6 +52,8 @@ impl Watch {
         overview: Option<&Overview>,
         now: Instant,
     ) -> Vec<String> {
+        self.unreachable_since = None;
+
         // The first group reports its unchanged members while it waits for the other groups.
         let is_of_others = matches!(state, ChangeState::Committing(nodes) if !nodes.is_joint());
         let overview = overview.filter(|overview| is_of_others && !overview.nodes_of.is_empty());
@@ -63,6 +72,12 @@ impl Watch {
 
         let earlier = std::mem::replace(&mut self.lines, lines);
         self.lines.iter().filter(|line| !earlier.contains(line)).cloned().collect()
+    }
+
+    /// Takes the leader's answer that too few voters answer. Returns whether that is final.
+    pub(super) fn observe_unreachable(&mut self, now: Instant) -> bool {
+        let since = *self.unreachable_since.get_or_insert(now);
+        now >= since + UNREACHABLE_FOR_MAX || self.is_over(now)
     }
 
     pub(super) fn is_over(&self, now: Instant) -> bool {
@@ -104,6 +119,19 @@ mod tests {
         overview.waits.push(wait.to_owned());
         let state = ChangeState::Committing(Configuration::of_voters([PeerId(1)]));
         watch.observe(&state, Some(&overview), now)
+    }
+
+    #[test]
+    fn too_few_voters_end_a_change_only_if_that_lasts() {
+        let began = Instant::now();
+        let later = began + UNREACHABLE_FOR_MAX;
+        let mut watch = Watch::new(None, began);
+        assert!(!watch.observe_unreachable(began));
+        observe(&mut watch, COPY, began);
+        assert!(!watch.observe_unreachable(later));
+        assert!(watch.observe_unreachable(later + UNREACHABLE_FOR_MAX));
+
+        assert!(Watch::new(Some(Duration::ZERO), began).observe_unreachable(began));
     }
 
     #[test]

@@ -147,9 +147,6 @@ fn a_lost_replica_is_made_anew_and_a_change_that_cannot_end_is_refused_or_withdr
     nodes.start_node(2);
     fs::write(nodes.dir_of(2).join("group-3"), "").unwrap();
     wait_until_served(&mut nodes.redis(2));
-    wait_for("node 1 reaches node 2", || {
-        nodes.status(1)?["members"][1]["status"].as_object().map(drop)
-    });
     let mut adding = oarlock(["group", "add", "--addr", &nodes.client_addr(1)]);
     thread::scope(|scope| {
         let added = scope.spawn(|| adding.output().unwrap());

@@ -110,13 +110,32 @@ impl LevelKeeper {
 
     /// See [`Store::check_level`](crate::resp::Store::check_level).
     pub(crate) fn check(&self, needed: Level) -> Result<(), String> {
+        self.check_by(needed, || self.obstacles(needed, self.state.lock().reports.as_ref()?))
+    }
+
+    /// Like [`check`](Self::check), but asks the members now, and waits for their answers. A member that
+    /// has missed the last round may have started since.
+    pub(crate) fn check_afresh(
+        &self,
+        needed: Level,
+        me: PeerId,
+        raft: &Raft,
+    ) -> Result<(), String> {
+        self.check_by(needed, || self.obstacles(needed, &self.ask_members(me, raft)))
+    }
+
+    fn check_by(
+        &self,
+        needed: Level,
+        obstacles_of_members: impl FnOnce() -> Option<String>,
+    ) -> Result<(), String> {
         let level = self.level.get();
         if level >= needed {
             return Ok(());
         }
 
         let obstacles = match self.source {
-            LevelSource::Offers { .. } => self.obstacles(needed),
+            LevelSource::Offers { .. } => obstacles_of_members(),
             LevelSource::FirstGroup { .. } if self.is_unused() => None,
             LevelSource::FirstGroup { .. } => {
                 Some("a group has yet to rise (try again)".to_owned())
@@ -127,11 +146,8 @@ impl LevelKeeper {
         })
     }
 
-    /// The members that keep the level below `needed`, according to the last round.
-    fn obstacles(&self, needed: Level) -> Option<String> {
-        let state = self.state.lock();
-        let reports = state.reports.as_ref()?;
-
+    /// The members that keep the level below `needed`, according to their `reports`.
+    fn obstacles(&self, needed: Level, reports: &Reports) -> Option<String> {
         // This node may not have applied an entry that the others have.
         if reports.values().flatten().any(|report| report.level >= needed) {
             return None;
@@ -277,9 +293,10 @@ impl LevelKeeper {
         }
 
         let deadline = Instant::now() + WAIT_MAX;
-        let ends = raft.ends().into_iter().filter(|(member, _)| *member != me);
+        let ends = raft.ends();
+        let others = ends.iter().filter(|(member, _)| **member != me);
         let mut questions: BTreeMap<PeerId, LevelQuestion> =
-            ends.map(|(member, end)| (member, LevelQuestion::ask(&*end))).collect();
+            others.map(|(member, end)| (*member, LevelQuestion::ask(&**end))).collect();
 
         let mut report_of = |member| {
             if member == me {

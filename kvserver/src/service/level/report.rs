@@ -88,7 +88,10 @@ pub struct LevelQuestion {
 impl LevelQuestion {
     /// Asks the node at `end`, without waiting.
     pub fn ask(end: &dyn End) -> Self {
-        Self { status: end.call(KV_STATUS, Vec::new()), level: end.call(KV_LEVEL, Vec::new()) }
+        Self {
+            status: end.inquire(KV_STATUS, Vec::new()),
+            level: end.inquire(KV_LEVEL, Vec::new()),
+        }
     }
 
     /// Waits for the node's report. Returns `None` if the node has not answered by `deadline`.

@@ -214,6 +214,18 @@ fn the_level_rises_only_when_no_member_is_old_holding_or_down() {
 }
 
 #[test]
+fn a_fresh_check_does_not_blame_a_member_that_has_started_since_the_last_round() {
+    let mut nodes = Nodes::start(&[Build::Holding, Build::New, Build::New]);
+    assert_eq!(nodes.level_of_a_write(), Level::ONE);
+    nodes.restart(3, Build::Down);
+    nodes.wait_for_refusal("node 3 does not answer");
+
+    nodes.restart(3, Build::New);
+    let refusal = nodes.node(1).check_level_afresh(Level::TWO).unwrap_err();
+    assert!(refusal.contains("node 1 holds level 1") && !refusal.contains("node 3"), "{refusal}");
+}
+
+#[test]
 fn a_learner_that_does_not_answer_holds_the_level() {
     let mut nodes = Nodes::start(&[Build::Holding]);
     assert_eq!(nodes.level_of_a_write(), Level::ONE);

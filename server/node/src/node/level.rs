@@ -6,7 +6,6 @@ use oarlock_raft::{PeerId, ReadError, StateMachine};
 use oarlock_rpc::Call;
 
 use super::Node;
-use super::anywhere::call;
 use super::stated_level::{LEVEL_MIN, STATED_LEVEL};
 
 impl<M: StateMachine> Node<M> {
@@ -30,8 +29,9 @@ impl<M: StateMachine> Node<M> {
         self.read_until(|_| (), deadline)?;
 
         let raft = self.replicated.raft();
-        let ask = |(member, end)| (member, call(end, STATED_LEVEL, Vec::new()));
-        let mut asked: BTreeMap<PeerId, Call> = raft.ends().into_iter().map(ask).collect();
+        let ends = raft.ends();
+        let mut asked: BTreeMap<PeerId, Call> =
+            ends.iter().map(|(id, end)| (*id, end.inquire(STATED_LEVEL, Vec::new()))).collect();
         asked.remove(&self.id);
 
         let mut levels = BTreeMap::from([(self.id, self.level.get())]);

@@ -212,7 +212,7 @@ impl Maker {
     fn ask_others(&mut self) -> Vec<Standing> {
         let ends = self.groups.first().replicated().raft().ends();
         let calls: Vec<_> =
-            ends.iter().map(|(id, end)| (id.0, end.call(STANDING, Vec::new()))).collect();
+            ends.iter().map(|(id, end)| (id.0, end.inquire(STANDING, Vec::new()))).collect();
         self.others.retain(|_, (_, missed)| {
             *missed += 1;
             *missed <= MISSED_CHECKS_MAX

@@ -1,0 +1,41 @@
+//! Asks nodes whether they are up now, before a tool tells the operator that one is not.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use oarlock_kvserver::{KV_STATUS, NodeStatus};
+use oarlock_raft::PeerId;
+use oarlock_rpc::{Call, codec};
+
+use super::local_groups::LocalGroups;
+
+/// What a roll call has found out about one node.
+pub(super) enum Presence {
+    Answers(Box<NodeStatus>),
+    Silent,
+    /// This node has no end to it, as in the moment after it has learned of a new member.
+    NotAsked,
+}
+
+/// Asks all `nodes` at once, and waits for at most `timeout`.
+pub(super) fn roll_call(
+    groups: &LocalGroups,
+    nodes: &BTreeSet<PeerId>,
+    timeout: Duration,
+) -> BTreeMap<PeerId, Presence> {
+    let deadline = Instant::now() + timeout;
+    let ends = groups.first.replicated().raft().ends();
+    let ask = |node: &PeerId| (*node, ends.get(node).map(|end| end.inquire(KV_STATUS, Vec::new())));
+    let calls: Vec<(PeerId, Option<Call>)> = nodes.iter().map(ask).collect();
+
+    let presence = |node, call: Option<Call>| match call {
+        _ if node == groups.me => Presence::Answers(Box::new(groups.first.status())),
+        None => Presence::NotAsked,
+        Some(call) => {
+            let reply = call.wait_until(deadline).ok().flatten();
+            let status = reply.and_then(|bytes| codec::decode(&bytes).ok());
+            status.map_or(Presence::Silent, |status| Presence::Answers(Box::new(status)))
+        }
+    };
+    calls.into_iter().map(|(node, call)| (node, presence(node, call))).collect()
+}
