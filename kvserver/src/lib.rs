@@ -59,6 +59,7 @@ pub mod sharding {
     pub use crate::service::group::{GroupClient, Sighting, Standing};
     pub use crate::service::messages::with_batch;
     pub use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall};
+    pub use crate::service::turns::hosts::NodesOfGroup;
     pub use oarlock_keyspace::commands::{Merge, Scope};
     pub use oarlock_keyspace::key::{CHUNKS, DELIVERIES, Key, Kind};
     pub use oarlock_keyspace::{

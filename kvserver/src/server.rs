@@ -21,6 +21,7 @@ use crate::service::level::report::LevelReport;
 use crate::service::messages::Request;
 use crate::service::node::Node;
 use crate::service::timekeeper::Timekeeper;
+use crate::service::turns::hosts::NodesOfGroup;
 use crate::service::turns::keeper::TurnKeeper;
 use crate::service::waits::Waits;
 use crate::sessions::table::Limits;
@@ -96,6 +97,9 @@ pub struct KvExtras {
     /// long commands side by side, as far as the nodes have the cores.
     #[doc(hidden)]
     pub group_number: u64,
+    /// For the first group: where the other groups are. Groups without a common node do not share turns.
+    #[doc(hidden)]
+    pub nodes_of_group: Option<NodesOfGroup>,
 }
 
 impl KvExtras {
@@ -205,7 +209,7 @@ impl KvServer {
         let raft = replicated.raft().clone();
         let turns = match first {
             Some(first) => Arc::clone(&first.turns),
-            None => TurnKeeper::new(me, raft.clone()),
+            None => TurnKeeper::new(me, raft.clone(), extras.nodes_of_group),
         };
         let node = Node {
             me,

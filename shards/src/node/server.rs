@@ -82,6 +82,7 @@ impl ShardedNode {
         let links = Links::new(cluster.connect);
         let cluster = Cluster { initial: cluster.initial, connect: links.clone() };
         extras.shard_state = Some(GroupShardState::new(FIRST, Arc::clone(&view)));
+        extras.nodes_of_group = Some(view.nodes_of_group());
         let open = || KvServer::open_with(me, cluster, persister, options.clone(), extras);
         let first = oarlock_sync::log_scope::within(Some(FIRST.0), open)?;
         let groups = Arc::new(LocalGroups::new(me, Host::new(placement), first, view));

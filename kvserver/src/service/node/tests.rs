@@ -4,12 +4,14 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use oarlock_keyspace::{Answer, Answers, Batch, Level, Op, Protocol};
+use oarlock_raft::PeerId;
 use oarlock_rpc::{Completion, codec};
 
 use crate::KvServer;
 use crate::server::tests::{Cluster, append, disturbed_client, get, steady, text};
 use crate::service::messages::{KV_REQUEST, KvCall, KvReply, Request};
 use crate::service::request::{Action, Admission, ServiceRequest};
+use crate::service::turns::keeper::TurnKeeper;
 
 const LONG: Duration = Duration::from_secs(10);
 
@@ -109,6 +111,26 @@ fn the_leader_of_the_first_group_gives_out_the_turns_of_all_nodes() {
     let (sender, turn) = mpsc::channel();
     cluster.node(follower).turns.ask(0, Box::new(move |turn| _ = sender.send(turn)));
     assert!(turn.recv_timeout(LONG).unwrap().is_some());
+}
+
+#[test]
+fn groups_without_a_common_node_do_not_share_turns() {
+    const GROUPS: u64 = 1000;
+
+    // There are more groups than cores, and each has a node of its own.
+    let cluster = steady_cluster();
+    let leader = cluster.node(cluster.leader());
+    let nodes_of_group = Box::new(|group| Some([PeerId(group)].into()));
+    let keeper = TurnKeeper::new(leader.me, leader.replicated.raft().clone(), Some(nodes_of_group));
+    let ask = |group| {
+        let (sender, turn) = mpsc::channel();
+        keeper.ask(group, Box::new(move |turn| _ = sender.send(turn)));
+        turn.try_recv().ok().flatten()
+    };
+
+    let turns: Vec<_> = (0..GROUPS).filter_map(ask).collect();
+    assert_eq!(turns.len() as u64, GROUPS);
+    assert!(ask(GROUPS - 1).is_none(), "a group has one turn at a time");
 }
 
 /// `KEYS` with a pattern that takes more steps than a trial has, and little time.

@@ -17,6 +17,7 @@ use oarlock_rpc::{Completion, Method, ReplySlot};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::hosts::{Hosts, NodesOfGroup};
 use super::lane::{Claim, Lane};
 use super::queue::WAITING_MAX;
 
@@ -43,6 +44,8 @@ pub(crate) struct TurnKeeper {
     /// This node's peer of the first group.
     first: Raft,
     lanes: Vec<Arc<Lane>>,
+    /// Without it, every group is on every node.
+    nodes_of_group: Option<NodesOfGroup>,
     /// No other lock is taken under this one.
     kept: Mutex<Kept>,
 }
@@ -55,10 +58,10 @@ struct Kept {
 }
 
 impl TurnKeeper {
-    pub(crate) fn new(me: PeerId, first: Raft) -> Arc<Self> {
+    pub(crate) fn new(me: PeerId, first: Raft, nodes_of_group: Option<NodesOfGroup>) -> Arc<Self> {
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let lanes = (0..(cores / CORES_PER_LANE).max(1)).map(|_| Arc::default()).collect();
-        Arc::new(Self { me, first, lanes, kept: Mutex::default() })
+        Arc::new(Self { me, first, lanes, nodes_of_group, kept: Mutex::default() })
     }
 
     /// Asks for a turn for `group`, which this node leads.
@@ -104,7 +107,9 @@ impl TurnKeeper {
 
     /// A group always uses the same lane, so it has one turn at a time.
     fn ask_here(&self, group: u64, claim: Claim) {
-        self.lanes[group as usize % self.lanes.len()].ask(claim, Instant::now());
+        let nodes = self.nodes_of_group.as_ref().and_then(|nodes_of| nodes_of(group));
+        let hosts = nodes.filter(|nodes| !nodes.is_empty()).map_or(Hosts::All, Hosts::Only);
+        self.lanes[group as usize % self.lanes.len()].ask(claim, hosts, Instant::now());
     }
 
     /// Keeps `claim`, and returns its number. The oldest claim makes room: its giver may hang.

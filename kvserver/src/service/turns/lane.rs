@@ -1,12 +1,14 @@
-//! Gives out one turn at a time. A turn ends when it is dropped, and the thread that drops it begins
+//! Gives out one turn at a time for each node. A turn ends when it is dropped, and the thread that drops it begins
 //! the next one.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::queue::{Arrival, Handover, Queue};
+use super::hosts::Hosts;
+use super::queue::{Arrival, Begun, Handover, Queue, TurnNumber};
 
 /// A turn is taken away after this time, because the node that has it may hang.
 const TURN_MAX: Duration = Duration::from_secs(5);
@@ -17,65 +19,48 @@ pub(crate) type Turn = Box<dyn Send>;
 /// A request for a turn. It gets the turn, or `None` if it is refused, and must not block.
 pub(crate) type Claim = Box<dyn FnOnce(Option<Turn>) + Send>;
 
-/// The queue of the groups that share their turns.
+/// The queue of the groups whose turns use the same cores, on any node that they have in common.
 #[derive(Default)]
 pub(super) struct Lane {
     /// No other lock is taken under this one.
-    state: Mutex<State>,
-}
-
-#[derive(Default)]
-struct State {
-    queue: Queue<Claim>,
-    /// How many turns have ended.
-    ended: u64,
+    queue: Mutex<Queue<Claim>>,
 }
 
 impl Lane {
-    /// Queues a claim, which may get its turn or its refusal at once.
-    pub(super) fn ask(self: &Arc<Self>, claim: Claim, now: Instant) {
-        let state = self.state.lock();
-        let overdue = state.queue.turn_takes(now).is_some_and(|time| time > TURN_MAX);
-        let present = state.ended;
-        drop(state);
-        if overdue {
-            self.begin(self.end(present, now));
+    /// Queues a claim for a turn on the nodes `hosts`. It may get its turn or its refusal at once.
+    pub(super) fn ask(self: &Arc<Self>, claim: Claim, hosts: Hosts, now: Instant) {
+        let overdue = self.queue.lock().longer_than(TURN_MAX, now);
+        for number in overdue {
+            self.begin(self.end(number, now));
         }
 
-        let mut state = self.state.lock();
-        let arrival = state.queue.arrive(claim, now);
-        let number = state.ended;
-        drop(state);
+        let arrival = self.queue.lock().arrive(claim, hosts, now);
         match arrival {
-            Arrival::Begins(claim) => self.begin(Some((number, claim))),
+            Arrival::Begins(begun) => self.begin(vec![begun]),
             Arrival::Waits => {}
             Arrival::Refused(claim) => claim(None),
         }
     }
 
-    /// Ends the turn with this number, unless it was taken away. Returns the next number and claim.
-    fn end(&self, number: u64, now: Instant) -> Option<(u64, Claim)> {
-        let mut state = self.state.lock();
-        if state.ended != number {
-            return None;
-        }
-        state.ended += 1;
-        let Handover { next, refused } = state.queue.end(now);
-        drop(state);
-
+    /// Ends the turn with this number, unless it was taken away. Returns the claims that are next.
+    fn end(&self, number: TurnNumber, now: Instant) -> Vec<Begun<Claim>> {
+        let Handover { begun, refused } = self.queue.lock().end(number, now);
         for claim in refused {
             claim(None);
         }
-        next.map(|claim| (number + 1, claim))
+        begun
     }
 
-    /// Gives a claim its turn. A deposed leader drops each turn at once, so this is a loop and no
+    /// Gives claims their turns. A deposed leader drops each turn at once, so this is a loop and no
     /// recursion.
-    fn begin(self: &Arc<Self>, mut next: Option<(u64, Claim)>) {
-        while let Some((number, claim)) = next {
+    fn begin(self: &Arc<Self>, begun: Vec<Begun<Claim>>) {
+        let mut due = VecDeque::from(begun);
+        while let Some(Begun { number, request: claim }) = due.pop_front() {
             let running = Arc::new(Running { lane: Arc::clone(self), number });
             claim(Some(Box::new(Given(Some(Arc::clone(&running))))));
-            next = Arc::into_inner(running).and_then(|_| self.end(number, Instant::now()));
+            if Arc::into_inner(running).is_some() {
+                due.extend(self.end(number, Instant::now()));
+            }
         }
     }
 }
@@ -83,7 +68,7 @@ impl Lane {
 /// A turn that has begun. The claim and [`Lane::begin`] share it, and the last of them ends it.
 struct Running {
     lane: Arc<Lane>,
-    number: u64,
+    number: TurnNumber,
 }
 
 /// The claim's share of a turn.
@@ -105,7 +90,7 @@ mod tests {
 
     fn ask(lane: &Arc<Lane>, now: Instant) -> Receiver<Option<Turn>> {
         let (sender, receiver) = mpsc::channel();
-        lane.ask(Box::new(move |turn| _ = sender.send(turn)), now);
+        lane.ask(Box::new(move |turn| _ = sender.send(turn)), Hosts::All, now);
         receiver
     }
 
