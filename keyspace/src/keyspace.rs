@@ -295,7 +295,7 @@ impl Keyspace {
     }
 
     /// Whether the keys and values take more than `maxmemory`. One of several groups has a share of
-    /// that limit for each of its slots, since every node holds all groups.
+    /// that limit for each of its slots, since the limit is for the data of all groups together.
     pub(crate) fn is_over_maxmemory(&mut self) -> bool {
         let limit = self.settings.maxmemory();
         // Without a limit the tree need not count, which makes a replay faster.

@@ -179,8 +179,15 @@ pub trait Store: Send + Sync + 'static {
     /// The status of this node. Must not block.
     fn status(&self) -> NodeStatus;
 
-    /// The number of keys on this node. Must not block. By default all keys of the status are
-    /// counted in database 0.
+    /// The size of the keys and values of which this node has a replica. Must not block. By default that
+    /// is all the data of the status.
+    #[doc(hidden)]
+    fn local_data_bytes(&self) -> u64 {
+        self.status().data_bytes
+    }
+
+    /// The number of keys in the store, as far as this node knows. Must not block. By default all keys
+    /// of the status are counted in database 0.
     fn key_counts(&self) -> KeyCounts {
         let mut counts = KeyCounts::default();
         counts.keys[0] = self.status().keys;

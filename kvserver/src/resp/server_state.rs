@@ -173,10 +173,11 @@ impl FrontEnd {
     }
 
     /// Fails if `ulimit -v` leaves no room to map the snapshots of more data. Unlike `maxmemory`, this
-    /// limit belongs to one node, so it is checked before a command reaches the log.
+    /// limit belongs to one node, so it counts only this node's replicas, and is checked before a command
+    /// reaches the log.
     pub(super) fn check_address_space(&self) -> Result<(), CommandError> {
         match memory::state_bytes_max() {
-            Some(bytes_max) if self.store.status().data_bytes > bytes_max => {
+            Some(bytes_max) if self.store.local_data_bytes() > bytes_max => {
                 let message = format!(
                     "ulimit -v leaves this node room for {bytes_max} bytes of data; delete keys, or use ulimit -d instead"
                 );

@@ -31,7 +31,7 @@ pub(super) struct LocalGroups {
     pub(super) host: Host,
     pub(super) first: KvServer,
     pub(super) first_client: Arc<LocalClient>,
-    /// The members of all other groups. Only the supervisor adds and removes them.
+    /// This node's replicas of the other groups. Only the supervisor adds and removes them.
     members: RwLock<BTreeMap<GroupId, Member>>,
     /// The clients of all other groups. Only the surveyor changes them.
     pub(super) clients: RwLock<BTreeMap<GroupId, Client>>,
@@ -96,7 +96,7 @@ impl LocalGroups {
         Some(Arc::clone(&member.services))
     }
 
-    /// The members of all groups except the first.
+    /// The members that run on this node, but for that of the first group.
     pub(super) fn members(&self) -> BTreeMap<GroupId, Member> {
         self.members.read().clone()
     }
@@ -109,7 +109,7 @@ impl LocalGroups {
         self.member(group).map(|member| member.server)
     }
 
-    /// The members of all groups except the first.
+    /// The servers of those [members](Self::members).
     pub(super) fn other_servers(&self) -> Vec<KvServer> {
         self.members.read().values().map(|member| member.server.clone()).collect()
     }

@@ -1,4 +1,4 @@
-//! A node with all its groups: starts and stops them, and provides the node's RPC services.
+//! A node with its replicas: starts and stops them, and provides the node's RPC services.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

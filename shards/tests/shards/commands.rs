@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, mpsc};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use oarlock_kvserver::command::Value;
-use oarlock_kvserver::{Clerk, KvOptions, key_slot};
+use oarlock_kvserver::{Clerk, KvOptions, Level, key_slot};
 use oarlock_labrpc::Network;
 use oarlock_raft::{Cluster, PeerId};
 use oarlock_rpc::{End, codec};
@@ -55,8 +55,9 @@ impl Nodes {
         Clerk::new(ends.collect()).with_command_timeout(LONG)
     }
 
-    fn add_group(&self) {
-        let args = codec::encode(&GroupsCall(Some((1, GroupChange::Add(1))))).unwrap();
+    /// Begins the first change of the groups.
+    fn begin(&self, change: GroupChange) {
+        let args = codec::encode(&GroupsCall(Some((1, change)))).unwrap();
         let reply = end(&self.network, "operator", "node 1").call(GROUPS_CALL, args).wait();
         let GroupsReply(report) = codec::decode(&reply.unwrap()).unwrap();
         report.unwrap();
@@ -106,7 +107,7 @@ fn workers_get_each_job_once_while_their_list_moves_and_its_leader_is_killed() {
         assert_eq!(jobs.recv_timeout(LONG), Ok(count.to_string().into_bytes()));
     };
 
-    nodes.add_group();
+    nodes.begin(GroupChange::Add(1));
     let leader = (0..10_000).find_map(|_| {
         push();
         nodes.second_leader()
@@ -126,4 +127,37 @@ fn workers_get_each_job_once_while_their_list_moves_and_its_leader_is_killed() {
     assert_eq!(local_worker.join().unwrap(), Ok(Some(b"local".into())));
     assert_eq!(producer.command(["DBSIZE"]), Ok(Value::Integer(1)));
     assert_eq!(producer.command(["BLPOP", "a", "b", "0"]).unwrap_err().code(), Some("CROSSSLOT"));
+}
+
+#[track_caller]
+#[expect(clippy::disallowed_methods, reason = "this waits in real time")]
+fn wait_until(what: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + LONG;
+    while !holds() {
+        assert!(Instant::now() < deadline, "{what}: not within {LONG:?}");
+        thread::sleep(Duration::from_millis(10));
+    }
+}
+
+#[test]
+fn a_node_needs_room_only_for_the_data_of_its_own_replicas() {
+    const VALUE_BYTES: u64 = 10_000;
+
+    let nodes = Nodes::start();
+    let value = "x".repeat(VALUE_BYTES as usize);
+    nodes.clerk("writer").command(["SET", "key", &value]).unwrap();
+    wait_until("level 2", || nodes.all[0].first().level() >= Level::TWO);
+    nodes.begin(GroupChange::Replicas(Some(1)));
+    wait_until("the key has left the first group, and all nodes count it", || {
+        nodes.all.iter().all(|node| {
+            node.first().status().keys == 0 && node.store().status().data_bytes >= VALUE_BYTES
+        })
+    });
+
+    let has_replica: Vec<bool> =
+        nodes.all.iter().map(|it| it.member_of(GroupId(2)).is_some()).collect();
+    let counts_value: Vec<bool> =
+        nodes.all.iter().map(|it| it.store().local_data_bytes() >= VALUE_BYTES).collect();
+    assert_eq!(has_replica.iter().filter(|has| **has).count(), 1);
+    assert_eq!(counts_value, has_replica);
 }

@@ -79,6 +79,11 @@ impl Store for Router {
         status
     }
 
+    fn local_data_bytes(&self) -> u64 {
+        let others = self.groups.other_servers();
+        others.iter().chain([&self.groups.first]).map(|server| server.status().data_bytes).sum()
+    }
+
     fn key_counts(&self) -> KeyCounts {
         let mut counts = self.groups.first_client.key_counts();
         for Figures { counts: other, .. } in self.groups.figures_of_others() {
