@@ -56,8 +56,7 @@ impl Surveyor {
                 asked_at = Some(Instant::now());
                 self.ask_all();
             }
-            self.tend_clients(&view);
-            self.note_leaderless(&view);
+            self.tend_groups(&view);
 
             let has_work = is_sharded || !self.departed.is_empty();
             let next = if has_work { after(interval.min(TEND_INTERVAL)) } else { never() };
@@ -74,7 +73,8 @@ impl Surveyor {
         }
     }
 
-    fn ask_all(&self) {
+    /// Asks each other node for its report, unless that node still has a question.
+    pub(super) fn ask_all(&self) {
         let groups = &self.groups;
         let nodes = groups.cluster_members();
         let own = own_report(groups);
@@ -98,6 +98,12 @@ impl Surveyor {
             };
             end.start_inquiry(REPORT, Vec::new(), Completion::new(on_reply));
         }
+    }
+
+    /// Passes on what the census says of the groups in `view`.
+    pub(super) fn tend_groups(&mut self, view: &View) {
+        self.tend_clients(view);
+        self.note_leaderless(view);
     }
 
     /// Gives each group a client, tells it what is known of the group, and closes the clients of groups

@@ -113,7 +113,7 @@ impl Hosting {
 
     /// Starts the replicas that have a log. Their groups may need them before the first group has a
     /// leader.
-    pub(super) fn start_stored_replicas(&mut self) {
+    pub(in crate::node) fn start_stored_replicas(&mut self) {
         for (group, dir) in group_dirs(&self.workshop.dir).into_iter().filter(|(_, it)| it.is_dir())
         {
             let Err(error) = self.start_stored(group) else { continue };
@@ -147,7 +147,7 @@ impl Hosting {
     }
 
     /// Stops the node if one of its replicas has failed.
-    pub(super) fn report_failed_replicas(&self) {
+    pub(in crate::node) fn report_failed_replicas(&self) {
         for (group, member) in self.groups.members() {
             let stopped = member.server.replicated().raft().stopped();
             if let Some(reason) = stopped.filter(|reason| *reason != Stopped::removed()) {
@@ -157,7 +157,7 @@ impl Hosting {
     }
 
     /// Creates the replicas that the roster wants on this node, and deletes those that are of no more use.
-    pub(super) fn follow_roster(&mut self) {
+    pub(in crate::node) fn follow_roster(&mut self) {
         self.failed_at.retain(|_, time| time.elapsed() < RETRY_DELAY);
         let groups = Arc::clone(&self.groups);
         let me = (groups.me, groups.host.process);

@@ -16,7 +16,7 @@ use crate::replicas::planner::Situation;
 pub(in crate::node) const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Takes one step in each group that this node leads.
-pub(super) fn lead(groups: &LocalGroups) {
+pub(in crate::node) fn lead(groups: &LocalGroups) {
     groups.look(|situation| {
         let plan = groups.plan(situation);
         let preferred = situation.due_leaders(&plan, groups.leader(FIRST));

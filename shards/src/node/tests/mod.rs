@@ -4,7 +4,11 @@ mod collections;
 mod digest;
 mod level_one;
 mod level_two;
+mod nodes;
+mod roll_calls;
 pub(super) mod single_node;
+mod supervisor;
+mod surveyor;
 mod unreadable;
 mod withdrawals;
 

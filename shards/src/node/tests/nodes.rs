@@ -1,0 +1,241 @@
+//! Three nodes whose supervisors and surveyors have no threads: a test takes their steps. A call between
+//! the nodes runs on the caller's thread, so a survey is over when its step returns.
+#![expect(clippy::disallowed_methods, reason = "these tests wait for Raft in real time")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use crossbeam_channel::{Receiver, bounded};
+use oarlock_kvserver::{KV_STATUS, KvExtras, KvOptions, KvServer};
+use oarlock_raft::{Cluster, PeerId};
+use oarlock_rpc::{Completion, End, Method, Router, Service};
+use oarlock_storage::{DiskOptions, MemoryPersister};
+use parking_lot::Mutex;
+use tempfile::TempDir;
+
+use crate::config::{FIRST, GroupId};
+use crate::controller::cluster::GroupChange;
+use crate::node::host::{Host, PlacementOptions};
+use crate::node::links::{Links, MemberService};
+use crate::node::local_groups::LocalGroups;
+use crate::node::messages::{ShardCommand, ShardOutput};
+use crate::node::shard_state::GroupShardState;
+use crate::node::supervisor::directories::group_dir;
+use crate::node::supervisor::hosting::{Alarm, Hosting, Workshop};
+use crate::node::supervisor::leading;
+use crate::node::surveyor::{CensusService, Surveyor};
+use crate::node::view::SharedView;
+use crate::replicas::roster::ON_ROSTER;
+
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The group that the first change adds.
+pub(super) const SECOND: GroupId = GroupId(2);
+
+const REPORT: &str = "Census.Report";
+
+/// What becomes of the questions for a node's status and report. All other calls arrive.
+#[derive(Clone, Copy, Default)]
+pub(super) enum Questions {
+    #[default]
+    Arrive,
+    /// As between two dials: only inquiries arrive.
+    FindLinkPaused,
+    /// Those for the report fail, as they did just before the node came up.
+    FailForReports,
+    Fail,
+    /// They get no outcome.
+    Hang,
+}
+
+/// The way to one node.
+#[derive(Default)]
+pub(super) struct Wire {
+    services: Mutex<Option<Arc<Router>>>,
+    pub(super) questions: Mutex<Questions>,
+    pub(super) hanging: Mutex<Vec<Completion>>,
+}
+
+impl Wire {
+    fn carry(&self, method: Method, args: &[u8], done: Completion, is_inquiry: bool) {
+        let is_question = [REPORT, KV_STATUS.name].contains(&method.name);
+        let questions = *self.questions.lock();
+        match questions {
+            _ if !is_question => {}
+            Questions::FindLinkPaused if !is_inquiry => return,
+            Questions::FailForReports if method.name == REPORT => return,
+            Questions::Fail => return,
+            Questions::Hang => return self.hanging.lock().push(done),
+            _ => {}
+        }
+
+        let services = self.services.lock().clone();
+        if let Some(services) = services {
+            services.handle(method.name, args, done).unwrap();
+        }
+    }
+}
+
+impl End for Wire {
+    fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
+        self.carry(method, &args, done, false);
+    }
+
+    fn start_inquiry(&self, method: Method, args: Vec<u8>, done: Completion) {
+        self.carry(method, &args, done, true);
+    }
+}
+
+pub(super) struct Node {
+    pub(super) groups: Arc<LocalGroups>,
+    pub(super) wire: Arc<Wire>,
+    pub(super) hosting: Hosting,
+    pub(super) alarm: Arc<Alarm>,
+    pub(super) failures: Receiver<String>,
+    surveyor: Surveyor,
+    dir: PathBuf,
+}
+
+impl Node {
+    fn start(me: PeerId, wires: &BTreeMap<PeerId, Arc<Wire>>, dir: PathBuf) -> Self {
+        let ends = wires.iter().map(|(id, wire)| (*id, Arc::clone(wire) as Arc<dyn End>));
+        let Cluster { initial, connect } = Cluster::of(me, ends.collect());
+        let links = Links::new(connect);
+        let cluster = Cluster { initial, connect: links.clone() };
+
+        let view = SharedView::unwatched();
+        let options = KvOptions { request_timeout: PATIENCE, ..KvOptions::default() };
+        let mut extras = KvExtras::default();
+        extras.shard_state = Some(GroupShardState::new(FIRST, Arc::clone(&view)));
+        let persister = Box::new(MemoryPersister::new());
+        let first = KvServer::open_with(me, cluster, persister, options.clone(), extras).unwrap();
+        let host = Host::new(PlacementOptions::default());
+        host.set_current();
+        let groups = Arc::new(LocalGroups::new(me, host, first, view));
+
+        let members = Arc::new(MemberService { groups: Arc::clone(&groups) });
+        let census = Arc::new(CensusService { groups: Arc::clone(&groups) });
+        let services = groups.first.services().with("Member", members).with("Census", census);
+        let wire = Arc::clone(&wires[&me]);
+        *wire.services.lock() = Some(Arc::new(services));
+
+        fs::create_dir(&dir).unwrap();
+        let (reasons, failures) = bounded(1);
+        let alarm = Arc::new(Alarm { reasons, is_lasting: false.into() });
+        let surveyor = Surveyor::new(Arc::clone(&groups), Arc::clone(&links));
+        let disk = DiskOptions { segment_bytes: 1 << 20, ..DiskOptions::new(me.0) };
+        let workshop = Workshop { links, dir: dir.clone(), disk, options };
+        let hosting = Hosting::new(Arc::clone(&groups), workshop, Arc::clone(&alarm));
+        Self { groups, wire, hosting, alarm, failures, surveyor, dir }
+    }
+
+    /// One round of the surveyor.
+    pub(super) fn survey(&mut self) {
+        self.surveyor.ask_all();
+        self.surveyor.tend_groups(&self.groups.view.get());
+    }
+
+    /// One round of the supervisor, without moves of slots.
+    pub(super) fn supervise(&mut self) {
+        self.hosting.report_failed_replicas();
+        self.hosting.follow_roster();
+        leading::lead(&self.groups);
+    }
+
+    pub(super) fn dir_of(&self, group: GroupId) -> PathBuf {
+        group_dir(&self.dir, group)
+    }
+
+    /// Whether the census at this node has a valid report of `node`.
+    pub(super) fn hears(&self, node: u64) -> bool {
+        self.groups.census.lock().report(PeerId(node), Instant::now()).is_some()
+    }
+}
+
+pub(super) struct Nodes {
+    all: Vec<Node>,
+    _dir: TempDir,
+}
+
+impl Nodes {
+    /// Starts the nodes 1 to 3, and waits until they are at level 2.
+    pub(super) fn start() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let wires: BTreeMap<_, _> = (1..=3).map(|id| (PeerId(id), Arc::default())).collect();
+        let start = |id: &PeerId| Node::start(*id, &wires, dir.path().join(id.0.to_string()));
+        let mut nodes = Self { all: wires.keys().map(start).collect(), _dir: dir };
+        nodes.wait_until("level 2", |nodes| nodes.all.iter().all(|it| it.groups.has_planner()));
+        nodes
+    }
+
+    /// Starts the nodes, and gives [`SECOND`] this many `replicas`.
+    pub(super) fn with_second_group(replicas: u8) -> Self {
+        let mut nodes = Self::start();
+        nodes.want_second_group(replicas);
+        nodes.run_until("the group is open", |nodes| {
+            let knows = |node: &Node| {
+                node.groups.view.get().is_open(SECOND) && node.groups.leader(SECOND).is_some()
+            };
+            nodes.all.iter().all(knows)
+        });
+        nodes
+    }
+
+    /// Asks the controller for [`SECOND`], and waits until all nodes know that.
+    pub(super) fn want_second_group(&mut self, replicas: u8) {
+        let change = GroupChange::Replicas(Some(replicas));
+        let members = vec![ON_ROSTER.to_owned()];
+        let command = ShardCommand::Change { settled: 1, change, members };
+        let output = self.node(1).groups.ask_controller(&command);
+        assert!(matches!(output, Ok(ShardOutput::Placement(_))), "{output:?}");
+        self.wait_until("all know of the group", |nodes| {
+            nodes.all.iter().all(|it| it.groups.view.is_sharded())
+        });
+    }
+
+    pub(super) fn node(&mut self, id: u64) -> &mut Node {
+        &mut self.all[id as usize - 1]
+    }
+
+    /// The nodes that have a directory of [`SECOND`].
+    pub(super) fn holders(&self) -> BTreeSet<u64> {
+        let holders = self.all.iter().filter(|node| node.dir_of(SECOND).is_dir());
+        holders.map(|node| node.groups.me.0).collect()
+    }
+
+    /// Takes the steps of all surveyors and supervisors, until `holds`.
+    #[track_caller]
+    pub(super) fn run_until(&mut self, what: &str, mut holds: impl FnMut(&mut Self) -> bool) {
+        self.wait_until(what, |nodes| {
+            for node in &mut nodes.all {
+                node.survey();
+                node.supervise();
+            }
+            holds(nodes)
+        });
+    }
+
+    /// Waits for what Raft does by itself.
+    #[track_caller]
+    pub(super) fn wait_until(&mut self, what: &str, mut holds: impl FnMut(&mut Self) -> bool) {
+        let deadline = Instant::now() + PATIENCE;
+        while !holds(self) {
+            assert!(Instant::now() < deadline, "{what}: not within {PATIENCE:?}");
+            thread::sleep(Duration::from_millis(10));
+        }
+    }
+}
+
+impl Drop for Nodes {
+    fn drop(&mut self) {
+        for Node { groups, wire, .. } in &self.all {
+            groups.first.kill();
+            groups.other_servers().iter().for_each(KvServer::kill);
+            let services = wire.services.lock().take();
+            drop(services);
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! The surveyor: which nodes it hears, and what it tells this node's clients of the groups.
+
+use std::sync::{Arc, mpsc};
+
+use oarlock_kvserver::Op;
+use oarlock_raft::PeerId;
+
+use super::nodes::{Nodes, PATIENCE, Questions, SECOND};
+use crate::controller::cluster::ClusterController;
+use crate::node::messages::{ShardCommand, ShardOutput};
+
+#[test]
+fn the_census_follows_a_node_that_stops_answering_and_comes_back() {
+    let mut nodes = Nodes::start();
+    for (questions, is_heard) in
+        [(Questions::Arrive, true), (Questions::Fail, false), (Questions::Arrive, true)]
+    {
+        *nodes.node(3).wire.questions.lock() = questions;
+        let node = nodes.node(1);
+        node.survey();
+        assert_eq!([1, 2, 3].map(|id| node.hears(id)), [true, true, is_heard]);
+    }
+}
+
+#[test]
+fn a_node_behind_a_link_that_pauses_between_two_dials_is_heard() {
+    let mut nodes = Nodes::start();
+    *nodes.node(3).wire.questions.lock() = Questions::FindLinkPaused;
+    nodes.node(1).survey();
+    assert!(nodes.node(1).hears(3));
+}
+
+#[test]
+fn a_node_that_hangs_has_one_question_at_a_time_and_delays_no_other() {
+    let mut nodes = Nodes::start();
+    let wire = Arc::clone(&nodes.node(2).wire);
+    *wire.questions.lock() = Questions::Hang;
+    let node = nodes.node(1);
+    (0..3).for_each(|_| node.survey());
+    assert!(node.hears(3) && node.groups.census.lock().is_unheard(PeerId(2)));
+
+    let hanging = std::mem::take(&mut *wire.hanging.lock());
+    assert_eq!(hanging.len(), 1);
+    drop(hanging);
+    *wire.questions.lock() = Questions::Arrive;
+    node.survey();
+    assert!(node.hears(2));
+}
+
+#[test]
+fn a_node_without_a_replica_reaches_the_leader_and_notices_when_that_is_silent() {
+    let mut nodes = Nodes::with_second_group(1);
+    let holder = nodes.holders().pop_first().unwrap();
+    let other = holder % 3 + 1;
+
+    let node = nodes.node(other);
+    node.survey();
+    assert_eq!(node.groups.leader(SECOND), Some(PeerId(holder)));
+    assert!(!node.groups.view.get().leaderless.contains(&SECOND));
+    let (sender, outputs) = mpsc::channel();
+    node.groups.call(SECOND, &ShardCommand::Broadcast(Op::DbSize), move |it| _ = sender.send(it));
+    let output = outputs.recv_timeout(PATIENCE).unwrap();
+    assert!(matches!(output, Ok(ShardOutput::Broadcast { .. })), "{output:?}");
+
+    *nodes.node(holder).wire.questions.lock() = Questions::Fail;
+    let node = nodes.node(other);
+    node.survey();
+    assert_eq!(node.groups.leader(SECOND), None);
+    assert!(node.groups.view.get().leaderless.contains(&SECOND));
+}
+
+#[test]
+fn a_group_has_a_client_only_while_it_is_in_the_cluster() {
+    let mut nodes = Nodes::start();
+    nodes.want_second_group(1);
+    let node = nodes.node(1);
+    node.survey();
+    assert!(node.groups.clients.read().keys().eq([&SECOND]));
+
+    let without_group = ClusterController { last_group: SECOND.0, ..ClusterController::new() };
+    node.groups.view.update(|view| view.controller = Arc::new(without_group));
+    node.survey();
+    assert!(node.groups.clients.read().is_empty());
+}
