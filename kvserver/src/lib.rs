@@ -58,6 +58,7 @@ pub mod sharding {
     pub use crate::machine::sharded::{CommandCheck, ShardState, UnreadableCommand};
     pub use crate::service::group::{GroupClient, Sighting, Standing};
     pub use crate::service::messages::with_batch;
+    pub use crate::service::request::may_have_long_answer;
     pub use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall};
     pub use crate::service::turns::hosts::NodesOfGroup;
     pub use oarlock_keyspace::commands::{Merge, Scope};

@@ -156,21 +156,10 @@ impl ServiceRequest {
     /// connection, so that it delays no other call.
     pub(crate) fn method(&self) -> Method {
         let takes_turn = self.batch.as_ref().is_some_and(|batch| batch.takes_turn);
-        if takes_turn || (self.is_read() && self.ops().iter().any(may_have_long_answer)) {
+        if takes_turn || (self.is_read() && self.may_have_long_answer()) {
             return Method::bulk(KV_REQUEST.name);
         }
         KV_REQUEST
-    }
-}
-
-fn may_have_long_answer(op: &Op) -> bool {
-    match op {
-        Op::Command { words, .. } => words.first().is_some_and(|name| {
-            [b"MGET", b"KEYS", b"SCAN"].iter().any(|long| name.eq_ignore_ascii_case(*long))
-        }),
-        _ => {
-            matches!(op, Op::MGet { .. } | Op::Keys { .. } | Op::Scan { .. } | Op::ScanKind { .. })
-        }
     }
 }
 
@@ -260,7 +249,9 @@ impl<B> Action<B> {
     fn of_list(mut ops: Vec<Op<B>>) -> Self {
         let is_alone = ops.len() == 1;
         match ops.pop_if(|op| is_alone && matches!(op, Op::Sharded { .. })) {
-            Some(Op::Sharded { writes, call }) => Self::CallShard { writes, command: call },
+            Some(Op::Sharded { writes, call }) => {
+                Self::CallShard { writes, has_long_answer: false, command: call }
+            }
             _ => Self::Execute(ops),
         }
     }
@@ -271,7 +262,7 @@ impl Action {
     pub fn into_ops(self) -> Vec<Op> {
         match self {
             Self::Execute(ops) => ops,
-            Self::CallShard { writes, command } => vec![Op::Sharded { writes, call: command }],
+            Self::CallShard { writes, command, .. } => vec![Op::Sharded { writes, call: command }],
             Self::AskReadIndex => vec![read_index_question()],
             Self::RaiseLevel { level, release } => vec![Op::RaiseLevel { level, release }],
         }
@@ -409,7 +400,7 @@ impl Serialize for List<'_> {
         let mut list = serializer.serialize_seq(Some(len))?;
         match action {
             Action::Execute(ops) => ops.iter().try_for_each(|op| list.serialize_element(op))?,
-            Action::CallShard { writes, command } => {
+            Action::CallShard { writes, command, .. } => {
                 list.serialize_element(&Op::Sharded { writes: *writes, call: command })?;
             }
             Action::AskReadIndex => list.serialize_element(&read_index_question())?,

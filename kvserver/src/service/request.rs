@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use oarlock_keyspace::clock::Stamp;
-use oarlock_keyspace::commands::{DATA_COMMANDS, Group};
+use oarlock_keyspace::commands::{DATA_COMMANDS, Group, ReplySize};
 use oarlock_keyspace::{Answers, Batch, Bytes, Level, Op};
 use oarlock_raft::{EntryId, Index};
 
@@ -42,6 +42,9 @@ pub enum Action<B = Bytes> {
     CallShard {
         /// Whether the request must go through the log.
         writes: bool,
+        /// Whether the answer [may be long](may_have_long_answer). This chooses the connection on which
+        /// the request is sent, and is not sent itself.
+        has_long_answer: bool,
         /// The encoded command.
         command: B,
     },
@@ -165,6 +168,12 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
 }
 
 impl ServiceRequest {
+    /// Whether the answer to any of the request's operations [may be long](may_have_long_answer).
+    pub(crate) fn may_have_long_answer(&self) -> bool {
+        matches!(self.action, Action::CallShard { has_long_answer: true, .. })
+            || self.ops().iter().any(may_have_long_answer)
+    }
+
     /// The same request as a [trial](Batch::trial).
     pub(crate) fn to_trial(&self) -> Self {
         Self { batch: Some(Batch::trial()), ..self.clone() }
@@ -176,6 +185,22 @@ impl<B> Work<'_, B> {
     pub(crate) fn is_empty(&self) -> bool {
         matches!(self, Self::Ops { ops: [], batch: None })
     }
+}
+
+/// Whether the answer to `op` can hold more than one value.
+pub fn may_have_long_answer(op: &Op) -> bool {
+    let Some(words) = op.words() else {
+        return matches!(
+            op,
+            Op::MGet { .. } | Op::Keys { .. } | Op::Scan { .. } | Op::ScanKind { .. }
+        );
+    };
+    DATA_COMMANDS.resolve(words).is_ok_and(|command| {
+        !matches!(
+            command.reply_size,
+            ReplySize::Short | ReplySize::Value | ReplySize::ValueWithOption(_)
+        )
+    })
 }
 
 /// Whether the time of `op` can be out of proportion to its length.

@@ -68,7 +68,16 @@ impl ShardCommand {
     /// What a request with this command asks of a group.
     pub(super) fn to_action(&self) -> Result<sharding::Action, CodecError> {
         let command = codec::encode(self)?.into();
-        Ok(sharding::Action::CallShard { writes: !self.is_read(), command })
+        let has_long_answer = self.may_have_long_answer();
+        Ok(sharding::Action::CallShard { writes: !self.is_read(), has_long_answer, command })
+    }
+
+    fn may_have_long_answer(&self) -> bool {
+        match self {
+            Self::Ops { ops, .. } => ops.iter().any(|(_, op)| sharding::may_have_long_answer(op)),
+            Self::Broadcast(op) => sharding::may_have_long_answer(op),
+            _ => false,
+        }
     }
 
     /// Whether the command changes nothing, and so needs no log entry.

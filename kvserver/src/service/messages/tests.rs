@@ -153,6 +153,29 @@ fn reads_with_long_answers_use_the_bulk_connection() {
 }
 
 #[test]
+fn the_row_of_a_command_chooses_the_connection_of_its_read() {
+    let (db, protocol, writes) = (0, oarlock_keyspace::Protocol::Resp2, false);
+    let bulk = Method::bulk("Kv.Request");
+    for (line, method) in [
+        ("LRANGE k 0 -1", bulk),
+        ("hgetall k", bulk),
+        ("XINFO STREAM k", bulk),
+        ("MGET a b", bulk),
+        ("KEYS *", bulk),
+        ("GET k", KV_REQUEST),
+        ("LLEN k", KV_REQUEST),
+        ("NONSENSE", KV_REQUEST),
+    ] {
+        let words: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
+        let plain = Op::Command { db, protocol, writes, words: words.clone() };
+        let restricted = Op::Restricted { db, protocol, writes, words, user: "user".into() };
+        for op in [plain, restricted] {
+            assert_eq!(method_of(&KvCall::reading(vec![op])), method, "{line}");
+        }
+    }
+}
+
+#[test]
 fn a_small_put_is_a_small_entry() {
     let op = Op::Put { key: Bytes::from(b"key"), value: Bytes::from(b"x 0 1 y") };
     let request = Request { client: ClientId::random(0), seq: 1, acked_below: 1, ops: vec![op] };
@@ -261,7 +284,8 @@ fn only_an_operation_in_its_place_becomes_a_field() {
         (action, batch.is_some(), stamp.is_some())
     };
 
-    let call = Action::CallShard { writes: true, command: "command".into() };
+    let call =
+        Action::CallShard { writes: true, has_long_answer: false, command: "command".into() };
     assert_eq!(of_entry(1, vec![sharded(), Op::Batch(batch()), stamp_op()]), (call, true, true));
     assert!(matches!(of_entry(0, vec![raise()]), (Action::RaiseLevel { .. }, false, false)));
 

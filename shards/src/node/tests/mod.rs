@@ -2,6 +2,7 @@
 
 mod collections;
 mod digest;
+mod lanes;
 mod level_one;
 mod level_two;
 mod nodes;

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -57,10 +58,16 @@ pub(super) struct Wire {
     services: Mutex<Option<Arc<Router>>>,
     pub(super) questions: Mutex<Questions>,
     pub(super) hanging: Mutex<Vec<Completion>>,
+    /// How many calls of further groups have taken the bulk connection.
+    pub(super) bulk_calls: AtomicUsize,
 }
 
 impl Wire {
     fn carry(&self, method: Method, args: &[u8], done: Completion, is_inquiry: bool) {
+        if method == Method::bulk("Member.Call") {
+            self.bulk_calls.fetch_add(1, Ordering::SeqCst);
+        }
+
         let is_question = [REPORT, KV_STATUS.name].contains(&method.name);
         let questions = *self.questions.lock();
         match questions {

@@ -1,0 +1,30 @@
+//! Which connection a node's read of a further group takes.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, mpsc};
+
+use oarlock_kvserver::Op;
+
+use super::nodes::{Nodes, PATIENCE, SECOND};
+use crate::node::messages::ShardCommand;
+
+#[test]
+fn only_a_read_whose_answer_may_be_long_takes_the_bulk_connection() {
+    let mut nodes = Nodes::with_second_group(1);
+    let holder = nodes.holders().pop_first().unwrap();
+    let wire = Arc::clone(&nodes.node(holder).wire);
+    let node = nodes.node(holder % 3 + 1);
+    node.survey();
+    let is_bulk = |command: ShardCommand| {
+        let (sender, outputs) = mpsc::channel();
+        node.groups.call(SECOND, &command, move |it| _ = sender.send(it));
+        outputs.recv_timeout(PATIENCE).unwrap().unwrap();
+        wire.bulk_calls.swap(0, Ordering::SeqCst) > 0
+    };
+    let of_slot = |op| ShardCommand::Ops { ops: vec![(0, op)], request_id: None };
+
+    assert!(!is_bulk(of_slot(Op::Get { key: "k".into() })));
+    assert!(is_bulk(of_slot(Op::MGet { keys: vec!["k".into()] })));
+    assert!(!is_bulk(ShardCommand::Broadcast(Op::DbSize)));
+    assert!(is_bulk(ShardCommand::Broadcast(Op::Keys { pattern: "*".into() })));
+}
