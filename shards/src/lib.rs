@@ -115,19 +115,30 @@ pub mod rules {
     };
     pub use crate::migrator::migration::{Goal, Migration};
     pub use crate::node::stepped::{GroupView, NodeGroup, ShardRequest};
-    pub use crate::replicas::census::{
-        Census, Figures, NodeReport, REPORT_LIFETIME, ReplicaReport,
+    pub use crate::replicas::desired::{
+        DesiredPlacement, Founding, PLACED_BY_CONTROLLER, PlacementStep, ProcessId, ReplicaSet,
+        decode_voters, encode_voters,
     };
     pub use crate::replicas::duties::{Activity, Held, HostDuty, LeaderDuty, change_at_level_one};
     pub use crate::replicas::leaders::{is_caught_up, successor_on};
+    pub use crate::replicas::observed::{
+        Figures, NodeReport, ObservedPlacement, REPORT_LIFETIME, ReplicaReport,
+    };
     pub use crate::replicas::plan::{Action, Plan, Wait};
     pub use crate::replicas::planner::{PATIENCE, Situation};
-    pub use crate::replicas::roster::{
-        Founding, Lineup, ON_ROSTER, ProcessId, Roster, RosterStep, decode_voters, encode_voters,
-    };
     pub use crate::service::Served;
     pub use crate::sessions::{Numbering, RequestId};
 
     // Other names for the same types.
+    #[doc(hidden)]
+    pub use self::DesiredPlacement as Roster;
+    #[doc(hidden)]
+    pub use self::ObservedPlacement as Census;
+    #[doc(hidden)]
+    pub use self::PLACED_BY_CONTROLLER as ON_ROSTER;
+    #[doc(hidden)]
+    pub use self::PlacementStep as RosterStep;
+    #[doc(hidden)]
+    pub use self::ReplicaSet as Lineup;
     pub use {Migration as Lane, MoveProgress as Progress};
 }

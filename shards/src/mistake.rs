@@ -108,7 +108,7 @@ mistakes! {
     KeepsReleasedSlots,
     /// The controller accepts the report of a migrator that does not know of the withdrawal.
     SettlesWithdrawnChange,
-    /// A leader removes each voter that its own copy of the roster does not want.
+    /// A leader removes each voter that its own copy of the desired placement does not want.
     LaggingRosterRemoves,
     /// A new replica gets the id that a dropped one had on its node.
     WantsDroppedIdAgain,

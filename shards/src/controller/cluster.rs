@@ -1,8 +1,8 @@
 //! The controller of a cluster of nodes. It is part of the first group's replicated state.
 //!
 //! It keeps only the current placement, and accepts one change at a time. Each slot is a shard of its
-//! own. From level 2 on it also keeps the [`Roster`], and a change can be withdrawn: the moves halt, and
-//! the slots that have moved go back in a further configuration.
+//! own. From level 2 on it also keeps the [`DesiredPlacement`], and a change can be withdrawn: the moves
+//! halt, and the slots that have moved go back in a further configuration.
 
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,9 @@ use crate::config::{Change, Config, FIRST, GroupId};
 use crate::error::Error;
 use crate::mistake::mistake;
 use crate::placement::{Move, Placement};
-use crate::replicas::roster::{ON_ROSTER, REPLICAS_MAX, Roster, RosterStep};
+use crate::replicas::desired::{
+    DesiredPlacement, PLACED_BY_CONTROLLER, PlacementStep, REPLICAS_MAX,
+};
 use crate::slots::{SLOTS, Slots};
 
 /// Each replica costs its node a dozen threads and a log.
@@ -46,7 +48,7 @@ pub struct ClusterController {
     pub placement: Placement,
     /// The highest number that any group has had. Numbers are never reused.
     pub last_group: u64,
-    /// A snapshot stores this apart, because level 1 has no place for it.
+    /// See [`state`](Self::state). A snapshot stores this apart, because level 1 has no place for it.
     #[serde(skip)]
     pub oversight: Oversight,
 }
@@ -54,9 +56,9 @@ pub struct ClusterController {
 /// The part of the controller's state that only level 2 has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Oversight {
-    /// Where the replicas are to be.
-    pub roster: Roster,
-    /// What becomes of the moves that are under way.
+    /// See [`ClusterController::desired`].
+    pub roster: DesiredPlacement,
+    /// See [`ClusterController::direction`].
     pub course: Course,
     /// The number of the configuration that was withdrawn last, and the reason.
     pub withdrawn: Option<(u64, String)>,
@@ -102,6 +104,21 @@ impl ClusterController {
         Self { placement, last_group: FIRST.0, oversight: Oversight::default() }
     }
 
+    /// The part of the state that only level 2 has.
+    pub fn state(&self) -> &Oversight {
+        &self.oversight
+    }
+
+    /// Where the replicas are to be.
+    pub fn desired(&self) -> &DesiredPlacement {
+        &self.oversight.roster
+    }
+
+    /// What becomes of the moves that are under way.
+    pub fn direction(&self) -> Course {
+        self.oversight.course
+    }
+
     /// All groups, in ascending order. The first is among them even if no configuration has it.
     pub fn groups(&self) -> Vec<GroupId> {
         let others = self.placement.groups().into_iter().filter(|group| *group != FIRST);
@@ -116,16 +133,16 @@ impl ClusterController {
 
     /// Whether `group` may be given slots, because its bootstrap is over.
     pub fn is_open(&self, group: GroupId) -> bool {
-        match self.oversight.roster.groups.get(&group) {
-            Some(lineup) => lineup.founding.is_none(),
-            None => self.placement.servers(group) != [ON_ROSTER],
+        match self.desired().groups.get(&group) {
+            Some(replica_set) => replica_set.founding.is_none(),
+            None => self.placement.servers(group) != [PLACED_BY_CONTROLLER],
         }
     }
 
     /// Whether a migrator has work that it may begin. A withdrawal waits for no bootstrap.
     pub fn may_migrate(&self) -> bool {
         let are_all_open = || self.groups().into_iter().all(|group| self.is_open(group));
-        self.placement.next.is_some() && (self.oversight.course.withdraws() || are_all_open())
+        self.placement.next.is_some() && (self.direction().withdraws() || are_all_open())
     }
 
     /// Whether no change has ever been accepted.
@@ -193,7 +210,7 @@ impl ClusterController {
             GroupChange::Remove(group) if groups.keys().ne([&group]) => {
                 changed(Change::Leave(vec![group]))
             }
-            GroupChange::Remove(group) if self.oversight.roster.replicas.is_none() => {
+            GroupChange::Remove(group) if self.desired().replicas.is_none() => {
                 Ok(Some(settled.with_heir(group, FIRST, vec![ALL_NODES.to_owned()])))
             }
             GroupChange::Remove(group) => invalid(&format!(
@@ -220,7 +237,7 @@ impl ClusterController {
     fn cancel(&mut self, settled: u64) -> Result<(), Error> {
         if self.placement.next.is_some() {
             self.withdraw(settled, "`oarlock group cancel` was run".to_owned())?;
-        } else if self.oversight.roster.leaving.is_empty() {
+        } else if self.desired().leaving.is_empty() {
             return Err(Error::Invalid("no change is under way".to_owned()));
         }
         self.oversight.roster.keep_all_nodes();
@@ -248,10 +265,10 @@ impl ClusterController {
         Ok(())
     }
 
-    /// Takes a `step` that was planned from the roster with this `version`.
-    pub(crate) fn steer(&mut self, version: u64, step: RosterStep) -> Result<(), Error> {
+    /// Takes a `step` that was planned from the desired placement with this `version`.
+    pub(crate) fn steer(&mut self, version: u64, step: PlacementStep) -> Result<(), Error> {
         let is_of_former_group = step.group().is_some_and(|it| !self.groups().contains(&it));
-        if version != self.oversight.roster.version || is_of_former_group {
+        if version != self.desired().version || is_of_former_group {
             return Err(Error::Superseded);
         }
         self.oversight.roster.apply(step);
@@ -261,7 +278,7 @@ impl ClusterController {
     /// Records that all moves of configuration `num` are done. A migrator that does not know of a
     /// withdrawal may take a withdrawn move for done, so its report is ignored.
     pub(crate) fn settle(&mut self, num: u64) {
-        if !self.oversight.course.withdraws() || mistake!(SettlesWithdrawnChange) {
+        if !self.direction().withdraws() || mistake!(SettlesWithdrawnChange) {
             self.placement.settle(num);
             self.tidy_up();
         }
@@ -270,14 +287,14 @@ impl ClusterController {
     /// Records that the moves `kept` of configuration `num` are withdrawn, and that the others are done.
     pub(crate) fn settle_withdrawn(&mut self, num: u64, kept: &[Move]) {
         let is_next = self.placement.next.as_ref().is_some_and(|next| next.num() == num);
-        if !is_next || !self.oversight.course.withdraws() {
+        if !is_next || !self.direction().withdraws() {
             return;
         }
 
         let halted = self.placement.halted(kept);
         let former = self.placement.settled.with_num(num + 1);
         let must_return =
-            self.oversight.course == Course::Withdrawing && !halted.has_same_assignment(&former);
+            self.direction() == Course::Withdrawing && !halted.has_same_assignment(&former);
         self.placement = Placement { settled: halted, next: must_return.then_some(former) };
         self.oversight.course = Course::Returning;
         self.tidy_up();

@@ -7,7 +7,7 @@ use oarlock_raft::{PeerId, memory};
 use parking_lot::Mutex;
 
 use crate::remote::new_identity;
-use crate::replicas::roster::ProcessId;
+use crate::replicas::desired::ProcessId;
 
 /// A node that had no room for a new replica asks for none during this time. Deleting the partial copy
 /// makes room, and the next copy would fill the disk again.

@@ -10,9 +10,9 @@ use super::local_groups::LocalGroups;
 use super::messages::{ShardCommand, ShardOutput};
 use crate::controller::cluster::GroupChange;
 use crate::placement::Placement;
+use crate::replicas::desired::encode_voters;
 use crate::replicas::duties::change_at_level_one;
 use crate::replicas::plan::Wait;
-use crate::replicas::roster::encode_voters;
 
 impl LocalGroups {
     fn is_at_level_one(&self) -> bool {
@@ -51,7 +51,7 @@ impl LocalGroups {
 
     fn has_planner_taken_all_groups(&self) -> bool {
         let view = self.view.get();
-        let is_taken = |group| view.lineup(group).is_some() || !view.is_open(group);
+        let is_taken = |group| view.replica_set(group).is_some() || !view.is_open(group);
         view.groups().into_iter().skip(1).all(is_taken)
     }
 

@@ -18,7 +18,7 @@ use super::host::Host;
 use super::messages::{ShardCommand, ShardOutput};
 use super::view::{SharedView, View};
 use crate::config::{FIRST, GroupId};
-use crate::replicas::census::{Census, Figures};
+use crate::replicas::observed::{Figures, ObservedPlacement};
 use crate::replicas::plan::Plan;
 use crate::replicas::planner::Situation;
 
@@ -36,7 +36,7 @@ pub(super) struct LocalGroups {
     /// The clients of all other groups. Only the surveyor changes them.
     pub(super) clients: RwLock<BTreeMap<GroupId, Client>>,
     pub(super) view: Arc<SharedView>,
-    pub(super) census: Mutex<Census>,
+    pub(super) observed: Mutex<ObservedPlacement>,
 }
 
 /// A replica that runs on this node.
@@ -68,7 +68,7 @@ impl LocalGroups {
             members: RwLock::default(),
             clients: RwLock::default(),
             view,
-            census: Mutex::default(),
+            observed: Mutex::default(),
         }
     }
 
@@ -127,7 +127,10 @@ impl LocalGroups {
             server.replicated().leader().1
         } else {
             let view = self.view.get();
-            self.census.lock().leader(group, view.lineup(group), Instant::now()).map(|it| it.id)
+            self.observed
+                .lock()
+                .leader(group, view.replica_set(group), Instant::now())
+                .map(|it| it.id)
         };
         leader.map(PeerId::node)
     }
@@ -143,8 +146,8 @@ impl LocalGroups {
         if let Some(server) = self.sound_server(group) {
             return Some(figures_of(&server, &view, group));
         }
-        let census = self.census.lock();
-        let replicas = census.replicas(group, view.lineup(group), Instant::now());
+        let observed = self.observed.lock();
+        let replicas = observed.replicas(group, view.replica_set(group), Instant::now());
         replicas.into_iter().map(|it| &it.figures).max_by_key(|figures| figures.applied).cloned()
     }
 
@@ -160,11 +163,11 @@ impl LocalGroups {
 
     /// Lets `judge` look at all that this node knows of the replicas.
     pub(super) fn look<T>(&self, judge: impl FnOnce(Situation<'_>) -> T) -> T {
-        let census = self.census.lock().clone();
+        let observed = self.observed.lock().clone();
         judge(Situation {
             controller: &self.view.get().controller,
             nodes: &self.cluster_members(),
-            census: &census,
+            census: &observed,
             replace_after: self.host.options.replace_after,
             now: Instant::now(),
         })

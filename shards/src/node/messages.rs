@@ -14,8 +14,8 @@ use crate::controller::cluster::{ClusterController, GroupChange};
 use crate::error::Error;
 use crate::group::messages::{MoveProgress, Step};
 use crate::placement::{Move, Placement};
+use crate::replicas::desired::PlacementStep;
 use crate::replicas::plan::Action;
-use crate::replicas::roster::RosterStep;
 use crate::sessions::RequestId;
 use crate::slots::{SlotSet, Slots};
 
@@ -41,8 +41,8 @@ pub(super) enum ShardCommand<Ops = Vec<(u16, Op)>> {
     Placement,
     /// From level 2 on: passes the first group's settings on to another group.
     AdoptSettings(Settings),
-    /// First group only, from level 2 on: changes the roster, if it still has this `version`.
-    Steer { version: u64, step: RosterStep },
+    /// First group only, from level 2 on: changes the desired placement, if it still has this `version`.
+    Steer { version: u64, step: PlacementStep },
     /// First group only, from level 2 on: withdraws the change that follows configuration `settled`.
     Withdraw { settled: u64, reason: String },
     /// First group only, from level 2 on: reports that the moves `kept` of configuration `num` are
@@ -56,7 +56,7 @@ impl ShardCommand {
     /// The command for an `action` that was planned from the state `controller`; `None` if the action is
     /// a change of the first group's members.
     pub(super) fn of_action(controller: &ClusterController, action: &Action) -> Option<Self> {
-        let version = controller.oversight.roster.version;
+        let version = controller.desired().version;
         let settled = controller.placement.settled.num();
         match action {
             Action::Steer(step) => Some(Self::Steer { version, step: step.clone() }),

@@ -57,7 +57,7 @@ pub use supervisor::directories::{group_dir, group_dirs};
 
 pub use crate::config::FIRST;
 pub use crate::controller::cluster::GroupChange;
-pub use crate::replicas::roster::REPLICAS_MAX;
+pub use crate::replicas::desired::REPLICAS_MAX;
 
 /// Another name for [`Merged`].
 #[doc(hidden)]

@@ -64,7 +64,7 @@ impl LocalGroups {
                 return Ok(state);
             }
             if let Some(step) = situation.begin_drain(change)? {
-                let version = situation.roster().version;
+                let version = situation.desired().version;
                 self.call(FIRST, &ShardCommand::Steer { version, step }, drop);
             }
             Ok(ChangeState::Committing(situation.nodes.clone()))
@@ -84,7 +84,7 @@ impl LocalGroups {
         for (group, member) in self.members() {
             let raft = member.server.replicated().raft();
             // A drained node's replicas are removed already, though they may not know.
-            let is_drained = view.lineup(group).is_some_and(|it| it.has_dropped(member.id));
+            let is_drained = view.replica_set(group).is_some_and(|it| it.has_dropped(member.id));
             let has_left = view.controller.has_left(group);
             if raft.stopped().is_none() && !is_drained && !has_left {
                 *has_leader.get_or_insert(false) |= raft.hears_leader();

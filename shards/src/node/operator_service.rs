@@ -21,8 +21,8 @@ use crate::config::{FIRST, GroupId};
 use crate::controller::cluster::{ClusterController, Course, GroupChange};
 use crate::error::Error;
 use crate::placement::Placement;
+use crate::replicas::desired::{PLACED_BY_CONTROLLER, ReplicaSet};
 use crate::replicas::plan::{Plan, Wait};
-use crate::replicas::roster::{Lineup, ON_ROSTER};
 
 /// How long the nodes may take to say that they are there, before a group is added.
 const ROLL_CALL_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -61,7 +61,8 @@ fn begin_change(groups: Arc<LocalGroups>, settled: u64, change: GroupChange, slo
     if let Err(reason) = check(&groups, &change) {
         return slot.complete(codec::encode(&GroupsReply(Err(Error::Invalid(reason)))).ok());
     }
-    let members = groups.new_members_at_level_one().unwrap_or_else(|| vec![ON_ROSTER.to_owned()]);
+    let members =
+        groups.new_members_at_level_one().unwrap_or_else(|| vec![PLACED_BY_CONTROLLER.to_owned()]);
     pass_on(groups, &ShardCommand::Change { settled, change, members }, slot);
 }
 
@@ -82,20 +83,20 @@ fn pass_on(groups: Arc<LocalGroups>, command: &ShardCommand, slot: ReplySlot) {
 fn check(groups: &LocalGroups, change: &GroupChange) -> Result<(), String> {
     let view = groups.view.get();
     let with_slots = view.controller.placement.groups();
-    let mut roster = view.controller.oversight.roster.clone();
+    let mut desired = view.controller.desired().clone();
     groups.check_level_for(change)?;
     let new_groups = match *change {
         GroupChange::Add(count) => usize::from(count),
         GroupChange::Replicas(replicas) => {
-            roster.replicas = replicas;
+            desired.replicas = replicas;
             usize::from(replicas.is_some() && with_slots.contains(&FIRST))
         }
         _ => return Ok(()),
     };
 
     // Only this node's memory is known here. The nodes of a cluster usually have the same.
-    let hosts = groups.cluster_members().voters() - &roster.leaving;
-    let replicas = roster.replicas_among(hosts.len());
+    let hosts = groups.cluster_members().voters() - &desired.leaving;
+    let replicas = desired.replicas_among(hosts.len());
     let all_replicas = (view.groups().len() - 1 + new_groups) * replicas;
     check_memory(groups.me, 1 + all_replicas.div_ceil(hosts.len().max(1)))?;
     if new_groups == 0 {
@@ -192,7 +193,8 @@ fn report(groups: &LocalGroups, placement: Placement) -> Report {
 /// What this node knows of the replicas, and that the nodes `answering` are up.
 pub(super) fn overview(groups: &LocalGroups, answering: &BTreeSet<PeerId>) -> Overview {
     groups.look(|situation| {
-        let ClusterController { placement, oversight, .. } = situation.controller;
+        let controller = situation.controller;
+        let placement = &controller.placement;
         // A node that has just started has an old state until a leader tells it what is committed.
         let is_informed = groups.host.is_current() && groups.leader(FIRST).is_some();
         let mut plan = if groups.has_planner() && !is_informed {
@@ -202,7 +204,7 @@ pub(super) fn overview(groups: &LocalGroups, answering: &BTreeSet<PeerId>) -> Ov
         };
         plan.note_answers_of(answering);
 
-        let course = match oversight.course {
+        let course = match controller.direction() {
             Course::Forward => None,
             Course::Withdrawing | Course::Halting => Some("the change is being withdrawn"),
             Course::Returning => Some("the slots of a withdrawn change are going back"),
@@ -212,26 +214,26 @@ pub(super) fn overview(groups: &LocalGroups, answering: &BTreeSet<PeerId>) -> Ov
         waits.extend(plan.waits.iter().map(Wait::to_string));
         waits.extend(groups.waits_at_level_one(placement).iter().map(Wait::to_string));
 
-        let zone_of = |node| Some((node, situation.census.zone(node)?.to_owned()));
-        let nodes_of = |group| match oversight.roster.groups.get(&group) {
-            Some(lineup) => (group, lineup.nodes()),
+        let zone_of = |node| Some((node, situation.observed().zone(node)?.to_owned()));
+        let nodes_of = |group| match controller.desired().groups.get(&group) {
+            Some(replica_set) => (group, replica_set.nodes()),
             None => (group, situation.nodes.voters().clone()),
         };
-        let arriving = |(&group, lineup): (&GroupId, &Lineup)| {
-            let waiting = lineup.wanted.difference(situation.members(group)?.voters());
+        let arriving = |(&group, replica_set): (&GroupId, &ReplicaSet)| {
+            let waiting = replica_set.wanted.difference(situation.members(group)?.voters());
             Some((group, waiting.map(|replica| replica.node()).collect()))
         };
         Overview {
-            arriving: oversight.roster.groups.iter().filter_map(arriving).collect(),
+            arriving: controller.desired().groups.iter().filter_map(arriving).collect(),
             settled: placement.settled.num(),
-            replicas: oversight.roster.replicas,
+            replicas: controller.desired().replicas,
             nodes_of: situation.controller.groups().into_iter().skip(1).map(nodes_of).collect(),
             zones: situation.nodes.members().into_iter().filter_map(zone_of).collect(),
-            leaving: oversight.roster.leaving.clone(),
+            leaving: controller.desired().leaving.clone(),
             is_at_rest: plan.is_at_rest(),
             is_withdrawing: course.is_some(),
             waits,
-            withdrawn: oversight.withdrawn.clone(),
+            withdrawn: controller.state().withdrawn.clone(),
         }
     })
 }

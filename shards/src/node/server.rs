@@ -26,7 +26,7 @@ use super::supervisor;
 use super::supervisor::directories::group_dirs;
 use super::supervisor::hosting::{Alarm, Hosting, Workshop};
 use super::supervisor::leading::LEADERSHIP_TRANSFER_TIMEOUT;
-use super::surveyor::{CensusService, Surveyor};
+use super::surveyor::{ReportService, Surveyor};
 use super::view::SharedView;
 use crate::config::{FIRST, GroupId};
 
@@ -184,8 +184,8 @@ impl ShardedNode {
     /// The RPC services for other nodes.
     pub fn to_peers(&self) -> oarlock_rpc::Router {
         let members = MemberService { groups: Arc::clone(&self.groups) };
-        let census = CensusService { groups: Arc::clone(&self.groups) };
-        self.first().services().with("Member", Arc::new(members)).with("Census", Arc::new(census))
+        let reports = ReportService { groups: Arc::clone(&self.groups) };
+        self.first().services().with("Member", Arc::new(members)).with("Census", Arc::new(reports))
     }
 
     /// Whether any group but the first may hold keys. This also looks at the node's directory,

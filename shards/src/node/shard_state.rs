@@ -79,7 +79,8 @@ impl NodeGroupState {
         if self.controller.oversight == Oversight::default() {
             return state;
         }
-        let oversight = codec::encode(&self.controller.oversight).expect("a roster is small");
+        let oversight =
+            codec::encode(&self.controller.oversight).expect("a desired placement is small");
         let len = (oversight.len() as u32).to_le_bytes();
         [&[WITH_OVERSIGHT][..], &len, &oversight, &state].concat()
     }

@@ -14,8 +14,8 @@ use crate::config::{Change, Config, FIRST, GroupId};
 use crate::controller::cluster::{ClusterController, GroupChange};
 use crate::group::messages::{Command, MoveProgress, Output, Request, Response};
 use crate::placement::Move;
+use crate::replicas::desired::PLACED_BY_CONTROLLER;
 use crate::replicas::plan::Action;
-use crate::replicas::roster::ON_ROSTER;
 
 /// What the shard state of one store publishes to its node.
 pub struct GroupView {
@@ -78,7 +78,11 @@ impl ShardRequest {
 
     /// An operator's `change` of configuration `settled`.
     pub fn of_change(settled: u64, change: GroupChange) -> Self {
-        Self(ShardCommand::Change { settled, change, members: vec![ON_ROSTER.to_owned()] })
+        Self(ShardCommand::Change {
+            settled,
+            change,
+            members: vec![PLACED_BY_CONTROLLER.to_owned()],
+        })
     }
 
     /// The command for an `action` that was planned from `controller`, if the action is one for the

@@ -1,5 +1,6 @@
-//! The surveyor thread keeps the census, and tells this node's clients of the groups where their leaders
-//! are. It waits for no call, so a node that hangs delays nothing. With a single group it sleeps.
+//! The surveyor thread keeps the observed placement, and tells this node's clients of the groups where
+//! their leaders are. It waits for no call, so a node that hangs delays nothing. With a single group it
+//! sleeps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use super::links::Links;
 use super::local_groups::{Client, LocalGroups, Member, figures_of};
 use super::view::{Pace, View};
 use crate::config::GroupId;
-use crate::replicas::census::{Census, NodeReport, ReplicaReport};
+use crate::replicas::observed::{NodeReport, ObservedPlacement, ReplicaReport};
 
 /// Asks a node for its [`NodeReport`].
 const REPORT: Method = Method::urgent("Census.Report");
@@ -51,7 +52,7 @@ impl Surveyor {
             let interval = pace.interval(&view);
             let is_sharded = view.groups().len() > 1;
             if !is_sharded {
-                *self.groups.census.lock() = Census::default();
+                *self.groups.observed.lock() = ObservedPlacement::default();
             } else if asked_at.is_none_or(|at| at.elapsed() >= interval) {
                 asked_at = Some(Instant::now());
                 self.ask_all();
@@ -78,10 +79,10 @@ impl Surveyor {
         let groups = &self.groups;
         let nodes = groups.cluster_members();
         let own = own_report(groups);
-        let mut census = groups.census.lock();
-        census.expect(&nodes, Instant::now());
-        census.hear(groups.me, Some(own), Instant::now());
-        drop(census);
+        let mut observed = groups.observed.lock();
+        observed.expect(&nodes, Instant::now());
+        observed.hear(groups.me, Some(own), Instant::now());
+        drop(observed);
 
         for (node, end) in groups.first.replicated().raft().ends() {
             if !self.asked.lock().insert(node) {
@@ -92,7 +93,7 @@ impl Surveyor {
             let on_reply = move |reply: Option<Vec<u8>>| {
                 let report = reply.and_then(|bytes| codec::decode(&bytes).ok());
                 if let Some(groups) = groups.upgrade() {
-                    groups.census.lock().hear(node, report, Instant::now());
+                    groups.observed.lock().hear(node, report, Instant::now());
                 }
                 asked.lock().remove(&node);
             };
@@ -100,7 +101,7 @@ impl Surveyor {
         }
     }
 
-    /// Passes on what the census says of the groups in `view`.
+    /// Passes on what the observed placement says of the groups in `view`.
     pub(super) fn tend_groups(&mut self, view: &View) {
         self.tend_clients(view);
         self.note_leaderless(view);
@@ -159,16 +160,16 @@ impl Surveyor {
         let local = member.map(|member| member.server.client());
         client.calls.set_member(local.as_deref().map(|local| (local, client.standing)));
 
-        let lineup = view.lineup(group);
-        let census = self.groups.census.lock().clone();
-        let leader = census.leader(group, lineup, now);
+        let replica_set = view.replica_set(group);
+        let observed = self.groups.observed.lock().clone();
+        let leader = observed.leader(group, replica_set, now);
         let mut sighting = Sighting::default();
         sighting.leader = leader.map(|leader| (leader.term, leader.id));
         sighting.applied = leader.map_or(0, |leader| leader.figures.applied);
         let mut replicas: BTreeSet<PeerId> =
-            census.replicas(group, lineup, now).iter().map(|replica| replica.id).collect();
-        match lineup {
-            Some(lineup) => replicas.extend(&lineup.wanted),
+            observed.replicas(group, replica_set, now).iter().map(|replica| replica.id).collect();
+        match replica_set {
+            Some(replica_set) => replicas.extend(&replica_set.wanted),
             None if view.is_open(group) => replicas.extend(self.groups.cluster_members().voters()),
             None => {}
         }
@@ -189,12 +190,13 @@ impl Surveyor {
 }
 
 fn first_generation(view: &View, group: GroupId) -> u16 {
-    view.lineup(group).map_or(0, |lineup| lineup.first_generation)
+    view.replica_set(group).map_or(0, |replica_set| replica_set.first_generation)
 }
 
 fn standing(view: &View, group: GroupId, member: &Member) -> Standing {
     let status = member.server.replicated().status();
-    let stays = view.lineup(group).is_none_or(|lineup| !lineup.has_dropped(member.id));
+    let stays =
+        view.replica_set(group).is_none_or(|replica_set| !replica_set.has_dropped(member.id));
     let counts = status.configuration.voters().contains(&member.id) && status.trouble.is_none();
     let runs = member.server.replicated().raft().stopped().is_none();
     if stays && counts && runs { Standing::Sound } else { Standing::Doubtful }
@@ -214,7 +216,7 @@ fn own_report(groups: &LocalGroups) -> NodeReport {
         process: groups.host.process,
         zone: groups.host.options.zone.clone(),
         is_fit: first.has_room && first.trouble.is_none() && !groups.host.has_lacked_room(),
-        roster_version: view.controller.oversight.roster.version,
+        roster_version: view.controller.desired().version,
         replicas,
     }
 }
@@ -234,11 +236,11 @@ fn report_of(groups: &LocalGroups, view: &View, group: GroupId, member: &Member)
 }
 
 /// Answers the surveyors of the other nodes.
-pub(super) struct CensusService {
+pub(super) struct ReportService {
     pub(super) groups: Arc<LocalGroups>,
 }
 
-impl Service for CensusService {
+impl Service for ReportService {
     fn handle(&self, method: &str, _: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
         if method != REPORT.name {
             return Err(UnknownMethod(method.to_owned()));

@@ -14,7 +14,7 @@ use oarlock_kvserver::sharding::NodesOfGroup;
 use crate::config::{FIRST, GroupId};
 use crate::controller::cluster::ClusterController;
 use crate::placement::Placement;
-use crate::replicas::roster::Lineup;
+use crate::replicas::desired::ReplicaSet;
 use crate::slots::{SLOTS, SlotSet, Slots};
 
 #[derive(Clone, Debug, Default)]
@@ -46,8 +46,8 @@ impl View {
     }
 
     /// The replicas that `group` is to have, unless it follows the first group as at level 1.
-    pub(super) fn lineup(&self, group: GroupId) -> Option<&Lineup> {
-        self.controller.oversight.roster.groups.get(&group)
+    pub(super) fn replica_set(&self, group: GroupId) -> Option<&ReplicaSet> {
+        self.controller.desired().groups.get(&group)
     }
 
     /// Whether the moves of a change are under way.
@@ -152,7 +152,9 @@ impl SharedView {
     /// Tells the keeper of turns where the groups are. It counts the groups from 0.
     pub(super) fn nodes_of_group(self: &Arc<Self>) -> NodesOfGroup {
         let view = Arc::clone(self);
-        Box::new(move |number| view.get().lineup(GroupId(number + FIRST.0)).map(Lineup::nodes))
+        Box::new(move |number| {
+            view.get().replica_set(GroupId(number + FIRST.0)).map(ReplicaSet::nodes)
+        })
     }
 
     /// Whether there are several groups.

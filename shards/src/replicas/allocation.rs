@@ -7,30 +7,30 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use oarlock_raft::PeerId;
 
-use super::census::Census;
-use super::roster::Roster;
+use super::desired::DesiredPlacement;
+use super::observed::ObservedPlacement;
 
 /// The zones and the loads of the nodes.
 pub(super) struct Allocation<'a> {
-    census: &'a Census,
+    observed: &'a ObservedPlacement,
     /// How many replicas are wanted on each node.
     loads: BTreeMap<PeerId, usize>,
 }
 
 impl<'a> Allocation<'a> {
-    pub(super) fn new(roster: &Roster, census: &'a Census) -> Self {
+    pub(super) fn new(desired: &DesiredPlacement, observed: &'a ObservedPlacement) -> Self {
         let mut loads = BTreeMap::new();
-        for replica in roster.groups.values().flat_map(|lineup| &lineup.wanted) {
+        for replica in desired.groups.values().flat_map(|replica_set| &replica_set.wanted) {
             *loads.entry(replica.node()).or_default() += 1;
         }
-        Self { census, loads }
+        Self { observed, loads }
     }
 
     /// What a replica on `node` costs a group that is on `nodes`: how many of the others share its zone,
     /// and how many replicas of other groups the node has.
     fn cost(&self, node: PeerId, nodes: &BTreeSet<PeerId>) -> (usize, usize) {
-        let zone = self.census.zone(node);
-        let is_neighbour = |it: &&PeerId| **it != node && self.census.zone(**it) == zone;
+        let zone = self.observed.zone(node);
+        let is_neighbour = |it: &&PeerId| **it != node && self.observed.zone(**it) == zone;
         let neighbours = if zone.is_some() { nodes.iter().filter(is_neighbour).count() } else { 0 };
 
         let load = self.loads.get(&node).copied().unwrap_or(0);

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use oarlock_raft::{Change, ChangeError, PeerId};
 
+use super::desired::PlacementStep;
 use super::planner::Situation;
-use super::roster::RosterStep;
 use crate::mistake::mistake;
 
 impl Situation<'_> {
@@ -33,28 +33,28 @@ impl Situation<'_> {
 
     /// The step that begins to drain the nodes that `change` removes; `None` if they are being drained.
     /// Fails unless most of the nodes that stay answer, and are sound.
-    pub fn begin_drain(&self, change: &Change) -> Result<Option<RosterStep>, ChangeError> {
+    pub fn begin_drain(&self, change: &Change) -> Result<Option<PlacementStep>, ChangeError> {
         let leaving = self.voters_removed_by(change);
-        if leaving.is_subset(&self.roster().leaving) {
+        if leaving.is_subset(&self.desired().leaving) {
             return Ok(None);
         }
 
-        let staying = &(self.nodes.voters() - &leaving) - &self.roster().leaving;
+        let staying = &(self.nodes.voters() - &leaving) - &self.desired().leaving;
         let voters = staying.len();
         let reachable = staying.into_iter().filter(|node| self.is_fit(*node)).count();
         match voters {
             0 => Err(ChangeError::NoVoters),
-            _ if reachable > voters / 2 => Ok(Some(RosterStep::Drain(leaving))),
+            _ if reachable > voters / 2 => Ok(Some(PlacementStep::Drain(leaving))),
             _ => Err(ChangeError::Unreachable { voters, reachable }),
         }
     }
 
     /// Whether the replicas of all groups have followed the last change of the nodes.
     pub fn have_groups_followed(&self) -> bool {
-        let is_unheard = |node: &PeerId| self.census.is_unheard(*node);
-        let has_census =
+        let is_unheard = |node: &PeerId| self.observed().is_unheard(*node);
+        let has_all_reports =
             self.controller.groups().len() == 1 || !self.nodes.voters().iter().any(is_unheard);
-        has_census && self.plan().is_at_rest()
+        has_all_reports && self.plan().is_at_rest()
     }
 
     fn voters_removed_by(&self, change: &Change) -> BTreeSet<PeerId> {

@@ -1,12 +1,14 @@
-//! What each node does to bring its own replicas, and the groups that it leads, in line with the roster.
+//! What each node does to bring its own replicas, and the groups that it leads, in line with the desired
+//! placement.
 //!
 //! A node must take these steps only after it has applied what the first group had committed when the
-//! node started. Before that, it may be replaying a roster that wants replicas which it has deleted.
+//! node started. Before that, it may be replaying a desired placement that wants replicas which it has
+//! deleted.
 
 use oarlock_raft::{Change, Configuration, PeerId};
 
+use super::desired::{ProcessId, ReplicaSet, decode_voters};
 use super::planner::Situation;
-use super::roster::{Lineup, ProcessId, decode_voters};
 use crate::config::GroupId;
 use crate::mistake::mistake;
 
@@ -69,28 +71,28 @@ impl Situation<'_> {
         held: Option<Held>,
     ) -> Option<HostDuty> {
         let must_start = held.is_none_or(|held| held.activity == Activity::Dormant);
-        let Some(lineup) = self.roster().groups.get(&group) else {
+        let Some(replica_set) = self.desired().groups.get(&group) else {
             return self.start_at_level_one(me, group).filter(|_| must_start);
         };
 
-        let wanted = lineup.replica_on(me);
+        let wanted = replica_set.replica_on(me);
         if let Some(held) = held.filter(|held| Some(held.id) != wanted) {
             // The planner wants a new replica on a node only when the group has let the former go.
             let is_spent = wanted.is_some()
                 || held.activity == Activity::Removed
-                || lineup.has_abandoned(held.id)
+                || replica_set.has_abandoned(held.id)
                 || mistake!(DeletesBeforeRemoval);
-            let members = self.census.settled_members(group, lineup, self.now);
+            let members = self.observed().settled_members(group, replica_set, self.now);
             let is_let_go = members.is_some_and(|members| !members.is_member(held.id));
             return (is_spent || is_let_go).then_some(HostDuty::Delete);
         }
 
         let id = wanted.filter(|_| must_start)?;
-        let may_found = lineup.founding.as_ref().is_some_and(|founding| {
+        let may_found = replica_set.founding.as_ref().is_some_and(|founding| {
             founding.founder == me && founding.processes.get(&me) == Some(&process)
         });
-        if lineup.founding.is_none() && mistake!(AnyReplicaBootstraps) {
-            let initial = Configuration::of_voters(lineup.wanted.iter().copied());
+        if replica_set.founding.is_none() && mistake!(AnyReplicaBootstraps) {
+            let initial = Configuration::of_voters(replica_set.wanted.iter().copied());
             return Some(HostDuty::Start { id, initial, may_found: true });
         }
         let founder = may_found.then(|| (id, self.address_of(id)));
@@ -120,45 +122,46 @@ impl Situation<'_> {
         members: &Configuration,
         can_lead: impl Fn(PeerId) -> bool,
     ) -> Option<LeaderDuty> {
-        let Some(lineup) = self.roster().groups.get(&group) else {
+        let Some(replica_set) = self.desired().groups.get(&group) else {
             return change_at_level_one(self.nodes, members).map(LeaderDuty::Change);
         };
-        if lineup.has_abandoned(me) || members.is_joint() {
+        if replica_set.has_abandoned(me) || members.is_joint() {
             return None;
         }
 
-        if let Some(learner) = members.learners().iter().find(|it| lineup.has_dropped(**it)) {
+        if let Some(learner) = members.learners().iter().find(|it| replica_set.has_dropped(**it)) {
             return Some(LeaderDuty::Retire(*learner));
         }
         // A leader that removed itself would leave its clients waiting for an election.
         // A voter that has lost its data gets the log like any other, but cannot be elected.
         let counts = |voter: &PeerId| {
-            !self.census.replica(group, *voter, self.now).is_some_and(|report| report.is_lost)
+            !self.observed().replica(group, *voter, self.now).is_some_and(|report| report.is_lost)
         };
-        let mut successors = members.voters().intersection(&lineup.wanted).copied().filter(counts);
-        if lineup.has_dropped(me)
+        let mut successors =
+            members.voters().intersection(&replica_set.wanted).copied().filter(counts);
+        if replica_set.has_dropped(me)
             && let Some(successor) = successors.find(|voter| can_lead(*voter))
         {
             return Some(LeaderDuty::HandOver(successor));
         }
-        self.change_towards(lineup, me, members).map(LeaderDuty::Change)
+        self.change_towards(replica_set, me, members).map(LeaderDuty::Change)
     }
 
     fn change_towards(
         &self,
-        lineup: &Lineup,
+        replica_set: &ReplicaSet,
         me: PeerId,
         members: &Configuration,
     ) -> Option<Change> {
         let address = |it| members.address(it).map_or_else(|| self.address_of(it), str::to_owned);
-        let missing = lineup.wanted.difference(members.voters()).copied();
+        let missing = replica_set.wanted.difference(members.voters()).copied();
         let add =
             missing.filter(|it| !members.is_retired(*it)).map(|it| (it, address(it))).collect();
 
         let voters = members.voters().iter().copied();
         let must_go = |voter: &PeerId| {
-            lineup.has_dropped(*voter)
-                || (mistake!(LaggingRosterRemoves) && !lineup.wanted.contains(voter))
+            replica_set.has_dropped(*voter)
+                || (mistake!(LaggingRosterRemoves) && !replica_set.wanted.contains(voter))
         };
         let remove = voters.filter(|voter| *voter != me && must_go(voter)).collect();
         Some(Change { add, remove, ..Change::default() }).filter(|it| *it != Change::default())

@@ -1,6 +1,6 @@
 //! Spreads the leaders of the groups over the nodes, as evenly as their replicas allow.
 //!
-//! The result depends on no node's health, so all nodes with the same roster agree on it.
+//! The result depends on no node's health, so all nodes with the same desired placement agree on it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -44,16 +44,17 @@ impl Situation<'_> {
     pub fn preferred_leaders(&self, first_leader: PeerId) -> BTreeMap<GroupId, PeerId> {
         let has_slots = self.controller.placement.groups().contains(&FIRST);
         let mut nodes: Vec<PeerId> =
-            (self.nodes.voters() - &self.roster().leaving).into_iter().collect();
+            (self.nodes.voters() - &self.desired().leaving).into_iter().collect();
         let start = nodes.iter().position(|node| has_slots && *node == first_leader);
         nodes.rotate_left(start.unwrap_or(0));
 
         let mut dealer = Dealer::default();
         for group in self.controller.placement.groups() {
             let candidates =
-                nodes.iter().copied().filter(|node| match self.roster().groups.get(&group) {
+                nodes.iter().copied().filter(|node| match self.desired().groups.get(&group) {
                     _ if group == FIRST => *node == first_leader,
-                    lineup => lineup.is_none_or(|lineup| lineup.replica_on(*node).is_some()),
+                    replica_set => replica_set
+                        .is_none_or(|replica_set| replica_set.replica_on(*node).is_some()),
                 });
             dealer.deal(group, candidates.collect());
         }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use oarlock_raft::PeerId;
 
-use super::roster::RosterStep;
+use super::desired::PlacementStep;
 use crate::config::GroupId;
 
 /// The result of one look at the cluster.
@@ -13,7 +13,7 @@ use crate::config::GroupId;
 pub struct Plan {
     /// The next thing to do.
     pub action: Option<Action>,
-    /// What else keeps the cluster from being as the roster wants it.
+    /// What else keeps the cluster from being as the desired placement wants it.
     pub waits: Vec<Wait>,
 }
 
@@ -21,8 +21,8 @@ pub struct Plan {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Action {
-    /// Changes the roster.
-    Steer(RosterStep),
+    /// Changes the desired placement.
+    Steer(PlacementStep),
     /// Withdraws the change of slots, because a new group waits for this silent node.
     Withdraw(PeerId),
     /// Removes a drained node from the first group.
@@ -80,25 +80,25 @@ impl Plan {
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Steer(RosterStep::Found(group, founding)) => {
+            Self::Steer(PlacementStep::Found(group, founding)) => {
                 let nodes: Vec<_> = founding.processes.keys().map(ToString::to_string).collect();
                 write!(f, "{group} is founded on the nodes {}", nodes.join(","))
             }
-            Self::Steer(RosterStep::Open(group)) => write!(f, "{group} is ready for its slots"),
-            Self::Steer(RosterStep::Adopt(group, _)) => {
+            Self::Steer(PlacementStep::Open(group)) => write!(f, "{group} is ready for its slots"),
+            Self::Steer(PlacementStep::Adopt(group, _)) => {
                 write!(f, "the controller looks after the replicas of {group}")
             }
-            Self::Steer(RosterStep::Add(group, node)) => {
+            Self::Steer(PlacementStep::Add(group, node)) => {
                 write!(f, "{group} gets a replica on node {node}")
             }
-            Self::Steer(RosterStep::Drop(group, replica)) => {
+            Self::Steer(PlacementStep::Drop(group, replica)) => {
                 write!(f, "{group} gives up its replica on node {replica}")
             }
-            Self::Steer(RosterStep::Replace { group, old, node }) => {
+            Self::Steer(PlacementStep::Replace { group, old, node }) => {
                 write!(f, "{group} gets a replica on node {node} in place of that on node {old}")
             }
-            Self::Steer(RosterStep::Drain(_)) => write!(f, "nodes begin to leave"),
-            Self::Steer(RosterStep::Forget(node)) => write!(f, "node {node} has left"),
+            Self::Steer(PlacementStep::Drain(_)) => write!(f, "nodes begin to leave"),
+            Self::Steer(PlacementStep::Forget(node)) => write!(f, "node {node} has left"),
             Self::Withdraw(node) => {
                 write!(f, "a new group needs node {node}, which does not answer")
             }

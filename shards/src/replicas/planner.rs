@@ -1,5 +1,5 @@
-//! The planner compares the roster with the census, and chooses one step. For each group it tries these,
-//! in this order:
+//! The planner compares the desired with the observed placement, and chooses one step. For each group it
+//! tries these, in this order:
 //!
 //! 1. Bootstrap a new group, or take over one of level 1.
 //! 2. Drop a replica that is of no use: it has lost its data, or its copy cannot end.
@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 use oarlock_raft::{Configuration, PeerId};
 
 use super::allocation::Allocation;
-use super::census::{Census, REPORT_LIFETIME};
+use super::desired::{DesiredPlacement, Founding, PlacementStep, ReplicaSet, decode_voters};
+use super::observed::{ObservedPlacement, REPORT_LIFETIME};
 use super::plan::{Action, Plan, Wait};
-use super::roster::{Founding, Lineup, Roster, RosterStep, decode_voters};
 use crate::config::GroupId;
 use crate::controller::cluster::{ClusterController, Course};
 use crate::mistake::mistake;
@@ -33,8 +33,8 @@ pub struct Situation<'a> {
     pub controller: &'a ClusterController,
     /// The members of the first group.
     pub nodes: &'a Configuration,
-    /// What the nodes have said.
-    pub census: &'a Census,
+    /// See [`observed`](Self::observed).
+    pub census: &'a ObservedPlacement,
     /// The replicas of a node that has been silent for this long are made anew on others.
     pub replace_after: Duration,
     /// The time.
@@ -45,18 +45,18 @@ pub struct Situation<'a> {
 type Need = Result<Option<Action>, Wait>;
 
 #[expect(clippy::unnecessary_wraps, reason = "it abbreviates the most frequent `Need`")]
-fn steer(step: RosterStep) -> Need {
+fn steer(step: PlacementStep) -> Need {
     Ok(Some(Action::Steer(step)))
 }
 
-impl Situation<'_> {
+impl<'a> Situation<'a> {
     /// The next step, and what is waited for. Only for a cluster at level 2.
     pub fn plan(&self) -> Plan {
         let planner = Planner::new(*self);
         let groups = self.controller.groups().into_iter().skip(1);
         let of_groups = groups.map(|group| planner.tend(group));
         // The first group may be unable to do without a sound node until a broken one has left.
-        let mut leaving: Vec<PeerId> = self.roster().leaving.iter().copied().collect();
+        let mut leaving: Vec<PeerId> = self.desired().leaving.iter().copied().collect();
         leaving.sort_by_key(|node| self.is_fit(*node));
         let of_nodes = leaving.into_iter().map(|node| planner.drain(node));
 
@@ -74,32 +74,43 @@ impl Situation<'_> {
     }
 
     /// The replicas that are wanted.
-    pub fn roster(&self) -> &Roster {
-        &self.controller.oversight.roster
+    pub fn desired(&self) -> &DesiredPlacement {
+        self.controller.desired()
+    }
+
+    /// Another name for [`desired`](Self::desired).
+    #[doc(hidden)]
+    pub fn roster(&self) -> &DesiredPlacement {
+        self.desired()
+    }
+
+    /// What the nodes have said.
+    pub fn observed(&self) -> &'a ObservedPlacement {
+        self.census
     }
 
     /// The members of `group` according to its leader, if it has one.
     pub fn members(&self, group: GroupId) -> Option<&Configuration> {
-        let leader = self.census.leader(group, self.roster().groups.get(&group), self.now)?;
+        let leader = self.observed().leader(group, self.desired().groups.get(&group), self.now)?;
         Some(&leader.members)
     }
 
     /// Whether `node` answers, and can take a replica.
     pub fn is_fit(&self, node: PeerId) -> bool {
-        self.census.report(node, self.now).is_some_and(|report| report.is_fit)
+        self.observed().report(node, self.now).is_some_and(|report| report.is_fit)
     }
 
     fn answers(&self, node: PeerId) -> bool {
-        self.census.report(node, self.now).is_some()
+        self.observed().report(node, self.now).is_some()
     }
 
     fn is_silent_for(&self, node: PeerId, time: Duration) -> bool {
-        !self.answers(node) && self.census.silence(node, self.now) >= time
+        !self.answers(node) && self.observed().silence(node, self.now) >= time
     }
 
     /// Whether it is too early to tell if `node` is up, because the first question to it has not ended.
     pub(crate) fn awaits_first_report(&self, node: PeerId) -> bool {
-        self.census.is_unheard(node) && !self.is_silent_for(node, REPORT_LIFETIME)
+        self.observed().is_unheard(node) && !self.is_silent_for(node, REPORT_LIFETIME)
     }
 
     /// Why `node` cannot take a replica of `group` now.
@@ -116,7 +127,7 @@ impl Situation<'_> {
 
 struct Planner<'a> {
     at: Situation<'a>,
-    roster: &'a Roster,
+    desired: &'a DesiredPlacement,
     allocation: Allocation<'a>,
     /// The nodes that stay in the cluster.
     hosts: BTreeSet<PeerId>,
@@ -128,20 +139,20 @@ struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     fn new(at: Situation<'a>) -> Self {
-        let roster = &at.controller.oversight.roster;
-        let hosts = at.nodes.voters() - &roster.leaving;
+        let desired = at.controller.desired();
+        let hosts = at.nodes.voters() - &desired.leaving;
 
         let mut receivers = BTreeSet::new();
-        for (group, lineup) in roster.groups.iter().filter(|(_, it)| it.founding.is_none()) {
+        for (group, replica_set) in desired.groups.iter().filter(|(_, it)| it.founding.is_none()) {
             let Some(members) = at.members(*group) else { continue };
-            receivers.extend(lineup.wanted.difference(members.voters()).map(|it| it.node()));
+            receivers.extend(replica_set.wanted.difference(members.voters()).map(|it| it.node()));
         }
 
-        let replicas = roster.replicas_among(hosts.len());
+        let replicas = desired.replicas_among(hosts.len());
         Self {
             at,
-            roster,
-            allocation: Allocation::new(roster, at.census),
+            desired,
+            allocation: Allocation::new(desired, at.observed()),
             hosts,
             replicas,
             receivers,
@@ -149,32 +160,32 @@ impl<'a> Planner<'a> {
     }
 
     fn tend(&self, group: GroupId) -> Need {
-        let Some(lineup) = self.roster.groups.get(&group) else {
+        let Some(replica_set) = self.desired.groups.get(&group) else {
             if decode_voters(self.at.controller.placement.servers(group)).is_none() {
-                return self.found(group, &Lineup::default());
+                return self.found(group, &ReplicaSet::default());
             }
             let members = self.at.members(group).ok_or(Wait::Leader(group))?;
-            return steer(RosterStep::Adopt(group, members.members()));
+            return steer(PlacementStep::Adopt(group, members.members()));
         };
-        if let Some(founding) = &lineup.founding {
-            return self.finish_founding(group, lineup, founding);
+        if let Some(founding) = &replica_set.founding {
+            return self.finish_founding(group, replica_set, founding);
         }
 
         let members = self.at.members(group).ok_or(Wait::Leader(group))?;
-        if let Some(replica) = self.useless_replica(group, lineup, members) {
-            return steer(RosterStep::Drop(group, replica));
+        if let Some(replica) = self.useless_replica(group, replica_set, members) {
+            return steer(PlacementStep::Drop(group, replica));
         }
-        if let Some(replica) = lineup.wanted.difference(members.voters()).next() {
+        if let Some(replica) = replica_set.wanted.difference(members.voters()).next() {
             return Err(Wait::Copy(group, replica.node()));
         }
 
-        let members = self.at.census.settled_members(group, lineup, self.at.now);
+        let members = self.at.observed().settled_members(group, replica_set, self.at.now);
         let members = members.ok_or(Wait::Members(group))?;
-        let need = self.resize(group, lineup, members);
-        let is_settled = members.members() == lineup.wanted;
+        let need = self.resize(group, replica_set, members);
+        let is_settled = members.members() == replica_set.wanted;
         // A replica that answers may still be needed to commit the removal of another.
         let can_go_ahead = match &need {
-            Ok(Some(Action::Steer(RosterStep::Drop(_, replica)))) => {
+            Ok(Some(Action::Steer(PlacementStep::Drop(_, replica)))) => {
                 !self.at.is_fit(replica.node())
             }
             need => matches!(need, Ok(Some(_))),
@@ -183,8 +194,8 @@ impl<'a> Planner<'a> {
     }
 
     /// Chooses the first replicas of `group`.
-    fn found(&self, group: GroupId, former: &Lineup) -> Need {
-        if self.at.controller.oversight.course.withdraws() {
+    fn found(&self, group: GroupId, former: &ReplicaSet) -> Need {
+        if self.at.controller.direction().withdraws() {
             return Ok(None);
         }
 
@@ -197,10 +208,10 @@ impl<'a> Planner<'a> {
         spare.retain(|node| self.at.is_fit(*node) && former.next_replica_on(*node).is_some());
         if spare.len() < self.replicas {
             let missing = self.hosts.difference(&spare).copied();
-            let node = missing.max_by_key(|node| self.at.census.silence(*node, self.at.now));
+            let node = missing.max_by_key(|node| self.at.observed().silence(*node, self.at.now));
             let node = node.expect("there are no more replicas than hosts");
             let is_hopeless = self.at.is_silent_for(node, PATIENCE)
-                && self.at.controller.oversight.course == Course::Forward;
+                && self.at.controller.direction() == Course::Forward;
             return if is_hopeless {
                 Ok(Some(Action::Withdraw(node)))
             } else {
@@ -212,50 +223,58 @@ impl<'a> Planner<'a> {
         while nodes.len() < self.replicas {
             nodes.extend(self.allocation.best(&(&spare - &nodes), &nodes));
         }
-        let process_of = |&node| Some((node, self.at.census.report(node, self.at.now)?.process));
+        let process_of =
+            |&node| Some((node, self.at.observed().report(node, self.at.now)?.process));
         let processes = nodes.iter().filter_map(process_of).collect();
         let founder = nodes.iter().cycle().nth(group.0 as usize % nodes.len().max(1));
         let founding = founder.map(|&founder| Founding { founder, processes });
-        Ok(founding.map(|founding| Action::Steer(RosterStep::Found(group, founding))))
+        Ok(founding.map(|founding| Action::Steer(PlacementStep::Found(group, founding))))
     }
 
     /// Ends the bootstrap once all replicas vote, or begins it again if a node has failed it.
-    fn finish_founding(&self, group: GroupId, lineup: &Lineup, founding: &Founding) -> Need {
-        let Situation { census, now, .. } = self.at;
-        let voters = census.settled_members(group, lineup, now).map(Configuration::voters);
+    fn finish_founding(
+        &self,
+        group: GroupId,
+        replica_set: &ReplicaSet,
+        founding: &Founding,
+    ) -> Need {
+        let observed = self.at.observed();
+        let now = self.at.now;
+        let voters = observed.settled_members(group, replica_set, now).map(Configuration::voters);
         let has_storage = |replica: &&PeerId| {
-            let report = census.replica(group, **replica, now);
+            let report = observed.replica(group, **replica, now);
             voters.is_some_and(|voters| voters.contains(replica))
                 && report.is_some_and(|it| !it.is_lost && it.members.is_member(it.id))
         };
-        let missing = lineup.wanted.iter().find(|replica| !has_storage(replica));
+        let missing = replica_set.wanted.iter().find(|replica| !has_storage(replica));
         let Some(missing) = missing.filter(|_| !(mistake!(OpensBeforeAllVote) && voters.is_some()))
         else {
-            return steer(RosterStep::Open(group));
+            return steer(PlacementStep::Open(group));
         };
 
         let goes_on = |(node, process): (&PeerId, &u64)| {
-            let report = census.report(*node, now).filter(|_| self.hosts.contains(node));
+            let report = observed.report(*node, now).filter(|_| self.hosts.contains(node));
             report.is_some_and(|report| report.is_fit && report.process == *process)
         };
         if founding.processes.iter().all(goes_on) || mistake!(NeverBootstrapsAgain) {
             return Err(Wait::Copy(group, missing.node()));
         }
-        self.found(group, lineup)
+        self.found(group, replica_set)
     }
 
     /// A replica that the group will never be able to count on.
     fn useless_replica(
         &self,
         group: GroupId,
-        lineup: &Lineup,
+        replica_set: &ReplicaSet,
         members: &Configuration,
     ) -> Option<PeerId> {
         let is_useless = |&replica: &PeerId| {
             let node = replica.node();
             // The directory of a node that has lost all may be merely unmounted. It counts again when it
             // is back, so its replica is kept until another can be made.
-            let can_replace = self.at.is_fit(node) || !self.spare_hosts(lineup, members).is_empty();
+            let can_replace =
+                self.at.is_fit(node) || !self.spare_hosts(replica_set, members).is_empty();
             let cannot_copy = !self.hosts.contains(&node)
                 || self.at.is_silent_for(node, PATIENCE)
                 || (self.at.answers(node) && !self.at.is_fit(node));
@@ -264,38 +283,39 @@ impl<'a> Planner<'a> {
                 || (cannot_copy && !members.is_voter(replica))
         };
         // A leader at level 1 may have added a member after the group was taken over.
-        let is_stray = |it: &PeerId| !lineup.wanted.contains(it) && !lineup.has_dropped(*it);
+        let is_stray =
+            |it: &PeerId| !replica_set.wanted.contains(it) && !replica_set.has_dropped(*it);
 
-        let useless = lineup.wanted.iter().copied().find(is_useless);
+        let useless = replica_set.wanted.iter().copied().find(is_useless);
         // If the last one is lost, a dropped replica leads. That one stays until another can lead.
-        let useless = useless.filter(|it| lineup.wanted.len() > 1 || self.is_lost(group, *it));
+        let useless = useless.filter(|it| replica_set.wanted.len() > 1 || self.is_lost(group, *it));
         useless.or_else(|| members.members().into_iter().find(is_stray))
     }
 
     fn is_lost(&self, group: GroupId, replica: PeerId) -> bool {
-        self.at.census.replica(group, replica, self.at.now).is_some_and(|report| report.is_lost)
+        self.at.observed().replica(group, replica, self.at.now).is_some_and(|report| report.is_lost)
     }
 
     /// The nodes that stay, and that have nothing of a group.
-    fn free_hosts(&self, lineup: &Lineup, members: &Configuration) -> BTreeSet<PeerId> {
+    fn free_hosts(&self, replica_set: &ReplicaSet, members: &Configuration) -> BTreeSet<PeerId> {
         let taken: BTreeSet<PeerId> =
-            members.members().union(&lineup.wanted).map(|replica| replica.node()).collect();
+            members.members().union(&replica_set.wanted).map(|replica| replica.node()).collect();
         let free = self.hosts.difference(&taken).copied();
-        free.filter(|node| lineup.next_replica_on(*node).is_some()).collect()
+        free.filter(|node| replica_set.next_replica_on(*node).is_some()).collect()
     }
 
-    fn spare_hosts(&self, lineup: &Lineup, members: &Configuration) -> BTreeSet<PeerId> {
-        let mut spare = self.free_hosts(lineup, members);
+    fn spare_hosts(&self, replica_set: &ReplicaSet, members: &Configuration) -> BTreeSet<PeerId> {
+        let mut spare = self.free_hosts(replica_set, members);
         spare.retain(|node| self.at.is_fit(*node));
         spare
     }
 
     /// Adds or drops a replica of a group all of whose wanted replicas vote.
-    fn resize(&self, group: GroupId, lineup: &Lineup, members: &Configuration) -> Need {
+    fn resize(&self, group: GroupId, replica_set: &ReplicaSet, members: &Configuration) -> Need {
         let is_overdue = |node: &PeerId| {
-            self.roster.replicas.is_some() && self.at.is_silent_for(*node, self.at.replace_after)
+            self.desired.replicas.is_some() && self.at.is_silent_for(*node, self.at.replace_after)
         };
-        let nodes = lineup.nodes();
+        let nodes = replica_set.nodes();
         let leaving = &nodes - &self.hosts;
         let (overdue, staying): (BTreeSet<PeerId>, BTreeSet<PeerId>) =
             nodes.intersection(&self.hosts).partition(|node| is_overdue(node));
@@ -305,10 +325,11 @@ impl<'a> Planner<'a> {
             let surplus = silent.or_else(|| self.allocation.worst(&staying));
             let surplus = surplus.filter(|_| staying.len() > self.replicas);
             let victim = self.first_to_go(&(&leaving | &overdue)).or(surplus);
-            return victim.map_or(Ok(None), |node| self.drop_from(group, lineup, node));
+            return victim.map_or(Ok(None), |node| self.drop_from(group, replica_set, node));
         }
 
-        if let Some(node) = self.allocation.best(&self.spare_hosts(lineup, members), &staying) {
+        if let Some(node) = self.allocation.best(&self.spare_hosts(replica_set, members), &staying)
+        {
             // A drain is not urgent, so it leaves the clients as much as it can.
             let is_drain = staying.len()
                 + leaving.iter().filter(|it| self.at.answers(**it)).count()
@@ -316,18 +337,18 @@ impl<'a> Planner<'a> {
             let must_wait =
                 self.receivers.contains(&node) || (is_drain && !self.receivers.is_empty());
             let silent = leaving.union(&overdue).find(|it| !self.at.answers(**it));
-            return match silent.and_then(|it| lineup.replica_on(*it)) {
+            return match silent.and_then(|it| replica_set.replica_on(*it)) {
                 _ if must_wait => Err(Wait::Turn(group)),
-                Some(old) => steer(RosterStep::Replace { group, old, node }),
-                None => steer(RosterStep::Add(group, node)),
+                Some(old) => steer(PlacementStep::Replace { group, old, node }),
+                None => steer(PlacementStep::Add(group, node)),
             };
         }
 
-        let free = self.free_hosts(lineup, members);
+        let free = self.free_hosts(replica_set, members);
         let may_return =
             |node: &&PeerId| !self.at.answers(**node) && !self.at.is_silent_for(**node, PATIENCE);
         match (free.iter().find(may_return), self.first_to_go(&leaving)) {
-            (None, Some(node)) if !staying.is_empty() => self.drop_from(group, lineup, node),
+            (None, Some(node)) if !staying.is_empty() => self.drop_from(group, replica_set, node),
             (awaited, _) => {
                 let awaited = awaited.or(free.first()).or(overdue.first());
                 awaited.map_or(Ok(None), |node| Err(self.at.wait_for(group, *node)))
@@ -341,17 +362,17 @@ impl<'a> Planner<'a> {
     }
 
     /// Drops the replica on `node`, provided that most of the others answer and count.
-    fn drop_from(&self, group: GroupId, lineup: &Lineup, node: PeerId) -> Need {
-        let others = lineup.wanted.iter().copied().filter(|other| other.node() != node);
+    fn drop_from(&self, group: GroupId, replica_set: &ReplicaSet, node: PeerId) -> Need {
+        let others = replica_set.wanted.iter().copied().filter(|other| other.node() != node);
         // An emptied replica knows that it is lost only once a leader has sent it the members.
         let counts = |replica: &PeerId| {
-            let report = self.at.census.replica(group, *replica, self.at.now);
+            let report = self.at.observed().replica(group, *replica, self.at.now);
             report.is_some_and(|report| !report.is_lost && report.members.is_member(*replica))
         };
         let (present, absent): (Vec<PeerId>, Vec<PeerId>) = others.partition(counts);
-        match (lineup.replica_on(node), absent.first()) {
+        match (replica_set.replica_on(node), absent.first()) {
             (Some(replica), _) if present.len() > absent.len() => {
-                steer(RosterStep::Drop(group, replica))
+                steer(PlacementStep::Drop(group, replica))
             }
             (_, absent) => absent.map_or(Ok(None), |it| Err(self.at.wait_for(group, it.node()))),
         }
@@ -360,36 +381,36 @@ impl<'a> Planner<'a> {
     /// Lets the leaving `node` go once no group counts on it.
     fn drain(&self, node: PeerId) -> Need {
         if !self.at.nodes.is_member(node) {
-            return steer(RosterStep::Forget(node));
+            return steer(PlacementStep::Forget(node));
         }
 
         let does_without = |group: GroupId| {
-            let Some(lineup) = self.roster.groups.get(&group) else {
+            let Some(replica_set) = self.desired.groups.get(&group) else {
                 return decode_voters(self.at.controller.placement.servers(group)).is_none();
             };
-            let members = self.at.census.settled_members(group, lineup, self.at.now);
+            let members = self.at.observed().settled_members(group, replica_set, self.at.now);
             let has_let_go =
                 members.is_some_and(|it| it.members().iter().all(|it| it.node() != node));
             // A group that the node has never been part of does without it even without a leader.
-            !lineup.has_had(node) || (lineup.replica_on(node).is_none() && has_let_go)
+            !replica_set.has_had(node) || (replica_set.replica_on(node).is_none() && has_let_go)
         };
         let is_drained = self.at.controller.groups().into_iter().skip(1).all(does_without);
         if is_drained { Ok(Some(Action::Release(node))) } else { Err(Wait::Drain(node)) }
     }
 
     /// The replica whose addition begins the most useful move, if any move is of use.
-    fn balance(&self) -> Option<RosterStep> {
-        let improvement = |(&group, lineup): (&GroupId, &Lineup)| {
-            let nodes = lineup.nodes();
+    fn balance(&self) -> Option<PlacementStep> {
+        let improvement = |(&group, replica_set): (&GroupId, &ReplicaSet)| {
+            let nodes = replica_set.nodes();
             let is_whole =
                 nodes.len() == self.replicas && nodes.iter().all(|it| self.at.answers(*it));
             let members =
-                self.at.members(group).filter(|_| is_whole && lineup.founding.is_none())?;
-            let spare = self.spare_hosts(lineup, members);
+                self.at.members(group).filter(|_| is_whole && replica_set.founding.is_none())?;
+            let spare = self.spare_hosts(replica_set, members);
             let (node, gain) = self.allocation.improvement(&spare, &nodes)?;
-            Some((gain, RosterStep::Add(group, node)))
+            Some((gain, PlacementStep::Add(group, node)))
         };
-        let best = self.roster.groups.iter().filter_map(improvement).max_by_key(|(gain, _)| *gain);
+        let best = self.desired.groups.iter().filter_map(improvement).max_by_key(|(gain, _)| *gain);
         best.map(|(_, step)| step)
     }
 }

@@ -1,15 +1,16 @@
-//! The planner in a cluster whose groups do at once what the roster wants. The simulation has the rest.
+//! The planner in a cluster whose groups do at once what the desired placement wants. The simulation has
+//! the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use oarlock_raft::{Change, Configuration, PeerId};
 
-use super::census::{Census, NodeReport, ReplicaReport};
+use super::desired::{PLACED_BY_CONTROLLER, PlacementStep, ReplicaSet};
 use super::duties::LeaderDuty;
+use super::observed::{NodeReport, ObservedPlacement, ReplicaReport};
 use super::plan::{Action, Plan, Wait};
 use super::planner::{PATIENCE, Situation};
-use super::roster::{Lineup, ON_ROSTER, RosterStep};
 use crate::config::{FIRST, GroupId};
 use crate::controller::cluster::{ClusterController, GroupChange};
 
@@ -25,7 +26,7 @@ struct World {
     emptied: BTreeSet<PeerId>,
     /// The nodes whose replicas know that they have lost their folders.
     lost: BTreeSet<PeerId>,
-    /// The voters of all groups, if they do not follow the roster.
+    /// The voters of all groups, if they do not follow the desired placement.
     voters: Option<BTreeSet<PeerId>>,
     /// How many replicas were added to groups that were open.
     copies: usize,
@@ -62,15 +63,17 @@ impl World {
 
     fn begin(&mut self, change: GroupChange) -> u64 {
         let settled = self.controller.placement.settled.num();
-        self.controller.begin_change(settled, change, &[ON_ROSTER.to_owned()], None).unwrap();
+        self.controller
+            .begin_change(settled, change, &[PLACED_BY_CONTROLLER.to_owned()], None)
+            .unwrap();
         settled
     }
 
     fn report_of(&self, node: PeerId) -> NodeReport {
-        let roster = &self.controller.oversight.roster;
+        let desired = self.controller.desired();
         let mut replicas = BTreeMap::new();
-        for (&group, lineup) in &roster.groups {
-            let voters = self.voters.as_ref().unwrap_or(&lineup.wanted);
+        for (&group, replica_set) in &desired.groups {
+            let voters = self.voters.as_ref().unwrap_or(&replica_set.wanted);
             let Some(&id) = voters.iter().find(|it| it.node() == node) else { continue };
             let can_lead = |node| !self.silent.contains(&node) && !self.lost.contains(&node);
             let leads = voters.iter().find(|it| can_lead(it.node())) == Some(&id);
@@ -81,21 +84,21 @@ impl World {
             replicas.insert(group, ReplicaReport { is_lost: self.lost.contains(&node), ..report });
         }
         let zone = self.nodes[&node].clone();
-        NodeReport { process: 1, zone, is_fit: true, roster_version: roster.version, replicas }
+        NodeReport { process: 1, zone, is_fit: true, roster_version: desired.version, replicas }
     }
 
     fn look<T>(&self, judge: impl FnOnce(Situation<'_>) -> T) -> T {
         let nodes = &Configuration::of_voters(self.nodes.keys().copied());
         let before = Instant::now();
         let now = before + self.silent_for;
-        let census = &mut Census::default();
-        census.expect(nodes, before);
+        let observed = &mut ObservedPlacement::default();
+        observed.expect(nodes, before);
         for &node in self.nodes.keys() {
-            census.hear(node, Some(self.report_of(node)), before);
-            census.hear(node, (!self.silent.contains(&node)).then(|| self.report_of(node)), now);
+            observed.hear(node, Some(self.report_of(node)), before);
+            observed.hear(node, (!self.silent.contains(&node)).then(|| self.report_of(node)), now);
         }
         let controller = &self.controller;
-        judge(Situation { controller, nodes, census, replace_after: REPLACE_AFTER, now })
+        judge(Situation { controller, nodes, census: observed, replace_after: REPLACE_AFTER, now })
     }
 
     /// Takes all steps that are due, and returns the last plan.
@@ -111,13 +114,13 @@ impl World {
         panic!("the planner does not come to rest");
     }
 
-    fn steer(&mut self, step: RosterStep) {
-        self.copies += usize::from(matches!(step, RosterStep::Add(..)));
-        self.controller.steer(self.controller.oversight.roster.version, step).unwrap();
+    fn steer(&mut self, step: PlacementStep) {
+        self.copies += usize::from(matches!(step, PlacementStep::Add(..)));
+        self.controller.steer(self.controller.desired().version, step).unwrap();
     }
 
     fn nodes_of_groups(&self) -> Vec<BTreeSet<PeerId>> {
-        self.controller.oversight.roster.groups.values().map(Lineup::nodes).collect()
+        self.controller.desired().groups.values().map(ReplicaSet::nodes).collect()
     }
 
     /// How often each node is among `nodes`.
@@ -145,7 +148,7 @@ fn replicas_and_leaders_are_even_within_one_as_nodes_join_and_leave() {
         let mut world = World::new("---", groups, 3);
         for node in (4..=9).chain((4..=9).rev()).map(PeerId) {
             if world.nodes.contains_key(&node) {
-                world.steer(RosterStep::Drain([node].into()));
+                world.steer(PlacementStep::Drain([node].into()));
             } else {
                 world.add_node('-');
             }
@@ -200,8 +203,8 @@ fn a_silent_node_loses_its_replicas_after_the_stated_time_and_only_to_a_spare_no
     world.silent.clear();
     world.come_to_rest();
     assert_eq!(world.loads(), [3, 3, 3, 3]);
-    let lineups = world.controller.oversight.roster.groups.values();
-    assert!(lineups.filter_map(|it| it.replica_on(PeerId(2))).all(|id| id.generation() == 1));
+    let replica_sets = world.controller.desired().groups.values();
+    assert!(replica_sets.filter_map(|it| it.replica_on(PeerId(2))).all(|id| id.generation() == 1));
 }
 
 #[test]
@@ -225,14 +228,14 @@ fn a_new_group_waits_for_a_silent_node_and_is_then_withdrawn() {
 fn a_node_is_not_called_silent_before_the_first_question_to_it_has_ended() {
     let mut world = World::new("---", 1, 3);
     world.silent.insert(PeerId(3));
-    world.steer(RosterStep::Drain([PeerId(2)].into()));
+    world.steer(PlacementStep::Drain([PeerId(2)].into()));
     let waits_with_node_3_unheard = |situation: Situation<'_>| {
-        let census = &mut Census::default();
-        census.expect(situation.nodes, situation.now);
+        let observed = &mut ObservedPlacement::default();
+        observed.expect(situation.nodes, situation.now);
         for node in [1, 2].map(PeerId) {
-            census.hear(node, Some(world.report_of(node)), situation.now);
+            observed.hear(node, Some(world.report_of(node)), situation.now);
         }
-        Situation { census, ..situation }.plan().waits
+        Situation { census: observed, ..situation }.plan().waits
     };
 
     assert_eq!(world.look(waits_with_node_3_unheard)[0], Wait::Report(GroupId(2), PeerId(3)));
@@ -243,7 +246,7 @@ fn a_node_is_not_called_silent_before_the_first_question_to_it_has_ended() {
 fn a_node_is_not_drained_while_its_groups_need_it_for_a_majority() {
     let mut world = World::new("---", 2, 3);
     world.silent.insert(PeerId(3));
-    world.steer(RosterStep::Drain([PeerId(2)].into()));
+    world.steer(PlacementStep::Drain([PeerId(2)].into()));
     assert!(world.come_to_rest().waits.contains(&Wait::Drain(PeerId(2))));
     assert_eq!(world.loads(), [2, 2, 2]);
 
@@ -292,7 +295,7 @@ fn a_group_whose_only_wanted_replica_is_lost_gets_another_from_a_dropped_one() {
     world.voters = Some([1, 2, 3].map(PeerId).into());
     world.begin(GroupChange::Replicas(Some(1)));
     for node in [2, 3] {
-        world.steer(RosterStep::Drop(group, PeerId(node)));
+        world.steer(PlacementStep::Drop(group, PeerId(node)));
     }
     world.lost.insert(PeerId(1));
     world.come_to_rest();
@@ -311,7 +314,7 @@ fn a_dropped_leader_hands_over_to_no_replica_that_is_lost() {
     let group = GroupId(2);
     let mut world = World::new("---", 2, 3);
     let members = Configuration::of_voters([1, 2, 3].map(PeerId));
-    world.steer(RosterStep::Drop(group, PeerId(1)));
+    world.steer(PlacementStep::Drop(group, PeerId(1)));
     world.lost.insert(PeerId(2));
 
     let duty = world.look(|situation| situation.leader_duty(PeerId(1), group, &members, |_| true));

@@ -14,7 +14,7 @@ use oarlock_sync::threads::ThreadSupervisor;
 use super::Router;
 use super::request::{Atomicity, slot_of};
 use crate::config::FIRST;
-use crate::replicas::census::Figures;
+use crate::replicas::observed::Figures;
 use crate::slots::Slots;
 
 impl Store for Router {

@@ -156,8 +156,9 @@ impl Hosting {
         }
     }
 
-    /// Creates the replicas that the roster wants on this node, and deletes those that are of no more use.
-    pub(in crate::node) fn follow_roster(&mut self) {
+    /// Creates the replicas that the desired placement wants on this node, and deletes those that are of
+    /// no more use.
+    pub(in crate::node) fn reconcile_replicas(&mut self) {
         self.failed_at.retain(|_, time| time.elapsed() < RETRY_DELAY);
         let groups = Arc::clone(&self.groups);
         let me = (groups.me, groups.host.process);

@@ -44,7 +44,7 @@ pub(super) fn run(mut hosting: Hosting, wakeups: &Receiver<()>, stop: &Receiver<
             let is_current = groups.host.is_current();
             let view = groups.view.get();
             if is_current {
-                hosting.follow_roster();
+                hosting.reconcile_replicas();
                 leading::lead(groups);
                 reclaimer.look(groups, &view);
             }
@@ -60,7 +60,7 @@ pub(super) fn run(mut hosting: Hosting, wakeups: &Receiver<()>, stop: &Receiver<
 
             let has_work = view.groups().len() > 1
                 || hosting.has_replicas()
-                || !view.controller.oversight.roster.leaving.is_empty();
+                || !view.controller.desired().leaving.is_empty();
             let next_check = if has_work { after(pace.interval(&view)) } else { never() };
             select! {
                 recv(wakeups) -> _ => {}

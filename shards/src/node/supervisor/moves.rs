@@ -29,13 +29,13 @@ pub(super) fn carry_out(
     Thread::checkpoint();
     let placement = &controller.placement;
     let Some(num) = placement.next.as_ref().map(Config::num) else { return };
-    let course = controller.oversight.course;
+    let course = controller.direction();
 
     let local_groups = Arc::clone(groups);
     let connect: Connect = Arc::new(move |group, _address| {
         Some(Arc::new(LocalEnd { groups: Arc::clone(&local_groups), group }))
     });
-    let is_withdrawn = || groups.view.get().controller.oversight.course != course;
+    let is_withdrawn = || groups.view.get().controller.direction() != course;
     let is_outdated = || {
         !groups.leads(FIRST)
             || groups.view.get().controller.placement != *placement
@@ -91,7 +91,7 @@ impl LocalEnd {
         let view = groups.view.get();
         let generation = groups.clients.read().get(&group).map(|client| client.first_generation);
         let is_reached =
-            view.lineup(group).is_none_or(|it| Some(it.first_generation) == generation);
+            view.replica_set(group).is_none_or(|it| Some(it.first_generation) == generation);
 
         view.is_open(group)
             && is_reached

@@ -13,7 +13,7 @@ use super::digest::Digest;
 use super::*;
 use crate::migrator::migration::Goal;
 use crate::placement::Placement;
-use crate::replicas::roster::{Founding, ON_ROSTER, RosterStep};
+use crate::replicas::desired::{Founding, PLACED_BY_CONTROLLER, PlacementStep};
 
 const SEED: u64 = 2;
 const PAGE_BYTES: u32 = 1500;
@@ -309,31 +309,31 @@ impl Run {
         migrations
     }
 
-    /// Takes each kind of step with the roster. The last one was planned from an old version.
+    /// Takes each kind of step with the desired placement. The last one was planned from an old version.
     fn place_second_group(&mut self) {
         let [one, two, three, four] = [1, 2, 3, 4].map(PeerId);
         let founding = Founding { founder: one, processes: [(one, 11), (two, 22)].into() };
         let steps = [
-            RosterStep::Found(SECOND, founding),
-            RosterStep::Open(SECOND),
-            RosterStep::Adopt(SECOND, [three].into()),
-            RosterStep::Drain([two, three].into()),
-            RosterStep::Replace { group: SECOND, old: two, node: four },
-            RosterStep::Drop(SECOND, three),
-            RosterStep::Add(SECOND, two),
-            RosterStep::Forget(three),
+            PlacementStep::Found(SECOND, founding),
+            PlacementStep::Open(SECOND),
+            PlacementStep::Adopt(SECOND, [three].into()),
+            PlacementStep::Drain([two, three].into()),
+            PlacementStep::Replace { group: SECOND, old: two, node: four },
+            PlacementStep::Drop(SECOND, three),
+            PlacementStep::Add(SECOND, two),
+            PlacementStep::Forget(three),
         ];
         for (version, step) in (0..).zip(steps) {
             self.ask_controller(&ShardCommand::Steer { version, step });
         }
 
-        let late = ShardCommand::Steer { version: 0, step: RosterStep::Open(SECOND) };
+        let late = ShardCommand::Steer { version: 0, step: PlacementStep::Open(SECOND) };
         let output = self.call(FIRST, &late);
         self.mark_if("a refused change", matches!(output, ShardOutput::Failed(_)));
     }
 
     fn change(&mut self, settled: u64, change: GroupChange) -> Placement {
-        let members = vec![ON_ROSTER.to_owned()];
+        let members = vec![PLACED_BY_CONTROLLER.to_owned()];
         self.ask_controller(&ShardCommand::Change { settled, change, members })
     }
 

@@ -27,9 +27,9 @@ use crate::node::shard_state::GroupShardState;
 use crate::node::supervisor::directories::group_dir;
 use crate::node::supervisor::hosting::{Alarm, Hosting, Workshop};
 use crate::node::supervisor::leading;
-use crate::node::surveyor::{CensusService, Surveyor};
+use crate::node::surveyor::{ReportService, Surveyor};
 use crate::node::view::SharedView;
-use crate::replicas::roster::ON_ROSTER;
+use crate::replicas::desired::PLACED_BY_CONTROLLER;
 
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -124,8 +124,8 @@ impl Node {
         let groups = Arc::new(LocalGroups::new(me, host, first, view));
 
         let members = Arc::new(MemberService { groups: Arc::clone(&groups) });
-        let census = Arc::new(CensusService { groups: Arc::clone(&groups) });
-        let services = groups.first.services().with("Member", members).with("Census", census);
+        let reports = Arc::new(ReportService { groups: Arc::clone(&groups) });
+        let services = groups.first.services().with("Member", members).with("Census", reports);
         let wire = Arc::clone(&wires[&me]);
         *wire.services.lock() = Some(Arc::new(services));
 
@@ -148,7 +148,7 @@ impl Node {
     /// One round of the supervisor, without moves of slots.
     pub(super) fn supervise(&mut self) {
         self.hosting.report_failed_replicas();
-        self.hosting.follow_roster();
+        self.hosting.reconcile_replicas();
         leading::lead(&self.groups);
     }
 
@@ -156,9 +156,9 @@ impl Node {
         group_dir(&self.dir, group)
     }
 
-    /// Whether the census at this node has a valid report of `node`.
+    /// Whether the observed placement at this node has a valid report of `node`.
     pub(super) fn hears(&self, node: u64) -> bool {
-        self.groups.census.lock().report(PeerId(node), Instant::now()).is_some()
+        self.groups.observed.lock().report(PeerId(node), Instant::now()).is_some()
     }
 }
 
@@ -194,7 +194,7 @@ impl Nodes {
     /// Asks the controller for [`SECOND`], and waits until all nodes know that.
     pub(super) fn want_second_group(&mut self, replicas: u8) {
         let change = GroupChange::Replicas(Some(replicas));
-        let members = vec![ON_ROSTER.to_owned()];
+        let members = vec![PLACED_BY_CONTROLLER.to_owned()];
         let command = ShardCommand::Change { settled: 1, change, members };
         let output = self.node(1).groups.ask_controller(&command);
         assert!(matches!(output, Ok(ShardOutput::Placement(_))), "{output:?}");

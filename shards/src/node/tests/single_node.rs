@@ -14,7 +14,7 @@ use crate::controller::cluster::GroupChange;
 use crate::node::local_groups::LocalGroups;
 use crate::node::messages::{ShardCommand, ShardOutput};
 use crate::node::server::ShardedNode;
-use crate::replicas::roster::ON_ROSTER;
+use crate::replicas::desired::PLACED_BY_CONTROLLER;
 
 /// How long a test waits for what is sure to happen.
 pub(in crate::node) const PATIENCE: Duration = Duration::from_secs(30);
@@ -41,7 +41,7 @@ impl SingleNode {
     /// A node whose second group has got its half of the slots.
     pub(in crate::node) fn with_two_groups() -> Self {
         let single = Self::with_one_group();
-        let members = vec![ON_ROSTER.to_owned()];
+        let members = vec![PLACED_BY_CONTROLLER.to_owned()];
         let add = ShardCommand::Change { settled: 1, change: GroupChange::Add(1), members };
         let output = single.groups().ask_controller(&add);
         assert!(matches!(output, Ok(ShardOutput::Placement(_))), "{output:?}");

@@ -8,7 +8,7 @@ use oarlock_raft::PeerId;
 
 use super::nodes::{Nodes, SECOND};
 use crate::node::messages::ShardCommand;
-use crate::replicas::roster::RosterStep;
+use crate::replicas::desired::PlacementStep;
 
 /// Stops the only replica of the second group, as the end of its process would. Returns its node.
 fn stop_only_replica(nodes: &mut Nodes) -> u64 {
@@ -24,7 +24,7 @@ fn replicas_are_created_on_the_wanted_nodes_only_and_all_vote_before_the_group_o
     assert_eq!(holders.len(), 2);
 
     let view = &nodes.node(1).groups.view;
-    assert_eq!(view.get().lineup(SECOND).unwrap().nodes(), holders);
+    assert_eq!(view.get().replica_set(SECOND).unwrap().nodes(), holders);
     let nodes_of_group = view.nodes_of_group();
     assert_eq!([0, 1].map(nodes_of_group), [None, Some(holders.clone())], "as turns count groups");
 
@@ -39,8 +39,8 @@ fn a_drained_node_deletes_its_replica_only_after_another_one_votes() {
     let mut nodes = Nodes::with_second_group(1);
     let old = nodes.holders().pop_first().unwrap();
     let groups = &nodes.node(old).groups;
-    let version = groups.view.get().controller.oversight.roster.version;
-    let step = RosterStep::Drain([PeerId(old)].into());
+    let version = groups.view.get().controller.desired().version;
+    let step = PlacementStep::Drain([PeerId(old)].into());
     groups.ask_controller(&ShardCommand::Steer { version, step }).unwrap();
 
     nodes.run_until("the old replica is deleted", |nodes| !nodes.holders().contains(&old));

@@ -10,7 +10,7 @@ use crate::controller::cluster::ClusterController;
 use crate::node::messages::{ShardCommand, ShardOutput};
 
 #[test]
-fn the_census_follows_a_node_that_stops_answering_and_comes_back() {
+fn the_observed_placement_follows_a_node_that_stops_answering_and_comes_back() {
     let mut nodes = Nodes::start();
     for (questions, is_heard) in
         [(Questions::Arrive, true), (Questions::Fail, false), (Questions::Arrive, true)]
@@ -37,7 +37,7 @@ fn a_node_that_hangs_has_one_question_at_a_time_and_delays_no_other() {
     *wire.questions.lock() = Questions::Hang;
     let node = nodes.node(1);
     (0..3).for_each(|_| node.survey());
-    assert!(node.hears(3) && node.groups.census.lock().is_unheard(PeerId(2)));
+    assert!(node.hears(3) && node.groups.observed.lock().is_unheard(PeerId(2)));
 
     let hanging = std::mem::take(&mut *wire.hanging.lock());
     assert_eq!(hanging.len(), 1);

@@ -193,8 +193,8 @@ invariants! {
         IdleWaitersOnlyRead = 205,
     }
     placement {
-        /// Only one replica of a bootstrap ever leads with an empty log, and the roster begins no
-        /// further bootstrap of a group that may have slots.
+        /// Only one replica of a bootstrap ever leads with an empty log, and the desired placement begins
+        /// no further bootstrap of a group that may have slots.
         BootstrappedOnce = 301,
         /// A group gets slots only after it has committed all its wanted replicas as voters.
         SlotsAfterAllVote = 302,
@@ -203,9 +203,9 @@ invariants! {
         NodesLeaveLast = 303,
         /// No node deletes a replica that is a voter in its group's committed configuration.
         ReplicasAreDeletedLast = 304,
-        /// The roster never wants a replica again that it has dropped.
+        /// The desired placement never wants a replica again that it has dropped.
         ReplicasAreWantedOnce = 305,
-        /// No group removes a replica that the latest roster wants.
+        /// No group removes a replica that the latest desired placement wants.
         NoChangeIsUndone = 306,
         /// A change that was withdrawn is settled only with its slots back, or on their way back.
         WithdrawalsHold = 307,

@@ -67,12 +67,13 @@ impl World {
         }
 
         let controller = node.first()?.view.controller();
-        let lineup = controller.oversight.roster.groups.get(&group)?;
-        let own = node.replica(group).filter(|own| lineup.wanted.contains(&own.peer.id()));
-        let reported = node.process.as_ref()?.census.leader(group, Some(lineup), self.engine.now);
+        let replica_set = controller.desired().groups.get(&group)?;
+        let own = node.replica(group).filter(|own| replica_set.wanted.contains(&own.peer.id()));
+        let reported =
+            node.process.as_ref()?.observed.leader(group, Some(replica_set), self.engine.now);
         let leader = own.and_then(|own| own.peer.leader()).or(reported.map(|report| report.id));
         let leader = leader.filter(|_| !self.engine.random.permille(GUESS_PERMILLE));
-        leader.or_else(|| self.pick(&Vec::from_iter(lineup.wanted.clone())))
+        leader.or_else(|| self.pick(&Vec::from_iter(replica_set.wanted.clone())))
     }
 
     pub(super) fn on_call(

@@ -22,7 +22,7 @@ pub(super) enum FaultKind {
     PowerCut,
     Isolate,
     Partition,
-    /// The node gets no entries of the first group, so that its roster lags. Meanwhile it comes
+    /// The node gets no entries of the first group, so that its desired placement lags. Meanwhile it comes
     /// to lead its other groups.
     Lag,
     /// The node starts again without the folder of one group.

@@ -43,8 +43,8 @@ impl Simulation for World {
             },
 
             Event::Look(node, process) => self.on_look((node, process)),
-            Event::CensusQuestion { from, to } => self.on_census_question(from, to),
-            Event::CensusAnswer { from, to, report } => self.on_census_answer(from, to, report),
+            Event::ReportQuestion { from, to } => self.on_report_question(from, to),
+            Event::ReportAnswer { from, to, report } => self.on_report_answer(from, to, report),
 
             Event::ClientWakes(client) => self.on_client_wakes(client),
             Event::AdministratorWakes => self.on_administrator_wakes(),

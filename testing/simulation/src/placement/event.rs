@@ -84,11 +84,11 @@ pub(crate) enum Event {
 
     /// The supervisor and the surveyor of a process look at the cluster.
     Look(PeerId, ProcessId),
-    CensusQuestion {
+    ReportQuestion {
         from: (PeerId, ProcessId),
         to: PeerId,
     },
-    CensusAnswer {
+    ReportAnswer {
         from: PeerId,
         to: (PeerId, ProcessId),
         report: Option<NodeReport>,

@@ -2,7 +2,8 @@
 //!
 //! Every replica is a real Raft peer with the program's store and shard state, on a simulated disk of its
 //! own. Every node decides by the shipped rules, from its own copy of the controller's state and its own
-//! census. An administrator changes groups and nodes while faults strike; then all changes must end.
+//! observed placement. An administrator changes groups and nodes while faults strike; then all changes
+//! must end.
 //!
 //! - `config`, `event`, `node`, `records`: the parameters of a run, its events, the state of a node, and
 //!   what the groups have committed.

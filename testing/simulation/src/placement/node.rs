@@ -9,7 +9,8 @@ use oarlock_raft::simulation::Peer;
 use oarlock_raft::{Configuration, Index, PeerId};
 use oarlock_shards::node::FIRST;
 use oarlock_shards::rules::{
-    Activity, Census, ClusterController, Goal, GroupView, Held, Migration, ProcessId, Situation,
+    Activity, ClusterController, Goal, GroupView, Held, Migration, ObservedPlacement, ProcessId,
+    Situation,
 };
 use oarlock_shards::{GroupId, Move};
 use oarlock_storage::SimFs;
@@ -73,7 +74,7 @@ pub(super) struct Migrator {
 #[derive(Default)]
 pub(super) struct Process {
     pub(super) id: ProcessId,
-    pub(super) census: Census,
+    pub(super) observed: ObservedPlacement,
     /// The nodes that have a question of the surveyor.
     pub(super) asked: BTreeSet<PeerId>,
     /// The process takes no step before it has applied the first group's log up to this index.
@@ -135,15 +136,15 @@ impl Node {
 pub(super) struct Outlook {
     pub(super) controller: Arc<ClusterController>,
     pub(super) nodes: Configuration,
-    pub(super) census: Census,
+    pub(super) observed: ObservedPlacement,
     pub(super) replace_after: Duration,
     pub(super) now: Instant,
 }
 
 impl Outlook {
     pub(super) fn situation(&self) -> Situation<'_> {
-        let Self { controller, nodes, census, replace_after, now } = self;
-        Situation { controller, nodes, census, replace_after: *replace_after, now: *now }
+        let Self { controller, nodes, observed, replace_after, now } = self;
+        Situation { controller, nodes, census: observed, replace_after: *replace_after, now: *now }
     }
 }
 

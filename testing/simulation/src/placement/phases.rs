@@ -95,7 +95,7 @@ impl World {
 
     /// The sound nodes that stay in the cluster.
     fn sound_hosts(&self) -> Vec<PeerId> {
-        let leaving = &self.records.controller.oversight.roster.leaving;
+        let leaving = &self.records.controller.desired().leaving;
         let mut hosts = self.voters();
         hosts.retain(|node| self.nodes[node].fate == Fate::Sound && !leaving.contains(node));
         hosts
@@ -110,7 +110,7 @@ impl World {
     }
 
     fn have_groups_their_replicas(&self) -> Demand {
-        let due = self.records.controller.oversight.roster.replicas_among(self.sound_hosts().len());
+        let due = self.records.controller.desired().replicas_among(self.sound_hosts().len());
         self.records.open_groups().skip(1).try_for_each(|(group, record)| {
             let sound =
                 record.members.voters().iter().filter(|it| self.is_sound(group, **it)).count();
@@ -126,15 +126,16 @@ impl World {
 
     fn have_changes_ended(&self) -> Demand {
         let controller = &self.records.controller;
-        let roster = &controller.oversight.roster;
+        let desired = controller.desired();
         let hosts = self.sound_hosts();
         demand(controller.placement.next.is_none(), || "slots are moving".to_owned())?;
         demand(self.administrator.change.is_none(), || "the nodes are changing".to_owned())?;
-        demand(roster.leaving.is_empty(), || "nodes are leaving".to_owned())?;
+        demand(desired.leaving.is_empty(), || "nodes are leaving".to_owned())?;
 
         for group in controller.groups() {
             let wanted = self.wanted(group, &hosts);
-            let due = if group == FIRST { hosts.len() } else { roster.replicas_among(hosts.len()) };
+            let due =
+                if group == FIRST { hosts.len() } else { desired.replicas_among(hosts.len()) };
             let members = self.records.groups.get(&group).map(|record| &record.members);
             let are_members =
                 members.is_some_and(|it| *it.voters() == wanted && it.members() == wanted);
@@ -148,8 +149,8 @@ impl World {
     }
 
     fn wanted(&self, group: GroupId, hosts: &[PeerId]) -> BTreeSet<PeerId> {
-        match self.records.lineup(group) {
-            Some(lineup) => lineup.wanted.clone(),
+        match self.records.replica_set(group) {
+            Some(replica_set) => replica_set.wanted.clone(),
             None => hosts.iter().copied().filter(|_| group == FIRST).collect(),
         }
     }
@@ -158,8 +159,8 @@ impl World {
     fn are_leaders_even(&self) -> Demand {
         let groups = self.records.controller.placement.settled.groups();
         let count = |node: PeerId| groups.keys().filter(|it| self.nodes[&node].leads(**it)).count();
-        for (group, lineup) in &self.records.controller.oversight.roster.groups {
-            let nodes = lineup.nodes();
+        for (group, replica_set) in &self.records.controller.desired().groups {
+            let nodes = replica_set.nodes();
             let leader = nodes.iter().find(|node| self.nodes[node].leads(*group));
             let is_even =
                 leader.is_some_and(|it| nodes.iter().all(|other| count(*it) <= count(*other) + 1));
@@ -171,13 +172,13 @@ impl World {
     /// No replica could move to a zone in which its group has two replicas fewer. Nor could it move to a
     /// node with two replicas fewer, unless that brings it into a zone with more of its group.
     fn are_replicas_spread(&self) -> Demand {
-        let lineups = &self.records.controller.oversight.roster.groups;
+        let replica_sets = &self.records.controller.desired().groups;
         let load =
-            |node: PeerId| lineups.values().filter(|it| it.replica_on(node).is_some()).count();
+            |node: PeerId| replica_sets.values().filter(|it| it.replica_on(node).is_some()).count();
         let zone = |node: PeerId| self.nodes[&node].zone.as_ref();
 
-        for (group, lineup) in lineups {
-            let nodes = lineup.nodes();
+        for (group, replica_set) in replica_sets {
+            let nodes = replica_set.nodes();
             for new in self.sound_hosts().into_iter().filter(|host| !nodes.contains(host)) {
                 for &old in &nodes {
                     let others = || nodes.iter().filter(|it| **it != old && zone(**it).is_some());
@@ -196,9 +197,10 @@ impl World {
         for node in self.sound_hosts() {
             let folders = self.nodes[&node].folders.iter().skip(1);
             let held: BTreeMap<_, _> = folders.map(|(group, folder)| (*group, folder.id)).collect();
-            let lineups = self.records.controller.oversight.roster.groups.iter();
-            let wanted =
-                lineups.filter_map(|(group, it)| Some((*group, it.replica_on(node)?))).collect();
+            let replica_sets = self.records.controller.desired().groups.iter();
+            let wanted = replica_sets
+                .filter_map(|(group, it)| Some((*group, it.replica_on(node)?)))
+                .collect();
             demand(held == wanted, || format!("S{node} has folders of {:?}", held.keys()))?;
         }
         Ok(())

@@ -8,7 +8,7 @@ use std::time::Instant;
 use oarlock_kvserver::{Bytes, key_slot};
 use oarlock_raft::{Configuration, Index, PeerId, Term};
 use oarlock_shards::GroupId;
-use oarlock_shards::rules::{ClusterController, Lineup};
+use oarlock_shards::rules::{ClusterController, ReplicaSet};
 
 use crate::engine::invariant::{Checks, Invariant};
 
@@ -46,7 +46,7 @@ pub(super) struct Records {
     /// The controller's latest state.
     pub(super) controller: Arc<ClusterController>,
     pub(super) groups: BTreeMap<GroupId, GroupRecord>,
-    /// The replicas that the roster has wanted, and wants no more.
+    /// The replicas that the desired placement has wanted, and wants no more.
     pub(super) dropped: BTreeSet<(GroupId, PeerId)>,
     /// The nodes that a leader took for broken, and began to replace in one step.
     pub(super) replaced: BTreeSet<PeerId>,
@@ -56,14 +56,14 @@ pub(super) struct Records {
 }
 
 impl Records {
-    pub(super) fn lineup(&self, group: GroupId) -> Option<&Lineup> {
-        self.controller.oversight.roster.groups.get(&group)
+    pub(super) fn replica_set(&self, group: GroupId) -> Option<&ReplicaSet> {
+        self.controller.desired().groups.get(&group)
     }
 
     /// Whether `replica` is of a group that has left, or of an abandoned bootstrap.
     pub(super) fn is_obsolete(&self, group: GroupId, replica: PeerId) -> bool {
-        match self.lineup(group) {
-            Some(lineup) => lineup.has_abandoned(replica),
+        match self.replica_set(group) {
+            Some(replica_set) => replica_set.has_abandoned(replica),
             None => self.controller.has_left(group),
         }
     }

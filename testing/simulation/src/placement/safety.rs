@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use oarlock_raft::{Configuration, PeerId};
 use oarlock_shards::node::FIRST;
-use oarlock_shards::rules::{ClusterController, Course, Lineup};
+use oarlock_shards::rules::{ClusterController, Course, ReplicaSet};
 use oarlock_shards::{Config, GroupId};
 
 use super::config::SHARDS;
@@ -128,10 +128,10 @@ impl World {
         let former = std::mem::replace(&mut record.members, members.clone());
         record.proposed.clear();
 
-        if let Some(lineup) = records.lineup(group) {
-            let undone = &lineup.wanted & members.retired();
+        if let Some(replica_set) = records.replica_set(group) {
+            let undone = &replica_set.wanted & members.retired();
             self.engine.require(Invariant::NoChangeIsUndone, undone.is_empty(), || {
-                format!("{group} has removed {}, which the roster wants", names(&undone))
+                format!("{group} has removed {}, which the controller wants", names(&undone))
             });
         }
         if group != FIRST {
@@ -156,17 +156,17 @@ impl World {
             return;
         }
         let former = std::mem::replace(&mut self.records.controller, Arc::clone(&latest));
-        let ClusterController { placement, oversight, .. } = &*latest;
+        let placement = &latest.placement;
         let numbers =
-            [placement.settled.num(), placement.next.is_some().into(), oversight.roster.version];
+            [placement.settled.num(), placement.next.is_some().into(), latest.desired().version];
         self.engine.record("CTRL", &numbers, format_args!("{}", Summary(&latest)));
 
         let mut touched = self.leaders(FIRST);
-        for (group, lineup) in &oversight.roster.groups {
-            let before = former.oversight.roster.groups.get(group);
-            if before != Some(lineup) {
-                self.on_lineup(*group, before.unwrap_or(&Lineup::default()), lineup);
-                touched.extend(lineup.nodes());
+        for (group, replica_set) in &latest.desired().groups {
+            let before = former.desired().groups.get(group);
+            if before != Some(replica_set) {
+                self.on_replica_set(*group, before.unwrap_or(&ReplicaSet::default()), replica_set);
+                touched.extend(replica_set.nodes());
             }
         }
         if placement.settled.num() > former.placement.settled.num() {
@@ -180,44 +180,46 @@ impl World {
         self.strike_soon(&touched, millis(800));
     }
 
-    fn on_lineup(&mut self, group: GroupId, former: &Lineup, lineup: &Lineup) {
+    fn on_replica_set(&mut self, group: GroupId, former: &ReplicaSet, replica_set: &ReplicaSet) {
         let records = &mut self.records;
-        records.dropped.extend(former.wanted.difference(&lineup.wanted).map(|it| (group, *it)));
-        let again = lineup.wanted.iter().find(|it| records.dropped.contains(&(group, **it)));
+        records
+            .dropped
+            .extend(former.wanted.difference(&replica_set.wanted).map(|it| (group, *it)));
+        let again = replica_set.wanted.iter().find(|it| records.dropped.contains(&(group, **it)));
         self.engine.require(Invariant::ReplicasAreWantedOnce, again.is_none(), || {
-            format!("the roster has dropped {} of {group}, and wants it again", names(again))
+            format!("the controller has dropped {} of {group}, and wants it again", names(again))
         });
 
-        if lineup.first_generation != former.first_generation {
+        if replica_set.first_generation != former.first_generation {
             let was_open = former.founding.is_none() && !former.wanted.is_empty();
             self.engine.require(Invariant::BootstrappedOnce, !was_open, || {
-                format!("the roster bootstraps {group} again")
+                format!("the controller bootstraps {group} again")
             });
             self.engine.count(Counter::BootstrapsRepeated);
             records.groups.remove(&group);
-        } else if former.founding.is_some() && lineup.founding.is_none() {
+        } else if former.founding.is_some() && replica_set.founding.is_none() {
             let members = &records.groups.entry(group).or_default().members;
             self.engine.require(
                 Invariant::SlotsAfterAllVote,
-                lineup.wanted.is_subset(members.voters()),
+                replica_set.wanted.is_subset(members.voters()),
                 || {
                     format!(
                         "{group} may get slots as {members}, but wants {}",
-                        names(&lineup.wanted)
+                        names(&replica_set.wanted)
                     )
                 },
             );
             self.engine.count(Counter::GroupsOpened);
             records.is_beyond_repair |= records.lacks_majority(group, &records.losses);
-        } else if lineup.founding.is_none() {
-            let added = lineup.wanted.difference(&former.wanted).count();
+        } else if replica_set.founding.is_none() {
+            let added = replica_set.wanted.difference(&former.wanted).count();
             self.engine.counters.add(Counter::ReplicasAdded, added as u64);
         }
     }
 
     /// A change that was being withdrawn is settled only with its slots back, or on their way back.
     fn check_withdrawal(&mut self, former: &ClusterController, latest: &ClusterController) {
-        if former.oversight.course != Course::Withdrawing {
+        if former.direction() != Course::Withdrawing {
             return;
         }
         let owners =
@@ -280,17 +282,17 @@ pub(super) struct Summary<'a>(pub(super) &'a ClusterController);
 
 impl std::fmt::Display for Summary<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let ClusterController { placement, oversight, .. } = self.0;
+        let placement = &self.0.placement;
         for config in [&placement.settled].into_iter().chain(&placement.next) {
             let owners = (0..SHARDS).filter_map(|shard| Some(config.owner(shard)?.0));
             write!(f, "#{} {:?} ", config.num(), owners.collect::<Vec<_>>())?;
         }
-        let roster = &oversight.roster;
-        write!(f, "{:?} v{} replicas={:?}", oversight.course, roster.version, roster.replicas)?;
-        write!(f, " leaving={:?}", roster.leaving.iter().map(|node| node.0).collect::<Vec<_>>())?;
-        for (group, lineup) in &roster.groups {
-            let state = if lineup.founding.is_some() { " founding" } else { "" };
-            write!(f, " G{}{state} {{{}}}", group.0, names(&lineup.wanted))?;
+        let desired = self.0.desired();
+        write!(f, "{:?} v{} replicas={:?}", self.0.direction(), desired.version, desired.replicas)?;
+        write!(f, " leaving={:?}", desired.leaving.iter().map(|node| node.0).collect::<Vec<_>>())?;
+        for (group, replica_set) in &desired.groups {
+            let state = if replica_set.founding.is_some() { " founding" } else { "" };
+            write!(f, " G{}{state} {{{}}}", group.0, names(&replica_set.wanted))?;
         }
         Ok(())
     }

@@ -129,7 +129,7 @@ impl World {
         Some(Outlook {
             controller: first.view.controller(),
             nodes: first.peer.configuration().clone(),
-            census: node.process.as_ref()?.census.clone(),
+            observed: node.process.as_ref()?.observed.clone(),
             replace_after: self.config.replace_after,
             now: self.engine.now,
         })

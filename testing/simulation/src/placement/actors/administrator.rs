@@ -98,7 +98,7 @@ impl World {
     /// The voters that are not being drained.
     fn hosts(&self) -> Vec<PeerId> {
         let mut hosts = self.voters();
-        hosts.retain(|node| !self.records.controller.oversight.roster.leaving.contains(node));
+        hosts.retain(|node| !self.records.controller.desired().leaving.contains(node));
         hosts
     }
 

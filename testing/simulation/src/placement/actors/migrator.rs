@@ -24,7 +24,7 @@ impl World {
             && self.nodes[&node].leads(FIRST)
             && controller.may_migrate()
         {
-            let withdraws = controller.oversight.course.withdraws();
+            let withdraws = controller.direction().withdraws();
             let goal = if withdraws { Goal::Withdraw } else { Goal::Finish };
             self.pursue(node, Arc::clone(controller), goal, Vec::new());
         }
@@ -105,8 +105,8 @@ impl World {
         } else {
             Counter::DeposedMigratorSteps
         });
-        let course = self.controller_at(node).oversight.course;
-        if self.migrator(node).is_some_and(|it| it.controller.oversight.course != course) {
+        let course = self.controller_at(node).direction();
+        if self.migrator(node).is_some_and(|it| it.controller.direction() != course) {
             self.take_migrator(node);
             return;
         }
@@ -121,8 +121,8 @@ impl World {
         let node = ticket.node;
         let latest = self.controller_at(node);
         let former = &self.migrator(node).expect("it waits").controller;
-        let is_same = former.placement == latest.placement
-            && former.oversight.course == latest.oversight.course;
+        let is_same =
+            former.placement == latest.placement && former.direction() == latest.direction();
         if is_same && self.nodes[&node].leads(FIRST) {
             self.send_step(node, position);
         } else {

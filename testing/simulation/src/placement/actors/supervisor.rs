@@ -7,7 +7,7 @@ use oarlock_raft::{Change, PeerId};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::FIRST;
 use oarlock_shards::rules::{
-    Action, HostDuty, LeaderDuty, ProcessId, RosterStep, ShardRequest, Situation, is_caught_up,
+    Action, HostDuty, LeaderDuty, PlacementStep, ProcessId, ShardRequest, Situation, is_caught_up,
     successor_on,
 };
 
@@ -33,14 +33,14 @@ impl World {
             self.send_call(ticket, FIRST, None);
         } else if self.nodes[&id].is_current() {
             let outlook = self.outlook(id).expect("the node runs");
-            self.follow_roster(me, outlook.situation());
+            self.reconcile_replicas(me, outlook.situation());
             self.lead(id, outlook.situation());
             self.begin_migrator(id, &outlook.controller);
         }
         self.survey(me);
     }
 
-    fn follow_roster(&mut self, me: (PeerId, ProcessId), situation: Situation<'_>) {
+    fn reconcile_replicas(&mut self, me: (PeerId, ProcessId), situation: Situation<'_>) {
         let (node, _) = me;
         for group in situation.controller.groups().into_iter().skip(1) {
             let held = self.nodes[&node].folders.get(&group).map(Folder::held);
@@ -131,13 +131,13 @@ impl World {
         self.engine.record("PLAN", &[first.node.0], format_args!("S{} {action}", first.node));
         match action {
             Action::Withdraw(_) => self.engine.count(Counter::WithdrawalsPlanned),
-            Action::Steer(RosterStep::Forget(_)) => self.engine.count(Counter::NodesDrained),
+            Action::Steer(PlacementStep::Forget(_)) => self.engine.count(Counter::NodesDrained),
             Action::Steer(
-                RosterStep::Add(group, _)
-                | RosterStep::Drop(group, _)
-                | RosterStep::Replace { group, .. },
+                PlacementStep::Add(group, _)
+                | PlacementStep::Drop(group, _)
+                | PlacementStep::Replace { group, .. },
             ) => {
-                self.hide_step_from(&Vec::from_iter(situation.roster().groups[group].nodes()));
+                self.hide_step_from(&Vec::from_iter(situation.desired().groups[group].nodes()));
             }
             _ => {}
         }

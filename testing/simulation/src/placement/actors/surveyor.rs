@@ -1,8 +1,8 @@
-//! The surveyor of a node keeps its census, by asking the other nodes over the network.
+//! The surveyor of a node keeps its observed placement, by asking the other nodes over the network.
 
 use oarlock_raft::{Change, ChangeError, PeerId};
 use oarlock_shards::node::FIRST;
-use oarlock_shards::rules::{Census, NodeReport, ProcessId, ReplicaReport};
+use oarlock_shards::rules::{NodeReport, ObservedPlacement, ProcessId, ReplicaReport};
 
 use crate::engine::random::Draw;
 use crate::placement::config::CALL_TIMEOUT;
@@ -17,27 +17,27 @@ impl World {
         let first = self.nodes[&id].first().expect("the node runs");
         let nodes = first.peer.configuration().clone();
         if first.view.controller().groups().len() == 1 {
-            self.process(me).expect("the node runs").census = Census::default();
+            self.process(me).expect("the node runs").observed = ObservedPlacement::default();
             return;
         }
 
         let own = self.report_of(id);
         let process = self.process(me).expect("the node runs");
-        process.census.expect(&nodes, now);
-        process.census.hear(id, own, now);
+        process.observed.expect(&nodes, now);
+        process.observed.hear(id, own, now);
 
         let mut others = nodes.members();
         others.retain(|other| *other != id && process.asked.insert(*other));
         for to in others {
             if self.engine.draw_copies_on_link(id, to) > 0 {
-                self.engine.send_reliably(Event::CensusQuestion { from: me, to });
+                self.engine.send_reliably(Event::ReportQuestion { from: me, to });
             } else {
                 self.time_out_question(me, to);
             }
         }
     }
 
-    pub(in crate::placement) fn on_census_question(
+    pub(in crate::placement) fn on_report_question(
         &mut self,
         asker: (PeerId, ProcessId),
         id: PeerId,
@@ -48,14 +48,14 @@ impl World {
         if is_silent || self.engine.draw_copies_on_link(id, asker.0) == 0 {
             return self.time_out_question(asker, id);
         }
-        self.engine.send_reliably(Event::CensusAnswer { from: id, to: asker, report });
+        self.engine.send_reliably(Event::ReportAnswer { from: id, to: asker, report });
     }
 
     fn time_out_question(&mut self, asker: (PeerId, ProcessId), from: PeerId) {
-        self.engine.schedule(CALL_TIMEOUT, Event::CensusAnswer { from, to: asker, report: None });
+        self.engine.schedule(CALL_TIMEOUT, Event::ReportAnswer { from, to: asker, report: None });
     }
 
-    pub(in crate::placement) fn on_census_answer(
+    pub(in crate::placement) fn on_report_answer(
         &mut self,
         from: PeerId,
         asker: (PeerId, ProcessId),
@@ -63,7 +63,7 @@ impl World {
     ) {
         let now = self.engine.now;
         if let Some(process) = self.process(asker) {
-            process.census.hear(from, report, now);
+            process.observed.hear(from, report, now);
             process.asked.remove(&from);
         }
     }
@@ -76,7 +76,7 @@ impl World {
             process: node.process.as_ref()?.id,
             zone: node.zone.clone(),
             is_fit: first.peer.health_issue().is_none(),
-            roster_version: first.view.controller().oversight.roster.version,
+            roster_version: first.view.controller().desired().version,
             ..NodeReport::default()
         };
 

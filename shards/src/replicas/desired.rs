@@ -1,4 +1,4 @@
-//! The roster: the replicas that the controller wants each group to have.
+//! The desired placement: the replicas that the controller wants each group to have.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,15 +11,15 @@ use crate::mistake::mistake;
 /// The highest number of replicas that an operator can ask for.
 pub const REPLICAS_MAX: u8 = 9;
 
-/// Stands for the addresses of a group whose replicas only the roster names.
-pub const ON_ROSTER: &str = "on the roster";
+/// Stands for the addresses of a group whose replicas only the desired placement names.
+pub const PLACED_BY_CONTROLLER: &str = "on the roster";
 
 /// A random number that tells one run of a node's program from the next.
 pub type ProcessId = u64;
 
 /// The replicas that are wanted, of all groups but the first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Roster {
+pub struct DesiredPlacement {
     /// Each change raises it.
     pub version: u64,
     /// How many replicas each group is to have. With `None`, every node has one.
@@ -27,13 +27,13 @@ pub struct Roster {
     /// The nodes that give up their replicas, and then leave the cluster.
     pub leaving: BTreeSet<PeerId>,
     /// A group is missing until the planner has placed it. One of level 1 follows the first group.
-    pub groups: BTreeMap<GroupId, Lineup>,
+    pub groups: BTreeMap<GroupId, ReplicaSet>,
 }
 
 /// The replicas of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lineup {
-    /// The version of the roster in which this last changed.
+pub struct ReplicaSet {
+    /// The version of the desired placement in which this last changed.
     pub version: u64,
     /// At most one for each node.
     pub wanted: BTreeSet<PeerId>,
@@ -54,10 +54,10 @@ pub struct Founding {
     pub processes: BTreeMap<PeerId, ProcessId>,
 }
 
-/// A change of the roster.
+/// A change of the desired placement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub enum RosterStep {
+pub enum PlacementStep {
     /// Begins the bootstrap of a group, or begins it again.
     Found(GroupId, Founding),
     /// Ends the bootstrap.
@@ -83,7 +83,7 @@ pub enum RosterStep {
     Forget(PeerId),
 }
 
-impl RosterStep {
+impl PlacementStep {
     /// The group that the step is about.
     pub fn group(&self) -> Option<GroupId> {
         match *self {
@@ -98,15 +98,15 @@ impl RosterStep {
     }
 }
 
-impl Roster {
+impl DesiredPlacement {
     /// Takes `step`.
-    pub fn apply(&mut self, step: RosterStep) {
+    pub fn apply(&mut self, step: PlacementStep) {
         self.version += 1;
-        let lineup = step.group().map(|group| self.groups.entry(group).or_default());
-        match (lineup, step) {
-            (Some(lineup), step) => lineup.apply(self.version, step),
-            (None, RosterStep::Drain(nodes)) => self.leaving.extend(nodes),
-            (None, RosterStep::Forget(node)) => _ = self.leaving.remove(&node),
+        let replica_set = step.group().map(|group| self.groups.entry(group).or_default());
+        match (replica_set, step) {
+            (Some(replica_set), step) => replica_set.apply(self.version, step),
+            (None, PlacementStep::Drain(nodes)) => self.leaving.extend(nodes),
+            (None, PlacementStep::Forget(node)) => _ = self.leaving.remove(&node),
             (None, _) => {}
         }
     }
@@ -127,26 +127,26 @@ impl Roster {
     }
 }
 
-impl Lineup {
-    fn apply(&mut self, version: u64, step: RosterStep) {
+impl ReplicaSet {
+    fn apply(&mut self, version: u64, step: PlacementStep) {
         self.version = version;
         match step {
-            RosterStep::Found(_, founding) => {
+            PlacementStep::Found(_, founding) => {
                 let highest = self.generations.values().max();
                 self.first_generation = highest.map_or(0, |highest| highest.saturating_add(1));
                 self.wanted.clear();
                 founding.processes.keys().for_each(|node| self.add(*node));
                 self.founding = Some(founding);
             }
-            RosterStep::Open(_) => self.founding = None,
-            RosterStep::Adopt(_, nodes) => nodes.into_iter().for_each(|node| self.add(node)),
-            RosterStep::Add(_, node) => self.add(node),
-            RosterStep::Drop(_, replica) => self.drop(replica),
-            RosterStep::Replace { old, node, .. } => {
+            PlacementStep::Open(_) => self.founding = None,
+            PlacementStep::Adopt(_, nodes) => nodes.into_iter().for_each(|node| self.add(node)),
+            PlacementStep::Add(_, node) => self.add(node),
+            PlacementStep::Drop(_, replica) => self.drop(replica),
+            PlacementStep::Replace { old, node, .. } => {
                 self.drop(old);
                 self.add(node);
             }
-            RosterStep::Drain(_) | RosterStep::Forget(_) => {}
+            PlacementStep::Drain(_) | PlacementStep::Forget(_) => {}
         }
     }
 
@@ -185,7 +185,7 @@ impl Lineup {
         self.generations.get(&node).is_some_and(|highest| *highest >= self.first_generation)
     }
 
-    /// Whether `replica` will never be wanted again. A lineup that lags never says so wrongly.
+    /// Whether `replica` will never be wanted again. A replica set that lags never says so wrongly.
     pub fn has_dropped(&self, replica: PeerId) -> bool {
         let highest = self.generations.get(&replica.node());
         highest.is_some_and(|it| replica.generation() <= *it) && !self.wanted.contains(&replica)

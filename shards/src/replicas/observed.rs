@@ -1,4 +1,4 @@
-//! The census: what each node has last said of itself and of its replicas.
+//! The observed placement: what each node has last said of itself and of its replicas.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use oarlock_raft::{ChangeError, ChangeState, Configuration, HealthIssue, Index, 
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
-use super::roster::{Lineup, ProcessId};
+use super::desired::{ProcessId, ReplicaSet};
 use crate::config::GroupId;
 use crate::slots::SlotSet;
 
@@ -25,7 +25,7 @@ pub struct NodeReport {
     pub zone: Option<String>,
     /// Whether it can take a replica: it has not lost its directory, and its disk has room.
     pub is_fit: bool,
-    /// The version of the roster that it has applied.
+    /// The version of the desired placement that it has applied.
     pub roster_version: u64,
     /// Its replicas, but for that of the first group.
     pub replicas: BTreeMap<GroupId, ReplicaReport>,
@@ -87,7 +87,7 @@ pub struct Figures {
 
 /// The latest reports of all nodes.
 #[derive(Clone, Debug, Default)]
-pub struct Census(BTreeMap<PeerId, Contact>);
+pub struct ObservedPlacement(BTreeMap<PeerId, Contact>);
 
 #[derive(Clone, Debug)]
 struct Contact {
@@ -98,7 +98,7 @@ struct Contact {
     has_failed: bool,
 }
 
-impl Census {
+impl ObservedPlacement {
     /// Expects reports from `nodes` from now on, and forgets all others.
     pub fn expect(&mut self, nodes: &Configuration, now: Instant) {
         self.0.retain(|node, _| nodes.is_member(*node));
@@ -151,34 +151,38 @@ impl Census {
     pub fn replicas<'a>(
         &'a self,
         group: GroupId,
-        lineup: Option<&Lineup>,
+        replica_set: Option<&ReplicaSet>,
         now: Instant,
     ) -> Vec<&'a ReplicaReport> {
         let replicas =
             self.0.keys().filter_map(|node| self.report(*node, now)?.replicas.get(&group));
-        replicas.filter(|it| !lineup.is_some_and(|lineup| lineup.has_abandoned(it.id))).collect()
+        replicas
+            .filter(|it| !replica_set.is_some_and(|replica_set| replica_set.has_abandoned(it.id)))
+            .collect()
     }
 
     /// The report of the leader of `group`.
     pub fn leader(
         &self,
         group: GroupId,
-        lineup: Option<&Lineup>,
+        replica_set: Option<&ReplicaSet>,
         now: Instant,
     ) -> Option<&ReplicaReport> {
-        let leaders = self.replicas(group, lineup, now).into_iter().filter(|it| it.leads);
+        let leaders = self.replicas(group, replica_set, now).into_iter().filter(|it| it.leads);
         leaders.max_by_key(|it| it.term)
     }
 
-    /// The committed members of `group`, if its leader knows `lineup` and so adds no dropped replica.
+    /// The committed members of `group`, if its leader knows `replica_set` and so adds no dropped replica.
     pub fn settled_members(
         &self,
         group: GroupId,
-        lineup: &Lineup,
+        replica_set: &ReplicaSet,
         now: Instant,
     ) -> Option<&Configuration> {
-        let leader = self.leader(group, Some(lineup), now).filter(|leader| leader.is_settled)?;
-        let knows_lineup = self.report(leader.id.node(), now)?.roster_version >= lineup.version;
-        knows_lineup.then_some(&leader.members)
+        let leader =
+            self.leader(group, Some(replica_set), now).filter(|leader| leader.is_settled)?;
+        let knows_replica_set =
+            self.report(leader.id.node(), now)?.roster_version >= replica_set.version;
+        knows_replica_set.then_some(&leader.members)
     }
 }
