@@ -108,7 +108,7 @@ pub use slots::{SLOTS, Slots};
 #[doc(hidden)]
 pub mod rules {
     pub use crate::clerk::routes::Routes;
-    pub use crate::controller::cluster::{ClusterController, Course, Oversight};
+    pub use crate::controller::cluster::{ClusterController, ControllerState, Direction};
     pub use crate::controller::machine::{ControllerCommand, ControllerOutput};
     pub use crate::group::messages::{
         Command, MoveProgress, Output, Release, Request, Response, Step,
@@ -125,19 +125,25 @@ pub mod rules {
         Figures, NodeReport, ObservedPlacement, REPORT_LIFETIME, ReplicaReport,
     };
     pub use crate::replicas::plan::{Action, Plan, Wait};
-    pub use crate::replicas::planner::{PATIENCE, Situation};
+    pub use crate::replicas::planner::{PATIENCE, PlannerInput};
     pub use crate::service::Served;
     pub use crate::sessions::{Numbering, RequestId};
 
     // Other names for the same types.
     #[doc(hidden)]
+    pub use self::ControllerState as Oversight;
+    #[doc(hidden)]
     pub use self::DesiredPlacement as Roster;
+    #[doc(hidden)]
+    pub use self::Direction as Course;
     #[doc(hidden)]
     pub use self::ObservedPlacement as Census;
     #[doc(hidden)]
     pub use self::PLACED_BY_CONTROLLER as ON_ROSTER;
     #[doc(hidden)]
     pub use self::PlacementStep as RosterStep;
+    #[doc(hidden)]
+    pub use self::PlannerInput as Situation;
     #[doc(hidden)]
     pub use self::ReplicaSet as Lineup;
     pub use {Migration as Lane, MoveProgress as Progress};

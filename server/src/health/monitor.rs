@@ -234,7 +234,7 @@ impl Monitor {
             let picture = self.picture(Instant::now());
             self.trends.lock().observe(&picture, self.groups.is_moving(), began);
             let overview = self.overview(&picture);
-            self.trends.lock().observe_steering(overview, began);
+            self.trends.lock().observe_reconciliation(overview, began);
             if !askers.is_empty() {
                 let health = serde_json::to_vec(&self.health()).ok();
                 askers.drain(..).for_each(|reply: ReplySlot| reply.complete(health.clone()));
@@ -251,10 +251,10 @@ impl Monitor {
 
     /// The controller's overview, if it looks after the replicas of any group.
     fn overview(&self, picture: &Picture) -> Option<Overview> {
-        let steers =
+        let reconciles =
             self.groups.first().level() >= Level::TWO && self.groups.slot_counts().len() > 1;
         let answering = picture.reports().map(|(node, _)| PeerId(node)).collect();
-        steers.then(|| self.groups.overview_knowing(&answering))
+        reconciles.then(|| self.groups.overview_knowing(&answering))
     }
 
     fn collect_notes(&self) {

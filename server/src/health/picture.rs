@@ -91,13 +91,13 @@ pub(crate) struct Trend {
 
 /// What the controller wants and does. It looks after the replicas of further groups from level 2 on.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Steering {
+pub(crate) struct Reconciliation {
     pub(crate) overview: Overview,
     /// For how long it has waited for the same things.
     pub(crate) unchanged_for: Duration,
 }
 
-impl Steering {
+impl Reconciliation {
     /// The nodes on which `group` is to have replicas; `None` for the first group.
     pub(crate) fn nodes_of(&self, group: u64) -> Option<&BTreeSet<PeerId>> {
         self.overview.nodes_of.get(&GroupId(group))
@@ -118,13 +118,13 @@ pub(crate) struct Picture {
     /// For how long slots have been due to move while none has.
     pub(crate) move_stalled_for: Duration,
     /// `None` with one group, and at level 1.
-    pub(crate) steering: Option<Steering>,
+    pub(crate) reconciliation: Option<Reconciliation>,
 }
 
 impl Picture {
     /// Whether the controller creates and deletes the replicas of `group`.
-    pub(crate) fn is_steered(&self, group: u64) -> bool {
-        group != FIRST && self.steering.is_some()
+    pub(crate) fn is_reconciled(&self, group: u64) -> bool {
+        group != FIRST && self.reconciliation.is_some()
     }
 
     pub(crate) fn report(&self, node: u64) -> Option<&NodeReport> {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use oarlock_kvserver::MemberRole;
 use oarlock_shards::node::Overview;
 
-use super::picture::{Picture, Steering, Trend};
+use super::picture::{Picture, Reconciliation, Trend};
 
 /// A member lags if it has not applied what another member had applied this long ago.
 const LAG_MAX: Duration = Duration::from_secs(3);
@@ -20,7 +20,7 @@ pub(super) struct Trends {
     /// While slots move: the slots of each group, and since when they have been so.
     moving: Option<(BTreeMap<u64, usize>, Instant)>,
     /// The controller's latest overview, and since when it has had these waits.
-    steering: Option<(Overview, Instant)>,
+    reconciliation: Option<(Overview, Instant)>,
 }
 
 #[derive(Debug, Default)]
@@ -47,9 +47,9 @@ impl Trends {
     }
 
     /// Takes the `overview` of the round that `began` then, if the controller looks after any replica.
-    pub(super) fn observe_steering(&mut self, overview: Option<Overview>, began: Instant) {
-        let earlier = self.steering.take();
-        self.steering = overview.map(|overview| {
+    pub(super) fn observe_reconciliation(&mut self, overview: Option<Overview>, began: Instant) {
+        let earlier = self.reconciliation.take();
+        self.reconciliation = overview.map(|overview| {
             let unchanged = earlier.filter(|(earlier, _)| earlier.waits == overview.waits);
             (overview, unchanged.map_or(began, |(_, since)| since))
         });
@@ -65,9 +65,8 @@ impl Trends {
         };
         picture.trends = self.groups.iter().map(|(group, past)| (*group, trend(past))).collect();
         picture.move_stalled_for = self.moving.as_ref().map(|it| age(it.1)).unwrap_or_default();
-        picture.steering = self.steering.as_ref().map(|(overview, since)| Steering {
-            overview: overview.clone(),
-            unchanged_for: age(*since),
+        picture.reconciliation = self.reconciliation.as_ref().map(|(overview, since)| {
+            Reconciliation { overview: overview.clone(), unchanged_for: age(*since) }
         });
     }
 }

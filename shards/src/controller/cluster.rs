@@ -50,26 +50,26 @@ pub struct ClusterController {
     pub last_group: u64,
     /// See [`state`](Self::state). A snapshot stores this apart, because level 1 has no place for it.
     #[serde(skip)]
-    pub oversight: Oversight,
+    pub oversight: ControllerState,
 }
 
 /// The part of the controller's state that only level 2 has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Oversight {
+pub struct ControllerState {
     /// See [`ClusterController::desired`].
     pub roster: DesiredPlacement,
     /// See [`ClusterController::direction`].
-    pub course: Course,
+    pub course: Direction,
     /// The number of the configuration that was withdrawn last, and the reason.
     pub withdrawn: Option<(u64, String)>,
 }
 
-impl Wire for Oversight {}
+impl Wire for ControllerState {}
 
 /// What becomes of the moves that are under way.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub enum Course {
+pub enum Direction {
     /// They are carried out.
     #[default]
     Forward,
@@ -81,7 +81,7 @@ pub enum Course {
     Halting,
 }
 
-impl Course {
+impl Direction {
     /// Whether the migrator is to withdraw the moves.
     pub fn withdraws(self) -> bool {
         matches!(self, Self::Withdrawing | Self::Halting)
@@ -101,11 +101,11 @@ impl ClusterController {
             .and_then(|empty| empty.changed(&Change::join(FIRST, [ALL_NODES])))
             .expect("the first group can join an empty configuration");
         let placement = Placement { settled, next: None };
-        Self { placement, last_group: FIRST.0, oversight: Oversight::default() }
+        Self { placement, last_group: FIRST.0, oversight: ControllerState::default() }
     }
 
     /// The part of the state that only level 2 has.
-    pub fn state(&self) -> &Oversight {
+    pub fn state(&self) -> &ControllerState {
         &self.oversight
     }
 
@@ -115,7 +115,7 @@ impl ClusterController {
     }
 
     /// What becomes of the moves that are under way.
-    pub fn direction(&self) -> Course {
+    pub fn direction(&self) -> Direction {
         self.oversight.course
     }
 
@@ -149,7 +149,7 @@ impl ClusterController {
     pub(crate) fn is_initial(&self) -> bool {
         self.placement.settled.num() == INITIAL_CONFIG_NUM
             && self.placement.next.is_none()
-            && self.oversight == Oversight::default()
+            && self.oversight == ControllerState::default()
     }
 
     /// Makes `change`, provided that configuration `settled` is the latest. New groups get `members` as
@@ -249,24 +249,24 @@ impl ClusterController {
         let next = self.placement.next.as_ref().filter(|next| next.num() == settled + 1);
         let num = next.ok_or(Error::Superseded)?.num();
 
-        let oversight = &mut self.oversight;
-        match oversight.course {
-            Course::Forward => {
-                oversight.course = Course::Withdrawing;
-                oversight.withdrawn = Some((num, reason));
+        let state = &mut self.oversight;
+        match state.course {
+            Direction::Forward => {
+                state.course = Direction::Withdrawing;
+                state.withdrawn = Some((num, reason));
                 // The slots of the first group stay on every node, and so then do all others.
                 if self.placement.settled.groups().contains_key(&FIRST) {
-                    oversight.roster.set_replicas(None);
+                    state.roster.set_replicas(None);
                 }
             }
-            Course::Returning => oversight.course = Course::Halting,
-            Course::Withdrawing | Course::Halting => {}
+            Direction::Returning => state.course = Direction::Halting,
+            Direction::Withdrawing | Direction::Halting => {}
         }
         Ok(())
     }
 
     /// Takes a `step` that was planned from the desired placement with this `version`.
-    pub(crate) fn steer(&mut self, version: u64, step: PlacementStep) -> Result<(), Error> {
+    pub(crate) fn reconcile(&mut self, version: u64, step: PlacementStep) -> Result<(), Error> {
         let is_of_former_group = step.group().is_some_and(|it| !self.groups().contains(&it));
         if version != self.desired().version || is_of_former_group {
             return Err(Error::Superseded);
@@ -294,16 +294,16 @@ impl ClusterController {
         let halted = self.placement.halted(kept);
         let former = self.placement.settled.with_num(num + 1);
         let must_return =
-            self.direction() == Course::Withdrawing && !halted.has_same_assignment(&former);
+            self.direction() == Direction::Withdrawing && !halted.has_same_assignment(&former);
         self.placement = Placement { settled: halted, next: must_return.then_some(former) };
-        self.oversight.course = Course::Returning;
+        self.oversight.course = Direction::Returning;
         self.tidy_up();
     }
 
-    /// Forgets the course of moves that are over, and the groups that have left.
+    /// Forgets the direction of moves that are over, and the groups that have left.
     fn tidy_up(&mut self) {
         if self.placement.next.is_none() {
-            self.oversight.course = Course::Forward;
+            self.oversight.course = Direction::Forward;
         }
         let groups = self.groups();
         self.oversight.roster.groups.retain(|group, _| groups.contains(group));

@@ -20,7 +20,7 @@ use super::view::{SharedView, View};
 use crate::config::{FIRST, GroupId};
 use crate::replicas::observed::{Figures, ObservedPlacement};
 use crate::replicas::plan::Plan;
-use crate::replicas::planner::Situation;
+use crate::replicas::planner::PlannerInput;
 
 /// The error for a call that may or may not have taken effect.
 pub(super) const UNKNOWN_RESULT: ExecuteError = ExecuteError::UnknownResult { id: None, term: 0 };
@@ -162,9 +162,9 @@ impl LocalGroups {
     }
 
     /// Lets `judge` look at all that this node knows of the replicas.
-    pub(super) fn look<T>(&self, judge: impl FnOnce(Situation<'_>) -> T) -> T {
+    pub(super) fn look<T>(&self, judge: impl FnOnce(PlannerInput<'_>) -> T) -> T {
         let observed = self.observed.lock().clone();
-        judge(Situation {
+        judge(PlannerInput {
             controller: &self.view.get().controller,
             nodes: &self.cluster_members(),
             census: &observed,
@@ -173,9 +173,9 @@ impl LocalGroups {
         })
     }
 
-    /// What the controller does next, according to `situation`.
-    pub(super) fn plan(&self, situation: Situation<'_>) -> Plan {
-        if self.has_planner() { situation.plan() } else { Plan::default() }
+    /// What the controller does next, according to `input`.
+    pub(super) fn plan(&self, input: PlannerInput<'_>) -> Plan {
+        if self.has_planner() { input.plan() } else { Plan::default() }
     }
 
     fn client(&self, group: GroupId) -> Option<Arc<GroupClient>> {

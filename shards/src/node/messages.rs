@@ -42,7 +42,7 @@ pub(super) enum ShardCommand<Ops = Vec<(u16, Op)>> {
     /// From level 2 on: passes the first group's settings on to another group.
     AdoptSettings(Settings),
     /// First group only, from level 2 on: changes the desired placement, if it still has this `version`.
-    Steer { version: u64, step: PlacementStep },
+    Reconcile { version: u64, step: PlacementStep },
     /// First group only, from level 2 on: withdraws the change that follows configuration `settled`.
     Withdraw { settled: u64, reason: String },
     /// First group only, from level 2 on: reports that the moves `kept` of configuration `num` are
@@ -59,7 +59,7 @@ impl ShardCommand {
         let version = controller.desired().version;
         let settled = controller.placement.settled.num();
         match action {
-            Action::Steer(step) => Some(Self::Steer { version, step: step.clone() }),
+            Action::Steer(step) => Some(Self::Reconcile { version, step: step.clone() }),
             Action::Withdraw(_) => Some(Self::Withdraw { settled, reason: action.to_string() }),
             Action::Release(_) => None,
         }

@@ -8,7 +8,7 @@ use oarlock_raft::{Change, ChangeError, ChangeState, Stopped};
 use super::local_groups::LocalGroups;
 use super::messages::ShardCommand;
 use crate::config::FIRST;
-use crate::replicas::planner::Situation;
+use crate::replicas::planner::PlannerInput;
 
 impl LocalGroups {
     /// See [`ShardedNode::pursue_change`](super::ShardedNode::pursue_change).
@@ -22,7 +22,7 @@ impl LocalGroups {
                 return Ok(ChangeState::Committing(nodes));
             }
             if self.has_planner()
-                && let Some(state) = self.look(|situation| self.drain(situation, change))
+                && let Some(state) = self.look(|input| self.drain(input, change))
             {
                 return state;
             }
@@ -46,35 +46,33 @@ impl LocalGroups {
     /// the change at once.
     fn drain(
         &self,
-        situation: Situation<'_>,
+        input: PlannerInput<'_>,
         change: &Change,
     ) -> Option<Result<ChangeState, ChangeError>> {
         // A node whose first report is still to come would count as broken.
-        let is_surveyed = situation.controller.groups().len() > 1;
-        if is_surveyed
-            && situation.nodes.voters().iter().any(|it| situation.awaits_first_report(*it))
-        {
-            return Some(Ok(ChangeState::Committing(situation.nodes.clone())));
+        let is_surveyed = input.controller.groups().len() > 1;
+        if is_surveyed && input.nodes.voters().iter().any(|it| input.awaits_first_report(*it)) {
+            return Some(Ok(ChangeState::Committing(input.nodes.clone())));
         }
 
-        let before = situation.before_drain(change).transpose()?;
+        let before = input.before_drain(change).transpose()?;
         Some(before.and_then(|before| {
             let state = self.first.replicated().raft().pursue_change(&before)?;
             if !matches!(state, ChangeState::Done(_)) {
                 return Ok(state);
             }
-            if let Some(step) = situation.begin_drain(change)? {
-                let version = situation.desired().version;
-                self.call(FIRST, &ShardCommand::Steer { version, step }, drop);
+            if let Some(step) = input.begin_drain(change)? {
+                let version = input.desired().version;
+                self.call(FIRST, &ShardCommand::Reconcile { version, step }, drop);
             }
-            Ok(ChangeState::Committing(situation.nodes.clone()))
+            Ok(ChangeState::Committing(input.nodes.clone()))
         }))
     }
 
     /// Whether the other groups have finished following the last change of the nodes.
     pub(super) fn have_groups_followed(&self) -> bool {
         self.have_groups_followed_at_level_one()
-            .unwrap_or_else(|| self.look(|situation| situation.have_groups_followed()))
+            .unwrap_or_else(|| self.look(|input| input.have_groups_followed()))
     }
 
     /// See [`ShardedNode::is_needed`](super::ShardedNode::is_needed).

@@ -18,7 +18,7 @@ use super::messages::{
 use super::roll_call::{Presence, roll_call};
 use super::view::View;
 use crate::config::{FIRST, GroupId};
-use crate::controller::cluster::{ClusterController, Course, GroupChange};
+use crate::controller::cluster::{ClusterController, Direction, GroupChange};
 use crate::error::Error;
 use crate::placement::Placement;
 use crate::replicas::desired::{PLACED_BY_CONTROLLER, ReplicaSet};
@@ -137,7 +137,7 @@ fn obstacle(node: PeerId, presence: &Presence) -> Option<String> {
 /// Replies with the [`Overview`]. Before that calls a node silent, the node is asked once more: it may
 /// have started since the surveyor's last question.
 fn answer_overview(groups: Arc<LocalGroups>, slot: ReplySlot) {
-    let silent = groups.look(|situation| groups.plan(situation).silent_nodes());
+    let silent = groups.look(|input| groups.plan(input).silent_nodes());
     if silent.is_empty() {
         return slot.complete(codec::encode(&overview(&groups, &BTreeSet::new())).ok());
     }
@@ -192,46 +192,46 @@ fn report(groups: &LocalGroups, placement: Placement) -> Report {
 
 /// What this node knows of the replicas, and that the nodes `answering` are up.
 pub(super) fn overview(groups: &LocalGroups, answering: &BTreeSet<PeerId>) -> Overview {
-    groups.look(|situation| {
-        let controller = situation.controller;
+    groups.look(|input| {
+        let controller = input.controller;
         let placement = &controller.placement;
         // A node that has just started has an old state until a leader tells it what is committed.
         let is_informed = groups.host.is_current() && groups.leader(FIRST).is_some();
         let mut plan = if groups.has_planner() && !is_informed {
             Plan { action: None, waits: vec![Wait::Leader(FIRST)] }
         } else {
-            groups.plan(situation)
+            groups.plan(input)
         };
         plan.note_answers_of(answering);
 
-        let course = match controller.direction() {
-            Course::Forward => None,
-            Course::Withdrawing | Course::Halting => Some("the change is being withdrawn"),
-            Course::Returning => Some("the slots of a withdrawn change are going back"),
+        let direction = match controller.direction() {
+            Direction::Forward => None,
+            Direction::Withdrawing | Direction::Halting => Some("the change is being withdrawn"),
+            Direction::Returning => Some("the slots of a withdrawn change are going back"),
         };
-        let mut waits = Vec::from_iter(course.map(str::to_owned));
+        let mut waits = Vec::from_iter(direction.map(str::to_owned));
         waits.extend(plan.action.as_ref().map(ToString::to_string));
         waits.extend(plan.waits.iter().map(Wait::to_string));
         waits.extend(groups.waits_at_level_one(placement).iter().map(Wait::to_string));
 
-        let zone_of = |node| Some((node, situation.observed().zone(node)?.to_owned()));
+        let zone_of = |node| Some((node, input.observed().zone(node)?.to_owned()));
         let nodes_of = |group| match controller.desired().groups.get(&group) {
             Some(replica_set) => (group, replica_set.nodes()),
-            None => (group, situation.nodes.voters().clone()),
+            None => (group, input.nodes.voters().clone()),
         };
         let arriving = |(&group, replica_set): (&GroupId, &ReplicaSet)| {
-            let waiting = replica_set.wanted.difference(situation.members(group)?.voters());
+            let waiting = replica_set.wanted.difference(input.members(group)?.voters());
             Some((group, waiting.map(|replica| replica.node()).collect()))
         };
         Overview {
             arriving: controller.desired().groups.iter().filter_map(arriving).collect(),
             settled: placement.settled.num(),
             replicas: controller.desired().replicas,
-            nodes_of: situation.controller.groups().into_iter().skip(1).map(nodes_of).collect(),
-            zones: situation.nodes.members().into_iter().filter_map(zone_of).collect(),
+            nodes_of: input.controller.groups().into_iter().skip(1).map(nodes_of).collect(),
+            zones: input.nodes.members().into_iter().filter_map(zone_of).collect(),
             leaving: controller.desired().leaving.clone(),
             is_at_rest: plan.is_at_rest(),
-            is_withdrawing: course.is_some(),
+            is_withdrawing: direction.is_some(),
             waits,
             withdrawn: controller.state().withdrawn.clone(),
         }

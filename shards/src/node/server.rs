@@ -204,7 +204,7 @@ impl ShardedNode {
                 let raft = server.replicated().raft();
                 raft.hears_leader().then(|| raft.configuration())
             }
-            None => self.groups.look(|situation| situation.members(group).cloned()),
+            None => self.groups.look(|input| input.members(group).cloned()),
         };
         let is_current = self.groups.host.is_current();
         let others = self.groups.view.get().open_groups().into_iter().skip(1);

@@ -21,7 +21,7 @@ use super::command_check::check_command;
 use super::messages::{ShardCommand, ShardOutput};
 use super::view::SharedView;
 use crate::config::{FIRST, GroupId};
-use crate::controller::cluster::{ClusterController, Oversight};
+use crate::controller::cluster::{ClusterController, ControllerState};
 use crate::error::Error;
 use crate::group::messages::{MoveProgress, Step};
 use crate::group::state::GroupState;
@@ -54,9 +54,9 @@ pub(super) struct NodeGroupState {
 
 impl Wire for NodeGroupState {}
 
-/// Begins the extension of a first group whose controller has an [`Oversight`]. Then follow the length
-/// of the encoded oversight in 4 bytes, that oversight, and the extension of level 1.
-const WITH_OVERSIGHT: u8 = NodeGroupState::SCHEMA + 1;
+/// Begins the extension of a first group whose controller has a [`ControllerState`]. Then follow the length
+/// of the encoded controller state in 4 bytes, that controller state, and the extension of level 1.
+const WITH_CONTROLLER_STATE: u8 = NodeGroupState::SCHEMA + 1;
 
 impl NodeGroupState {
     /// The state of a new group. The first group owns all slots, and any other group none.
@@ -76,29 +76,30 @@ impl NodeGroupState {
             return Vec::new();
         }
         let state = codec::of_state(|| codec::encode(self)).expect("a state has no size limit");
-        if self.controller.oversight == Oversight::default() {
+        if *self.controller.state() == ControllerState::default() {
             return state;
         }
-        let oversight =
-            codec::encode(&self.controller.oversight).expect("a desired placement is small");
-        let len = (oversight.len() as u32).to_le_bytes();
-        [&[WITH_OVERSIGHT][..], &len, &oversight, &state].concat()
+        let controller_state =
+            codec::encode(self.controller.state()).expect("a desired placement is small");
+        let len = (controller_state.len() as u32).to_le_bytes();
+        [&[WITH_CONTROLLER_STATE][..], &len, &controller_state, &state].concat()
     }
 
     /// The inverse of [`to_extension`](Self::to_extension).
     pub(super) fn from_extension(extension: &[u8]) -> Result<Self, String> {
         let rest = match extension {
             [] => return Ok(Self::new(FIRST)),
-            [WITH_OVERSIGHT, rest @ ..] => rest,
+            [WITH_CONTROLLER_STATE, rest @ ..] => rest,
             _ => return codec::of_state(|| codec::decode(extension)).map_err(|it| it.to_string()),
         };
 
-        let (oversight, state) = rest
+        let (controller_state, state) = rest
             .split_first_chunk()
             .and_then(|(len, rest)| rest.split_at_checked(u32::from_le_bytes(*len) as usize))
             .ok_or("the controller's state is cut short")?;
         let mut state = Self::from_extension(state)?;
-        state.controller.oversight = codec::decode(oversight).map_err(|it| it.to_string())?;
+        state.controller.oversight =
+            codec::decode(controller_state).map_err(|it| it.to_string())?;
         Ok(state)
     }
 
@@ -129,8 +130,8 @@ impl NodeGroupState {
                 let result = self.controller.withdraw(settled, reason);
                 self.placement_unless(result)
             }
-            ShardCommand::Steer { version, step } => {
-                let result = self.controller.steer(version, step);
+            ShardCommand::Reconcile { version, step } => {
+                let result = self.controller.reconcile(version, step);
                 self.placement_unless(result)
             }
             ShardCommand::SettleWithdrawn { num, kept } => {

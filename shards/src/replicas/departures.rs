@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use oarlock_raft::{Change, ChangeError, PeerId};
 
 use super::desired::PlacementStep;
-use super::planner::Situation;
+use super::planner::PlannerInput;
 use crate::mistake::mistake;
 
-impl Situation<'_> {
+impl PlannerInput<'_> {
     /// The part of `change` that comes before a drain; `None` if the first group may make the whole change
     /// at once.
     pub fn before_drain(&self, change: &Change) -> Result<Option<Change>, ChangeError> {

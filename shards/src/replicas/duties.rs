@@ -8,7 +8,7 @@
 use oarlock_raft::{Change, Configuration, PeerId};
 
 use super::desired::{ProcessId, ReplicaSet, decode_voters};
-use super::planner::Situation;
+use super::planner::PlannerInput;
 use crate::config::GroupId;
 use crate::mistake::mistake;
 
@@ -62,7 +62,7 @@ pub enum LeaderDuty {
     HandOver(PeerId),
 }
 
-impl Situation<'_> {
+impl PlannerInput<'_> {
     /// What the node `me` does about `group`, of which it has `held`. The node runs `process`.
     pub fn host_duty(
         &self,

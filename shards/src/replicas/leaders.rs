@@ -8,7 +8,7 @@ use std::time::Duration;
 use oarlock_raft::{Configuration, Index, PeerId};
 
 use super::plan::Plan;
-use super::planner::Situation;
+use super::planner::PlannerInput;
 use crate::config::{FIRST, GroupId};
 
 /// Leadership goes only to a member that lacks at most this many committed entries.
@@ -27,7 +27,7 @@ pub fn successor_on(preferred: PeerId, me: PeerId, members: &Configuration) -> O
     members.voters().iter().copied().find(|voter| voter.node() == preferred && *voter != me)
 }
 
-impl Situation<'_> {
+impl PlannerInput<'_> {
     /// The nodes to which leaders pass their groups now. Leaders are spread once slots and replicas have
     /// come to rest.
     pub fn due_leaders(

@@ -20,7 +20,7 @@ use super::desired::{DesiredPlacement, Founding, PlacementStep, ReplicaSet, deco
 use super::observed::{ObservedPlacement, REPORT_LIFETIME};
 use super::plan::{Action, Plan, Wait};
 use crate::config::GroupId;
-use crate::controller::cluster::{ClusterController, Course};
+use crate::controller::cluster::{ClusterController, Direction};
 use crate::mistake::mistake;
 
 /// A copy or a bootstrap is given up if its node has been silent for this long.
@@ -28,7 +28,7 @@ pub const PATIENCE: Duration = Duration::from_secs(10);
 
 /// All that a node's decisions about replicas depend on.
 #[derive(Clone, Copy, Debug)]
-pub struct Situation<'a> {
+pub struct PlannerInput<'a> {
     /// The controller's state, as far as this node has applied it.
     pub controller: &'a ClusterController,
     /// The members of the first group.
@@ -45,11 +45,11 @@ pub struct Situation<'a> {
 type Need = Result<Option<Action>, Wait>;
 
 #[expect(clippy::unnecessary_wraps, reason = "it abbreviates the most frequent `Need`")]
-fn steer(step: PlacementStep) -> Need {
+fn reconcile(step: PlacementStep) -> Need {
     Ok(Some(Action::Steer(step)))
 }
 
-impl<'a> Situation<'a> {
+impl<'a> PlannerInput<'a> {
     /// The next step, and what is waited for. Only for a cluster at level 2.
     pub fn plan(&self) -> Plan {
         let planner = Planner::new(*self);
@@ -126,7 +126,7 @@ impl<'a> Situation<'a> {
 }
 
 struct Planner<'a> {
-    at: Situation<'a>,
+    input: PlannerInput<'a>,
     desired: &'a DesiredPlacement,
     allocation: Allocation<'a>,
     /// The nodes that stay in the cluster.
@@ -138,21 +138,21 @@ struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    fn new(at: Situation<'a>) -> Self {
-        let desired = at.controller.desired();
-        let hosts = at.nodes.voters() - &desired.leaving;
+    fn new(input: PlannerInput<'a>) -> Self {
+        let desired = input.controller.desired();
+        let hosts = input.nodes.voters() - &desired.leaving;
 
         let mut receivers = BTreeSet::new();
         for (group, replica_set) in desired.groups.iter().filter(|(_, it)| it.founding.is_none()) {
-            let Some(members) = at.members(*group) else { continue };
+            let Some(members) = input.members(*group) else { continue };
             receivers.extend(replica_set.wanted.difference(members.voters()).map(|it| it.node()));
         }
 
         let replicas = desired.replicas_among(hosts.len());
         Self {
-            at,
+            input,
             desired,
-            allocation: Allocation::new(desired, at.observed()),
+            allocation: Allocation::new(desired, input.observed()),
             hosts,
             replicas,
             receivers,
@@ -161,32 +161,32 @@ impl<'a> Planner<'a> {
 
     fn tend(&self, group: GroupId) -> Need {
         let Some(replica_set) = self.desired.groups.get(&group) else {
-            if decode_voters(self.at.controller.placement.servers(group)).is_none() {
+            if decode_voters(self.input.controller.placement.servers(group)).is_none() {
                 return self.found(group, &ReplicaSet::default());
             }
-            let members = self.at.members(group).ok_or(Wait::Leader(group))?;
-            return steer(PlacementStep::Adopt(group, members.members()));
+            let members = self.input.members(group).ok_or(Wait::Leader(group))?;
+            return reconcile(PlacementStep::Adopt(group, members.members()));
         };
         if let Some(founding) = &replica_set.founding {
             return self.finish_founding(group, replica_set, founding);
         }
 
-        let members = self.at.members(group).ok_or(Wait::Leader(group))?;
+        let members = self.input.members(group).ok_or(Wait::Leader(group))?;
         if let Some(replica) = self.useless_replica(group, replica_set, members) {
-            return steer(PlacementStep::Drop(group, replica));
+            return reconcile(PlacementStep::Drop(group, replica));
         }
         if let Some(replica) = replica_set.wanted.difference(members.voters()).next() {
             return Err(Wait::Copy(group, replica.node()));
         }
 
-        let members = self.at.observed().settled_members(group, replica_set, self.at.now);
+        let members = self.input.observed().settled_members(group, replica_set, self.input.now);
         let members = members.ok_or(Wait::Members(group))?;
         let need = self.resize(group, replica_set, members);
         let is_settled = members.members() == replica_set.wanted;
         // A replica that answers may still be needed to commit the removal of another.
         let can_go_ahead = match &need {
             Ok(Some(Action::Steer(PlacementStep::Drop(_, replica)))) => {
-                !self.at.is_fit(replica.node())
+                !self.input.is_fit(replica.node())
             }
             need => matches!(need, Ok(Some(_))),
         };
@@ -195,27 +195,28 @@ impl<'a> Planner<'a> {
 
     /// Chooses the first replicas of `group`.
     fn found(&self, group: GroupId, former: &ReplicaSet) -> Need {
-        if self.at.controller.direction().withdraws() {
+        if self.input.controller.direction().withdraws() {
             return Ok(None);
         }
 
         // The nodes that answer first would otherwise get all new groups.
-        if let Some(node) = self.hosts.iter().find(|node| self.at.awaits_first_report(**node)) {
+        if let Some(node) = self.hosts.iter().find(|node| self.input.awaits_first_report(**node)) {
             return Err(Wait::Report(group, *node));
         }
 
         let mut spare = self.hosts.clone();
-        spare.retain(|node| self.at.is_fit(*node) && former.next_replica_on(*node).is_some());
+        spare.retain(|node| self.input.is_fit(*node) && former.next_replica_on(*node).is_some());
         if spare.len() < self.replicas {
             let missing = self.hosts.difference(&spare).copied();
-            let node = missing.max_by_key(|node| self.at.observed().silence(*node, self.at.now));
+            let node =
+                missing.max_by_key(|node| self.input.observed().silence(*node, self.input.now));
             let node = node.expect("there are no more replicas than hosts");
-            let is_hopeless = self.at.is_silent_for(node, PATIENCE)
-                && self.at.controller.direction() == Course::Forward;
+            let is_hopeless = self.input.is_silent_for(node, PATIENCE)
+                && self.input.controller.direction() == Direction::Forward;
             return if is_hopeless {
                 Ok(Some(Action::Withdraw(node)))
             } else {
-                Err(self.at.wait_for(group, node))
+                Err(self.input.wait_for(group, node))
             };
         }
 
@@ -224,7 +225,7 @@ impl<'a> Planner<'a> {
             nodes.extend(self.allocation.best(&(&spare - &nodes), &nodes));
         }
         let process_of =
-            |&node| Some((node, self.at.observed().report(node, self.at.now)?.process));
+            |&node| Some((node, self.input.observed().report(node, self.input.now)?.process));
         let processes = nodes.iter().filter_map(process_of).collect();
         let founder = nodes.iter().cycle().nth(group.0 as usize % nodes.len().max(1));
         let founding = founder.map(|&founder| Founding { founder, processes });
@@ -238,8 +239,8 @@ impl<'a> Planner<'a> {
         replica_set: &ReplicaSet,
         founding: &Founding,
     ) -> Need {
-        let observed = self.at.observed();
-        let now = self.at.now;
+        let observed = self.input.observed();
+        let now = self.input.now;
         let voters = observed.settled_members(group, replica_set, now).map(Configuration::voters);
         let has_storage = |replica: &&PeerId| {
             let report = observed.replica(group, **replica, now);
@@ -249,7 +250,7 @@ impl<'a> Planner<'a> {
         let missing = replica_set.wanted.iter().find(|replica| !has_storage(replica));
         let Some(missing) = missing.filter(|_| !(mistake!(OpensBeforeAllVote) && voters.is_some()))
         else {
-            return steer(PlacementStep::Open(group));
+            return reconcile(PlacementStep::Open(group));
         };
 
         let goes_on = |(node, process): (&PeerId, &u64)| {
@@ -274,10 +275,10 @@ impl<'a> Planner<'a> {
             // The directory of a node that has lost all may be merely unmounted. It counts again when it
             // is back, so its replica is kept until another can be made.
             let can_replace =
-                self.at.is_fit(node) || !self.spare_hosts(replica_set, members).is_empty();
+                self.input.is_fit(node) || !self.spare_hosts(replica_set, members).is_empty();
             let cannot_copy = !self.hosts.contains(&node)
-                || self.at.is_silent_for(node, PATIENCE)
-                || (self.at.answers(node) && !self.at.is_fit(node));
+                || self.input.is_silent_for(node, PATIENCE)
+                || (self.input.answers(node) && !self.input.is_fit(node));
             (self.is_lost(group, replica) && can_replace && !mistake!(KeepsLostReplicas))
                 || members.is_retired(replica)
                 || (cannot_copy && !members.is_voter(replica))
@@ -293,7 +294,10 @@ impl<'a> Planner<'a> {
     }
 
     fn is_lost(&self, group: GroupId, replica: PeerId) -> bool {
-        self.at.observed().replica(group, replica, self.at.now).is_some_and(|report| report.is_lost)
+        self.input
+            .observed()
+            .replica(group, replica, self.input.now)
+            .is_some_and(|report| report.is_lost)
     }
 
     /// The nodes that stay, and that have nothing of a group.
@@ -306,14 +310,15 @@ impl<'a> Planner<'a> {
 
     fn spare_hosts(&self, replica_set: &ReplicaSet, members: &Configuration) -> BTreeSet<PeerId> {
         let mut spare = self.free_hosts(replica_set, members);
-        spare.retain(|node| self.at.is_fit(*node));
+        spare.retain(|node| self.input.is_fit(*node));
         spare
     }
 
     /// Adds or drops a replica of a group all of whose wanted replicas vote.
     fn resize(&self, group: GroupId, replica_set: &ReplicaSet, members: &Configuration) -> Need {
         let is_overdue = |node: &PeerId| {
-            self.desired.replicas.is_some() && self.at.is_silent_for(*node, self.at.replace_after)
+            self.desired.replicas.is_some()
+                && self.input.is_silent_for(*node, self.input.replace_after)
         };
         let nodes = replica_set.nodes();
         let leaving = &nodes - &self.hosts;
@@ -321,7 +326,7 @@ impl<'a> Planner<'a> {
             nodes.intersection(&self.hosts).partition(|node| is_overdue(node));
 
         if staying.len() >= self.replicas {
-            let silent = staying.iter().copied().find(|node| !self.at.answers(*node));
+            let silent = staying.iter().copied().find(|node| !self.input.answers(*node));
             let surplus = silent.or_else(|| self.allocation.worst(&staying));
             let surplus = surplus.filter(|_| staying.len() > self.replicas);
             let victim = self.first_to_go(&(&leaving | &overdue)).or(surplus);
@@ -332,33 +337,34 @@ impl<'a> Planner<'a> {
         {
             // A drain is not urgent, so it leaves the clients as much as it can.
             let is_drain = staying.len()
-                + leaving.iter().filter(|it| self.at.answers(**it)).count()
+                + leaving.iter().filter(|it| self.input.answers(**it)).count()
                 >= self.replicas;
             let must_wait =
                 self.receivers.contains(&node) || (is_drain && !self.receivers.is_empty());
-            let silent = leaving.union(&overdue).find(|it| !self.at.answers(**it));
+            let silent = leaving.union(&overdue).find(|it| !self.input.answers(**it));
             return match silent.and_then(|it| replica_set.replica_on(*it)) {
                 _ if must_wait => Err(Wait::Turn(group)),
-                Some(old) => steer(PlacementStep::Replace { group, old, node }),
-                None => steer(PlacementStep::Add(group, node)),
+                Some(old) => reconcile(PlacementStep::Replace { group, old, node }),
+                None => reconcile(PlacementStep::Add(group, node)),
             };
         }
 
         let free = self.free_hosts(replica_set, members);
-        let may_return =
-            |node: &&PeerId| !self.at.answers(**node) && !self.at.is_silent_for(**node, PATIENCE);
+        let may_return = |node: &&PeerId| {
+            !self.input.answers(**node) && !self.input.is_silent_for(**node, PATIENCE)
+        };
         match (free.iter().find(may_return), self.first_to_go(&leaving)) {
             (None, Some(node)) if !staying.is_empty() => self.drop_from(group, replica_set, node),
             (awaited, _) => {
                 let awaited = awaited.or(free.first()).or(overdue.first());
-                awaited.map_or(Ok(None), |node| Err(self.at.wait_for(group, *node)))
+                awaited.map_or(Ok(None), |node| Err(self.input.wait_for(group, *node)))
             }
         }
     }
 
     /// A broken node goes first, so that the others keep a majority.
     fn first_to_go(&self, nodes: &BTreeSet<PeerId>) -> Option<PeerId> {
-        nodes.iter().copied().min_by_key(|node| self.at.is_fit(*node))
+        nodes.iter().copied().min_by_key(|node| self.input.is_fit(*node))
     }
 
     /// Drops the replica on `node`, provided that most of the others answer and count.
@@ -366,35 +372,35 @@ impl<'a> Planner<'a> {
         let others = replica_set.wanted.iter().copied().filter(|other| other.node() != node);
         // An emptied replica knows that it is lost only once a leader has sent it the members.
         let counts = |replica: &PeerId| {
-            let report = self.at.observed().replica(group, *replica, self.at.now);
+            let report = self.input.observed().replica(group, *replica, self.input.now);
             report.is_some_and(|report| !report.is_lost && report.members.is_member(*replica))
         };
         let (present, absent): (Vec<PeerId>, Vec<PeerId>) = others.partition(counts);
         match (replica_set.replica_on(node), absent.first()) {
             (Some(replica), _) if present.len() > absent.len() => {
-                steer(PlacementStep::Drop(group, replica))
+                reconcile(PlacementStep::Drop(group, replica))
             }
-            (_, absent) => absent.map_or(Ok(None), |it| Err(self.at.wait_for(group, it.node()))),
+            (_, absent) => absent.map_or(Ok(None), |it| Err(self.input.wait_for(group, it.node()))),
         }
     }
 
     /// Lets the leaving `node` go once no group counts on it.
     fn drain(&self, node: PeerId) -> Need {
-        if !self.at.nodes.is_member(node) {
-            return steer(PlacementStep::Forget(node));
+        if !self.input.nodes.is_member(node) {
+            return reconcile(PlacementStep::Forget(node));
         }
 
         let does_without = |group: GroupId| {
             let Some(replica_set) = self.desired.groups.get(&group) else {
-                return decode_voters(self.at.controller.placement.servers(group)).is_none();
+                return decode_voters(self.input.controller.placement.servers(group)).is_none();
             };
-            let members = self.at.observed().settled_members(group, replica_set, self.at.now);
+            let members = self.input.observed().settled_members(group, replica_set, self.input.now);
             let has_let_go =
                 members.is_some_and(|it| it.members().iter().all(|it| it.node() != node));
             // A group that the node has never been part of does without it even without a leader.
             !replica_set.has_had(node) || (replica_set.replica_on(node).is_none() && has_let_go)
         };
-        let is_drained = self.at.controller.groups().into_iter().skip(1).all(does_without);
+        let is_drained = self.input.controller.groups().into_iter().skip(1).all(does_without);
         if is_drained { Ok(Some(Action::Release(node))) } else { Err(Wait::Drain(node)) }
     }
 
@@ -403,9 +409,9 @@ impl<'a> Planner<'a> {
         let improvement = |(&group, replica_set): (&GroupId, &ReplicaSet)| {
             let nodes = replica_set.nodes();
             let is_whole =
-                nodes.len() == self.replicas && nodes.iter().all(|it| self.at.answers(*it));
+                nodes.len() == self.replicas && nodes.iter().all(|it| self.input.answers(*it));
             let members =
-                self.at.members(group).filter(|_| is_whole && replica_set.founding.is_none())?;
+                self.input.members(group).filter(|_| is_whole && replica_set.founding.is_none())?;
             let spare = self.spare_hosts(replica_set, members);
             let (node, gain) = self.allocation.improvement(&spare, &nodes)?;
             Some((gain, PlacementStep::Add(group, node)))

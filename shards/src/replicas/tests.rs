@@ -10,7 +10,7 @@ use super::desired::{PLACED_BY_CONTROLLER, PlacementStep, ReplicaSet};
 use super::duties::LeaderDuty;
 use super::observed::{NodeReport, ObservedPlacement, ReplicaReport};
 use super::plan::{Action, Plan, Wait};
-use super::planner::{PATIENCE, Situation};
+use super::planner::{PATIENCE, PlannerInput};
 use crate::config::{FIRST, GroupId};
 use crate::controller::cluster::{ClusterController, GroupChange};
 
@@ -87,7 +87,7 @@ impl World {
         NodeReport { process: 1, zone, is_fit: true, roster_version: desired.version, replicas }
     }
 
-    fn look<T>(&self, judge: impl FnOnce(Situation<'_>) -> T) -> T {
+    fn look<T>(&self, judge: impl FnOnce(PlannerInput<'_>) -> T) -> T {
         let nodes = &Configuration::of_voters(self.nodes.keys().copied());
         let before = Instant::now();
         let now = before + self.silent_for;
@@ -98,15 +98,21 @@ impl World {
             observed.hear(node, (!self.silent.contains(&node)).then(|| self.report_of(node)), now);
         }
         let controller = &self.controller;
-        judge(Situation { controller, nodes, census: observed, replace_after: REPLACE_AFTER, now })
+        judge(PlannerInput {
+            controller,
+            nodes,
+            census: observed,
+            replace_after: REPLACE_AFTER,
+            now,
+        })
     }
 
     /// Takes all steps that are due, and returns the last plan.
     fn come_to_rest(&mut self) -> Plan {
         for _ in 0..1000 {
-            let plan = self.look(|situation| situation.plan());
+            let plan = self.look(|input| input.plan());
             match plan.action.clone() {
-                Some(Action::Steer(step)) => self.steer(step),
+                Some(Action::Steer(step)) => self.reconcile(step),
                 Some(Action::Release(node)) => _ = self.nodes.remove(&node),
                 Some(Action::Withdraw(_)) | None => return plan,
             }
@@ -114,9 +120,9 @@ impl World {
         panic!("the planner does not come to rest");
     }
 
-    fn steer(&mut self, step: PlacementStep) {
+    fn reconcile(&mut self, step: PlacementStep) {
         self.copies += usize::from(matches!(step, PlacementStep::Add(..)));
-        self.controller.steer(self.controller.desired().version, step).unwrap();
+        self.controller.reconcile(self.controller.desired().version, step).unwrap();
     }
 
     fn nodes_of_groups(&self) -> Vec<BTreeSet<PeerId>> {
@@ -133,7 +139,7 @@ impl World {
     }
 
     fn leads(&self) -> Vec<usize> {
-        let leaders = self.look(|situation| situation.preferred_leaders(PeerId(1)));
+        let leaders = self.look(|input| input.preferred_leaders(PeerId(1)));
         self.tally(&leaders.into_values().collect::<Vec<_>>())
     }
 }
@@ -148,7 +154,7 @@ fn replicas_and_leaders_are_even_within_one_as_nodes_join_and_leave() {
         let mut world = World::new("---", groups, 3);
         for node in (4..=9).chain((4..=9).rev()).map(PeerId) {
             if world.nodes.contains_key(&node) {
-                world.steer(PlacementStep::Drain([node].into()));
+                world.reconcile(PlacementStep::Drain([node].into()));
             } else {
                 world.add_node('-');
             }
@@ -228,14 +234,14 @@ fn a_new_group_waits_for_a_silent_node_and_is_then_withdrawn() {
 fn a_node_is_not_called_silent_before_the_first_question_to_it_has_ended() {
     let mut world = World::new("---", 1, 3);
     world.silent.insert(PeerId(3));
-    world.steer(PlacementStep::Drain([PeerId(2)].into()));
-    let waits_with_node_3_unheard = |situation: Situation<'_>| {
+    world.reconcile(PlacementStep::Drain([PeerId(2)].into()));
+    let waits_with_node_3_unheard = |input: PlannerInput<'_>| {
         let observed = &mut ObservedPlacement::default();
-        observed.expect(situation.nodes, situation.now);
+        observed.expect(input.nodes, input.now);
         for node in [1, 2].map(PeerId) {
-            observed.hear(node, Some(world.report_of(node)), situation.now);
+            observed.hear(node, Some(world.report_of(node)), input.now);
         }
-        Situation { census: observed, ..situation }.plan().waits
+        PlannerInput { census: observed, ..input }.plan().waits
     };
 
     assert_eq!(world.look(waits_with_node_3_unheard)[0], Wait::Report(GroupId(2), PeerId(3)));
@@ -246,7 +252,7 @@ fn a_node_is_not_called_silent_before_the_first_question_to_it_has_ended() {
 fn a_node_is_not_drained_while_its_groups_need_it_for_a_majority() {
     let mut world = World::new("---", 2, 3);
     world.silent.insert(PeerId(3));
-    world.steer(PlacementStep::Drain([PeerId(2)].into()));
+    world.reconcile(PlacementStep::Drain([PeerId(2)].into()));
     assert!(world.come_to_rest().waits.contains(&Wait::Drain(PeerId(2))));
     assert_eq!(world.loads(), [2, 2, 2]);
 
@@ -274,7 +280,7 @@ fn a_replica_on_a_dead_node_is_exchanged_in_one_change_so_that_the_sound_ones_st
     world.come_to_rest();
 
     let members = Configuration::of_voters([1, 2, 3].map(PeerId));
-    let duty = world.look(|situation| situation.leader_duty(PeerId(1), group, &members, |_| true));
+    let duty = world.look(|input| input.leader_duty(PeerId(1), group, &members, |_| true));
     let exchange = Change::default().adding(PeerId(4), "").removing(PeerId(2));
     assert_eq!(duty, Some(LeaderDuty::Change(exchange)));
 }
@@ -295,13 +301,13 @@ fn a_group_whose_only_wanted_replica_is_lost_gets_another_from_a_dropped_one() {
     world.voters = Some([1, 2, 3].map(PeerId).into());
     world.begin(GroupChange::Replicas(Some(1)));
     for node in [2, 3] {
-        world.steer(PlacementStep::Drop(group, PeerId(node)));
+        world.reconcile(PlacementStep::Drop(group, PeerId(node)));
     }
     world.lost.insert(PeerId(1));
     world.come_to_rest();
 
     let members = Configuration::of_voters([1, 2, 3].map(PeerId));
-    let duty = world.look(|situation| situation.leader_duty(PeerId(2), group, &members, |_| true));
+    let duty = world.look(|input| input.leader_duty(PeerId(2), group, &members, |_| true));
     let shrink = Change::default().removing(PeerId(1)).removing(PeerId(3));
     assert_eq!(duty, Some(LeaderDuty::Change(shrink)));
 
@@ -314,10 +320,10 @@ fn a_dropped_leader_hands_over_to_no_replica_that_is_lost() {
     let group = GroupId(2);
     let mut world = World::new("---", 2, 3);
     let members = Configuration::of_voters([1, 2, 3].map(PeerId));
-    world.steer(PlacementStep::Drop(group, PeerId(1)));
+    world.reconcile(PlacementStep::Drop(group, PeerId(1)));
     world.lost.insert(PeerId(2));
 
-    let duty = world.look(|situation| situation.leader_duty(PeerId(1), group, &members, |_| true));
+    let duty = world.look(|input| input.leader_duty(PeerId(1), group, &members, |_| true));
     assert_eq!(duty, Some(LeaderDuty::HandOver(PeerId(3))));
 }
 

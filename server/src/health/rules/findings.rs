@@ -71,7 +71,7 @@ fn faults_of_group(picture: &Picture, group: &Group) -> impl Iterator<Item = Kin
     };
 
     let is_stuck = picture.trends.get(&group.id).is_some_and(|it| it.changing_for >= STUCK_AFTER);
-    let is_stuck = is_stuck && !picture.is_steered(group.id);
+    let is_stuck = is_stuck && !picture.is_reconciled(group.id);
     outage.into_iter().chain(is_stuck.then_some(Kind::StuckChange))
 }
 
@@ -125,7 +125,7 @@ impl Fault<'_> {
         let loss =
             format!("{subject} {has} lost the majority, for lack of {absent}: {keys} served.");
         let mut finding = match kind {
-            Kind::LostMajority if !is_needed && self.picture.steering.is_some() => Finding::new(
+            Kind::LostMajority if !is_needed && self.picture.reconciliation.is_some() => Finding::new(
                 kind,
                 loss,
                 "Start the nodes that are down. A group that is being added can also be withdrawn:",
@@ -209,7 +209,7 @@ impl Fault<'_> {
             }
             Kind::LostGroup => {
                 let predicate = format!("has lost its folder of {groups}, and has no vote there");
-                if self.picture.steering.is_some() {
+                if self.picture.reconciliation.is_some() {
                     return finding(predicate, placement::cure_of_lost_replica(self.has_leaders()));
                 }
                 self.lost(finding(predicate, ""), node)

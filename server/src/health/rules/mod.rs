@@ -59,7 +59,8 @@ fn group(picture: &Picture, id: u64, slots: usize) -> Group {
     let leader = leader.map(|leader| leader.0);
     let best = best_status(picture, id);
 
-    let wanted = picture.steering.as_ref().and_then(|steering| steering.nodes_of(id));
+    let wanted =
+        picture.reconciliation.as_ref().and_then(|reconciliation| reconciliation.nodes_of(id));
     let member = |node: PeerId, role: MemberRole, match_index: Option<u64>| Member {
         node: node.0,
         role,
@@ -101,7 +102,7 @@ fn group(picture: &Picture, id: u64, slots: usize) -> Group {
 /// or goes.
 fn relies_on_own_member(picture: &Picture, group: u64, members: &[Member]) -> bool {
     let own = members.iter().find(|member| member.node == picture.me);
-    if picture.is_steered(group) {
+    if picture.is_reconciled(group) {
         own.is_some_and(|own| own.role != MemberRole::Learner && !own.is_leaving)
     } else {
         own.is_some() || picture.status(picture.me, group).is_some()
@@ -118,7 +119,7 @@ fn state(
     let Some(report) = picture.report(node) else {
         return if picture.silence(node) < DEAD_AFTER { State::Unknown } else { State::Dead };
     };
-    if role == MemberRole::Learner && picture.is_steered(group) {
+    if role == MemberRole::Learner && picture.is_reconciled(group) {
         let lacks_room = picture.status(node, group).is_some_and(|status| !status.has_room);
         return if lacks_room { State::Full } else { State::Copying };
     }
@@ -128,7 +129,7 @@ fn state(
     let leaderless_for = trend.and_then(|trend| trend.leaderless_for.get(&node));
     let lacks_leader = has_leader && status.leader.is_none();
     // Only a leader can tell a replica that it is lost. But such a voter had a log when it got its vote.
-    let is_emptied = !has_leader && picture.is_steered(group) && status.last_index == 0;
+    let is_emptied = !has_leader && picture.is_reconciled(group) && status.last_index == 0;
     if status.trouble.is_some() || is_emptied {
         State::Lost
     } else if !status.has_room || report.resources.is_some_and(is_disk_full) {
@@ -167,7 +168,8 @@ fn nodes(picture: &Picture, groups: &[Group]) -> Vec<Node> {
         let views = picture.status(id, FIRST).into_iter().chain(picture.statuses(FIRST));
         let mut listings = views.flat_map(|view| &view.members).filter(|it| it.id.0 == id);
         let report = picture.report(id);
-        let overview = picture.steering.as_ref().map(|steering| &steering.overview);
+        let overview =
+            picture.reconciliation.as_ref().map(|reconciliation| &reconciliation.overview);
         Node {
             id,
             state,

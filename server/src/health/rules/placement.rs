@@ -5,33 +5,40 @@ use std::time::Duration;
 use crate::admin::messages::{COPY_TIME_MAX, is_copying};
 use crate::health::assessment::{Group, State};
 use crate::health::finding::{Finding, Kind};
-use crate::health::picture::{FIRST, Picture, Steering};
+use crate::health::picture::{FIRST, Picture, Reconciliation};
 
 /// A change of members or a move of slots is stuck after this long. `oarlock member` gives up then.
 pub(super) const STUCK_AFTER: Duration = Duration::from_secs(60);
 
 /// Whether the groups are on some of the nodes only.
 pub(super) fn is_placed(picture: &Picture) -> bool {
-    picture.steering.as_ref().is_some_and(|steering| steering.overview.replicas.is_some())
+    picture
+        .reconciliation
+        .as_ref()
+        .is_some_and(|reconciliation| reconciliation.overview.replicas.is_some())
 }
 
 pub(super) fn under_way(picture: &Picture) -> Vec<String> {
-    picture.steering.as_ref().map(|steering| steering.overview.waits.clone()).unwrap_or_default()
+    picture
+        .reconciliation
+        .as_ref()
+        .map(|reconciliation| reconciliation.overview.waits.clone())
+        .unwrap_or_default()
 }
 
 pub(super) fn stuck_move(picture: &Picture) -> Option<Finding> {
     let seconds = picture.move_stalled_for.as_secs();
     let sentence = format!("Slots are due to move between groups, but none has for {seconds} s");
-    let finding = if let Some(steering) =
-        picture.steering.as_ref().filter(|it| it.overview.is_withdrawing)
+    let finding = if let Some(reconciliation) =
+        picture.reconciliation.as_ref().filter(|it| it.overview.is_withdrawing)
     {
         let cure = "It goes on by itself once its groups have leaders. To see how far it is:";
-        Finding::new(Kind::StuckMove, sentence + &waits(steering), cure)
+        Finding::new(Kind::StuckMove, sentence + &waits(reconciliation), cure)
             .typing("oarlock group list")
-    } else if let Some(steering) = &picture.steering {
+    } else if let Some(reconciliation) = &picture.reconciliation {
         let cure = "Slots with much data take long, and `oarlock group list` shows how far they \
                     are. To withdraw the change:";
-        Finding::new(Kind::StuckMove, sentence + &waits(steering), cure)
+        Finding::new(Kind::StuckMove, sentence + &waits(reconciliation), cure)
             .typing("oarlock group cancel")
     } else {
         let cure = "Slots with much data take long. A move also waits while a group has no leader:";
@@ -42,20 +49,20 @@ pub(super) fn stuck_move(picture: &Picture) -> Option<Finding> {
 
 /// The finding for replicas that should move, and do not.
 pub(super) fn stuck_replicas(picture: &Picture, groups: &[Group]) -> Option<Finding> {
-    let steering = picture.steering.as_ref()?;
-    let overview = &steering.overview;
+    let reconciliation = picture.reconciliation.as_ref()?;
+    let overview = &reconciliation.overview;
     let patience = if is_copying(overview) { COPY_TIME_MAX } else { STUCK_AFTER };
     // A group without a leader and a stuck move have findings of their own.
     let is_draining = !overview.leaving.is_empty();
     let is_explained = picture.move_stalled_for >= STUCK_AFTER
         || (!is_draining && groups.iter().any(|group| group.leader.is_none()));
-    if overview.is_at_rest || is_explained || steering.unchanged_for < patience {
+    if overview.is_at_rest || is_explained || reconciliation.unchanged_for < patience {
         return None;
     }
 
-    let seconds = steering.unchanged_for.as_secs();
+    let seconds = reconciliation.unchanged_for.as_secs();
     let sentence =
-        format!("A change of replicas has not advanced for {seconds} s{}", waits(steering));
+        format!("A change of replicas has not advanced for {seconds} s{}", waits(reconciliation));
     let (cure, command) = if is_draining {
         (
             "It goes on by itself once that is mended. To keep the leaving nodes:",
@@ -69,7 +76,7 @@ pub(super) fn stuck_replicas(picture: &Picture, groups: &[Group]) -> Option<Find
 
 /// A finding for each node without a zone, if others have one. It may share a zone with them.
 pub(super) fn missing_zones(picture: &Picture) -> Vec<Finding> {
-    let has_zones = picture.steering.as_ref().is_some_and(|it| !it.overview.zones.is_empty());
+    let has_zones = picture.reconciliation.as_ref().is_some_and(|it| !it.overview.zones.is_empty());
     if !has_zones || !is_placed(picture) {
         return Vec::new();
     }
@@ -87,8 +94,8 @@ pub(super) fn missing_zones(picture: &Picture) -> Vec<Finding> {
 }
 
 /// What the controller waits for, as the end of a sentence.
-fn waits(steering: &Steering) -> String {
-    match steering.overview.waits.as_slice() {
+fn waits(reconciliation: &Reconciliation) -> String {
+    match reconciliation.overview.waits.as_slice() {
         [] => ".".to_owned(),
         waits => format!(": {}.", waits.join("; ")),
     }
@@ -106,7 +113,8 @@ pub(super) fn cure_of_lost_replica(has_leaders: bool) -> &'static str {
 /// A sentence on what becomes of the replicas of the dead `node`, with a space before it. It is empty
 /// unless the controller would move them.
 pub(super) fn fate_of_replicas(picture: &Picture, groups: &[Group], node: u64) -> String {
-    let replicas = picture.steering.as_ref().and_then(|steering| steering.overview.replicas);
+    let replicas =
+        picture.reconciliation.as_ref().and_then(|reconciliation| reconciliation.overview.replicas);
     let held: Vec<&Group> =
         groups.iter().filter(|group| group.id != FIRST && group.member(node).is_some()).collect();
     let first = groups.iter().find(|group| group.id == FIRST);
@@ -114,7 +122,8 @@ pub(super) fn fate_of_replicas(picture: &Picture, groups: &[Group], node: u64) -
         return String::new();
     };
 
-    let leaving = picture.steering.iter().flat_map(|steering| &steering.overview.leaving);
+    let leaving =
+        picture.reconciliation.iter().flat_map(|reconciliation| &reconciliation.overview.leaving);
     let stays = |node: u64| leaving.clone().all(|it| it.0 != node);
     let hosts = first.members.iter().filter(|it| it.state > State::Full && stays(it.node));
     let delay = first.leader.and_then(|leader| picture.report(leader)?.replace_after);

@@ -7,7 +7,7 @@ use oarlock_shards::GroupId;
 
 use super::*;
 use crate::health::finding::{Finding, Kind};
-use crate::health::picture::{Contact, Listing, MemberReport, NodeReport, Steering};
+use crate::health::picture::{Contact, Listing, MemberReport, NodeReport, Reconciliation};
 
 const LONG: Duration = Duration::from_secs(100);
 
@@ -295,7 +295,7 @@ fn a_dead_node_at_whose_address_a_new_one_answers_is_not_to_be_started() {
 /// Four nodes at level 2. Group 2 is wanted on the nodes 2 to 4, and has these `members`.
 fn placed(members: &[u64]) -> Picture {
     let mut picture = cluster(&[&[1, 2, 3, 4], members]);
-    let overview = &mut picture.steering.insert(Steering::default()).overview;
+    let overview = &mut picture.reconciliation.insert(Reconciliation::default()).overview;
     overview.replicas = Some(3);
     overview.nodes_of.insert(GroupId(2), [2, 3, 4].map(PeerId).into());
     overview.is_at_rest = true;
@@ -312,10 +312,10 @@ fn a_replica_that_is_copied_or_drained_is_no_fault_and_only_the_drained_one_coun
     copy.leader = None;
     copy.trouble = Some("waits".to_owned());
     picture.trends.get_mut(&2).unwrap().changing_for = LONG;
-    let steering = picture.steering.as_mut().unwrap();
-    steering.overview.waits = vec!["group 2 is being copied to node 4".to_owned()];
-    steering.overview.is_at_rest = false;
-    steering.unchanged_for = LONG;
+    let reconciliation = picture.reconciliation.as_mut().unwrap();
+    reconciliation.overview.waits = vec!["group 2 is being copied to node 4".to_owned()];
+    reconciliation.overview.is_at_rest = false;
+    reconciliation.unchanged_for = LONG;
 
     let health = assess(&picture);
     assert_eq!(health.summary, "All is well: 4 nodes, 2 groups.");
@@ -366,7 +366,7 @@ fn a_node_without_a_zone_is_found_only_beside_nodes_with_one() {
     report(&mut picture, 4).lacks_zone = true;
     assert_eq!(kinds(&picture), []);
 
-    picture.steering.as_mut().unwrap().overview.zones.insert(PeerId(2), "a".to_owned());
+    picture.reconciliation.as_mut().unwrap().overview.zones.insert(PeerId(2), "a".to_owned());
     assert_eq!(kinds(&picture), [(Kind::MissingZone, Some(4))]);
 }
 
@@ -375,11 +375,11 @@ fn a_stalled_change_names_what_it_waits_for_and_the_way_out() {
     const WAIT: &str = "group 2 waits for node 4";
 
     let mut picture = placed(&[2, 3, 4]);
-    let steering = picture.steering.as_mut().unwrap();
-    steering.overview.waits = vec![WAIT.to_owned()];
-    steering.overview.leaving.insert(PeerId(3));
-    steering.overview.is_at_rest = false;
-    steering.unchanged_for = LONG;
+    let reconciliation = picture.reconciliation.as_mut().unwrap();
+    reconciliation.overview.waits = vec![WAIT.to_owned()];
+    reconciliation.overview.leaving.insert(PeerId(3));
+    reconciliation.overview.is_at_rest = false;
+    reconciliation.unchanged_for = LONG;
 
     for (stalled_for, kind) in [(Duration::ZERO, Kind::StuckChange), (LONG, Kind::StuckMove)] {
         picture.move_stalled_for = stalled_for;

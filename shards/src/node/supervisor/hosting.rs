@@ -163,10 +163,10 @@ impl Hosting {
         let groups = Arc::clone(&self.groups);
         let me = (groups.me, groups.host.process);
 
-        let duties: Vec<(GroupId, HostDuty)> = groups.look(|situation| {
-            let others = situation.controller.groups().into_iter().skip(1);
+        let duties: Vec<(GroupId, HostDuty)> = groups.look(|input| {
+            let others = input.controller.groups().into_iter().skip(1);
             let due = others.filter(|group| !self.failed_at.contains_key(group));
-            due.filter_map(|it| Some((it, situation.host_duty(me, it, self.held(it))?))).collect()
+            due.filter_map(|it| Some((it, input.host_duty(me, it, self.held(it))?))).collect()
         });
         for (group, duty) in duties {
             log_scope::within(Some(group.0), || match duty {

@@ -11,25 +11,25 @@ use crate::node::messages::{ShardCommand, ShardOutput};
 use crate::replicas::duties::LeaderDuty;
 use crate::replicas::leaders::{is_caught_up, successor_on};
 use crate::replicas::plan::Action;
-use crate::replicas::planner::Situation;
+use crate::replicas::planner::PlannerInput;
 
 pub(in crate::node) const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Takes one step in each group that this node leads.
 pub(in crate::node) fn lead(groups: &LocalGroups) {
-    groups.look(|situation| {
-        let plan = groups.plan(situation);
-        let preferred = situation.due_leaders(&plan, groups.leader(FIRST));
+    groups.look(|input| {
+        let plan = groups.plan(input);
+        let preferred = input.due_leaders(&plan, groups.leader(FIRST));
 
         for (group, member) in groups.members() {
             let leads = member.server.replicated().leader().1 == Some(member.id);
-            if leads && !situation.controller.has_left(group) {
+            if leads && !input.controller.has_left(group) {
                 groups.catch_up_settings(group);
-                lead_group(groups, situation, (group, &member), preferred.get(&group).copied());
+                lead_group(groups, input, (group, &member), preferred.get(&group).copied());
             }
         }
         if let Some(action) = plan.action.filter(|_| groups.leads(FIRST)) {
-            act(groups, situation, &action);
+            act(groups, input, &action);
         }
     });
 }
@@ -37,14 +37,14 @@ pub(in crate::node) fn lead(groups: &LocalGroups) {
 /// Changes the members of `group`, or else passes its leadership to the node `preferred`.
 fn lead_group(
     groups: &LocalGroups,
-    situation: Situation<'_>,
+    input: PlannerInput<'_>,
     (group, member): (GroupId, &Member),
     preferred: Option<PeerId>,
 ) {
     let raft = member.server.replicated().raft();
     let members = raft.configuration();
     let can_lead = |voter| can_lead(&member.server, voter);
-    match situation.leader_duty(member.id, group, &members, can_lead) {
+    match input.leader_duty(member.id, group, &members, can_lead) {
         Some(LeaderDuty::Change(change)) => pursue(group, raft, &change),
         Some(LeaderDuty::Retire(learner)) => _ = raft.retire_learner(learner),
         Some(LeaderDuty::HandOver(voter)) => {
@@ -79,13 +79,13 @@ fn can_lead(leader: &KvServer, peer: PeerId) -> bool {
 }
 
 /// Takes the planner's step, as the leader of the first group. A step that fails is planned again.
-fn act(groups: &LocalGroups, situation: Situation<'_>, action: &Action) {
+fn act(groups: &LocalGroups, input: PlannerInput<'_>, action: &Action) {
     if let Action::Release(node) = *action {
         let raft = groups.first.replicated().raft();
         if node != groups.me || raft.transfer_leadership(LEADERSHIP_TRANSFER_TIMEOUT).is_err() {
             pursue(FIRST, raft, &Change::default().removing(node));
         }
-    } else if let Some(command) = ShardCommand::of_action(situation.controller, action)
+    } else if let Some(command) = ShardCommand::of_action(input.controller, action)
         && let Ok(ShardOutput::Placement(_)) = groups.ask_controller(&command)
     {
         log::info!(target: "MOVE", "{action}");

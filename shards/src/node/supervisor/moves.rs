@@ -29,13 +29,13 @@ pub(super) fn carry_out(
     Thread::checkpoint();
     let placement = &controller.placement;
     let Some(num) = placement.next.as_ref().map(Config::num) else { return };
-    let course = controller.direction();
+    let direction = controller.direction();
 
     let local_groups = Arc::clone(groups);
     let connect: Connect = Arc::new(move |group, _address| {
         Some(Arc::new(LocalEnd { groups: Arc::clone(&local_groups), group }))
     });
-    let is_withdrawn = || groups.view.get().controller.direction() != course;
+    let is_withdrawn = || groups.view.get().controller.direction() != direction;
     let is_outdated = || {
         !groups.leads(FIRST)
             || groups.view.get().controller.placement != *placement
@@ -49,7 +49,7 @@ pub(super) fn carry_out(
         is_withdrawn: &is_withdrawn,
     };
 
-    let report = if course.withdraws() {
+    let report = if direction.withdraws() {
         log::info!(target: "MOVE", "withdrawing the move of {}", describe(placement));
         migrator.withdraw().map(|kept| ShardCommand::SettleWithdrawn { num, kept })
     } else {
@@ -58,7 +58,7 @@ pub(super) fn carry_out(
     };
     // If this call fails, the supervisor starts another migrator, which repeats it.
     match report.map(|report| groups.ask_controller(&report)) {
-        Some(Ok(_)) if course.withdraws() => log::info!(target: "MOVE", "the move has halted"),
+        Some(Ok(_)) if direction.withdraws() => log::info!(target: "MOVE", "the move has halted"),
         Some(Ok(_)) => log::info!(target: "MOVE", "all slots have arrived at their new groups"),
         _ => {}
     }

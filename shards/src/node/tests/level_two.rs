@@ -324,10 +324,10 @@ impl Run {
             PlacementStep::Forget(three),
         ];
         for (version, step) in (0..).zip(steps) {
-            self.ask_controller(&ShardCommand::Steer { version, step });
+            self.ask_controller(&ShardCommand::Reconcile { version, step });
         }
 
-        let late = ShardCommand::Steer { version: 0, step: PlacementStep::Open(SECOND) };
+        let late = ShardCommand::Reconcile { version: 0, step: PlacementStep::Open(SECOND) };
         let output = self.call(FIRST, &late);
         self.mark_if("a refused change", matches!(output, ShardOutput::Failed(_)));
     }

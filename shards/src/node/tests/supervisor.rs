@@ -41,7 +41,7 @@ fn a_drained_node_deletes_its_replica_only_after_another_one_votes() {
     let groups = &nodes.node(old).groups;
     let version = groups.view.get().controller.desired().version;
     let step = PlacementStep::Drain([PeerId(old)].into());
-    groups.ask_controller(&ShardCommand::Steer { version, step }).unwrap();
+    groups.ask_controller(&ShardCommand::Reconcile { version, step }).unwrap();
 
     nodes.run_until("the old replica is deleted", |nodes| !nodes.holders().contains(&old));
     let new = nodes.holders().pop_first().expect("another node has the group");
@@ -60,7 +60,7 @@ fn a_node_that_cannot_create_a_replica_goes_on_and_reports_that_it_is_unfit() {
 
     let node = nodes.node(1);
     node.survey();
-    assert!(node.hears(2) && !node.groups.look(|situation| situation.is_fit(PeerId(2))));
+    assert!(node.hears(2) && !node.groups.look(|input| input.is_fit(PeerId(2))));
 }
 
 #[test]

@@ -9,8 +9,8 @@ use oarlock_raft::simulation::Peer;
 use oarlock_raft::{Configuration, Index, PeerId};
 use oarlock_shards::node::FIRST;
 use oarlock_shards::rules::{
-    Activity, ClusterController, Goal, GroupView, Held, Migration, ObservedPlacement, ProcessId,
-    Situation,
+    Activity, ClusterController, Goal, GroupView, Held, Migration, ObservedPlacement, PlannerInput,
+    ProcessId,
 };
 use oarlock_shards::{GroupId, Move};
 use oarlock_storage::SimFs;
@@ -142,9 +142,15 @@ pub(super) struct Outlook {
 }
 
 impl Outlook {
-    pub(super) fn situation(&self) -> Situation<'_> {
+    pub(super) fn input(&self) -> PlannerInput<'_> {
         let Self { controller, nodes, observed, replace_after, now } = self;
-        Situation { controller, nodes, census: observed, replace_after: *replace_after, now: *now }
+        PlannerInput {
+            controller,
+            nodes,
+            census: observed,
+            replace_after: *replace_after,
+            now: *now,
+        }
     }
 }
 

@@ -121,7 +121,7 @@ impl World {
     /// The plan of the first group's leader.
     fn plan(&self) -> Option<Plan> {
         let leader = *self.leaders(FIRST).first()?;
-        Some(self.outlook(leader)?.situation().plan())
+        Some(self.outlook(leader)?.input().plan())
     }
 
     fn have_changes_ended(&self) -> Demand {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use oarlock_raft::{Configuration, PeerId};
 use oarlock_shards::node::FIRST;
-use oarlock_shards::rules::{ClusterController, Course, ReplicaSet};
+use oarlock_shards::rules::{ClusterController, Direction, ReplicaSet};
 use oarlock_shards::{Config, GroupId};
 
 use super::config::SHARDS;
@@ -219,7 +219,7 @@ impl World {
 
     /// A change that was being withdrawn is settled only with its slots back, or on their way back.
     fn check_withdrawal(&mut self, former: &ClusterController, latest: &ClusterController) {
-        if former.direction() != Course::Withdrawing {
+        if former.direction() != Direction::Withdrawing {
             return;
         }
         let owners =

@@ -173,9 +173,9 @@ impl World {
         let node = &self.nodes[&leader];
         let first = node.replica(FIRST).filter(|_| node.is_current())?.run;
         let outlook = self.outlook(leader)?;
-        let situation = outlook.situation();
+        let input = outlook.input();
 
-        let before_drain = match situation.before_drain(change) {
+        let before_drain = match input.before_drain(change) {
             Ok(before_drain) => before_drain,
             Err(error) => return Some(Err(error)),
         };
@@ -188,14 +188,14 @@ impl World {
             return Some(state);
         }
         if before_drain.is_none() {
-            return situation.have_groups_followed().then_some(state);
+            return input.have_groups_followed().then_some(state);
         }
 
-        let step = match situation.begin_drain(change) {
+        let step = match input.begin_drain(change) {
             Ok(step) => step?,
             Err(error) => return Some(Err(error)),
         };
-        let request = ShardRequest::of_action(situation.controller, &Action::Steer(step))?;
+        let request = ShardRequest::of_action(input.controller, &Action::Steer(step))?;
         self.tell_controller(leader, request);
         None
     }

@@ -105,8 +105,8 @@ impl World {
         } else {
             Counter::DeposedMigratorSteps
         });
-        let course = self.controller_at(node).direction();
-        if self.migrator(node).is_some_and(|it| it.controller.direction() != course) {
+        let direction = self.controller_at(node).direction();
+        if self.migrator(node).is_some_and(|it| it.controller.direction() != direction) {
             self.take_migrator(node);
             return;
         }

@@ -7,8 +7,8 @@ use oarlock_raft::{Change, PeerId};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::FIRST;
 use oarlock_shards::rules::{
-    Action, HostDuty, LeaderDuty, PlacementStep, ProcessId, ShardRequest, Situation, is_caught_up,
-    successor_on,
+    Action, HostDuty, LeaderDuty, PlacementStep, PlannerInput, ProcessId, ShardRequest,
+    is_caught_up, successor_on,
 };
 
 use crate::engine::counters::Counter;
@@ -33,18 +33,18 @@ impl World {
             self.send_call(ticket, FIRST, None);
         } else if self.nodes[&id].is_current() {
             let outlook = self.outlook(id).expect("the node runs");
-            self.reconcile_replicas(me, outlook.situation());
-            self.lead(id, outlook.situation());
+            self.reconcile_replicas(me, outlook.input());
+            self.lead(id, outlook.input());
             self.begin_migrator(id, &outlook.controller);
         }
         self.survey(me);
     }
 
-    fn reconcile_replicas(&mut self, me: (PeerId, ProcessId), situation: Situation<'_>) {
+    fn reconcile_replicas(&mut self, me: (PeerId, ProcessId), input: PlannerInput<'_>) {
         let (node, _) = me;
-        for group in situation.controller.groups().into_iter().skip(1) {
+        for group in input.controller.groups().into_iter().skip(1) {
             let held = self.nodes[&node].folders.get(&group).map(Folder::held);
-            match situation.host_duty(me, group, held) {
+            match input.host_duty(me, group, held) {
                 Some(HostDuty::Start { id, initial, may_found }) => {
                     let text = format_args!("S{node} G{} as {}", group.0, names([&id]));
                     self.engine.record("HOST", &[group.0, id.0], text);
@@ -59,7 +59,7 @@ impl World {
 
         let held: Vec<GroupId> = self.nodes[&node].folders.keys().copied().skip(1).collect();
         for group in held {
-            if situation.controller.has_left(group)
+            if input.controller.has_left(group)
                 && self.engine.random.permille(DELETE_DEPARTED_PERMILLE)
             {
                 self.delete_replica(node, group);
@@ -77,7 +77,7 @@ impl World {
     }
 
     /// Takes one step in each group that the node `id` leads.
-    fn lead(&mut self, id: PeerId, situation: Situation<'_>) {
+    fn lead(&mut self, id: PeerId, input: PlannerInput<'_>) {
         let node = &self.nodes[&id];
         let led = node.folders.keys().filter(|group| node.leads(**group));
         let runs: Vec<Run> = led.filter_map(|group| Some(node.replica(*group)?.run)).collect();
@@ -85,21 +85,21 @@ impl World {
             return;
         }
 
-        let plan = situation.plan();
+        let plan = input.plan();
         let first_leader = node.replica(FIRST).and_then(|first| first.peer.leader());
-        let preferred = situation.due_leaders(&plan, first_leader);
+        let preferred = input.due_leaders(&plan, first_leader);
         for run in runs {
             if run.group == FIRST {
                 if let Some(action) = &plan.action {
-                    self.act(run, situation, action);
+                    self.act(run, input, action);
                 }
-            } else if !situation.controller.has_left(run.group) {
-                self.lead_group(run, situation, preferred.get(&run.group).copied());
+            } else if !input.controller.has_left(run.group) {
+                self.lead_group(run, input, preferred.get(&run.group).copied());
             }
         }
     }
 
-    fn lead_group(&mut self, run: Run, situation: Situation<'_>, preferred: Option<PeerId>) {
+    fn lead_group(&mut self, run: Run, input: PlannerInput<'_>, preferred: Option<PeerId>) {
         let is_leaving = self.nodes[&run.node].replica(FIRST).is_none();
         self.step_peer(run, |peer, now| {
             let until = now + LEADERSHIP_TRANSFER_TIMEOUT;
@@ -109,7 +109,7 @@ impl World {
                     is_caught_up(peer.commit_index(), matched, now - at)
                 })
             };
-            match situation.leader_duty(peer.id(), run.group, peer.configuration(), can_lead) {
+            match input.leader_duty(peer.id(), run.group, peer.configuration(), can_lead) {
                 Some(LeaderDuty::Change(change)) => _ = peer.pursue_change(&change, now),
                 Some(LeaderDuty::Retire(learner)) => peer.retire_learner(learner, now),
                 Some(LeaderDuty::HandOver(voter)) => peer.transfer_leadership_to(voter, until, now),
@@ -127,7 +127,7 @@ impl World {
     }
 
     /// Takes the planner's step, as the leader of the first group.
-    fn act(&mut self, first: Run, situation: Situation<'_>, action: &Action) {
+    fn act(&mut self, first: Run, input: PlannerInput<'_>, action: &Action) {
         self.engine.record("PLAN", &[first.node.0], format_args!("S{} {action}", first.node));
         match action {
             Action::Withdraw(_) => self.engine.count(Counter::WithdrawalsPlanned),
@@ -137,7 +137,7 @@ impl World {
                 | PlacementStep::Drop(group, _)
                 | PlacementStep::Replace { group, .. },
             ) => {
-                self.hide_step_from(&Vec::from_iter(situation.desired().groups[group].nodes()));
+                self.hide_step_from(&Vec::from_iter(input.desired().groups[group].nodes()));
             }
             _ => {}
         }
@@ -149,7 +149,7 @@ impl World {
                     _ = peer.pursue_change(&Change::default().removing(node), now);
                 }
             });
-        } else if let Some(request) = ShardRequest::of_action(situation.controller, action) {
+        } else if let Some(request) = ShardRequest::of_action(input.controller, action) {
             self.tell_controller(first.node, request);
         }
     }
