@@ -56,7 +56,9 @@ pub use status::{MemberRole, MemberStatus, NodeRole, NodeStatus};
 #[doc(hidden)]
 pub mod sharding {
     pub use crate::machine::sharded::{CommandCheck, ShardState, UnreadableCommand};
-    pub use crate::service::group::{GroupClient, Sighting, Standing};
+    #[doc(hidden)]
+    pub use crate::service::group::LeaderHint as Sighting;
+    pub use crate::service::group::{GroupClient, LeaderHint, Standing};
     pub use crate::service::messages::with_batch;
     pub use crate::service::request::may_have_long_answer;
     pub use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall};

@@ -27,7 +27,7 @@ use crate::sessions::request_ids::RequestIds;
 const SILENT_AFTER: Duration = Duration::from_secs(1);
 
 /// Knows where the leader of a group is. No method may block.
-pub(super) trait Guide: Send + Sync {
+pub(super) trait Resolver: Send + Sync {
     /// The leader, and the way to it.
     fn route(&self) -> (Leader, Route);
 
@@ -46,7 +46,7 @@ pub(super) trait Guide: Send + Sync {
 }
 
 /// A member knows the leader from Raft.
-impl Guide for Arc<Node> {
+impl Resolver for Arc<Node> {
     fn route(&self) -> (Leader, Route) {
         let (term, leader) = self.replicated.leader();
         ((term, leader), self.route_to(leader))
@@ -79,7 +79,7 @@ pub(super) struct Requester {
 
 /// The state that the callers and the retry thread share.
 pub(super) struct Attempts {
-    guide: Box<dyn Guide>,
+    resolver: Box<dyn Resolver>,
     pub(super) requests: PendingRequests,
     ids: Arc<RequestIds>,
     pub(super) request_timeout: Duration,
@@ -89,12 +89,12 @@ impl Requester {
     /// Starts the retry thread, with this `name`. It abandons a request after `request_timeout`.
     pub(super) fn start(
         name: String,
-        guide: Box<dyn Guide>,
+        resolver: Box<dyn Resolver>,
         request_timeout: Duration,
     ) -> io::Result<Self> {
         let requests = PendingRequests::default();
         let ids = Arc::new(RequestIds::new());
-        let attempts = Arc::new(Attempts { guide, requests, ids, request_timeout });
+        let attempts = Arc::new(Attempts { resolver, requests, ids, request_timeout });
         if let Some(supervisor) = ThreadSupervisor::current() {
             supervisor.stop_on_loss(&attempts);
         }
@@ -144,7 +144,7 @@ impl Attempts {
     pub(super) fn submit(self: &Arc<Self>, request: ServiceRequest, done: OnOutcome) {
         let request = PendingRequest::new(request, done);
         if !request.is_read_only {
-            self.ids.begin(|| self.guide.applied());
+            self.ids.begin(|| self.resolver.applied());
         }
         if let Some(id) = self.requests.add(request, self.request_timeout) {
             self.attempt(id);
@@ -171,14 +171,14 @@ impl Attempts {
     /// is known or no request id is free, schedules a retry instead.
     fn attempt(self: &Arc<Self>, id: PendingId) {
         // The request is already pending, so it is retried if the leader changes after this line.
-        let (leader, route) = self.guide.route();
+        let (leader, route) = self.resolver.route();
         if matches!(route, Route::Nowhere) {
             return self.requests.retry(id, RETRY_PAUSE);
         }
 
         match self.requests.begin_attempt(id, leader, &self.ids) {
             Some(Attempt::Send(request, attempt)) => {
-                // A reply that never comes must not keep the peer alive, which the guide owns.
+                // A reply that never comes must not keep the peer alive, which the resolver owns.
                 let attempts = Arc::downgrade(self);
                 let on_reply = move |reply| {
                     if let Some(attempts) = attempts.upgrade() {
@@ -198,8 +198,8 @@ impl Attempts {
 
     fn on_reply(&self, id: PendingId, attempt: u32, asked: Leader, reply: Option<KvReply>) {
         let has_better_route = match reply {
-            Some(KvReply::NotLeader { leader }) => self.guide.on_miss(asked, leader),
-            None | Some(KvReply::Stopped { .. }) => self.guide.on_miss(asked, None),
+            Some(KvReply::NotLeader { leader }) => self.resolver.on_miss(asked, leader),
+            None | Some(KvReply::Stopped { .. }) => self.resolver.on_miss(asked, None),
             Some(_) => false,
         };
         self.requests.on_reply(id, attempt, reply);
@@ -219,7 +219,7 @@ impl Attempts {
                 }
                 DueRequest::GiveUp(request) => {
                     let asked = request.awaited_leader();
-                    request.give_up(|| self.guide.why_unanswered(asked, self.request_timeout));
+                    request.give_up(|| self.resolver.why_unanswered(asked, self.request_timeout));
                 }
             }
         }

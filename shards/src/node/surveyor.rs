@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, after, never, select};
-use oarlock_kvserver::sharding::{GroupClient, Sighting, Standing};
+use oarlock_kvserver::sharding::{GroupClient, LeaderHint, Standing};
 use oarlock_raft::{Change, PeerId};
 use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod, codec};
 use oarlock_sync::threads::Thread;
@@ -163,9 +163,9 @@ impl Surveyor {
         let replica_set = view.replica_set(group);
         let observed = self.groups.observed.lock().clone();
         let leader = observed.leader(group, replica_set, now);
-        let mut sighting = Sighting::default();
-        sighting.leader = leader.map(|leader| (leader.term, leader.id));
-        sighting.applied = leader.map_or(0, |leader| leader.figures.applied);
+        let mut leader_hint = LeaderHint::default();
+        leader_hint.leader = leader.map(|leader| (leader.term, leader.id));
+        leader_hint.applied = leader.map_or(0, |leader| leader.figures.applied);
         let mut replicas: BTreeSet<PeerId> =
             observed.replicas(group, replica_set, now).iter().map(|replica| replica.id).collect();
         match replica_set {
@@ -173,8 +173,8 @@ impl Surveyor {
             None if view.is_open(group) => replicas.extend(self.groups.cluster_members().voters()),
             None => {}
         }
-        sighting.replicas = replicas.into_iter().collect();
-        client.calls.hear(sighting);
+        leader_hint.replicas = replicas.into_iter().collect();
+        client.calls.hear(leader_hint);
 
         if let Some(owned) = leader.map(|leader| &leader.figures.owned)
             && local.is_none()

@@ -11,7 +11,7 @@ use super::*;
 use crate::server::KvOptions;
 use crate::server::tests::{Cluster, append, disturbed_client, get, steady, text};
 use crate::service::pending::REQUESTS_MAX;
-use crate::service::requester::Guide as _;
+use crate::service::requester::Resolver as _;
 use crate::sessions::request_ids::WINDOW;
 
 type Results = Receiver<Result<Answers, ExecuteError>>;

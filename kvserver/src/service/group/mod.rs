@@ -5,11 +5,11 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `whereabouts` | where the group's leader is |
+//! | `leader_cache` | where the group's leader is |
 //! | `relay` | brings the group's news to the waiters and subscribers of this node |
 
+mod leader_cache;
 pub(crate) mod relay;
-mod whereabouts;
 
 use std::io;
 use std::sync::Arc;
@@ -17,9 +17,9 @@ use std::time::Instant;
 
 use oarlock_keyspace::{Batch, Op};
 
+use self::leader_cache::LeaderCache;
+pub use self::leader_cache::{LeaderHint, Standing};
 use self::relay::Relay;
-use self::whereabouts::Whereabouts;
-pub use self::whereabouts::{Sighting, Standing};
 use super::client::LocalClient;
 use super::node::EndTo;
 use super::request::{Action, RequestOutcome, ServiceRequest};
@@ -29,7 +29,7 @@ use crate::machine::PublishedLevel;
 
 /// Executes operations at one group. Any number of threads may do so at once.
 pub struct GroupClient {
-    whereabouts: Arc<Whereabouts>,
+    leader_cache: Arc<LeaderCache>,
     requester: Requester,
     relay: Arc<Relay>,
     /// The level of the first group, to which this group rises by itself.
@@ -41,11 +41,11 @@ impl GroupClient {
     /// the way to a replica of the group on another node.
     pub fn start(group: u64, first: &LocalClient, end_to: EndTo) -> io::Result<Self> {
         let timeout = first.requester.attempts.request_timeout;
-        let whereabouts = Arc::new(Whereabouts::new(group, end_to));
-        let guide = Box::new(Arc::clone(&whereabouts));
-        let requester = Requester::start(format!("group{group}-requests"), guide, timeout)?;
-        let relay = Relay::new(Arc::clone(&whereabouts), first.listeners(), timeout);
-        Ok(Self { whereabouts, requester, relay, level: Arc::clone(&first.node.level) })
+        let leader_cache = Arc::new(LeaderCache::new(group, end_to));
+        let resolver = Box::new(Arc::clone(&leader_cache));
+        let requester = Requester::start(format!("group{group}-requests"), resolver, timeout)?;
+        let relay = Relay::new(Arc::clone(&leader_cache), first.listeners(), timeout);
+        Ok(Self { leader_cache, requester, relay, level: Arc::clone(&first.node.level) })
     }
 
     /// Tells the client of this node's member of the group, or that there is none.
@@ -56,12 +56,12 @@ impl GroupClient {
                 Box::new(move || attempts.upgrade().iter().for_each(|it| it.requests.retry_all()))
             });
         }
-        self.whereabouts.set_member(member.map(|(it, standing)| (Arc::clone(&it.node), standing)));
+        self.leader_cache.set_member(member.map(|(it, standing)| (Arc::clone(&it.node), standing)));
     }
 
     /// Tells the client what the other nodes say of the group.
-    pub fn hear(&self, sighting: Sighting) {
-        if self.whereabouts.hear(sighting) {
+    pub fn hear(&self, leader_hint: LeaderHint) {
+        if self.leader_cache.hear(leader_hint) {
             self.requester.attempts.requests.retry_all();
         }
     }
@@ -100,7 +100,7 @@ impl GroupClient {
     /// Fails all pending requests, and rejects further ones. A second call does nothing.
     pub fn close(&self) {
         self.requester.close();
-        self.whereabouts.set_member(None);
+        self.leader_cache.set_member(None);
         self.relay.close();
     }
 }

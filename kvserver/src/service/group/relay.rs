@@ -13,12 +13,12 @@ use oarlock_rpc::{Completion, Method, ReplySlot};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::whereabouts::{Standing, Whereabouts};
+use super::leader_cache::{LeaderCache, Standing};
 use crate::error::{CaughtUp, ExecuteError};
 use crate::listeners::Listeners;
 use crate::listeners::journal::{Bulletin, HOLD};
 use crate::service::node::{Node, Route};
-use crate::service::requester::Guide as _;
+use crate::service::requester::Resolver as _;
 
 /// The method that takes a [`Question`], and replies with a [`Bulletin`].
 pub(crate) const KV_NEWS: Method = Method::urgent("Kv.News");
@@ -82,7 +82,7 @@ enum Source {
 }
 
 pub(super) struct Relay {
-    whereabouts: Arc<Whereabouts>,
+    leader_cache: Arc<LeaderCache>,
     listeners: Arc<Listeners>,
     /// The listeners are cut off when no member has answered for this long.
     silence_max: Duration,
@@ -108,17 +108,17 @@ struct State {
 
 impl Relay {
     pub(super) fn new(
-        whereabouts: Arc<Whereabouts>,
+        leader_cache: Arc<LeaderCache>,
         listeners: Arc<Listeners>,
         request_timeout: Duration,
     ) -> Arc<Self> {
         let silence_max = request_timeout.saturating_add(HOLD);
-        Arc::new(Self { whereabouts, listeners, silence_max, state: Mutex::default() })
+        Arc::new(Self { leader_cache, listeners, silence_max, state: Mutex::default() })
     }
 
     /// Begins or ends reading, changes the source, and notices when the group falls silent.
     pub(super) fn tend(self: &Arc<Self>, now: Instant) {
-        if let Some(journal) = self.whereabouts.member().and_then(|(node, _)| node.journal.clone())
+        if let Some(journal) = self.leader_cache.member().and_then(|(node, _)| node.journal.clone())
         {
             journal.expire(now);
         }
@@ -174,13 +174,13 @@ impl Relay {
 
     /// The member to ask for the news after `cursor`.
     fn source(&self, cursor: Option<Index>) -> (Source, Route) {
-        if let Some((node, Standing::Sound)) = self.whereabouts.member()
+        if let Some((node, Standing::Sound)) = self.leader_cache.member()
             && let Some(journal) = &node.journal
             && cursor.is_none_or(|cursor| journal.reaches_back_to(cursor))
         {
             return (Source::Own, Route::Here(node));
         }
-        match self.whereabouts.route() {
+        match self.leader_cache.route() {
             (_, route @ Route::Here(_)) => (Source::OwnLeader, route),
             ((_, leader), route) => (Source::Other(leader), route),
         }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use crate::error::ExecuteError;
 use crate::service::node::{EndTo, Node, Route};
 use crate::service::pending::Leader;
-use crate::service::requester::Guide;
+use crate::service::requester::Resolver;
 
 /// Whether a node can rely on its own member of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub enum Standing {
 /// What the nodes report of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Sighting {
+pub struct LeaderHint {
     /// The replica that leads, and its term.
     pub leader: Option<(Term, PeerId)>,
     /// The replicas that may lead.
@@ -36,7 +36,7 @@ pub struct Sighting {
     pub applied: Index,
 }
 
-pub(super) struct Whereabouts {
+pub(super) struct LeaderCache {
     group: u64,
     end_to: EndTo,
     /// No lock of Raft is taken under this one.
@@ -46,14 +46,14 @@ pub(super) struct Whereabouts {
 #[derive(Default)]
 struct State {
     member: Option<(Arc<Node>, Standing)>,
-    sighting: Sighting,
+    leader_hint: LeaderHint,
     /// The replica that is asked next, if the member is not sound.
     presumed_leader: Option<PeerId>,
     /// How many replicas were tried without a hint.
     guesses: usize,
 }
 
-impl Whereabouts {
+impl LeaderCache {
     pub(super) fn new(group: u64, end_to: EndTo) -> Self {
         Self { group, end_to, state: Mutex::default() }
     }
@@ -72,14 +72,15 @@ impl Whereabouts {
         self.member().filter(|(_, standing)| *standing == Standing::Sound).map(|(node, _)| node)
     }
 
-    /// Takes the latest `sighting`. Returns whether it names a new leader.
-    pub(super) fn hear(&self, sighting: Sighting) -> bool {
+    /// Takes the latest `leader_hint`. Returns whether it names a new leader.
+    pub(super) fn hear(&self, leader_hint: LeaderHint) -> bool {
         let mut state = self.state.lock();
-        let new_leader = sighting.leader.filter(|_| sighting.leader != state.sighting.leader);
+        let new_leader =
+            leader_hint.leader.filter(|_| leader_hint.leader != state.leader_hint.leader);
         if let Some((_, leader)) = new_leader {
             state.presumed_leader = Some(leader);
         }
-        state.sighting = sighting;
+        state.leader_hint = leader_hint;
         new_leader.is_some()
     }
 
@@ -93,15 +94,15 @@ impl Whereabouts {
     }
 }
 
-impl Guide for Arc<Whereabouts> {
+impl Resolver for Arc<LeaderCache> {
     fn route(&self) -> (Leader, Route) {
         if let Some(member) = self.sound_member() {
             return member.route();
         }
 
         let mut state = self.state.lock();
-        let term = state.sighting.leader.map_or(0, |(term, _)| term);
-        let replicas = &state.sighting.replicas;
+        let term = state.leader_hint.leader.map_or(0, |(term, _)| term);
+        let replicas = &state.leader_hint.replicas;
         let in_turn = replicas.iter().cycle().skip(state.guesses % replicas.len().max(1));
         let mut candidates = state.presumed_leader.iter().chain(in_turn.take(replicas.len()));
         let found = candidates.find_map(|&it| Some((it, self.route_to(&state, it)?)));
@@ -127,7 +128,7 @@ impl Guide for Arc<Whereabouts> {
 
     fn applied(&self) -> Index {
         let of_member = self.sound_member().map_or(0, |member| member.applied());
-        self.state.lock().sighting.applied.max(of_member)
+        self.state.lock().leader_hint.applied.max(of_member)
     }
 
     fn why_unanswered(&self, asked: Option<PeerId>, timeout: Duration) -> ExecuteError {
@@ -136,7 +137,7 @@ impl Guide for Arc<Whereabouts> {
             Some(ExecuteError::NoLeader { reason }) => format!("in group {group}, {reason}"),
             Some(error) => return error,
             None => {
-                let Sighting { leader, replicas, .. } = self.state.lock().sighting.clone();
+                let LeaderHint { leader, replicas, .. } = self.state.lock().leader_hint.clone();
                 // The last attempt may have gone to a follower, after the leader was too slow.
                 if asked.is_some() && leader.is_some() {
                     return ExecuteError::Busy;
