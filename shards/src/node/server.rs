@@ -24,7 +24,7 @@ use super::router::clerk_service::ClerkService;
 use super::shard_state::GroupShardState;
 use super::supervisor;
 use super::supervisor::directories::group_dirs;
-use super::supervisor::hosting::{Alarm, Hosting, Workshop};
+use super::supervisor::hosting::{Alarm, Hosting, ReplicaFactory};
 use super::supervisor::leading::LEADERSHIP_TRANSFER_TIMEOUT;
 use super::surveyor::{ReportService, Surveyor};
 use super::view::SharedView;
@@ -97,8 +97,8 @@ impl ShardedNode {
         let (reasons, failures) = bounded(1);
         let alarm = Arc::new(Alarm { reasons, is_lasting: false.into() });
         let surveyor = Surveyor::new(Arc::clone(&groups), Arc::clone(&links));
-        let workshop = Workshop { links, dir: dir.to_owned(), disk, options };
-        let hosting = Hosting::new(Arc::clone(&groups), workshop, Arc::clone(&alarm));
+        let factory = ReplicaFactory { links, dir: dir.to_owned(), disk, options };
+        let hosting = Hosting::new(Arc::clone(&groups), factory, Arc::clone(&alarm));
 
         let (stop_sender, stop) = bounded(0);
         let node = Self {

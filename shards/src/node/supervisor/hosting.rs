@@ -64,7 +64,7 @@ pub(in crate::node) struct Alarm {
 }
 
 /// All that it takes to start a replica.
-pub(in crate::node) struct Workshop {
+pub(in crate::node) struct ReplicaFactory {
     pub(in crate::node) links: Arc<Links>,
     /// The node's directory, which contains the directories of the groups.
     pub(in crate::node) dir: PathBuf,
@@ -75,7 +75,7 @@ pub(in crate::node) struct Workshop {
 
 pub(in crate::node) struct Hosting {
     pub(super) groups: Arc<LocalGroups>,
-    workshop: Workshop,
+    factory: ReplicaFactory,
     alarm: Arc<Alarm>,
     /// The replicas that have a directory, and do not run.
     dormant: BTreeMap<GroupId, PeerId>,
@@ -88,13 +88,13 @@ pub(in crate::node) struct Hosting {
 impl Hosting {
     pub(in crate::node) fn new(
         groups: Arc<LocalGroups>,
-        workshop: Workshop,
+        factory: ReplicaFactory,
         alarm: Arc<Alarm>,
     ) -> Self {
         let dormant = BTreeMap::new();
         Self {
             groups,
-            workshop,
+            factory,
             alarm,
             dormant,
             failed_at: BTreeMap::new(),
@@ -114,7 +114,7 @@ impl Hosting {
     /// Starts the replicas that have a log. Their groups may need them before the first group has a
     /// leader.
     pub(in crate::node) fn start_stored_replicas(&mut self) {
-        for (group, dir) in group_dirs(&self.workshop.dir).into_iter().filter(|(_, it)| it.is_dir())
+        for (group, dir) in group_dirs(&self.factory.dir).into_iter().filter(|(_, it)| it.is_dir())
         {
             let Err(error) = self.start_stored(group) else { continue };
             self.alarm.is_lasting.fetch_or(error.is_lasting(), Ordering::SeqCst);
@@ -131,7 +131,7 @@ impl Hosting {
 
     fn start_stored(&mut self, group: GroupId) -> Result<(), StartError> {
         let me = self.groups.me;
-        let identity = DiskPersister::read_identity(&group_dir(&self.workshop.dir, group))?;
+        let identity = DiskPersister::read_identity(&group_dir(&self.factory.dir, group))?;
         // The directory of another node's replica is refused when it is opened with this node's id.
         let id = identity.map(|it| PeerId(it.node_id)).filter(|id| id.node() == me).unwrap_or(me);
 
@@ -221,7 +221,7 @@ impl Hosting {
         initial: Configuration,
         may_found: bool,
     ) -> Result<KvServer, StartError> {
-        let Workshop { links, dir, disk, options } = &self.workshop;
+        let ReplicaFactory { links, dir, disk, options } = &self.factory;
         let connect = Arc::new(GroupLinks { links: Arc::clone(links), group });
         let cluster = Cluster { initial, connect };
 
@@ -275,8 +275,8 @@ impl Hosting {
         }
         self.groups.view.wake_watchers();
 
-        let dir = group_dir(&self.workshop.dir, group);
-        match dir.is_dir().then(|| remove_group_dir(&self.workshop.dir, &dir)) {
+        let dir = group_dir(&self.factory.dir, group);
+        match dir.is_dir().then(|| remove_group_dir(&self.factory.dir, &dir)) {
             Some(Err(error)) if dir.exists() => {
                 log::warn!(target: "MOVE", "cannot remove {}: {error}", dir.display());
                 self.dormant.insert(group, id);

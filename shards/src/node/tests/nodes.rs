@@ -25,7 +25,7 @@ use crate::node::local_groups::LocalGroups;
 use crate::node::messages::{ShardCommand, ShardOutput};
 use crate::node::shard_state::GroupShardState;
 use crate::node::supervisor::directories::group_dir;
-use crate::node::supervisor::hosting::{Alarm, Hosting, Workshop};
+use crate::node::supervisor::hosting::{Alarm, Hosting, ReplicaFactory};
 use crate::node::supervisor::leading;
 use crate::node::surveyor::{ReportService, Surveyor};
 use crate::node::view::SharedView;
@@ -134,8 +134,8 @@ impl Node {
         let alarm = Arc::new(Alarm { reasons, is_lasting: false.into() });
         let surveyor = Surveyor::new(Arc::clone(&groups), Arc::clone(&links));
         let disk = DiskOptions { segment_bytes: 1 << 20, ..DiskOptions::new(me.0) };
-        let workshop = Workshop { links, dir: dir.clone(), disk, options };
-        let hosting = Hosting::new(Arc::clone(&groups), workshop, Arc::clone(&alarm));
+        let factory = ReplicaFactory { links, dir: dir.clone(), disk, options };
+        let hosting = Hosting::new(Arc::clone(&groups), factory, Arc::clone(&alarm));
         Self { groups, wire, hosting, alarm, failures, surveyor, dir }
     }
 
