@@ -8,7 +8,6 @@ use oarlock_cli::access::{ADDR_VARIABLE, Access, Connector};
 use oarlock_cli::address::check_address;
 use oarlock_cli::exit::{KEYS_NOT_SERVED, NO_NODE_TO_SPARE};
 use oarlock_cli::output::{json, say, write};
-use oarlock_rpc::tcp::TcpEnd;
 use oarlock_server::admin::messages::ask_status;
 use oarlock_server::health::assessment::Health;
 use oarlock_server::health::calls::{HEALTH_TIMEOUT, ask_health};
@@ -64,9 +63,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
 }
 
 fn ask(addr: &str, connector: &Connector) -> anyhow::Result<Health> {
-    let mut options = connector.end_options(addr);
-    options.call_timeout = HEALTH_TIMEOUT;
-    let end = TcpEnd::connect(options)?;
+    let end = connector.end_to(addr, HEALTH_TIMEOUT)?;
 
     let deadline = Instant::now() + HEALTH_TIMEOUT;
     if let Some(health) = ask_health(&end)? {

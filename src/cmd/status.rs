@@ -10,7 +10,6 @@ use anyhow::Context as _;
 use oarlock_cli::access::{ADDR_VARIABLE, Access, AnyNode};
 use oarlock_cli::output::{json, say, write};
 use oarlock_cli::table::aligned;
-use oarlock_rpc::tcp::TcpEnd;
 use oarlock_server::admin::messages::{ClusterStatus, MemberReport, ask_status};
 
 use self::groups::Groups;
@@ -37,9 +36,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let connector = args.access.anonymous_connector()?;
     let addr = args.addr.choose(&connector);
-    let mut options = connector.end_options(addr);
-    options.call_timeout = STATUS_TIMEOUT;
-    let end = TcpEnd::connect(options)?;
+    let end = connector.end_to(addr, STATUS_TIMEOUT)?;
     let asked_for_levels = levels::ask(&end);
     let cluster =
         ask_status(&end, Instant::now() + STATUS_TIMEOUT)?.with_context(|| no_answer(addr))?;

@@ -37,9 +37,7 @@ impl<'a> GroupsClient<'a> {
         connector: &Connector,
         pause: &'a dyn Fn(Duration) -> bool,
     ) -> anyhow::Result<Self> {
-        let mut options = connector.end_options(addr);
-        options.call_timeout = CALL_TIMEOUT;
-        Ok(Self { addr, end: TcpEnd::connect(options)?, pause })
+        Ok(Self { addr, end: connector.end_to(addr, CALL_TIMEOUT)?, pause })
     }
 
     /// The current state of the groups.

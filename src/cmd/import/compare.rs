@@ -6,6 +6,7 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use oarlock_cli::progress::clock;
+use oarlock_cli::resp::{Command, Reply};
 use oarlock_keyspace::key::Kind;
 use oarlock_keyspace::rdb_file::{FileError, KeyRecord, Part, RdbReader, Record};
 
@@ -13,7 +14,6 @@ use super::batches::{self, Item};
 use super::files::{Files, Reader, is_small, unix_millis};
 use super::pieces::{self, Element, Piece, commands_for};
 use super::report::{Report, name_of};
-use super::resp::{Command, Reply};
 use super::target::{Session, Target};
 
 /// The cluster's Unix time follows the wall clocks of its nodes, which may differ by this much.

@@ -7,6 +7,7 @@
 
 use anyhow::bail;
 use oarlock_cli::progress::{ProgressReporter, clock};
+use oarlock_cli::resp::{Command, Reply};
 use oarlock_keyspace::key::Kind;
 use oarlock_keyspace::rdb_file::{FileError, KeyRecord, Part, StreamHead};
 use oarlock_keyspace::{DUMP_OVERHEAD_BYTES, VALUE_BYTES_MAX};
@@ -14,7 +15,6 @@ use oarlock_keyspace::{DUMP_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 use super::files::Reader;
 use super::pieces::{self, Element, Piece, commands_for};
 use super::report::name_of;
-use super::resp::{Command, Reply};
 use super::target::{Session, passing_error};
 
 /// The limit of a command, less some room for its frame.

@@ -6,7 +6,7 @@
 //!    `state` lets an interrupted import go on.
 //! 4. `compare` reads all keys back.
 //!
-//! `target` and `resp` talk to the cluster, and `report` to the user. `room` serves `--check`.
+//! `target` talks to the cluster, and `report` to the user. `room` serves `--check`.
 
 mod batches;
 mod compare;
@@ -14,7 +14,6 @@ mod files;
 mod large;
 mod pieces;
 mod report;
-mod resp;
 mod room;
 mod server;
 mod source;
@@ -31,10 +30,10 @@ use anyhow::{Context as _, bail, ensure};
 use oarlock_cli::exit::{Failure, LEFT_OUT};
 use oarlock_cli::output::{remark, say};
 use oarlock_cli::progress::{ProgressReporter, Stream, clock};
+use oarlock_cli::resp::Reply;
 
 use self::files::Files;
 use self::report::{Counts, Report};
-use self::resp::Reply;
 use self::room::Demand;
 use self::source::{Source, SourceArgs, WriteCounts};
 use self::state::{Bookmark, StateDir};

@@ -10,11 +10,11 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use oarlock_cli::access::Connector;
 use oarlock_cli::progress::{ProgressReporter, clock};
+use oarlock_cli::resp::{self, Command, Connection, Header, Reply};
 use oarlock_keyspace::SLOTS;
 use oarlock_keyspace::rdb_file::RdbWriter;
 
 use super::files::unix_millis;
-use super::resp::{self, Command, Connection, Reply};
 
 /// A server that prepares a snapshot sends a line break every second.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -80,7 +80,7 @@ impl<'a> Server<'a> {
 
     fn connect(&self) -> anyhow::Result<(Connection, Info)> {
         let addr = &self.addr;
-        let mut connection = Connection::open(self.connector, addr, SILENCE_MAX)?;
+        let mut connection = self.connector.redis_connection(addr, SILENCE_MAX)?;
         let reply = connection.ask("INFO");
         match reply.with_context(|| format!("no answer from {addr}; does it need rediss://?"))? {
             Reply::Bulk(text) => Ok((connection, Info(String::from_utf8_lossy(&text).into()))),
@@ -149,7 +149,7 @@ impl<'a> Server<'a> {
         } else {
             line.parse().map_err(|_| resp::unexpected(line))?
         };
-        let mut input = connection.0.by_ref().take(len);
+        let mut input = connection.input().take(len);
         let mut out = BufWriter::new(file);
         let mut received = 0;
         let mut tail = Vec::new();
@@ -256,15 +256,16 @@ fn copy_key(
     let expiry_millis = time_left.count().map(|left| unix_millis().saturating_add(left));
 
     let line = connection.line()?;
-    let len = match line.split_at_checked(1) {
+    let len = match Header::parse(&line) {
         // The key is gone by now.
-        Some(("$", "-1")) => return Ok(()),
-        Some(("$", len)) => len.parse().map_err(|_| resp::unexpected(&line))?,
+        Some(Header::Null) => return Ok(()),
+        Some(Header::Bulk(len)) => len,
+        None if line.starts_with('$') => return Err(resp::unexpected(&line).into()),
         _ => bail!(
             "it refuses DUMP: {}; import a file that it has saved",
             line.trim_start_matches('-')
         ),
     };
-    writer.copy_payload(key, expiry_millis, &mut connection.0, len).map_err(resp::name_silence)?;
+    writer.copy_payload(key, expiry_millis, connection.input(), len).map_err(resp::name_silence)?;
     Ok(connection.line().map(drop)?)
 }

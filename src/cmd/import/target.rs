@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use oarlock_cli::access::Connector;
 use oarlock_cli::exit::{NoAnswer, UnknownResult};
+use oarlock_cli::resp::{Command, Connection, Reply};
 use oarlock_rpc::tcp::TcpEnd;
 use oarlock_rpc::{End as _, codec};
 use oarlock_server::admin::messages::{self, ClusterStatus, MemberReport};
 use oarlock_shards::node::{GROUPS_CALL, GroupsCall, GroupsReply, Report};
 
-use super::resp::{Command, Connection, Reply};
 use crate::cmd::shared::no_answer::no_answer;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
@@ -57,7 +57,7 @@ impl Target {
                 }
             }
             // Wrong credentials must fail now, and not after the patience.
-            drop(Connection::open(&connector, addr, SILENCE_MAX)?);
+            drop(connector.redis_connection(addr, SILENCE_MAX)?);
             return Ok(Self { connector, cluster_id: cluster.cluster_id, addrs, patience });
         }
         bail!(NoAnswer(format!("no node of Oarlock answers at {}; see --addr", given.join(", "))))
@@ -107,7 +107,7 @@ impl Target {
         let cluster = status_at(&self.connector, addr)?;
         let cluster = cluster.with_context(|| format!("no answer from {addr}"))?;
         ensure!(cluster.cluster_id == self.cluster_id, "{addr} is a node of another cluster");
-        Connection::open(&self.connector, addr, SILENCE_MAX)
+        self.connector.redis_connection(addr, SILENCE_MAX)
     }
 }
 

@@ -5,13 +5,13 @@
 
 use std::time::{Duration, Instant};
 
+use oarlock_cli::resp::Command;
 use oarlock_keyspace::rdb_file::{KeyRecord, Record};
 
 use super::batches::{self, Item};
 use super::files::{Files, Reader, is_small, unix_millis};
 use super::large::{LargeKey, Refused};
 use super::report::Report;
-use super::resp::Command;
 use super::state::{Bookmark, StateDir};
 use super::target::{Session, Target};
 

@@ -163,15 +163,9 @@ pub(crate) fn replace(
     replace_at(&target, connector, old, new)
 }
 
-fn end_to(addr: &str, connector: &Connector) -> anyhow::Result<TcpEnd> {
-    let mut options = connector.end_options(addr);
-    options.call_timeout = ANSWER_TIMEOUT;
-    Ok(TcpEnd::connect(options)?)
-}
-
 fn connect(target: &Target, connector: &Connector) -> anyhow::Result<(TcpEnd, ClusterStatus)> {
     let addr = target.addr.choose(connector);
-    let end = end_to(addr, connector)?;
+    let end = connector.end_to(addr, ANSWER_TIMEOUT)?;
     let cluster = messages::ask_status(&end, Instant::now() + ANSWER_TIMEOUT)?
         .with_context(|| no_answer(addr))?;
     ensure!(
@@ -339,7 +333,8 @@ fn pursue(
             // An election is under way.
             Some(Err(ChangeError::NotLeader { .. })) => {}
             None | Some(Err(ChangeError::Stopped(_))) => {
-                end = end_to(addrs.next().expect("the cycle has no end"), connector)?;
+                let addr = addrs.next().expect("the cycle has no end");
+                end = connector.end_to(addr, ANSWER_TIMEOUT)?;
             }
             Some(Err(ChangeError::Unreachable { .. }))
                 if !watch.observe_unreachable(Instant::now()) =>

@@ -1,11 +1,11 @@
 //! The part of the Redis protocol that the load generator needs.
 
-use std::io::Write as _;
+use oarlock_cli::resp::{self, Header};
 
 use super::protocol::{Answer, Decoded, Protocol, Request};
 
 /// The longest value that is accepted in an answer.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const ANSWER_BYTES_MAX: u64 = 64 << 20;
 
 /// A client's side of a connection.
 pub(super) struct Redis;
@@ -15,10 +15,10 @@ impl Protocol for Redis {
 
     fn encode(&mut self, request: Request<'_>, out: &mut Vec<u8>) {
         match request {
-            Request::Set { key, value } => command(out, &[b"SET", key, value]),
-            Request::Get { key } => command(out, &[b"GET", key]),
-            Request::Remove { key } => command(out, &[b"DEL", key]),
-            Request::Ping => command(out, &[b"PING"]),
+            Request::Set { key, value } => resp::encode(&[b"SET", key, value], out),
+            Request::Get { key } => resp::encode(&[b"GET", key], out),
+            Request::Remove { key } => resp::encode(&[b"DEL", key], out),
+            Request::Ping => resp::encode(&[b"PING"], out),
         }
     }
 
@@ -28,35 +28,31 @@ impl Protocol for Redis {
         };
         let line = std::str::from_utf8(&input[..end]).map_err(|_| "an answer that is no text")?;
         let line = line.trim_end_matches('\r');
-        let (kind, rest) = line.split_at_checked(1).ok_or("an empty answer")?;
 
         let whole = |bytes, answer| Ok(Decoded::Complete { bytes, answer: Some(answer) });
-        match kind {
-            "+" | ":" => whole(end + 1, Answer::Done),
-            "-" => whole(end + 1, Answer::Error(rest.to_owned())),
-            "$" if rest == "-1" => whole(end + 1, Answer::Value(None)),
-            "_" => whole(end + 1, Answer::Value(None)),
-            "$" => {
-                let length: usize = rest.parse().map_err(|_| format!("a length of {rest:?}"))?;
+        match Header::parse(line) {
+            Some(Header::Status(_) | Header::Integer(_)) => whole(end + 1, Answer::Done),
+            Some(Header::Error(error)) => whole(end + 1, Answer::Error(error.to_owned())),
+            Some(Header::Null) => whole(end + 1, Answer::Value(None)),
+            Some(Header::Bulk(length)) => {
                 if length > ANSWER_BYTES_MAX {
                     return Err(format!("a value of {length} bytes"));
                 }
+                let length = length as usize;
                 let bytes = end + 1 + length + 2;
                 let Some(value) = input.get(end + 1..bytes) else { return Ok(Decoded::Incomplete) };
                 whole(bytes, Answer::Value(Some(value[..length].to_vec())))
             }
-            _ => Err(format!("an unexpected answer: {line:?}")),
+            Some(Header::Array(_)) | None => Err(describe_unexpected(line)),
         }
     }
 }
 
-fn command(out: &mut Vec<u8>, arguments: &[&[u8]]) {
-    // Writing to memory does not fail.
-    _ = write!(out, "*{}\r\n", arguments.len());
-    for argument in arguments {
-        _ = write!(out, "${}\r\n", argument.len());
-        out.extend_from_slice(argument);
-        out.extend_from_slice(b"\r\n");
+fn describe_unexpected(line: &str) -> String {
+    match line.split_at_checked(1) {
+        None => "an empty answer".to_owned(),
+        Some(("$", length)) => format!("a length of {length:?}"),
+        Some(_) => format!("an unexpected answer: {line:?}"),
     }
 }
 

@@ -6,6 +6,7 @@
 //! | `output`, `table`, `progress` | printing |
 //! | `exit`, `signals`, `open_files` | the process |
 //! | `access`, `secret` | who a tool is, and how it connects |
+//! | `resp` | a client for the protocol of Redis |
 //! | `address`, `size` | the values of flags |
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -23,6 +24,8 @@ pub mod open_files;
 pub mod output;
 #[doc(hidden)]
 pub mod progress;
+#[doc(hidden)]
+pub mod resp;
 #[doc(hidden)]
 pub mod secret;
 #[doc(hidden)]

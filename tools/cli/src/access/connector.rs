@@ -1,19 +1,23 @@
 //! Makes a tool's connections, in Oarlock's own protocol or in that of Redis.
 
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io::{self, BufReader, ErrorKind, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, bail};
 use oarlock_rpc::tcp::{
-    Credentials, EndOptions, Stream, TlsClient, TlsConnector, TlsError, TlsFiles,
+    Credentials, EndOptions, Stream, TcpEnd, TlsClient, TlsConnector, TlsError, TlsFiles,
 };
 
 use crate::exit::NoAnswer;
+use crate::resp::{Command, Connection, read_line};
+
+/// How long each step of connecting to a Redis server may take.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The longest reply to `AUTH` that is read, in bytes.
-const REPLY_BYTES_MAX: usize = 1024;
+const REPLY_BYTES_MAX: u64 = 1024;
 
 /// Credentials and settings for TLS. The default has neither.
 #[derive(Clone, Debug, Default)]
@@ -47,16 +51,29 @@ impl Connector {
         options
     }
 
-    /// A blocking connection to the Redis server at `addr`, on which `AUTH` has succeeded if there are
-    /// credentials. Each step may take `timeout`; the stream itself has no time-out.
-    ///
-    /// If the server does not answer, the error is a [`NoAnswer`].
-    pub fn redis_stream(&self, addr: &str, timeout: Duration) -> anyhow::Result<Stream> {
-        let socket = connect(addr, timeout).map_err(|error| explain(addr, &error))?;
-        self.redis_stream_over(socket, addr, timeout)
+    /// Begins to connect to the client address `addr`. Each call on the end may take `call_timeout`.
+    pub fn end_to(&self, addr: &str, call_timeout: Duration) -> io::Result<TcpEnd> {
+        let mut options = self.end_options(addr);
+        options.call_timeout = call_timeout;
+        TcpEnd::connect(options)
     }
 
-    /// Like [`redis_stream`](Self::redis_stream), over a `socket` that is connected to `addr`.
+    /// A connection to the Redis server at `addr`, on which `AUTH` has succeeded if there are
+    /// credentials. A read or a write on it fails if the server is silent for `silence_max`.
+    ///
+    /// If the server does not answer, the error is a [`NoAnswer`].
+    pub fn redis_connection(
+        &self,
+        addr: &str,
+        silence_max: Duration,
+    ) -> anyhow::Result<Connection> {
+        let socket = connect(addr, CONNECT_TIMEOUT).map_err(|error| explain(addr, &error))?;
+        let stream = self.redis_stream_over(socket, addr, CONNECT_TIMEOUT)?;
+        Ok(Connection::new(stream, silence_max)?)
+    }
+
+    /// Like [`redis_connection`](Self::redis_connection), for a caller that reads and writes by itself.
+    /// `socket` is connected to `addr`. Each step may take `timeout`; the stream itself has no time-out.
     pub fn redis_stream_over(
         &self,
         socket: TcpStream,
@@ -107,20 +124,12 @@ fn authenticate(
     // Redis before 6 knows only the form without a user.
     let user = Some(credentials.user()).filter(|user| *user != Credentials::DEFAULT_USER);
     let words = [Some(&b"AUTH"[..]), user.map(str::as_bytes), Some(credentials.password())];
-    let mut command = format!("*{}\r\n", words.iter().flatten().count()).into_bytes();
-    for word in words.into_iter().flatten() {
-        command.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
-    }
-    stream.write_all(&command)?;
+    let words: Vec<_> = words.into_iter().flatten().collect();
+    stream.write_all(Command::new(&words).bytes())?;
 
     // One byte at a time, so that nothing after the line is taken from the stream.
     stream.socket().set_read_timeout(Some(timeout))?;
-    let mut line = Vec::new();
-    while !line.ends_with(b"\n") && line.len() < REPLY_BYTES_MAX {
-        let mut byte = [0];
-        stream.read_exact(&mut byte)?;
-        line.extend(byte);
-    }
+    let line = read_line(BufReader::with_capacity(1, &mut *stream), REPLY_BYTES_MAX)?;
     stream.socket().set_read_timeout(None)?;
     Ok(String::from_utf8_lossy(&line).replace(char::is_control, ""))
 }
@@ -137,4 +146,58 @@ fn explain(addr: &str, error: &io::Error) -> anyhow::Error {
         _ => error.to_string(),
     };
     NoAnswer(format!("no answer from {addr}: {why}")).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read as _;
+    use std::net::{Shutdown, TcpListener};
+    use std::thread;
+
+    use super::*;
+    use crate::resp::Reply;
+
+    const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+    /// Connects as `user` to a server that sends `replies` at once, and reads one reply after that to
+    /// `AUTH`. Also returns what the server has received.
+    fn log_in(user: &str, replies: &[u8]) -> (anyhow::Result<Reply>, String) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let addr = listener.local_addr().unwrap().to_string();
+        let connector = Connector::new(Some(Credentials::new(user, "secret")), None).unwrap();
+        thread::scope(|scope| {
+            let server = scope.spawn(|| {
+                let (mut socket, _) = listener.accept().unwrap();
+                socket.write_all(replies).unwrap();
+                socket.shutdown(Shutdown::Write).unwrap();
+                let mut received = String::new();
+                socket.read_to_string(&mut received).unwrap();
+                received
+            });
+            let connection = connector.redis_connection(&addr, SILENCE_MAX);
+            let reply = connection.and_then(|mut connection| Ok(connection.reply()?));
+            (reply, server.join().unwrap())
+        })
+    }
+
+    #[test]
+    fn auth_takes_only_its_own_reply_from_the_connection() {
+        let (reply, received) = log_in("ann", b"+OK\r\n*2\r\n$2\r\n\r\n\r\n:7\r\n");
+        assert_eq!(received, "*3\r\n$4\r\nAUTH\r\n$3\r\nann\r\n$6\r\nsecret\r\n");
+        let items = vec![Reply::Bulk(b"\r\n".to_vec()), Reply::Integer(7)];
+        assert_eq!(reply.unwrap(), Reply::Array(items));
+    }
+
+    #[test]
+    fn a_refusal_differs_from_a_closed_connection() {
+        let (refused, received) = log_in(Credentials::DEFAULT_USER, b"-WRONGPASS no\r\n");
+        assert_eq!(received, "*2\r\n$4\r\nAUTH\r\n$6\r\nsecret\r\n");
+        let refused = refused.unwrap_err();
+        assert!(refused.to_string().ends_with("does not admit the user default: WRONGPASS no"));
+        assert!(!refused.is::<NoAnswer>());
+
+        let closed = log_in("ann", b"+O").0.unwrap_err();
+        assert!(closed.is::<NoAnswer>(), "{closed}");
+        assert!(closed.to_string().contains("does it need TLS"), "{closed}");
+    }
 }
