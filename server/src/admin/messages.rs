@@ -139,11 +139,21 @@ fn ping(addr: &str) -> Option<Vec<u8>> {
     Some(reply[..len].to_vec())
 }
 
+/// Calls `method` at `end`. `None` if no valid answer comes by the `deadline`.
+pub fn ask<A: Wire>(
+    end: &dyn End,
+    method: Method,
+    request: &impl Wire,
+    deadline: Instant,
+) -> Result<Option<A>, Denial> {
+    let args = codec::encode(request).expect("a tool's request fits a message");
+    let bytes = end.call(method, args).reply_until(deadline)?;
+    Ok(bytes.and_then(|bytes| codec::decode(&bytes).ok()))
+}
+
 /// Asks the node at `end` for the cluster's status. `None` if no valid answer comes in time.
 pub fn ask_status(end: &TcpEnd, deadline: Instant) -> Result<Option<ClusterStatus>, Denial> {
-    let question = codec::encode(&Ask).expect("an empty question fits");
-    let bytes = end.call(CLUSTER, question).reply_until(deadline)?;
-    Ok(bytes.and_then(|bytes| codec::decode(&bytes).ok()))
+    ask(end, CLUSTER, &Ask, deadline)
 }
 
 /// Asks the node at `end` where the replicas are. A node of the first release does not say.

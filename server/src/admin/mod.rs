@@ -4,6 +4,7 @@
 //! | file | job |
 //! |---|---|
 //! | `messages` | the methods and their arguments |
+//! | `retry` | for how long a tool repeats a call |
 //! | `service` | answers them |
 //! | `gate` | decides which caller on the client address may call what |
 //! | `admission`, `reach` | the leader's checks of a new member, and of one that has moved |
@@ -14,4 +15,5 @@ pub(crate) mod gate;
 pub(crate) mod join;
 pub mod messages;
 pub mod reach;
+pub mod retry;
 pub(crate) mod service;

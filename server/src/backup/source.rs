@@ -5,7 +5,6 @@ use std::cell::RefCell;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use oarlock_rpc::codec::{self, Wire};
@@ -23,6 +22,7 @@ use super::message::{
     encode,
 };
 use crate::admin::messages::{Ask, AskGroup, CLUSTER, ClusterStatus, GROUP, ask_overview};
+use crate::admin::retry::Retry;
 
 /// The node id of a backup. No running node has it.
 pub const NO_NODE: u64 = 0;
@@ -76,7 +76,7 @@ impl<'a> Source<'a> {
 
     /// Waits until no slots move, and returns the report of the groups.
     pub(super) fn groups_at_rest(&self) -> Result<Report, Error> {
-        let mut answered_at = Instant::now();
+        let mut retry = Retry::new(LAG_MAX).with_pause(MOVES_INTERVAL);
         let mut progress = (0, Instant::now());
         loop {
             let call = (GROUPS_CALL, encode(&GroupsCall(None)));
@@ -89,17 +89,14 @@ impl<'a> Source<'a> {
                 self.report(format!(
                     "{WAITING_FOR_MOVE}: {arrived} of {total} slots have arrived{waits}"
                 ));
-                answered_at = Instant::now();
+                retry.note_progress(Instant::now());
             } else {
                 self.report("waiting for the node to reach a leader");
             }
-            let no_leader = || {
-                Error::NoAnswer("the node cannot reach a leader; see `oarlock status`".to_owned())
-            };
-            if answered_at.elapsed() >= LAG_MAX {
-                return Err(no_leader());
+            if !retry.wait_for_next() {
+                let why = "the node cannot reach a leader; see `oarlock status`";
+                return Err(Error::NoAnswer(why.to_owned()));
             }
-            thread::sleep(MOVES_INTERVAL);
         }
     }
 
@@ -161,14 +158,15 @@ impl<'a> Source<'a> {
         group: Option<GroupId>,
         failed: &[Option<u64>],
     ) -> Result<Option<(Pin, Contents)>, Error> {
-        let mut deadline = Instant::now() + LAG_MAX;
+        let mut retry = Retry::new(LAG_MAX).with_pause(RETRY_PAUSE);
         loop {
             let cluster = self.status(group)?;
             self.report_wait(&cluster, group);
             // The required index may belong to an uncommitted entry that is discarded later, so
             // compute it anew from time to time.
             let needed = needed_index(&cluster);
-            let recompute_at = deadline.min(Instant::now() + LAG_MAX / 10);
+            let recompute_in =
+                retry.end().saturating_duration_since(Instant::now()).min(LAG_MAX / 10);
             let mut candidates = candidates(&cluster, group);
             candidates.sort_by_key(|donor| failed.contains(donor));
 
@@ -176,8 +174,8 @@ impl<'a> Source<'a> {
             for (nth, &donor) in candidates.iter().enumerate() {
                 let Ok(at_least) = needed else { break };
                 // The others have had their time while the first was waited for.
-                let until = if nth == 0 { recompute_at } else { Instant::now() };
-                match self.begin_at(donor, group, at_least, until)? {
+                let time_max = if nth == 0 { recompute_in } else { Duration::ZERO };
+                match self.begin_at(donor, group, at_least, time_max)? {
                     Some(BeginReply::Ready(contents)) => {
                         return Ok(Some((Pin { donor, number: contents.number }, contents)));
                     }
@@ -196,23 +194,23 @@ impl<'a> Source<'a> {
             }
 
             if is_passing {
-                deadline = Instant::now() + LAG_MAX;
+                retry.note_progress(Instant::now());
             }
-            if Instant::now() >= deadline {
+            if !retry.wait_for_next() {
                 return Err(why_not_begun(&cluster, group));
             }
-            thread::sleep(RETRY_PAUSE);
         }
     }
 
-    /// Asks one node to begin, and asks again `until` that time while it is behind.
+    /// Asks one node to begin, and asks again for at most `time_max` while it is behind.
     fn begin_at(
         &self,
         donor: Option<u64>,
         group: Option<GroupId>,
         at_least: u64,
-        until: Instant,
+        time_max: Duration,
     ) -> Result<Option<BeginReply>, Error> {
+        let retry = Retry::new(time_max).with_pause(RETRY_PAUSE);
         loop {
             let call = match group {
                 None => (BEGIN, encode(&Begin { at_least })),
@@ -223,10 +221,9 @@ impl<'a> Source<'a> {
             if !matches!(reply, Some(BeginReply::Ready(_))) {
                 self.check_time()?;
             }
-            if !matches!(reply, Some(BeginReply::Behind)) || Instant::now() >= until {
+            if !matches!(reply, Some(BeginReply::Behind)) || !retry.wait_for_next() {
                 return Ok(reply);
             }
-            thread::sleep(RETRY_PAUSE);
         }
     }
 
@@ -341,7 +338,7 @@ impl<'a> Source<'a> {
     fn piece(&self, pin: Pin, position: Position) -> Result<Piece, Error> {
         // Long enough for one more attempt after a lost answer.
         let patience = pin.donor.map_or(PIECE_TIMEOUT + LAG_MAX, |_| DONOR_SILENCE_MAX);
-        let deadline = Instant::now() + patience;
+        let retry = Retry::new(patience).with_pause(RETRY_PAUSE);
         let broken_off = |why: &str| match pin.donor {
             Some(donor) => {
                 Error::BrokenOff(format!("the copy from node {donor} has broken off: {why}"))
@@ -352,10 +349,8 @@ impl<'a> Source<'a> {
             match self.ask(pin.call_for(position))? {
                 Some(Piece::Refused(why)) => return Err(broken_off(&why)),
                 Some(piece) => return Ok(piece),
-                None if Instant::now() >= deadline => {
-                    return Err(broken_off("the node has stopped answering"));
-                }
-                None => thread::sleep(RETRY_PAUSE),
+                None if retry.wait_for_next() => {}
+                None => return Err(broken_off("the node has stopped answering")),
             }
         }
     }

@@ -6,9 +6,10 @@ use anyhow::{bail, ensure};
 use oarlock_cli::access::Connector;
 use oarlock_cli::exit::{NoAnswer, UnknownResult};
 use oarlock_cli::output::remark;
+use oarlock_rpc::Denial;
 use oarlock_rpc::tcp::TcpEnd;
-use oarlock_rpc::{Denial, End as _, codec};
-use oarlock_server::admin::messages::{ask_overview, likely_cause};
+use oarlock_server::admin::messages::{ask, ask_overview, likely_cause};
+use oarlock_server::admin::retry::Retry;
 use oarlock_shards::Error;
 use oarlock_shards::node::{GROUPS_CALL, GroupChange, GroupsCall, GroupsReply, Report};
 
@@ -73,7 +74,7 @@ impl<'a> GroupsClient<'a> {
     /// Polls the node until `goal` is reached, and prints the progress meanwhile. Returns at once if it
     /// is reached in the `latest` state.
     pub(super) fn wait_for(&self, goal: Goal, mut latest: Option<State>) -> anyhow::Result<State> {
-        let mut answered_at = Instant::now();
+        let mut retry = Retry::new(SILENCE_MAX);
         let mut printed_at = Instant::now();
         let mut printed: Vec<String> = Vec::new();
         loop {
@@ -101,9 +102,9 @@ impl<'a> GroupsClient<'a> {
             match self.state() {
                 Ok(state) => {
                     latest = Some(state);
-                    answered_at = Instant::now();
+                    retry.note_progress(Instant::now());
                 }
-                Err(error) if error.is::<Denial>() || answered_at.elapsed() > SILENCE_MAX => {
+                Err(error) if error.is::<Denial>() || retry.is_over(Instant::now()) => {
                     return Err(error);
                 }
                 Err(_) => {}
@@ -116,8 +117,7 @@ impl<'a> GroupsClient<'a> {
         let addr = self.addr;
         let is_change = call.0.is_some();
 
-        let reply = self.end.call(GROUPS_CALL, codec::encode(call)?).reply()?;
-        let reply = reply.and_then(|bytes| codec::decode(&bytes).ok());
+        let reply = ask(&self.end, GROUPS_CALL, call, Instant::now() + CALL_TIMEOUT)?;
         match reply.map(|GroupsReply(result)| result) {
             Some(Ok(report)) => Ok(report),
             None | Some(Err(Error::UnknownResult)) if is_change => bail!(UnknownResult(

@@ -1,6 +1,5 @@
 //! The cluster that is imported into, and sessions with it that outlast the death of a node.
 
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
@@ -8,8 +7,8 @@ use oarlock_cli::access::Connector;
 use oarlock_cli::exit::{NoAnswer, UnknownResult};
 use oarlock_cli::resp::{Command, Connection, Reply};
 use oarlock_rpc::tcp::TcpEnd;
-use oarlock_rpc::{End as _, codec};
 use oarlock_server::admin::messages::{self, ClusterStatus, MemberReport};
+use oarlock_server::admin::retry::Retry;
 use oarlock_shards::node::{GROUPS_CALL, GroupsCall, GroupsReply, Report};
 
 use crate::cmd::shared::no_answer::no_answer;
@@ -18,8 +17,6 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A node replies within a few seconds even if it has no leader. After this time another is asked.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
-
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The errors after which the same command may succeed.
 const PASSING_ERRORS: [&str; 5] =
@@ -64,7 +61,7 @@ impl Target {
     }
 
     pub(super) fn session(&self) -> Session<'_> {
-        Session { target: self, connection: None, addr: 0, db: 0, failing_since: None }
+        Session { target: self, connection: None, addr: 0, db: 0, retry: None }
     }
 
     /// Fails if the user lacks a right that every import needs. No command here changes anything: the
@@ -96,9 +93,9 @@ impl Target {
     pub(super) fn groups(&self) -> anyhow::Result<Report> {
         let addr = &self.addrs[0];
         let end = TcpEnd::connect(self.connector.end_options(addr))?;
-        let call = end.call(GROUPS_CALL, codec::encode(&GroupsCall(None))?);
-        let reply = call.reply_until(Instant::now() + SILENCE_MAX)?;
-        let reply = reply.and_then(|bytes| codec::decode::<GroupsReply>(&bytes).ok());
+        let deadline = Instant::now() + SILENCE_MAX;
+        let reply: Option<GroupsReply> =
+            messages::ask(&end, GROUPS_CALL, &GroupsCall(None), deadline)?;
         Ok(reply.with_context(|| no_answer(addr))?.0?)
     }
 
@@ -136,8 +133,8 @@ pub(super) struct Session<'t> {
     addr: usize,
     /// The database that the connection has selected.
     db: u64,
-    /// Since when no command has succeeded, if the last one has failed.
-    failing_since: Option<Instant>,
+    /// The time for further attempts, if the last command has failed.
+    retry: Option<Retry>,
 }
 
 impl Session<'_> {
@@ -217,13 +214,13 @@ impl Session<'_> {
     }
 
     pub(super) fn note_progress(&mut self) {
-        self.failing_since = None;
+        self.retry = None;
     }
 
     /// Waits before the next attempt. Fails once the attempts have failed for too long.
     pub(super) fn pause(&mut self, why: &str) -> anyhow::Result<()> {
         let patience = self.target.patience;
-        if self.failing_since.get_or_insert_with(Instant::now).elapsed() > patience {
+        if !self.retry.get_or_insert_with(|| Retry::new(patience)).wait_for_next() {
             let time = humantime::format_duration(patience);
             bail!(UnknownResult(format!("the cluster has taken nothing for {time}: {why}")));
         }
@@ -231,7 +228,6 @@ impl Session<'_> {
         if why.starts_with("CLUSTERDOWN") {
             self.leave_node();
         }
-        thread::sleep(RETRY_PAUSE);
         Ok(())
     }
 }

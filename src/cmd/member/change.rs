@@ -4,7 +4,6 @@
 //! the change is done, so it survives a change of leader and the loss of the node that it asks.
 
 use std::collections::BTreeSet;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
@@ -22,6 +21,7 @@ use oarlock_server::admin::messages::{
     CHANGE, ChangeReply, ChangeRequest, ClusterStatus, ask_overview,
 };
 use oarlock_server::admin::reach::{REACH, ReachReply, ReachRequest, Unreachable};
+use oarlock_server::admin::retry::Retry;
 use oarlock_server::health::calls::ask_health;
 use oarlock_server::health::finding::{Finding, Kind};
 
@@ -101,8 +101,6 @@ impl Target {
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the leader may take to probe a member's new address.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
-/// The pause between two requests for the same change.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     let connector = &match args.action {
@@ -206,15 +204,12 @@ fn check_not_lost(end: &TcpEnd, cluster: &ClusterStatus, id: u64) -> anyhow::Res
 
 /// Waits until the leader can connect to the moved members at their new addresses.
 fn wait_until_reached(end: &TcpEnd, target: &Target, change: &Change) -> anyhow::Result<()> {
-    let deadline = Instant::now() + target.timeout().unwrap_or(DEFAULT_TIMEOUT);
+    let retry = Retry::new(target.timeout().unwrap_or(DEFAULT_TIMEOUT));
+    let request = ReachRequest { forwarded: false, moved: change.relocate.clone() };
     let mut last_printed = String::new();
     loop {
-        let request = ReachRequest { forwarded: false, moved: change.relocate.clone() };
-        let args = codec::encode(&request).expect("a few addresses fit a message");
-        let answer = end.call(REACH, args).reply_until(Instant::now() + PROBE_TIMEOUT)?;
-        let answer = answer.and_then(|bytes| codec::decode(&bytes).ok());
-
-        let is_late = Instant::now() >= deadline;
+        let answer = messages::ask(end, REACH, &request, Instant::now() + PROBE_TIMEOUT)?;
+        let is_late = retry.is_over(Instant::now());
         match answer {
             Some(ReachReply(None)) => return Ok(()),
             Some(ReachReply(Some(Unreachable { why, is_taken }))) if is_taken || is_late => {
@@ -229,7 +224,7 @@ fn wait_until_reached(end: &TcpEnd, target: &Target, change: &Change) -> anyhow:
             }
             _ => {}
         }
-        thread::sleep(RETRY_PAUSE);
+        retry.pause();
     }
 }
 
@@ -339,7 +334,7 @@ fn pursue(
             Some(Err(ChangeError::Unreachable { .. }))
                 if !watch.observe_unreachable(Instant::now()) =>
             {
-                thread::sleep(RETRY_PAUSE);
+                watch.pause();
                 continue;
             }
             Some(Err(error)) => bail!("{error}"),
@@ -348,15 +343,14 @@ fn pursue(
         if watch.is_over(Instant::now()) {
             return Err(give_up(&end, &watch, new, last_state.as_ref(), is_answered));
         }
-        thread::sleep(RETRY_PAUSE);
+        watch.pause();
     }
 }
 
 fn ask(end: &TcpEnd, change: &Change) -> Result<Option<Result<ChangeState, ChangeError>>, Denial> {
     let request = ChangeRequest { forwarded: false, change: change.clone() };
-    let args = codec::encode(&request).expect("a few addresses fit a message");
-    let bytes = end.call(CHANGE, args).reply_until(Instant::now() + ANSWER_TIMEOUT)?;
-    Ok(bytes.and_then(|bytes| codec::decode(&bytes).ok()).map(|ChangeReply(result)| result))
+    let reply = messages::ask(end, CHANGE, &request, Instant::now() + ANSWER_TIMEOUT)?;
+    Ok(reply.map(|ChangeReply(result)| result))
 }
 
 /// Builds the error for a change that has run out of time. If the `new` members are still catching

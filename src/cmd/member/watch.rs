@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use oarlock_raft::ChangeState;
 use oarlock_server::admin::messages::{COPY_TIME_MAX, is_copying};
+use oarlock_server::admin::retry::Retry;
 use oarlock_shards::node::Overview;
 
 /// How long a change may take without progress, unless the operator gives a time.
@@ -18,7 +19,7 @@ pub(super) struct Watch {
     began: Instant,
     /// The operator's limit, which no progress extends.
     timeout: Option<Duration>,
-    deadline: Instant,
+    retry: Retry,
     /// The latest lines.
     lines: Vec<String>,
     /// All lines so far. Only a new one counts as progress.
@@ -32,10 +33,12 @@ pub(super) struct Watch {
 
 impl Watch {
     pub(super) fn new(timeout: Option<Duration>, now: Instant) -> Self {
+        let mut retry = Retry::new(timeout.unwrap_or(DEFAULT_TIMEOUT));
+        retry.note_progress(now);
         Self {
             began: now,
             timeout,
-            deadline: now + timeout.unwrap_or(DEFAULT_TIMEOUT),
+            retry,
             lines: Vec::new(),
             seen: BTreeSet::new(),
             news_at: now,
@@ -66,7 +69,7 @@ impl Watch {
         let is_alive =
             |it| self.news_at == now || (is_copying(it) && now < self.news_at + COPY_TIME_MAX);
         if self.timeout.is_none() && overview.is_some_and(is_alive) {
-            self.deadline = now + DEFAULT_TIMEOUT;
+            self.retry.note_progress(now);
         }
         self.seen.extend(lines.iter().cloned());
 
@@ -81,12 +84,17 @@ impl Watch {
     }
 
     pub(super) fn is_over(&self, now: Instant) -> bool {
-        now >= self.deadline
+        self.retry.is_over(now)
+    }
+
+    /// Pauses before the next request.
+    pub(super) fn pause(&self) {
+        self.retry.pause();
     }
 
     /// The time that the change has had, in seconds.
     pub(super) fn seconds(&self) -> u64 {
-        self.deadline.duration_since(self.began).as_secs()
+        self.retry.end().duration_since(self.began).as_secs()
     }
 
     /// The error for a change that is not done in time, if it waits for the other groups.

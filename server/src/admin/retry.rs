@@ -1,0 +1,85 @@
+//! Decides for how long a tool repeats a request, and how long it pauses in between.
+//!
+//! `oarlock member`, `group`, `import` and `backup` all use it. It lies in this crate because a node's
+//! own schedule makes backups with the same code as `oarlock backup`.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+const DEFAULT_PAUSE: Duration = Duration::from_millis(100);
+
+/// A longer time from the command line could overflow an `Instant`.
+const TIME_MAX: Duration = Duration::from_secs(30 * 365 * 86_400);
+
+/// The time for a series of attempts. It is over once no attempt has made progress for `time_max`.
+#[derive(Clone, Copy, Debug)]
+pub struct Retry {
+    time_max: Duration,
+    pause: Duration,
+    progress_at: Instant,
+}
+
+impl Retry {
+    /// A series whose time runs from now.
+    pub fn new(time_max: Duration) -> Self {
+        Self { time_max: time_max.min(TIME_MAX), pause: DEFAULT_PAUSE, progress_at: Instant::now() }
+    }
+
+    /// Sets the pause between two attempts.
+    #[must_use]
+    pub fn with_pause(self, pause: Duration) -> Self {
+        Self { pause, ..self }
+    }
+
+    /// Lets the time begin again `now`.
+    pub fn note_progress(&mut self, now: Instant) {
+        self.progress_at = now;
+    }
+
+    /// When the time is over, unless an attempt makes progress.
+    pub fn end(&self) -> Instant {
+        self.progress_at + self.time_max
+    }
+
+    pub fn is_over(&self, now: Instant) -> bool {
+        now >= self.end()
+    }
+
+    /// Pauses before the next attempt.
+    pub fn pause(&self) {
+        thread::sleep(self.pause);
+    }
+
+    /// Like [`pause`](Self::pause), but returns `false` at once if the time is over.
+    #[must_use]
+    pub fn wait_for_next(&self) -> bool {
+        let goes_on = !self.is_over(Instant::now());
+        if goes_on {
+            self.pause();
+        }
+        goes_on
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    #[test]
+    fn progress_lets_the_time_begin_again() {
+        let mut retry = Retry::new(2 * MINUTE);
+        let began = Instant::now();
+        assert!(!retry.is_over(began + MINUTE) && retry.is_over(began + 2 * MINUTE));
+
+        retry.note_progress(began + MINUTE);
+        assert!(!retry.is_over(began + 2 * MINUTE) && retry.is_over(began + 3 * MINUTE));
+    }
+
+    #[test]
+    fn a_further_attempt_follows_only_within_the_time() {
+        assert!(!Retry::new(Duration::ZERO).with_pause(Duration::MAX).wait_for_next());
+        assert!(Retry::new(Duration::MAX).with_pause(Duration::ZERO).wait_for_next());
+    }
+}
