@@ -38,6 +38,7 @@ mod handle;
 pub mod health;
 mod http;
 mod lifecycle;
+mod reports;
 mod server;
 #[doc(hidden)]
 pub mod text;

@@ -19,15 +19,16 @@ use super::messages::{
 use crate::admin::admission::{ADMIT, Admission, AdmitReply};
 use crate::admin::reach::{Prober, REACH, ReachReply, ReachRequest, Unreachable};
 use crate::backup::{self, Backups, Begin, BeginGroup};
-use crate::health::calls::{HEALTH, REPORT};
-use crate::health::monitor::Monitor;
+use crate::health::calls::HEALTH;
+use crate::reports::message::REPORT;
+use crate::reports::reporter::Reporter;
 
 /// Serves the methods named `Node.…`.
 pub(crate) struct NodeService {
     pub(crate) me: PeerId,
     pub(crate) cluster_id: u64,
     pub(crate) server: KvServer,
-    pub(crate) monitor: Arc<Monitor>,
+    reporter: Arc<Reporter>,
     groups: Arc<ShardedNode>,
     prober: Arc<Prober>,
     backups: Backups,
@@ -46,9 +47,9 @@ impl Service for NodeService {
             let status = group.and_then(|AskGroup(group)| self.replica_status(group));
             reply.complete(status.and_then(|status| codec::encode(&status).ok()));
         } else if method == REPORT.name {
-            self.monitor.answer_report(reply);
+            self.reporter.handle(method, args, reply)?;
         } else if method == HEALTH.name {
-            self.monitor.answer_health(reply);
+            self.reporter.monitor.answer_health(reply);
         } else if method == LEVELS.name {
             reply.complete(codec::encode(&self.levels()).ok());
         } else if method == CLUSTER_LEVELS.name {
@@ -94,14 +95,19 @@ impl Service for NodeService {
 
 impl NodeService {
     /// The service of node `me`.
-    pub(crate) fn new(me: PeerId, groups: Arc<ShardedNode>, prober: Prober) -> Self {
+    pub(crate) fn new(
+        me: PeerId,
+        groups: Arc<ShardedNode>,
+        prober: Prober,
+        reporter: Arc<Reporter>,
+    ) -> Self {
         let cluster_id = prober.identity.cluster_id;
         let prober = Arc::new(prober);
         Self {
             me,
             cluster_id,
             server: groups.first().clone(),
-            monitor: Monitor::new(me.0, Arc::clone(&groups)),
+            reporter,
             groups,
             prober,
             backups: Backups::default(),

@@ -1,15 +1,12 @@
-//! The calls by which nodes ask each other for their reports, and tools ask a node for the health.
+//! The call by which tools ask a node for the health.
 //!
-//! The replies are JSON, so that a later version can add fields and findings.
+//! The reply is JSON, so that a later version can add fields and findings.
 
 use std::time::{Duration, Instant};
 
 use oarlock_rpc::{Denial, End, Method};
 
 use super::assessment::Health;
-
-/// Asks a node for its `NodeReport`.
-pub const REPORT: Method = Method::urgent("Node.Report");
 
 /// Asks a node for the [`Health`]. The node first asks all other nodes anew.
 pub const HEALTH: Method = Method::urgent("Node.Health");

@@ -2,8 +2,9 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `monitor` | the thread that keeps a node's picture up to date |
-//! | `peers`, `calls` | ask the other nodes, and keep their answers |
+//! | `monitor` | keeps a node's picture up to date, with each round of reports |
+//! | `peers` | keeps the other nodes' latest answers |
+//! | `calls` | the call by which a tool asks for the health |
 //! | `trends` | remembers for how long a fault has lasted |
 //! | `picture` | what a node knows of all members of all groups |
 //! | `rules` | the pure function from a picture to the health |
@@ -16,7 +17,7 @@ pub mod calls;
 pub(crate) mod certificate;
 pub mod finding;
 pub(crate) mod monitor;
-mod peers;
+pub(crate) mod peers;
 pub(crate) mod picture;
 mod rules;
 mod trends;

@@ -1,22 +1,20 @@
-//! Keeps a node's picture of its cluster up to date. The thread `health` asks the other nodes once a
-//! second, and at once when `oarlock health` asks.
+//! Keeps a node's picture of its cluster up to date, with each round of reports. `oarlock health` gets a
+//! round at once.
 //!
 //! A reader of the health never waits for another node. It gets the latest answers of the others,
 //! together with this node's own state of that moment.
 
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender, TrySendError, at, bounded, select};
+use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
 use oarlock_kvserver::resp::FrontEnd;
 use oarlock_kvserver::{KvServer, Level, MemberRole};
 use oarlock_raft::PeerId;
 use oarlock_rpc::ReplySlot;
 use oarlock_shards::node::{Overview, ShardedNode};
-use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use super::assessment::Health;
@@ -25,14 +23,7 @@ use super::peers::Peers;
 use super::picture::{Contact, Listing, MemberReport, NodeReport, Picture, Resources};
 use super::rules::assess;
 use super::trends::Trends;
-
-const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A round waits this long for the answers.
-const ROUND_TIMEOUT: Duration = Duration::from_millis(900);
-
-/// However many tools ask, rounds begin at least this far apart.
-const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(50);
+use crate::reports::rounds::Rounds;
 
 /// At most this many tools wait for the next round. Further ones get the picture of the last.
 const ASKERS_MAX: usize = 64;
@@ -64,6 +55,7 @@ type Source = Box<dyn Fn(&mut Notes) + Send>;
 pub(crate) struct Monitor {
     me: u64,
     groups: Arc<ShardedNode>,
+    rounds: Arc<Rounds>,
     peers: Peers,
     trends: Mutex<Trends>,
     sources: Mutex<Vec<Source>>,
@@ -76,11 +68,12 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    /// The monitor of node `me`. It knows no other node until it [watches](Self::watch).
-    pub(crate) fn new(me: u64, groups: Arc<ShardedNode>) -> Arc<Self> {
+    /// The monitor of node `me`. It knows no other node until the first of the `rounds`.
+    pub(crate) fn new(me: u64, groups: Arc<ShardedNode>, rounds: Arc<Rounds>) -> Arc<Self> {
         Arc::new(Self {
             me,
             groups,
+            rounds,
             peers: Peers::default(),
             trends: Mutex::default(),
             sources: Mutex::default(),
@@ -91,13 +84,8 @@ impl Monitor {
         })
     }
 
-    /// Starts the thread, which ends when the result is dropped, and lets `front` show the health. `dir` is
-    /// the node's directory.
-    pub(crate) fn watch(
-        self: &Arc<Self>,
-        front: &Arc<FrontEnd>,
-        dir: PathBuf,
-    ) -> io::Result<Thread> {
+    /// Lets `front` show the health, and adds what the node uses of its machine. `dir` is the node's directory.
+    pub(crate) fn watch(self: &Arc<Self>, front: &Arc<FrontEnd>, dir: PathBuf) {
         let monitor = Arc::clone(self);
         front.show_health_of(move || monitor.health().for_redis_clients());
 
@@ -114,11 +102,6 @@ impl Monitor {
 
         // A scrape before the first round must find all gauges.
         self.collect_notes();
-
-        let monitor = Arc::clone(self);
-        let (stop, stopped) = bounded(0);
-        let thread = Thread::needed("health").spawn(move || monitor.run(&stopped))?;
-        Ok(thread.stopped_by(move || drop(stop)))
     }
 
     /// This node's id.
@@ -173,9 +156,9 @@ impl Monitor {
             .collect()
     }
 
-    /// Answers another node's question for this node's report.
-    pub(crate) fn answer_report(&self, reply: ReplySlot) {
-        reply.complete(serde_json::to_vec(&self.own_report()).ok());
+    /// The store for the other nodes' answers.
+    pub(crate) fn peers(&self) -> Peers {
+        self.peers.clone()
     }
 
     /// Answers a tool's question for the health, after a new round. A script that stops one node after
@@ -184,9 +167,11 @@ impl Monitor {
         if let Err(TrySendError::Full(reply)) = self.askers.0.try_send(reply) {
             reply.complete(serde_json::to_vec(&self.health()).ok());
         }
+        self.rounds.request();
     }
 
-    fn own_report(&self) -> NodeReport {
+    /// What this node tells the others of its health.
+    pub(crate) fn own_report(&self) -> NodeReport {
         let member = |(group, server): (u64, KvServer)| (group, report_of(&server));
         let Notes { findings, resources, listing, replace_after, lacks_zone, .. } = self.notes();
         NodeReport {
@@ -212,39 +197,25 @@ impl Monitor {
         Picture { me: self.me, unused_id, has_member_list, nodes, ..Picture::default() }
     }
 
-    fn run(&self, stopped: &Receiver<()>) {
-        let mut askers = Vec::new();
-        loop {
-            Thread::checkpoint();
-            let began = Instant::now();
-            askers.extend(self.askers.1.try_iter());
-            self.collect_notes();
+    /// Prepares a round whose questions are not sent yet. Returns the tools' calls that it serves.
+    pub(crate) fn begin_round(&self) -> Vec<ReplySlot> {
+        let askers = self.askers.1.try_iter().collect();
+        self.collect_notes();
+        askers
+    }
 
-            let (in_flight, all_ended) = bounded(0);
-            let ends = self.peers.ask(&self.local_members(), &in_flight);
-            drop(in_flight);
-            select! {
-                recv(all_ended) -> _ => {}
-                recv(at(began + ROUND_TIMEOUT)) -> _ => {}
-                recv(stopped) -> _ => return,
-            }
+    /// Takes in the round that `began` then, and answers its `askers`.
+    pub(crate) fn end_round(&self, began: Instant, askers: Vec<ReplySlot>) {
+        self.peers.end_round(began);
+        let picture = self.picture(Instant::now());
+        self.trends.lock().observe(&picture, self.groups.is_moving(), began);
+        let overview = self.overview(&picture);
+        self.trends.lock().observe_reconciliation(overview, began);
 
-            self.peers.end_round(began);
-            drop(ends);
-            let picture = self.picture(Instant::now());
-            self.trends.lock().observe(&picture, self.groups.is_moving(), began);
-            let overview = self.overview(&picture);
-            self.trends.lock().observe_reconciliation(overview, began);
-            if !askers.is_empty() {
-                let health = serde_json::to_vec(&self.health()).ok();
-                askers.drain(..).for_each(|reply: ReplySlot| reply.complete(health.clone()));
-            }
-
-            _ = stopped.recv_deadline(began + ROUND_INTERVAL_MIN);
-            select! {
-                recv(self.askers.1) -> asker => askers.extend(asker),
-                recv(at(began + ROUND_INTERVAL)) -> _ => {}
-                recv(stopped) -> _ => return,
+        if !askers.is_empty() {
+            let health = serde_json::to_vec(&self.health()).ok();
+            for reply in askers {
+                reply.complete(health.clone());
             }
         }
     }

@@ -43,6 +43,10 @@ use crate::config::{Config, Member};
 use crate::error::Error;
 use crate::handle::{Handle, Serving, Stage};
 use crate::health;
+use crate::health::monitor::Monitor;
+use crate::reports;
+use crate::reports::reporter::Reporter;
+use crate::reports::rounds::Rounds;
 use crate::tls::Tls;
 
 /// Runs a node until `handle` stops it, or until it cannot go on.
@@ -82,15 +86,25 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     };
 
     let groups = Groups::open(config, &own, &list, cluster, persister)?;
+    let rounds = Arc::new(Rounds::default());
+    let monitor = Monitor::new(own.id, Arc::clone(&groups), Arc::clone(&rounds));
+    let reporter = Arc::new(Reporter {
+        monitor: Arc::clone(&monitor),
+        schedule: Arc::new(Schedule::new(config)),
+        tls_address: tls.address(),
+    });
     let prober = Prober { identity, secret: config.secret.clone() };
-    let node = Arc::new(NodeService::new(site.id, Arc::clone(&groups), prober));
+    let node =
+        Arc::new(NodeService::new(site.id, Arc::clone(&groups), prober, Arc::clone(&reporter)));
+    schedule_backups(config, &groups, &node, &reporter, &rounds)?;
+
     let to_clients = groups.to_clients().with("Node", Arc::clone(&node) as _);
-    let to_peers = tls.add_service(groups.to_peers().with("Node", Arc::clone(&node) as _));
-    let to_peers = Arc::new(to_peers.with("Backups", schedule_backups(config, &groups, &node)?));
+    let to_peers = groups.to_peers().with("Node", Arc::clone(&node) as _);
+    let to_peers = to_peers.with("Tls", Arc::clone(&reporter) as _);
+    let to_peers = Arc::new(to_peers.with("Backups", Arc::clone(&reporter) as _));
     let (peer_server, mut dismissals) = match discovery {
         Some(discovery) => {
-            let (server, dismissals) =
-                discovery.run(&groups, &node.monitor, peer_listener, to_peers)?;
+            let (server, dismissals) = discovery.run(&groups, &monitor, peer_listener, to_peers)?;
             (server, Some(dismissals))
         }
         None => (peer_listener.serve(to_peers)?, None),
@@ -102,8 +116,10 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     allow_own_passwords(config, &front);
     let (other, rpc_server) =
         rpc_on_client_address(identity, to_clients, room.rpc_connections, Arc::clone(&front));
-    tls.watch(&list.client_addrs(own.id, &own.client_addr)[&site.id], &node.monitor);
-    monitoring.start(&node.monitor, &front, config)?;
+    tls.watch(&list.client_addrs(own.id, &own.client_addr)[&site.id], &monitor);
+    monitoring.start(&monitor, &front, config)?;
+    let _reports = reports::thread::start(&reporter, rounds, Arc::clone(&front))
+        .map_err(|reason| Error::io("cannot start the thread for reports", reason))?;
     let unguarded = tls.without_client_certificates(&serving.client_addrs).map_err(unreadable)?;
     let resp_tls = tls.start(&front, &rpc_server, groups.first())?;
     let resp = RespListener::start_with_tls(client_listener, front.clone(), Some(other), resp_tls);
@@ -115,7 +131,7 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     handle.enter(Stage::Serving(serving));
 
     let ended = wait_for_end(&groups, config, handle.stop_requests(), dismissals.as_mut());
-    node.monitor.set_stopping();
+    monitor.set_stopping();
     let reason = stop_reason(&groups, config);
     let began = Instant::now();
     resp.shutdown();
@@ -160,15 +176,16 @@ fn schedule_backups(
     config: &Config,
     groups: &Arc<ShardedNode>,
     node: &Arc<NodeService>,
-) -> Result<Arc<Schedule>, Error> {
-    let services = groups.to_clients().with("Node", Arc::clone(node) as _);
-    let schedule = Schedule::start(config, node.cluster_id, groups, services);
-    let schedule =
-        schedule.map_err(|reason| Error::io("cannot start the thread for backups", reason))?;
+    Reporter { monitor, schedule, .. }: &Reporter,
+    rounds: &Arc<Rounds>,
+) -> Result<(), Error> {
     let me = node.me.0;
-    let watched = Arc::clone(&schedule);
-    node.monitor.add_source(move |notes| health::backups::note(me, &watched, notes));
-    Ok(schedule)
+    let watched = Arc::clone(schedule);
+    monitor.add_source(move |notes| health::backups::note(me, &watched, notes));
+
+    let services = groups.to_clients().with("Node", Arc::clone(node) as _);
+    let started = schedule.start(config, node.cluster_id, groups, rounds, services);
+    started.map_err(|reason| Error::io("cannot start the thread for backups", reason))
 }
 
 /// Formats addresses for a log line.

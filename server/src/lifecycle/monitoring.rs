@@ -4,18 +4,16 @@ use std::sync::Arc;
 
 use oarlock_kvserver::resp::FrontEnd;
 use oarlock_rpc::tcp::TlsServer;
-use oarlock_sync::threads::Thread;
 
 use crate::config::Config;
 use crate::error::Error;
 use crate::health::monitor::Monitor;
 use crate::http::{HttpServer, Startup};
 
-/// Dropping this value closes the HTTP address, and ends the threads.
+/// Dropping this value closes the HTTP address, and ends its threads.
 pub(super) struct Monitoring {
     http: Option<HttpServer>,
     pub(super) startup: Arc<Startup>,
-    watching: Option<Thread>,
 }
 
 impl Monitoring {
@@ -24,10 +22,10 @@ impl Monitoring {
     pub(super) fn open(address: Option<&str>, tls: Option<Arc<TlsServer>>) -> Result<Self, Error> {
         let startup = Arc::default();
         let http = address.map(|address| HttpServer::open(address, tls, &startup)).transpose()?;
-        Ok(Self { http, startup, watching: None })
+        Ok(Self { http, startup })
     }
 
-    /// Begins to watch the cluster, and to show its health.
+    /// Begins to show the health.
     pub(super) fn start(
         &mut self,
         monitor: &Arc<Monitor>,
@@ -40,10 +38,7 @@ impl Monitoring {
             notes.replace_after = Some(placement.replace_after);
             notes.lacks_zone = placement.zone.is_none();
         });
-        let watching = monitor.watch(front, config.dir.clone());
-        self.watching = Some(watching.map_err(|reason| {
-            Error::io("cannot start the thread that watches the health", reason)
-        })?);
+        monitor.watch(front, config.dir.clone());
         self.http.as_mut().map_or(Ok(()), |http| http.show(monitor, front))
     }
 }

@@ -1,7 +1,6 @@
-//! A node's TLS for clients: its second address, and the thread that keeps both the
-//! certificate and the other members' addresses current.
+//! A node's TLS for clients: its second address, and the thread that keeps the certificate current.
 
-mod addresses;
+pub(crate) mod address;
 mod expiry;
 mod host;
 mod renewal;
@@ -14,11 +13,10 @@ use std::time::{Duration, SystemTime};
 use crossbeam_channel::{RecvTimeoutError, bounded};
 use oarlock_kvserver::KvServer;
 use oarlock_kvserver::resp::{FrontEnd, RespOptions, RespTls};
-use oarlock_rpc::Router;
 use oarlock_rpc::tcp::{Listener, TcpServer, TlsServer};
 use oarlock_sync::threads::Thread;
 
-use self::addresses::TlsAddress;
+use self::address::TlsAddress;
 use self::host::Host;
 use self::renewal::{Renewal, Validity};
 use crate::config::TlsConfig;
@@ -26,7 +24,7 @@ use crate::error::Error;
 use crate::health::certificate;
 use crate::health::monitor::Monitor;
 
-/// How often the files are read, and the other members are asked for their addresses.
+/// How often the files are read.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The clients' memory for each client of a node with TLS: twice what an idle connection takes.
@@ -102,9 +100,9 @@ impl Tls {
         });
     }
 
-    /// Adds the service that tells the other members this node's second address.
-    pub(crate) fn add_service(&self, to_peers: Router) -> Router {
-        to_peers.with(addresses::SERVICE, Arc::new(TlsAddress::of(self.addr.as_deref())))
+    /// The second address, as the other members are told it.
+    pub(crate) fn address(&self) -> TlsAddress {
+        TlsAddress::of(self.addr.as_deref())
     }
 
     /// Lowers the number of clients to what the memory allows with TLS.
@@ -119,7 +117,7 @@ impl Tls {
     /// Starts the thread, and returns what the client port needs. `rpc` serves the tools.
     pub(crate) fn start(
         &mut self,
-        front: &Arc<FrontEnd>,
+        front: &FrontEnd,
         rpc: &Arc<TcpServer>,
         first_group: &KvServer,
     ) -> Result<Option<RespTls>, Error> {
@@ -129,19 +127,15 @@ impl Tls {
         let mut renewal = Renewal::new(Arc::clone(&server), validity, self.host.clone());
         if let Some(addr) = &self.addr {
             log::info!("clients can use TLS on {addr}; {}", renewal.validity());
-            front.set_tls_addr(first_group.status().id, TlsAddress::of(Some(addr)).0);
+            front.set_tls_addr(first_group.status().id, self.address().0);
         } else {
             log::info!("clients must use TLS; {}", renewal.validity());
         }
 
-        let asking = self.addr.as_ref().map(|_| (first_group.clone(), Arc::clone(front)));
         let (stop, stopped) = bounded::<()>(0);
         let run = move || loop {
             Thread::checkpoint();
             renewal.look(SystemTime::now());
-            if let Some((group, front)) = &asking {
-                addresses::ask_members(group, front);
-            }
             if stopped.recv_timeout(LOOK_INTERVAL) != Err(RecvTimeoutError::Timeout) {
                 break;
             }

@@ -5,10 +5,10 @@
 //! hanging does not stop the node.
 
 mod directory;
-mod turn;
+mod others;
+pub(crate) mod turn;
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -16,25 +16,24 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use oarlock_raft::PeerId;
-use oarlock_rpc::{Completion, End, Method, ReplySlot, Service, UnknownMethod, codec};
+use oarlock_rpc::{Completion, End, Method, Service};
 use oarlock_shards::node::ShardedNode;
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use self::directory::BackupDirectory;
-use self::turn::{Activity, STANDING, Standing};
+use self::others::Others;
+use self::turn::{Activity, Standing};
 use super::copy::{copy, verify};
 use super::disk_error::for_tool;
 use super::error::Error;
 use super::incomplete::Incomplete;
 use super::source::{Source, TIME_LIMIT, WAITING_FOR_MOVE};
 use crate::config::{BackupConfig, Config};
+use crate::reports::rounds::Rounds;
 
-/// How often a node asks the others, unless the periods are shorter than four times this.
+/// How often a node looks at the others' reports, unless the periods are shorter than four times this.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// A node counts as down after so many checks without an answer.
-const MISSED_CHECKS_MAX: u32 = 3;
 
 /// After a failure a node leaves backups to the others for this long, or for one period.
 const FAILURE_PAUSE: Duration = Duration::from_secs(60);
@@ -57,24 +56,29 @@ struct State {
 }
 
 impl Schedule {
-    /// Starts the thread, if the `config` has backups. `services` are those of the client address.
-    pub(crate) fn start(
-        config: &Config,
-        cluster_id: u64,
-        groups: &Arc<ShardedNode>,
-        services: impl Service,
-    ) -> io::Result<Arc<Self>> {
+    /// The schedule of a node with this `config`. It does nothing until it is [started](Self::start).
+    pub(crate) fn new(config: &Config) -> Self {
         let every = config.backups.as_ref().map(|backups| backups.every);
         let state =
             State { standing: Standing::default(), expected_by: Instant::now() + CHECK_TIME_MAX };
-        let schedule = Self { every, state: Mutex::new(state) };
-        let schedule = Arc::new(schedule);
+        Self { every, state: Mutex::new(state) }
+    }
+
+    /// Starts the thread, if the `config` has backups. `services` are those of the client address.
+    pub(crate) fn start(
+        self: &Arc<Self>,
+        config: &Config,
+        cluster_id: u64,
+        groups: &Arc<ShardedNode>,
+        rounds: &Arc<Rounds>,
+        services: impl Service,
+    ) -> io::Result<()> {
         let Some(BackupConfig { dir, every, keep, verifier }) = config.backups.clone() else {
-            return Ok(schedule);
+            return Ok(());
         };
 
         let maker = Maker {
-            schedule: Arc::clone(&schedule),
+            schedule: Arc::clone(self),
             groups: Arc::clone(groups),
             own_end: Arc::new(OwnEnd(services)),
             directory: BackupDirectory { dir, cluster_id },
@@ -82,11 +86,10 @@ impl Schedule {
             every,
             keep: keep as usize,
             verifier,
-            others: BTreeMap::new(),
+            others: Others::new(Arc::clone(rounds)),
             failed_at: None,
         };
-        Thread::needed("backup-schedule").spawn_detached(move || maker.run())?;
-        Ok(schedule)
+        Thread::needed("backup-schedule").spawn_detached(move || maker.run())
     }
 
     /// The newest backup of the cluster, and this node's last error.
@@ -104,16 +107,6 @@ impl Schedule {
         let mut state = self.state.lock();
         state.standing.activity = activity;
         state.expected_by = Instant::now() + time_max + CHECK_TIME_MAX;
-    }
-}
-
-impl Service for Schedule {
-    fn handle(&self, method: &str, _: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
-        if method != STANDING.name {
-            return Err(UnknownMethod(method.to_owned()));
-        }
-        reply.complete(self.every.and_then(|_| codec::encode(&self.standing()).ok()));
-        Ok(())
     }
 }
 
@@ -137,8 +130,7 @@ struct Maker {
     every: Duration,
     keep: usize,
     verifier: Option<PathBuf>,
-    /// The last answer of each other node, and how many checks have had none since.
-    others: BTreeMap<u64, (Activity, u32)>,
+    others: Others,
     failed_at: Option<Instant>,
 }
 
@@ -154,7 +146,7 @@ impl Maker {
 
         // Nodes that start together must not take each other for down.
         let others = raft.configuration().members().into_iter().filter(|&id| id != me);
-        self.others = others.map(|id| (id.0, (Activity::Ready, 0))).collect();
+        self.others.take_for_ready(others);
         Thread::checkpoint();
         while stopped.recv_timeout(interval).is_err_and(|error| error.is_timeout()) {
             let has_rested =
@@ -173,6 +165,7 @@ impl Maker {
         // Of two nodes that announce their work and then ask, at least one hears of the other.
         let time_max = self.every.max(TIME_LIMIT);
         self.schedule.announce(Activity::Working, time_max);
+        self.others.skip_begun_rounds();
         if self.is_own_turn(me) {
             // If an operator is copying this node, the backup stays due until the next check.
             let error = self.make(time_max).err().filter(|error| !matches!(error, Error::Busy));
@@ -187,12 +180,14 @@ impl Maker {
         self.schedule.announce(activity, CHECK_INTERVAL);
     }
 
-    /// Asks the other nodes and the directory, and decides.
+    /// Looks at the other nodes' reports and at the directory, and decides.
     fn is_own_turn(&mut self, me: PeerId) -> bool {
+        let Some(standings) = self.others.check() else { return false };
+
         // A backup from the future is of a wrong clock, and must not hold up the next ones.
         let now = unix_seconds();
         let latest = now + self.every.as_secs();
-        let heard = self.ask_others().into_iter().filter_map(|standing| standing.newest);
+        let heard = standings.into_iter().filter_map(|standing| standing.newest);
         let found = self.directory.times(latest).next();
 
         let mut state = self.schedule.state.lock();
@@ -205,30 +200,7 @@ impl Maker {
             standing.error = None;
         }
 
-        let others = self.others.iter().map(|(&id, &(activity, _))| (id, activity)).collect();
-        is_due && turn::falls_to(me.0, &others)
-    }
-
-    fn ask_others(&mut self) -> Vec<Standing> {
-        let ends = self.groups.first().replicated().raft().ends();
-        let calls: Vec<_> =
-            ends.iter().map(|(id, end)| (id.0, end.inquire(STANDING, Vec::new()))).collect();
-        self.others.retain(|_, (_, missed)| {
-            *missed += 1;
-            *missed <= MISSED_CHECKS_MAX
-        });
-
-        let deadline = Instant::now() + ANSWER_TIMEOUT;
-        let mut standings = Vec::new();
-        for (id, call) in calls {
-            let answer = call.wait_until(deadline).ok().flatten();
-            if let Some(standing) = answer.and_then(|bytes| codec::decode::<Standing>(&bytes).ok())
-            {
-                self.others.insert(id, (standing.activity, 0));
-                standings.push(standing);
-            }
-        }
-        standings
+        is_due && turn::falls_to(me.0, &self.others.activities())
     }
 
     fn make(&self, time_max: Duration) -> Result<(), Error> {

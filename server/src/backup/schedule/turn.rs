@@ -6,12 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use oarlock_rpc::Method;
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
-
-/// Asks a node for its [`Standing`]. A node without a schedule does not answer.
-pub(super) const STANDING: Method = Method::urgent("Backups.Standing");
 
 /// What a node tells the others of its schedule.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -20,13 +16,13 @@ pub(crate) struct Standing {
     pub(crate) newest: Option<u64>,
     /// Why this node's last attempt has failed, if that still matters.
     pub(crate) error: Option<String>,
-    pub(super) activity: Activity,
+    pub(crate) activity: Activity,
 }
 
 impl Wire for Standing {}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Activity {
+pub(crate) enum Activity {
     /// It would make a backup that is due.
     #[default]
     Ready,

@@ -1,0 +1,57 @@
+//! The report that a node gives the other nodes, and the methods that ask for it.
+//!
+//! A report is one JSON object, so that a later version can add fields. It has the fields of the health's
+//! [`NodeReport`], and the field `sections`. A node that knows no sections ignores that field. It asks for
+//! each section, and tells it, by a method of its own.
+
+use oarlock_rpc::Method;
+use serde::{Deserialize, Serialize};
+
+use crate::backup::schedule::turn::Standing;
+use crate::health::picture::NodeReport;
+use crate::tls::address::TlsAddress;
+
+/// Asks a node for its report. A node of version 0.1.0 does not answer.
+pub(crate) const REPORT: Method = Method::urgent("Node.Report");
+
+/// Asks a node for its [`TlsAddress`] alone.
+pub(super) const TLS_ADDRESS: Method = Method::urgent("Tls.Address");
+
+/// Asks a node for its [`Standing`] alone. A node without a schedule does not answer.
+pub(super) const STANDING: Method = Method::urgent("Backups.Standing");
+
+/// What a report has beside the health.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Sections {
+    pub(super) tls: TlsAddress,
+    /// `None` if the node makes no backups.
+    pub(super) backups: Option<Standing>,
+}
+
+/// Encodes a report.
+pub(super) fn encode(health: &NodeReport, sections: &Sections) -> Vec<u8> {
+    #[derive(Serialize)]
+    struct Report<'a> {
+        #[serde(flatten)]
+        health: &'a NodeReport,
+        sections: &'a Sections,
+    }
+
+    serde_json::to_vec(&Report { health, sections })
+        .expect("all keys of a report are texts or numbers")
+}
+
+/// The health in a `report`.
+pub(super) fn health_of(report: &[u8]) -> Option<NodeReport> {
+    serde_json::from_slice(report).ok()
+}
+
+/// The sections of a `report`, if it has them in a form that this version can read.
+pub(super) fn sections_of(report: &[u8]) -> Option<Sections> {
+    #[derive(Deserialize)]
+    struct Report {
+        sections: Sections,
+    }
+
+    serde_json::from_slice(report).ok().map(|Report { sections }| sections)
+}

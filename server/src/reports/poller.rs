@@ -1,0 +1,233 @@
+//! Sends the questions of a round, and passes each answer on to the part of the node that uses it.
+//!
+//! One call brings a node's whole report. A node whose last report had no sections is also asked for each
+//! section that this node uses. A node without any report is also asked for the status of each group,
+//! which every version gives.
+//!
+//! The health and the addresses for TLS take an answer whenever it comes. A standing counts only in the
+//! round that has asked for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use crossbeam_channel::{Receiver, Sender, at, select, unbounded};
+use oarlock_kvserver::KV_STATUS;
+use oarlock_raft::{PeerId, Peers as Ends};
+use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc::{Completion, End, Method};
+
+use super::message::{self, REPORT, STANDING, TLS_ADDRESS};
+use super::rounds::{Round, RoundNumber};
+use crate::backup::schedule::turn::Standing;
+use crate::health::peers::Peers;
+use crate::health::picture::FIRST;
+use crate::tls::address::TlsAddress;
+
+/// The parts of this node that use the other nodes' reports.
+pub(super) struct Users {
+    pub(super) health: Peers,
+    /// `None` if this node has no address for TLS.
+    pub(super) tls: Option<Box<dyn Fn(PeerId, TlsAddress) + Send>>,
+    pub(super) has_schedule: bool,
+}
+
+pub(super) struct Poller {
+    users: Users,
+    /// The nodes whose last report had sections.
+    with_sections: BTreeSet<u64>,
+    round: Option<OpenRound>,
+    outcome: Sender<Outcome>,
+    outcomes: Receiver<Outcome>,
+}
+
+/// The round that is under way.
+struct OpenRound {
+    result: Round,
+    /// The ends to the other members of each group. Raft drops the end to a member that gets a new address,
+    /// which would fail the calls on it.
+    ends: BTreeMap<u64, Ends>,
+    calls_in_flight: usize,
+    /// The nodes that this round has asked for single sections.
+    asked_for_sections: BTreeSet<u64>,
+}
+
+#[derive(Clone, Copy)]
+enum Question {
+    Report,
+    Status { group: u64 },
+    TlsAddress,
+    Standing,
+}
+
+/// The end of one call.
+struct Outcome {
+    round: RoundNumber,
+    node: u64,
+    question: Question,
+    reply: Option<Vec<u8>>,
+    ended_at: Instant,
+}
+
+impl Poller {
+    pub(super) fn new(users: Users) -> Self {
+        let (outcome, outcomes) = unbounded();
+        Self { users, with_sections: BTreeSet::new(), round: None, outcome, outcomes }
+    }
+
+    /// Asks the other members of each group, to which the `ends` lead. Does not wait.
+    pub(super) fn begin_round(&mut self, number: RoundNumber, ends: BTreeMap<u64, Ends>) {
+        let nodes_of = |ends: &Ends| ends.keys().map(|id| id.node().0).collect::<BTreeSet<_>>();
+        let members = ends.get(&FIRST).map(nodes_of).unwrap_or_default();
+        self.users.health.expect(&members, &ends.values().flat_map(nodes_of).collect());
+        self.with_sections.retain(|node| members.contains(node));
+
+        self.round = Some(OpenRound {
+            result: Round { number, standings: BTreeMap::new() },
+            ends: ends.clone(),
+            calls_in_flight: 0,
+            asked_for_sections: BTreeSet::new(),
+        });
+        for (group, ends) in ends {
+            for (id, end) in ends {
+                let node = id.node().0;
+                if group == FIRST {
+                    self.ask(node, &*end, Question::Report);
+                }
+                if !self.users.health.has_report(node) {
+                    self.ask(node, &*end, Question::Status { group });
+                }
+            }
+        }
+        for node in &members - &self.with_sections {
+            self.ask_for_sections(node);
+        }
+    }
+
+    /// Takes answers until all calls of the round have ended, or until the `deadline`. `None` if `stop` is
+    /// closed meanwhile.
+    pub(super) fn finish_round(&mut self, deadline: Instant, stop: &Receiver<()>) -> Option<Round> {
+        while self.round.as_ref()?.calls_in_flight > 0 {
+            select! {
+                recv(self.outcomes) -> outcome => self.take(outcome.expect("the poller has a sender")),
+                recv(at(deadline)) -> _ => break,
+                recv(stop) -> _ => return None,
+            }
+        }
+        // If this thread was delayed, answers that have come in time may still be queued.
+        while let Ok(outcome) = self.outcomes.try_recv() {
+            self.take(outcome);
+        }
+        self.round.take().map(|round| round.result)
+    }
+
+    /// Takes late answers until the `deadline`, or until `wakeups` has a message. Returns `false` if `stop`
+    /// is closed meanwhile.
+    pub(super) fn pause(
+        &mut self,
+        deadline: Instant,
+        wakeups: &Receiver<()>,
+        stop: &Receiver<()>,
+    ) -> bool {
+        loop {
+            select! {
+                recv(self.outcomes) -> outcome => self.take(outcome.expect("the poller has a sender")),
+                recv(wakeups) -> _ => return true,
+                recv(at(deadline)) -> _ => return true,
+                recv(stop) -> _ => return false,
+            }
+        }
+    }
+
+    fn ask(&mut self, node: u64, end: &dyn End, question: Question) {
+        let open = self.round.as_mut().expect("only a round asks");
+        open.calls_in_flight += 1;
+
+        let round = open.result.number;
+        let outcome = self.outcome.clone();
+        let on_reply = Completion::new(move |reply| {
+            // This fails only if the node has stopped, and needs no answer.
+            _ = outcome.send(Outcome { round, node, question, reply, ended_at: Instant::now() });
+        });
+        end.start_inquiry(question.method(), Vec::new(), on_reply);
+    }
+
+    /// Asks `node` for each section that this node uses, at most once in a round.
+    fn ask_for_sections(&mut self, node: u64) {
+        let Some(open) = &mut self.round else { return };
+        let end = open.ends.get(&FIRST).and_then(|ends| ends.get(&PeerId(node))).cloned();
+        let Some(end) = end.filter(|_| open.asked_for_sections.insert(node)) else { return };
+
+        if self.users.tls.is_some() {
+            self.ask(node, &*end, Question::TlsAddress);
+        }
+        if self.users.has_schedule {
+            self.ask(node, &*end, Question::Standing);
+        }
+    }
+
+    fn take(&mut self, outcome: Outcome) {
+        let Outcome { round, node, ended_at, .. } = outcome;
+        match outcome.question {
+            Question::Report => self.take_report(&outcome),
+            Question::Status { group } => {
+                self.users.health.take_status(node, group, outcome.decode(), ended_at);
+            }
+            Question::TlsAddress => self.take_tls_address(node, outcome.decode()),
+            Question::Standing => self.take_standing(round, node, outcome.decode()),
+        }
+        if let Some(open) = self.open_round(round) {
+            open.calls_in_flight -= 1;
+        }
+    }
+
+    fn take_report(&mut self, outcome: &Outcome) {
+        let Outcome { round, node, ended_at, .. } = *outcome;
+        let report = outcome.reply.as_deref();
+        self.users.health.take_report(node, report.and_then(message::health_of), ended_at);
+
+        if let Some(sections) = report.and_then(message::sections_of) {
+            self.with_sections.insert(node);
+            self.take_tls_address(node, Some(sections.tls));
+            self.take_standing(round, node, sections.backups);
+        } else {
+            // The node may have come back with an earlier version, and be making a backup.
+            self.with_sections.remove(&node);
+            self.ask_for_sections(node);
+        }
+    }
+
+    /// A node that does not answer keeps its address.
+    fn take_tls_address(&self, node: u64, address: Option<TlsAddress>) {
+        if let Some((tell, address)) = self.users.tls.as_ref().zip(address) {
+            tell(PeerId(node), address);
+        }
+    }
+
+    fn take_standing(&mut self, round: RoundNumber, node: u64, standing: Option<Standing>) {
+        if let Some((open, standing)) = self.open_round(round).zip(standing) {
+            open.result.standings.insert(node, standing);
+        }
+    }
+
+    /// The round with this `number`, unless it has ended.
+    fn open_round(&mut self, number: RoundNumber) -> Option<&mut OpenRound> {
+        self.round.as_mut().filter(|open| open.result.number == number)
+    }
+}
+
+impl Question {
+    fn method(self) -> Method {
+        match self {
+            Self::Report => REPORT,
+            Self::Status { .. } => KV_STATUS,
+            Self::TlsAddress => TLS_ADDRESS,
+            Self::Standing => STANDING,
+        }
+    }
+}
+
+impl Outcome {
+    fn decode<A: Wire>(&self) -> Option<A> {
+        codec::decode(self.reply.as_deref()?).ok()
+    }
+}

@@ -1,0 +1,92 @@
+//! Numbers the rounds, so that another thread can wait for answers to questions that are sent after a
+//! given moment.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+use parking_lot::{Condvar, Mutex};
+
+use crate::backup::schedule::turn::Standing;
+
+/// The number of a round. The default is lower than that of the first round.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RoundNumber(u64);
+
+/// A round that has ended.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Round {
+    pub(crate) number: RoundNumber,
+    /// What the nodes with a schedule of backups have answered to this round's own questions.
+    pub(crate) standings: BTreeMap<u64, Standing>,
+}
+
+pub(crate) struct Rounds {
+    state: Mutex<State>,
+    ended: Condvar,
+    request: Sender<()>,
+    requests: Receiver<()>,
+}
+
+#[derive(Default)]
+struct State {
+    last_begun: RoundNumber,
+    last_ended: Round,
+    is_closed: bool,
+}
+
+impl Default for Rounds {
+    fn default() -> Self {
+        let (request, requests) = bounded(1);
+        Self { state: Mutex::default(), ended: Condvar::new(), request, requests }
+    }
+}
+
+impl Rounds {
+    /// Lets the next round begin without waiting for the timer.
+    pub(crate) fn request(&self) {
+        // If the channel is full, that round is requested already.
+        _ = self.request.try_send(());
+    }
+
+    /// All later rounds send their questions after this call.
+    pub(crate) fn last_begun(&self) -> RoundNumber {
+        self.state.lock().last_begun
+    }
+
+    /// The newest round with a higher number than `earlier`. Requests one if none has begun. `None` if
+    /// none has ended by the `deadline`, or if the node has stopped.
+    pub(crate) fn wait_for_later(&self, earlier: RoundNumber, deadline: Instant) -> Option<Round> {
+        let mut state = self.state.lock();
+        if state.last_begun <= earlier {
+            self.request();
+        }
+        let must_wait = |it: &mut State| it.last_ended.number <= earlier && !it.is_closed;
+        self.ended.wait_while_until(&mut state, must_wait, deadline);
+        (state.last_ended.number > earlier).then(|| state.last_ended.clone())
+    }
+
+    /// Has a message while a round is requested.
+    pub(super) fn requests(&self) -> &Receiver<()> {
+        &self.requests
+    }
+
+    /// Numbers a round, before its first question is sent. The round serves all requests so far.
+    pub(super) fn begin(&self) -> RoundNumber {
+        let mut state = self.state.lock();
+        self.requests.try_iter().for_each(drop);
+        state.last_begun.0 += 1;
+        state.last_begun
+    }
+
+    pub(super) fn end(&self, round: Round) {
+        self.state.lock().last_ended = round;
+        self.ended.notify_all();
+    }
+
+    /// Says that no further round comes.
+    pub(super) fn close(&self) {
+        self.state.lock().is_closed = true;
+        self.ended.notify_all();
+    }
+}

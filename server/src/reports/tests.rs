@@ -1,0 +1,265 @@
+//! Rounds among nodes of this version and of earlier ones.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::never;
+use oarlock_kvserver::{KV_STATUS, NodeRole, NodeStatus};
+use oarlock_raft::PeerId;
+use oarlock_rpc::tcp::{EndOptions, Identity, TcpEnd};
+use oarlock_rpc::{Completion, End, Method, codec};
+use parking_lot::Mutex;
+
+use super::message::{self, Sections};
+use super::poller::{Poller, Users};
+use super::rounds::{Round, Rounds};
+use crate::backup::schedule::turn::{Activity, Standing};
+use crate::health::peers::Peers;
+use crate::health::picture::{Contact, FIRST, NodeReport};
+use crate::tls::address::TlsAddress;
+use crate::{BackupConfig, Config, FixedMembers, Server};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The replies of a node without sections, which has the address `:7` and is making a backup.
+const PLAIN_REPORT: &[u8] = br#"{"version":"0.2.0","slots":{"1":16384},"maxmemory":5}"#;
+const ADDRESS_BYTES: &[u8] = b"\x01\x01\x02\0\0\0\0\0\0\0:7";
+const WORKING_BYTES: &[u8] = &[1, 0, 0, 1, 0, 0, 0];
+
+#[derive(Clone, Copy, Default)]
+enum Version {
+    #[default]
+    WithSections,
+    WithoutSections,
+    WithoutReport,
+}
+
+/// Another node, which has the address `:7` and is making a backup, if its version can.
+#[derive(Default)]
+struct OtherNode {
+    version: Mutex<Version>,
+    methods: Mutex<Vec<&'static str>>,
+    /// While this is `Some`, the node leaves its calls here without an answer.
+    held: Mutex<Option<Vec<(Method, Completion)>>>,
+}
+
+impl OtherNode {
+    fn reply_to(&self, method: Method) -> Option<Vec<u8>> {
+        match (*self.version.lock(), method.name) {
+            (_, name) if name == KV_STATUS.name => codec::encode(&status()).ok(),
+            (Version::WithoutReport, _) => None,
+            (Version::WithoutSections, "Node.Report") => Some(PLAIN_REPORT.to_vec()),
+            (Version::WithSections, "Node.Report") => {
+                let backups = Some(Standing { activity: Activity::Working, ..Standing::default() });
+                let sections = Sections { tls: TlsAddress(Some(":7".to_owned())), backups };
+                Some(message::encode(&message::health_of(PLAIN_REPORT)?, &sections))
+            }
+            (_, "Tls.Address") => Some(ADDRESS_BYTES.to_vec()),
+            (_, "Backups.Standing") => Some(WORKING_BYTES.to_vec()),
+            (_, name) => panic!("no version knows {name}"),
+        }
+    }
+}
+
+impl End for OtherNode {
+    fn start(&self, method: Method, _: Vec<u8>, done: Completion) {
+        self.methods.lock().push(method.name);
+        match &mut *self.held.lock() {
+            Some(held) => held.push((method, done)),
+            None => done.complete(self.reply_to(method)),
+        }
+    }
+}
+
+fn status() -> NodeStatus {
+    NodeStatus {
+        id: PeerId(2),
+        role: NodeRole::Follower,
+        term: 1,
+        leader: None,
+        commit_index: 0,
+        last_applied: 0,
+        last_index: 0,
+        first_index: 1,
+        raft_state_bytes: 0,
+        has_room: true,
+        trouble: None,
+        write_takes: Duration::ZERO,
+        keys: 0,
+        data_bytes: 0,
+        sessions: 0,
+        members: Vec::new(),
+    }
+}
+
+/// Node 1, which asks the `other` node 2.
+struct Pair {
+    poller: Poller,
+    rounds: Rounds,
+    health: Peers,
+    address: Arc<Mutex<Option<String>>>,
+    other: Arc<OtherNode>,
+}
+
+impl Pair {
+    fn new(version: Version, uses_sections: bool) -> Self {
+        let health = Peers::default();
+        let address = Arc::<Mutex<_>>::default();
+        let told = Arc::clone(&address);
+        let tell = move |_: PeerId, TlsAddress(address)| *told.lock() = address;
+        let tls = uses_sections.then(|| Box::new(tell) as _);
+        let poller =
+            Poller::new(Users { health: health.clone(), tls, has_schedule: uses_sections });
+        let other = Arc::new(OtherNode { version: Mutex::new(version), ..OtherNode::default() });
+        Self { poller, rounds: Rounds::default(), health, address, other }
+    }
+
+    fn begin_round(&mut self) {
+        self.other.methods.lock().clear();
+        let ends = BTreeMap::from([(PeerId(2), Arc::clone(&self.other) as Arc<dyn End>)]);
+        self.poller.begin_round(self.rounds.begin(), [(FIRST, ends)].into());
+    }
+
+    /// Makes a round in which every call ends at once.
+    fn round(&mut self) -> Round {
+        self.begin_round();
+        let deadline = Instant::now() + PATIENCE;
+        let round = self.poller.finish_round(deadline, &never()).unwrap();
+        assert!(Instant::now() < deadline, "the round has waited for a call that had ended");
+        round
+    }
+
+    /// The methods that the last round has called.
+    fn methods(&self) -> Vec<&'static str> {
+        self.other.methods.lock().clone()
+    }
+
+    fn report(&self) -> Arc<NodeReport> {
+        match self.health.contacts(Instant::now()).remove(&2) {
+            Some(Contact::Answers(report)) => report,
+            other => panic!("node 2 has not answered: {other:?}"),
+        }
+    }
+
+    /// Makes a round, and checks that all users have heard of the other node in it.
+    fn assert_round_tells_all(&mut self) {
+        *self.address.lock() = None;
+        let round = self.round();
+        assert_eq!(round.standings.get(&2).map(|it| it.activity), Some(Activity::Working));
+        assert_eq!(self.address.lock().as_deref(), Some(":7"));
+        assert_eq!((self.report().maxmemory, self.report().slots[&FIRST]), (5, 16384));
+    }
+}
+
+#[test]
+fn one_call_brings_all_sections() {
+    let mut pair = Pair::new(Version::WithSections, true);
+    pair.assert_round_tells_all();
+    pair.assert_round_tells_all();
+    assert_eq!(pair.methods(), ["Node.Report"]);
+}
+
+#[test]
+fn a_node_without_sections_is_asked_for_each_until_it_is_upgraded() {
+    let mut pair = Pair::new(Version::WithoutSections, true);
+    pair.assert_round_tells_all();
+    pair.assert_round_tells_all();
+    assert_eq!(pair.methods(), ["Node.Report", "Tls.Address", "Backups.Standing"]);
+
+    *pair.other.version.lock() = Version::WithSections;
+    pair.assert_round_tells_all();
+    pair.assert_round_tells_all();
+    assert_eq!(pair.methods(), ["Node.Report"]);
+}
+
+#[test]
+fn a_node_that_is_downgraded_is_heard_in_the_same_round() {
+    let mut pair = Pair::new(Version::WithSections, true);
+    pair.assert_round_tells_all();
+    *pair.other.version.lock() = Version::WithoutSections;
+    pair.assert_round_tells_all();
+    assert_eq!(pair.methods(), ["Node.Report", "Tls.Address", "Backups.Standing"]);
+}
+
+#[test]
+fn a_node_without_a_report_is_asked_for_its_status_and_for_no_unused_section() {
+    let mut pair = Pair::new(Version::WithoutReport, false);
+    assert!(pair.round().standings.is_empty());
+    assert_eq!(pair.methods(), ["Node.Report", KV_STATUS.name]);
+    assert_eq!(pair.report().members[&FIRST].status, status());
+}
+
+#[test]
+fn a_late_answer_counts_for_all_but_the_schedule() {
+    for version in [Version::WithSections, Version::WithoutSections] {
+        let mut pair = Pair::new(version, true);
+        *pair.other.held.lock() = Some(Vec::new());
+        pair.begin_round();
+        pair.poller.finish_round(Instant::now(), &never()).unwrap();
+        let late = pair.other.held.lock().replace(Vec::new()).unwrap();
+
+        pair.begin_round();
+        for (method, done) in late {
+            done.complete(pair.other.reply_to(method));
+        }
+        let round = pair.poller.finish_round(Instant::now(), &never()).unwrap();
+        assert!(round.standings.is_empty(), "{round:?}");
+        assert_eq!(pair.address.lock().as_deref(), Some(":7"));
+        assert_eq!(pair.report().maxmemory, 5);
+    }
+}
+
+#[test]
+fn a_round_that_is_under_way_does_not_serve_a_later_announcement() {
+    let rounds = Rounds::default();
+    let under_way = rounds.begin();
+    let announced = rounds.last_begun();
+    rounds.end(Round { number: under_way, ..Round::default() });
+    assert!(rounds.wait_for_later(announced, Instant::now()).is_none());
+
+    thread::scope(|scope| {
+        let waiter = scope.spawn(|| rounds.wait_for_later(announced, Instant::now() + PATIENCE));
+        rounds.requests().recv_timeout(PATIENCE).expect("the waiter requests a round");
+        let number = rounds.begin();
+        rounds.end(Round { number, ..Round::default() });
+        assert_eq!(waiter.join().unwrap().map(|round| round.number), Some(number));
+    });
+}
+
+#[test]
+fn no_thread_waits_for_a_round_of_a_node_that_has_stopped() {
+    let rounds = Rounds::default();
+    let deadline = Instant::now() + PATIENCE;
+    thread::scope(|scope| {
+        let waiter = scope.spawn(|| rounds.wait_for_later(rounds.last_begun(), deadline));
+        rounds.requests().recv_deadline(deadline).expect("the waiter requests a round");
+        rounds.close();
+        assert!(waiter.join().unwrap().is_none() && Instant::now() < deadline);
+    });
+}
+
+#[test]
+fn a_node_answers_the_methods_of_a_version_without_sections() {
+    let dir = tempfile::tempdir().unwrap();
+    let members = FixedMembers::new(1, "127.0.0.1:0", "127.0.0.1:0");
+    let mut config = Config::new(dir.path().join("node"), members);
+    config.backups = Some(BackupConfig::new(dir.path().join("backups")));
+    let server = Server::start(config).unwrap();
+
+    let serving = server.serving().unwrap();
+    let identity = |node_id| Identity { cluster_id: serving.cluster_id, node_id };
+    let mut options = EndOptions::peer(serving.peer_addrs[0].to_string(), identity(2), 1);
+    options.call_timeout = PATIENCE;
+    let end = TcpEnd::connect(options).unwrap();
+    let call = |name| end.inquire(Method::urgent(name), Vec::new()).wait().expect(name);
+
+    let report = call("Node.Report");
+    let health: NodeReport = serde_json::from_slice(&report).unwrap();
+    assert_eq!(health.members[&FIRST].status.id, PeerId(1));
+    assert!(message::sections_of(&report).unwrap().backups.is_some());
+    assert_eq!(call("Tls.Address"), [1, 0]);
+    codec::decode::<Standing>(&call("Backups.Standing")).unwrap();
+    server.shutdown().unwrap();
+}
