@@ -55,7 +55,7 @@ pub use status::{MemberRole, MemberStatus, NodeRole, NodeStatus};
 /// What `oarlock-shards` needs to make a server one of several groups.
 #[doc(hidden)]
 pub mod sharding {
-    pub use crate::machine::sharded::{CommandCheck, ShardState, UnreadableCommand};
+    pub use crate::machine::sharded::{CommandCheck, ShardState};
     #[doc(hidden)]
     pub use crate::service::group::LeaderHint as Sighting;
     pub use crate::service::group::{GroupClient, LeaderHint, Standing};

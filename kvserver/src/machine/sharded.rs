@@ -11,28 +11,16 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::key::{Key, Kind};
 use oarlock_keyspace::{
-    Answer, Answers, Database, Keyspace, LogEntry, MovingRecord, Op, Settings, Sharding, execute,
-    execute_in_batch,
+    Answer, Answers, Database, Keyspace, Level, LogEntry, MovingRecord, Op, Settings, Sharding,
+    execute, execute_in_batch,
 };
 use oarlock_rpc::codec::CodecError;
 
 use super::{KvMachine, snapshot};
 use crate::service::request::{RequestOutcome, ShardCall, Work};
 
-/// Why this build cannot read a command for a shard state.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum UnreadableCommand {
-    /// No build can read the bytes. An entry with them has no effect.
-    #[error("it is malformed ({0})")]
-    Malformed(CodecError),
-    /// A later build executes the command. An entry with it stops this peer.
-    #[error("it is of a later build ({0})")]
-    OfLaterBuild(CodecError),
-}
-
 /// Checks that this build can read a command for a shard state.
-pub type CommandCheck = fn(&[u8]) -> Result<(), UnreadableCommand>;
+pub type CommandCheck = fn(&[u8]) -> Result<(), CodecError>;
 
 /// The part of a group's replicated state that knows which slots the group owns.
 pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
@@ -163,7 +151,7 @@ impl KvMachine {
     }
 
     /// Executes the `work` of the entry at `index`, through the shard state if it is addressed to that.
-    /// Fails if it is a command of a later build.
+    /// Fails if it is a command that only a later build can read.
     pub(super) fn apply_work<B: AsRef<[u8]>>(
         &mut self,
         index: u64,
@@ -190,17 +178,16 @@ impl KvMachine {
     }
 
     /// Fails if the shard state has skipped a `call` that the peers of a later build execute.
+    ///
+    /// Above level 2 every leader appends only the commands that it can read, so an unreadable one is
+    /// of a later build. Up to level 2 a leader may append any bytes of a clerk, which all peers skip.
     fn check_skipped(&self, index: u64, call: ShardCall<'_>) -> Result<(), CodecError> {
-        match self.command_check()(call.command) {
-            Ok(()) => {}
-            Err(error @ UnreadableCommand::Malformed(_)) => {
-                log::warn!(target: "CLNT", "skipped the command in entry {index}: {error}");
-            }
-            Err(error @ UnreadableCommand::OfLaterBuild(_)) => {
-                let reason = error.to_string();
-                return Err(CodecError::Malformed { type_name: "a command for a group", reason });
-            }
+        let Err(error) = self.command_check()(call.command) else { return Ok(()) };
+        if self.level() > Level::TWO {
+            let reason = format!("it is of a later build ({error})");
+            return Err(CodecError::Malformed { type_name: "a command for a group", reason });
         }
+        log::warn!(target: "CLNT", "skipped the command in entry {index}: {error}");
         Ok(())
     }
 

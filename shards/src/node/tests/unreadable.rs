@@ -37,23 +37,33 @@ fn entry_of(command: Vec<u8>) -> Entry {
     Entry { id: EntryId::new(1, 1), tag: EntryKind::Command.tag(), data }
 }
 
+fn unreadable_commands() -> impl Iterator<Item = Vec<u8>> {
+    bytes_that_are_no_command().into_iter().chain(commands_of_a_later_build())
+}
+
+/// Leaders of the levels 1 and 2 appended any bytes that a clerk sent, and every peer skipped them.
 #[test]
-fn an_entry_with_a_command_of_a_later_build_stops_the_peer_and_a_replay() {
-    for command in commands_of_a_later_build() {
-        let entry = entry_of(command);
-        let error = new_machine(FIRST).apply_entry_at(1, &entry.data).unwrap_err().to_string();
-        assert!(error.contains("later build"), "{error}");
-        assert!(Replayed::new(FIRST, None, &[entry]).is_err());
+fn an_unreadable_command_is_skipped_up_to_level_two_and_stops_the_peer_above_it() {
+    for level in (1..=Level::HIGHEST.number()).map(Level::new) {
+        for command in unreadable_commands() {
+            let mut machine = new_machine(FIRST);
+            machine.apply_at(1, Request::raise_level(level)).unwrap();
+            let result = machine.apply_entry_at(2, &entry_of(command).data);
+
+            if level > Level::TWO {
+                assert!(result.unwrap_err().to_string().contains("later build"));
+            } else {
+                assert_eq!(*result.unwrap().unwrap(), [Answer::Nil]);
+            }
+            assert_eq!(machine.value(TAG.as_bytes()), None);
+        }
     }
 }
 
 #[test]
-fn an_entry_with_bytes_that_are_no_command_replays_without_an_effect() {
-    for bytes in bytes_that_are_no_command() {
-        let mut machine = new_machine(FIRST);
-        let answers = machine.apply_entry_at(1, &entry_of(bytes).data).unwrap().unwrap();
-        assert_eq!(*answers, [Answer::Nil]);
-        assert_eq!(machine.value(TAG.as_bytes()), None);
+fn an_old_log_with_an_unreadable_command_replays() {
+    for command in unreadable_commands() {
+        Replayed::new(FIRST, None, &[entry_of(command)]).unwrap();
     }
 }
 
@@ -67,7 +77,7 @@ fn the_leader_appends_only_a_command_that_it_can_read() {
         (first.status().last_index - before, answers[0] == Answer::Nil)
     };
 
-    for bytes in bytes_that_are_no_command().into_iter().chain(commands_of_a_later_build()) {
+    for bytes in unreadable_commands() {
         for batch in [None, Some(Batch::trial())] {
             assert_eq!(entries_for(with_batch(call_of(bytes.clone()), batch)), (0, true));
         }
