@@ -13,6 +13,10 @@ use crate::processes::{Nodes, info_number, wait_for};
 const WORKERS: usize = 16;
 const RESTARTS: usize = 4;
 
+/// A delivery may be confirmed just before each kill of a run. Then the run proves nothing, and is
+/// followed by another, up to this many.
+const RUNS_MAX: usize = 10;
+
 /// The producer pushes this many jobs at a time, and the workers take as many between two restarts.
 const ROUND_JOBS: usize = 100;
 
@@ -134,10 +138,13 @@ fn work_through_restarts(stop: fn(&mut Nodes, usize)) -> Outcome {
 
 #[test]
 fn every_acknowledged_job_arrives_although_the_workers_node_is_killed() {
-    let Outcome { lost, repeated, returned } = work_through_restarts(Nodes::kill);
-    eprintln!("{repeated} jobs came twice after {RESTARTS} kills with {WORKERS} workers");
-    assert_eq!(lost, [0; 0]);
-    assert!(returned > 0, "no kill has left a delivery unconfirmed");
+    let has_returned_jobs = |_| {
+        let Outcome { lost, repeated, returned } = work_through_restarts(Nodes::kill);
+        eprintln!("{repeated} jobs came twice after {RESTARTS} kills with {WORKERS} workers");
+        assert_eq!(lost, [0; 0]);
+        returned > 0
+    };
+    assert!((0..RUNS_MAX).any(has_returned_jobs), "no kill has left a delivery unconfirmed");
 }
 
 #[test]

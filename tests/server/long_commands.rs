@@ -49,6 +49,8 @@ fn assert_that_the_commands_are_postponed(nodes: &Nodes) {
         })
     };
     let mut redis = nodes.redis(1);
+    // Level 1 postpones nothing, and a cluster begins there if one of its nodes is slow to start.
+    wait_for("level 2", || info_number(&mut redis, "raft_level").filter(|&level| level >= 2));
     // The first write also waits for the entries that begin a cluster and a session.
     let () = redis.del(key).unwrap();
     for (kind, pipeline) in
