@@ -10,6 +10,7 @@ use oarlock::server::{
     BackupConfig, Config, Error, FixedMembers, Handle, Level, ListedMembers, Member, MemberSource,
     Server,
 };
+use oarlock_rpc::tcp::Listener;
 use redis::Commands as _;
 
 use crate::processes::{free_ports, wait_for};
@@ -183,4 +184,14 @@ fn a_wrong_configuration_is_refused_with_its_field_before_the_disk_is_touched() 
         assert!(matches!(&error, Error::Config(why) if why.contains(named)), "{named}: {error}");
         assert_eq!(dir.path().read_dir().unwrap().count(), 0, "{named}");
     }
+}
+
+#[test]
+fn a_dropped_listener_frees_its_address_although_a_child_process_shares_its_socket() {
+    let socket = TcpListener::bind(free_addrs(1).remove(0)).unwrap();
+    let of_child = socket.try_clone().unwrap();
+    let addr = of_child.local_addr().unwrap();
+
+    drop(Listener::from(socket));
+    Listener::bind(addr).unwrap();
 }

@@ -115,6 +115,14 @@ impl Record {
     }
 }
 
+impl Drop for Record {
+    fn drop(&mut self) {
+        // A child process that is being started shares the open directory until it calls `exec`, and would
+        // keep the lock that long. If unlocking fails, closing the directory releases the lock.
+        _ = self.handle.unlock();
+    }
+}
+
 /// Creates `dir` and its missing parents, so that they outlast a power cut.
 fn create_durably(dir: &Path) -> io::Result<()> {
     let dir = std::path::absolute(dir)?;
@@ -170,4 +178,20 @@ fn set_aside(dir: &Path, standing: &Standing) -> io::Result<()> {
         "the files of node {node} are now in {aside}; delete that once the cluster is healthy"
     );
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dropped_record_is_unlocked_although_a_child_process_shares_its_descriptor() {
+        let dir = tempfile::tempdir().unwrap();
+        let record = Record::open(dir.path()).unwrap();
+        let _of_child = record.handle.try_clone().unwrap();
+        assert!(Record::open(dir.path()).is_err());
+
+        drop(record);
+        Record::open(dir.path()).unwrap();
+    }
 }

@@ -5,7 +5,7 @@
 
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
-use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ const BACKLOG: i32 = 4096;
 const ACCEPT_FAILURES_MAX: u32 = 16;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The sockets that listen on one address.
+/// The sockets that listen on one address. Dropping this value frees the address.
 #[derive(Debug)]
 pub struct Listener {
     sockets: Vec<TcpListener>,
@@ -77,7 +77,7 @@ impl Listener {
 
     /// Starts a thread for each socket, which hands every connection to `serve`.
     pub fn accept(
-        self,
+        mut self,
         thread_name: &str,
         serve: impl Fn(TcpStream) + Send + Sync + 'static,
     ) -> io::Result<Accepting> {
@@ -85,7 +85,7 @@ impl Listener {
         // If an error returns early, dropping `accepting` ends the threads already started.
         let (until, ended) = bounded(0);
         let mut accepting = Accepting { until: Some(until), threads: Vec::new() };
-        for socket in self.sockets {
+        for socket in std::mem::take(&mut self.sockets) {
             SockRef::from(&socket).listen(BACKLOG)?;
             let socket = Arc::new(socket);
             let ended = ended.clone();
@@ -102,6 +102,16 @@ impl Listener {
 impl From<TcpListener> for Listener {
     fn from(socket: TcpListener) -> Self {
         Self { sockets: vec![socket] }
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        // A child process that is being started shares the sockets until it calls `exec`, and would keep
+        // the address that long. Some systems cannot shut a listening socket down, and only close it.
+        for socket in &self.sockets {
+            _ = SockRef::from(socket).shutdown(Shutdown::Both);
+        }
     }
 }
 
