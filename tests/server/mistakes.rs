@@ -59,6 +59,18 @@ fn a_taken_port_is_named_and_no_directory_is_made() {
 }
 
 #[test]
+fn a_node_whose_input_has_ended_still_says_why_it_cannot_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent_addr = silent.local_addr().unwrap().to_string();
+    let mut args = serve("2", dir.path(), &free_ports(2));
+    args.extend(["--stop-with-stdin", "--join", &silent_addr].map(str::to_owned));
+
+    let error = fails(&args);
+    assert!(error.contains(&format!("no answer from {silent_addr}")), "{error}");
+}
+
+#[test]
 fn a_directory_in_use_or_of_another_node_is_refused() {
     let mut nodes = Nodes::start();
     drop(nodes.redis(1));

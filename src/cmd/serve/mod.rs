@@ -36,7 +36,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     logging::name_node(handle.clone(), !group_dirs(&args.dir).is_empty());
     stop::at_signals(handle.clone()).context("cannot listen for signals")?;
     if args.stop_with_stdin {
-        stop::at_end_of_stdin(handle.clone()).context("cannot watch standard input")?;
+        stop::at_end_of_stdin(handle.clone(), &config.membership)
+            .context("cannot watch standard input")?;
     }
 
     let ended = Server::start_with(config, handle).and_then(Server::wait);

@@ -5,7 +5,7 @@
 use std::io::{self, Read as _};
 
 use oarlock_cli::signals;
-use oarlock_server::Handle;
+use oarlock_server::{Handle, Membership};
 use oarlock_sync::threads::Thread;
 
 /// Stops `node` at each signal that asks for it.
@@ -21,13 +21,17 @@ pub(super) fn at_signals(node: Handle) -> io::Result<()> {
     Thread::needed("stop-requests").spawn_detached(body)
 }
 
-/// Stops `node` when standard input ends, which happens when the parent process ends.
-pub(super) fn at_end_of_stdin(node: Handle) -> io::Result<()> {
+/// Stops `node` when standard input ends, which happens when the parent process ends. A node with
+/// [`Membership::Fixed`] finishes its start first, so that it still reports why it cannot start.
+pub(super) fn at_end_of_stdin(node: Handle, membership: &Membership) -> io::Result<()> {
+    let finishes_start = matches!(membership, Membership::Fixed(_));
     let body = move || {
         Thread::checkpoint();
         let mut discarded = [0; 64];
         while io::stdin().read(&mut discarded).is_ok_and(|count| count > 0) {}
-        exit_if_opening(&node);
+        if !finishes_start {
+            exit_if_opening(&node);
+        }
         log::info!("the program that started this node has ended: stopping");
         node.stop_without_hand_over();
     };
