@@ -118,6 +118,12 @@ impl Handle {
         matches!(self.0.progress.lock().stage, Stage::Opening | Stage::Waiting)
     }
 
+    /// Whether a request to stop has come that the node has not acted on, because it was ending already.
+    #[doc(hidden)]
+    pub fn has_pending_stop(&self) -> bool {
+        !self.0.stop_requests.is_empty()
+    }
+
     /// The supervisor of the node's threads. A program enters it to start further threads that the node
     /// needs.
     #[doc(hidden)]

@@ -40,11 +40,13 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
             .context("cannot watch standard input")?;
     }
 
-    let ended = Server::start_with(config, handle).and_then(Server::wait);
+    let ended = Server::start_with(config, handle.clone()).and_then(Server::wait);
     #[cfg(feature = "stages")]
     write_stages();
     drop(logging);
     match ended {
+        // The new run would not know of the request. The node joins anew at its next start.
+        Err(Error::MustRejoin) if handle.has_pending_stop() => Ok(()),
         Err(Error::MustRejoin) => Err(start_again()),
         ended => ended.map_err(with_exit_code),
     }
