@@ -1,7 +1,9 @@
 //! Whole nodes in the process of the test: they start, stop and start again without a program around them.
 
+use std::fs::Permissions;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -146,6 +148,37 @@ fn a_node_verifies_its_backups_without_the_program() {
         matches!(&error, Error::Unusable(why) if why.contains("oarlock log new-cluster")),
         "{error}"
     );
+}
+
+#[test]
+fn a_backup_that_is_under_way_at_the_shutdown_is_discarded() {
+    let dir = tempfile::tempdir().unwrap();
+    let backups = tempfile::tempdir().unwrap();
+
+    // The verifier makes the file `gate`, and approves of the backup once that file is gone.
+    let gate = dir.path().join("gate");
+    let script =
+        format!("#!/bin/sh\n: >{0}\nwhile [ -e {0} ]; do sleep 0.1; done\n", gate.display());
+    let verifier = dir.path().join("verifier");
+    std::fs::write(&verifier, script).unwrap();
+    std::fs::set_permissions(&verifier, Permissions::from_mode(0o700)).unwrap();
+
+    let mut schedule = BackupConfig::new(backups.path());
+    schedule.every = Duration::from_secs(1);
+    schedule.verifier = Some(verifier);
+    let mut config = lone(dir.path());
+    config.backups = Some(schedule);
+    let server = Server::start(config).unwrap();
+    wait_for("the verifier", || gate.exists().then_some(()));
+    server.shutdown().unwrap();
+    std::fs::remove_file(gate).unwrap();
+
+    let left = wait_for("the end of the backup", || {
+        let entries = backups.path().read_dir().unwrap();
+        let paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
+        paths.iter().all(|path| path.extension().is_none()).then_some(paths)
+    });
+    assert!(left.is_empty(), "{left:?}");
 }
 
 #[test]

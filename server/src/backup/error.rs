@@ -19,6 +19,9 @@ pub enum Error {
     /// A node cannot send the rest of the state that it has pinned.
     #[error("{0}")]
     BrokenOff(String),
+    /// The node whose schedule makes the backup has stopped.
+    #[error("the node has stopped")]
+    Stopped,
     /// Any other failure, of the node or of the maker's disk.
     #[error("{0}")]
     Failed(String),

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crossbeam_channel::{Receiver, TryRecvError, never};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{End, Method};
 use oarlock_shards::GroupId;
@@ -62,6 +63,8 @@ pub struct Source<'a> {
     end: Arc<dyn End>,
     time_limit: Duration,
     deadline: Instant,
+    /// The backup is given up once this channel is disconnected.
+    stopped: Receiver<()>,
     /// It is told what the backup is doing, many times a second.
     tell: &'a dyn Fn(&str),
     /// What it was told last.
@@ -71,7 +74,21 @@ pub struct Source<'a> {
 impl<'a> Source<'a> {
     pub fn new(end: Arc<dyn End>, time_limit: Duration, tell: &'a dyn Fn(&str)) -> Self {
         let doing = RefCell::new("waiting for the node's answer".to_owned());
-        Self { end, time_limit, deadline: oarlock_sync::deadline_in(time_limit), tell, doing }
+        let deadline = oarlock_sync::deadline_in(time_limit);
+        Self { end, time_limit, deadline, stopped: never(), tell, doing }
+    }
+
+    /// Gives the backup up at its next call once `stopped` is disconnected.
+    pub(super) fn until(self, stopped: Receiver<()>) -> Self {
+        Self { stopped, ..self }
+    }
+
+    /// Fails if the backup is to be given up.
+    pub(super) fn check_not_stopped(&self) -> Result<(), Error> {
+        match self.stopped.try_recv() {
+            Err(TryRecvError::Disconnected) => Err(Error::Stopped),
+            _ => Ok(()),
+        }
     }
 
     /// Waits until no slots move, and returns the report of the groups.
@@ -219,7 +236,7 @@ impl<'a> Source<'a> {
             let reply = self.call(call)?;
             // A state that the node has pinned must be returned, so that it is released.
             if !matches!(reply, Some(BeginReply::Ready(_))) {
-                self.check_time()?;
+                self.check_may_go_on()?;
             }
             if !matches!(reply, Some(BeginReply::Behind)) || !retry.wait_for_next() {
                 return Ok(reply);
@@ -250,10 +267,10 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// Makes one call; `None` if no answer comes. Fails once the backup's time is over.
+    /// Makes one call; `None` if no answer comes. Fails once the backup is stopped, or its time is over.
     fn ask<A: Wire>(&self, call: (Method, Vec<u8>)) -> Result<Option<A>, Error> {
         let answer = self.call(call)?;
-        self.check_time().map(|()| answer)
+        self.check_may_go_on().map(|()| answer)
     }
 
     fn call<A: Wire>(&self, (method, args): (Method, Vec<u8>)) -> Result<Option<A>, Error> {
@@ -262,7 +279,8 @@ impl<'a> Source<'a> {
         Ok(bytes.and_then(|bytes| codec::decode(&bytes).ok()))
     }
 
-    fn check_time(&self) -> Result<(), Error> {
+    fn check_may_go_on(&self) -> Result<(), Error> {
+        self.check_not_stopped()?;
         if Instant::now() >= self.deadline {
             return Err(Error::Failed(format!(
                 "it has not ended within its time limit of {}, and was {}",

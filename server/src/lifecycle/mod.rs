@@ -118,7 +118,7 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
         rpc_on_client_address(identity, to_clients, room.rpc_connections, Arc::clone(&front));
     tls.watch(&list.client_addrs(own.id, &own.client_addr)[&site.id], &monitor);
     monitoring.start(&monitor, &front, config)?;
-    let _reports = reports::thread::start(&reporter, rounds, Arc::clone(&front))
+    let reports = reports::thread::start(&reporter, rounds, Arc::clone(&front))
         .map_err(|reason| Error::io("cannot start the thread for reports", reason))?;
     let unguarded = tls.without_client_certificates(&serving.client_addrs).map_err(unreadable)?;
     let resp_tls = tls.start(&front, &rpc_server, groups.first())?;
@@ -140,6 +140,8 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     rpc_server.shutdown();
     peer_server.shutdown();
     groups.kill();
+    drop(reports);
+    reporter.schedule.wait_until_idle();
 
     if let Some(reason) = reason {
         return Err(reason.into());

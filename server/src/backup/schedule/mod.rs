@@ -1,8 +1,8 @@
 //! Backups on a schedule: the thread that makes them.
 //!
 //! The thread copies the cluster from its own node, through the calls that `oarlock backup` uses, without a connection.
-//! No other thread touches the backups' disk or waits for this one, so a disk that is full, gone or
-//! hanging does not stop the node.
+//! No other thread touches the backups' disk, and a stopping node waits only briefly for this one. So a disk
+//! that is full, gone or hanging does not stop the node. A stopped node completes no backup.
 
 mod directory;
 mod others;
@@ -19,7 +19,7 @@ use oarlock_raft::PeerId;
 use oarlock_rpc::{Completion, End, Method, Service};
 use oarlock_shards::node::ShardedNode;
 use oarlock_sync::threads::Thread;
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 
 use self::directory::BackupDirectory;
 use self::others::Others;
@@ -41,12 +41,16 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(60);
 const WAIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// A check that takes this long hangs at the disk.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(30);
+/// How long a stopping node waits for the thread to remove the backup that it has begun.
+const END_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// What the thread shares with the node: it answers the other nodes, and the node's metrics.
 pub(crate) struct Schedule {
     /// The length of a period; `None` if the node makes no backups.
     pub(crate) every: Option<Duration>,
     state: Mutex<State>,
+    /// Predicate: the thread's activity is not [`Activity::Working`].
+    announced: Condvar,
 }
 
 struct State {
@@ -61,7 +65,7 @@ impl Schedule {
         let every = config.backups.as_ref().map(|backups| backups.every);
         let state =
             State { standing: Standing::default(), expected_by: Instant::now() + CHECK_TIME_MAX };
-        Self { every, state: Mutex::new(state) }
+        Self { every, state: Mutex::new(state), announced: Condvar::new() }
     }
 
     /// Starts the thread, if the `config` has backups. `services` are those of the client address.
@@ -102,11 +106,27 @@ impl Schedule {
         Standing { error, activity: Activity::Aside, ..state.standing }
     }
 
+    /// Waits until the thread has given up the backup that it makes, if any. Call this after the first group
+    /// has stopped.
+    pub(crate) fn wait_until_idle(&self) {
+        let is_working = |state: &mut State| state.standing.activity == Activity::Working;
+        if self
+            .announced
+            .wait_while_for(&mut self.state.lock(), is_working, END_WAIT_MAX)
+            .timed_out()
+        {
+            log::warn!(
+                "a scheduled backup still waits for its disk or its verifier; the node ends without it"
+            );
+        }
+    }
+
     /// Says what the thread does, and how long that may take.
     fn announce(&self, activity: Activity, time_max: Duration) {
         let mut state = self.state.lock();
         state.standing.activity = activity;
         state.expected_by = Instant::now() + time_max + CHECK_TIME_MAX;
+        self.announced.notify_all();
     }
 }
 
@@ -168,7 +188,8 @@ impl Maker {
         self.others.skip_begun_rounds();
         if self.is_own_turn(me) {
             // If an operator is copying this node, the backup stays due until the next check.
-            let error = self.make(time_max).err().filter(|error| !matches!(error, Error::Busy));
+            let is_failure = |error: &Error| !matches!(error, Error::Busy | Error::Stopped);
+            let error = self.make(time_max).err().filter(is_failure);
             let error = error.map(|error| for_tool(&error).unwrap_or_else(|| error.to_string()));
             if let Some(error) = &error {
                 log::error!("the scheduled backup has failed: {error}");
@@ -222,12 +243,16 @@ impl Maker {
             }
         };
 
+        let stopped = self.groups.first().replicated().raft().stop_signal();
+        let source = Source::new(Arc::clone(&self.own_end), time_max, &tell).until(stopped);
+        source.check_not_stopped()?;
         let incomplete = Incomplete::begin(&path)?;
-        let copied = copy(&Source::new(Arc::clone(&self.own_end), time_max, &tell), &incomplete)?;
+        let copied = copy(&source, &incomplete)?;
         match &self.verifier {
             Some(program) => verify_apart(program, &copied.dir)?,
             None => verify(&copied.dir)?,
         }
+        source.check_not_stopped()?;
         incomplete.put_in_place(&copied.dir)?;
         self.schedule.state.lock().standing.newest = Some(time);
 
