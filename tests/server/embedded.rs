@@ -89,6 +89,22 @@ fn a_node_that_waits_for_the_others_stops_and_frees_its_addresses_and_directory(
 }
 
 #[test]
+fn a_node_that_has_ended_answers_no_probe_on_an_earlier_connection() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = three_listed(dir.path()).remove(0);
+    let server = Server::start(config.clone()).unwrap();
+    let mut earlier = TcpStream::connect(config.http_addr.as_ref().unwrap()).unwrap();
+    // Connections are accepted in order, so this answer shows that the node has the earlier one.
+    assert!(http_get(&config, "/livez").starts_with("HTTP/1.1 200"));
+    server.shutdown().unwrap();
+
+    let mut response = String::new();
+    let asked = earlier.write_all(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    let read = asked.and_then(|()| earlier.read_to_string(&mut response));
+    assert_eq!(response, "", "{read:?}");
+}
+
+#[test]
 fn a_node_that_fails_to_start_says_why_and_keeps_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -33,15 +33,19 @@ pub(super) struct TimedSocket {
     open: Arc<Open>,
 }
 
-/// Calls `serve` for each connection to `listener`, until the result is dropped.
+/// Admits connections. Dropping this value closes those that are still open.
+struct Connections(Arc<Open>);
+
+/// Calls `serve` for each connection to `listener`. Dropping the result closes the address and the
+/// connections.
 pub(super) fn accept(
     listener: Listener,
     serve: impl Fn(&mut TimedSocket) -> io::Result<()> + Send + Sync + 'static,
 ) -> io::Result<Accepting> {
     let serve = Arc::new(serve);
-    let open = Arc::new(Open::default());
+    let connections = Connections(Arc::default());
     listener.accept("http-accept", move |socket| {
-        let mut socket = TimedSocket::admit(socket, &open);
+        let mut socket = connections.admit(socket);
         let serve = Arc::clone(&serve);
         let thread = Thread::optional("http").stack_bytes(STACK_BYTES);
         // Without a thread the connection is closed. A client's errors concern only that client.
@@ -49,10 +53,10 @@ pub(super) fn accept(
     })
 }
 
-impl TimedSocket {
-    fn admit(socket: TcpStream, open: &Arc<Open>) -> Self {
+impl Connections {
+    fn admit(&self, socket: TcpStream) -> TimedSocket {
         let socket = Arc::new(socket);
-        let mut sockets = open.lock();
+        let mut sockets = self.0.lock();
         sockets.push_back(Arc::clone(&socket));
         if sockets.len() > CONNECTIONS_MAX
             && let Some(oldest) = sockets.pop_front()
@@ -60,9 +64,21 @@ impl TimedSocket {
             // That ends the wait of its thread.
             _ = oldest.shutdown(Shutdown::Both);
         }
-        Self { socket, deadline: Instant::now() + CONNECTION_TIME_MAX, open: Arc::clone(open) }
+        let deadline = Instant::now() + CONNECTION_TIME_MAX;
+        TimedSocket { socket, deadline, open: Arc::clone(&self.0) }
     }
+}
 
+impl Drop for Connections {
+    fn drop(&mut self) {
+        for socket in self.0.lock().iter() {
+            // This fails only if the client has closed the connection already.
+            _ = socket.shutdown(Shutdown::Both);
+        }
+    }
+}
+
+impl TimedSocket {
     pub(super) fn client_addr(&self) -> io::Result<SocketAddr> {
         self.socket.peer_addr()
     }
