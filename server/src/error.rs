@@ -11,10 +11,11 @@ use oarlock_sync::threads::LostThread;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The configuration is wrong, or a file that it names is. Correct it.
+    /// The configuration is wrong, a file that it names is wrong, or another program has its HTTP address or
+    /// its directory. Correct it.
     #[error("{0}")]
     Config(String),
-    /// An address cannot be bound, or the directory cannot be opened.
+    /// An address for clients or for nodes cannot be bound, or the directory cannot be opened.
     #[error(transparent)]
     Start(#[from] StartError),
     /// The operating system has refused something. Remove the cause, and start the node again.

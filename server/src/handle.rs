@@ -70,6 +70,8 @@ pub(crate) enum Stage {
     /// Its directory is open, and its threads start.
     Starting,
     Serving(Serving),
+    /// It takes no more clients, and its threads end.
+    Stopping,
     Ended,
 }
 

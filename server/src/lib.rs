@@ -54,6 +54,8 @@ pub use handle::{Handle, Serving};
 #[doc(hidden)]
 pub use lifecycle::memory::{NODE_BYTES_MIN, check_memory};
 pub use oarlock_kvserver::Level;
+pub use oarlock_node::StartError;
+pub use oarlock_raft::Stopped;
 pub use oarlock_rpc::tcp::{ClientCertificates, Secret};
 pub use oarlock_shards::node::PlacementOptions;
 pub use oarlock_sync::threads::LostThread;

@@ -61,9 +61,10 @@ impl Server {
     }
 
     /// Waits until the node serves clients. Returns `None` if the `timeout` is over first, or if the node
-    /// has ended; [`wait`](Self::wait) and [`shutdown`](Self::shutdown) then say why.
+    /// is ending; [`wait`](Self::wait) and [`shutdown`](Self::shutdown) then say why.
     pub fn wait_until_serving(&self, timeout: Duration) -> Option<Serving> {
-        let is_decided = |stage: &Stage| matches!(stage, Stage::Serving(_) | Stage::Ended);
+        let is_decided =
+            |stage: &Stage| matches!(stage, Stage::Serving(_) | Stage::Stopping | Stage::Ended);
         match self.handle.wait_for(timeout, is_decided) {
             Stage::Serving(serving) => Some(serving),
             _ => None,

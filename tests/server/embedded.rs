@@ -206,7 +206,9 @@ fn a_wrong_configuration_is_refused_with_its_field_before_the_disk_is_touched() 
     }
     type Mistake = fn(&mut Config);
 
-    let mistakes: [(&str, Mistake); 11] = [
+    let mistakes: [(&str, Mistake); 13] = [
+        ("dir is empty", |it| it.dir.clear()),
+        ("backups.dir", |it| it.backups = Some(BackupConfig::new(""))),
         ("begin at 1", |it| it.membership = fixed(|own| own.id = 0)),
         ("client_addr", |it| it.membership = fixed(|own| own.client_addr = "7001".into())),
         ("the peer 2=0.0.0.0:1", |it| {

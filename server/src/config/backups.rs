@@ -33,6 +33,9 @@ impl BackupConfig {
     }
 
     pub(super) fn check(&self) -> Result<(), String> {
+        if self.dir.as_os_str().is_empty() {
+            return Err("backups.dir is empty: name the directory for backups".to_owned());
+        }
         if !Self::is_period(self.every) {
             return Err(format!(
                 "backups.every is {:?}: give whole seconds, from one to a year",

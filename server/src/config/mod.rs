@@ -27,7 +27,8 @@ use crate::error::Error;
 /// All that a node is told. Make one with [`Config::new`], and set the fields that you need.
 ///
 /// The memory of a node is not among them, because all nodes of a process share one limit: see
-/// [`oarlock_raft::memory`].
+/// [`oarlock_raft::memory`]. Each node also accepts as many connections as the process's limit of open files
+/// allows, so a process with several busy nodes needs a high limit.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Config {
@@ -103,6 +104,9 @@ impl Config {
     }
 
     fn check(&mut self) -> Result<(), String> {
+        if self.dir.as_os_str().is_empty() {
+            return Err("dir is empty: name the node's directory".to_owned());
+        }
         self.membership.check()?;
         if let Some(host) = &mut self.listen_host {
             *host = parse_lone_host(host).map_err(|why| format!("listen_host: {why}"))?;

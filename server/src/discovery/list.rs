@@ -110,7 +110,7 @@ pub(super) fn own_among(addresses: &BTreeSet<String>) -> Result<Option<String>, 
     if own.len() > 1 {
         return Err(Error::Config(format!(
             "this machine has several of the members' addresses ({}): say with --peer-addr which one \
-         is this node's",
+             is this node's",
             own.join(", ")
         )));
     }
@@ -148,8 +148,8 @@ pub(super) fn client_addr_beside(peer_addr: &str) -> Result<String, Error> {
     if CLIENT_PORTS.iter().any(|ports| ports.contains(&peer_port)) {
         return Err(Error::Config(format!(
             "the member {peer_addr} has a port for clients, but members are listed by their peer addresses: \
-         leave the port out, which means {PEER_PORT}. If {peer_port} is meant for the other nodes, give \
-         --client-addr too"
+             leave the port out, which means {PEER_PORT}. If {peer_port} is meant for the other nodes, give \
+             --client-addr too"
         )));
     }
 

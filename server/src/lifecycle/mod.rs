@@ -131,6 +131,7 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     handle.enter(Stage::Serving(serving));
 
     let ended = wait_for_end(&groups, config, handle.stop_requests(), dismissals.as_mut());
+    handle.enter(Stage::Stopping);
     monitor.set_stopping();
     let reason = stop_reason(&groups, config);
     let began = Instant::now();

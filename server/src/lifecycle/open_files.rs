@@ -20,8 +20,8 @@ pub(crate) struct ConnectionLimits {
     pub(crate) rpc_connections: usize,
 }
 
-/// Warns if the limit of open files is too low for `clients`. A
-/// node ends if it cannot open a file, so it must not accept more connections than this returns.
+/// The connections that the limit of open files allows. Warns if that is fewer than `clients`. A node ends if
+/// it cannot open a file, so it must not accept more.
 pub(crate) fn connection_limits(clients: usize) -> ConnectionLimits {
     let current = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let room = room_within(current, clients);

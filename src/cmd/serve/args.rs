@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use oarlock_cli::address::warn;
-use oarlock_cli::address::{check_address, check_host};
+use oarlock_cli::address::{check_address, check_host, warn};
 use oarlock_cli::output::program;
 use oarlock_cli::secret::{read_password, read_secret};
 use oarlock_cli::size;

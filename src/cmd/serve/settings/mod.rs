@@ -282,7 +282,7 @@ fn split(flag: &Arg, value: &OsString) -> Vec<OsString> {
 }
 
 fn from_file<'a>(serve: &'a Command, path: &Path) -> Result<Vec<Setting<'a>>, String> {
-    let text = text::read(path).map_err(|error| format!("{error}"))?;
+    let text = text::read(path).map_err(|error| error.to_string())?;
     let at = |line: usize| format!("{}:{line}", path.display());
     let entries = file::parse(&text).map_err(|(line, why)| format!("{}: {why}", at(line)))?;
 
