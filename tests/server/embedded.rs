@@ -5,6 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use oarlock::StartError;
@@ -74,6 +75,68 @@ fn three_nodes_find_each_other_and_start_again_in_the_same_process() {
         });
         servers.into_iter().try_for_each(Server::shutdown).unwrap();
     }
+}
+
+/// The names of this process's threads, the targets of its descriptors, and its mapped files in `dir`.
+fn resources(dir: &Path) -> Vec<String> {
+    // An entry may vanish while it is read.
+    let entries = |path| std::fs::read_dir(path).unwrap().flatten().map(|entry| entry.path());
+    let threads =
+        entries("/proc/self/task").flat_map(|it| std::fs::read_to_string(it.join("comm")));
+    let targets = entries("/proc/self/fd").flat_map(std::fs::read_link);
+    let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
+    let mapped = maps.lines().filter(|line| line.contains(dir.to_str().unwrap()));
+
+    let mut all: Vec<String> = threads.collect();
+    all.extend(targets.map(|target| target.display().to_string()));
+    all.extend(mapped.map(str::to_owned));
+    all.sort();
+    all
+}
+
+#[test]
+fn nodes_that_have_ended_leave_no_thread_descriptor_or_mapped_file() {
+    const NAME: &str = "embedded::nodes_that_have_ended_leave_no_thread_descriptor_or_mapped_file";
+    const IS_ALONE: &str = "EMBEDDED_TEST_IS_ALONE";
+
+    // Other tests have threads and files too, so this one runs itself in a process of its own.
+    if std::env::var_os(IS_ALONE).is_none() {
+        let mut alone = Command::new(std::env::current_exe().unwrap());
+        alone.args(["--exact", NAME]).env(IS_ALONE, "1");
+        let output = alone.output().unwrap();
+        let said = String::from_utf8_lossy(&output.stdout);
+        return assert!(said.contains("ok. 1 passed"), "{said}");
+    }
+
+    let dir = tempfile::tempdir().unwrap();
+    let mut configs = three_listed(dir.path());
+    for config in &mut configs {
+        config.backups = Some(BackupConfig::new(dir.path().join("missing")));
+        config.snapshot_log_bytes = *Config::SNAPSHOT_LOG_BYTES.start();
+    }
+    let before = resources(dir.path());
+    let mut clients = Vec::new();
+    for round in 0..2 {
+        let servers = start_all(&configs);
+        let mut client = redis(&servers[0]);
+        let value = "v".repeat(200 << 10);
+        wait_for("a write", || client.set::<_, _, ()>(round, &value).ok());
+        wait_for("a script", || redis::cmd("EVAL").arg("return 1").arg(0).exec(&mut client).ok());
+        assert!(http_get(&configs[0], "/metrics").starts_with("HTTP/1.1 200"));
+        clients.push(client);
+        servers.into_iter().try_for_each(Server::shutdown).unwrap();
+    }
+    drop(clients);
+
+    let mut last = Vec::new();
+    wait_for("the end of all that the nodes had", || {
+        let now = resources(dir.path());
+        if now != last {
+            println!("before: {before:?}\nnow: {now:?}");
+            last = now;
+        }
+        (last == before).then_some(())
+    });
 }
 
 #[test]
