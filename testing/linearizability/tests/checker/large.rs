@@ -144,7 +144,7 @@ fn appends_with_a_single_get_at_the_end() {
     });
     let mut get = operations[0].clone();
     get.action = Action::Get { found: texts.collect() };
-    (get.called, get.returned) = (Duration::from_hours(1), Some(Duration::from_hours(1)));
+    (get.called, get.returned) = (Duration::from_secs(3600), Some(Duration::from_secs(3600)));
     operations.push(get);
     assert_eq!(decide("one get", operations.clone()), Verdict::Linearizable);
     // The last append overtakes the one a hundred before it: no operation takes so long.
