@@ -1,22 +1,24 @@
 //! Puts the files of a student's crate into the program, for `oarlock lab new`, `answer`, `show`
 //! and `grade`: the skeleton, the suites with their sources, and the answers.
+//!
+//! The folder `embedded` has links to those files. Cargo packs what a link points to, so the published
+//! package has them all as files of its own.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-/// Files and folders of the repository, each with its place in a student's crate.
+/// Files and folders of this package, each with its place in a student's crate.
 const PLACES: [(&str, &str); 5] = [
-    ("../../lab/skeleton", ""),
-    ("../../lab/answers/src", "answers"),
-    ("../../LICENSE-APACHE", "suites/LICENSE-APACHE"),
-    ("../../LICENSE-MIT", "suites/LICENSE-MIT"),
+    ("embedded/skeleton", ""),
+    ("embedded/answers", "answers"),
+    ("LICENSE-APACHE", "suites/LICENSE-APACHE"),
+    ("LICENSE-MIT", "suites/LICENSE-MIT"),
     // Cargo keeps the versions of the crates that it needs, and drops the other entries.
-    ("../../Cargo.lock", "Cargo.lock"),
+    ("embedded/workspace.lock", "Cargo.lock"),
 ];
 
-/// The crates of the suites: the folder of each, and its name without `oarlock-`.
-const CRATES: [(&str, &str); 2] =
-    [("../../lab", "lab"), ("../../testing/linearizability", "linearizability")];
+/// The crates of the suites, without `oarlock-`. Each has its sources and its manifest in `embedded`.
+const CRATES: [&str; 2] = ["lab", "linearizability"];
 
 /// Each file's place in a student's crate, and its text.
 type Files = Vec<(String, String)>;
@@ -28,10 +30,10 @@ fn main() -> io::Result<()> {
     for (source, place) in PLACES {
         add(Path::new(source), Path::new(place), &mut files)?;
     }
-    for (folder, name) in CRATES {
-        let (folder, place) = (Path::new(folder), Path::new("suites").join(name));
-        add(&folder.join("src"), &place.join("src"), &mut files)?;
-        files.push((format!("suites/{name}/Cargo.toml"), manifest(folder, name)?));
+    for name in CRATES {
+        let sources = Path::new("embedded").join(name);
+        add(&sources, &Path::new("suites").join(name).join("src"), &mut files)?;
+        files.push((format!("suites/{name}/Cargo.toml"), manifest(name)?));
     }
 
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo names the folder"));
@@ -65,10 +67,10 @@ fn read(file: &Path) -> io::Result<String> {
         .map_err(|error| io::Error::other(format!("{}: {error}", file.display())))
 }
 
-/// A manifest for the crate in `folder` that needs no workspace.
-fn manifest(folder: &Path, name: &str) -> io::Result<String> {
-    let workspace = read(Path::new("../../Cargo.toml"))?;
-    let own = read(&folder.join("Cargo.toml"))?;
+/// A manifest for the crate `name` that needs no workspace.
+fn manifest(name: &str) -> io::Result<String> {
+    let workspace = read(Path::new("embedded/workspace.toml"))?;
+    let own = read(&Path::new("embedded").join(name).with_extension("toml"))?;
 
     let resolve = |line: &str| {
         let wanted = line.strip_suffix(".workspace = true").expect("the workspace has the version");
