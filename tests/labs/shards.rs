@@ -40,6 +40,8 @@ fn rejection_after_a_move_4b() {
     let data = Data::put(lab, 10, 20);
 
     let config = admin.join(&[B]).await_moves().query(None);
+    let owned = config.owners.iter().filter(|&&owner| owner == A).count();
+    assert_eq!(2 * owned, config.owners.len(), "group {A} must keep half of the shards");
     data.check_rejection(&config);
     lab.end();
 }

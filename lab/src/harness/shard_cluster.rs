@@ -173,7 +173,8 @@ impl ShardCluster {
     /// Delivers duplicates of `requests`, one after the other.
     pub(crate) fn repeat(&self, requests: &[Overheard]) {
         trace!("TEST", "{} old requests arrive again", requests.len());
-        if requests.is_empty() {
+        // A student's groups may pass their shards on by a way that a scene does not overhear.
+        if requests.is_empty() && self.servers.sends_steps_to_groups() {
             self.fail("the scene has overheard no request that it could repeat");
         }
         for request in requests {

@@ -61,6 +61,11 @@ pub trait ShardServers: Send + Sync {
     /// Runs `meanwhile`, and returns the requests that were sent in that time, oldest first. The
     /// messages of Raft may be left out.
     fn overhear(&self, meanwhile: Box<dyn FnOnce() + '_>) -> Vec<Overheard>;
+
+    /// Whether each move is known to send requests to its groups, so that a scene must overhear some.
+    fn sends_steps_to_groups(&self) -> bool {
+        false
+    }
 }
 
 /// A request that a scene can deliver again.
@@ -118,6 +123,12 @@ pub trait StoredShardClients: Send + Sync {
 
     /// How soon a change must end once the group that it waits for is back.
     fn resume_time_max(&self) -> Duration;
+
+    /// How soon a get must return if its group is up, and the network is reliable. By default the
+    /// limit is that of every call.
+    fn get_time_max(&self) -> Duration {
+        Duration::MAX
+    }
 
     /// Whether a test must connect all controllers again, so that no thread outlives the test.
     fn ends_all_threads(&self) -> bool {

@@ -131,6 +131,10 @@ impl ShardServers for OarlockServers {
     fn overhear(&self, meanwhile: Box<dyn FnOnce() + '_>) -> Vec<Overheard> {
         self.service.tap.overhear(meanwhile)
     }
+
+    fn sends_steps_to_groups(&self) -> bool {
+        true
+    }
 }
 
 struct ControllerMember(ControllerServer);

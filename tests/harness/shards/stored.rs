@@ -98,6 +98,10 @@ impl StoredShardClients for Clients {
         Duration::from_secs(2)
     }
 
+    fn get_time_max(&self) -> Duration {
+        Duration::from_secs(5)
+    }
+
     fn ends_all_threads(&self) -> bool {
         true
     }

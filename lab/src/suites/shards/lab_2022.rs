@@ -301,8 +301,8 @@ impl<'a> Data<'a> {
             served.push(key);
         }
         assert!(
-            served.len() == owned.len() && owned.len() == SHARDS / 2,
-            "group {A} served {served:?} of its keys {owned:?}, which must be half of the keys"
+            served.len() == owned.len(),
+            "group {A} served only {served:?} of its keys {owned:?}"
         );
         second.end();
     }

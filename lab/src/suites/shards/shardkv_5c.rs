@@ -53,7 +53,7 @@ pub fn late_steps_5c(shards: StoredShards) {
          configuration is older than the last that it has seen for the shard",
     );
     lab.crash_group(group);
-    lab.check_all_within(5 * SECOND);
+    lab.check_all_within(lab.clients.get_time_max());
     lab.end();
 }
 
