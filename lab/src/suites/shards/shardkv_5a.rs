@@ -164,8 +164,9 @@ pub fn progress_join_5a(shards: StoredShards) {
 fn many_join_leave(shards: StoredShards, name: &'static str, reliable: bool) {
     let lab = Lab::new(shards, name, reliable);
     let joined = lab.join_new(MANY_GROUPS);
-    // With lost messages, a silence does not show that a call is blocked.
-    lab.root.set_reliable(true);
+    // With lost messages, a silence does not show that a call is blocked. In real time the check
+    // waits for the keys that must be served, so it can go on losing messages.
+    lab.root.set_reliable(reliable || rt::is_virtual());
     lab.check_shutdown(joined[0]);
     lab.root.set_reliable(reliable);
     lab.retire(&joined);
