@@ -5,6 +5,7 @@
 //! the name `S7`.
 
 use std::ops::Range;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +42,12 @@ impl StoredShards {
         Self { servers, clients }
     }
 }
+
+// A test may pass either service to `catch_unwind`. A suite consumes it, so nothing sees it after a panic.
+impl UnwindSafe for Shards {}
+impl RefUnwindSafe for Shards {}
+impl UnwindSafe for StoredShards {}
+impl RefUnwindSafe for StoredShards {}
 
 /// Starts the servers of the groups, and those of the *root*, which keep the configurations.
 pub trait ShardServers: Send + Sync {
