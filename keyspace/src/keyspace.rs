@@ -93,6 +93,7 @@ impl Keyspace {
     }
 
     /// A keyspace that has no records, but the totals of `records`: for the head of their section.
+    #[doc(hidden)]
     pub fn with_totals_of<'a>(records: impl Iterator<Item = Record<'a>>) -> Self {
         Self { tree: LsmTree::new(Vec::new(), Totals::of(records)), ..Self::default() }
     }
@@ -113,6 +114,7 @@ impl Keyspace {
     }
 
     /// The value of `key`, unless it has expired.
+    #[doc(hidden)]
     pub fn get(&self, key: &Key) -> Option<Value<&[u8]>> {
         self.tree.get(key).filter(|value| self.is_alive(value))
     }
@@ -274,6 +276,7 @@ impl Keyspace {
     }
 
     /// The messages that were published since the last call, in their order.
+    #[doc(hidden)]
     pub fn take_messages(&mut self) -> Vec<Message> {
         std::mem::take(&mut self.messages)
     }

@@ -5,15 +5,15 @@
 //! clock. `oarlock-kvserver` replicates it, and re-exports the types that programs need.
 //!
 //! From the bottom up:
-//! - [`key`] defines the records and their order, and [`tree`] stores them.
+//! - `key` defines the records and their order, and `tree` stores them.
 //! - [`Keyspace`] adds the [`clock`] by which keys expire, the keys that clients watch, and the
-//!   [`Settings`]. [`snapshot`] writes and reads it.
+//!   [`Settings`]. `snapshot` writes and reads it.
 //! - [`Database`] is one database as a request sees it, within that request's budget.
 //! - `collection` keeps lists, hashes, sets, sorted sets and streams in trees of records.
-//! - [`commands`] has the Redis commands, by data type. Their [`reply`] is encoded here, too.
-//! - [`users`] are among the settings, and have rights to commands, keys and channels.
+//! - `commands` has the Redis commands, by data type. Their `reply` is encoded here, too.
+//! - `users` are among the settings, and have rights to commands, keys and channels.
 //! - `deliveries` keeps what a pop has taken until its client has received it.
-//! - [`rdb_file`] reads and writes the files of Redis.
+//! - `rdb_file` reads and writes the files of Redis.
 //! - [`execute`] runs the operations ([`Op`]) of one request, by the rules of the keyspace's [`Level`].
 //!
 //! ```
@@ -29,6 +29,8 @@
 //! let answers = execute(Database::writing(&mut keyspace, 1, None), &ops);
 //! assert_eq!(*answers, [Answer::Reply(":7\r\n".into()), Answer::Bytes("7".into())]);
 //! ```
+//!
+//! Names that this documentation hides are for Oarlock's other crates, and not for users.
 
 #![warn(clippy::disallowed_methods)]
 
@@ -37,43 +39,68 @@ mod budget;
 mod bytes;
 pub mod clock;
 mod collection;
+#[doc(hidden)]
 pub mod commands;
 mod database;
 mod deliveries;
+#[doc(hidden)]
 pub mod encoding;
 mod events;
 mod execute;
+#[doc(hidden)]
 pub mod glob;
+#[doc(hidden)]
 pub mod key;
 mod keyspace;
 mod level;
 mod operation;
 mod rdb;
+#[doc(hidden)]
 pub mod reply;
 mod settings;
+#[doc(hidden)]
 pub mod snapshot;
+#[doc(hidden)]
 pub mod tree;
+#[doc(hidden)]
 pub mod users;
 mod watches;
 
+#[doc(hidden)]
 pub use activity::Activity;
-pub use bytes::{Bytes, LogEntry};
+pub use bytes::Bytes;
+#[doc(hidden)]
+pub use bytes::LogEntry;
+#[doc(hidden)]
 pub use commands::generic::queues::{Queue, QueueSearch};
+#[doc(hidden)]
 pub use commands::generic::scan::{CURSORS_PER_SLOT, typed_scan_of};
+#[doc(hidden)]
 pub use commands::parse_integer;
 pub use database::Database;
+#[doc(hidden)]
 pub use events::Message;
 #[doc(hidden)]
 pub use execute::execute_in_batch;
-pub use execute::{Unsupported, check_supported, execute, keys_of, merge_rule_of, scope_of};
+pub use execute::{Unsupported, check_supported, execute, keys_of};
+#[doc(hidden)]
+pub use execute::{merge_rule_of, scope_of};
 pub use key::{DATABASES, SLOTS, key_slot};
+pub use keyspace::Keyspace;
+#[doc(hidden)]
+pub use keyspace::Sharding;
+#[doc(hidden)]
 pub use keyspace::moves::{MovingRecord, MovingValue};
-pub use keyspace::{Keyspace, Sharding};
-pub use level::{Level, Rules, UnknownLevel};
+#[doc(hidden)]
+pub use level::Rules;
+pub use level::{Level, UnknownLevel};
+#[doc(hidden)]
+pub use operation::ANSWER_ITEM_BYTES;
 pub use operation::{
-    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Answers, Batch, Condition, Delivered,
-    ELEMENT_BYTES_MAX, Expiry, KEY_BYTES_MAX, Op, OpError, PATTERN_BYTES_MAX, Protocol, Receipt,
-    Settlement, VALUE_BYTES_MAX, Watched,
+    ANSWER_BYTES_MAX, Answer, Answers, Batch, Condition, Delivered, ELEMENT_BYTES_MAX, Expiry,
+    KEY_BYTES_MAX, Op, OpError, PATTERN_BYTES_MAX, Protocol, Receipt, Settlement, VALUE_BYTES_MAX,
+    Watched,
 };
+#[doc(hidden)]
 pub use rdb::{DUMP_OVERHEAD_BYTES, file as rdb_file};
 pub use settings::Settings;

@@ -252,6 +252,7 @@ impl Settings {
     }
 
     /// The users that `ACL SETUSER` has made or changed.
+    #[doc(hidden)]
     pub fn users(&self) -> &Users {
         &self.users
     }

@@ -12,6 +12,8 @@
 //! - [`command`] lets a Rust program send Redis commands through either client, and wait for a list.
 //!
 //! **Boundary:** `oarlock-raft` does the consensus, and nothing here looks at its messages or its log.
+//!
+//! Names that this documentation hides are for Oarlock's other crates, and not for users.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -45,6 +47,7 @@ pub use service::clerk::Clerk;
 pub use service::client::LocalClient;
 pub use service::clock::{ClockReport, NodeClock, Now};
 pub use service::level::report::{LevelQuestion, LevelReport};
+#[doc(hidden)]
 pub use service::level::round::LevelRound;
 pub use service::lock::Lock;
 pub use service::messages::{KV_REQUEST, KV_STATUS, KvCall, KvReply, REQUEST_BYTES_MAX, Request};

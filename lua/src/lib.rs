@@ -35,6 +35,8 @@
 //! `benches/steps.rs` compares the prices with the time that the work takes.
 //!
 //! **Boundary:** this crate knows no store and no command. Only the module `vm` is `unsafe`.
+//!
+//! Names that this documentation hides are for Oarlock's other crates, and not for users.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![expect(
@@ -62,8 +64,11 @@ mod vm;
 
 pub use context::{Host, Reply};
 pub use dialect::Dialect;
+#[doc(hidden)]
 pub use library::redis::sha1_hex;
-pub use script::{PROCESS_BYTES_MAX, Script, ScriptInput, ScriptResult, check_memory};
+#[doc(hidden)]
+pub use script::{PROCESS_BYTES_MAX, check_memory};
+pub use script::{Script, ScriptInput, ScriptResult};
 pub use vm::meter::{Exceeded, MEMORY_BYTES_MAX, SOURCE_BYTES_MAX, STEPS_MAX};
 
 /// Another name for [`ScriptInput`].

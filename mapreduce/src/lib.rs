@@ -3,6 +3,8 @@
 //! - [`engine`] does the work of one task: it reads input, counts, sorts and merges.
 //! - [`job`] spreads the tasks of a job over workers, on this machine and on others.
 //! - [`timeline`] draws which worker ran which task, and when.
+//!
+//! Names that this documentation hides are for Oarlock's other crates, and not for users.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -17,6 +17,8 @@
 //!
 //! **Boundary:** this crate does not know what a command means, which network carries the messages,
 //! or how the log is laid out on disk.
+//!
+//! Names that this documentation hides are for Oarlock's other crates, and not for users.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

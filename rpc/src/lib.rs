@@ -9,6 +9,8 @@
 //! carry the bytes that [`codec`] produces.
 //!
 //! **Boundary:** this crate does not know what the bytes mean.
+//!
+//! Names that this documentation hides are for Oarlock's other crates, and not for users.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

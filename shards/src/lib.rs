@@ -69,6 +69,8 @@
 //! **Boundary:** `oarlock-raft` provides consensus, and `oarlock-kvserver` stores keys and values.
 //! [`Controller`], [`Group`] and the types in `rules` are deterministic: they read no clock, take
 //! no lock and send no message.
+//!
+//! Names that this documentation hides are for Oarlock's other crates, and not for users.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -38,6 +38,8 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! Names that this documentation hides are for Oarlock's other crates, and not for users.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -58,6 +60,7 @@ mod storage_id;
 mod tests;
 
 pub use bytes::SnapshotBytes;
+#[doc(hidden)]
 pub use disk::directory::{DISCOVERY_FILE, SET_ASIDE_PREFIX};
 pub use disk::{DiskOptions, DiskPersister};
 pub use entry::{Entry, EntryId, HardState};

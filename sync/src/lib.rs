@@ -3,20 +3,26 @@
 //! In a normal build these are re-exports from `parking_lot` and the standard library. The test
 //! feature `interleavings` replaces them with equivalents under a scheduler that picks the next
 //! thread, so that tests can explore the interleavings of the shipped code: see `model`.
+//!
+//! Names that this documentation hides are for Oarlock's other crates, and not for users.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 #[cfg(feature = "interleavings")]
 mod clock;
+#[doc(hidden)]
 pub mod large_work;
+#[doc(hidden)]
 pub mod log_scope;
 #[cfg(feature = "interleavings")]
 pub mod model;
 #[cfg(feature = "interleavings")]
 mod primitives;
+#[doc(hidden)]
 pub mod random;
 #[cfg(feature = "interleavings")]
 mod scheduler;
+#[doc(hidden)]
 pub mod stages;
 #[doc(hidden)]
 pub mod threads;
@@ -24,6 +30,7 @@ pub mod threads;
 #[cfg(feature = "interleavings")]
 pub use clock::now;
 #[cfg(feature = "interleavings")]
+#[doc(hidden)]
 pub use model::planted;
 #[cfg(feature = "interleavings")]
 pub use primitives::{Condvar, Mutex, MutexGuard, WaitTimeoutResult};
@@ -44,6 +51,7 @@ pub fn now() -> std::time::Instant {
 
 /// The moment `timeout` from now. The time-out is capped at thirty years, so that
 /// [`Duration::MAX`](std::time::Duration::MAX) does not overflow.
+#[doc(hidden)]
 pub fn deadline_in(timeout: std::time::Duration) -> std::time::Instant {
     const LONG: std::time::Duration = std::time::Duration::from_secs(30 * 365 * 86_400);
     now() + timeout.min(LONG)
@@ -53,6 +61,7 @@ pub fn deadline_in(timeout: std::time::Duration) -> std::time::Instant {
 /// one, to show that they detect it.
 #[cfg(not(feature = "interleavings"))]
 #[inline]
+#[doc(hidden)]
 pub const fn planted(_mistake: &str) -> bool {
     false
 }

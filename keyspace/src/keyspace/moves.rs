@@ -61,6 +61,7 @@ impl MovingRecord {
 impl Keyspace {
     /// The records of `slots`, in an order that is the same at every peer: first the keys, and then
     /// the store's own records. With `after`, only the records after that one.
+    #[doc(hidden)]
     pub fn moving_records(
         &self,
         slots: Range<u16>,
@@ -77,6 +78,7 @@ impl Keyspace {
     }
 
     /// The value of one of the [`moving_records`](Self::moving_records).
+    #[doc(hidden)]
     pub fn moving_value(&self, key: &Key) -> Option<MovingValue<&[u8]>> {
         self.as_moving(key.borrowed(), self.tree.get(key)?)
     }
@@ -103,6 +105,7 @@ impl Keyspace {
 
     /// Writes one record, for the entry at `index`. It frees no chunk and publishes nothing.
     /// `maxmemory` never refuses it, since the other group deletes its copy.
+    #[doc(hidden)]
     pub fn install(&mut self, index: u64, record: MovingRecord) {
         let MovingRecord { key, value, is_continued } = record;
         if !MOVING_SPACES.contains(&key.space())
@@ -130,16 +133,19 @@ impl Keyspace {
     }
 
     /// The highest number that a collection or a delivery has had.
+    #[doc(hidden)]
     pub fn last_collection_number(&self) -> u64 {
         self.last_collection_number
     }
 
     /// Skips the numbers up to `last`, which another group has given to collections and deliveries.
+    #[doc(hidden)]
     pub fn skip_collection_numbers(&mut self, last: u64) {
         self.last_collection_number = self.last_collection_number.max(last);
     }
 
     /// The first database other than 0 that holds keys, or to which a delivery may return.
+    #[doc(hidden)]
     pub fn other_database(&self) -> Option<u8> {
         let totals = self.tree.totals();
         (1..DATABASES).find(|db| totals[*db].records > 0 || !self.deliveries_of(*db).is_empty())
@@ -147,12 +153,14 @@ impl Keyspace {
 
     /// Fails the transactions that watch keys of `slots`, and numbers further watches from `first`
     /// at least.
+    #[doc(hidden)]
     pub fn reset_watches(&mut self, slots: Range<u16>, first: u64) {
         self.watches.reset(slot_begin(0, slots.start)..slot_begin(0, slots.end), first);
     }
 
     /// The records that were written or swept since the last call. Empty if there is only one
     /// group.
+    #[doc(hidden)]
     pub fn take_written_keys(&mut self) -> Vec<Key> {
         std::mem::take(&mut self.written_keys)
     }
@@ -167,11 +175,13 @@ impl Keyspace {
 /// Foreign slots.
 impl Keyspace {
     /// The keyspace's place among several groups.
+    #[doc(hidden)]
     pub fn sharding(&self) -> &Sharding {
         &self.sharding
     }
 
     /// Tells the keyspace its place among several groups.
+    #[doc(hidden)]
     pub fn set_sharding(&mut self, sharding: Sharding) {
         // Deliveries that have arrived may be overdue.
         if sharding.foreign_slots != self.sharding.foreign_slots {

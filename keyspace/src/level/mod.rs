@@ -63,6 +63,7 @@ impl Level {
     }
 
     /// The rules by which entries are executed at this level.
+    #[doc(hidden)]
     pub fn rules(self) -> &'static Rules {
         if self == Self::ONE { &one::RULES } else { &rules::RULES }
     }

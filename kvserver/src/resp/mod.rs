@@ -58,12 +58,14 @@ pub use oarlock_keyspace::Protocol;
 pub use oarlock_keyspace::commands::Arguments as Words;
 pub use parse::{ParseLimits, Parser, ProtocolError};
 pub use released_reply::{Reply, Writer};
+#[doc(hidden)]
 pub use server_state::admin_right::AdminRight;
 pub use server_state::figures::FrontEndFigures;
 pub use server_state::health::{HealthSummary, NodeHealth};
 pub use server_state::slow_log::SlowCommand;
 pub use server_state::{FrontEnd, RespOptions};
 pub use serving::OtherProtocol;
+#[doc(hidden)]
 pub use visitor::{Claim, NotAllowed, Visitor};
 
 use std::ops::Range;

@@ -89,12 +89,18 @@ mod tls;
 #[cfg(test)]
 mod tests;
 
-pub use address::{Address, NotAnAddress, parse_lone_host};
-pub use client::{DialError, EndOptions, TcpEnd, try_connect};
+#[doc(hidden)]
+pub use address::parse_lone_host;
+pub use address::{Address, NotAnAddress};
+#[doc(hidden)]
+pub use client::try_connect;
+pub use client::{DialError, EndOptions, TcpEnd};
 pub use credentials::Credentials;
 pub use encryption::session::{TlsAcceptor, TlsConnector, TlsError, TlsSession};
 pub use encryption::{NotASecret, Secret};
-pub use handshake::{FIRST_BYTE, MAGIC, TLS_REQUIRED, VERSION_MAX, VERSION_MIN};
+#[doc(hidden)]
+pub use handshake::TLS_REQUIRED;
+pub use handshake::{FIRST_BYTE, MAGIC, VERSION_MAX, VERSION_MIN};
 #[cfg(feature = "tls")]
 pub use rustls;
 pub use server::{Accepting, Admission, Caller, Gate, Listener, ServerOptions, TcpServer};

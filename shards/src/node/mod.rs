@@ -49,14 +49,15 @@ mod view;
 
 pub use host::PlacementOptions;
 pub use merge::{Merged, Replayed};
-pub use messages::{
-    GROUPS_CALL, GROUPS_OVERVIEW, GroupReport, GroupsCall, GroupsReply, Overview, Report,
-};
+#[doc(hidden)]
+pub use messages::GROUPS_OVERVIEW;
+pub use messages::{GROUPS_CALL, GroupReport, GroupsCall, GroupsReply, Overview, Report};
 pub use server::ShardedNode;
 pub use supervisor::directories::{group_dir, group_dirs};
 
 pub use crate::config::FIRST;
 pub use crate::controller::cluster::GroupChange;
+#[doc(hidden)]
 pub use crate::replicas::desired::REPLICAS_MAX;
 
 /// Another name for [`Merged`].
