@@ -85,7 +85,7 @@ impl Thread {
     #[inline]
     pub fn checkpoint() {
         #[cfg(debug_assertions)]
-        faults::panic_if_told(needed_as);
+        faults::panic_if_told(|| NEEDED_AS.with(|name| name.borrow().clone()));
     }
 }
 
@@ -255,10 +255,6 @@ impl Drop for SetOnDrop {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Release);
     }
-}
-
-fn needed_as() -> Option<String> {
-    NEEDED_AS.with(|name| name.borrow().clone())
 }
 
 /// Runs `work`. If it panics, reports the calling thread as lost, and lets the panic go on.
