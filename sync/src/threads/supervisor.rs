@@ -7,6 +7,7 @@
 use std::cell::RefCell;
 use std::fmt;
 use std::marker::PhantomData;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 
 // This lock is never held across a switch of the scheduler's threads.
@@ -116,7 +117,13 @@ impl ThreadSupervisor {
         let lost = state.lost.get_or_insert(lost).clone();
         let handlers = std::mem::take(&mut state.handlers);
         drop(state);
-        handlers.iter().filter_map(Weak::upgrade).for_each(|handler| handler.on_loss(&lost));
+
+        // A handler may run callbacks of the embedding program. If one of them panics, the panic hook
+        // shows that, and the other parts of the node must stop nevertheless.
+        for handler in handlers.iter().filter_map(Weak::upgrade) {
+            let lost = &lost;
+            drop(catch_unwind(AssertUnwindSafe(move || handler.on_loss(lost))));
+        }
     }
 }
 

@@ -47,6 +47,19 @@ fn only_the_first_needed_thread_that_panics_is_reported() {
 }
 
 #[test]
+fn a_handler_that_panics_keeps_the_loss_from_no_other_handler() {
+    let supervisor = ThreadSupervisor::default();
+    let _entered = supervisor.enter();
+    let (_bell_that_panics, unheard) = bell(&supervisor);
+    drop(unheard);
+    let (_bell, losses) = bell(&supervisor);
+
+    let panic = panicking(Thread::needed("first")).finish().unwrap();
+    assert_eq!(losses.try_recv().unwrap(), "thread first panicked: on purpose");
+    assert_eq!(panic.downcast_ref(), Some(&"on purpose"));
+}
+
+#[test]
 fn a_thread_of_a_thread_has_the_supervisor_and_the_group_and_its_error_is_a_loss() {
     let [own, other] = [(); 2].map(|()| ThreadSupervisor::default());
     let _outer = other.enter();
