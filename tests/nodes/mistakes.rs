@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use oarlock::raft::{Frozen, Room, SnapshotError};
-use oarlock::rpc::codec;
+use oarlock::rpc::{Completion, Method, codec};
 use oarlock::{
     Change, EntryId, Node, Once, PeerId, ReplicatedOptions, RestoreError, SiteOptions, Snapshot,
     StartError, StateMachine, SubmitError, Wire,
@@ -268,6 +268,28 @@ fn a_node_whose_state_machine_panicked_can_be_dropped_and_says_why_it_stopped() 
     assert!(stopped.contains("this edit is not finished"), "{stopped}");
     node.stop();
     drop(node);
+}
+
+#[test]
+fn a_node_that_loses_a_thread_of_its_network_stops_alone_and_names_the_thread() {
+    let cluster = Cluster::<Texts>::start();
+    let (leader, others) = cluster.settled();
+    let node = &cluster.nodes[&leader];
+
+    // A completion runs on a thread of the connection.
+    let end = node.raft().end_to(others[0]).unwrap();
+    wait("not connected", || end.is_connected());
+    end.start(Method::urgent("No.Such"), Vec::new(), Completion::new(|_| panic!("on purpose")));
+    wait("the node runs on", || node.raft().stopped().is_some());
+    let stopped = node.raft().stopped().unwrap().to_string();
+    assert!(stopped.starts_with(&format!("thread rpc{}-", leader.0)), "{stopped}");
+    assert!(stopped.ends_with("panicked: on purpose"), "{stopped}");
+    let error = node.submit(&Edit::Add("a".to_owned())).unwrap_err();
+    assert!(matches!(error, SubmitError::Stopped { .. }), "{error}");
+
+    let other = &cluster.nodes[&others[0]];
+    wait("no other leader", || other.leader().1.is_some_and(|now| now != leader));
+    assert!(others.iter().all(|id| cluster.nodes[id].raft().stopped().is_none()));
 }
 
 #[test]
