@@ -2,9 +2,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
+use std::time::Duration;
 
-use crate::program::{Cluster, three_ports};
+use oarlock_processes::{Log, Process, Program, cluster_args};
+
+use crate::program::{Cluster, Turn, three_ports};
 use crate::{dialogue, file};
 
 /// Unpacks the directories of a cluster into `dir`. `name` is such as `0.1.0/killed`.
@@ -94,18 +97,19 @@ fn nodes_without_directories_found_no_cluster_beside_a_released_one() {
     for id in [1, 2] {
         fs::remove_dir_all(dir.join(format!("node-{id}"))).expect("its directory");
     }
-    let [clients, peers] = [(); 2].map(|()| three_ports().to_string());
-    let output = Command::new("timeout")
-        .args(["--signal=TERM", "5"])
-        .arg(crate::oarlock())
-        .args(["cluster", "--client-port", &clients, "--peer-port", &peers])
-        .arg("--dir")
-        .arg(&dir)
-        .stdin(Stdio::null())
-        .output()
-        .expect("the program starts");
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(said.contains("a majority is lost") && !said.contains("leads"), "{said}");
+
+    let _turn = Turn::take();
+    let stdout = Log::new(dir.with_file_name("stdout"));
+    let mut command = Program::new(crate::oarlock()).command();
+    command.args(cluster_args(&dir, three_ports(), three_ports()));
+    command.stdout(stdout.open().expect("a new file"));
+    let mut process = Process::spawn(&mut command).expect("the program starts");
+
+    stdout.wait_for("a majority is lost");
+    process.wait_within(Duration::from_secs(5));
+    process.terminate();
+    let said = stdout.text();
+    assert!(!said.contains("leads"), "{said}");
 }
 
 #[test]
