@@ -105,6 +105,11 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
+        // A request to a node that has ended would look like one that the node has missed.
+        if self.thread.is_none() {
+            return;
+        }
+
         self.handle.stop();
         if let Err(error) = self.join() {
             log::error!("{error}");
