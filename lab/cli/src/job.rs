@@ -11,7 +11,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use crossbeam_channel::{Receiver, after, bounded, select};
+use crossbeam_channel::{Receiver, at, bounded, select};
 use oarlock_sync::threads::Thread;
 use rustix::io::retry_on_intr;
 use rustix::process::{
@@ -175,7 +175,7 @@ impl RunSettings {
         if let Some(cpu_limit) = self.graded_cpu_limit {
             confine(&child, cpu_limit);
         }
-        let (waited, status) = wait(&mut child, self.limit, stop)?;
+        let (waited, status) = wait(&mut child, self.limit, self.graded_cpu_limit.is_some(), stop)?;
         let took = began.elapsed();
 
         if matches!(waited, Waited::Stopped) {
@@ -268,6 +268,17 @@ fn confine(child: &Child, cpu_limit: Duration) {
     }
 }
 
+/// The longest time that a thread of the process `pid` has waited for a processor, if Linux tells that.
+fn time_without_processor(pid: Pid) -> Duration {
+    let threads = fs::read_dir(format!("/proc/{}/task", pid.as_raw_nonzero()));
+    let wait_of = |thread: fs::DirEntry| {
+        // The second of its numbers is the time in a run queue.
+        let statistics = fs::read_to_string(thread.path().join("schedstat")).ok()?;
+        statistics.split(' ').nth(1)?.parse().ok().map(Duration::from_nanos)
+    };
+    threads.into_iter().flatten().flatten().filter_map(wait_of).max().unwrap_or_default()
+}
+
 /// A folder for a run's temporary files. The runner removes it, since a killed run cannot.
 struct Scratch(PathBuf);
 
@@ -319,6 +330,7 @@ fn keep(log: &Path, logs: &Path, name: &str, seed: Option<u64>) -> std::io::Resu
 fn wait(
     child: &mut Child,
     limit: Duration,
+    is_graded: bool,
     stop: &Receiver<()>,
 ) -> anyhow::Result<(Waited, ExitStatus)> {
     let pid = Pid::from_child(child);
@@ -332,10 +344,22 @@ fn wait(
     });
     let thread = thread?.detached_on_drop();
 
-    let waited = select! {
-        recv(exited) -> _ => Waited::Exited,
-        recv(after(limit)) -> _ => Waited::TimedOut,
-        recv(stop) -> _ => Waited::Stopped,
+    let began = Instant::now();
+    let mut deadline = began + limit;
+    let waited = loop {
+        select! {
+            recv(exited) -> _ => break Waited::Exited,
+            recv(stop) -> _ => break Waited::Stopped,
+            recv(at(deadline)) -> _ => {}
+        }
+
+        // A grade must not depend on what else the grader's machine does.
+        if is_graded {
+            deadline = began + limit + time_without_processor(pid);
+        }
+        if Instant::now() >= deadline {
+            break Waited::TimedOut;
+        }
     };
     // Even a child that has ended may have left processes, such as the workers of lab 1. It is not
     // reaped yet, so its pid is still valid.
