@@ -55,6 +55,11 @@
 #[doc = include_str!("../docs/library/embedding.md")]
 struct EmbeddingPage;
 
+/// Compiles the page's example.
+#[cfg(all(doctest, feature = "server"))]
+#[doc = include_str!("../docs/library/server.md")]
+struct ServerPage;
+
 pub use oarlock_node::{
     Node, Site, SiteListener, SiteOptions, StartError, cluster_id_of, listen, listen_on_all,
 };
