@@ -281,7 +281,7 @@ fn a_node_that_loses_a_thread_of_its_network_stops_alone_and_names_the_thread() 
     wait("not connected", || end.is_connected());
     end.start(Method::urgent("No.Such"), Vec::new(), Completion::new(|_| panic!("on purpose")));
     wait("the node runs on", || node.raft().stopped().is_some());
-    let stopped = node.raft().stopped().unwrap().to_string();
+    let stopped = node.raft().stopped().unwrap().0;
     assert!(stopped.starts_with(&format!("thread rpc{}-", leader.0)), "{stopped}");
     assert!(stopped.ends_with("panicked: on purpose"), "{stopped}");
     let error = node.submit(&Edit::Add("a".to_owned())).unwrap_err();
