@@ -325,7 +325,7 @@ mod tests {
     /// The enum exists only with the feature `mistakes`, so this reads its source.
     #[test]
     fn the_catalogue_has_every_mistake() {
-        let source = include_str!("../../../../raft/src/mistake.rs");
+        let source = include_str!("../../embedded/mistake.rs");
         let (_, variants) = source.split_once("    mistakes! {\n").unwrap();
         let lines = variants.lines().map(str::trim).take_while(|line| *line != "}");
         let names: Vec<_> = lines.filter(|line| !line.starts_with("///")).collect();

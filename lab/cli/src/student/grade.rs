@@ -51,6 +51,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "J")]
     jobs: Option<NonZeroUsize>,
     /// Fail a run after this many seconds of processor time, or ten times as many of real time.
+    /// Time in which the run waits for a processor does not count.
     #[arg(long, default_value = "60", value_name = "S")]
     limit: NonZeroU32,
     /// The folder for the logs and the pages of runs that fail [default: lab-logs/NAME-OF-DIR].

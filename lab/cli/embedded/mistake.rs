@@ -1,0 +1,1 @@
+../../../raft/src/mistake.rs
