@@ -13,7 +13,7 @@ pub const USER_VARIABLE: &str = "OARLOCK_USER";
 /// The password has no flag, because every user of a machine can read a command line.
 const PASSWORD_VARIABLE: &str = "OARLOCK_PASSWORD";
 
-/// The credentials of `user`. The password comes from `own_file`, or else from [`PASSWORD_VARIABLE`], or
+/// The credentials of `user`. The password comes from `own_file`, or else from `OARLOCK_PASSWORD`, or
 /// else from `node_file`, which may be meant for a node.
 pub fn credentials(
     user: Option<&str>,
