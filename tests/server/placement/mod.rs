@@ -111,6 +111,10 @@ fn is_at_rest(nodes: &Nodes, id: usize) -> bool {
         .all(|line| line.starts_with(char::is_numeric) || line.contains("which"))
 }
 
+fn first_number(line: &str) -> Option<u64> {
+    line.split_whitespace().next()?.parse().ok()
+}
+
 fn wait_until_served(redis: &mut Connection) {
     wait_for("group 2 serves", || query::<()>(redis, "SET a 1").ok());
 }
@@ -154,7 +158,9 @@ fn a_lost_replica_is_made_anew_and_a_change_that_cannot_end_is_refused_or_withdr
         let list = || run_at(&nodes, 3, "group list");
         wait_for("the list says why", || list().contains("group 3 waits for node 2").then_some(()));
         let table = run_at(&nodes, 3, "group cancel");
-        assert_eq!(table.lines().count(), 3, "{table}");
+        // Node 2 has just come back, and may take over a group at this moment. The table then says so.
+        let groups: Vec<u64> = table.lines().filter_map(first_number).collect();
+        assert!(groups == [1, 2] && !table.contains("group 3"), "{table}");
 
         let added = added.join().unwrap();
         assert!(
