@@ -6,7 +6,7 @@
 name: oarlock
 
 x-node: &node
-  image: oarlock:0.2.0
+  image: oarlock:0.3.0
   # The image is built here, and is in no registry.
   pull_policy: never
   command:

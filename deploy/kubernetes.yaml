@@ -71,7 +71,7 @@ spec:
       containers:
         - name: oarlock
           # Build it with deploy/Containerfile, and name your registry here.
-          image: oarlock:0.2.0
+          image: oarlock:0.3.0
           args:
             - serve
             - --dir=/var/lib/oarlock/node

@@ -12,6 +12,7 @@
 mod one;
 pub(crate) mod prices;
 mod rules;
+mod two;
 
 use std::fmt;
 
@@ -30,8 +31,11 @@ impl Level {
     /// The level of release 0.2.0.
     pub const TWO: Self = Self(2);
 
+    /// The level of release 0.3.0.
+    pub const THREE: Self = Self(3);
+
     /// The highest level that this build knows.
-    pub const HIGHEST: Self = Self::TWO;
+    pub const HIGHEST: Self = Self::THREE;
 
     /// The level with this number, which this build may not know. Numbers begin at 1.
     pub const fn new(number: u32) -> Self {
@@ -50,6 +54,7 @@ impl Level {
         match self {
             Self::ONE => Some("0.1.0"),
             Self::TWO => Some("0.2.0"),
+            Self::THREE => Some("0.3.0"),
             _ => None,
         }
     }
@@ -65,7 +70,11 @@ impl Level {
     /// The rules by which entries are executed at this level.
     #[doc(hidden)]
     pub fn rules(self) -> &'static Rules {
-        if self == Self::ONE { &one::RULES } else { &rules::RULES }
+        match self {
+            Self::ONE => &one::RULES,
+            Self::TWO => &two::RULES,
+            _ => &rules::RULES,
+        }
     }
 }
 

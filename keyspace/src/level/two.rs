@@ -1,0 +1,14 @@
+//! Level 2: what release 0.2.0 does differently from the highest level.
+//!
+//! Logs of that release must replay to what was answered, so no value here may change. A rule that is
+//! not named here has its value at the highest level, so a change there must name the old value here.
+//! `kvserver/tests/replay` pins the answers, prices and states of this level.
+
+use super::rules::{self, Rules};
+
+pub(super) const RULES: Rules = Rules {
+    state_version: 6,
+    #[cfg(feature = "scripts")]
+    script_dialect: oarlock_lua::Dialect::Two,
+    ..rules::RULES
+};
