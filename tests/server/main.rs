@@ -1,6 +1,7 @@
 //! The program as its users run it: real processes, real Redis clients, real crashes.
 //!
 //! - `processes`: the program under test, and the usual cluster of three nodes (no tests).
+//! - `links`: the usual cluster behind proxies, which cut or slow the link between two nodes.
 //! - `clients`: what Redis clients and the program's own commands see, at any node.
 //! - `scripts`: values, exit codes, pipes and signals, as shell scripts use them.
 //! - `access`: passwords and TLS, for Redis clients and for the program's own commands.
@@ -53,6 +54,7 @@ mod health;
 mod injected_errors;
 mod lab;
 mod levels;
+mod links;
 mod listeners;
 mod locks;
 mod logs;

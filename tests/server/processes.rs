@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fmt::Display;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output};
 
@@ -56,6 +57,12 @@ pub(crate) fn info_number(redis: &mut redis::Connection, field: &str) -> Option<
     Some(info.get(field).expect("INFO has the field"))
 }
 
+/// Reserves the addresses of a node. Its client address is on `listen_host`, if that is given.
+fn free_addrs(listen_host: Option<IpAddr>) -> Addrs {
+    let Addrs { client, peer } = Addrs::free();
+    Addrs { client: SocketAddr::new(listen_host.unwrap_or(client.ip()), client.port()), peer }
+}
+
 /// How nodes are started.
 #[derive(Default)]
 pub(crate) struct Start {
@@ -77,6 +84,8 @@ pub(crate) struct Nodes {
     do_all_join: bool,
     /// The node whose address is given to `--join`.
     joined: usize,
+    /// The host on which the nodes listen, if it is not the host of their peer addresses.
+    listen_host: Option<IpAddr>,
 }
 
 impl Nodes {
@@ -87,9 +96,20 @@ impl Nodes {
 
     /// Starts three new nodes, with their directories in `dir`.
     pub(crate) fn start_in(dir: tempfile::TempDir, start: Start) -> Self {
+        Self::start_on(None, dir, start)
+    }
+
+    /// Like [`start_in`](Self::start_in). With a `listen_host`, the nodes serve clients on that host,
+    /// and leave their peer addresses free for proxies.
+    pub(crate) fn start_on(
+        listen_host: Option<IpAddr>,
+        dir: tempfile::TempDir,
+        start: Start,
+    ) -> Self {
         let cluster = Cluster::new(program(), dir.path());
-        let initial_addrs = [(); INITIAL_NODES].map(|()| Addrs::free());
-        let mut nodes = Self { cluster, dir, start, initial_addrs, do_all_join: false, joined: 1 };
+        let initial_addrs = [(); INITIAL_NODES].map(|()| free_addrs(listen_host));
+        let mut nodes =
+            Self { cluster, dir, start, initial_addrs, do_all_join: false, joined: 1, listen_host };
         (1..).zip(initial_addrs).for_each(|(id, addrs)| nodes.cluster.place(id, addrs));
         (1..=INITIAL_NODES).for_each(|id| nodes.start_node(id));
         nodes
@@ -101,7 +121,10 @@ impl Nodes {
     }
 
     fn serve(&self, id: usize) -> Serve {
-        let serve = self.cluster.serve(id);
+        let mut serve = self.cluster.serve(id);
+        if let Some(host) = self.listen_host {
+            serve = serve.flag("--listen-host", host);
+        }
         if id > INITIAL_NODES || self.do_all_join {
             let other = if id == self.joined { 2 } else { self.joined };
             return serve.flag("--join", self.client_addr(other));
@@ -128,13 +151,13 @@ impl Nodes {
     /// Gives node `id`, which is down, new addresses for its next start. The other nodes are not
     /// told.
     pub(crate) fn relocate(&mut self, id: usize) {
-        self.cluster.place(id, Addrs::free());
+        self.cluster.place(id, free_addrs(self.listen_host));
     }
 
     /// Reserves addresses for a new node without starting it, and returns its id.
     pub(crate) fn new_place(&mut self) -> usize {
         let id = self.cluster.ids().len() + 1;
-        self.cluster.place(id, Addrs::free());
+        self.cluster.place(id, free_addrs(self.listen_host));
         id
     }
 
