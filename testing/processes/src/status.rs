@@ -13,7 +13,7 @@ pub struct Leader {
 
 impl Leader {
     /// The first member that calls itself the leader in `status`.
-    pub(crate) fn of(status: &Value) -> Option<Self> {
+    pub fn of(status: &Value) -> Option<Self> {
         let leader = members(status).iter().find(|member| member["status"]["role"] == "Leader")?;
         Some(Self { id: leader["id"].as_u64()? as usize, term: leader["status"]["term"].as_u64()? })
     }
