@@ -65,6 +65,8 @@ pub use replicated::{
     Frozen, Leadership, Replicated, ReplicatedOptions, Room, StateMachine, TakeSnapshotError,
 };
 pub use rules::HealthIssue;
+#[doc(hidden)]
+pub use rules::Stall;
 pub use types::{Entry, EntryId, EntryKind, Index, Part, PeerId, Snapshot, SnapshotMeta, Term};
 
 #[cfg(feature = "mistakes")]

@@ -284,6 +284,12 @@ impl Raft {
         self.inner.shared.look(Rules::has_live_leader)
     }
 
+    /// For how long this peer has failed to get entries that its leader has committed.
+    #[doc(hidden)]
+    pub fn stall(&self) -> Option<crate::rules::Stall> {
+        self.inner.shared.look(Rules::stall)
+    }
+
     /// Why the peer stopped, if it has.
     pub fn stopped(&self) -> Option<Stopped> {
         self.inner.shared.stopped()

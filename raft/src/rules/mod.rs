@@ -51,6 +51,7 @@ pub(crate) use state::read_queue::ReadNumber;
 pub(crate) use state::role::Role;
 pub(crate) use state::snapshot_transfer::SentChunk;
 pub(crate) use state::snapshots::SnapshotReason;
+pub use state::stall::Stall;
 pub(crate) use state::unsaved::{Allowance, Bounds, Cost, WORK_MAX, permille};
 
 use self::state::applied::Applied;
@@ -62,6 +63,7 @@ use self::state::kept_log::KeptLog;
 use self::state::read_queue::ReadQueue;
 use self::state::role::{LeadershipTransfer, MustStop};
 use self::state::snapshots::Snapshots;
+use self::state::stall::StallWatch;
 use self::state::storage_identity::StorageIdentity;
 use self::state::unsaved::Unsaved;
 use crate::configuration::Configuration;
@@ -96,6 +98,7 @@ pub(crate) struct Rules {
     reads: ReadQueue,
     group_commit: GroupCommit,
     space: DiskSpace,
+    stall_watch: StallWatch,
     /// The leadership transfer that this leader has under way, if any.
     transfer: Option<LeadershipTransfer>,
     identity: StorageIdentity,
@@ -149,6 +152,7 @@ impl Rules {
             reads: ReadQueue::default(),
             group_commit: GroupCommit::new(options.linger, now),
             space: DiskSpace::default(),
+            stall_watch: StallWatch::default(),
             transfer: None,
             identity: StorageIdentity::default(),
             must_stop: None,

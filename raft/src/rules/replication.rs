@@ -194,7 +194,10 @@ impl Rules {
             AppendOutcome::StaleTerm
         } else {
             self.follow(args.term, args.leader_id, now);
-            self.append_from_leader(args, now)
+            let leader_commit = args.leader_commit;
+            let outcome = self.append_from_leader(args, now);
+            self.stall_watch.hear(leader_commit, self.commit_index, now);
+            outcome
         };
 
         let is_log_changed = self.mutations.last_log != last_log_mutation;
@@ -214,6 +217,11 @@ impl Rules {
         // A message that adds no entries is answered at once, with the index that is already on
         // disk. A slow disk must not make this peer look dead, nor delay the leader's reads.
         self.mutations.after_hard_state(reply)
+    }
+
+    /// For how long this peer has failed to get entries that its leader has committed.
+    pub(crate) fn stall(&self, now: Instant) -> Option<super::Stall> {
+        self.stall_watch.stall(self.commit_index, now)
     }
 
     /// Whether `leader` claims the term that this peer leads. If so, this peer stops.

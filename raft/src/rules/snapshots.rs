@@ -93,6 +93,7 @@ impl Rules {
             Some(args.offset)
         } else {
             self.follow(args.term, args.leader_id, now);
+            self.stall_watch.hear(args.last_included.index, self.commit_index, now);
             self.receive_chunk(args, now)
         };
         self.mutations.after_durable(InstallSnapshotReply { term: self.current_term, wants })

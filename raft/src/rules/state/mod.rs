@@ -13,5 +13,6 @@ pub(crate) mod read_queue;
 pub(crate) mod role;
 pub(crate) mod snapshot_transfer;
 pub(crate) mod snapshots;
+pub(crate) mod stall;
 pub(crate) mod storage_identity;
 pub(crate) mod unsaved;

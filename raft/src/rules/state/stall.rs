@@ -1,0 +1,71 @@
+//! Whether a follower has stopped getting the entries that its leader has committed.
+//!
+//! A follower *stalls* when its disk is full, when it refuses entries, and while it receives a snapshot.
+//! It still hears its leader, so nothing else tells it that its state grows old. A follower whose commit
+//! index rises does not stall, however far behind it is.
+
+use std::time::{Duration, Instant};
+
+use crate::types::Index;
+
+/// A time in which the leader's commit index was higher than a follower's, and that has not risen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stall {
+    /// How long it has lasted.
+    pub duration: Duration,
+    /// The highest index that a leader has called committed.
+    pub leader_commit: Index,
+}
+
+/// What a follower remembers in order to tell a [`Stall`].
+#[derive(Debug, Default)]
+pub(crate) struct StallWatch {
+    leader_commit: Index,
+    /// The follower's commit index when it was last found behind, and since when it is behind with that one.
+    behind: Option<(Index, Instant)>,
+}
+
+impl StallWatch {
+    /// Notes that the follower has `commit_index` after a message with this `leader_commit`.
+    pub(crate) fn hear(&mut self, leader_commit: Index, commit_index: Index, now: Instant) {
+        self.leader_commit = self.leader_commit.max(leader_commit);
+        if leader_commit > commit_index && self.since(commit_index).is_none() {
+            self.behind = Some((commit_index, now));
+        }
+    }
+
+    /// The stall of a follower that has `commit_index` now.
+    pub(crate) fn stall(&self, commit_index: Index, now: Instant) -> Option<Stall> {
+        let duration = now.saturating_duration_since(self.since(commit_index)?);
+        Some(Stall { duration, leader_commit: self.leader_commit })
+    }
+
+    fn since(&self, commit_index: Index) -> Option<Instant> {
+        self.behind.filter(|(index, _)| *index == commit_index).map(|(_, since)| since)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stall_begins_when_the_leader_is_ahead_and_ends_with_any_progress() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut watch = StallWatch::default();
+        watch.hear(5, 5, at(0));
+        assert_eq!(watch.stall(5, at(10)), None);
+
+        watch.hear(7, 5, at(10));
+        watch.hear(9, 5, at(11));
+        watch.hear(8, 5, at(12));
+        let stall = Stall { duration: Duration::from_secs(3), leader_commit: 9 };
+        assert_eq!(watch.stall(5, at(13)), Some(stall));
+        assert_eq!(watch.stall(6, at(13)), None);
+
+        watch.hear(9, 6, at(14));
+        assert_eq!(watch.stall(6, at(15)).map(|it| it.duration), Some(Duration::from_secs(1)));
+    }
+}
