@@ -94,13 +94,13 @@ pub use keyspace::moves::{MovingRecord, MovingValue};
 #[doc(hidden)]
 pub use level::Rules;
 pub use level::{Level, UnknownLevel};
-#[doc(hidden)]
-pub use operation::ANSWER_ITEM_BYTES;
 pub use operation::{
     ANSWER_BYTES_MAX, Answer, Answers, Batch, Condition, Delivered, ELEMENT_BYTES_MAX, Expiry,
     KEY_BYTES_MAX, Op, OpError, PATTERN_BYTES_MAX, Protocol, Receipt, Settlement, VALUE_BYTES_MAX,
     Watched,
 };
+#[doc(hidden)]
+pub use operation::{ANSWER_ITEM_BYTES, Caller, Callers, LoginCheck};
 #[doc(hidden)]
 pub use rdb::{DUMP_OVERHEAD_BYTES, file as rdb_file};
 pub use settings::Settings;

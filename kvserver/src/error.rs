@@ -8,6 +8,28 @@ use crate::service::messages::REQUEST_BYTES_MAX;
 /// The callback that receives the result of a request.
 pub type Done = Box<dyn FnOnce(Result<Answers, ExecuteError>) + Send>;
 
+/// The result of a request with the commands of several clients.
+#[derive(Debug, PartialEq, Eq)]
+pub enum BatchResult {
+    /// The request was answered, or has failed as a whole.
+    Whole(Result<Answers, ExecuteError>),
+    /// One of several groups has failed. Each part of the batch has a result of its own.
+    ByClient(Vec<Result<Answers, ExecuteError>>),
+}
+
+impl BatchResult {
+    /// The result of a request that has only one client's commands.
+    pub(crate) fn of_only_client(self) -> Result<Answers, ExecuteError> {
+        match self {
+            Self::Whole(result) => result,
+            Self::ByClient(mut results) => results.pop().expect("the batch has a part"),
+        }
+    }
+}
+
+/// The callback that receives a [`BatchResult`].
+pub type BatchDone = Box<dyn FnOnce(BatchResult) + Send>;
+
 /// The callback of [`Store::catch_up`](crate::resp::Store::catch_up).
 pub type CaughtUp = Box<dyn FnOnce(Result<(), ExecuteError>) + Send>;
 

@@ -58,6 +58,7 @@ pub use status::{MemberRole, MemberStatus, NodeRole, NodeStatus};
 /// What `oarlock-shards` needs to make a server one of several groups.
 #[doc(hidden)]
 pub mod sharding {
+    pub use crate::error::{BatchDone, BatchResult};
     pub use crate::machine::sharded::{CommandCheck, ShardState};
     #[doc(hidden)]
     pub use crate::service::group::LeaderHint as Sighting;
@@ -69,7 +70,7 @@ pub mod sharding {
     pub use oarlock_keyspace::commands::{Merge, Scope};
     pub use oarlock_keyspace::key::{CHUNKS, DELIVERIES, Key, Kind};
     pub use oarlock_keyspace::{
-        CURSORS_PER_SLOT, MovingRecord, MovingValue, Sharding, merge_rule_of, scope_of,
+        CURSORS_PER_SLOT, Callers, MovingRecord, MovingValue, Sharding, merge_rule_of, scope_of,
         typed_scan_of,
     };
 }

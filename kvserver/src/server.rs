@@ -223,6 +223,7 @@ impl KvServer {
             check_shard_command,
             listeners,
             journal,
+            is_in_step: true.into(),
             on_new_leader: OnceLock::new(),
             timekeeper,
             turns,

@@ -26,6 +26,7 @@
 //! - `groups`: several groups, and slots that move between them.
 //! - `placement`: groups that are on some nodes only, and replicas that come and go.
 //! - `health`: `oarlock health`, the HTTP address, the console, the slow log, and the alert rules.
+//! - `lagging`: a node that is cut off from one of several groups, or waits for a snapshot.
 //! - `levels`: a node holds the level back, and the cluster rises when it lets go.
 //! - `listeners`: clients that wait for a list or subscribe, while leaders die and slots move.
 //! - `lost_directories`: nodes that restart without their data.
@@ -53,6 +54,7 @@ mod groups;
 mod health;
 mod injected_errors;
 mod lab;
+mod lagging;
 mod levels;
 mod links;
 mod listeners;

@@ -38,6 +38,8 @@ pub fn keys_of(op: &Op) -> Vec<&[u8]> {
         | Op::Index
         | Op::Stamp(_)
         | Op::Batch(_)
+        | Op::Callers(_)
+        | Op::Denied(_)
         | Op::Settle { .. }
         | Op::RaiseLevel { .. }
         | Op::Sharded { .. } => Vec::new(),

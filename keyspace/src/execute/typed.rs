@@ -53,6 +53,7 @@ pub(super) fn execute<B: AsRef<[u8]>>(
         }
         // Only the machine of one of several groups executes this, and it does not pass it on.
         Op::Sharded { .. } => Answer::Nil,
+        Op::Denied(error) => return Err(*error),
         _ => execute_without_command(data, op)?,
     })
 }
@@ -83,7 +84,7 @@ fn execute_without_command<B: AsRef<[u8]>>(
             if watched.iter().all(is_unchanged) { Answer::Ok } else { Answer::Nil }
         }
         // The state machine acts on these only in their proper places, and takes them out there.
-        Op::Stamp(_) | Op::RaiseLevel { .. } | Op::Batch(_) => Answer::Nil,
+        Op::Stamp(_) | Op::RaiseLevel { .. } | Op::Batch(_) | Op::Callers(_) => Answer::Nil,
         _ => unreachable!("the caller executes all other operations"),
     })
 }

@@ -113,12 +113,28 @@ pub enum OpError {
         "its replies together would exceed {ANSWER_BYTES_MAX} bytes; nothing was done. Split it up"
     )]
     TransactionAnswersTooLarge,
+    /// A node has admitted the operation, but its user has lost the right to it.
+    #[error("the user has lost the right to this command, or to its keys or channels")]
+    RightIsGone,
+    /// A node has admitted the operation, but its user is deleted, or does not accept the login.
+    #[error("Authentication required.")]
+    LoginIsGone,
+    /// The node has left something out of its request that the store's level knows. It sends the request
+    /// again in full, so clients do not see this error.
+    #[doc(hidden)]
+    #[error("the request was made for a lower level")]
+    LevelIsHigher,
 }
 
 impl OpError {
     /// Whether the operation was only postponed, and is to be sent again.
     pub fn is_postponement(self) -> bool {
         matches!(self, Self::Deferred | Self::NeedsTurn)
+    }
+
+    /// Whether the store has refused the operation by newer users than its node knew.
+    pub fn is_denial(self) -> bool {
+        matches!(self, Self::RightIsGone | Self::LoginIsGone)
     }
 
     /// Whether a transaction as a whole has exceeded a limit. All its operations then get this error.
@@ -147,6 +163,8 @@ impl OpError {
     pub fn code(self) -> &'static str {
         match self {
             Self::CrossSlot => "CROSSSLOT",
+            Self::LoginIsGone => "NOAUTH",
+            Self::RightIsGone => "NOPERM",
             Self::OutOfMemory => "OOM",
             Self::TooManyDeliveries => "TRYAGAIN",
             Self::WrongType => "WRONGTYPE",

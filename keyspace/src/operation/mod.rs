@@ -7,6 +7,7 @@
 
 mod answer;
 mod batch;
+mod callers;
 mod error;
 mod limits;
 mod receipt;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 pub use answer::{Answer, Answers};
 pub use batch::Batch;
+pub use callers::{Caller, Callers, LoginCheck};
 pub use error::OpError;
 pub use limits::{
     ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, ELEMENT_BYTES_MAX, KEY_BYTES_MAX, PATTERN_BYTES_MAX,
@@ -232,6 +234,14 @@ pub enum Op<B = Bytes> {
     /// [`Op::Command`] for a script that may do only what `user` may. A node makes it, from level 2 on.
     #[doc(hidden)]
     Restricted { db: u8, protocol: Protocol, writes: bool, words: Vec<B>, user: B },
+    /// After the batch, says on whose behalf the operations were admitted. A node adds it, from level 3 on.
+    #[doc(hidden)]
+    Callers(Callers),
+    /// Stands in for an operation that its caller has lost the right to. It exists only in memory, and
+    /// must stay the last variant, because it has no number in the encoding.
+    #[doc(hidden)]
+    #[serde(skip)]
+    Denied(OpError),
 }
 
 /// When a key expires. A time that has come deletes the key.
@@ -333,6 +343,8 @@ impl<B> Op<B> {
                 | Self::Restricted { writes: false, .. }
                 | Self::Sharded { writes: false, .. }
                 | Self::Batch(_)
+                | Self::Callers(_)
+                | Self::Denied(_)
         )
     }
 

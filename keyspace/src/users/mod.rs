@@ -1,7 +1,8 @@
 //! The users of a store and their rights, in the terms of Redis's access control lists.
 //!
 //! The users are part of the replicated [`Settings`](crate::Settings). A front end checks each command
-//! before it sends it, and the state machine checks the commands that a script calls.
+//! before it sends it. The state machine checks the commands that a script calls, and all commands that a
+//! front end has checked against older users.
 //!
 //! | module | job |
 //! |---|---|
@@ -11,7 +12,9 @@
 //! | `user` | a user, all users, and their text |
 //! | `check` | whether a user may run a command |
 //! | `operations` | the same for an operation |
+//! | `callers` | the same for a request that a node has admitted by older users |
 
+mod callers;
 mod check;
 mod operations;
 pub(crate) mod password;

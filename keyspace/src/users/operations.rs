@@ -11,11 +11,17 @@ use crate::commands::DATA_COMMANDS;
 use crate::commands::properties::Group;
 use crate::commands::spec::Keys;
 use crate::execute::keys_of;
+use crate::level::Level;
 use crate::operation::Op;
 
 impl User {
     /// Fails unless the user may send `op`. Otherwise it [restricts](Self::restrict) the operation.
     pub fn authorize(&self, op: &mut Op) -> Result<(), Denial> {
+        self.authorize_at(Level::HIGHEST, op)
+    }
+
+    /// Like [`authorize`](Self::authorize), with the commands of `level`.
+    pub(super) fn authorize_at(&self, level: Level, op: &mut Op) -> Result<(), Denial> {
         if self.is_unrestricted() {
             return Ok(());
         }
@@ -23,7 +29,7 @@ impl User {
             op.words().map_or_else(|| equivalent_command(op).map(Cow::from), |it| Ok(it.into()))?;
 
         // The store refuses a command that it does not know.
-        if let Ok(command) = DATA_COMMANDS.resolve(&words) {
+        if let Ok(command) = DATA_COMMANDS.resolve_at(level, &words) {
             self.check(command, &words)?;
         }
         self.restrict(op);

@@ -66,6 +66,11 @@ impl User {
         self.name == other.name && self.made_at == other.made_at
     }
 
+    /// The number of the change that made this user.
+    pub(super) fn made_at(&self) -> u64 {
+        self.made_at
+    }
+
     /// Whether new connections may authenticate as this user.
     pub fn is_on(&self) -> bool {
         self.is_on

@@ -120,10 +120,12 @@ fn wait(link: &mut dyn Link, mut call: WaitingCall) -> Result<Answer, Error> {
             Finding::Due => Attempt::Take,
             finding => {
                 has_waited = true;
-                let Some(next) = link.next_attempt(&call, finding, deadline)? else {
-                    return Ok(Answer::Nil);
-                };
-                next
+                match link.next_attempt(&call, finding, deadline)? {
+                    Some(next) => next,
+                    // The older waiters that came first may not have been woken.
+                    None if finding == Finding::Ready => Attempt::Take,
+                    None => return Ok(Answer::Nil),
+                }
             }
         };
     }

@@ -27,6 +27,8 @@ pub struct Listeners {
     waiters: Mutex<Waiters<Waker>>,
     /// Saves the appliers the lock while no client waits.
     has_waiters: AtomicBool,
+    /// Whether the node's own state misses writes, because the node is out of step.
+    is_blind: AtomicBool,
     /// How many waits have begun.
     waits: AtomicU64,
     pub(crate) feeds: Arc<Feeds>,
@@ -93,6 +95,16 @@ impl Listeners {
         }
     }
 
+    pub(crate) fn set_blind(&self, is_blind: bool) {
+        self.is_blind.store(is_blind, Ordering::SeqCst);
+    }
+
+    /// Lets the first waiter of each key ask the leader, which has writes that this node does not get.
+    pub(crate) fn on_unseen_writes(&self) {
+        let positions = self.waiters.lock().positions();
+        self.on_distant_writes(&positions);
+    }
+
     /// Lets every waiter ask the leader, because this node's state may not show all writes. If there is
     /// no leader, the waiters so get the error that any command would.
     #[doc(hidden)]
@@ -149,7 +161,9 @@ impl Waiter {
 impl Drop for Waiter {
     fn drop(&mut self) {
         let mut waiters = self.listeners.waiters.lock();
-        waiters.leave(self.id, self.has_taken, Waker::wake_by_ref);
+        // A node that does not see the write of this pop must call the next waiter itself.
+        let has_visible_write = self.has_taken && !self.listeners.is_blind.load(Ordering::SeqCst);
+        waiters.leave(self.id, has_visible_write, Waker::wake_by_ref);
         self.listeners.has_waiters.store(!waiters.is_empty(), Ordering::SeqCst);
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use oarlock_keyspace::key::{DEADLINES, DELIVERIES, SCRIPTS};
 use oarlock_keyspace::tree::totals::Totals;
-use oarlock_keyspace::{Batch, DATABASES, Level, Settings};
+use oarlock_keyspace::{DATABASES, Level, Settings};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -40,11 +40,6 @@ impl Gauges {
 pub(crate) struct PublishedLevel(AtomicU32);
 
 impl PublishedLevel {
-    /// Drops `batch` unless this level knows batches. A leader of a lower level could not read it.
-    pub(crate) fn filter_batch(&self, batch: Option<Batch>) -> Option<Batch> {
-        batch.filter(|_| self.get() >= Batch::LEVEL)
-    }
-
     pub(crate) fn get(&self) -> Level {
         Level::new(self.0.load(Ordering::Acquire))
     }

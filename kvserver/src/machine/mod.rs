@@ -7,6 +7,7 @@ pub(crate) mod sharded;
 mod snapshot;
 mod version_4;
 
+use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -167,9 +168,7 @@ impl KvMachine {
     ///
     /// If this build cannot execute the request as other builds do.
     pub fn apply_at(&mut self, index: u64, request: Request) -> ApplyResult {
-        let result = self.apply_request(index, request, None);
-        self.audience.end_entry(index);
-        result.unwrap_or_else(|error| panic!("entry {index}: {error}"))
+        self.apply_owned(index, request).unwrap_or_else(|error| panic!("entry {index}: {error}"))
     }
 
     /// Like [`apply_at`](Self::apply_at), for the request that is encoded as `entry`. Long keys and
@@ -179,33 +178,42 @@ impl KvMachine {
         index: u64,
         entry: &Payload,
     ) -> Result<ApplyResult, CodecError> {
-        let request = decode_request(entry)?;
-        let result = self.apply_request(index, request, Some(&Arc::new(entry.clone())))?;
-        self.audience.end_entry(index);
-        Ok(result)
+        let request = ServiceRequest::of_entry(decode_request(entry)?);
+        if request.has_outdated_callers(&self.keyspace) {
+            return self.apply_owned(index, codec::decode(entry)?);
+        }
+        self.apply_request(index, &request, Some(&Arc::new(entry.clone())))
+    }
+
+    /// Applies a request whose operations can be changed, as the check of their callers may do.
+    fn apply_owned(&mut self, index: u64, request: Request) -> Result<ApplyResult, CodecError> {
+        let mut request = ServiceRequest::of_entry(request);
+        request.check_callers(&self.keyspace);
+        self.apply_request(index, &request, None)
     }
 
     fn apply_request<B: AsRef<[u8]>>(
         &mut self,
         index: u64,
-        request: Request<B>,
+        request: &ServiceRequest<B>,
         entry: LogEntry<'_>,
     ) -> Result<ApplyResult, CodecError> {
-        let request = ServiceRequest::of_entry(request);
         if let Action::RaiseLevel { level, .. } = request.action {
             self.keyspace.raise_level(level);
         } else if let Some(stamp) = &request.stamp
             && let Err(refused) = self.advance_clock(index, stamp, request.list_len())
         {
+            self.audience.end_entry(index);
             return Ok(Err(refused));
         }
 
         let result = if request.is_tick() || matches!(request.action, Action::RaiseLevel { .. }) {
             Ok(Vec::new().into())
         } else {
-            self.execute_once(index, &request, entry)?
+            self.execute_once(index, request, entry)?
         };
         self.publish();
+        self.audience.end_entry(index);
         Ok(result)
     }
 
@@ -264,6 +272,15 @@ impl KvMachine {
     /// from the last stamp in the log.
     pub fn read_at(&self, ops: &[Op], stamp: &Stamp) -> Answers {
         self.read_work(&Work::of_list(ops), Some(stamp))
+    }
+
+    /// Like [`read_at`](Self::read_at), for a request with its notes.
+    pub(crate) fn read_request(&self, request: &ServiceRequest, stamp: Option<&Stamp>) -> Answers {
+        let mut request = Cow::Borrowed(request);
+        if request.has_outdated_callers(&self.keyspace) {
+            request.to_mut().check_callers(&self.keyspace);
+        }
+        self.read_work(&request.work_at(self.level()), stamp)
     }
 
     /// The whole state as bytes. Equal states give equal bytes.

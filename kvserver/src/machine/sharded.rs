@@ -193,7 +193,7 @@ impl KvMachine {
 
     /// Like [`apply_work`](Self::apply_work), for `work` that only reads. Times to live are counted from
     /// the leader's `stamp`, if there is one.
-    pub(crate) fn read_work<B: AsRef<[u8]>>(
+    pub(super) fn read_work<B: AsRef<[u8]>>(
         &self,
         work: &Work<'_, B>,
         stamp: Option<&Stamp>,

@@ -10,8 +10,9 @@
 //! never waits. Neither do the commands of 32 clients: the store then works on their request while
 //! the event loop reads the next one.
 //!
-//! An operation that fails does so alone. A request that fails as a whole fails for all its
-//! clients, so commands for a group without a leader go with the postponed ones.
+//! An operation that fails does so alone, and a group that fails does so only for its own clients. But all
+//! clients of a request wait for its slowest group, so commands for a group without a leader go with the
+//! postponed ones.
 
 pub(super) mod answer_room;
 pub(super) mod closed_loop;
@@ -20,7 +21,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::{ANSWER_BYTES_MAX, Answer, Answers, Batch, Op};
+use oarlock_keyspace::{ANSWER_BYTES_MAX, Batch, Callers, Op};
 use oarlock_sync::stages;
 
 use self::answer_room::{AnswerRoom, AnswerSize, Charge};
@@ -28,7 +29,7 @@ use self::closed_loop::Forecast;
 use super::Store;
 use super::event_queue::{AnsweredBatch, BatchPart, EventQueue, RequestKind};
 use super::pipeline::{BYTES_MAX, COMMANDS_MAX, Sharing, StoreRequest};
-use crate::error::ExecuteError;
+use crate::error::{BatchResult, ExecuteError};
 
 /// While this many requests of one kind are in flight, further commands are held back to fill the
 /// next request.
@@ -50,8 +51,8 @@ const ENOUGH_COMMANDS: usize = 512;
 /// A new request reserves memory for at most this many commands: not all waiting commands may fit.
 const RESERVED_COMMANDS_MAX: usize = 64;
 
-/// The operations that the store adds to a request: the batch, and the leader's stamp.
-const NOTES_MAX: usize = 2;
+/// The operations that the store adds to a request: the batch, the callers, and the leader's stamp.
+const NOTES_MAX: usize = 3;
 
 /// With this many requests of one kind in flight, no more are sent, however long commands wait.
 const IN_FLIGHT_MAX: usize = 256;
@@ -134,9 +135,7 @@ impl Batches {
     pub(super) fn on_answered(&mut self, batch: &AnsweredBatch, now: Instant) {
         let queue = &mut self.queues[batch.kind as usize];
         queue.in_flight -= 1;
-        let answers = batch.result.as_deref().ok();
-        let answer_bytes = answers.map(|answers| answers.iter().map(Answer::cost_bytes).sum());
-        queue.room.release(batch.charge, answer_bytes, now);
+        queue.room.release(batch.charge, batch.answer_bytes(), now);
         queue.expected_clients += batch.parts.iter().filter(|part| part.next_is_expected).count();
         queue.last_activity = Some(now);
     }
@@ -151,21 +150,21 @@ impl Batches {
     pub(super) fn submit(&mut self, now: Instant) {
         for kind in [RequestKind::Writes, RequestKind::Reads, RequestKind::Repeats] {
             while let Some(due) = self.queues[kind as usize].pop_due_request(now) {
-                let DueRequest { ops, batch, parts, charge } = due;
+                let DueRequest { ops, batch, callers, parts, charge } = due;
                 let completion = Completion {
                     events: Arc::clone(&self.events),
                     kind,
                     submitted_at: now,
                     charge: charge.unwrap_or_default(),
                     parts,
-                    result: Err(ExecuteError::Stopped),
+                    result: STOPPED,
                 };
                 if charge.is_none() {
-                    completion.complete(Err(ExecuteError::Busy));
+                    completion.complete(BatchResult::Whole(Err(ExecuteError::Busy)));
                     continue;
                 }
                 let done = Box::new(move |result| completion.complete(result));
-                self.store.execute_shared(ops, batch, done);
+                self.store.execute_for(callers, ops, batch, done);
             }
         }
     }
@@ -221,6 +220,7 @@ struct DueRequest {
     /// Which operations belong together: once for the store, and once for the event loop.
     batch: Batch,
     parts: Vec<BatchPart>,
+    callers: Callers,
     /// The room that is set aside for it. `None` if it has waited for room in vain, and fails.
     charge: Option<Charge>,
 }
@@ -269,6 +269,7 @@ impl CommandQueue {
         batch.notes_deliveries = true;
         let mut ops = Vec::with_capacity(self.ops.min(COMMANDS_MAX) + NOTES_MAX);
         let mut parts = Vec::with_capacity(reserved);
+        let mut callers = Callers::default();
         let mut bytes = 0;
         let mut answer_bytes_max = 0_usize;
         while let Some(Waiting { request, .. }) = self.waiting.front() {
@@ -296,6 +297,7 @@ impl CommandQueue {
                 ops: waiting.request.ops.len(),
                 next_is_expected: waiting.next_is_expected,
             });
+            callers.push(waiting.request.ops.len(), waiting.request.caller);
             ops.extend(waiting.request.ops);
         }
 
@@ -307,7 +309,7 @@ impl CommandQueue {
             AnswerSize::AtMost(answer_bytes_max)
         };
         let charge = (!self.room.is_full()).then(|| self.room.charge(bytes, size));
-        Some(DueRequest { ops, batch, parts, charge })
+        Some(DueRequest { ops, batch, parts, callers, charge })
     }
 }
 
@@ -321,12 +323,14 @@ struct Completion {
     submitted_at: Instant,
     charge: Charge,
     parts: Vec<BatchPart>,
-    /// [`ExecuteError::Stopped`] until the store answers.
-    result: Result<Answers, ExecuteError>,
+    /// [`STOPPED`] until the store answers.
+    result: BatchResult,
 }
 
+const STOPPED: BatchResult = BatchResult::Whole(Err(ExecuteError::Stopped));
+
 impl Completion {
-    fn complete(mut self, result: Result<Answers, ExecuteError>) {
+    fn complete(mut self, result: BatchResult) {
         self.result = result;
     }
 }
@@ -339,7 +343,7 @@ impl Drop for Completion {
             charge: self.charge,
             write: stages::answering(),
             parts: std::mem::take(&mut self.parts),
-            result: std::mem::replace(&mut self.result, Err(ExecuteError::Stopped)),
+            result: std::mem::replace(&mut self.result, STOPPED),
         };
         // If the event loop has ended, no connection is left to answer.
         let _ = self.events.push(|events| events.answered.push(answered));

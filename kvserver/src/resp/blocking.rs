@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_keyspace::{Answers, Batch};
+use oarlock_keyspace::{Answers, Batch, Callers};
 use oarlock_rpc::promise;
 
 use super::conversation::{Conversation, Next};
 use super::pipeline::{Sharing, StoreRequest};
 use super::server_state::FrontEnd;
-use crate::error::ExecuteError;
+use crate::error::{BatchResult, ExecuteError};
 
 /// What to do after [`Connection::advance`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,8 +91,9 @@ impl Connection {
         batch.push(request.ops.len(), request.is_transaction);
 
         let (promise, awaited) = promise();
-        let done = Box::new(move |result| promise.keep(result));
-        self.front.store.execute_shared(request.ops.into_vec(), batch, done);
+        let done = Box::new(move |result: BatchResult| promise.keep(result.of_only_client()));
+        let callers = Callers::of(request.ops.len(), request.caller);
+        self.front.store.execute_for(callers, request.ops.into_vec(), batch, done);
         awaited.wait().unwrap_or(Err(ExecuteError::Stopped))
     }
 }

@@ -190,7 +190,8 @@ impl Conversation {
             Sent::Users(sent) => return self.on_users(sent, result, out),
             commands => commands,
         };
-        self.admission.on_answered(&self.front);
+        self.admission.on_answered(&self.front, answers);
+        login::confirm_by(answers, &mut self.state);
 
         let result = result.map_err(|error| {
             let reply = in_flight::error_reply(error, takes_turn, &*self.front.store);
@@ -409,6 +410,7 @@ impl Conversation {
 
         if self.pipeline.is_empty() {
             self.pipeline_offset = offset;
+            self.pipeline.set_caller(self.state.caller());
         }
         let is_muted = self.state.mute.take();
         let channel = pubsub::channel_of(command, &planned.op);
@@ -448,7 +450,9 @@ impl Conversation {
         let step = match (command.handler, &self.state.transaction) {
             (Handler::Exec, _) => transactions::exec(&self.front, &mut self.state),
             (Handler::Watch, _) => transactions::watch(&mut self.state, &arguments),
-            (Handler::ConfigGet(_), None) => Ok(transactions::config_get(&self.front, &arguments)),
+            (Handler::ConfigGet(_), None) => {
+                Ok(transactions::config_get(&self.front, &self.state, &arguments))
+            }
             (
                 Handler::Data(_)
                 | Handler::Local(_)
@@ -491,6 +495,9 @@ impl Conversation {
 
         let (result, took) = self.context().run(command, Args::new(command, arguments));
         self.slice_time += took;
+        if self.admission.has_read(&self.parser) {
+            login::confirm(&mut self.state);
+        }
         if let (Handler::Subscription(_), Ok(confirmations)) = (command.handler, &result) {
             self.state.mute.take();
             return Writer { out, protocol: self.state.protocol }.reply(confirmations);
@@ -588,6 +595,7 @@ impl Conversation {
     fn continue_wait(&mut self, now: Instant, out: &mut Vec<u8>) -> Option<StoreRequest> {
         match self.blocked.as_mut()?.step(&self.state.client, self.may_sleep, now) {
             Step::Attempt(request) => {
+                let request = StoreRequest { caller: self.state.caller(), ..request };
                 return Some(self.send(request.clone(), Sent::Attempt(request)));
             }
             Step::FallsAsleep => {
@@ -690,11 +698,19 @@ impl Conversation {
 
     /// Takes the result of catching up for the command at `offset`, unless that has failed meanwhile.
     pub(super) fn on_caught_up(&mut self, offset: u64, result: &Result<(), ExecuteError>) {
-        if offset == self.parser.begun()
-            && let Err(error) = self.subscribing.end_catch_up(result)
-        {
-            self.reject_held(error);
+        if offset != self.parser.begun() || self.subscribing.catch_up_deadline().is_none() {
+            return;
         }
+        if let Err(error) = self.subscribing.end_catch_up(result) {
+            return self.reject_held(error);
+        }
+
+        // No request will check the held command, so it is admitted again by the users that are here now.
+        self.confirm_login();
+        self.held = match self.held.take() {
+            Some(Input::Local(command, arguments)) => Some(Input::Unchecked(command, arguments)),
+            other => other,
+        };
     }
 
     fn reject_held(&mut self, error: CommandError) {
@@ -740,15 +756,28 @@ impl Conversation {
             sent.request.sharing = sent.request.sharing.after(answer);
             return Some(self.send(sent.request.clone(), Sent::Users(sent)));
         }
-        if let Some(error) = self.admission.end_read(&self.front, sent.read, result) {
+        if let Some(error) = self.admission.end_read(&self.front, &self.state, sent.read, result) {
             self.rejected = Some(RejectedPipeline::new(error, self.parser.fed()));
+        } else if self.admission.has_read(&self.parser) {
+            self.confirm_login();
         }
         self.subscribing.release_messages(out);
         None
     }
 
+    /// Settles a new login by users that this node has learnt after it.
+    fn confirm_login(&mut self) {
+        self.review_login();
+        login::confirm(&mut self.state);
+    }
+
     /// Takes up the changes of the client's user, which may end the conversation.
     pub(super) fn review_login(&mut self) {
+        // The request in flight settles a new login, and may itself be the change that would end it.
+        if self.is_waiting() && self.state.login.as_ref().is_some_and(|it| !it.is_confirmed()) {
+            return;
+        }
+
         let blocked = self.blocked.as_deref().map(Blocked::call);
         if login::review(&self.front, &mut self.state, blocked) == Standing::Stays {
             return;

@@ -11,13 +11,13 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::{Answer, Answers, Message};
+use oarlock_keyspace::{Answer, Message};
 use oarlock_sync::stages;
 use parking_lot::Mutex;
 
 use self::poller::Poller;
 use super::batch::answer_room::Charge;
-use crate::error::ExecuteError;
+use crate::error::{BatchResult, ExecuteError};
 
 /// The events that have been queued since the event loop last took them.
 #[derive(Default)]
@@ -77,7 +77,7 @@ pub(super) struct AnsweredBatch {
     pub(super) write: stages::Answering,
     /// In the order of their operations in the request.
     pub(super) parts: Vec<BatchPart>,
-    pub(super) result: Result<Answers, ExecuteError>,
+    pub(super) result: BatchResult,
 }
 
 /// One connection's part of a request.
@@ -95,17 +95,26 @@ impl AnsweredBatch {
         now.saturating_duration_since(self.submitted_at)
     }
 
-    /// The token of each connection, with that connection's answers or the request's error.
+    /// The token of each connection, with that connection's answers or its error.
     pub(super) fn answers_by_connection(
         &self,
     ) -> impl Iterator<Item = (u64, Result<&[Answer], &ExecuteError>)> {
-        let mut rest = self.result.as_deref();
-        self.parts.iter().map(move |part| {
-            let Ok(answers) = rest else { return (part.token, rest) };
-            let (own, others) = answers.split_at(part.ops);
-            rest = Ok(others);
-            (part.token, Ok(own))
+        let mut end = 0;
+        self.parts.iter().enumerate().map(move |(nth, part)| {
+            let positions = end..end + part.ops;
+            end = positions.end;
+            let result = match &self.result {
+                BatchResult::Whole(result) => result.as_ref().map(|answers| &answers[positions]),
+                BatchResult::ByClient(results) => results[nth].as_deref(),
+            };
+            (part.token, result)
         })
+    }
+
+    /// The size of the answers; `None` if the request has failed, as a whole or in part.
+    pub(super) fn answer_bytes(&self) -> Option<usize> {
+        let BatchResult::Whole(Ok(answers)) = &self.result else { return None };
+        Some(answers.iter().map(Answer::cost_bytes).sum())
     }
 }
 

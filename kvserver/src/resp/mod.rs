@@ -78,15 +78,16 @@ use oarlock_sync::threads::ThreadSupervisor;
 
 #[expect(deprecated, reason = "`Store::line` makes one")]
 use crate::deprecated::RequestLine;
-use crate::error::ExecuteError;
+use crate::error::{BatchDone, BatchResult, ExecuteError};
 pub use crate::error::{CaughtUp, Done};
 use crate::listeners::Listeners;
 use crate::machine::KeyCounts;
 use crate::service::client::LocalClient;
 use crate::service::level::report::LevelReport;
+use crate::service::request::{Action, ServiceRequest};
 use crate::status::NodeStatus;
 use oarlock_keyspace::commands::{ReplyForm, make_typed};
-use oarlock_keyspace::{Answer, Answers, Batch, Level, Op, Settings};
+use oarlock_keyspace::{Answer, Answers, Batch, Callers, Level, Op, Settings};
 
 /// The store, as the front end uses it.
 ///
@@ -125,6 +126,34 @@ pub trait Store: Send + Sync + 'static {
         };
         let done = Box::new(move |result: Result<Answers, _>| done(result.map(reply)));
         self.execute_batch(ops, batch.transactions().collect(), done);
+    }
+
+    /// Like [`execute_shared`](Self::execute_shared), with the users on whose behalf the front end has
+    /// admitted the operations. A store whose nodes [may lag](Self::may_lag) checks them again.
+    #[doc(hidden)]
+    fn execute_for(&self, callers: Callers, ops: Vec<Op>, batch: Batch, done: BatchDone) {
+        drop(callers);
+        self.execute_shared(ops, batch, Box::new(|result| done(BatchResult::Whole(result))));
+    }
+
+    /// Whether the users of this node can be older than those of the store, also after it has
+    /// [caught up](Self::catch_up). By default they cannot.
+    #[doc(hidden)]
+    fn may_lag(&self) -> bool {
+        false
+    }
+
+    /// False while this node knows that the store goes on without it. The front end asks before each
+    /// command, so this should take no lock. By default a node is always in step.
+    #[doc(hidden)]
+    fn is_in_step(&self) -> bool {
+        true
+    }
+
+    /// Whether this node knows the leader of any group. Must not block.
+    #[doc(hidden)]
+    fn has_leader(&self) -> bool {
+        self.status().leader.is_some()
     }
 
     /// Whether `ops` would wait for a part of the store that has no leader, while other parts work. A
@@ -236,6 +265,21 @@ impl Store for LocalClient {
 
     fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
         LocalClient::execute_shared(self, ops, batch, done);
+    }
+
+    fn execute_for(&self, callers: Callers, ops: Vec<Op>, batch: Batch, done: BatchDone) {
+        let request = ServiceRequest::new(Action::Execute(ops), Some(batch));
+        self.submit(request.on_behalf_of(Some(callers)), |result| {
+            done(BatchResult::Whole(result.map(Answers::from)));
+        });
+    }
+
+    fn may_lag(&self) -> bool {
+        true
+    }
+
+    fn is_in_step(&self) -> bool {
+        LocalClient::is_in_step(self)
     }
 
     fn settings(&self) -> Settings {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use oarlock_keyspace::commands::{CommandError, CommandId, Planned};
 use oarlock_keyspace::reply::Writer;
-use oarlock_keyspace::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Op, OpError};
+use oarlock_keyspace::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Caller, Op, OpError};
 use smallvec::SmallVec;
 
 use super::server_state::Stats;
@@ -40,6 +40,8 @@ pub(super) struct StoreRequest {
     pub(super) sharing: Sharing,
     /// Whether the client relies on the operations being one atomic step.
     pub(super) is_transaction: bool,
+    /// The client's user when its operations were admitted; `None` for the node's own operations.
+    pub(super) caller: Option<Caller>,
 }
 
 /// With which other clients' operations a [`StoreRequest`] may be combined.
@@ -74,6 +76,7 @@ pub(super) struct Pipeline {
     bytes: usize,
     answer_bytes_max: usize,
     writes: bool,
+    caller: Option<Caller>,
 }
 
 type Commands = SmallVec<[AwaitedCommand; 8]>;
@@ -104,6 +107,11 @@ impl Pipeline {
         self.ops.len() < COMMANDS_MAX
             && self.bytes + bytes <= BYTES_MAX
             && (only_reads || answer_bytes_max <= ANSWER_BYTES_MAX)
+    }
+
+    /// Notes the user that the first command was admitted for. Later commands go by the same users, or by newer ones.
+    pub(super) fn set_caller(&mut self, caller: Option<Caller>) {
+        self.caller = caller;
     }
 
     /// Adds a command of about `bytes`.
@@ -138,7 +146,7 @@ impl Pipeline {
 
     /// Empties the pipeline. Returns the request for its commands, and the state that awaits the answers.
     pub(super) fn take_request(&mut self) -> Option<(StoreRequest, SentPipeline)> {
-        let Self { ops, commands, writes, bytes, answer_bytes_max } = mem::take(self);
+        let Self { ops, commands, writes, bytes, answer_bytes_max, caller } = mem::take(self);
         if ops.is_empty() {
             return None;
         }
@@ -146,8 +154,9 @@ impl Pipeline {
         let first_copied = ops.iter().position(Op::can_be_postponed).unwrap_or(ops.len());
         let copies = ops[first_copied..].into();
         let sharing = if writes { Sharing::Writes } else { Sharing::Reads };
-        let request = StoreRequest { ops, bytes, answer_bytes_max, sharing, is_transaction: false };
-        let again = StoreRequest { ops: copies, ..request };
+        let request =
+            StoreRequest { ops, bytes, answer_bytes_max, sharing, is_transaction: false, caller };
+        let again = StoreRequest { ops: copies, caller: request.caller.clone(), ..request };
         Some((request, SentPipeline { commands, again, early: Vec::new(), is_unshared: false }))
     }
 }
@@ -248,7 +257,8 @@ impl SentPipeline {
 
         let repeated = self.again.ops.iter().zip(rest).filter(|(_, answer)| is_repeated(answer));
         let ops = repeated.map(|(op, _)| op.clone()).collect();
-        Some((StoreRequest { ops, sharing, ..self.again }, self))
+        let caller = self.again.caller.clone();
+        Some((StoreRequest { ops, sharing, caller, ..self.again }, self))
     }
 
     /// How many of the answers are final.

@@ -1,11 +1,16 @@
 //! Applies the users to programs that are no Redis clients: tools, clerks, and browsers at the console.
+//!
+//! A visitor's login, and each call that needs an admin's right, are judged by users that were just read from
+//! a leader. A clerk's request names its caller instead, so that the store can check it.
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::commands::DATA_COMMANDS;
-use oarlock_keyspace::users::{DEFAULT_USER, Denial, PasswordHash, User};
+use oarlock_keyspace::users::{DEFAULT_USER, Denial, PasswordHash};
+use oarlock_keyspace::{Callers, Op};
 use oarlock_rpc::codec;
 use parking_lot::Mutex;
 
@@ -13,12 +18,15 @@ use super::server_state::FrontEnd;
 use super::server_state::admin_right::AdminRight;
 use super::server_state::denials::Refusal;
 use super::server_state::users::{Login, Proof, Review};
-use crate::service::messages::{KV_REQUEST, KvCall};
+use crate::service::messages::{KV_REQUEST, KvCall, REQUEST_BYTES_MAX};
 use crate::service::waits::messages::{KV_WAIT, Step, WaitCall};
 
 /// How long a login waits for the leader. A tool gives up a handshake after two seconds, and a leader
 /// that has just lost its majority answers later than that.
 const LOGIN_WAIT_MAX: Duration = Duration::from_millis(750);
+
+/// More than the caller and the leader's stamp add to a request.
+const NOTES_BYTES_MAX: usize = 1024;
 
 /// Who a visitor says it is.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +66,8 @@ pub struct Visitor {
     /// Describes the visitor in `ACL LOG`.
     address: String,
     login: Mutex<Option<Login>>,
+    /// Whether a leader has told the users since the visitor came.
+    has_read_users: AtomicBool,
 }
 
 impl Visitor {
@@ -68,17 +78,28 @@ impl Visitor {
             Claim::Password(name, password) => (name, Proof::Password(PasswordHash::of(password))),
             Claim::Certificate(name) => (name, Proof::Certificate),
         };
-        Self { front, name: name.to_owned(), proof, address, login: Mutex::default() }
+        let has_read_users = AtomicBool::new(!front.store.may_lag());
+        Self {
+            front,
+            name: name.to_owned(),
+            proof,
+            address,
+            login: Mutex::default(),
+            has_read_users,
+        }
     }
 
     /// Fails unless the visitor is a user. If the leader does not answer soon, the users are unknown.
     pub fn check_login(&self) -> Result<(), NotAllowed> {
-        self.user(Some(Instant::now() + LOGIN_WAIT_MAX)).map(drop)
+        self.login(Some(Instant::now() + LOGIN_WAIT_MAX)).map(drop)
     }
 
     /// Fails unless the visitor's user has `right`.
     pub fn check(&self, right: AdminRight) -> Result<(), NotAllowed> {
-        self.decide(|user| user.check(&right.row(), &[]))
+        if self.front.store.may_lag() {
+            self.read_users(Some(Instant::now() + LOGIN_WAIT_MAX));
+        }
+        self.decide(|login| login.user.check(&right.row(), &[]))
     }
 
     /// Checks a call of a clerk, and returns the arguments to pass on. Only a user with all rights may make
@@ -88,14 +109,30 @@ impl Visitor {
         method: &str,
         args: &'a [u8],
     ) -> Result<Cow<'a, [u8]>, NotAllowed> {
-        self.decide(|user| {
+        // The store cannot check a password, nor a request that has no room to name its caller.
+        let has_room = args.len() + NOTES_BYTES_MAX <= REQUEST_BYTES_MAX;
+        let needs_read = !has_room || !self.has_read_users.load(Ordering::Acquire);
+        if method == KV_REQUEST.name && needs_read && !self.read_users(None) {
+            return Err(NotAllowed::UsersUnknown);
+        }
+
+        self.decide(|login| {
+            let user = &login.user;
             let unknown = || Denial::of_command(method);
-            if user.is_unrestricted() {
-                Ok(args.into())
-            } else if method == KV_REQUEST.name {
-                let mut call: KvCall = codec::decode(args).map_err(|_| unknown())?;
+            if method == KV_REQUEST.name {
+                let mut call: KvCall = match codec::decode(args) {
+                    Ok(call) => call,
+                    Err(_) if user.is_unrestricted() => return Ok(args.into()),
+                    Err(_) => return Err(unknown()),
+                };
                 call.request.ops.iter_mut().try_for_each(|op| user.authorize(op))?;
+                let callers = Callers::of(call.request.ops.len(), login.caller());
+                if has_room && !call.request.ops.is_empty() && !callers.is_empty() {
+                    call.request.ops.push(Op::Callers(callers));
+                }
                 codec::encode(&call).map(Cow::from).map_err(|_| unknown())
+            } else if user.is_unrestricted() {
+                Ok(args.into())
             } else if method == KV_WAIT.name {
                 let call: WaitCall = codec::decode(args).map_err(|_| unknown())?;
                 if let Step::Join(words) = &call.step {
@@ -109,31 +146,31 @@ impl Visitor {
     }
 
     /// As for a Redis client, a refusal stands only once the users have been read from the leader.
-    fn decide<T>(&self, check: impl Fn(&User) -> Result<T, Denial>) -> Result<T, NotAllowed> {
-        if let Ok(allowed) = check(&*self.user(None)?) {
+    fn decide<T>(&self, check: impl Fn(&Login) -> Result<T, Denial>) -> Result<T, NotAllowed> {
+        if let Ok(allowed) = check(&self.login(None)?) {
             return Ok(allowed);
         }
         self.read_users(None);
 
-        let user = self.user(None)?;
-        check(&user).map_err(|denial| {
-            self.record(Refusal::of_command(user.name(), &denial, false));
-            NotAllowed::NoRight(denial.describe(&user))
+        let login = self.login(None)?;
+        check(&login).map_err(|denial| {
+            self.record(Refusal::of_command(login.user.name(), &denial, false));
+            NotAllowed::NoRight(denial.describe(&login.user))
         })
     }
 
-    fn user(&self, deadline: Option<Instant>) -> Result<Arc<User>, NotAllowed> {
+    fn login(&self, deadline: Option<Instant>) -> Result<Login, NotAllowed> {
         if !self.front.users.are_current() && !self.read_users(deadline) {
             return Err(NotAllowed::UsersUnknown);
         }
-        if let Some(user) = self.log_in() {
-            return Ok(user);
+        if let Some(login) = self.log_in() {
+            return Ok(login);
         }
         if !matches!(self.proof, Proof::None)
             && self.read_users(deadline)
-            && let Some(user) = self.log_in()
+            && let Some(login) = self.log_in()
         {
-            return Ok(user);
+            return Ok(login);
         }
 
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
@@ -146,24 +183,29 @@ impl Visitor {
         Err(NotAllowed::WrongPassword)
     }
 
-    /// The user by what this node knows now.
-    fn log_in(&self) -> Option<Arc<User>> {
+    /// The login by what this node knows now. It lasts only once a leader has told the users.
+    fn log_in(&self) -> Option<Login> {
+        let is_lasting = self.has_read_users.load(Ordering::Acquire);
         let users = &self.front.users;
         let mut login = self.login.lock();
         login.take_if(|login| matches!(users.review(login), Review::Lapsed | Review::Deleted));
-        if login.is_none() {
-            *login = users.log_in(self.name.as_bytes(), self.proof);
+        let mut present = login.take().or_else(|| users.log_in(self.name.as_bytes(), self.proof));
+        if is_lasting {
+            present.iter_mut().for_each(Login::confirm);
+            login.clone_from(&present);
         }
 
         // A visitor without a login of its own gets one for each call, and so loses it with its right.
         let anonymous =
             || users.log_in_anonymously().filter(|_| matches!(self.proof, Proof::Certificate));
-        login.clone().or_else(anonymous).map(|login| login.user)
+        present.or_else(anonymous)
     }
 
     /// Returns whether the leader has answered.
     fn read_users(&self, deadline: Option<Instant>) -> bool {
-        self.front.store.status().leader.is_some() && self.front.users.read_now(deadline).is_ok()
+        let has_read = self.front.store.has_leader() && self.front.users.read_now(deadline).is_ok();
+        self.has_read_users.fetch_or(has_read, Ordering::AcqRel);
+        has_read
     }
 
     fn record(&self, refusal: Refusal) {

@@ -8,7 +8,7 @@ use std::time::Instant;
 use oarlock_keyspace::{Answer, Op};
 use oarlock_labrpc::Network;
 use oarlock_raft::Vouch;
-use oarlock_rpc::{Completion, End, Method, codec};
+use oarlock_rpc::{Completion, End, Method, ReplySlot, UnknownMethod, codec};
 use oarlock_storage::MemoryPersister;
 
 use super::*;
@@ -103,6 +103,19 @@ impl Cluster {
         (self.leader() + 1) % self.servers.len()
     }
 
+    /// Lets the leader's heartbeats reach `node`, but no entries from now on, as if its disk were full.
+    pub(crate) fn starve(&self, node: usize) {
+        let services = self.servers[node].services();
+        self.network.add_server(node, Arc::new(WithoutLargeEntries(services)));
+        let ballast = append("ballast", &"x".repeat(16 * LARGE_ENTRY_BYTES));
+        self.servers[self.leader()].client().execute(ballast).unwrap();
+    }
+
+    /// Ends the starving of `node`.
+    pub(crate) fn feed(&self, node: usize) {
+        self.network.add_server(node, Arc::new(self.servers[node].services()));
+    }
+
     /// Cuts a node off from the other nodes, or connects it again. Clerks can always reach it.
     /// Works only until a node is restarted.
     pub(crate) fn connect(&self, node: usize, connected: bool) {
@@ -112,6 +125,20 @@ impl Cluster {
                 self.network.enable(format!("{from}>{to}#{}", from + 1), connected);
             }
         }
+    }
+}
+
+const LARGE_ENTRY_BYTES: usize = 32 << 10;
+
+/// Loses the messages that have a large entry. All later entries then wait for that one.
+struct WithoutLargeEntries(Router);
+
+impl Service for WithoutLargeEntries {
+    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+        if method == "Raft.AppendEntries" && args.len() > LARGE_ENTRY_BYTES {
+            return Ok(());
+        }
+        self.0.handle(method, args, reply)
     }
 }
 
@@ -267,6 +294,7 @@ pub(crate) fn client_with_ends(
         check_shard_command: node.check_shard_command,
         listeners: Arc::clone(&node.listeners),
         journal: None,
+        is_in_step: true.into(),
         on_new_leader: std::sync::OnceLock::new(),
         timekeeper: Arc::clone(&node.timekeeper),
         client_addrs: Mutex::default(),

@@ -3,11 +3,12 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use oarlock_keyspace::{Answers, Batch, Level, Op, Settings};
 use oarlock_rpc::promise;
-use oarlock_sync::threads::{Thread, ThreadSupervisor};
+use oarlock_sync::threads::ThreadSupervisor;
 
 #[expect(deprecated, reason = "`LocalClient::line` returns it")]
 use crate::deprecated::RequestLine;
@@ -16,9 +17,9 @@ use crate::listeners::Listeners;
 use crate::machine::KeyCounts;
 use crate::service::level::report::LevelReport;
 use crate::service::node::Node;
-use crate::service::pending::PendingRequests;
-use crate::service::request::{Action, RequestOutcome, ServiceRequest};
+use crate::service::request::{RequestOutcome, ServiceRequest};
 use crate::service::requester::Requester;
+use crate::service::watcher;
 use crate::status::NodeStatus;
 
 /// Executes operations on behalf of this process. Any number of threads may do so at once.
@@ -31,16 +32,18 @@ impl LocalClient {
     /// Starts a client of the cluster of `node`. It abandons a request after `request_timeout`.
     pub(crate) fn start(node: Arc<Node>, request_timeout: Duration) -> io::Result<Self> {
         let name = format!("kv{}-requests", node.me);
-        let requester = Requester::start(name, Box::new(Arc::clone(&node)), request_timeout)?;
+        let level = Arc::clone(&node.level_keeper.known);
+        let requester =
+            Requester::start(name, Box::new(Arc::clone(&node)), level, request_timeout)?;
         Ok(Self { node, requester })
     }
 
-    /// The body of a thread that the caller must start. It watches for changes of the leader, and
-    /// returns when the peer stops.
+    /// The body of a thread that the caller must start. It watches the leader, and returns
+    /// when the peer stops.
     pub(crate) fn leader_watcher(&self) -> impl FnOnce() + Send + use<> {
         let node = Arc::clone(&self.node);
         let attempts = Arc::clone(&self.requester.attempts);
-        move || watch_leader(&node, &attempts.requests, attempts.request_timeout)
+        move || watcher::run(&node, &attempts.requests, attempts.request_timeout)
     }
 
     /// Executes `ops` atomically, in order, and at most once. Waits for a leader and for the
@@ -75,18 +78,16 @@ impl LocalClient {
         batch: Batch,
         done: impl FnOnce(Result<Answers, ExecuteError>) + Send + 'static,
     ) {
-        self.requester.attempts.execute(ops, self.node.level.filter_batch(Some(batch)), done);
+        self.requester.attempts.execute(ops, Some(batch), done);
     }
 
-    /// Like [`execute_shared`](Self::execute_shared), for any action, and with a typed outcome.
+    /// Like [`execute_shared`](Self::execute_shared), for any request, and with a typed outcome.
     #[doc(hidden)]
     pub fn submit(
         &self,
-        action: Action,
-        batch: Option<Batch>,
+        request: ServiceRequest,
         done: impl FnOnce(Result<RequestOutcome, ExecuteError>) + Send + 'static,
     ) {
-        let request = ServiceRequest::new(action, self.node.level.filter_batch(batch));
         self.requester.attempts.submit(request, Box::new(done));
     }
 
@@ -116,6 +117,17 @@ impl LocalClient {
     /// See [`Store::check_level`](crate::resp::Store::check_level).
     pub fn check_level(&self, needed: Level) -> Result<(), String> {
         self.node.level_keeper.check(needed)
+    }
+
+    /// The highest level that this node knows the store to have. Its own state may have a lower one.
+    #[doc(hidden)]
+    pub fn known_level(&self) -> Level {
+        self.requester.attempts.level.get()
+    }
+
+    /// See [`Store::is_in_step`](crate::resp::Store::is_in_step).
+    pub(crate) fn is_in_step(&self) -> bool {
+        self.node.is_in_step.load(Ordering::Acquire)
     }
 
     /// The settings as far as this node has applied them.
@@ -158,61 +170,6 @@ impl LocalClient {
     /// Fails all pending requests, and rejects further ones. A second call does nothing.
     pub(crate) fn close(&self) {
         self.requester.close();
-    }
-}
-
-/// Tells the timekeeper of each new leader, and sends all pending requests to that leader: the previous
-/// one may never answer them. Tells the listeners when the leader is lost. When the peer stops, closes
-/// client and timekeeper.
-fn watch_leader(node: &Node, requests: &PendingRequests, request_timeout: Duration) {
-    /// The wait needs a deadline. When it passes, the loop waits again.
-    const IDLE_WAIT: Duration = Duration::from_secs(3600);
-
-    let Node { me, replicated, timekeeper, listeners, .. } = node;
-    let _close = CloseOnExit { node, requests };
-    let mut seen = (0, None);
-    let mut last_leader = seen;
-    // When the subscribers have been without a leader for as long as a request would wait.
-    let mut cut_off_at = None;
-    while replicated.raft().stopped().is_none() {
-        Thread::checkpoint();
-        let had_leader = seen.1.is_some();
-        let deadline = cut_off_at.unwrap_or_else(|| Instant::now() + IDLE_WAIT);
-        seen = replicated.wait_for_leader_change(seen, deadline);
-        let (term, leader) = seen;
-        if leader.is_some() {
-            cut_off_at = None;
-        } else if had_leader {
-            listeners.wake_all();
-            // The subscribers of a group with a journal may be served by another member.
-            cut_off_at =
-                Instant::now().checked_add(request_timeout).filter(|_| node.journal.is_none());
-        } else if cut_off_at.take_if(|at| *at <= Instant::now()).is_some() {
-            listeners.on_gap("this node has no leader");
-        }
-
-        if leader.is_some() && seen != last_leader {
-            last_leader = seen;
-            timekeeper.set_leader((leader == Some(*me)).then_some(term));
-            requests.retry_all();
-            if let Some(on_new_leader) = node.on_new_leader.get() {
-                on_new_leader();
-            }
-        }
-    }
-}
-
-/// Closes client and timekeeper when the watcher ends, even by a panic.
-struct CloseOnExit<'a> {
-    node: &'a Node,
-    requests: &'a PendingRequests,
-}
-
-impl Drop for CloseOnExit<'_> {
-    fn drop(&mut self) {
-        self.requests.close();
-        self.node.listeners.wake_all();
-        self.node.timekeeper.close();
     }
 }
 

@@ -5,13 +5,14 @@
 use std::sync::Arc;
 
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{ReplySlot, Service, UnknownMethod};
+use oarlock_rpc::{End, ReplySlot, Service, UnknownMethod};
 
 use crate::service::group::relay::{KV_NEWS, Question};
+use crate::service::level::known::KnownLevel;
 use crate::service::level::report::KV_LEVEL;
-use crate::service::messages::{KV_CLOCK, KV_REQUEST, KV_STATUS, KvCall};
+use crate::service::messages::{KV_CLOCK, KV_REQUEST, KV_STATUS, KvCall, KvReply};
 use crate::service::node::{Node, Route};
-use crate::service::request::ServiceRequest;
+use crate::service::request::{RequestOutcome, ServiceRequest};
 use crate::service::turns::keeper::{KV_ASK_TURN, KV_GIVE_TURN};
 use crate::service::waits::Waits;
 use crate::service::waits::messages::KV_WAIT;
@@ -75,18 +76,18 @@ impl Service for KvService {
 impl KvService {
     /// Forwards `call` to the leader if that is allowed, and otherwise executes it at this peer.
     fn serve(&self, call: KvCall, reply: ReplySlot) {
+        let level = self.node.level.get();
+        if call.cut_down_for().is_some_and(|assumed| assumed < level) {
+            return answer(reply, KvReply::Answers(RequestOutcome::LevelIsHigher(level).into()));
+        }
+
         let request = ServiceRequest::from(call.request);
         if self.forward
             && call.forwarded.is_none()
             && let (_, leader) = self.node.replicated.leader()
             && let Route::Peer(leader) = self.node.route_to(leader)
         {
-            // The leader's reply goes back to the caller byte for byte.
-            match request.encode_forwarded() {
-                Ok(args) => leader.start(request.method(), args, reply),
-                Err(error) => log::warn!(target: "CLNT", "a call cannot be forwarded: {error}"),
-            }
-            return;
+            return self.forward(&request, &*leader, reply);
         }
 
         // A read is cancelled if it is dropped, so the callback keeps it alive. A write is encoded at
@@ -98,6 +99,38 @@ impl KvService {
             drop(pending_read);
         });
     }
+
+    /// Sends a clerk's `request` on to the `leader`, whose reply goes back byte for byte.
+    fn forward(&self, request: &ServiceRequest, leader: &dyn End, reply: ReplySlot) {
+        let known_level = &self.node.level_keeper.known;
+        let level = known_level.get();
+        let reply = if request.has_note_above(level) {
+            learning_level(Arc::clone(known_level), reply)
+        } else {
+            reply
+        };
+        match request.encode_forwarded(level) {
+            Ok(args) => leader.start(request.method(), args, reply),
+            Err(error) => log::warn!(target: "CLNT", "a call cannot be forwarded: {error}"),
+        }
+    }
+}
+
+/// Takes the leader's reply to a request that was cut down. If the leader's level is higher, this node
+/// notes that, and the clerk is told to send its request again.
+fn learning_level(known_level: Arc<KnownLevel>, clerk: ReplySlot) -> ReplySlot {
+    const LEVEL_REPLY_BYTES_MAX: usize = 64;
+
+    ReplySlot::new(move |bytes: Option<Vec<u8>>| {
+        let short = bytes.as_deref().filter(|bytes| bytes.len() <= LEVEL_REPLY_BYTES_MAX);
+        match short.and_then(|bytes| codec::decode::<KvReply>(bytes).ok()?.higher_level()) {
+            Some(level) => {
+                known_level.hear(level);
+                answer(clerk, KvReply::Superseded);
+            }
+            None => clerk.complete(bytes),
+        }
+    })
 }
 
 fn answer<T: Wire>(reply: ReplySlot, value: T) {

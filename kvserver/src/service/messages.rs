@@ -11,15 +11,20 @@
 //! | [`Action::AskReadIndex`] | one read of a command that no table has, to which a leader of the first release replies with an error |
 //! | [`Action::RaiseLevel`] | one [`Op::RaiseLevel`], as the whole of an entry without a sequence number |
 //! | the batch | then an [`Op::Batch`] |
+//! | the callers | then an [`Op::Callers`] |
 //! | the stamp | last an [`Op::Stamp`], in a log entry only |
 //!
 //! A clerk can put these operations anywhere else. Such a *stray* operation stays among the operations
 //! of [`Action::Execute`], and the store answers it with [`Answer::Nil`].
+//!
+//! Batch and callers are *notes*, which a leader of a lower level may be unable to read. So a node that
+//! forwards a request leaves out the notes above the level that it knows the store to have. That knowledge
+//! may be old. So the call names the level, and a leader of a higher one answers with its own instead.
 
 use std::sync::Arc;
 
 use oarlock_keyspace::clock::Stamp;
-use oarlock_keyspace::{Answer, Answers, Batch, Bytes, Level, Op, OpError, Protocol};
+use oarlock_keyspace::{Answer, Answers, Batch, Bytes, Callers, Level, Op, OpError, Protocol};
 use oarlock_raft::{EntryId, PeerId, Vouch};
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::{self, CodecError, Wire};
@@ -131,8 +136,8 @@ impl Wire for Request {
 /// A request on its way to a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvCall {
-    /// `Some` if a server has forwarded the call, which is then not forwarded again. The content is
-    /// ignored.
+    /// `Some` if a server has forwarded the call, which is then not forwarded again. If that server has
+    /// left notes out, `applied` is the level that it went by. Earlier releases ignore the content.
     pub forwarded: Option<Vouch>,
     /// The request. For a [read](Self::is_read), its client is ignored.
     pub request: Request,
@@ -143,6 +148,12 @@ impl KvCall {
     pub fn reading(ops: Vec<Op>) -> Self {
         let request = Request { client: NO_CLIENT, seq: 0, acked_below: 0, ops };
         Self { forwarded: None, request }
+    }
+
+    /// The level that the forwarding server went by, if it has left notes out of the request.
+    pub(crate) fn cut_down_for(&self) -> Option<Level> {
+        let mark = self.forwarded.filter(|mark| mark.term == FORWARDED.term && mark.applied > 0)?;
+        Some(Level::new(mark.applied.try_into().ok()?))
     }
 
     /// Whether the call can bypass the log: it only reads, and has no sequence number.
@@ -291,10 +302,14 @@ impl<B> ServiceRequest<B> {
         request
     }
 
-    /// Reads the request id, the batch and the action.
+    /// Reads the request id, the notes and the action.
     fn of_list(request: Request<B>) -> Self {
         let number = request.number();
         let Request { client, seq, acked_below, mut ops } = request;
+        let callers = match ops.pop_if(|op| matches!(op, Op::Callers(_))) {
+            Some(Op::Callers(callers)) => Some(callers),
+            _ => None,
+        };
         let batch = match ops.pop_if(|op| matches!(op, Op::Batch(_))) {
             Some(Op::Batch(batch)) => Some(batch),
             _ => None,
@@ -302,13 +317,25 @@ impl<B> ServiceRequest<B> {
 
         let predecessor_distance = (seq >> NUMBER_BITS) as u16;
         let action = Action::of_list(ops);
-        Self { client, number, predecessor_distance, acked_below, action, batch, stamp: None }
+        Self {
+            client,
+            number,
+            predecessor_distance,
+            acked_below,
+            action,
+            batch,
+            callers,
+            stamp: None,
+        }
     }
 
-    /// The length of the request's list without the stamp.
+    /// The length of the request's list without the callers and the stamp.
     pub(crate) fn list_len(&self) -> usize {
-        let action_len = if let Action::Execute(ops) = &self.action { ops.len() } else { 1 };
-        action_len + usize::from(self.batch.is_some())
+        self.action_len() + usize::from(self.batch.is_some())
+    }
+
+    fn action_len(&self) -> usize {
+        if let Action::Execute(ops) = &self.action { ops.len() } else { 1 }
     }
 
     fn seq(&self) -> u64 {
@@ -334,33 +361,56 @@ impl ServiceRequest {
             || self.ops().iter().any(|op| matches!(op, Op::RaiseLevel { .. }))
     }
 
-    /// Whether the request has a batch, also as a stray operation.
-    pub(crate) fn has_batch(&self) -> bool {
-        self.batch.is_some() || self.ops().iter().any(|op| matches!(op, Op::Batch(_)))
+    /// The same request on behalf of these `callers`.
+    #[must_use]
+    pub fn on_behalf_of(self, callers: Option<Callers>) -> Self {
+        Self { callers: callers.filter(|callers| !callers.is_empty()), ..self }
     }
 
-    /// Removes the batch, and all stray ones.
-    pub(crate) fn remove_batches(&mut self) {
-        self.batch = None;
+    /// Whether the request has a note that `level` does not know.
+    pub(crate) fn has_note_above(&self, level: Level) -> bool {
+        self.batch_at(level).is_some() != self.batch.is_some()
+            || self.callers_at(level).is_some() != self.callers.is_some()
+    }
+
+    /// Whether the log of `level` can hold the request's notes, also those that are stray operations.
+    pub(crate) fn fits(&self, level: Level) -> bool {
+        level >= Level::HIGHEST
+            || !(self.has_note_above(level) || self.ops().iter().any(|op| is_note_above(op, level)))
+    }
+
+    /// Removes the notes that `level` does not know, and such stray operations.
+    pub(crate) fn cut_down_for(&mut self, level: Level) {
+        self.batch.take_if(|_| level < Batch::LEVEL);
+        self.callers.take_if(|_| level < Callers::LEVEL);
         if let Action::Execute(ops) = &mut self.action {
-            ops.retain(|op| !matches!(op, Op::Batch(_)));
+            ops.retain(|op| !is_note_above(op, level));
             self.action = Action::of_list(std::mem::take(ops));
         }
     }
 
     /// The bytes of this request as a log entry.
     pub(crate) fn encode(&self) -> Result<Vec<u8>, CodecError> {
-        codec::encode_as::<Request>(&self.as_request())
+        codec::encode_as::<Request>(&self.as_request(Level::HIGHEST))
     }
 
-    /// The bytes of this request as a forwarded [`KvCall`].
-    pub(crate) fn encode_forwarded(&self) -> Result<Vec<u8>, CodecError> {
-        codec::encode_as::<KvCall>(&(Some(FORWARDED), self.as_request()))
+    /// The bytes of this request as a forwarded [`KvCall`], for a store that is known to have `level`.
+    pub(crate) fn encode_forwarded(&self, level: Level) -> Result<Vec<u8>, CodecError> {
+        let applied = if self.has_note_above(level) { level.number().into() } else { 0 };
+        codec::encode_as::<KvCall>(&(Some(Vouch { applied, ..FORWARDED }), self.as_request(level)))
     }
 
-    /// A value that has the encoding of a [`Request`], and copies nothing.
-    fn as_request(&self) -> impl Serialize {
-        (self.client, self.seq(), self.acked_below, List(self))
+    /// A value that has the encoding of a [`Request`] with the notes of `level`, and copies nothing.
+    fn as_request(&self, level: Level) -> impl Serialize {
+        (self.client, self.seq(), self.acked_below, List { request: self, level })
+    }
+}
+
+fn is_note_above(op: &Op, level: Level) -> bool {
+    match op {
+        Op::Batch(_) => level < Batch::LEVEL,
+        Op::Callers(_) => level < Callers::LEVEL,
+        _ => false,
     }
 }
 
@@ -378,25 +428,35 @@ impl From<Request> for ServiceRequest {
 impl From<ServiceRequest> for Request {
     fn from(request: ServiceRequest) -> Self {
         let seq = request.seq();
-        let ServiceRequest { client, acked_below, action, batch, stamp, .. } = request;
+        let ServiceRequest { client, acked_below, action, batch, callers, stamp, .. } = request;
         let mut ops = with_batch(action.into_ops(), batch);
+        ops.extend(callers.map(Op::Callers));
         ops.extend(stamp.map(|stamp| Op::Stamp(Box::new(stamp))));
         Self { client, seq, acked_below, ops }
     }
 }
 
 /// Has the encoding of the list of operations in a [`Request`].
-struct List<'a>(&'a ServiceRequest);
+struct List<'a> {
+    request: &'a ServiceRequest,
+    /// The notes that this level does not know are left out.
+    level: Level,
+}
 
 impl Serialize for List<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        // These two variants of `Op` own their contents. Each is encoded as its position among the
+        // These variants of `Op` own their contents. Each is encoded as its position among the
         // variants, followed by its content.
         const STAMP_VARIANT: u32 = 23;
         const BATCH_VARIANT: u32 = 26;
+        const CALLERS_VARIANT: u32 = 30;
 
-        let ServiceRequest { action, batch, stamp, .. } = self.0;
-        let len = self.0.list_len() + usize::from(stamp.is_some());
+        let ServiceRequest { action, stamp, .. } = self.request;
+        let batch = self.request.batch_at(self.level);
+        let callers = self.request.callers_at(self.level);
+        let notes = [batch.is_some(), callers.is_some(), stamp.is_some()];
+        let len =
+            self.request.action_len() + notes.into_iter().filter(|is_there| *is_there).count();
         let mut list = serializer.serialize_seq(Some(len))?;
         match action {
             Action::Execute(ops) => ops.iter().try_for_each(|op| list.serialize_element(op))?,
@@ -411,6 +471,9 @@ impl Serialize for List<'_> {
         if let Some(batch) = batch {
             list.serialize_element(&(BATCH_VARIANT, batch))?;
         }
+        if let Some(callers) = callers {
+            list.serialize_element(&(CALLERS_VARIANT, callers))?;
+        }
         if let Some(stamp) = stamp {
             list.serialize_element(&(STAMP_VARIANT, stamp))?;
         }
@@ -419,10 +482,12 @@ impl Serialize for List<'_> {
 }
 
 impl<'a> Work<'a, Bytes> {
-    /// Reads a borrowed list of operations that has no stamp.
+    /// Reads a borrowed list of operations that has neither callers nor a stamp.
     pub(crate) fn of_list(list: &'a [Op]) -> Self {
         match Batch::split(list) {
-            ([Op::Sharded { call, .. }], batch) => Self::Shard(ShardCall { command: call, batch }),
+            ([Op::Sharded { call, .. }], batch) => {
+                Self::Shard(ShardCall { command: call, batch, callers: None })
+            }
             (ops, batch) => Self::Ops { ops, batch },
         }
     }
@@ -432,6 +497,17 @@ impl<'a> ShardCall<'a> {
     /// The call as the stray operation that it is to a store without a shard state.
     pub(crate) fn to_stray_op(self) -> Op<&'a [u8]> {
         Op::Sharded { writes: false, call: self.command }
+    }
+}
+
+impl KvReply {
+    /// The leader's level, if this is the outcome [`RequestOutcome::LevelIsHigher`].
+    pub(crate) fn higher_level(&self) -> Option<Level> {
+        let Self::Answers(answers) = self else { return None };
+        let [Answer::Error(OpError::LevelIsHigher), Answer::Integer(level)] = **answers else {
+            return None;
+        };
+        Some(Level::new(level.try_into().ok()?))
     }
 }
 
@@ -464,6 +540,9 @@ impl From<RequestOutcome> for Answers {
             RequestOutcome::Answered(answers) => return answers,
             RequestOutcome::ReadIndex(id) => [integer(id.index), integer(id.term)],
             RequestOutcome::NotRouted { index } => [NOT_ROUTED, integer(index)],
+            RequestOutcome::LevelIsHigher(level) => {
+                [Answer::Error(OpError::LevelIsHigher), integer(level.number().into())]
+            }
             // Only a read that has never left this node can be too large to encode.
             RequestOutcome::HandedBack(request) => {
                 [NOT_ROUTED, Answer::from_value(request.encode().ok())]

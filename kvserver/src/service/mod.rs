@@ -8,6 +8,7 @@
 //! | `level` | how the members agree on the level of the store |
 //! | `node` | submits a request to the local peer, or sends it to the leader |
 //! | `pending`, `requester` | retry a request until it is answered |
+//! | `watcher` | notices a new or a lost leader, and a peer that is out of step |
 //! | `client` | the client inside a node, which the Redis front end uses |
 //! | `group` | the same for each further group, wherever its replicas are |
 //! | `turns` | when a request may work for long |
@@ -30,3 +31,4 @@ mod requester;
 pub(crate) mod timekeeper;
 pub(crate) mod turns;
 pub(crate) mod waits;
+mod watcher;

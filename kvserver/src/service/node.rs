@@ -2,10 +2,11 @@
 //! here blocks or retries.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 
 use oarlock_keyspace::clock::Stamp;
-use oarlock_keyspace::{Answer, Batch, OpError};
+use oarlock_keyspace::{Answer, Batch, Level, OpError};
 use oarlock_raft::{PeerId, ReadError, Replicated, SubmitError};
 use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, End};
@@ -54,6 +55,8 @@ pub(crate) struct Node {
     pub(crate) listeners: Arc<Listeners>,
     /// Present in every group but the first.
     pub(crate) journal: Option<Arc<Journal>>,
+    /// The leader watcher keeps this: see [`Store::is_in_step`](crate::resp::Store::is_in_step).
+    pub(crate) is_in_step: AtomicBool,
     /// The leader watcher calls this whenever a new leader is known.
     pub(crate) on_new_leader: OnceLock<Box<dyn Fn() + Send + Sync>>,
     pub(crate) timekeeper: Arc<Timekeeper>,
@@ -112,10 +115,10 @@ impl Node {
         mut request: Arc<ServiceRequest>,
         done: impl FnOnce(KvReply) + Send + 'static,
     ) {
-        // A member of a lower level could not read an entry that has a batch.
+        // A member of a lower level could not read an entry that has a later note.
         let level = self.level.get();
-        if level < Batch::LEVEL && !request.is_read() && request.has_batch() {
-            Arc::make_mut(&mut request).remove_batches();
+        if !request.fits(level) && !request.is_read() {
+            Arc::make_mut(&mut request).cut_down_for(level);
         }
 
         if let Action::CallShard { command, .. } = &request.action
@@ -222,14 +225,15 @@ impl Node {
         });
     }
 
-    /// Sends `request` to the peer behind `end`. `done` runs once, with the reply or with `None` if
-    /// the call or its reply was lost, and must not block.
+    /// Sends `request` to the peer behind `end`, whose store is known to have `level`. `done` runs once,
+    /// with the reply or with `None` if the call or its reply was lost, and must not block.
     pub(crate) fn execute_there(
         end: &dyn End,
         request: &ServiceRequest,
+        level: Level,
         done: impl FnOnce(Option<KvReply>) + Send + 'static,
     ) {
-        match request.encode_forwarded() {
+        match request.encode_forwarded(level) {
             Err(_) => done(Some(KvReply::TooLarge)),
             Ok(args) => {
                 let done = |reply: Option<Vec<u8>>| done(reply.and_then(|bytes| decode(&bytes)));
@@ -252,7 +256,7 @@ fn read(
 ) -> KvReply {
     match (machine, request.upgrade()) {
         (Ok(machine), Some(request)) => {
-            KvReply::Answers(machine.read_work(&request.work(), stamp.as_ref()))
+            KvReply::Answers(machine.read_request(&request, stamp.as_ref()))
         }
         // The caller has abandoned the request, or has replaced this attempt with another.
         (Ok(_), None) => KvReply::Superseded,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::commands::{DATA_COMMANDS, Group, ReplySize};
-use oarlock_keyspace::{Answers, Batch, Bytes, Level, Op};
+use oarlock_keyspace::{Answers, Batch, Bytes, Callers, Keyspace, Level, Op};
 use oarlock_raft::{EntryId, Index};
 
 use crate::sessions::table::ClientId;
@@ -28,6 +28,8 @@ pub struct ServiceRequest<B = Bytes> {
     pub action: Action<B>,
     /// Tells apart the clients that share the request, or marks it as a [trial](Batch::trial).
     pub batch: Option<Batch>,
+    /// The users on whose behalf a node has admitted the operations.
+    pub callers: Option<Callers>,
     /// The leader's time, to which the state machine advances its clock first.
     pub(crate) stamp: Option<Stamp>,
 }
@@ -74,6 +76,8 @@ pub enum RequestOutcome {
         /// as a request id at the group that owns the keys.
         index: Index,
     },
+    /// Nothing was executed: the store has this level, and the request was cut down for a lower one.
+    LevelIsHigher(Level),
     /// How this node's client reports [`NotRouted`](Self::NotRouted). It returns the request, so that a
     /// router need not copy every request while there is only one group.
     HandedBack(Arc<ServiceRequest>),
@@ -93,6 +97,8 @@ pub struct ShardCall<'a> {
     pub command: &'a [u8],
     /// Describes the operations within the command, if they are those of independent clients.
     pub batch: Option<&'a Batch>,
+    /// The users of those operations. The shard state must [check](Keyspace::check_callers) them.
+    pub callers: Option<&'a Callers>,
 }
 
 /// When the leader executes a request.
@@ -114,13 +120,38 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
 
     /// What the state machine executes for this request.
     pub(crate) fn work(&self) -> Work<'_, B> {
-        let batch = self.batch.as_ref();
+        self.work_in(self.batch.as_ref())
+    }
+
+    /// Like [`work`](Self::work), for a read at a store of `level`. A read does not pass the log, for which
+    /// the leader removes a batch that its level does not know.
+    pub(crate) fn work_at(&self, level: Level) -> Work<'_, B> {
+        self.work_in(self.batch_at(level))
+    }
+
+    fn work_in<'a>(&'a self, batch: Option<&'a Batch>) -> Work<'a, B> {
+        let callers = self.callers.as_ref();
         match &self.action {
             Action::CallShard { command, .. } => {
-                Work::Shard(ShardCall { command: command.as_ref(), batch })
+                Work::Shard(ShardCall { command: command.as_ref(), batch, callers })
             }
             _ => Work::Ops { ops: self.ops(), batch },
         }
+    }
+
+    /// The batch, if `level` knows batches.
+    pub(crate) fn batch_at(&self, level: Level) -> Option<&Batch> {
+        self.batch.as_ref().filter(|_| level >= Batch::LEVEL)
+    }
+
+    /// The callers, if `level` knows that note.
+    pub(crate) fn callers_at(&self, level: Level) -> Option<&Callers> {
+        self.callers.as_ref().filter(|_| level >= Callers::LEVEL)
+    }
+
+    /// Whether a node has admitted operations by older users than `keyspace` has.
+    pub(crate) fn has_outdated_callers(&self, keyspace: &Keyspace) -> bool {
+        self.callers.as_ref().is_some_and(|it| it.are_older_than(keyspace.settings().changes()))
     }
 
     /// The number of the client's request that must be executed before this one, if there is one.
@@ -153,7 +184,7 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
     /// How a leader whose store is at `level` keeps the request from holding up other clients.
     pub(crate) fn admission(&self, level: Level) -> Admission {
         let is_unbounded = || self.calls_shard() || self.ops().iter().any(may_be_long);
-        match &self.batch {
+        match self.batch_at(level) {
             Some(batch) if batch.takes_turn => Admission::Turn,
             None if level >= Batch::LEVEL && is_unbounded() => Admission::Trial,
             // The log of a lower level cannot hold a trial.
@@ -172,6 +203,13 @@ impl ServiceRequest {
     pub(crate) fn may_have_long_answer(&self) -> bool {
         matches!(self.action, Action::CallShard { has_long_answer: true, .. })
             || self.ops().iter().any(may_have_long_answer)
+    }
+
+    /// [Checks the callers](Keyspace::check_callers) of the operations on the store.
+    pub(crate) fn check_callers(&mut self, keyspace: &Keyspace) {
+        if let (Action::Execute(ops), Some(callers)) = (&mut self.action, &self.callers) {
+            keyspace.check_callers(callers, ops.iter_mut(), self.batch.as_ref());
+        }
     }
 
     /// The same request as a [trial](Batch::trial).
@@ -196,10 +234,13 @@ pub fn may_have_long_answer(op: &Op) -> bool {
         );
     };
     DATA_COMMANDS.resolve(words).is_ok_and(|command| {
-        !matches!(
-            command.reply_size,
-            ReplySize::Short | ReplySize::Value | ReplySize::ValueWithOption(_)
-        )
+        // The probe of a pop only says whether there is something to take.
+        let is_probe = op.is_read() && command.writes();
+        !is_probe
+            && !matches!(
+                command.reply_size,
+                ReplySize::Short | ReplySize::Value | ReplySize::ValueWithOption(_)
+            )
     })
 }
 

@@ -14,6 +14,7 @@ use oarlock_sync::threads::{LossHandler, LostThread, Thread, ThreadSupervisor};
 use parking_lot::Mutex;
 
 use crate::error::ExecuteError;
+use crate::service::level::known::KnownLevel;
 use crate::service::messages::KvReply;
 use crate::service::node::{Node, Route};
 use crate::service::pending::{
@@ -82,6 +83,8 @@ pub(super) struct Attempts {
     resolver: Box<dyn Resolver>,
     pub(super) requests: PendingRequests,
     ids: Arc<RequestIds>,
+    /// The level of the first group, to which every other group rises by itself.
+    pub(super) level: Arc<KnownLevel>,
     pub(super) request_timeout: Duration,
 }
 
@@ -90,11 +93,12 @@ impl Requester {
     pub(super) fn start(
         name: String,
         resolver: Box<dyn Resolver>,
+        level: Arc<KnownLevel>,
         request_timeout: Duration,
     ) -> io::Result<Self> {
         let requests = PendingRequests::default();
         let ids = Arc::new(RequestIds::new());
-        let attempts = Arc::new(Attempts { resolver, requests, ids, request_timeout });
+        let attempts = Arc::new(Attempts { resolver, requests, ids, level, request_timeout });
         if let Some(supervisor) = ThreadSupervisor::current() {
             supervisor.stop_on_loss(&attempts);
         }
@@ -186,7 +190,9 @@ impl Attempts {
                     }
                 };
                 match route {
-                    Route::Peer(end) => Node::execute_there(&*end, &request, on_reply),
+                    Route::Peer(end) => {
+                        Node::execute_there(&*end, &request, self.level.get(), on_reply);
+                    }
                     Route::Here(node) => node.execute_here(request, move |it| on_reply(Some(it))),
                     Route::Nowhere => unreachable!("no attempt begins without a route"),
                 }
@@ -197,6 +203,12 @@ impl Attempts {
     }
 
     fn on_reply(&self, id: PendingId, attempt: u32, asked: Leader, reply: Option<KvReply>) {
+        if let Some(level) = reply.as_ref().and_then(KvReply::higher_level) {
+            self.level.hear(level);
+            self.requests.on_reply(id, attempt, Some(KvReply::Superseded));
+            return self.requests.retry(id, Duration::ZERO);
+        }
+
         let has_better_route = match reply {
             Some(KvReply::NotLeader { leader }) => self.resolver.on_miss(asked, leader),
             None | Some(KvReply::Stopped { .. }) => self.resolver.on_miss(asked, None),
@@ -230,3 +242,6 @@ impl Attempts {
         self.requests.take_all().for_each(|request| request.give_up(|| ExecuteError::Stopped));
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
-use oarlock_kvserver::resp::FrontEnd;
+use oarlock_kvserver::resp::{FrontEnd, Store};
 use oarlock_kvserver::{KvServer, Level, MemberRole};
 use oarlock_raft::PeerId;
 use oarlock_rpc::ReplySlot;
@@ -194,7 +194,15 @@ impl Monitor {
         nodes.insert(self.me, Contact::Answers(Arc::new(self.own_report())));
         let unused_id = self.groups.first().replicated().raft().configuration().unused_id().0;
         let has_member_list = self.has_member_list.load(Ordering::Relaxed);
-        Picture { me: self.me, unused_id, has_member_list, nodes, ..Picture::default() }
+        let is_out_of_step = !Store::is_in_step(&*self.groups.first().client());
+        Picture {
+            me: self.me,
+            unused_id,
+            has_member_list,
+            is_out_of_step,
+            nodes,
+            ..Picture::default()
+        }
     }
 
     /// Prepares a round whose questions are not sent yet. Returns the tools' calls that it serves.

@@ -112,6 +112,8 @@ pub(crate) struct Picture {
     pub(crate) unused_id: u64,
     /// Whether this node runs with `--members`, so that empty nodes join without a command.
     pub(crate) has_member_list: bool,
+    /// Whether this node's member of the first group does not get the entries that its leader commits.
+    pub(crate) is_out_of_step: bool,
     /// This node, and all nodes that it has asked.
     pub(crate) nodes: BTreeMap<u64, Contact>,
     pub(crate) trends: BTreeMap<u64, Trend>,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use oarlock_kvserver::resp::{CaughtUp, Store};
-use oarlock_kvserver::sharding::{GroupClient, RequestOutcome, Standing};
+use oarlock_kvserver::sharding::{Callers, GroupClient, RequestOutcome, ServiceRequest, Standing};
 use oarlock_kvserver::{Answer, Batch, ExecuteError, KvServer, LocalClient};
 use oarlock_raft::{Configuration, PeerId};
 use oarlock_rpc::{Router, codec};
@@ -208,23 +208,26 @@ impl LocalGroups {
         command: &ShardCommand,
         done: impl FnOnce(Result<ShardOutput, ExecuteError>) + Send + 'static,
     ) {
-        self.call_shared(group, command, None, done);
+        self.call_shared(group, command, None, None, done);
     }
 
-    /// Like [`call`](Self::call). A `batch` tells apart the clients whose operations are in `command`.
+    /// Like [`call`](Self::call). A `batch` tells apart the clients whose operations are in `command`,
+    /// and `callers` names their users.
     pub(super) fn call_shared(
         &self,
         group: GroupId,
         command: &ShardCommand,
         batch: Option<Batch>,
+        callers: Option<Callers>,
         done: impl FnOnce(Result<ShardOutput, ExecuteError>) + Send + 'static,
     ) {
         let Ok(action) = command.to_action() else { return done(Err(ExecuteError::TooLarge)) };
         let done = |outcome: Result<RequestOutcome, _>| done(outcome.and_then(decode_output));
+        let request = ServiceRequest::new(action, batch).on_behalf_of(callers);
 
         match self.client(group) {
-            Some(client) => client.submit(action, batch, done),
-            None if group == FIRST => self.first_client.submit(action, batch, done),
+            Some(client) => client.submit(request, done),
+            None if group == FIRST => self.first_client.submit(request, done),
             None => done(Err(ExecuteError::Stopped)),
         }
     }

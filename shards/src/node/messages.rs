@@ -108,10 +108,12 @@ pub(super) enum ShardOutput {
     Placement(Placement),
     /// A change was refused, or the session table rejected a request id.
     Failed(Error),
-    /// The first group's answer to a command that has changed its settings to these.
+    /// Up to level 2: the first group's answer to a command that has changed its settings to these.
     Configured { answer: Answer, settings: Settings },
     /// The answer to `Script`.
     Script(Option<Bytes>),
+    /// The first group's answer to a command on settings. It holds once the other `groups` have these.
+    ConfiguredFor { groups: Vec<GroupId>, answer: Answer, settings: Settings },
 }
 
 impl ShardOutput {

@@ -11,6 +11,7 @@
 //! operations before it have been answered.
 
 pub(super) mod clerk_service;
+mod origin;
 mod replies;
 mod request;
 mod scripts;
@@ -22,18 +23,17 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crossbeam_channel::{Receiver, Sender, at, never, select};
-use oarlock_kvserver::resp::Done;
-use oarlock_kvserver::sharding::{RequestOutcome, typed_scan_of};
-use oarlock_kvserver::{Answers, ExecuteError, Op};
+use oarlock_kvserver::sharding::{Action, RequestOutcome, ServiceRequest, typed_scan_of};
+use oarlock_kvserver::{Answers, Batch, ExecuteError, Op};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
+use self::origin::{OnResult, Origin};
 use self::request::{Atomicity, GroupCall, PendingRequest};
 use self::scripts::{Hash, KnownScripts, Supply};
 use super::local_groups::LocalGroups;
 use super::messages::{ShardCommand, ShardOutput};
 use crate::config::GroupId;
-use crate::sessions::RequestId;
 
 /// Presents all groups as one [`Store`](oarlock_kvserver::resp::Store).
 #[derive(Clone)]
@@ -60,34 +60,46 @@ struct Round {
 }
 
 impl Router {
-    /// Executes `ops` at their groups, and passes the answers to `done`. Each transaction is
+    /// Executes `ops` at their groups, and passes the answers to their `origin`. Each transaction is
     /// either executed atomically or refused as a whole.
-    fn route(&self, ops: Vec<Op>, atomicity: Atomicity, id: Option<RequestId>, done: Done) {
-        let level = || self.groups.first.level_report().level;
+    fn route(&self, ops: Vec<Op>, atomicity: Atomicity, origin: Origin) {
+        let level = || self.groups.first_client.known_level();
         let ops: Vec<Op> =
             ops.into_iter().map(|op| typed_scan_of(&op, level).unwrap_or(op)).collect();
 
         let is_moving = self.groups.view.get().is_moving();
-        self.start_round(PendingRequest::new(ops, atomicity, id, is_moving, done));
+        self.start_round(PendingRequest::new(ops, atomicity, origin, is_moving));
+    }
+
+    /// Executes the commands of independent clients.
+    fn execute_in_batch(&self, ops: Vec<Op>, batch: Batch, origin: Origin) {
+        if self.groups.view.is_sharded() {
+            return self.route(ops, Atomicity::Batch(batch), origin);
+        }
+        let request = ServiceRequest::new(Action::Execute(ops), Some(batch));
+        let done = self.route_if_handed_back(Vec::new(), origin.done);
+        self.groups.first_client.submit(request.on_behalf_of(origin.callers), done);
     }
 
     /// The callback for a request that goes to the first group without routing, as it may while there
     /// is only one group.
     ///
     /// If a second group was added that this node did not know of yet, the first group's client hands
-    /// the request back. The callback then routes it.
+    /// the request back. The callback then routes it, by its batch or else by its `transactions`.
     fn route_if_handed_back(
         &self,
-        atomicity: Atomicity,
-        done: Done,
+        transactions: Vec<Range<usize>>,
+        done: OnResult,
     ) -> impl FnOnce(Result<RequestOutcome, ExecuteError>) + use<> {
         let router = self.clone();
         move |result| match result {
             Ok(RequestOutcome::HandedBack(request)) => {
-                let ops = Arc::unwrap_or_clone(request).action.into_ops();
-                router.route(ops, atomicity, None, done);
+                let ServiceRequest { action, batch, callers, .. } = Arc::unwrap_or_clone(request);
+                let atomicity =
+                    batch.map_or(Atomicity::Transactions(transactions), Atomicity::Batch);
+                router.route(action.into_ops(), atomicity, Origin { id: None, callers, done });
             }
-            result => done(result.map(Answers::from)),
+            result => done.send(result.map(Answers::from)),
         }
     }
 
@@ -109,21 +121,26 @@ impl Router {
             positions: first..last.unwrap_or(first) + 1,
             next_rounds: self.next_rounds.clone(),
         });
-        for GroupCall { group, command, positions, batch } in calls {
+        for GroupCall { group, command, positions, batch, callers } in calls {
             let round = Arc::clone(&round);
             let groups = Arc::clone(&self.groups);
             let scripts = Arc::clone(&self.scripts);
             let record = move |result: Result<ShardOutput, _>| match result {
-                Ok(ShardOutput::Configured { answer, settings }) => {
+                Ok(ShardOutput::ConfiguredFor { groups: others, answer, settings }) => {
                     let record = move |output| round.record(&positions, Ok(output));
-                    groups.spread_settings(settings, answer, record);
+                    groups.spread_settings(others, settings, answer, record);
+                }
+                Ok(ShardOutput::Configured { answer, settings }) => {
+                    let others = groups.view.get().open_groups().split_off(1);
+                    let record = move |output| round.record(&positions, Ok(output));
+                    groups.spread_settings(others, settings, answer, record);
                 }
                 other => {
                     scripts.check(group, other.as_ref().map_or(&[], ShardOutput::answers));
                     round.record(&positions, other);
                 }
             };
-            self.groups.call_shared(group, &command, batch, record);
+            self.groups.call_shared(group, &command, batch, callers, record);
         }
     }
 

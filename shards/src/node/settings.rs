@@ -1,11 +1,13 @@
 //! Carries the settings of the first group to the other groups.
 //!
 //! `CONFIG SET` is an entry of the first group alone, so all changes have one order. The node that
-//! took the command then passes the new settings on, and answers once the other groups have them.
+//! took the command then passes the new settings on, and answers once the other groups have them. If one
+//! does not take them, the answer is an error: a right that was taken away would still hold in that group.
 //!
-//! A group can miss that: it is down or new, or the node dies. So the supervisor of each group's leader
+//! A group can also miss them because it is new, or the node dies. So the supervisor of each group's leader
 //! passes the settings on too. A group ignores settings that are older than its own.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use oarlock_kvserver::{Answer, Settings};
@@ -13,36 +15,59 @@ use parking_lot::Mutex;
 
 use super::local_groups::LocalGroups;
 use super::messages::{ShardCommand, ShardOutput};
-use crate::config::{FIRST, GroupId};
+use crate::config::GroupId;
 use crate::slots::SlotSet;
+
+type OnOutput = Box<dyn FnOnce(ShardOutput) + Send>;
 
 /// Holds back the first group's answer. Each call to another group has a reference, and the last one
 /// to finish sends the answer by dropping it.
-struct HeldAnswer(Mutex<Option<Box<dyn FnOnce() + Send>>>);
+struct HeldAnswer {
+    answer: Answer,
+    /// The groups that have not said that they have the settings.
+    missing: Mutex<BTreeSet<GroupId>>,
+    done: Mutex<Option<OnOutput>>,
+}
 
 impl Drop for HeldAnswer {
     fn drop(&mut self) {
-        if let Some(send) = self.0.get_mut().take() {
-            send();
+        let missing: Vec<_> = self.missing.get_mut().iter().map(ToString::to_string).collect();
+        let answer = if missing.is_empty() {
+            self.answer.clone()
+        } else {
+            let error = format!(
+                "-UNKNOWNRESULT the change is made, but may not hold yet in {}; see `oarlock health`, and \
+                 send the command again until it succeeds\r\n",
+                missing.join(" and ")
+            );
+            Answer::Reply(error.as_str().into())
+        };
+        if let Some(done) = self.done.get_mut().take() {
+            done(ShardOutput::Broadcast { owned: SlotSet::default(), answer });
         }
     }
 }
 
 impl LocalGroups {
-    /// Passes `settings` on to all other groups, and then gives `done` the first group's `answer`.
+    /// Passes `settings` on to the other `groups`, and then gives `done` the first group's `answer`.
     pub(super) fn spread_settings(
         &self,
+        groups: Vec<GroupId>,
         settings: Settings,
         answer: Answer,
         done: impl FnOnce(ShardOutput) + Send + 'static,
     ) {
-        let send = move || done(ShardOutput::Broadcast { owned: SlotSet::default(), answer });
-        let held = Arc::new(HeldAnswer(Mutex::new(Some(Box::new(send)))));
+        let missing = Mutex::new(groups.iter().copied().collect());
+        let held = Arc::new(HeldAnswer { answer, missing, done: Mutex::new(Some(Box::new(done))) });
 
         let command = ShardCommand::AdoptSettings(settings);
-        for group in self.view.get().open_groups().into_iter().filter(|group| *group != FIRST) {
+        for group in groups {
             let held = Arc::clone(&held);
-            self.call(group, &command, move |_| drop(held));
+            self.call(group, &command, move |result| {
+                if let Ok(ShardOutput::Progress(_)) = result {
+                    held.missing.lock().remove(&group);
+                }
+            });
         }
     }
 

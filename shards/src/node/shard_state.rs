@@ -8,12 +8,13 @@
 //! - **Watches.** A transaction fails if the slot of a watched key has moved.
 //! - **Fencing numbers.** The new owner's numbers continue above those of the old owner.
 
+use std::iter;
 use std::sync::Arc;
 
 use oarlock_kvserver::sharding::{
     CommandCheck, Key, Scope, ShardCall, ShardState, Sharding, scope_of, with_batch,
 };
-use oarlock_kvserver::{Answer, Answers, Batch, KvMachine, Op, OpError, key_slot};
+use oarlock_kvserver::{Answer, Answers, Batch, KvMachine, Level, Op, OpError, key_slot};
 use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
 
@@ -172,8 +173,20 @@ impl NodeGroupState {
             return ShardOutput::Broadcast { owned: SlotSet::default(), answer };
         }
 
+        let is_on_settings = scope_of(&op) == Ok(Scope::Settings);
         let settings_before = store.settings().clone();
         let answer = store.execute_at(index, &alone(op, batch))[0].clone();
+
+        // A command that changes nothing may repeat one whose change has not reached every group.
+        if is_on_settings && names_groups_of_settings(store.level()) && !is_error(&answer) {
+            let groups = self.controller.groups().into_iter().skip(1);
+            let groups = groups.filter(|group| self.controller.is_open(*group)).collect();
+            return ShardOutput::ConfiguredFor {
+                groups,
+                answer,
+                settings: store.settings().clone(),
+            };
+        }
         if store.settings().is_newer_than(&settings_before) {
             return ShardOutput::Configured { answer, settings: store.settings().clone() };
         }
@@ -227,6 +240,31 @@ impl NodeGroupState {
             _ => {}
         }
     }
+}
+
+/// The command in `call`, without the operations that their callers have lost the right to.
+fn command_of(call: ShardCall<'_>, store: &KvMachine) -> Option<ShardCommand> {
+    let mut command: ShardCommand = codec::decode(call.command).ok()?;
+    match (&mut command, call.callers) {
+        (ShardCommand::Ops { ops, .. }, Some(callers)) => {
+            store.keyspace().check_callers(callers, ops.iter_mut().map(|(_, op)| op), call.batch);
+        }
+        (ShardCommand::Broadcast(op), Some(callers)) => {
+            store.keyspace().check_callers(callers, iter::once(op), call.batch);
+        }
+        _ => {}
+    }
+    Some(command)
+}
+
+/// Up to level 2, the node that took a command on settings decides which groups must get them.
+fn names_groups_of_settings(level: Level) -> bool {
+    level > Level::TWO
+}
+
+fn is_error(answer: &Answer) -> bool {
+    matches!(answer, Answer::Error(_))
+        || matches!(answer, Answer::Reply(it) if it.starts_with(b"-"))
 }
 
 fn script_in(store: &KvMachine, hash: &[u8]) -> ShardOutput {
@@ -295,7 +333,7 @@ impl GroupShardState {
 impl ShardState for GroupShardState {
     fn apply(&mut self, store: &mut KvMachine, index: u64, call: ShardCall<'_>) -> Answer {
         // The store decides whether a command that cannot be read stops the peer.
-        let Ok(command) = codec::decode(call.command) else { return Answer::Nil };
+        let Some(command) = command_of(call, store) else { return Answer::Nil };
         let is_from_client =
             matches!(command, ShardCommand::Ops { .. } | ShardCommand::Broadcast(_));
 
@@ -312,7 +350,7 @@ impl ShardState for GroupShardState {
         read: &dyn Fn(&[Op]) -> Answers,
         call: ShardCall<'_>,
     ) -> Answer {
-        let Some(command) = codec::decode(call.command).ok().filter(ShardCommand::is_read) else {
+        let Some(command) = command_of(call, store).filter(ShardCommand::is_read) else {
             return Answer::Nil;
         };
 

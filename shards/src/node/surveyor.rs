@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, after, never, select};
+use oarlock_kvserver::resp::Store as _;
 use oarlock_kvserver::sharding::{GroupClient, LeaderHint, Standing};
 use oarlock_raft::{Change, PeerId};
 use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod, codec};
@@ -25,7 +26,7 @@ const REPORT: Method = Method::urgent("Census.Report");
 /// How often the clients are tended. The first waiter on a node may be woken this much later.
 const TEND_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The client of a group that has left stays for this long, for the requests that it still has.
+/// The client of a group that has left stays for this long, for its last requests and news.
 const CLIENT_LINGER: Duration = Duration::from_secs(5);
 
 pub(super) struct Surveyor {
@@ -115,11 +116,13 @@ impl Surveyor {
         let is_outdated = |group: &GroupId, client: &mut Client| {
             !groups.contains(group) || client.first_generation != first_generation(view, *group)
         };
+        let departed_before = self.departed.len();
         self.groups.clients.write().retain(|group, client| {
             let must_go = is_outdated(group, client);
             self.departed.extend(must_go.then(|| (now, client.clone())));
             !must_go
         });
+        self.departed[departed_before..].iter().for_each(|(_, client)| client.calls.drain());
         for (_, client) in self.departed.extract_if(.., |(since, _)| *since + CLIENT_LINGER <= now)
         {
             client.calls.close();
@@ -199,7 +202,8 @@ fn standing(view: &View, group: GroupId, member: &Member) -> Standing {
         view.replica_set(group).is_none_or(|replica_set| !replica_set.has_dropped(member.id));
     let counts = status.configuration.voters().contains(&member.id) && status.trouble.is_none();
     let runs = member.server.replicated().raft().stopped().is_none();
-    if stays && counts && runs { Standing::Sound } else { Standing::Doubtful }
+    let is_in_step = member.server.client().is_in_step();
+    if stays && counts && runs && is_in_step { Standing::Sound } else { Standing::Doubtful }
 }
 
 fn own_report(groups: &LocalGroups) -> NodeReport {

@@ -50,6 +50,16 @@ impl View {
         self.controller.desired().groups.get(&group)
     }
 
+    /// The group that is asked for the settings and users. Every group that has slots has all changes
+    /// that were answered, so another one serves while this node knows no leader of the first.
+    pub(super) fn source_of_settings(&self) -> GroupId {
+        if !self.leaderless.contains(&FIRST) {
+            return FIRST;
+        }
+        let mut owners = self.slot_counts().iter().filter(|(_, slots)| **slots > 0);
+        owners.find(|(group, _)| !self.leaderless.contains(group)).map_or(FIRST, |(it, _)| *it)
+    }
+
     /// Whether the moves of a change are under way.
     pub(super) fn is_moving(&self) -> bool {
         self.controller.placement.next.is_some()
@@ -130,6 +140,8 @@ pub(super) struct SharedView {
     view: Mutex<Arc<View>>,
     /// Whether the view has several groups. With one group, a request never takes the lock.
     is_sharded: AtomicBool,
+    /// Whether the view has a leader of another group, but none of the first.
+    lacks_first_leader: AtomicBool,
     /// The threads that act on the controller's state.
     watchers: Vec<Sender<()>>,
 }
@@ -137,7 +149,8 @@ pub(super) struct SharedView {
 impl SharedView {
     pub(super) fn new(watchers: Vec<Sender<()>>) -> Arc<Self> {
         let is_sharded = AtomicBool::new(false);
-        Arc::new(Self { view: Mutex::default(), is_sharded, watchers })
+        let lacks_first_leader = AtomicBool::new(false);
+        Arc::new(Self { view: Mutex::default(), is_sharded, lacks_first_leader, watchers })
     }
 
     /// A view without a supervisor, for a state machine that runs outside a node.
@@ -162,12 +175,18 @@ impl SharedView {
         self.is_sharded.load(Ordering::Relaxed)
     }
 
+    /// Whether this node reaches another group, but not the first. The first may then go on without it.
+    pub(super) fn lacks_first_leader(&self) -> bool {
+        self.lacks_first_leader.load(Ordering::Acquire)
+    }
+
     pub(super) fn update(&self, change: impl FnOnce(&mut View)) {
         let mut view = self.view.lock().unwrap_or_else(PoisonError::into_inner);
         let changed = Arc::make_mut(&mut view);
         change(changed);
         changed.slot_counts.take();
         self.is_sharded.store(view.groups().len() > 1, Ordering::Relaxed);
+        self.lacks_first_leader.store(view.source_of_settings() != FIRST, Ordering::Release);
     }
 
     /// Tells the supervisor and the surveyor to look at once. Never blocks.

@@ -90,6 +90,7 @@ fn request(op: Op, count: usize, sharing: Sharing) -> StoreRequest {
         answer_bytes_max,
         sharing,
         is_transaction: false,
+        caller: None,
     }
 }
 

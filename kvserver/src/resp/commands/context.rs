@@ -8,7 +8,7 @@ use oarlock_keyspace::commands::{
     Spec, Table,
 };
 use oarlock_keyspace::users::DEFAULT_USER;
-use oarlock_keyspace::{Bytes, Protocol, Watched};
+use oarlock_keyspace::{Bytes, Caller, Protocol, Watched};
 
 use crate::resp::pipeline::Ops;
 use crate::resp::server_state::FrontEnd;
@@ -130,6 +130,11 @@ impl ClientState {
 
     pub(crate) fn is_authenticated(&self) -> bool {
         self.login.is_some()
+    }
+
+    /// The client's user, for a request of the commands that are admitted now.
+    pub(in crate::resp) fn caller(&self) -> Option<Caller> {
+        self.login.as_ref()?.caller()
     }
 
     /// Changes the client's user, also in the client list.

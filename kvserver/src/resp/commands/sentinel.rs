@@ -2,7 +2,8 @@
 //!
 //! A client with one address cannot leave a dead node. A client that is given all nodes as its Sentinels
 //! asks the next one, and so connects to a node that is alive. Every node takes writes, so there is no
-//! fail-over to announce. A node without a leader names no master, and the client asks further.
+//! fail-over to announce. A node that has no leader, or is out of step, names no master, and the client
+//! asks further.
 
 use super::cluster::{Node, member_name, nodes_of};
 use super::command::help;
@@ -114,7 +115,7 @@ fn master_address(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     let status = context.front.status_for(&context.state.client);
     let node = name_master(context, &status)?;
     let address = vec![Reply::bulk(node.host), Reply::bulk(node.port.to_string())];
-    Ok(if status.leader.is_some() { Reply::Array(address) } else { Reply::NullArray })
+    Ok(if is_fit(context, &status) { Reply::Array(address) } else { Reply::NullArray })
 }
 
 /// `SENTINEL MASTER name`
@@ -142,7 +143,7 @@ fn sentinels(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
 
 fn describe_master(context: &Context<'_>, name: &[u8]) -> CommandResult {
     let status = context.front.status_for(&context.state.client);
-    let flags = if status.leader.is_some() { "master" } else { "s_down,o_down,master" };
+    let flags = if is_fit(context, &status) { "master" } else { "s_down,o_down,master" };
     let numbers = [
         ("config-epoch", status.term),
         ("num-slaves", 0),
@@ -154,6 +155,11 @@ fn describe_master(context: &Context<'_>, name: &[u8]) -> CommandResult {
     fields.push(("role-reported", Reply::bulk("master")));
     fields.extend(numbers.map(|(field, number)| (field, Reply::bulk(number.to_string()))));
     Ok(Reply::map(fields))
+}
+
+/// Whether clients should come to this node.
+fn is_fit(context: &Context<'_>, status: &NodeStatus) -> bool {
+    status.leader.is_some() && context.front.store.is_in_step()
 }
 
 /// The fields that masters and Sentinels have in common. All values are texts.

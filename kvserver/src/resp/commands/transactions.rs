@@ -150,12 +150,17 @@ pub(in crate::resp) fn watch(
         answer_bytes_max: arguments.len() * ANSWER_ITEM_BYTES,
         sharing: Sharing::Writes,
         is_transaction: true,
+        caller: state.caller(),
     };
     Ok(TransactionStep { request: Some(request), sent: SentTransaction::Watch { keys } })
 }
 
 /// `CONFIG GET pattern [pattern …]`. Like `WATCH`, it makes its reply of the store's answer.
-pub(in crate::resp) fn config_get(front: &FrontEnd, arguments: &Arguments) -> TransactionStep {
+pub(in crate::resp) fn config_get(
+    front: &FrontEnd,
+    state: &ClientState,
+    arguments: &Arguments,
+) -> TransactionStep {
     let patterns = arguments[2..].to_vec();
     let request = config::read_of_settings(front, &patterns).map(|op| StoreRequest {
         answer_bytes_max: op.answer_bytes_max(),
@@ -163,6 +168,7 @@ pub(in crate::resp) fn config_get(front: &FrontEnd, arguments: &Arguments) -> Tr
         bytes: memory_bytes(arguments),
         sharing: Sharing::Reads,
         is_transaction: false,
+        caller: state.caller(),
     });
     TransactionStep { request, sent: SentTransaction::ConfigGet { patterns } }
 }
@@ -203,7 +209,9 @@ pub(in crate::resp) fn exec(
     let writes = !ops.iter().all(Op::is_read);
     let sharing = if writes && is_small { Sharing::Writes } else { Sharing::None };
 
-    let request = StoreRequest { ops, bytes, answer_bytes_max, sharing, is_transaction: true };
+    let caller = state.caller();
+    let request =
+        StoreRequest { ops, bytes, answer_bytes_max, sharing, is_transaction: true, caller };
     Ok(TransactionStep { request: Some(request), sent })
 }
 
@@ -298,11 +306,14 @@ impl SentTransaction {
         context: &mut Context<'_>,
         writer: &mut Writer<'_>,
     ) {
+        let is_denied = matches!(result, Ok([Answer::Error(error), ..]) if error.is_denial());
+
         // The store refuses a transaction as a whole with one of these errors.
         let result = result.and_then(|answers| match answers.first() {
             Some(Answer::Error(error @ (OpError::CrossSlot | OpError::NeedsOneGroup))) => {
                 Err((*error).into())
             }
+            Some(Answer::Error(error)) if error.is_denial() => Err((*error).into()),
             Some(Answer::Error(error)) if error.is_limit_of_transaction() => {
                 Err(discarded(&error.to_string()))
             }
@@ -313,7 +324,7 @@ impl SentTransaction {
         });
 
         match (self, result) {
-            (Self::ConfigGet { patterns }, result) => {
+            (Self::ConfigGet { patterns }, result) if !is_denied => {
                 let answer = result.ok().and_then(<[Answer]>::first);
                 let reply = config::parameters(context.front, &patterns, answer);
                 writer.reply(&reply.unwrap_or_else(Reply::from));
@@ -332,7 +343,7 @@ impl SentTransaction {
                 write_replies(commands, answers, took, context, writer);
             }
             // A watched key has changed.
-            (Self::Exec { .. }, Ok(_)) => writer.reply(&Reply::NullArray),
+            (_, Ok(_)) => writer.reply(&Reply::NullArray),
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Whether a client may give a command.
 //!
 //! This node's users may lag behind the leader's. So a conversation reads them from the leader before it
-//! refuses a command or a password. A new password then works at every node as soon as it is set.
+//! refuses a command, and before it judges a password. A password then works at every node as soon as it is
+//! set, and at none once it is removed.
 
 use oarlock_keyspace::commands::{Arguments, CommandError, Flag};
 use oarlock_keyspace::users::{DEFAULT_USER, Denial, PasswordHash};
@@ -18,7 +19,7 @@ use crate::resp::pipeline::{Pipeline, Sharing, StoreRequest};
 use crate::resp::rejection::RejectedPipeline;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::denials::Refusal;
-use crate::resp::server_state::users::{Proof, Read};
+use crate::resp::server_state::users::{Login, Proof, Read};
 
 /// About how much memory a read of the users takes.
 const READ_BYTES: usize = 64;
@@ -49,20 +50,21 @@ impl Admission {
         command: &Command,
         arguments: &mut Arguments,
     ) -> Result<(), NotAdmitted> {
-        let is_current = applicant.are_users_current;
+        let is_current = applicant.are_users_current && !awaits_read(applicant.state);
         let checked =
             applicant.state.login.as_ref().map(|login| login.user.check(command, arguments));
 
-        let is_doubtful = !is_current
-            && (applicant.reaches_store(command)
-                || applicant.front.store.status().leader.is_some());
+        let store = &applicant.front.store;
+        let is_doubtful = !is_current && (applicant.reaches_store(command) || store.has_leader());
+        let gives_password = credentials_in(command, arguments).is_some() && store.may_lag();
         let needs_read = is_doubtful
+            || (gives_password && store.has_leader())
             || matches!(checked, Some(Err(_)))
             || (checked.is_none() && applicant.state.client.certificate_name().is_some())
             || (checked.is_some() && acl::shows_users(command))
             || applicant.is_failing_login(command, arguments);
         let follows_change = self.changes_users && !applicant.pipeline.is_empty();
-        if follows_change || (needs_read && applicant.parser.next_begins() > self.read_up_to) {
+        if follows_change || (needs_read && !self.has_tried(applicant.parser)) {
             return Err(NotAdmitted::Yet);
         }
 
@@ -84,6 +86,11 @@ impl Admission {
         result.map_err(NotAdmitted::Ever)
     }
 
+    /// Whether a read of the users has begun after the command had arrived that `parser` has parsed last.
+    fn has_tried(&self, parser: &Parser) -> bool {
+        parser.next_begins() <= self.read_up_to
+    }
+
     /// The error for a command that must not be judged by this node's users, if their read has failed.
     fn error_without_users(
         &self,
@@ -91,8 +98,7 @@ impl Admission {
         command: &Command,
         arguments: &[Bytes],
     ) -> Option<CommandError> {
-        let has_tried = applicant.parser.next_begins() <= self.read_up_to;
-        let error = self.read_error.clone().filter(|_| has_tried)?;
+        let error = self.read_error.clone().filter(|_| self.has_tried(applicant.parser))?;
 
         if applicant.reaches_store(command) {
             // A request of a rejected pipeline gets the error by itself, and is not sent.
@@ -125,6 +131,7 @@ impl Admission {
             bytes: READ_BYTES,
             sharing: Sharing::Reads,
             is_transaction: false,
+            caller: None,
         };
         self.read_up_to = fed;
         UsersRead { read, request }
@@ -135,6 +142,7 @@ impl Admission {
     pub(super) fn end_read(
         &mut self,
         front: &FrontEnd,
+        state: &ClientState,
         read: Read,
         result: Result<&[Answer], &ExecuteError>,
     ) -> Option<CommandError> {
@@ -144,13 +152,19 @@ impl Admission {
             Err(error) => Some(error),
         };
         self.read_error = error.map(|error| error_reply(error, false, &*front.store));
-        self.read_error.clone().filter(|_| !front.users.are_current())
+        self.read_error.clone().filter(|_| !front.users.are_current() || awaits_read(state))
     }
 
-    /// Called when the store has answered commands. If they changed users, no later command at this node
-    /// may be judged by the old ones.
-    pub(super) fn on_answered(&mut self, front: &FrontEnd) {
-        if self.changes_users {
+    /// Whether the users were read after the command had arrived that `parser` has parsed last.
+    pub(super) fn has_read(&self, parser: &Parser) -> bool {
+        self.has_tried(parser) && self.read_error.is_none()
+    }
+
+    /// Called when the store has given these `answers` to commands. If the commands changed users, or
+    /// the store has denied one, no later command at this node may be judged by the old users.
+    pub(super) fn on_answered(&mut self, front: &FrontEnd, answers: &[Answer]) {
+        let is_denial = |answer: &Answer| matches!(answer, Answer::Error(it) if it.is_denial());
+        if self.changes_users || answers.iter().any(is_denial) {
             front.users.doubt();
             self.read_up_to = 0;
         }
@@ -160,6 +174,10 @@ impl Admission {
     pub(super) fn on_replied(&mut self, pipeline: &Pipeline) {
         self.changes_users &= !pipeline.is_empty();
     }
+}
+
+fn awaits_read(state: &ClientState) -> bool {
+    state.login.as_ref().is_some_and(Login::awaits_read)
 }
 
 /// The client that gives a command, just after that command was parsed.

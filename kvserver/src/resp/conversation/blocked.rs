@@ -2,7 +2,8 @@
 //!
 //! The command alternates between attempts, each a request of its own, and sleep. The node's
 //! [`Listeners`] say when the next attempt is due. A time-out or `CLIENT UNBLOCK`
-//! takes effect only between attempts, so it never drops an element that was taken.
+//! takes effect only between attempts, so it never drops an element that was taken. A command times out only
+//! if its last attempt has found nothing, so its nil is true also at a node that lags.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -58,6 +59,8 @@ pub(super) struct Blocked {
     /// Whether `next` is made even after the time-out: it is the first attempt, or follows a probe
     /// that has found data.
     is_next_owed: bool,
+    /// What the last attempt has found.
+    finding: Finding,
     deadline: Option<Instant>,
     has_slept: bool,
     /// Whether the client is evicted, so that the attempt in flight is the last.
@@ -84,6 +87,7 @@ impl Blocked {
             waiter,
             next: Some(attempt),
             is_next_owed: true,
+            finding: Finding::Nothing,
             has_slept: false,
             is_abandoned: false,
         }
@@ -117,6 +121,11 @@ impl Blocked {
                 Step::GivesUp(Err(CommandError::with_code("UNBLOCKED", message)))
             }
             Blocking::Unblocked { is_error: false } => Step::GivesUp(Ok(Reply::NullArray)),
+            // The older waiters that came first may not have been woken.
+            _ if is_late && self.finding == Finding::Ready => {
+                self.waiter.take_call();
+                Step::Attempt(self.request(Attempt::Take))
+            }
             _ if is_late => Step::GivesUp(Ok(Reply::NullArray)),
             _ => self.attempt_or_sleep(),
         }
@@ -142,6 +151,7 @@ impl Blocked {
             bytes: self.bytes,
             answer_bytes_max: planned.answer_bytes_max,
             is_transaction: false,
+            caller: None,
         }
     }
 
@@ -167,6 +177,7 @@ impl Blocked {
             _ if self.is_abandoned => Outcome::GivesUp(Ok(Reply::NullArray)),
             finding => {
                 self.next = self.waiter.next_attempt(finding);
+                self.finding = finding;
                 self.is_next_owed = finding != Finding::Nothing;
                 Outcome::GoesOn
             }

@@ -1,10 +1,12 @@
 //! What becomes of a client when its user is changed or deleted.
 
+use oarlock_keyspace::Answer;
 use oarlock_keyspace::commands::{Attempt, WaitingCall};
 use oarlock_keyspace::users::{Denial, User};
 
 use crate::resp::commands::context::{ClientState, Queued, Transaction};
 use crate::resp::commands::table::COMMANDS;
+use crate::resp::pipeline::error_code_of;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::drops::DropReason;
 use crate::resp::server_state::subscriptions::Topic;
@@ -62,6 +64,21 @@ pub(super) fn review(
     front.stats.drops.record(DropReason::Killed, &state.client.addr, why);
     state.set_login(None);
     Standing::MustLeave
+}
+
+/// Confirms a new login if the store has executed one of its commands, and so has accepted it. An error
+/// among the `answers` may be that of a command which has never reached a store.
+pub(super) fn confirm_by(answers: &[Answer], state: &mut ClientState) {
+    if let Some(login) = state.login.as_mut().filter(|login| !login.is_confirmed())
+        && answers.iter().any(|answer| error_code_of(answer).is_none())
+    {
+        login.confirm();
+    }
+}
+
+/// Confirms the login, which was granted or reviewed by users that the node has learnt after it was asked for.
+pub(super) fn confirm(state: &mut ClientState) {
+    state.login.iter_mut().for_each(Login::confirm);
 }
 
 fn may_go_on_waiting(user: &User, state: &ClientState, blocked: Option<&WaitingCall>) -> bool {

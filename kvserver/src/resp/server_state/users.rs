@@ -1,16 +1,20 @@
 //! The users as this node knows them, and the login of one connection.
 //!
-//! A node that has just started may not have applied the entries that define the users, and would let
-//! every client in. So it trusts its own state only once it has caught up with a leader. Until then it
-//! *reads* the users from the leader, and trusts that answer for a second. A login that was granted
-//! without either is checked again.
+//! A node that has just started, or is out of step, may lack the entries that define the users. So it trusts
+//! its own state only once it has caught up with a leader, and while it is in step. Otherwise it *reads* the
+//! users from a leader, and trusts that answer for a second.
+//!
+//! That is enough for commands about the node itself. For data it is not, since any node may lag by a
+//! moment: the store checks each request's [`Caller`]. A login is checked again at each change of users until
+//! it is *confirmed*: by a read that began after it, or, if it needs no password, by a request that passes
+//! the store's check.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::users::{DEFAULT_USER, PasswordHash, RESCUE_USER, User, Users};
-use oarlock_keyspace::{Answer, Bytes, Op, Protocol};
+use oarlock_keyspace::{Answer, Bytes, Caller, LoginCheck, Op, Protocol};
 use parking_lot::Mutex;
 
 use crate::error::ExecuteError;
@@ -75,6 +79,30 @@ impl Login {
     /// Whether it is anonymous, and was granted by users that may have been out of date.
     pub(in crate::resp) fn is_provisional(&self) -> bool {
         matches!(self.unconfirmed, Some(Proof::None))
+    }
+
+    pub(in crate::resp) fn is_confirmed(&self) -> bool {
+        self.unconfirmed.is_none()
+    }
+
+    /// Whether it was granted for a password that may have been removed. The store cannot check that.
+    pub(in crate::resp) fn awaits_read(&self) -> bool {
+        matches!(self.unconfirmed, Some(Proof::Password(_)))
+    }
+
+    /// Notes that the proof was good at some time after the client gave it.
+    pub(in crate::resp) fn confirm(&mut self) {
+        self.unconfirmed = None;
+    }
+
+    /// What the store needs in order to check the commands that are admitted now.
+    pub(in crate::resp) fn caller(&self) -> Option<Caller> {
+        let check = match self.unconfirmed {
+            Some(Proof::None) => LoginCheck::Anonymous,
+            Some(Proof::Certificate) => LoginCheck::Certificate,
+            Some(Proof::Password(_)) | None => LoginCheck::None,
+        };
+        self.user.as_caller(self.changes, check)
     }
 }
 
@@ -142,7 +170,7 @@ impl KnownUsers {
     /// The login of the user `name`, if `proof` is good for it.
     pub(in crate::resp) fn log_in(&self, name: &[u8], proof: Proof) -> Option<Login> {
         // Both are read before the user is, so that a change in between leads to a review.
-        let unconfirmed = (!self.are_current()).then_some(proof);
+        let unconfirmed = (!self.can_confirm()).then_some(proof);
         let changes = self.changes();
         let user = self.get(name).filter(|user| proof.is_good_for(user))?;
         Some(Login { user, changes, unconfirmed })
@@ -167,7 +195,7 @@ impl KnownUsers {
     /// Brings `login` up to date. As in Redis, it outlasts the password that it was granted for.
     pub(in crate::resp) fn review(&self, login: &mut Login) -> Review {
         let proof = login.unconfirmed;
-        let is_confirmed_now = login.unconfirmed.take_if(|_| self.are_current()).is_some();
+        let is_confirmed_now = login.unconfirmed.take_if(|_| self.can_confirm()).is_some();
         let changes = self.changes();
         if changes == login.changes && !is_confirmed_now {
             return Review::Unchanged;
@@ -188,16 +216,21 @@ impl KnownUsers {
         if has_same_rights { Review::Unchanged } else { Review::OtherRights }
     }
 
-    /// Whether this node can vouch for its users.
+    /// Whether the users that this node knows now settle a login.
+    fn can_confirm(&self) -> bool {
+        !self.store.may_lag() && self.are_current()
+    }
+
+    /// Whether this node has no reason to think that its users are old.
     pub(in crate::resp) fn are_current(&self) -> bool {
         let doubts = self.doubts.load(Ordering::Acquire);
         let is_recent =
             |(read, at): (Read, Instant)| read.doubts == doubts && at.elapsed() < READ_LIFETIME;
-        self.caught_up_after.load(Ordering::Acquire) == doubts
+        (self.caught_up_after.load(Ordering::Acquire) == doubts && self.store.is_in_step())
             || self.read.lock().last.is_some_and(is_recent)
     }
 
-    /// Notes that a change of users was answered, which this node may not have applied yet.
+    /// Notes that the store may have a change of users which this node has not applied.
     pub(in crate::resp) fn doubt(&self) {
         self.doubts.fetch_add(1, Ordering::AcqRel);
     }

@@ -128,5 +128,6 @@ fn request_for(settlements: &[Pending], sharing: Sharing) -> StoreRequest {
         answer_bytes_max: settlements.len() * ANSWER_ITEM_BYTES,
         sharing,
         is_transaction: false,
+        caller: None,
     }
 }

@@ -6,6 +6,7 @@ mod data;
 mod deliveries;
 mod disconnects;
 mod handshakes;
+mod lagging;
 mod memory;
 mod own_store;
 mod pipelines;

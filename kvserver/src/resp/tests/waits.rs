@@ -72,6 +72,21 @@ fn a_wait_ends_with_its_time_out_or_an_error_and_never_begins_in_a_transaction()
 }
 
 #[test]
+fn a_pop_does_not_time_out_beside_an_element_that_no_older_waiter_was_woken_for() {
+    let port = Port::at_highest_level(1);
+    let _older = port.waiter(1, "BLPOP q 0");
+
+    // The push goes to a state whose entries this node does not hear of.
+    let mut unseen = KvMachine::default();
+    unseen.apply_at(0, Request::raise_level(Level::HIGHEST)).unwrap();
+    port.store.state.lock().machine = unseen;
+    let mut client = port.connect();
+    exchange(&mut client, "RPUSH q a\r\n", ":1\r\n");
+
+    exchange(&mut client, "BLPOP q 0.05\r\n", &popped("q", "a"));
+}
+
+#[test]
 fn a_waiter_that_takes_nothing_passes_its_turn_on() {
     let port = Port::at_highest_level(2);
     let mut first = port.waiter(1, "BRPOPLPUSH q text 0");

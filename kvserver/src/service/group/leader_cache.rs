@@ -20,7 +20,7 @@ use crate::service::requester::Resolver;
 pub enum Standing {
     /// The member votes and will stay, so it hears of every leader.
     Sound,
-    /// The member is catching up, is leaving, or has lost its data.
+    /// The member is catching up, is out of step, is leaving, or has lost its data.
     Doubtful,
 }
 

@@ -22,18 +22,15 @@ pub use self::leader_cache::{LeaderHint, Standing};
 use self::relay::Relay;
 use super::client::LocalClient;
 use super::node::EndTo;
-use super::request::{Action, RequestOutcome, ServiceRequest};
+use super::request::{RequestOutcome, ServiceRequest};
 use super::requester::Requester;
 use crate::error::{CaughtUp, Done, ExecuteError};
-use crate::machine::PublishedLevel;
 
 /// Executes operations at one group. Any number of threads may do so at once.
 pub struct GroupClient {
     leader_cache: Arc<LeaderCache>,
     requester: Requester,
     relay: Arc<Relay>,
-    /// The level of the first group, to which this group rises by itself.
-    level: Arc<PublishedLevel>,
 }
 
 impl GroupClient {
@@ -43,9 +40,11 @@ impl GroupClient {
         let timeout = first.requester.attempts.request_timeout;
         let leader_cache = Arc::new(LeaderCache::new(group, end_to));
         let resolver = Box::new(Arc::clone(&leader_cache));
-        let requester = Requester::start(format!("group{group}-requests"), resolver, timeout)?;
+        let level = Arc::clone(&first.requester.attempts.level);
+        let requester =
+            Requester::start(format!("group{group}-requests"), resolver, level, timeout)?;
         let relay = Relay::new(Arc::clone(&leader_cache), first.listeners(), timeout);
-        Ok(Self { leader_cache, requester, relay, level: Arc::clone(&first.node.level) })
+        Ok(Self { leader_cache, requester, relay })
     }
 
     /// Tells the client of this node's member of the group, or that there is none.
@@ -73,17 +72,15 @@ impl GroupClient {
 
     /// Like [`LocalClient::execute_shared`], or without a `batch` like [`LocalClient::execute_with`].
     pub fn execute(&self, ops: Vec<Op>, batch: Option<Batch>, done: Done) {
-        self.requester.attempts.execute(ops, self.level.filter_batch(batch), done);
+        self.requester.attempts.execute(ops, batch, done);
     }
 
     /// Like [`LocalClient::submit`].
     pub fn submit(
         &self,
-        action: Action,
-        batch: Option<Batch>,
+        request: ServiceRequest,
         done: impl FnOnce(Result<RequestOutcome, ExecuteError>) + Send + 'static,
     ) {
-        let request = ServiceRequest::new(action, self.level.filter_batch(batch));
         self.requester.attempts.submit(request, Box::new(done));
     }
 
@@ -95,6 +92,13 @@ impl GroupClient {
             Ok(entry) => relay.catch_up(entry, done),
             Err(error) => done(Err(error)),
         });
+    }
+
+    /// Tells the client that its group has left the cluster. The listeners get the group's last news, or
+    /// else are told that they have missed some.
+    pub fn drain(&self) {
+        let Some(gap) = self.relay.gap_unless_drained() else { return };
+        self.catch_up(Box::new(move |result| gap.end(result.is_ok())));
     }
 
     /// Fails all pending requests, and rejects further ones. A second call does nothing.

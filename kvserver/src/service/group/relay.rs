@@ -81,6 +81,24 @@ enum Source {
     Other(Option<PeerId>),
 }
 
+/// Tells the listeners of a gap when it is dropped, unless they have got all news of a group that has left.
+pub(super) struct PossibleGap(Option<Arc<Listeners>>);
+
+impl PossibleGap {
+    pub(super) fn end(mut self, has_all_news: bool) {
+        self.0.take_if(|_| has_all_news);
+    }
+}
+
+impl Drop for PossibleGap {
+    fn drop(&mut self) {
+        if let Some(listeners) = &self.0 {
+            listeners.wake_all();
+            listeners.on_gap("this node has not got the last news of a group that has left");
+        }
+    }
+}
+
 pub(super) struct Relay {
     leader_cache: Arc<LeaderCache>,
     listeners: Arc<Listeners>,
@@ -138,6 +156,11 @@ impl Relay {
         }
         drop(state);
         self.follow(now);
+    }
+
+    /// The gap that the end of the group may leave; `None` if no listener has followed the group.
+    pub(super) fn gap_unless_drained(&self) -> Option<PossibleGap> {
+        self.state.lock().used_at.map(|_| PossibleGap(Some(Arc::clone(&self.listeners))))
     }
 
     pub(super) fn close(&self) {

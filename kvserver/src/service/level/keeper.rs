@@ -15,6 +15,7 @@ use oarlock_raft::{PeerId, Raft, Replicated, Term};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
+use super::known::KnownLevel;
 use super::report::{LevelQuestion, LevelReport};
 use super::round::LevelRound;
 use crate::machine::{Gauges, KvMachine, PublishedLevel};
@@ -49,6 +50,7 @@ pub(crate) enum LevelSource {
 pub(crate) struct LevelKeeper {
     source: LevelSource,
     level: Arc<PublishedLevel>,
+    pub(crate) known: Arc<KnownLevel>,
     gauges: Arc<Gauges>,
     /// No other lock is taken under this one.
     state: Mutex<State>,
@@ -70,7 +72,8 @@ struct State {
 impl LevelKeeper {
     pub(crate) fn new(source: LevelSource, machine: &KvMachine) -> Arc<Self> {
         let level = Arc::clone(&machine.published_level);
-        Arc::new(Self { source, level, gauges: machine.gauges(), state: Mutex::default() })
+        let known = KnownLevel::new(Arc::clone(&level));
+        Arc::new(Self { source, level, known, gauges: machine.gauges(), state: Mutex::default() })
     }
 
     /// This node's report.
@@ -129,7 +132,7 @@ impl LevelKeeper {
         needed: Level,
         obstacles_of_members: impl FnOnce() -> Option<String>,
     ) -> Result<(), String> {
-        let level = self.level.get();
+        let level = self.known.get();
         if level >= needed {
             return Ok(());
         }
@@ -302,7 +305,7 @@ impl LevelKeeper {
             if member == me {
                 return Some(self.report());
             }
-            questions.remove(&member)?.wait_until(deadline)
+            questions.remove(&member)?.wait_until(deadline).inspect(|it| self.known.hear(it.level))
         };
         raft.configuration().members().into_iter().map(|id| (id, report_of(id))).collect()
     }

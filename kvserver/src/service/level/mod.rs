@@ -7,10 +7,12 @@
 //! | module | job |
 //! |---|---|
 //! | `report` | asks a member for its offer, and says in words what holds the level |
+//! | `known` | the highest level that a node has seen or heard of, by which it makes its requests |
 //! | `round` | decides whether the leader may raise the level, without clock, lock or I/O |
 //! | `keeper` | the thread that runs the rounds |
 
 pub(crate) mod keeper;
+pub(crate) mod known;
 pub(crate) mod report;
 pub(crate) mod round;
 #[cfg(test)]

@@ -6,6 +6,9 @@ use std::time::Duration;
 use oarlock_keyspace::{Condition, Expiry, Watched};
 use oarlock_rpc::codec::assert_encoded;
 
+use oarlock_keyspace::LoginCheck;
+use oarlock_keyspace::users::User;
+
 use super::*;
 use crate::{KvMachine, NodeClock, Now};
 
@@ -259,11 +262,35 @@ fn all_short_requests() -> Vec<Request> {
 }
 
 #[test]
+fn a_forwarded_request_has_only_the_notes_of_its_level_and_names_that_level_if_it_lacks_one() {
+    let caller = User::with_all_rights("app").as_caller(7, LoginCheck::None);
+    let callers = Callers::of(1, caller);
+    let list = [put(), Op::Batch(batch()), Op::Callers(callers.clone())];
+    let whole = ServiceRequest::new(Action::Execute(vec![put()]), Some(batch()));
+    let whole = whole.on_behalf_of(Some(callers));
+
+    for (level, len, named) in
+        [(Level::ONE, 1, true), (Level::TWO, 2, true), (Level::THREE, 3, false)]
+    {
+        let call: KvCall = codec::decode(&whole.encode_forwarded(level).unwrap()).unwrap();
+        assert_eq!(call.request.ops, list[..len]);
+        assert_eq!(call.cut_down_for(), named.then_some(level));
+
+        // A clerk may put notes anywhere, and no member of a lower level could read them in the log.
+        let mut stray = ServiceRequest::from(request([&list[..], &list].concat()));
+        assert_eq!(stray.fits(level), !named);
+        stray.cut_down_for(level);
+        assert_eq!(Request::from(stray).ops, [&list[..len], &list[..len]].concat());
+    }
+    assert_eq!(ServiceRequest::from(Request::from(whole.clone())), whole);
+}
+
+#[test]
 fn every_list_keeps_its_bytes_through_the_form_in_memory() {
     for request in all_short_requests() {
         let call = KvCall { forwarded: Some(FORWARDED), request: request.clone() };
         let of_client = ServiceRequest::from(request.clone());
-        assert_eq!(of_client.encode_forwarded(), codec::encode(&call), "{request:?}");
+        assert_eq!(of_client.encode_forwarded(Level::HIGHEST), codec::encode(&call), "{request:?}");
         assert_eq!(of_client.is_read(), call.is_read(), "{request:?}");
         assert_eq!(of_client.list_len(), request.ops.len(), "{request:?}");
 

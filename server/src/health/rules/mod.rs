@@ -259,6 +259,8 @@ fn readiness(picture: &Picture, groups: &[Group]) -> Readiness {
         Some("reaches no leader".to_owned())
     } else if !cut_off.is_empty() {
         Some(format!("does not reach the leader of {}", listed("group", &cut_off)))
+    } else if picture.is_out_of_step {
+        Some("does not get the entries that its leader has committed".to_owned())
     } else if !behind.is_empty() {
         Some(format!("is far behind in {}", listed("group", &behind)))
     } else {

@@ -14,6 +14,7 @@ use oarlock_kvserver::sharding::{RequestOutcome, ServiceRequest};
 use oarlock_kvserver::{ExecuteError, KV_REQUEST, KvCall, KvReply};
 use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
 
+use super::origin::{OnResult, Origin};
 use super::{Atomicity, Router};
 use crate::sessions::Numbering;
 
@@ -77,5 +78,6 @@ fn route(router: &Router, request: ServiceRequest, index: u64, slot: ReplySlot) 
         };
         slot.complete(codec::encode(&reply).ok());
     };
-    router.route(ops, atomicity, Some(request_id), Box::new(done));
+    let done = OnResult::Whole(Box::new(done));
+    router.route(ops, atomicity, Origin { id: Some(request_id), callers: request.callers, done });
 }

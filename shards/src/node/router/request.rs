@@ -5,10 +5,10 @@ use std::iter;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use oarlock_kvserver::resp::Done;
-use oarlock_kvserver::sharding::{Scope, scope_of};
+use oarlock_kvserver::sharding::{Callers, Scope, scope_of};
 use oarlock_kvserver::{Answer, Batch, ExecuteError, Op, OpError};
 
+use super::origin::{OnResult, Origin, Progress};
 use super::replies::merge;
 use super::scripts::Hash;
 use crate::config::{FIRST, GroupId};
@@ -48,24 +48,23 @@ pub(super) struct PendingRequest {
     ops: Vec<PendingOp>,
     /// Set for the commands of the front end.
     batch: Option<Batch>,
+    callers: Option<Callers>,
     /// Set for the request of a clerk.
     id: Option<RequestId>,
     /// The groups' answers to the broadcast of the current round, with the slots that each covers.
     broadcast_answers: Vec<(SlotSet, Answer)>,
-    /// The error with which the whole request fails.
+    /// The error after which no further round begins.
     error: Option<ExecuteError>,
-    /// Whether any write of the request may have taken effect.
-    may_have_written: bool,
     misses: Misses,
     /// The scripts that were looked for on behalf of this request.
     pub(super) sought: BTreeSet<(GroupId, Hash)>,
-    done: Option<Done>,
+    done: Option<OnResult>,
 }
 
 struct PendingOp {
     op: Op,
     scope: Scope,
-    answer: Option<Answer>,
+    progress: Progress,
 }
 
 /// The rounds in a row that left an operation unanswered, because no group served its slot.
@@ -83,6 +82,7 @@ pub(super) struct GroupCall {
     /// The position within the request of each operation in `command`.
     pub(super) positions: Vec<usize>,
     pub(super) batch: Option<Batch>,
+    pub(super) callers: Option<Callers>,
 }
 
 /// The scope of each operation, or the error that refuses it. The operations of a transaction all
@@ -107,7 +107,16 @@ impl PendingOp {
             Ok(_) => None,
             Err(error) => Some(Answer::Error(error)),
         };
-        Self { op, scope: scope.unwrap_or(Scope::Any), answer }
+        let progress = Progress { answer, ..Progress::default() };
+        Self { op, scope: scope.unwrap_or(Scope::Any), progress }
+    }
+
+    /// Whether the operation must not be sent again once it has been executed. A script is only cached,
+    /// and a settlement may be sent any number of times.
+    fn must_not_repeat(&self) -> bool {
+        !self.op.is_read()
+            && self.scope != Scope::AllScripts
+            && !matches!(self.op, Op::Settle { .. })
     }
 
     fn slot(&self) -> Option<u16> {
@@ -130,9 +139,8 @@ impl PendingRequest {
     pub(super) fn new(
         ops: Vec<Op>,
         atomicity: Atomicity,
-        id: Option<RequestId>,
+        Origin { id, callers, done }: Origin,
         is_moving: bool,
-        done: Done,
     ) -> Self {
         let (transactions, batch) = match atomicity {
             Atomicity::Transactions(transactions) => (transactions, None),
@@ -143,10 +151,10 @@ impl PendingRequest {
         Self {
             ops: ops.map(|(op, scope)| PendingOp::new(op, scope, is_moving)).collect(),
             batch,
+            callers,
             id,
             broadcast_answers: Vec::new(),
             error: None,
-            may_have_written: false,
             misses: Misses::default(),
             sought: BTreeSet::new(),
             done: Some(done),
@@ -154,7 +162,7 @@ impl PendingRequest {
     }
 
     pub(super) fn first_unanswered(&self) -> Option<usize> {
-        self.ops.iter().position(|op| op.answer.is_none())
+        self.ops.iter().position(|op| op.progress.answer.is_none())
     }
 
     /// The calls of the round that begins with the operation at the position `first`.
@@ -169,7 +177,7 @@ impl PendingRequest {
     fn calls_to_owners(&self, view: &View) -> Vec<GroupCall> {
         let mut by_group: BTreeMap<GroupId, (Vec<usize>, Vec<_>)> = BTreeMap::new();
         for (position, pending) in self.ops.iter().enumerate() {
-            if pending.answer.is_some() {
+            if pending.progress.answer.is_some() {
                 continue;
             }
             let Some(slot) = pending.slot() else { break };
@@ -196,23 +204,29 @@ impl PendingRequest {
             let command = ShardCommand::Broadcast(self.ops[position].op.clone());
             self.call(group, command, vec![position])
         };
-        let is_on_settings = self.ops[position].scope == Scope::Settings;
-        let groups = if is_on_settings { vec![FIRST] } else { view.open_groups() };
+        let groups = match &self.ops[position] {
+            PendingOp { scope: Scope::Settings, op, .. } if op.is_read() => {
+                vec![view.source_of_settings()]
+            }
+            PendingOp { scope: Scope::Settings, .. } => vec![FIRST],
+            _ => view.open_groups(),
+        };
         groups.into_iter().map(call_to).collect()
     }
 
     fn call(&self, group: GroupId, command: ShardCommand, positions: Vec<usize>) -> GroupCall {
         let batch = self.batch.as_ref().map(|batch| batch.select(&positions));
-        GroupCall { group, command, positions, batch }
+        let callers = self.callers.as_ref().map(|callers| callers.select(&positions));
+        GroupCall { group, command, positions, batch, callers }
     }
 
     /// Postpones the unanswered operations that follow a postponed one of the same client.
     fn postpone_later_operations(&mut self) {
         for (positions, _) in self.batch.iter().flat_map(Batch::parts) {
             let is_postponed =
-                |op: &PendingOp| op.answer.as_ref().is_some_and(Answer::is_postponed);
+                |op: &PendingOp| op.progress.answer.as_ref().is_some_and(Answer::is_postponed);
             for later in self.ops[positions].iter_mut().skip_while(|op| !is_postponed(op)) {
-                later.answer.get_or_insert(Answer::Error(OpError::Deferred));
+                later.progress.answer.get_or_insert(Answer::Error(OpError::Deferred));
             }
         }
     }
@@ -228,26 +242,30 @@ impl PendingRequest {
                 for (&position, answer) in positions.iter().zip(answers.iter()) {
                     if *answer != Answer::Error(OpError::NotRouted) {
                         let pending = &mut self.ops[position];
-                        self.may_have_written |= !pending.op.is_read() && !answer.is_postponed();
-                        pending.answer = Some(answer.clone());
+                        pending.progress.may_have_written =
+                            pending.must_not_repeat() && !answer.is_postponed();
+                        pending.progress.answer = Some(answer.clone());
                     }
                 }
             }
             Ok(ShardOutput::Broadcast { owned, answer }) => {
-                // Scripts are only cached. If a group fails, its own error tells the client more.
-                let PendingOp { op, scope, .. } = &self.ops[positions[0]];
-                self.may_have_written |= !op.is_read() && *scope != Scope::AllScripts;
+                let pending = &mut self.ops[positions[0]];
+                pending.progress.may_have_written |= pending.must_not_repeat();
                 self.broadcast_answers.push((owned, answer));
             }
-            Ok(_) => self.fail(UNKNOWN_RESULT),
+            Ok(_) => self.fail(positions, UNKNOWN_RESULT),
             // This node has no client of the group yet, or none any more. The next round tries again.
             Err(ExecuteError::Stopped) => {}
-            Err(error) => self.fail(error),
+            Err(error) => self.fail(positions, error),
         }
     }
 
-    fn fail(&mut self, error: ExecuteError) {
-        self.may_have_written |= error.may_have_taken_effect();
+    fn fail(&mut self, positions: &[usize], error: ExecuteError) {
+        for &position in positions {
+            let PendingOp { op, progress, .. } = &mut self.ops[position];
+            progress.may_have_written |= error.may_have_taken_effect() && !op.is_read();
+            progress.error = Some(error.clone());
+        }
         self.error = Some(error);
     }
 
@@ -259,7 +277,7 @@ impl PendingRequest {
         }
         if !self.broadcast_answers.is_empty() {
             let broadcast = &mut self.ops[positions.start];
-            broadcast.answer =
+            broadcast.progress.answer =
                 merge(&broadcast.op, broadcast.scope, std::mem::take(&mut self.broadcast_answers));
         }
         self.postpone_later_operations();
@@ -285,7 +303,7 @@ impl PendingRequest {
 }
 
 fn are_answered(ops: &[PendingOp]) -> bool {
-    ops.iter().all(|op| op.answer.is_some())
+    ops.iter().all(|op| op.progress.answer.is_some())
 }
 
 /// The result is sent on drop so that the caller gets one in every case, even when the node stops.
@@ -293,15 +311,12 @@ impl Drop for PendingRequest {
     fn drop(&mut self) {
         let Some(done) = self.done.take() else { return };
 
-        let answers: Option<Vec<Answer>> = self.ops.iter_mut().map(|op| op.answer.take()).collect();
-        if let Some(answers) = answers {
-            return done(Ok(answers.into()));
-        }
-
-        // Any other error would tell the client that no part of its request was executed.
-        let error = self.error.take().unwrap_or(ExecuteError::Stopped);
-        let is_partly_executed = self.may_have_written && !error.may_have_taken_effect();
-        done(Err(if is_partly_executed { UNKNOWN_RESULT } else { error }));
+        let ops = self.ops.drain(..).map(|op| op.progress).collect();
+        done.conclude(
+            ops,
+            self.batch.as_ref(),
+            self.error.as_ref().unwrap_or(&ExecuteError::Stopped),
+        );
     }
 }
 

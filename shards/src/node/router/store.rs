@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oarlock_kvserver::resp::{CaughtUp, Done, Store};
-use oarlock_kvserver::sharding::{Action, scope_of};
+use oarlock_kvserver::sharding::{Action, BatchDone, Callers, ServiceRequest, scope_of};
 use oarlock_kvserver::{Batch, KeyCounts, Level, LevelReport, Listeners, NodeStatus, Op, Settings};
 use oarlock_raft::PeerId;
 use oarlock_sync::threads::ThreadSupervisor;
 
 use super::Router;
+use super::origin::{OnResult, Origin};
 use super::request::{Atomicity, slot_of};
 use crate::config::FIRST;
 use crate::replicas::observed::Figures;
@@ -28,20 +29,36 @@ impl Store for Router {
     }
 
     fn execute_batch(&self, ops: Vec<Op>, transactions: Vec<Range<usize>>, done: Done) {
-        let atomicity = Atomicity::Transactions(transactions);
         if self.groups.view.is_sharded() {
-            return self.route(ops, atomicity, None, done);
+            return self.route(
+                ops,
+                Atomicity::Transactions(transactions),
+                Origin::of_program(done),
+            );
         }
-        let done = self.route_if_handed_back(atomicity, done);
-        self.groups.first_client.submit(Action::Execute(ops), None, done);
+        let done = self.route_if_handed_back(transactions, OnResult::Whole(done));
+        self.groups.first_client.submit(ServiceRequest::new(Action::Execute(ops), None), done);
     }
 
     fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
-        if self.groups.view.is_sharded() {
-            return self.route(ops, Atomicity::Batch(batch), None, done);
-        }
-        let done = self.route_if_handed_back(Atomicity::Batch(batch.clone()), done);
-        self.groups.first_client.submit(Action::Execute(ops), Some(batch), done);
+        self.execute_in_batch(ops, batch, Origin::of_program(done));
+    }
+
+    fn execute_for(&self, callers: Callers, ops: Vec<Op>, batch: Batch, done: BatchDone) {
+        let origin = Origin { id: None, callers: Some(callers), done: OnResult::ByClient(done) };
+        self.execute_in_batch(ops, batch, origin);
+    }
+
+    fn may_lag(&self) -> bool {
+        true
+    }
+
+    fn is_in_step(&self) -> bool {
+        self.groups.first_client.is_in_step() && !self.groups.view.lacks_first_leader()
+    }
+
+    fn has_leader(&self) -> bool {
+        self.groups.first_client.has_leader() || self.groups.view.lacks_first_leader()
     }
 
     fn must_wait(&self, ops: &[Op]) -> bool {

@@ -2,6 +2,7 @@
 //! sees every round but the first.
 
 use crossbeam_channel::{bounded, unbounded};
+use oarlock_kvserver::resp::Done;
 use oarlock_kvserver::resp::{Protocol, Store};
 use oarlock_kvserver::sharding::Action;
 use oarlock_kvserver::{Answer, Batch, ClientId, KV_REQUEST, KvCall, KvReply, Request, key_slot};
@@ -86,12 +87,15 @@ fn a_request_that_the_first_group_hands_back_is_routed_and_takes_effect_once() {
     // A node that has not yet applied the second group's arrival sends its requests in this way.
     let (sender, was_handed_back) = bounded(1);
     let (answers, _) = test.run(|done| {
-        let route = test.router.route_if_handed_back(Atomicity::Batch(batch.clone()), done);
+        let route = test.router.route_if_handed_back(Vec::new(), OnResult::Whole(done));
         let action = Action::Execute(vec![increment(OF_FIRST), increment(OF_SECOND)]);
-        test.router.groups.first_client.submit(action, Some(batch), move |outcome| {
-            sender.send(matches!(outcome, Ok(RequestOutcome::HandedBack(_)))).unwrap();
-            route(outcome);
-        });
+        test.router.groups.first_client.submit(
+            ServiceRequest::new(action, Some(batch)),
+            move |outcome| {
+                sender.send(matches!(outcome, Ok(RequestOutcome::HandedBack(_)))).unwrap();
+                route(outcome);
+            },
+        );
     });
 
     assert!(was_handed_back.recv().unwrap());

@@ -3,6 +3,7 @@
 use std::sync::{Arc, mpsc};
 
 use oarlock_kvserver::resp::Protocol;
+use oarlock_kvserver::sharding::BatchResult;
 use oarlock_kvserver::{Answers, key_slot};
 
 use super::*;
@@ -62,7 +63,8 @@ impl Routing {
     fn new(ops: Vec<Op>, atomicity: Atomicity, view: View) -> Self {
         let (sender, result) = mpsc::channel();
         let done = Box::new(move |result| sender.send(result).unwrap());
-        let request = PendingRequest::new(ops, atomicity, None, view.is_moving(), done);
+        let request =
+            PendingRequest::new(ops, atomicity, Origin::of_program(done), view.is_moving());
         Self { request, view, result }
     }
 
@@ -157,6 +159,60 @@ fn a_postponed_operation_postpones_the_unsent_ones_of_its_own_client_only() {
     assert!(!routing.round([(SECOND, &[2], Ok(answers(&[Answer::Integer(1)])))]));
     let deferred = Answer::Error(OpError::Deferred);
     assert_eq!(routing.finish(), Ok(vec![needs_turn, deferred, Answer::Integer(1)]));
+}
+
+#[test]
+fn a_group_that_fails_takes_no_answer_from_the_commands_for_another() {
+    let no_leader = ExecuteError::NoLeader { reason: "none".to_owned() };
+    let unknown = Answer::Reply(format!("-UNKNOWNRESULT {UNKNOWN_RESULT}\r\n").as_str().into());
+    let answered = |answers: &[Answer]| Ok(Answers::from(answers.to_vec()));
+    let length = Op::StrLen { key: MOVES.into() };
+
+    for error in [no_leader, UNKNOWN_RESULT] {
+        let clients = [
+            vec![increment(STAYS)],
+            vec![increment(MOVES)],
+            vec![increment(STAYS), increment(MOVES)],
+            vec![length.clone()],
+        ];
+        let mut batch = Batch::default();
+        clients.iter().for_each(|ops| batch.push(ops.len(), false));
+        let (sender, result) = mpsc::channel();
+        let done = OnResult::ByClient(Box::new(move |result| sender.send(result).unwrap()));
+        let origin = Origin { id: None, callers: None, done };
+        let request = PendingRequest::new(clients.concat(), Atomicity::Batch(batch), origin, false);
+
+        let mut routing = Routing { request, view: view(false), result: mpsc::channel().1 };
+        assert!(!routing.round([
+            (FIRST, &[0, 2], Ok(answers(&[Answer::Integer(1), Answer::Integer(2)]))),
+            (SECOND, &[1, 3, 4], Err(error.clone())),
+        ]));
+        drop(routing);
+
+        let BatchResult::ByClient(results) = result.try_recv().unwrap() else {
+            panic!("all clients share the error {error}");
+        };
+        let of_pipeline = answered(&[Answer::Integer(2), unknown.clone()]);
+        assert_eq!(results[..3], [answered(&[Answer::Integer(1)]), Err(error), of_pipeline]);
+        assert!(matches!(results[3], Err(ExecuteError::NoLeader { .. })), "{:?}", results[3]);
+    }
+}
+
+#[test]
+fn the_users_are_read_from_another_group_while_the_first_has_no_leader_and_changed_only_there() {
+    let op = |line: &str, writes| {
+        let words = line.split(' ').map(Into::into).collect();
+        Op::Command { db: 0, protocol: Protocol::Resp2, writes, words }
+    };
+    for (op, leaderless, asked) in [
+        (op("ACL SINCE 0", false), vec![], FIRST),
+        (op("ACL SINCE 0", false), vec![FIRST], SECOND),
+        (op("ACL SINCE 0", false), vec![FIRST, SECOND], FIRST),
+        (op("ACL DELUSER app", true), vec![FIRST], FIRST),
+    ] {
+        let mut routing = Routing::of_pipeline(vec![op], View { leaderless, ..view(false) });
+        assert!(!routing.round([(asked, &[0], Err(ExecuteError::Busy))]));
+    }
 }
 
 #[test]

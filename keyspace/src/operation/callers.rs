@@ -1,0 +1,104 @@
+//! The note that says on whose behalf a node has admitted the operations of a request.
+
+use std::iter::repeat_n;
+
+use serde::{Deserialize, Serialize};
+
+use crate::bytes::Bytes;
+use crate::level::Level;
+
+/// The user of each operation of a request.
+///
+/// A node checks a command against the users that it knows, and these may be old. So the store that
+/// executes the command checks it again if it has newer ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Callers {
+    /// In the order of the operations.
+    runs: Vec<Run>,
+}
+
+/// Consecutive operations of one caller.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Run {
+    ops: u32,
+    /// `None` for the operations of the node itself, which need no right.
+    caller: Option<Caller>,
+}
+
+/// A user, as a node knew it when it admitted a command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Caller {
+    pub(crate) name: Bytes,
+    /// Tells the user from a later one of the same name.
+    pub(crate) made_at: u64,
+    /// The [changes](crate::Settings::changes) of the settings that the node went by.
+    pub(crate) settings_changes: u64,
+    pub(crate) login: LoginCheck,
+}
+
+/// What the store must check of a caller's login. A login outlasts its password, as in Redis, so only a
+/// login that no current users have confirmed yet is checked. No password is sent: a node reads the
+/// current users before it accepts one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum LoginCheck {
+    /// The login is confirmed.
+    None,
+    /// The client has given no password, so the user must be on, and need none.
+    Anonymous,
+    /// The client's certificate names the user, which must be on.
+    Certificate,
+}
+
+impl Callers {
+    /// The first level whose log can hold this note.
+    pub const LEVEL: Level = Level::THREE;
+
+    /// The note for `ops` operations of one caller.
+    pub fn of(ops: usize, caller: Option<Caller>) -> Self {
+        let mut callers = Self::default();
+        callers.push(ops, caller);
+        callers
+    }
+
+    /// Notes that the next `ops` operations are those of `caller`.
+    pub fn push(&mut self, ops: usize, caller: Option<Caller>) {
+        let ops = u32::try_from(ops).expect("a request has far fewer operations");
+        match self.runs.last_mut() {
+            Some(last) if last.caller == caller => last.ops += ops,
+            _ => self.runs.push(Run { ops, caller }),
+        }
+    }
+
+    /// Whether no operation has a caller, so that the note says nothing.
+    pub fn is_empty(&self) -> bool {
+        self.runs.iter().all(|run| run.caller.is_none())
+    }
+
+    /// The note for the operations at `positions`, which ascend.
+    #[must_use]
+    pub fn select(&self, mut positions: &[usize]) -> Self {
+        let mut selected = Self::default();
+        let mut end = 0;
+        for run in &self.runs {
+            end += run.ops as usize;
+            let count = positions.iter().take_while(|position| **position < end).count();
+            positions = &positions[count..];
+            if count > 0 {
+                selected.push(count, run.caller.clone());
+            }
+        }
+        selected
+    }
+
+    /// Whether any caller was admitted by settings with fewer than `changes`.
+    pub fn are_older_than(&self, changes: u64) -> bool {
+        let mut callers = self.runs.iter().filter_map(|run| run.caller.as_ref());
+        callers.any(|caller| caller.settings_changes < changes)
+    }
+
+    /// The caller of each operation.
+    pub(crate) fn of_each(&self) -> impl Iterator<Item = Option<&Caller>> {
+        self.runs.iter().flat_map(|run| repeat_n(run.caller.as_ref(), run.ops as usize))
+    }
+}

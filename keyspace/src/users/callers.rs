@@ -1,0 +1,91 @@
+//! Checks a request again that a node has admitted by older users than the store has.
+//!
+//! A change of users is answered only when every group has it. A command that begins after that answer is
+//! executed after the change, whichever node has admitted it, and however far that node lags. So a right
+//! that was taken away is gone at every node at once, and no clock is involved.
+
+use std::ops::Range;
+
+use super::user::{DEFAULT_USER, RESCUE_USER, User};
+use crate::keyspace::Keyspace;
+use crate::operation::{Batch, Caller, Callers, LoginCheck, Op, OpError};
+
+impl User {
+    /// This user as the caller of a request, if the store knows such users. The node has it from
+    /// settings with this many changes.
+    pub fn as_caller(&self, settings_changes: u64, login: LoginCheck) -> Option<Caller> {
+        let caller = || Caller {
+            name: self.name().into(),
+            made_at: self.made_at(),
+            settings_changes,
+            login,
+        };
+        (self.name() != RESCUE_USER).then(caller)
+    }
+}
+
+impl Keyspace {
+    /// Replaces each of `ops` that its caller may not send any more by an [`Op::Denied`], and a transaction
+    /// as a whole. `batch` says which operations are transactions; those that it does not describe are one.
+    #[doc(hidden)]
+    pub fn check_callers<'a>(
+        &self,
+        callers: &Callers,
+        ops: impl Iterator<Item = &'a mut Op>,
+        batch: Option<&Batch>,
+    ) {
+        if !callers.are_older_than(self.settings().changes()) {
+            return;
+        }
+
+        let mut ops: Vec<&mut Op> = ops.collect();
+        for (op, caller) in ops.iter_mut().zip(callers.of_each()) {
+            if let Some(Err(error)) = caller.map(|caller| self.check_caller(caller, op)) {
+                **op = Op::Denied(error);
+            }
+        }
+
+        for positions in transactions_of(batch, ops.len()) {
+            let Some(transaction) = ops.get_mut(positions) else { break };
+            let denial = transaction.iter().find(|op| matches!(op, Op::Denied(_)));
+            if let Some(denial) = denial.map(|op| Op::clone(op)) {
+                for op in transaction {
+                    op.clone_from(&denial);
+                }
+            }
+        }
+    }
+
+    fn check_caller(&self, caller: &Caller, op: &mut Op) -> Result<(), OpError> {
+        // A client that has got an element must be able to say so, or the element is handed out again.
+        if caller.settings_changes >= self.settings().changes() || matches!(op, Op::Settle { .. }) {
+            return Ok(());
+        }
+
+        let Some(user) = self.settings().users().get(&caller.name) else {
+            let is_unchanged_default = *caller.name == *DEFAULT_USER.as_bytes();
+            return if is_unchanged_default { Ok(()) } else { Err(OpError::LoginIsGone) };
+        };
+        let accepts_login = match caller.login {
+            LoginCheck::None => true,
+            LoginCheck::Anonymous => user.accepts(None),
+            LoginCheck::Certificate => user.is_on(),
+        };
+        if user.made_at() != caller.made_at || !accepts_login {
+            return Err(OpError::LoginIsGone);
+        }
+
+        // The store has no row for `WATCH`, and the transaction that follows is checked.
+        if matches!(op, Op::Watch { .. }) {
+            return Ok(());
+        }
+        user.authorize_at(self.level(), op).map_err(|_| OpError::RightIsGone)
+    }
+}
+
+/// The positions of each atomic step among `len` operations, but for single commands.
+fn transactions_of(batch: Option<&Batch>, len: usize) -> impl Iterator<Item = Range<usize>> {
+    let described = batch.and_then(|batch| batch.parts().last()).map_or(0, |(part, _)| part.end);
+    let rest = described.min(len)..len;
+    batch.into_iter().flat_map(Batch::transactions).chain([rest])
+}

@@ -1,0 +1,287 @@
+//! Front ends on real nodes, one of which lags behind the others.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::time::Instant;
+
+use oarlock_keyspace::{Callers, OpError};
+use oarlock_rpc::codec;
+
+use super::*;
+use crate::server::tests::{Cluster, get, steady};
+use crate::service::messages::{KV_REQUEST, KvCall, KvReply};
+
+const PATIENCE: Duration = Duration::from_secs(20);
+const NOAUTH: &str = "-NOAUTH Authentication required.";
+const RIGHT_IS_GONE: &str =
+    "-NOPERM the user has lost the right to this command, or to its keys or channels";
+
+/// A node that applies no further change of the users, and does not know that it lags.
+struct Frozen {
+    client: Arc<LocalClient>,
+    settings: Settings,
+}
+
+impl Store for Frozen {
+    fn execute_with(&self, ops: Vec<Op>, done: Done) {
+        self.client.execute_with(ops, done);
+    }
+
+    fn execute_for(&self, callers: Callers, ops: Vec<Op>, batch: Batch, done: BatchDone) {
+        self.client.execute_for(callers, ops, batch, done);
+    }
+
+    fn may_lag(&self) -> bool {
+        true
+    }
+
+    fn settings(&self) -> Settings {
+        self.settings.clone()
+    }
+
+    fn status(&self) -> NodeStatus {
+        self.client.status()
+    }
+
+    fn listeners(&self) -> Option<Arc<Listeners>> {
+        Store::listeners(&*self.client)
+    }
+}
+
+/// The port of one node.
+struct Node {
+    front: Arc<FrontEnd>,
+    listener: RespListener,
+}
+
+impl Node {
+    fn on(store: Arc<dyn Store>) -> Self {
+        let front = FrontEnd::new(store, RespOptions::default());
+        let socket = TcpListener::bind("127.0.0.1:0").unwrap();
+        Self { listener: RespListener::start(socket, Arc::clone(&front), None).unwrap(), front }
+    }
+
+    fn connect(&self) -> Client {
+        let stream = TcpStream::connect(self.listener.local_addr()).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        Client(BufReader::new(stream))
+    }
+}
+
+struct Client(BufReader<TcpStream>);
+
+impl Client {
+    fn send(&mut self, line: &str) {
+        self.0.get_mut().write_all(format!("{line}\r\n").as_bytes()).unwrap();
+    }
+
+    /// The next reply, with spaces between its strings; empty if the connection is closed.
+    fn reply(&mut self) -> String {
+        let mut line = String::new();
+        self.0.read_line(&mut line).unwrap();
+        let length = line.get(1..).and_then(|number| number.trim().parse::<usize>().ok());
+        match (line.as_bytes().first(), length) {
+            (Some(b'*'), Some(len)) => (0..len).map(|_| self.reply()).collect::<Vec<_>>().join(" "),
+            (Some(b'$'), Some(len)) => {
+                let mut bytes = vec![0; len + 2];
+                self.0.read_exact(&mut bytes).unwrap();
+                String::from_utf8_lossy(&bytes[..len]).into_owned()
+            }
+            _ => line.trim_end().to_owned(),
+        }
+    }
+
+    /// The reply to the last of the commands in `lines`, which are separated by `;`.
+    fn ask(&mut self, lines: &str) -> String {
+        let replies = lines.split(';').map(|line| {
+            self.send(line.trim());
+            self.reply()
+        });
+        replies.reduce(|_, later| later).unwrap()
+    }
+
+    #[track_caller]
+    fn wait_for(&mut self, line: &str, holds: impl Fn(&str) -> bool) {
+        let deadline = Instant::now() + PATIENCE;
+        while !holds(&self.ask(line)) {
+            assert!(Instant::now() < deadline, "{line}: {}", self.ask(line));
+            std::thread::yield_now();
+        }
+    }
+}
+
+/// A cluster with the user `app`, and an admin's connection to its leader.
+struct Scene {
+    admin: Client,
+    _leader: Node,
+    cluster: Cluster,
+}
+
+impl Scene {
+    fn new() -> Self {
+        let cluster = Cluster::new(3, steady());
+        let leader = Node::on(cluster.servers[cluster.leader()].client());
+        let mut admin = leader.connect();
+        assert_eq!(admin.ask("ACL SETUSER admin on >a ~* &* +@all; AUTH admin a"), "+OK");
+        assert_eq!(admin.ask("ACL SETUSER app on >a ~* &* +@all"), "+OK");
+        Self { admin, _leader: leader, cluster }
+    }
+
+    /// A follower that has the present users, and will apply no later ones.
+    fn frozen_node(&self) -> Node {
+        let client = self.cluster.servers[self.cluster.a_follower()].client();
+        client.execute(get("k")).unwrap();
+        let settings = self.cluster.servers[self.cluster.leader()].client().settings();
+        Node::on(Arc::new(Frozen { client, settings }))
+    }
+
+    /// A client of such a follower, after it has given the commands in `lines`.
+    fn frozen_client(&self, lines: &str) -> (Node, Client) {
+        let node = self.frozen_node();
+        let mut client = node.connect();
+        assert!(client.ask(lines).starts_with('+'), "{lines}");
+        (node, client)
+    }
+}
+
+#[test]
+fn a_right_that_was_taken_away_is_gone_at_a_node_that_does_not_know_it() {
+    let mut scene = Scene::new();
+    let mut cases = vec![
+        ("-set", "PING", "SET k v", RIGHT_IS_GONE),
+        ("-get", "PING", "GET k", RIGHT_IS_GONE),
+        ("resetkeys ~other", "PING", "LPUSH q job", RIGHT_IS_GONE),
+        ("-@blocking", "PING", "BLPOP q 0", RIGHT_IS_GONE),
+        ("resetchannels", "PING", "PUBLISH news m", RIGHT_IS_GONE),
+        ("-del", "MULTI; SET k v; DEL j", "EXEC", RIGHT_IS_GONE),
+        ("-acl", "PING", "ACL SETUSER app +@all", RIGHT_IS_GONE),
+        ("-config", "PING", "CONFIG GET maxmemory", RIGHT_IS_GONE),
+        // These leave the command allowed, and must not disturb it.
+        ("-flushall", "PING", "INCR n", ":1"),
+        ("-exists", "PING", "WATCH k", "+OK"),
+        ("resetpass off", "PING", "INCR n", ":2"),
+    ];
+    if cfg!(feature = "scripts") {
+        let script = r#"EVAL "return redis.call('set', 'k', 'v')" 0"#;
+        cases.push(("-set", "PING", script, "ACL failure in script"));
+    }
+
+    for (rules, before, command, expected) in cases {
+        scene.admin.ask("ACL SETUSER app on >a ~* &* +@all");
+        let (_node, mut app) = scene.frozen_client(&format!("AUTH app a; {before}"));
+        assert_eq!(scene.admin.ask(&format!("ACL SETUSER app {rules}")), "+OK");
+
+        let reply = app.ask(command);
+        assert!(reply.contains(expected), "after {rules}, {command} gives {reply}");
+        assert_eq!(scene.admin.ask("EXISTS k q"), ":0", "after {rules}, {command} has written");
+    }
+}
+
+#[test]
+fn a_denial_leaves_the_other_commands_of_the_request_alone() {
+    let mut scene = Scene::new();
+    let (_node, mut app) = scene.frozen_client("AUTH app a");
+    scene.admin.ask("ACL SETUSER app -set");
+
+    app.send("INCR n\r\nSET k v\r\nINCR n");
+    let replies = [(); 3].map(|()| app.reply());
+    assert_eq!(replies, [":1", RIGHT_IS_GONE, ":2"]);
+
+    // The node has learnt from the denial.
+    assert_eq!(app.ask("SET k v"), "-NOPERM User app has no permissions to run the 'set' command");
+}
+
+#[test]
+fn a_deleted_user_gets_nothing_at_such_a_node_even_if_its_name_is_used_again() {
+    let mut scene = Scene::new();
+    let (_node, mut app) = scene.frozen_client("AUTH app a");
+    scene.admin.ask("ACL DELUSER app; ACL SETUSER app on >b ~* +@all");
+
+    assert_eq!(app.ask("SET k v"), NOAUTH);
+    assert_eq!(app.ask("PING"), "", "the connection is closed");
+    assert_eq!(scene.admin.ask("EXISTS k"), ":0");
+}
+
+#[test]
+fn such_a_node_admits_no_new_connection_by_a_removed_password_or_a_default_user_that_is_off() {
+    let mut scene = Scene::new();
+    let (node, mut old) = scene.frozen_client("SET k v");
+    let other_node = scene.frozen_node();
+    scene.admin.ask("ACL SETUSER app >b <a; ACL SETUSER default off");
+
+    // An error that no group has given must not count as the store's consent.
+    let mut new = node.connect();
+    assert!(new.ask("SET k v EX").starts_with('-'));
+    assert_eq!(node.connect().ask("GET k"), NOAUTH);
+    assert_eq!(new.ask("GET k"), NOAUTH);
+    assert_eq!(old.ask("GET k"), "v", "as in Redis, a login outlasts the rule `off`");
+
+    assert!(other_node.connect().ask("AUTH app a").starts_with("-WRONGPASS"));
+    assert_eq!(other_node.connect().ask("AUTH app b; GET k"), "v");
+}
+
+#[test]
+fn a_clerk_and_a_tool_lose_their_rights_at_such_a_node_too() {
+    let mut scene = Scene::new();
+    let node = scene.frozen_node();
+    let visitor =
+        || Visitor::new(Arc::clone(&node.front), Claim::Password("app", b"a"), String::new());
+    let follower = scene.cluster.end("visitor", scene.cluster.a_follower());
+    let read_as = |visitor: &Visitor| {
+        let args = codec::encode(&KvCall::reading(get("k"))).unwrap();
+        let args = visitor.check_call(KV_REQUEST.name, &args)?.into_owned();
+        let (promise, reply) = promise();
+        follower.start(KV_REQUEST, args, oarlock_rpc::Completion::new(|it| promise.keep(it)));
+        Ok(codec::decode::<KvReply>(&reply.wait().flatten().unwrap()).unwrap())
+    };
+    let answered = |answer| Ok(KvReply::Answers(vec![answer].into()));
+
+    let clerk = visitor();
+    assert_eq!(read_as(&clerk), answered(Answer::Nil));
+    scene.admin.ask("ACL SETUSER app -get");
+    assert_eq!(read_as(&clerk), answered(Answer::Error(OpError::RightIsGone)));
+
+    assert_eq!(clerk.check(AdminRight::Backup), Ok(()));
+    scene.admin.ask("ACL SETUSER app -@admin");
+    assert!(matches!(clerk.check(AdminRight::Backup), Err(NotAllowed::NoRight(_))));
+
+    scene.admin.ask("ACL SETUSER app +get resetpass");
+    assert_eq!(read_as(&visitor()), Err(NotAllowed::WrongPassword));
+}
+
+#[test]
+fn a_node_that_gets_no_entries_serves_its_waiters_from_the_leader_and_sends_others_away() {
+    const JOBS: usize = 30;
+    const FIND_MASTER: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
+
+    let mut scene = Scene::new();
+    let follower = scene.cluster.a_follower();
+    let node = Node::on(scene.cluster.servers[follower].client());
+    let [mut subscriber, mut observer, mut app] = [(); 3].map(|()| node.connect());
+    assert_eq!(subscriber.ask("SUBSCRIBE news"), "subscribe news :1");
+    assert_eq!(app.ask("AUTH app a"), "+OK");
+    let mut workers: Vec<Client> = (0..JOBS).map(|_| node.connect()).collect();
+    for worker in &mut workers {
+        worker.send("BLPOP jobs 0");
+    }
+    observer.wait_for("INFO clients", |info| info.contains(&format!("blocked_clients:{JOBS}\r")));
+    assert!(observer.ask(FIND_MASTER).starts_with("127.0.0.1"));
+
+    scene.cluster.starve(follower);
+    let applied = scene.cluster.servers[follower].status().last_applied;
+    scene.admin.ask(&format!("RPUSH jobs{}; PUBLISH news m; ACL DELUSER app", " job".repeat(JOBS)));
+
+    for worker in &mut workers {
+        assert_eq!(worker.reply(), "jobs job");
+    }
+    assert_eq!(observer.ask(FIND_MASTER), "*-1");
+    assert_eq!(subscriber.reply(), "", "a subscriber that misses a message is disconnected");
+    assert_eq!(app.ask("CLIENT LIST"), "", "the node has read the users from the leader");
+    assert!(
+        scene.cluster.servers[follower].status().last_applied <= applied + 1,
+        "it has not lagged"
+    );
+
+    scene.cluster.feed(follower);
+    observer.wait_for(FIND_MASTER, |reply| reply.starts_with("127.0.0.1"));
+}
