@@ -146,3 +146,20 @@ fn paths_in_code_spans_exist() {
     }
     assert!(missing.is_empty(), "paths that do not exist:\n{}", missing.join("\n"));
 }
+
+#[test]
+fn each_guarantee_names_a_test_that_exists() {
+    let is_source = |path: &&PathBuf| path.extension().is_some_and(|extension| extension == "rs");
+    let read = |path: &PathBuf| fs::read_to_string(root().join(path)).expect("a source is text");
+    let sources: String = repository().iter().filter(is_source).map(read).collect();
+
+    let page = prose(Path::new("docs/guarantees.md"));
+    let promises = page.lines().filter(|line| line.starts_with("| **")).count();
+    let last_cells = page.lines().filter_map(|line| line.strip_suffix("` |")?.rsplit_once("| `"));
+    let tests: Vec<&str> = last_cells.map(|(_, test)| test).collect();
+    assert!(tests.len() > promises && promises > 0, "{promises} promises name only {tests:?}");
+
+    for test in tests {
+        assert!(sources.contains(&format!("fn {test}()")), "there is no test {test}");
+    }
+}
