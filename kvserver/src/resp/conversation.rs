@@ -376,13 +376,22 @@ impl Conversation {
             return reject(error);
         }
 
+        // A command that must wait for the pipeline's answers is admitted again after them. The login may
+        // change meanwhile, and the store trusts a request that names the present users.
+        let follows_pipeline = !self.pipeline.is_empty();
         let (Handler::Data(data_command), None) = (command.handler, &self.state.transaction) else {
+            if follows_pipeline {
+                return Input::Unchecked(command, arguments);
+            }
             return Input::Local(command, arguments);
         };
         self.unreported_command = Some(command);
         let bytes = memory_bytes(&arguments);
         let ClientState { db, protocol, .. } = self.state;
         if let Some(call) = WaitingCall::of(data_command, &arguments, db, protocol) {
+            if follows_pipeline {
+                return Input::Unchecked(command, arguments);
+            }
             return Input::Waits { command, call: Box::new(call), bytes };
         }
         match self.state.plan(data_command, arguments, db) {

@@ -17,7 +17,7 @@ pub(super) enum Input {
     Local(&'static Command, Arguments),
     /// A command that cannot be judged before the users have been read from the leader.
     NeedsUsers(&'static Command, Arguments),
-    /// That command, once the read has begun.
+    /// A command that is judged when the read, the pipeline or the catching up before it has ended.
     Unchecked(&'static Command, Arguments),
     /// A command on data that fails without reaching the store.
     Failed(&'static Command, CommandError),

@@ -19,7 +19,9 @@ const RIGHT_IS_GONE: &str =
 /// A node that applies no further change of the users, and does not know that it lags.
 struct Frozen {
     client: Arc<LocalClient>,
-    settings: Settings,
+    settings: Mutex<Settings>,
+    /// The settings that the node applies after all, while its next request is in flight.
+    late_settings: Mutex<Option<Settings>>,
 }
 
 impl Store for Frozen {
@@ -28,6 +30,9 @@ impl Store for Frozen {
     }
 
     fn execute_for(&self, callers: Callers, ops: Vec<Op>, batch: Batch, done: BatchDone) {
+        if let Some(settings) = self.late_settings.lock().take() {
+            *self.settings.lock() = settings;
+        }
         self.client.execute_for(callers, ops, batch, done);
     }
 
@@ -36,7 +41,7 @@ impl Store for Frozen {
     }
 
     fn settings(&self) -> Settings {
-        self.settings.clone()
+        self.settings.lock().clone()
     }
 
     fn status(&self) -> NodeStatus {
@@ -127,12 +132,20 @@ impl Scene {
         Self { admin, _leader: leader, cluster }
     }
 
+    fn settings(&self) -> Settings {
+        self.cluster.servers[self.cluster.leader()].client().settings()
+    }
+
     /// A follower that has the present users, and will apply no later ones.
-    fn frozen_node(&self) -> Node {
+    fn frozen_store(&self) -> Arc<Frozen> {
         let client = self.cluster.servers[self.cluster.a_follower()].client();
         client.execute(get("k")).unwrap();
-        let settings = self.cluster.servers[self.cluster.leader()].client().settings();
-        Node::on(Arc::new(Frozen { client, settings }))
+        let settings = Mutex::new(self.settings());
+        Arc::new(Frozen { client, settings, late_settings: Mutex::default() })
+    }
+
+    fn frozen_node(&self) -> Node {
+        Node::on(self.frozen_store())
     }
 
     /// A client of such a follower, after it has given the commands in `lines`.
@@ -218,6 +231,26 @@ fn such_a_node_admits_no_new_connection_by_a_removed_password_or_a_default_user_
 
     assert!(other_node.connect().ask("AUTH app a").starts_with("-WRONGPASS"));
     assert_eq!(other_node.connect().ask("AUTH app b; GET k"), "v");
+}
+
+#[test]
+fn a_command_that_waits_behind_a_pipeline_is_judged_by_the_users_that_arrive_meanwhile() {
+    let mut scene = Scene::new();
+    for command in ["BLPOP q 0", "CONFIG GET maxmemory"] {
+        scene.admin.ask("ACL SETUSER app +@all; DEL n q; RPUSH q job");
+        let store = scene.frozen_store();
+        let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
+        let mut app = node.connect();
+        assert_eq!(app.ask("AUTH app a"), "+OK");
+        assert_eq!(scene.admin.ask("ACL SETUSER app -blpop -config"), "+OK");
+
+        *store.late_settings.lock() = Some(scene.settings());
+        app.send(&format!("INCR n\r\n{command}"));
+        assert_eq!(app.reply(), ":1");
+        let reply = app.reply();
+        assert!(reply.starts_with("-NOPERM User app"), "{command} gives {reply}");
+        assert_eq!(scene.admin.ask("LLEN q"), ":1");
+    }
 }
 
 #[test]
