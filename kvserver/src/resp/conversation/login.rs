@@ -67,9 +67,11 @@ pub(super) fn review(
 }
 
 /// Confirms a new login if the store has executed one of its commands, and so has accepted it. An error
-/// among the `answers` may be that of a command which has never reached a store.
+/// among the `answers` may be that of a command which has never reached a store. The store gets no password,
+/// so it cannot confirm one.
 pub(super) fn confirm_by(answers: &[Answer], state: &mut ClientState) {
     if let Some(login) = state.login.as_mut().filter(|login| !login.is_confirmed())
+        && !login.awaits_read()
         && answers.iter().any(|answer| error_code_of(answer).is_none())
     {
         login.confirm();

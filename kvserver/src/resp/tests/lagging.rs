@@ -22,6 +22,8 @@ struct Frozen {
     settings: Mutex<Settings>,
     /// The settings that the node applies after all, while its next request is in flight.
     late_settings: Mutex<Option<Settings>>,
+    /// The error with which its next request fails.
+    failure: Mutex<Option<ExecuteError>>,
 }
 
 impl Store for Frozen {
@@ -30,6 +32,10 @@ impl Store for Frozen {
     }
 
     fn execute_for(&self, callers: Callers, ops: Vec<Op>, batch: Batch, done: BatchDone) {
+        let failure = self.failure.lock().take();
+        if let Some(error) = failure {
+            return done(BatchResult::Whole(Err(error)));
+        }
         if let Some(settings) = self.late_settings.lock().take() {
             *self.settings.lock() = settings;
         }
@@ -141,7 +147,12 @@ impl Scene {
         let client = self.cluster.servers[self.cluster.a_follower()].client();
         client.execute(get("k")).unwrap();
         let settings = Mutex::new(self.settings());
-        Arc::new(Frozen { client, settings, late_settings: Mutex::default() })
+        Arc::new(Frozen {
+            client,
+            settings,
+            late_settings: Mutex::default(),
+            failure: Mutex::default(),
+        })
     }
 
     fn frozen_node(&self) -> Node {
@@ -251,6 +262,23 @@ fn a_command_that_waits_behind_a_pipeline_is_judged_by_the_users_that_arrive_mea
         assert!(reply.starts_with("-NOPERM User app"), "{command} gives {reply}");
         assert_eq!(scene.admin.ask("LLEN q"), ":1");
     }
+}
+
+#[test]
+fn an_answer_of_the_store_does_not_confirm_a_password_that_no_read_has_checked() {
+    let mut scene = Scene::new();
+    let store = scene.frozen_store();
+    let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
+    assert_eq!(scene.admin.ask("ACL SETUSER app >b <a"), "+OK");
+
+    // The read of the users fails, and the request of `CONFIG GET` is answered.
+    *store.failure.lock() = Some(ExecuteError::Busy);
+    let mut app = node.connect();
+    app.send("AUTH app a\r\nCONFIG GET maxmemory");
+    assert_eq!(app.reply(), "+OK");
+    assert!(app.reply().starts_with("maxmemory"));
+
+    assert_eq!(app.ask("ACL WHOAMI"), "default");
 }
 
 #[test]
