@@ -134,6 +134,7 @@ fn a_node_that_waits_for_its_first_snapshot_serves_its_workers_and_is_not_ready(
     let (mut nodes, links) = start_with(&["--snapshot-log-bytes", "65536"]);
     let leader = nodes.leader();
     let behind = leader % 3 + 1;
+    execute(&mut nodes.redis(leader), "SET raised yes");
     nodes.kill(behind);
 
     // The others keep no entries for the node once they have been restarted.

@@ -76,7 +76,7 @@ impl Service for KvService {
 impl KvService {
     /// Forwards `call` to the leader if that is allowed, and otherwise executes it at this peer.
     fn serve(&self, call: KvCall, reply: ReplySlot) {
-        let level = self.node.level.get();
+        let level = self.node.level_keeper.known.get();
         if call.cut_down_for().is_some_and(|assumed| assumed < level) {
             return answer(reply, KvReply::Answers(RequestOutcome::LevelIsHigher(level).into()));
         }

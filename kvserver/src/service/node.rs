@@ -115,8 +115,9 @@ impl Node {
         mut request: Arc<ServiceRequest>,
         done: impl FnOnce(KvReply) + Send + 'static,
     ) {
-        // A member of a lower level could not read an entry that has a later note.
-        let level = self.level.get();
+        // A member of a lower level could not read an entry that has a later note. A new leader may not
+        // have applied the last raise yet.
+        let level = self.level_keeper.known.get();
         if !request.fits(level) && !request.is_read() {
             Arc::make_mut(&mut request).cut_down_for(level);
         }
