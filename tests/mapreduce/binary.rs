@@ -43,6 +43,18 @@ fn a_map_command_gets_an_archive_whole_with_one_warning() {
 }
 
 #[test]
+fn a_warning_says_how_a_binary_file_reaches_its_command_changed() {
+    let folder = Folder::new();
+    write_bytes(&folder, "marked", b"\xef\xbb\xbf\x02\0\x03\n\xff\0\x04\n\x05");
+    shell(&folder, "tar czf packed.tgz marked");
+
+    let job = ["run", "--map", "cksum", "--reducers", "0", "marked", "packed.tgz"];
+    let (_, said) = folder.output_and_remarks(&job);
+    assert!(said.contains("in one piece, but for the first three"), "{said}");
+    assert!(said.contains("decompressed unless you give --no-decompress"), "{said}");
+}
+
+#[test]
 fn binary_files_are_neither_cut_nor_joined() {
     let folder = Folder::new();
     write_bytes(&folder, "image", b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR\n\xff");

@@ -138,7 +138,8 @@ impl Workspace {
             Destination::Stdout { .. } => print(&parts)?,
             Destination::Folder { target, .. } => {
                 self.publish_folder(&parts, target)?;
-                output::remark(format!("{} has {} files", target.display(), parts.len()));
+                let files = if parts.len() == 1 { "file" } else { "files" };
+                output::remark(format!("{} has {} {files}", target.display(), parts.len()));
             }
         }
         self.remove();

@@ -2,7 +2,7 @@
 //! at a file that is no text. Streams are left out, since they can be read only once.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::compression::Compression;
 use super::content::{self, Format, HEAD_BYTES};
@@ -10,7 +10,7 @@ use super::decoded::Decoded;
 use super::encoding::Encoding;
 use super::file::InputFile;
 use super::line_ends;
-use super::text::Text;
+use super::text::{Text, UTF_8_MARK};
 use super::warning::Warning;
 use crate::engine::Error;
 
@@ -25,7 +25,7 @@ pub fn check_text(files: &[InputFile], encoding: Encoding) -> Result<(), Error> 
 /// Checks files whose bytes go to commands that read text. Refuses the same files as
 /// [`check_text`], and UTF-16. Warns of files whose line ends the commands are unlikely to know.
 pub fn check_bytes(files: &[InputFile]) -> Result<Vec<Warning>, Error> {
-    let refuse = |format: Format, path: &Path| Err(format.refusal(path));
+    let refuse = |format: Format, file: &InputFile, _: &[u8]| Err(format.refusal(&file.path));
     Ok(examine(files, refuse)?.warnings)
 }
 
@@ -46,16 +46,29 @@ pub struct Survey {
 /// [`Piece::open`](super::Piece::open) refuses it.
 #[doc(hidden)]
 pub fn survey_bytes(files: &[InputFile]) -> Result<Survey, Error> {
-    examine(files, |format, path| {
-        let text = format!("it is {}; the map command gets its bytes in one piece", format.name);
-        Ok(Warning::new(path, text))
+    examine(files, |format, file, head| {
+        let change = change_of_bytes(file, head);
+        let text =
+            format!("it is {}; the map command gets its bytes in one piece{change}", format.name);
+        Ok(Warning::new(&file.path, text))
     })
+}
+
+/// How the bytes that a command gets of a binary `file` with this `head` differ from the stored ones.
+fn change_of_bytes(file: &InputFile, head: &[u8]) -> &'static str {
+    if file.packing != Compression::Plain {
+        ", decompressed unless you give --no-decompress"
+    } else if head.starts_with(UTF_8_MARK) {
+        ", but for the first three, which are a byte-order mark of UTF-8"
+    } else {
+        ""
+    }
 }
 
 /// Reads the head of each file. `on_binary` refuses a binary file, or words the warning about it.
 fn examine(
     files: &[InputFile],
-    on_binary: impl Fn(Format, &Path) -> Result<Warning, Error>,
+    on_binary: impl Fn(Format, &InputFile, &[u8]) -> Result<Warning, Error>,
 ) -> Result<Survey, Error> {
     let mut binary_files = BTreeSet::new();
     let mut warnings = Vec::new();
@@ -76,7 +89,7 @@ fn examine(
             continue;
         }
         if let Some(format) = content::format_without_lines(&head, path) {
-            warnings.push(on_binary(format, path)?);
+            warnings.push(on_binary(format, file, &head)?);
             binary_files.insert(path.clone());
             continue;
         }

@@ -19,7 +19,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 const LAYERS_MAX: usize = 8;
 
 /// The byte-order mark of UTF-8.
-const UTF_8_MARK: &[u8] = &[0xef, 0xbb, 0xbf];
+pub(super) const UTF_8_MARK: &[u8] = &[0xef, 0xbb, 0xbf];
 
 /// A reader of the decompressed bytes of a piece.
 ///
