@@ -2,12 +2,14 @@
 
 use std::io;
 
+use oarlock_kvserver::UnknownLevel;
 use oarlock_node::StartError;
-use oarlock_raft::Stopped;
+use oarlock_raft::{OpenError, Stopped};
+use oarlock_storage::StorageError;
 use oarlock_sync::threads::LostThread;
 
-/// Why a node has not started, or has ended. A message names a field of [`Config`](crate::Config) by
-/// its flag of `oarlock serve`: `--listen-host` is `listen_host`.
+/// Why a node has not started, or has ended. A message may name a field of [`Config`](crate::Config) by
+/// its flag of `oarlock serve`.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -49,6 +51,22 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether the node would fail again if it were started with this directory and this program: it was
+    /// removed, its cluster needs a later version, or its directory is damaged or another node's.
+    /// `oarlock serve` then exits with 3.
+    pub fn is_restart_useless(&self) -> bool {
+        let is_permanent = match self {
+            Self::Unusable(_) => true,
+            Self::Stopped(reason) => *reason == Stopped::removed(),
+            Self::Start(StartError::Storage(error)) => {
+                matches!(error, StorageError::Damaged { .. } | StorageError::Foreign { .. })
+            }
+            Self::Start(StartError::Open(error)) => !matches!(error, OpenError::Thread(_)),
+            _ => false,
+        };
+        is_permanent || UnknownLevel::is_reported_in(&self.to_string())
+    }
+
     pub(crate) fn io(doing: impl Into<String>, reason: io::Error) -> Self {
         Self::Io { doing: doing.into(), reason }
     }

@@ -79,8 +79,8 @@ impl Server {
     /// Waits until the node has ended, and has released its addresses and its directory. That is a success
     /// if a [`Handle`] has stopped it. Otherwise the error says why the node could not go on.
     ///
-    /// A scheduled backup that is under way is discarded. A thread that waits for a name server, or for the
-    /// disk or the verifier of backups, may end later.
+    /// A scheduled backup that is under way is discarded. A thread that waits for another node, a name
+    /// server, or the disk or the verifier of backups, may end later.
     pub fn wait(mut self) -> Result<(), Error> {
         self.join()
     }

@@ -177,8 +177,13 @@ fn a_node_that_fails_to_start_says_why_and_keeps_nothing() {
 
     let error = Server::start(config.clone()).unwrap_err();
     assert!(matches!(error, Error::Start(StartError::Listen { .. })), "{error}");
+    assert!(!error.is_restart_useless());
     drop(taken);
     Server::start(config).unwrap().shutdown().unwrap();
+
+    let as_other_node = Config::new(dir.path(), FixedMembers::new(2, "127.0.0.1:0", "127.0.0.1:0"));
+    let error = Server::start(as_other_node).unwrap_err();
+    assert!(error.is_restart_useless(), "{error}");
 }
 
 #[test]
@@ -269,7 +274,7 @@ fn a_wrong_configuration_is_refused_with_its_field_before_the_disk_is_touched() 
     }
     type Mistake = fn(&mut Config);
 
-    let mistakes: [(&str, Mistake); 13] = [
+    let mistakes: [(&str, Mistake); 14] = [
         ("dir is empty", |it| it.dir.clear()),
         ("backups.dir", |it| it.backups = Some(BackupConfig::new(""))),
         ("begin at 1", |it| it.membership = fixed(|own| own.id = 0)),
@@ -287,6 +292,7 @@ fn a_wrong_configuration_is_refused_with_its_field_before_the_disk_is_touched() 
         ("segment_bytes", |it| it.segment_bytes = 1),
         ("hold_level", |it| it.hold_level = Some(Level::new(77))),
         ("password", |it| it.password = Some(String::new())),
+        ("line end", |it| it.password = Some("secret\n".into())),
         ("zone", |it| it.placement.zone = Some("a b".into())),
         ("within --dir", |it| it.backups = Some(BackupConfig::new(it.dir.join("backups")))),
     ];

@@ -127,8 +127,15 @@ impl Config {
                 Level::HIGHEST
             ));
         }
-        if [&self.password, &self.rescue_password].into_iter().flatten().any(String::is_empty) {
-            return Err("a password cannot be empty; give `None` for no password".to_owned());
+        for password in [&self.password, &self.rescue_password].into_iter().flatten() {
+            if password.is_empty() {
+                return Err("a password cannot be empty; give `None` for no password".to_owned());
+            }
+            if password.ends_with('\n') {
+                return Err(
+                    "a password ends with a line end; trim what you read from a file".to_owned()
+                );
+            }
         }
 
         for (field, bytes, allowed) in [

@@ -9,7 +9,6 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use anyhow::{Context as _, anyhow};
-use oarlock::StartError;
 use oarlock_cli::exit::UselessToRestart;
 use oarlock_cli::open_files;
 use oarlock_server::{Error, Handle, Server};
@@ -52,15 +51,11 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     }
 }
 
-/// Unwraps `error` to the type by which the exit code is chosen.
+/// Gives `error` the type by which the exit code is chosen.
 fn with_exit_code(error: Error) -> anyhow::Error {
-    match error {
-        Error::Unusable(why) => UselessToRestart(why).into(),
-        Error::Stopped(why) => why.into(),
-        Error::Start(StartError::Open(why)) => why.into(),
-        Error::Start(why) => why.into(),
-        other => other.into(),
-    }
+    let is_restart_useless = error.is_restart_useless();
+    let error = anyhow::Error::from(error);
+    if is_restart_useless { UselessToRestart(format!("{error:#}")).into() } else { error }
 }
 
 /// Replaces this process by a new run of the same command line. Returns only if that fails.
