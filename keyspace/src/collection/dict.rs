@@ -19,6 +19,7 @@ use crate::collection::chunks::Chunks;
 use crate::collection::node::Element;
 use crate::key::hash;
 use crate::level::prices::Work;
+use crate::level::sizes;
 use crate::operation::OpError;
 
 /// A dictionary of more fields, or of more than one leaf, is sorted by hash. It then stays so.
@@ -65,7 +66,9 @@ impl<'a> Dict<'a> {
     ) -> Result<Self, OpError> {
         let budget = chunks.budget();
         let count = fields.len();
-        budget.charge(Work::NewElement { len: count * size_of::<(u64, &[u8], V)>() })?;
+        // A value is an array of bytes or a reference to bytes, whose size no compiler chooses.
+        let field_bytes = sizes::NUMBER_BYTES + sizes::SLICE_BYTES + size_of::<V>();
+        budget.charge(Work::NewElement { len: count * field_bytes })?;
         budget.charge(Work::Sort { count, len: 0 })?;
 
         let mut sorted = Vec::with_capacity(count);

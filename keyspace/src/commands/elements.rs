@@ -16,6 +16,7 @@ use crate::database::Database;
 use crate::glob::Pattern;
 use crate::key::hash;
 use crate::level::prices::Work;
+use crate::level::sizes;
 use crate::operation::{OpError, PATTERN_BYTES_MAX};
 use crate::reply::Reply;
 
@@ -236,7 +237,7 @@ impl<'a> RandomRanks<'a> {
     ) -> Result<BTreeSet<usize>, OpError> {
         let mut ranks = BTreeSet::new();
         for highest in len.saturating_sub(count)..len {
-            self.data.budget.charge(Work::NewElement { len: size_of::<usize>() })?;
+            self.data.budget.charge(Work::NewElement { len: sizes::NUMBER_BYTES })?;
             if !ranks.insert(self.below(highest + 1)?) {
                 ranks.insert(highest);
             }

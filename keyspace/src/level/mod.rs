@@ -12,6 +12,7 @@
 mod one;
 pub(crate) mod prices;
 mod rules;
+pub(crate) mod sizes;
 mod two;
 
 use std::fmt;

@@ -27,6 +27,7 @@ use crate::commands::stream::lag::Extent;
 use crate::commands::stream::value::{History, Stream};
 use crate::database::{Database, check_lengths};
 use crate::level::prices::Work;
+use crate::level::sizes;
 use crate::operation::OpError;
 
 /// Stands for a count or a time that is not known: -1.
@@ -140,7 +141,8 @@ pub(super) fn take_group<'b>(
         let id = StreamId::from_bytes(reader.array()?);
         let delivered_millis = take_time(reader)?.unwrap_or(0);
         let pending = Pending { id, owner: 0, delivered_millis, delivery_count: reader.length()? };
-        reader.budget().charge(Work::NewElement { len: 2 * size_of::<(StreamId, Pending)>() })?;
+        let len = 2 * (sizes::STREAM_ID_BYTES + sizes::PENDING_BYTES);
+        reader.budget().charge(Work::NewElement { len })?;
         require(unowned.insert(id, pending).is_none())?;
     }
     Ok(GroupHead { name, last_id, entries_read, unowned })

@@ -14,6 +14,7 @@ use crate::commands::list::value::{End, List};
 use crate::commands::prelude::*;
 use crate::commands::set::value::Set;
 use crate::commands::sorted_set::value::{End as ScoreEnd, SortedSet};
+use crate::level::sizes;
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
     DataCommand {
@@ -218,7 +219,7 @@ impl<'a> Source<'a> {
             (_, true) => return Ok(self.stored(window, options.order.is_descending)),
         };
 
-        data.budget.charge(Work::NewElement { len: self.len() * size_of::<Item<'_>>() })?;
+        data.budget.charge(Work::NewElement { len: self.len() * sizes::SORT_ITEM_BYTES })?;
         let mut items = Vec::with_capacity(self.len());
         for element in self.stored(0..self.len(), false) {
             items.push(Item::weigh(data, element?, order)?);

@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::value::{End, LIST, List};
 use crate::commands::elements::{rank_of, ranks_between};
 use crate::commands::prelude::*;
+use crate::level::sizes;
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
     DataCommand {
@@ -98,7 +99,7 @@ fn lrem(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
             Some(run) if run.end == rank => run.end += 1,
             Some(run) if run.start == rank + 1 => run.start -= 1,
             _ => {
-                context.data.budget.charge(Work::NewElement { len: size_of::<Range<usize>>() })?;
+                context.data.budget.charge(Work::NewElement { len: sizes::RANGE_BYTES })?;
                 runs.push(rank..rank + 1);
             }
         }

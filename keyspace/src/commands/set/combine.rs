@@ -4,6 +4,7 @@ use super::value::{SET, Set, sort_if_few_integers};
 use crate::budget::Budget;
 use crate::commands::elements::parse_count;
 use crate::commands::prelude::*;
+use crate::level::sizes;
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
     DataCommand {
@@ -92,7 +93,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
 ];
 
 /// The memory that a command takes to note one member: a reference, in a table that doubles.
-const NOTED_MEMBER_BYTES: usize = 3 * size_of::<&[u8]>();
+const NOTED_MEMBER_BYTES: usize = 3 * sizes::SLICE_BYTES;
 
 /// Finds the members of a result. A missing key is `None` among the sets.
 type Combine = for<'s> fn(&'s [Option<Set<'s>>], &Budget) -> Result<Vec<&'s [u8]>, OpError>;
@@ -165,7 +166,7 @@ fn store(data: &mut Database<'_>, mut args: Args<'_>, combine: Combine) -> Comma
 
 fn open_all<'a>(data: &'a Database<'a>, keys: &[Bytes]) -> Result<Vec<Option<Set<'a>>>, OpError> {
     let open = |key: &Bytes| {
-        data.budget.charge(Work::NewElement { len: size_of::<Set<'_>>() })?;
+        data.budget.charge(Work::NewElement { len: sizes::OPEN_SET_BYTES })?;
         Set::open(data, key)
     };
     keys.iter().map(open).collect()

@@ -11,9 +11,10 @@ use super::value::{Scored, SortedSet};
 use crate::budget::Budget;
 use crate::commands::prelude::*;
 use crate::commands::set::value::Set;
+use crate::level::sizes;
 
 /// The memory of one member in a table or a list that may have just doubled.
-const SLOT_BYTES: usize = 2 * size_of::<Scored<'_>>();
+const SLOT_BYTES: usize = 2 * sizes::SCORED_BYTES;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operation {
@@ -58,7 +59,7 @@ enum Source<'a> {
 
 impl<'a> Input<'a> {
     pub(super) fn open(data: &'a Database<'a>, key: &[u8]) -> Result<Self, OpError> {
-        data.budget.charge(Work::NewElement { len: size_of::<Self>() })?;
+        data.budget.charge(Work::NewElement { len: sizes::WEIGHTED_SET_BYTES })?;
         let source = match SortedSet::open(data, key) {
             Err(OpError::WrongType) => Set::open(data, key)?.map_or(Source::Missing, Source::Plain),
             sorted => sorted?.map_or(Source::Missing, Source::Sorted),
@@ -119,7 +120,7 @@ impl<'a> Combination<'a> {
         if operation != Operation::Difference {
             budget.count(Work::Sort {
                 count: inputs.len(),
-                len: inputs.len() * size_of::<Input<'_>>(),
+                len: inputs.len() * sizes::WEIGHTED_SET_BYTES,
             });
             inputs.sort_by_key(Input::len);
         }

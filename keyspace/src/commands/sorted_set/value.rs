@@ -16,6 +16,7 @@ use smallvec::SmallVec;
 use super::score::{self, SCORE_BYTES};
 use crate::collection::{BTree, Body, Builder, Closed, Collection, Dict, Element};
 use crate::commands::prelude::*;
+use crate::level::sizes;
 
 /// The fields that the rows of all commands on sorted sets share.
 pub(super) const SORTED_SET: DataCommand =
@@ -223,7 +224,7 @@ impl SortedSet<'_> {
             let key = element?.key;
             self.chunks
                 .budget()
-                .charge(Work::NewElement { len: size_of::<Vec<u8>>() + key.len() })?;
+                .charge(Work::NewElement { len: sizes::VECTOR_BYTES + key.len() })?;
             keys.push(key.to_vec());
         }
         Ok(keys)

@@ -26,6 +26,7 @@ use crate::collection::Element;
 use crate::commands::error::quoted;
 use crate::commands::prelude::*;
 use crate::encoding::{put_varint, take_varint};
+use crate::level::sizes;
 
 /// The key or the value of an element.
 type Buffer = SmallVec<[u8; 48]>;
@@ -236,7 +237,7 @@ impl Stream<'_> {
         let owned_prefix = group.key(OWNED, Some(consumer.number), &[]);
         let mut ids = Vec::new();
         for owned in self.body.groups.range(&self.chunks, self.ranks_with_prefix(&owned_prefix)?) {
-            self.chunks.budget().charge(Work::NewElement { len: size_of::<StreamId>() })?;
+            self.chunks.budget().charge(Work::NewElement { len: sizes::STREAM_ID_BYTES })?;
             ids.push(StreamId::ending(owned?.key));
         }
 

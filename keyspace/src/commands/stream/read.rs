@@ -11,6 +11,7 @@ use super::request::{GROUP_ERROR_SUFFIX, Request, parse_pending_start, parse_rea
 use super::value::{STREAM, Stream, charged_array, now_millis};
 use super::wait;
 use crate::commands::prelude::*;
+use crate::level::sizes;
 use crate::operation::Protocol;
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
@@ -108,7 +109,7 @@ fn xreadgroup(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 fn open_charged<'a>(data: &'a Database<'a>, key: &[u8]) -> Result<Option<Stream<'a>>, OpError> {
     let stream = Stream::open(data, key)?;
     let value_len = data.value(key).map_or(0, |value| value.bytes.len());
-    data.budget.charge(Work::NewElement { len: size_of_val(&stream) + value_len })?;
+    data.budget.charge(Work::NewElement { len: sizes::OPEN_STREAM_BYTES + value_len })?;
     Ok(stream)
 }
 
