@@ -56,6 +56,7 @@ mod convert;
 mod dialect;
 mod library;
 mod number;
+mod pair;
 mod power;
 mod script;
 mod source;

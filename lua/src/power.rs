@@ -6,7 +6,8 @@
 //! have about 100 bits, and round once. They leave infinities, zeros and tiny results to `libm`.
 
 use std::f64::consts::{LN_2, LOG10_E};
-use std::ops::{Add, Mul};
+
+use crate::pair::Pair;
 
 /// The price of any function here.
 pub(crate) const POWER_STEPS: usize = 30;
@@ -114,69 +115,4 @@ fn log_pair(number: f64) -> Pair {
     let (twos, excess) = exp_parts((-estimate).into());
     let scaled = Pair::from(number).scaled(twos);
     scaled + (-1.0).into() + scaled * excess + estimate.into()
-}
-
-/// The unevaluated sum of two doubles, where `high` is that sum rounded (Dekker, 1971).
-#[derive(Clone, Copy)]
-struct Pair {
-    high: f64,
-    low: f64,
-}
-
-impl Pair {
-    /// The exact sum.
-    fn sum(left: f64, right: f64) -> Self {
-        let high = left + right;
-        let from_right = high - left;
-        Self { high, low: (left - (high - from_right)) + (right - from_right) }
-    }
-
-    /// The exact product, from halves of 26 bits. Not every processor has a fused multiply-add.
-    fn product(left: f64, right: f64) -> Self {
-        let halves = |number: f64| {
-            let spread = number * f64::from((1 << 27) + 1);
-            let upper = spread - (spread - number);
-            (upper, number - upper)
-        };
-        let (a, b) = halves(left);
-        let (c, d) = halves(right);
-        let high = left * right;
-        Self { high, low: a * c - high + a * d + b * c + b * d }
-    }
-
-    /// The product with 2^`twos`.
-    fn scaled(self, twos: i32) -> Self {
-        let factor = libm::scalbn(1.0, twos);
-        Self { high: self.high * factor, low: self.low * factor }
-    }
-
-    fn reciprocal(self) -> Self {
-        let estimate = 1.0 / self.high;
-        let error = self * (-estimate).into() + 1.0.into();
-        Self::sum(estimate, error.high * estimate)
-    }
-}
-
-impl From<f64> for Pair {
-    fn from(high: f64) -> Self {
-        Self { high, low: 0.0 }
-    }
-}
-
-impl Add for Pair {
-    type Output = Self;
-
-    fn add(self, other: Self) -> Self {
-        let sum = Self::sum(self.high, other.high);
-        Self::sum(sum.high, sum.low + (self.low + other.low))
-    }
-}
-
-impl Mul for Pair {
-    type Output = Self;
-
-    fn mul(self, other: Self) -> Self {
-        let product = Self::product(self.high, other.high);
-        Self::sum(product.high, product.low + (self.high * other.low + self.low * other.high))
-    }
 }
