@@ -95,6 +95,7 @@ fn few_files_are_unsafe() {
     let files = [
         "storage/src/fs/mmap.rs",
         "mapreduce/src/engine/simd.rs",
+        "lua/build.rs",
         "lua/src/vm",
         "kvserver/src/resp/connection/unconfirmed.rs",
         "src/cmd/shared/process/allocator.rs",

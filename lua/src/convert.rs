@@ -5,6 +5,7 @@
 //! `{err = 'ERR ...'}` or `{double = 0.5}`.
 
 use crate::context::Reply;
+use crate::nan;
 use crate::number::PRINT_STEPS;
 use crate::vm::meter::BYTES_SCANNED_PER_STEP;
 use crate::vm::stack::{Item, Result, Stack};
@@ -45,7 +46,7 @@ pub(crate) fn push_reply(lua: &mut Stack<'_>, reply: &Reply) -> Result {
         Reply::Null if is_resp3 => lua.push(Item::Nil),
         Reply::Boolean(value) if is_resp3 => lua.push(Item::Boolean(*value)),
         Reply::Double(text) if is_resp3 => {
-            push_wrapped(lua, "double", Item::Number(text.parse().unwrap_or(f64::NAN)))
+            push_wrapped(lua, "double", Item::Number(text.parse().unwrap_or(nan::POSITIVE)))
         }
         Reply::BigNumber(text) if is_resp3 => {
             push_wrapped(lua, "big_number", Item::String(text.as_bytes()))

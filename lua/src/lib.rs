@@ -25,9 +25,9 @@
 //! - **Sandboxed.** A script has no files, no real clock, no bytecode loader and no finalizers
 //!   (`library`).
 //!
-//! Three results still come from the C library and the processor: the text of NaN, `%d` of a
-//! number that is out of range, and a power whose operands are both literals (`2^0.3`). Nodes must
-//! have the same architecture and C library to agree on them.
+//! No result depends on the processor, the compiler, its flags, the C library or the locale. Where C
+//! leaves a result open, it is the one of GCC and the GNU C library on plain x86-64: `build.rs`
+//! compiles Lua with `vm/portable.h`, which leads to `glibc` and `nan.rs`.
 //!
 //! A node runs the scripts in its log again after a restart, and must get the same results. So the
 //! prices in steps and the order of allocations in the heap are part of the log's format. A
@@ -54,7 +54,10 @@ mod cache;
 mod context;
 mod convert;
 mod dialect;
+mod elementary;
+mod glibc;
 mod library;
+mod nan;
 mod number;
 mod pair;
 mod power;

@@ -1,5 +1,7 @@
 //! Writes numbers as Lua and Redis do, without depending on the C library.
 
+use crate::glibc::printf::Conversion;
+
 /// The price of formatting one number.
 pub(crate) const PRINT_STEPS: usize = 30;
 
@@ -44,7 +46,7 @@ pub(crate) fn reply_text(number: f64) -> String {
     if number == 0.0 || number.is_nan() { print(number, 1) } else { argument_text(number) }
 }
 
-/// The result of `tostring`. The C library writes the sign of NaN.
+/// The text that Lua makes of a number. As in the GNU C library, NaN has its sign.
 pub(crate) fn lua_text(number: f64) -> String {
     let is_negative_nan = number.is_nan() && number.is_sign_negative();
     if is_negative_nan { "-nan".to_owned() } else { print(number, LUA_DIGITS) }
@@ -79,19 +81,6 @@ pub(crate) fn print(number: f64, digits: i32) -> String {
         return (number as i64).to_string();
     }
 
-    // `%g` chooses between plain and scientific notation by the exponent after rounding.
-    let scientific = format!("{number:.*e}", (digits - 1) as usize);
-    let (mantissa, exponent) = scientific.split_once('e').expect("the format has an exponent");
-    let exponent: i32 = exponent.parse().expect("an exponent is a number");
-    if (-4..digits).contains(&exponent) {
-        let decimals = (digits - 1 - exponent) as usize;
-        trim_zeros(&format!("{number:.decimals$}")).to_owned()
-    } else {
-        format!("{}e{exponent:+03}", trim_zeros(mantissa))
-    }
-}
-
-/// Removes the trailing zeros of a fraction, and the decimal point if no digit follows it.
-fn trim_zeros(text: &str) -> &str {
-    if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }
+    let text = Conversion::general(digits as usize).number(number);
+    String::from_utf8(text).expect("a number is written in ASCII")
 }

@@ -8,6 +8,7 @@
 use std::f64::consts::{LN_2, LOG10_E};
 
 use crate::pair::Pair;
+use crate::{elementary, nan};
 
 /// The price of any function here.
 pub(crate) const POWER_STEPS: usize = 30;
@@ -22,7 +23,7 @@ const LN_2_PAIR: Pair = Pair { high: LN_2, low: 2.319_046_813_846_299_6e-17 };
 
 /// `base` to the power of `exponent`.
 pub(crate) fn pow(base: f64, exponent: f64) -> f64 {
-    let estimate = libm::pow(base, exponent);
+    let estimate = elementary::pow(base, exponent);
     if !is_moderate(estimate) || !is_moderate(base) || exponent.abs() > EXPONENT_MAX {
         return estimate;
     }
@@ -37,15 +38,15 @@ pub(crate) fn pow(base: f64, exponent: f64) -> f64 {
 }
 
 pub(crate) fn exp(exponent: f64) -> f64 {
-    let estimate = libm::exp(exponent);
+    let estimate = elementary::exp(exponent);
     if is_moderate(estimate) { exp_pair(exponent.into()).high } else { estimate }
 }
 
 pub(crate) fn log(number: f64) -> f64 {
     match number {
-        ..0.0 => f64::NAN,
+        ..0.0 => nan::POSITIVE,
         _ if is_moderate(number) => log_pair(number).high,
-        _ => libm::log(number),
+        _ => elementary::log(number),
     }
 }
 
@@ -56,10 +57,10 @@ pub(crate) fn log10(number: f64) -> f64 {
     const LOG10_2: Pair = Pair { high: 0.301_029_995_663_611_77, low: 3.694_239_077_158_931e-13 };
 
     if number < 0.0 {
-        return f64::NAN;
+        return nan::POSITIVE;
     }
     if !number.is_normal() {
-        return libm::log10(number);
+        return elementary::log10(number);
     }
     let exponent = libm::ilogb(number) + i32::from(number < 1.0);
     let rest = libm::scalbn(number, -exponent);

@@ -206,7 +206,8 @@ impl Script {
         self.0.declares_writes
     }
 
-    /// Runs the script, which takes up to 1 MiB of the thread's stack.
+    /// Runs the script, which takes up to 1 MiB of the thread's stack. If this crate is compiled
+    /// without optimisation, it takes about 3 MiB.
     ///
     /// The host must not compile or run a script while it executes a command of this one.
     pub fn run<B: AsRef<[u8]>>(

@@ -50,7 +50,7 @@ pub(super) const RULES: Rules = Rules {
     state_version: 6,
     has_collections: true,
     #[cfg(feature = "scripts")]
-    script_dialect: oarlock_lua::Dialect::Two,
+    script_dialect: oarlock_lua::Dialect::Three,
     session_bytes_max: 16 << 20,
     cost_of: prices::cost_of,
     steps_of: prices::steps_of,

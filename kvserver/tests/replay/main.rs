@@ -11,6 +11,7 @@ mod generator;
 mod groups;
 mod independence;
 mod level_two;
+mod numbers;
 mod stray;
 mod transcript;
 

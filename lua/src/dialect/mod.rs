@@ -1,9 +1,10 @@
 //! Dialects: which release's results, prices and limits a script gets.
 //!
-//! `rules.rs` has the present values, and `one.rs` those of [`Dialect::One`].
+//! `rules.rs` has the present values, and each released dialect has a file with its own.
 
 mod one;
 mod rules;
+mod two;
 
 pub(crate) use self::rules::{Memory, Numbers, Rules, Start};
 
@@ -16,6 +17,8 @@ pub enum Dialect {
     One,
     /// The scripts of version 0.2.0, which follow Redis 7.2.
     Two,
+    /// The scripts of version 0.3.0, in which no result comes from the C library.
+    Three,
 }
 
 impl Dialect {
@@ -30,7 +33,8 @@ impl Dialect {
     pub(crate) fn rules(self) -> &'static Rules {
         match self {
             Self::One => &one::RULES,
-            Self::Two => &rules::RULES,
+            Self::Two => &two::RULES,
+            Self::Three => &rules::RULES,
         }
     }
 }

@@ -2,6 +2,7 @@
 //! nothing here may change. Its allocator is `vm/heap/size_classes.rs`.
 
 use super::rules::{Memory, Numbers, Prices, Rules};
+use crate::elementary;
 use crate::number::{self, LUA_DIGITS};
 
 /// Enough significant digits to tell any two doubles apart.
@@ -17,10 +18,11 @@ pub(super) static RULES: Rules = Rules {
         argument_text: |number| number::print(number, EXACT_DIGITS),
         reply_text: |number| number::print(number, EXACT_DIGITS),
         lua_text: |number| number::print(number, LUA_DIGITS),
-        pow: libm::pow,
-        exp: libm::exp,
-        log: libm::log,
-        log10: libm::log10,
+        pow: elementary::pow,
+        folded_pow: elementary::system_pow,
+        exp: elementary::exp,
+        log: elementary::log,
+        log10: elementary::log10,
     },
     prices: Prices {
         compile: compile_steps,

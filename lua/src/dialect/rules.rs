@@ -38,6 +38,8 @@ pub(crate) struct Numbers {
     /// The result of `tostring`.
     pub(crate) lua_text: fn(f64) -> String,
     pub(crate) pow: fn(f64, f64) -> f64,
+    /// The power of two literals, which the compiler computes.
+    pub(crate) folded_pow: fn(f64, f64) -> f64,
     pub(crate) exp: fn(f64) -> f64,
     pub(crate) log: fn(f64) -> f64,
     pub(crate) log10: fn(f64) -> f64,
@@ -78,7 +80,9 @@ pub(crate) struct Start {
     pub(crate) is_cached: bool,
 }
 
-pub(super) static RULES: Rules = Rules {
+pub(super) static RULES: Rules = LATEST;
+
+pub(super) const LATEST: Rules = Rules {
     memory: Memory::Blocks,
     hashes_all_bytes: true,
     edits_arrays_in_place: true,
@@ -89,6 +93,7 @@ pub(super) static RULES: Rules = Rules {
         reply_text: number::reply_text,
         lua_text: number::lua_text,
         pow: power::pow,
+        folded_pow: power::pow,
         exp: power::exp,
         log: power::log,
         log10: power::log10,

@@ -1,5 +1,6 @@
 //! The library `bit`: operations on the lower 32 bits of numbers. Results are signed.
 
+use crate::nan;
 use crate::number::PRINT_STEPS;
 use crate::vm::calls::{Native, Return};
 use crate::vm::stack::{Item, Result, Stack};
@@ -27,7 +28,7 @@ fn bits(lua: &Stack<'_>, at: i32) -> Result<u32> {
     // Beyond 2^51 Redis gets other bits. Hash functions multiply up to there, and rely on them.
     let number = lua.number(at)?;
     if lua.rules().follows_redis_in_corners {
-        return Ok((number + BIAS).to_bits() as u32);
+        return Ok(nan::settle(number + BIAS, number).to_bits() as u32);
     }
     Ok(number.round_ties_even() as i64 as u32)
 }

@@ -1,11 +1,12 @@
 //! The library `math`.
 //!
-//! Functions whose last bit differs between C libraries come from `power.rs` or the crate `libm`.
+//! Functions whose last bit differs between C libraries come from `power.rs` or `elementary.rs`.
 //! The others are Lua's built-in functions, which pay for parsing arguments that are strings.
 
 use super::base::charge_scan;
 use crate::context::Settings;
 use crate::dialect::Numbers;
+use crate::elementary;
 use crate::vm::calls::{Native, Return};
 use crate::vm::stack::{Item, Result, Stack, bad_argument, fail};
 
@@ -20,34 +21,34 @@ const RANDOM_SEED_LOW_BITS: u64 = 0x330e;
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("abs", charge_scan),
-    ("acos", |lua| unary(lua, libm::acos)),
-    ("asin", |lua| unary(lua, libm::asin)),
-    ("atan", |lua| unary(lua, libm::atan)),
-    ("atan2", |lua| binary(lua, libm::atan2)),
+    ("acos", |lua| unary(lua, elementary::acos)),
+    ("asin", |lua| unary(lua, elementary::asin)),
+    ("atan", |lua| unary(lua, elementary::atan)),
+    ("atan2", |lua| binary(lua, elementary::atan2)),
     ("ceil", charge_scan),
-    ("cos", |lua| unary(lua, libm::cos)),
-    ("cosh", |lua| unary(lua, libm::cosh)),
+    ("cos", |lua| unary(lua, elementary::cos)),
+    ("cosh", |lua| unary(lua, elementary::cosh)),
     ("deg", charge_scan),
     ("exp", |lua| unary(lua, charge_power(lua).exp)),
     ("floor", charge_scan),
-    ("fmod", |lua| binary(lua, libm::fmod)),
+    ("fmod", |lua| binary(lua, elementary::fmod)),
     ("frexp", charge_scan),
     ("ldexp", charge_scan),
     ("log", |lua| unary(lua, charge_power(lua).log)),
     ("log10", |lua| unary(lua, charge_power(lua).log10)),
     ("max", charge_scan),
     ("min", charge_scan),
-    ("mod", |lua| binary(lua, libm::fmod)),
+    ("mod", |lua| binary(lua, elementary::fmod)),
     ("modf", charge_scan),
     ("pow", |lua| binary(lua, charge_power(lua).pow)),
     ("rad", charge_scan),
     ("random", random),
     ("randomseed", randomseed),
-    ("sin", |lua| unary(lua, libm::sin)),
-    ("sinh", |lua| unary(lua, libm::sinh)),
+    ("sin", |lua| unary(lua, elementary::sin)),
+    ("sinh", |lua| unary(lua, elementary::sinh)),
     ("sqrt", charge_scan),
-    ("tan", |lua| unary(lua, libm::tan)),
-    ("tanh", |lua| unary(lua, libm::tanh)),
+    ("tan", |lua| unary(lua, elementary::tan)),
+    ("tanh", |lua| unary(lua, elementary::tanh)),
 ];
 
 /// Charges for one of the dialect's own functions, and returns them all. The meter remembers a

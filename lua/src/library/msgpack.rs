@@ -5,6 +5,7 @@
 
 use super::string::append;
 use super::table::summarize_keys;
+use crate::nan;
 use crate::vm::calls::Return::Values;
 use crate::vm::calls::{Native, Return};
 use crate::vm::stack::{Item, Result, Stack, bad_argument, fail};
@@ -239,7 +240,7 @@ impl Decoder {
             FIXSTR..NIL | STR_8..=STR_32 => Item::String(self.take(lua, payload)?),
             NIL => Item::Nil,
             FALSE | TRUE => Item::Boolean(marker == TRUE),
-            FLOAT_32 => Item::Number(f32::from_bits(payload as u32).into()),
+            FLOAT_32 => Item::Number(nan::widen(f32::from_bits(payload as u32))),
             FLOAT_64 => Item::Number(f64::from_bits(payload)),
             0..=POSITIVE_FIXINT_LAST | UINT_8..=UINT_64 => Item::Number(payload as f64),
             INT_8 | NEGATIVE_FIXINT.. => Item::Number((payload as i8).into()),

@@ -49,8 +49,9 @@ fn sub(lua: &mut Stack<'_>) -> Result<Return> {
     charge_slice(lua)?;
     let len = lua.string(1)?.len() as f64;
     let position = |at, default| match lua.item(at) {
-        Item::Number(position) if position < 0.0 => (len + position + 1.0).max(0.0),
-        Item::Number(position) => position.min(len),
+        Item::Number(position) if position < 0.0 => (len + position + 1.0).clamp(0.0, f64::MAX),
+        Item::Number(position) if position < len => position,
+        Item::Number(_) => len,
         _ => default,
     };
     lua.make_room((position(3, len) - position(2, 0.0)) as usize).map(|()| Return::Builtin)

@@ -15,6 +15,7 @@
 //! | `!N` | the following numbers are aligned to their size, but at most to N bytes, by default 8 |
 
 use super::string::append;
+use crate::nan;
 use crate::vm::calls::Return::Values;
 use crate::vm::calls::{Native, Return};
 use crate::vm::meter::BYTES_COPIED_PER_STEP;
@@ -143,7 +144,7 @@ fn pack(lua: &mut Stack<'_>) -> Result<Return> {
                 continue;
             }
             b'x' => 0,
-            b'f' => (lua.number(argument)? as f32).to_bits().into(),
+            b'f' => nan::narrow(lua.number(argument)?).to_bits().into(),
             b'd' => lua.number(argument)?.to_bits(),
             _ => lua.number(argument)? as i128 as u64,
         };
@@ -228,7 +229,7 @@ fn read_number(format: &Format, letter: u8, field: &[u8]) -> f64 {
     let bits = u64::from_le_bytes(std::array::from_fn(|at| bytes[at]));
 
     match letter {
-        b'f' => f32::from_bits(bits as u32).into(),
+        b'f' => nan::widen(f32::from_bits(bits as u32)),
         b'd' => f64::from_bits(bits),
         _ if letter.is_ascii_lowercase() => {
             // Shifting up and down again extends the sign.

@@ -197,6 +197,7 @@ impl Stack<'_> {
             return fail("bytecode is not accepted");
         }
         self.spend(COMPILE_STEPS + (self.rules().prices.compile)(source))?;
+        super::portable::FOLDED_POW.set(self.rules().numbers.folded_pow);
         self.note_code(source.len(), 0);
 
         // The compiler does not protect the chunk's name from Lua's garbage collector

@@ -10,6 +10,7 @@
 //! | `hook.rs` | charges each instruction |
 //! | `objects.rs`, `resize.rs` | read Lua's internal structures to price an operation |
 //! | `stack.rs`, `tables.rs`, `calls.rs` | the safe interface that library functions use |
+//! | `portable.h`, `portable.rs` | replace what Lua leaves to the processor, the compiler and the C library |
 //! | `shared.rs` | the state that Lua's callbacks need |
 //!
 //! The module uses the raw bindings of `mlua`, because its safe API cannot set the allocator.
@@ -21,6 +22,7 @@ pub(crate) mod interpreter;
 pub(crate) mod memory;
 pub(crate) mod meter;
 mod objects;
+mod portable;
 mod resize;
 mod shared;
 pub(crate) mod stack;

@@ -1,0 +1,44 @@
+//! Compiles Lua with `src/vm/portable.h`, and with flags that leave its arithmetic as it is written.
+//!
+//! The flags come after the user's `CFLAGS`, so that they overrule those that would change a result.
+//! Other flags, such as those for the processor or for a sanitizer, still apply.
+
+use std::env;
+
+const FLAGS: &[&str] = &[
+    // `lua.h` includes the file that this macro names. The compiler runs in this package's folder.
+    "-DLUA_USER_H=<portable.h>",
+    "-Isrc/vm",
+    // Each operation is rounded by itself, and NaN, infinity and the sign of zero are kept.
+    "-fno-fast-math",
+    "-ffp-contract=off",
+    "-fno-single-precision-constant",
+    // Integers and characters behave as on x86-64.
+    "-fwrapv",
+    "-fsigned-char",
+];
+
+/// The other unit of x86-64 computes with 80 bits.
+const X86_64_FLAG: &str = "-mfpmath=sse";
+
+fn main() {
+    let target = env::var("TARGET").expect("Cargo names the target");
+
+    // `lua-src` takes no flags, but it compiles with the crate `cc`, which puts those of this
+    // variable last.
+    let variable = format!("CFLAGS_{target}");
+    let mut flags = env::var_os(&variable).unwrap_or_default();
+    for flag in FLAGS.iter().chain(target.starts_with("x86_64").then_some(&X86_64_FLAG)) {
+        flags.push(" ");
+        flags.push(flag);
+    }
+    #[expect(unsafe_code, reason = "no other way leads to the compiler")]
+    // SAFETY: this program has no other thread.
+    unsafe {
+        env::set_var(variable, flags);
+    }
+
+    lua_src::Build::new().build(lua_src::Lua51).print_cargo_metadata();
+    println!("cargo:rerun-if-changed=src/vm/portable.h");
+    println!("cargo:rerun-if-env-changed=CFLAGS");
+}

@@ -1,0 +1,161 @@
+//! The exact decimal digits of a binary number.
+//!
+//! The standard library has them too, but takes tens of microseconds for a number with a large
+//! exponent, which is far more than a script pays.
+
+/// One round of a conversion yields this many digits.
+const GROUP_DIGITS: usize = 9;
+const GROUP: u64 = 10_u64.pow(GROUP_DIGITS as u32);
+
+const FRACTION_BITS: u32 = f64::MANTISSA_DIGITS - 1;
+
+/// The power of two of the smallest double.
+pub(super) const EXPONENT_MIN: i32 = -1074;
+
+/// The number `mantissa` × 2^`exponent`.
+#[derive(Clone, Copy)]
+pub(super) struct Binary {
+    pub(super) mantissa: u64,
+    pub(super) exponent: i32,
+}
+
+impl Binary {
+    /// The size of a finite `number`.
+    pub(super) fn of(number: f64) -> Self {
+        let bits = number.abs().to_bits();
+        let doublings = (bits >> FRACTION_BITS).saturating_sub(1);
+        let mantissa = bits - (doublings << FRACTION_BITS);
+        Self { mantissa, exponent: EXPONENT_MIN + doublings as i32 }
+    }
+}
+
+/// Where the digits that are wanted end.
+#[derive(Clone, Copy)]
+pub(super) enum Cut {
+    /// After so many digits, from the first that is not zero.
+    Significant(usize),
+    /// So many digits after the point.
+    Decimals(usize),
+}
+
+/// The number 0.`digits` × 10^`point`.
+pub(super) struct Decimal {
+    /// In ASCII. Neither the first nor the last is a zero, so zero has none.
+    pub(super) digits: Vec<u8>,
+    pub(super) point: i64,
+    /// Whether the number has further digits that are not zero.
+    pub(super) has_more: bool,
+}
+
+impl Decimal {
+    /// The digits of `number`, up to the first one behind `cut` or further.
+    pub(super) fn expand(number: Binary, cut: Cut) -> Self {
+        let mut decimal = Self { digits: Vec::new(), point: 0, has_more: false };
+        if number.mantissa == 0 {
+            return Self { point: 1, ..decimal };
+        }
+
+        // A long number in words of 32 bits, the lowest first. The point lies between two words.
+        let fraction_words = number.exponent.min(0).unsigned_abs().div_ceil(u32::BITS) as usize;
+        let shift = (number.exponent + 32 * fraction_words as i32) as usize;
+        let mut words = vec![0; fraction_words.max(shift / 32 + 3)];
+        let shifted = u128::from(number.mantissa) << (shift % 32);
+        words[shift / 32..][..3].copy_from_slice(&[0, 32, 64].map(|by| (shifted >> by) as u32));
+        let (fraction, whole) = words.split_at_mut(fraction_words);
+
+        decimal.push_whole(whole);
+        decimal.push_fraction(fraction, cut);
+        decimal.trim();
+        decimal
+    }
+
+    fn push_whole(&mut self, mut words: &mut [u32]) {
+        while let Some(highest) = words.iter().rposition(|word| *word != 0) {
+            words = &mut words[..=highest];
+            let mut rest = 0;
+            for word in words.iter_mut().rev() {
+                let dividend = rest << 32 | u64::from(*word);
+                *word = (dividend / GROUP) as u32;
+                rest = dividend % GROUP;
+            }
+            self.digits.extend(digits_of(rest).iter().rev());
+        }
+        self.trim();
+        self.digits.reverse();
+        self.point = self.digits.len() as i64;
+    }
+
+    fn push_fraction(&mut self, mut words: &mut [u32], cut: Cut) {
+        while let Some(lowest) = words.iter().position(|word| *word != 0) {
+            if self.digits.len() as i64 > self.digits_before(cut) {
+                self.has_more = true;
+                return;
+            }
+
+            words = &mut words[lowest..];
+            let mut carry = 0;
+            for word in words.iter_mut() {
+                let product = u64::from(*word) * GROUP + carry;
+                *word = product as u32;
+                carry = product >> 32;
+            }
+
+            let group = digits_of(carry);
+            let is_leading = |digit: &&u8| self.digits.is_empty() && **digit == b'0';
+            let zeros = group.iter().take_while(is_leading).count();
+            self.point -= zeros as i64;
+            self.digits.extend_from_slice(&group[zeros..]);
+        }
+    }
+
+    /// Rounds to the nearest number that ends at `cut`, and from the middle to the even one.
+    pub(super) fn round(&mut self, cut: Cut) {
+        let kept = self.digits_before(cut);
+        let is_beyond_middle = self.has_more || self.digits.len() as i64 > kept + 1;
+        let is_up = match self.digit(kept) {
+            b'5' => is_beyond_middle || self.digit(kept - 1) % 2 == 1,
+            digit => digit > b'5',
+        };
+
+        self.has_more = false;
+        self.digits.truncate(kept.max(0) as usize);
+        if is_up {
+            while self.digits.pop_if(|digit| *digit == b'9').is_some() {}
+            if let Some(last) = self.digits.last_mut() {
+                *last += 1;
+            } else {
+                self.digits.push(b'1');
+                self.point += 1;
+            }
+        }
+        self.trim();
+    }
+
+    /// The digit at `position`, which is a zero before and behind the stored ones.
+    pub(super) fn digit(&self, position: i64) -> u8 {
+        let digit = usize::try_from(position).ok().and_then(|at| self.digits.get(at));
+        digit.copied().unwrap_or(b'0')
+    }
+
+    fn digits_before(&self, cut: Cut) -> i64 {
+        match cut {
+            Cut::Significant(count) => count as i64,
+            Cut::Decimals(count) => self.point + count as i64,
+        }
+    }
+
+    /// Removes the zeros at the end of the digits.
+    pub(super) fn trim(&mut self) {
+        while self.digits.pop_if(|digit| *digit == b'0').is_some() {}
+    }
+}
+
+/// The digits of one group, with leading zeros.
+fn digits_of(mut group: u64) -> [u8; GROUP_DIGITS] {
+    let mut digits = [b'0'; GROUP_DIGITS];
+    for digit in digits.iter_mut().rev() {
+        *digit += (group % 10) as u8;
+        group /= 10;
+    }
+    digits
+}
