@@ -114,7 +114,8 @@ impl Situation<'_> {
             let is_fit =
                 report.standing.cluster() == Some(self.cluster) && report.level >= self.level;
             let address = report.address.clone();
-            (is_new && is_fit).then_some(Decision::Admit { node, directory, address })
+            let is_admitted = is_new && is_fit && !report.stays_out;
+            is_admitted.then_some(Decision::Admit { node, directory, address })
         })
     }
 
@@ -130,13 +131,15 @@ impl Situation<'_> {
             |voter: &u64| peer_of(&self.seats[voter].address) == peer_of(&seat.address);
         let mut absent = self.voters().filter(|&voter| self.reports_of(voter).next().is_none());
         let former = absent.clone().find(is_former_self);
-        let replaces = former.or_else(|| absent.find(|&voter| self.is_unlisted(voter)));
+        let replaces = former.or_else(|| absent.find(|&voter| self.is_gone(voter)));
 
         // Adding a voter beside one that is about to leave would enlarge the majority for nothing.
         let may_leave = |voter| self.is_silent(voter) && self.have_all_groups_leaders;
+        let will_leave =
+            |voter| former.is_some() || self.is_displaced(voter) || self.is_silent(voter);
         match replaces {
             Some(voter) if may_leave(voter) => Some(Decision::Promote { node, replaces }),
-            Some(voter) if former.is_some() || self.is_silent(voter) => None,
+            Some(voter) if will_leave(voter) => None,
             _ => Some(Decision::Promote { node, replaces: None }),
         }
     }
@@ -148,9 +151,8 @@ impl Situation<'_> {
         }
 
         let is_overdue = |voter: u64| self.seats[&voter].silence >= self.remove_after;
-        let is_gone = |voter| self.is_unlisted(voter) || self.is_displaced(voter);
         let voter =
-            self.voters().find(|&it| self.is_silent(it) && is_overdue(it) && is_gone(it))?;
+            self.voters().find(|&it| self.is_silent(it) && is_overdue(it) && self.is_gone(it))?;
         Some(Decision::Remove { voter })
     }
 
@@ -172,6 +174,11 @@ impl Situation<'_> {
 
     fn is_silent(&self, node: u64) -> bool {
         self.seats[&node].silence >= SILENT_AFTER && self.reports_of(node).next().is_none()
+    }
+
+    /// Whether `node`, if it is silent, is not expected back.
+    fn is_gone(&self, node: u64) -> bool {
+        self.is_displaced(node) || self.is_unlisted(node)
     }
 
     /// Whether another directory answers at the address of `node`.

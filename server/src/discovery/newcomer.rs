@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::notice::Notice;
 use super::record::Record;
 use super::report::{Place, Report, peer_of};
-use super::rules::{Circumstances, Obstacle, Step, step_of_empty};
+use super::rules::{Circumstances, Obstacle, Step, stays_out, step_of_empty};
 use super::survey::{ReportService, Survey};
 use crate::config::{Config, ListedMembers};
 use crate::error::Error;
@@ -40,6 +40,7 @@ impl Newcomer<'_> {
             let answers = self.survey.round(&own, &self.addresses(&own) | &leaders);
             let fellows = answers.values().filter(|it| it.standing.cluster() == own.standing.wants);
             leaders = fellows.filter_map(|report| report.leader.clone()).collect();
+            self.reports.update(|report| report.stays_out = stays_out(&own, &answers));
 
             let is_plan_overdue = stepped_at.elapsed() >= self.members.remove_after;
             let circumstances =
@@ -100,6 +101,11 @@ impl Newcomer<'_> {
             Obstacle::NotListed => {
                 format!("its address {} is not among the members; list it", peer_of(&own.address))
             }
+            Obstacle::Removed => format!(
+                "it was removed, and no member that answers lists its address {}. Stop it; or, to let \
+                 it join anew, list it at the members",
+                peer_of(&own.address)
+            ),
             Obstacle::Silent(addresses) => format!(
                 "a new cluster needs all nodes, because a silent one may hold data. {}Start them with \
                  the same command line. {recover}",

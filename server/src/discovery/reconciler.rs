@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use oarlock_raft::{
-    Change, ChangeError, ChangeState, Configuration, HealthIssue, PeerId, Raft, Status, Term,
+    Change, ChangeError, ChangeState, Configuration, HealthIssue, PeerId, Raft, Status, Stopped,
+    Term,
 };
 use oarlock_shards::node::ShardedNode;
 use oarlock_sync::threads::Thread;
@@ -18,7 +19,7 @@ use super::leader::{Decision, SILENT_AFTER, Seat, Situation};
 use super::notice::Notice;
 use super::redirect::Redirects;
 use super::report::{Answers, DirectoryId, Place, Report, Rulings, peer_of};
-use super::rules::{Verdict, verdict_on};
+use super::rules::{Verdict, stays_out, verdict_on};
 use super::survey::{ReportService, Survey};
 use crate::config::ListedMembers;
 
@@ -34,6 +35,8 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) enum Dismissal {
     /// The directory is to be set aside, for this reason.
     SetAside(&'static str),
+    /// The node was removed, by an operator or by the leader. Its directory is to be set aside.
+    Removed { is_by_hand: bool },
     /// Most listed nodes are of other clusters, such as this one.
     Foreign { cluster: u64, address: String },
 }
@@ -56,6 +59,10 @@ pub(super) struct Memory {
     numbers: BTreeMap<DirectoryId, u64>,
     released: BTreeSet<u64>,
     last_decision: Option<Decision>,
+    /// When a round last found this node in touch with a leader.
+    led_at: Option<Instant>,
+    /// Set once the node has learnt of its removal.
+    is_removed_by_hand: Option<bool>,
     /// The leaders that members named in the last round.
     leaders: BTreeSet<String>,
     of_list: Notice,
@@ -107,6 +114,12 @@ impl Reconciler {
             return Err(Dismissal::SetAside("its directory lacks what it once acknowledged"));
         }
 
+        if is_led {
+            self.memory.led_at = Some(Instant::now());
+        } else if self.raft().stopped() == Some(Stopped::removed()) {
+            self.note_removal();
+        }
+
         let leader = status.leader.and_then(|leader| status.configuration.address(leader));
         self.reports.update(|report| report.leader = leader.map(|it| peer_of(it).to_owned()));
         self.publish_rulings();
@@ -115,8 +128,11 @@ impl Reconciler {
         self.memory.of_client_addrs.set(listed_client_addr(&own, &status.configuration));
         let addresses = self.addresses_to_ask(&own, &status, is_led);
         let answers = self.survey.round(&own, addresses);
+        self.reports.update(|report| report.stays_out = stays_out(&own, &answers));
         match verdict_on(&own, &answers) {
-            Some(Verdict::Released) => return Err(Dismissal::SetAside("it was removed")),
+            Some(Verdict::Released) => {
+                return Err(Dismissal::Removed { is_by_hand: self.note_removal() });
+            }
             Some(Verdict::Void) => {
                 return Err(Dismissal::SetAside("the others have bootstrapped without it"));
             }
@@ -128,6 +144,14 @@ impl Reconciler {
 
         let has_acted = own.rulings.is_some() && self.lead(&answers);
         Ok(if has_acted { PAUSE_IN_CHANGE } else { PAUSE })
+    }
+
+    /// Notes that this node was removed, and returns whether an operator has done that. The leader by
+    /// itself removes only a node that it has not heard for `--remove-after`, or that it replaces.
+    fn note_removal(&mut self) -> bool {
+        let was_in_touch =
+            self.memory.led_at.is_some_and(|at| at.elapsed() < self.members.remove_after);
+        *self.memory.is_removed_by_hand.get_or_insert(was_in_touch)
     }
 
     /// No address while all is well, as far as this node is concerned.

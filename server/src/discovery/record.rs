@@ -56,7 +56,8 @@ impl Record {
 
         let mut found = read(&dir.join(DISCOVERY_FILE))?;
         let wants = found.as_ref().and_then(|found| found.standing.cluster());
-        if let Some(leaving) = found.take_if(|found| found.store == Store::Leaving) {
+        let leaving = found.take_if(|found| found.store == Store::Leaving);
+        if let Some(leaving) = &leaving {
             set_aside(dir, &leaving.standing).map_err(|reason| {
                 Error::io(format!("cannot set the files in {} aside", dir.display()), reason)
             })?;
@@ -77,7 +78,14 @@ impl Record {
             return Ok(record(found));
         }
 
-        let standing = Standing { directory: random_id()?, agreed: Vec::new(), wants, place };
+        let was_removed_by_hand = leaving.is_some_and(|it| it.standing.was_removed_by_hand);
+        let standing = Standing {
+            directory: random_id()?,
+            agreed: Vec::new(),
+            wants,
+            place,
+            was_removed_by_hand,
+        };
         let record = record(Content { standing, store: Store::Unused });
         record.save()?;
         Ok(record)
@@ -91,6 +99,12 @@ impl Record {
     pub(super) fn change(&mut self, change: impl FnOnce(&mut Standing)) -> Result<(), Error> {
         change(&mut self.content.standing);
         self.save()
+    }
+
+    /// Notes durably that the next [`open`](Self::open) must set the store aside.
+    pub(super) fn mark_leaving(&mut self, was_removed_by_hand: bool) -> Result<(), Error> {
+        self.content.standing.was_removed_by_hand = was_removed_by_hand;
+        self.mark(Store::Leaving)
     }
 
     /// Notes the state of the store durably. An unchanged state needs no room on the disk.

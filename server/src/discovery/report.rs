@@ -54,6 +54,9 @@ pub(super) struct Standing {
     pub(super) wants: Option<u64>,
     /// `None` while the directory is empty. A place never changes.
     pub(super) place: Option<Place>,
+    /// Whether an operator has removed the node that ran here last. Its own list may be an old one.
+    #[serde(default)]
+    pub(super) was_removed_by_hand: bool,
 }
 
 impl Standing {
@@ -95,6 +98,9 @@ pub(super) struct Report {
     /// The peer address of its leader.
     pub(super) leader: Option<String>,
     pub(super) rulings: Option<Rulings>,
+    /// Whether the node has not found itself listed, so that no leader may add it.
+    #[serde(default)]
+    pub(super) stays_out: bool,
 }
 
 /// The answers of one round, by the peer address that was asked.

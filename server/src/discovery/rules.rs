@@ -37,6 +37,10 @@
 //! number that a leader has committed for this very directory, and starts as a learner. So no number
 //! serves two directories, and no empty directory votes or acknowledges in the name of an earlier one.
 //!
+//! A node asks for a number, and takes one, only while its own list has it. That list is enough, so
+//! that a node with a longer fixed list can join. But a node that an operator has removed must also be
+//! in the list of a member. Both conditions only delay a step, so the arguments above need neither.
+//!
 //! # Setting aside
 //!
 //! A directory that may hold writes is set aside in two cases, and in both no majority counts on it:
@@ -63,6 +67,8 @@ pub(super) enum Step {
 pub(super) enum Obstacle {
     /// The name or the file cannot be read, or lacks this node.
     NotListed,
+    /// An operator has removed this node, and no member lists it.
+    Removed,
     /// These addresses do not answer.
     Silent(Vec<String>),
     /// Only so many nodes are listed.
@@ -89,7 +95,7 @@ impl Obstacle {
     /// A word for the label of a metric.
     pub(super) fn name(&self) -> &'static str {
         match self {
-            Self::NotListed => "not_listed",
+            Self::NotListed | Self::Removed => "not_listed",
             Self::Silent(_) => "silent_nodes",
             Self::TooFew(_) => "too_few_nodes",
             Self::Agreement => "no_agreement",
@@ -114,16 +120,19 @@ pub(super) struct Circumstances {
 /// The next step of the empty node that has reported `own`, and has then got `answers`.
 pub(super) fn step_of_empty(own: &Report, answers: &Answers, circumstances: Circumstances) -> Step {
     let me = &own.standing;
-    if let Some(place) = place_as_founder(me, answers).or_else(|| place_as_learner(me, answers)) {
+    if let Some(place) = place_as_founder(me, answers) {
         return Step::Take(place);
     }
 
-    let Some(listed) = &own.listed else { return Step::Wait(Obstacle::NotListed) };
-    let at_listed = || answers.iter().filter(|(address, _)| listed.contains(*address));
-    if !at_listed().any(|(_, report)| report.standing.directory == me.directory) {
-        return Step::Wait(Obstacle::NotListed);
+    let listed = match list_with_self(own, answers) {
+        Ok(listed) => listed,
+        Err(obstacle) => return Step::Wait(obstacle),
+    };
+    if let Some(place) = place_as_learner(me, answers) {
+        return Step::Take(place);
     }
 
+    let at_listed = || answers.iter().filter(|(address, _)| listed.contains(*address));
     let cluster_at = |(address, report): (&String, &Report)| {
         Some((report.standing.place?.cluster, address.clone()))
     };
@@ -135,6 +144,33 @@ pub(super) fn step_of_empty(own: &Report, answers: &Answers, circumstances: Circ
         _ if !circumstances.may_bootstrap => Step::Wait(Obstacle::NoCluster),
         _ => agreement(own, listed, answers, circumstances).map_or_else(Step::Wait, Step::Agree),
     }
+}
+
+/// Whether no leader may add the node that has reported `own`, and has then got `answers`.
+pub(super) fn stays_out(own: &Report, answers: &Answers) -> bool {
+    list_with_self(own, answers).is_err()
+}
+
+/// The list of the node that has reported `own`, if that node counts as listed.
+fn list_with_self<'a>(
+    own: &'a Report,
+    answers: &Answers,
+) -> Result<&'a BTreeSet<String>, Obstacle> {
+    let me = &own.standing;
+    let is_mine = |address: &String| {
+        answers.get(address).is_some_and(|report| report.standing.directory == me.directory)
+    };
+    let listed = own.listed.as_ref().filter(|listed| listed.iter().any(is_mine));
+    let listed = listed.ok_or(Obstacle::NotListed)?;
+
+    let is_member = |report: &&Report| {
+        report.standing.place.is_some() && report.standing.directory != me.directory
+    };
+    let lists_of_members = answers.values().filter(is_member).filter_map(|it| it.listed.as_ref());
+    if me.was_removed_by_hand && !lists_of_members.flatten().any(is_mine) {
+        return Err(Obstacle::Removed);
+    }
+    Ok(listed)
 }
 
 /// The place of `me` in a plan that all founders have agreed to, if rule 3 lets `me` found it.

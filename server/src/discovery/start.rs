@@ -94,6 +94,7 @@ impl Discovery {
             address: own.address(),
             expect: members.expected(),
             level: config.hold_level.unwrap_or(Level::HIGHEST).number(),
+            stays_out: true,
             ..Report::default()
         });
 
@@ -193,7 +194,13 @@ impl Dismissals {
         match dismissal {
             Dismissal::SetAside(why) => {
                 log::warn!("node {node} sets its directory aside, and joins anew: {why}");
-                self.record.mark(Store::Leaving).err().unwrap_or(Error::MustRejoin)
+                self.record.mark_leaving(false).err().unwrap_or(Error::MustRejoin)
+            }
+            Dismissal::Removed { is_by_hand } => {
+                log::warn!(
+                    "node {node} sets its directory aside, and joins anew if it is listed: it was removed"
+                );
+                self.record.mark_leaving(is_by_hand).err().unwrap_or(Error::MustRejoin)
             }
             Dismissal::Foreign { cluster, address } => Error::Unusable(format!(
                 "{} holds node {node} of cluster {own_cluster}, but most listed nodes are of other \

@@ -287,3 +287,35 @@ fn copies_that_were_restored_on_each_machine_are_named_and_the_last_never_serves
     let log = machines.log(2);
     assert!(log.contains("was restored") && !log.contains("serves clients on"), "{log}");
 }
+
+#[test]
+fn a_removed_node_that_only_lists_itself_stays_out() {
+    let mut machines = Machines::new();
+    machines.start_all();
+    machines.settled();
+    machines.cluster.place(3, Addrs::free());
+    machines.start(3, &["--members", &machines.peer_addr(3)]);
+    wait_for("a fourth voter", || {
+        let status = machines.cluster.status(3).ok()?;
+        (status["members"][3]["role"] == "Voter").then_some(())
+    });
+
+    machines.tool(0, &["member", "remove", "4"]);
+    machines.wait_for_line(3, "it was removed, and no member that answers lists its address");
+    machines.settled();
+}
+
+#[test]
+fn a_node_that_comes_back_empty_while_all_addresses_rotate_replaces_its_former_self() {
+    let mut machines = Machines::new();
+    machines.start_all();
+    let [first, second, _] = machines.settled();
+
+    (0..3).for_each(|machine| machines.kill(machine));
+    fs::remove_dir_all(machines.data(2)).unwrap();
+    for machine in [1, 0] {
+        fs::rename(machines.data(machine), machines.data(machine + 1)).unwrap();
+    }
+    (0..3).for_each(|machine| machines.start(machine, &["--remove-after", "1h"]));
+    assert_eq!(machines.settled(), [4, first, second]);
+}

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use self::model::{REMOVE_AFTER, address, seat};
 use super::leader::{Decision, Seat, Situation};
-use super::report::{Answers, Place, Plan, Report, Standing};
-use super::rules::{Circumstances, Obstacle, Step, Verdict, step_of_empty, verdict_on};
+use super::report::{Answers, Place, Plan, Report, Rulings, Standing};
+use super::rules::{Circumstances, Obstacle, Step, Verdict, stays_out, step_of_empty, verdict_on};
 
 /// A plan of these machines, each with the directory of its number.
 fn plan(ballot: u64, machines: &[usize]) -> Plan {
@@ -19,7 +19,7 @@ fn report(at: usize, agreed: &[&Plan], founded: Option<&Plan>) -> Report {
     let directory = at as u64;
     let agreed = agreed.iter().copied().cloned().collect();
     let place = founded.and_then(|plan| plan.place_of(directory));
-    let standing = Standing { directory, agreed, wants: None, place };
+    let standing = Standing { directory, agreed, place, ..Standing::default() };
     let listed = Some((0..3).map(address).collect());
     Report { standing, address: address(at), listed, expect: 3, ..Report::default() }
 }
@@ -128,4 +128,26 @@ fn a_node_stops_if_most_listed_nodes_are_of_other_clusters_even_of_different_one
     assert!(stops(&[7, 8, 8], 3) && stops(&[7, 8, 9], 3) && stops(&[7, 7, 8, 8, 9], 5));
     assert!(!stops(&[7, 8, 0], 3) && !stops(&[7, 7, 8], 3));
     assert!(!stops(&[7, 7, 8, 8, 8], 3), "a name has come to stand for a second cluster too");
+}
+
+#[test]
+fn an_unlisted_node_takes_no_number_even_if_a_leader_has_chosen_one() {
+    let place = Place { cluster: 7, node: 5 };
+    let mut leader = report(0, &[], None);
+    leader.standing.place = Some(Place { node: 1, ..place });
+    leader.rulings = Some(Rulings { numbers: [(3, 5)].into(), ..Rulings::default() });
+    let mut empty = report(3, &[], None);
+    empty.standing.wants = Some(7);
+    let outcome = |empty: &Report, leader: &Report| {
+        let reports = [empty.clone(), leader.clone()];
+        (step(&reports), stays_out(empty, &answers(&reports)))
+    };
+    assert_eq!(outcome(&empty, &leader), (Step::Wait(Obstacle::NotListed), true));
+
+    empty.listed = Some((0..4).map(address).collect());
+    assert_eq!(outcome(&empty, &leader), (Step::Take(place), false), "a longer fixed list");
+    empty.standing.was_removed_by_hand = true;
+    assert_eq!(outcome(&empty, &leader), (Step::Wait(Obstacle::Removed), true));
+    leader.listed.clone_from(&empty.listed);
+    assert_eq!(outcome(&empty, &leader), (Step::Take(place), false));
 }

@@ -8,7 +8,7 @@ use fastrand::Rng;
 
 use crate::discovery::leader::{Decision, Seat, Situation};
 use crate::discovery::report::{Answers, DirectoryId, Report, Rulings, Standing};
-use crate::discovery::rules::{Circumstances, Step, Verdict, step_of_empty, verdict_on};
+use crate::discovery::rules::{Circumstances, Step, Verdict, stays_out, step_of_empty, verdict_on};
 
 const SEEDS: u64 = 400;
 const EXPECT: usize = 3;
@@ -24,6 +24,7 @@ struct Machine {
     other_disk: Option<Standing>,
     is_up: bool,
     listed: Option<BTreeSet<String>>,
+    stays_out: bool,
     /// The answers of the round under way, and the machines that it has yet to ask.
     round: Option<(Answers, Vec<usize>)>,
 }
@@ -37,11 +38,21 @@ struct Cluster {
     numbers: BTreeMap<DirectoryId, u64>,
 }
 
+#[derive(Clone, Copy)]
+struct Outsider {
+    at: usize,
+    /// Whether its own list still has it.
+    lists_itself: bool,
+}
+
 struct World {
     random: Rng,
     machines: Vec<Machine>,
     /// The name stands for so many machines.
     size: usize,
+    /// The machine that runs although the name does not stand for it.
+    outsider: Option<Outsider>,
+    remove_after: Duration,
     is_stormy: bool,
     cluster: Option<Cluster>,
     owners: BTreeMap<(u64, u64), DirectoryId>,
@@ -57,7 +68,16 @@ impl World {
         let empty = |_| Standing { directory: random.u64(..), ..Standing::default() };
         let machines = (0..MACHINES).map(empty).map(|disk| Machine { disk, ..Machine::default() });
         let machines = machines.collect();
-        Self { random, machines, size, is_stormy: true, cluster: None, owners: BTreeMap::new() }
+        Self {
+            random,
+            machines,
+            size,
+            outsider: None,
+            remove_after: REMOVE_AFTER,
+            is_stormy: true,
+            cluster: None,
+            owners: BTreeMap::new(),
+        }
     }
 
     fn empty_disk(&mut self) -> Standing {
@@ -77,6 +97,7 @@ impl World {
             listed: self.machines[at].listed.clone(),
             expect: EXPECT,
             rulings: led.map(rulings),
+            stays_out: self.machines[at].stays_out,
             ..Report::default()
         }
     }
@@ -92,6 +113,7 @@ impl World {
     fn crash(&mut self, at: usize) {
         self.machines[at].is_up = false;
         self.machines[at].round = None;
+        self.machines[at].stays_out = true;
         if let Some(cluster) = self.cluster.as_mut().filter(|it| it.leader == Some(at)) {
             cluster.leader = None;
         }
@@ -112,7 +134,8 @@ impl World {
     fn run(&mut self, steps: usize) {
         for _ in 0..steps {
             let at = self.random.usize(..MACHINES);
-            if at >= self.size || (self.is_stormy && self.random.u8(..20) == 0) {
+            let is_started = at < self.size || self.outsider.is_some_and(|it| it.at == at);
+            if !is_started || (self.is_stormy && self.random.u8(..20) == 0) {
                 self.crash(at);
             } else {
                 self.machines[at].is_up = true;
@@ -127,7 +150,8 @@ impl World {
     fn advance(&mut self, at: usize) {
         let Some((mut answers, mut unasked)) = self.machines[at].round.take() else {
             let is_seen = |_: &usize| !self.is_stormy || self.random.u8(..4) > 0;
-            let seen: BTreeSet<usize> = (0..self.size).filter(is_seen).collect();
+            let mut seen: BTreeSet<usize> = (0..self.size).filter(is_seen).collect();
+            seen.extend(self.outsider.filter(|it| it.at == at && it.lists_itself).map(|it| it.at));
             let has_failed = self.is_stormy && self.random.u8(..10) == 0;
             self.machines[at].listed =
                 (!has_failed).then(|| seen.iter().copied().map(address).collect());
@@ -154,6 +178,7 @@ impl World {
     fn conclude(&mut self, at: usize, mut answers: Answers) {
         let own = self.report(at);
         answers.insert(address(at), own.clone());
+        self.machines[at].stays_out = stays_out(&own, &answers);
         if own.standing.place.is_some() {
             match verdict_on(&own, &answers) {
                 Some(Verdict::Released | Verdict::Void) => self.set_aside(at),
@@ -190,6 +215,8 @@ impl World {
         assert!(!self.cluster.as_ref().is_some_and(is_needed), "{place:?} is set aside");
         self.swap_disk(at, true);
         self.machines[at].disk.wants = Some(place.cluster);
+        self.machines[at].disk.was_removed_by_hand =
+            self.outsider.is_some_and(|it| it.at == at && it.lists_itself);
     }
 
     /// All directories here are of one bootstrap, so only the founder of a void plan is foreign.
@@ -249,11 +276,15 @@ impl World {
             answers,
             level: 0,
             have_all_groups_leaders: true,
-            remove_after: REMOVE_AFTER,
+            remove_after: self.remove_after,
         };
 
         let mut seats = cluster.seats.clone();
         let leaves = match situation.decide() {
+            Some(Decision::Move { node, address }) => {
+                seats.get_mut(&node).unwrap().address = address;
+                None
+            }
             Some(Decision::Admit { node, directory, address }) => {
                 seats.insert(node, seat(&address, false));
                 cluster.numbers.insert(directory, node);
@@ -279,6 +310,15 @@ impl World {
             cluster
                 .numbers
                 .retain(|_, node| cluster.seats.get(node).is_some_and(|it| !it.is_voter));
+        }
+    }
+
+    /// Moves the directory of each listed machine to the next one.
+    fn rotate_disks(&mut self) {
+        (0..self.size).for_each(|at| self.crash(at));
+        self.machines[..self.size].rotate_right(1);
+        for seat in self.cluster.as_mut().unwrap().seats.values_mut() {
+            seat.silence = STEP;
         }
     }
 
@@ -364,5 +404,51 @@ fn members_follow_the_list_and_no_number_is_used_twice() {
             }
             world.check_settles();
         }
+    });
+}
+
+#[test]
+fn a_node_that_was_unlisted_and_removed_stays_out_until_it_is_listed() {
+    for_each_seed(8, |seed| {
+        let mut world = World::new(seed, EXPECT);
+        world.check_settles();
+        world.size = EXPECT + 1;
+        world.check_settles();
+
+        world.size = EXPECT;
+        world.outsider = Some(Outsider { at: EXPECT, lists_itself: seed % 2 == 0 });
+        world.is_stormy = false;
+        world.run(100);
+        let removed = world.machines[EXPECT].disk.place.unwrap().node;
+        let cluster = world.cluster.as_mut().unwrap();
+        cluster.seats.remove(&removed).unwrap();
+        cluster.retired.insert(removed);
+        cluster.leader = None;
+
+        for is_stormy in [true, false] {
+            world.is_stormy = is_stormy;
+            world.run(150);
+        }
+        let cluster = world.cluster.as_ref().unwrap();
+        assert_eq!((cluster.seats.len(), cluster.retired.len()), (EXPECT, 1), "it was added");
+        assert_eq!(world.machines[EXPECT].disk.place, None, "it has set its directory aside");
+
+        world.size = EXPECT + 1;
+        world.check_settles();
+    });
+}
+
+#[test]
+fn a_node_that_comes_back_empty_while_all_addresses_rotate_is_replaced_at_once() {
+    for_each_seed(8, |seed| {
+        let mut world = World::new(seed, EXPECT);
+        world.remove_after = Duration::MAX;
+        world.check_settles();
+
+        world.rotate_disks();
+        let wiped = world.random.usize(..EXPECT);
+        world.swap_disk(wiped, true);
+        world.check_settles();
+        assert_eq!(world.cluster.unwrap().retired.len(), 1);
     });
 }
