@@ -1,6 +1,50 @@
 //! A node knows its memory, and survives a command that makes more values than that holds.
 
-use crate::processes::{Nodes, Start, oarlock, run_err, wait_for};
+use oarlock_processes::{Addrs, Cluster};
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+
+use crate::processes::{Nodes, Start, info_number, oarlock, program, redis_at, run_err, wait_for};
+
+#[test]
+fn a_node_follows_its_limit_down_and_up() {
+    const BITMAPS: usize = 100;
+    const LAST_BIT: usize = 32_000_000;
+    const HEADROOM_BYTES: u64 = 200 << 20;
+
+    // Without this flag the length of the log would cause snapshots, and hide the limit's effect.
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::new(program(), dir.path());
+    cluster.place(1, Addrs::free());
+    let serve = cluster.serve(1).flag("--snapshot-log-bytes", 1 << 30);
+    cluster.start(1, serve.command(program().command())).unwrap();
+    cluster.log(1).wait_for("serves clients on");
+    let mut redis = redis_at(cluster.client_addr(1));
+    wait_for("a write", || redis::cmd("DEL").arg("key").exec(&mut redis).ok());
+
+    let shares = |redis: &mut redis::Connection| {
+        ["memory_limit", "maxmemory_clients", "maxclients"]
+            .map(|it| info_number(redis, it).unwrap())
+    };
+    let at_start = shares(&mut redis);
+    let process = cluster.process(1).unwrap();
+    let pid = Pid::from_raw(process.id().try_into().unwrap());
+    let original = getrlimit(Resource::Data);
+    let lowered = (process.status_field("VmData").unwrap() << 10) + HEADROOM_BYTES;
+    prlimit(pid, Resource::Data, Rlimit { current: Some(lowered), ..original }).unwrap();
+
+    // The node is idle, and no client asks.
+    cluster.log(1).wait_for(&format!("this node has {} MiB of memory (ulimit -d)", lowered >> 20));
+    let expected = [lowered, lowered / 8, at_start[2].min(lowered >> 16)];
+    wait_for("smaller shares", || (shares(&mut redis) == expected).then_some(()));
+    for key in 0..BITMAPS {
+        let mut set = redis::cmd("SETBIT");
+        set.arg(key).arg(LAST_BIT).arg(1);
+        wait_for("a large value", || set.exec(&mut redis).ok());
+    }
+
+    prlimit(pid, Resource::Data, original).unwrap();
+    wait_for("the former shares", || (shares(&mut redis) == at_start).then_some(()));
+}
 
 #[test]
 fn too_little_memory_is_refused_before_anything_is_created() {

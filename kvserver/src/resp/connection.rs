@@ -262,7 +262,7 @@ impl ClientSocket {
         // A part of the backlog counts too, so that one long reply does not stop a bulk load.
         let credit = command_bytes + self.input.backlog.len() as u64 / 4;
         2 * self.out.appended_bytes() as u64 <= credit
-            && self.out.kept_bytes() < front.memory.bytes_max / 2
+            && self.out.kept_bytes() < front.memory.bytes_max() / 2
     }
 
     /// Turns the store's answers into replies. Returns the commands that must go to the store

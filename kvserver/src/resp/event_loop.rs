@@ -249,10 +249,10 @@ impl EventLoop {
 
     /// Begins to serve a new connection, which the listener has already counted.
     fn accept(&mut self, stream: TcpStream, entrance: Entrance) {
-        let options = &self.driver.port.front.options;
+        let clients_max = self.driver.port.front.clients_max();
         let connections = self.driver.port.connections.load(Ordering::Relaxed);
-        let is_over_limit = connections > options.clients_max;
-        if connections > options.clients_max + DETECTING_MAX {
+        let is_over_limit = connections > clients_max;
+        if connections > clients_max + DETECTING_MAX {
             // Silent connections must not lock out clients that know the password.
             let has_made_room =
                 self.driver.port.front.needs_password() && self.close_oldest_unauthenticated();

@@ -207,7 +207,7 @@ impl LossHandler for Acceptors {
 
 impl Dispatcher {
     fn connections_max(&self) -> usize {
-        self.port.front.options.clients_max + EXTRA_CONNECTIONS_MAX
+        self.port.front.clients_max() + EXTRA_CONNECTIONS_MAX
     }
 
     /// Passes `stream` to the next event loop, or closes it if the port has too many connections.

@@ -15,7 +15,7 @@ pub(super) mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -79,11 +79,21 @@ impl Default for RespOptions {
     }
 }
 
+impl RespOptions {
+    /// Idle connections may take half of the clients' memory.
+    fn affordable_clients(&self) -> usize {
+        let affordable = self.clients_bytes_max / 2 / UNIT_BYTES;
+        self.clients_max.min(affordable.max(CLIENTS_MIN))
+    }
+}
+
 /// The state of a front end that all its connections share.
 pub struct FrontEnd {
     pub(super) store: Arc<dyn Store>,
     pub(super) listeners: Option<Arc<Listeners>>,
+    /// The options at the start. `clients_max` and `memory` have the present limits on clients.
     pub(super) options: RespOptions,
+    clients_max: AtomicUsize,
     pub(super) clients: Clients,
     pub(super) users: Arc<KnownUsers>,
     pub(super) denials: Denials,
@@ -99,16 +109,14 @@ pub struct FrontEnd {
 
 impl FrontEnd {
     /// A front end for `store`, without clients.
-    pub fn new(store: Arc<dyn Store>, mut options: RespOptions) -> Arc<Self> {
-        // Idle connections may take half of the clients' memory.
-        let affordable = options.clients_bytes_max / 2 / UNIT_BYTES;
-        options.clients_max = options.clients_max.min(affordable.max(CLIENTS_MIN));
+    pub fn new(store: Arc<dyn Store>, options: RespOptions) -> Arc<Self> {
         Arc::new(Self {
             listeners: store.listeners(),
             users: KnownUsers::new(Arc::clone(&store), options.password.as_deref()),
             denials: Denials::default(),
             store,
             memory: Arc::new(MemoryAccount::new(options.clients_bytes_max)),
+            clients_max: AtomicUsize::new(options.affordable_clients()),
             options,
             clients: Clients::default(),
             subscriptions: Arc::default(),
@@ -120,6 +128,19 @@ impl FrontEnd {
         })
     }
 
+    /// Takes `clients_max` and `clients_bytes_max` from `options`. Clients beyond a lower number stay.
+    /// Those beyond a smaller memory are evicted in the next round of any event loop.
+    #[doc(hidden)]
+    pub fn resize(&self, options: &RespOptions) {
+        self.clients_max.store(options.affordable_clients(), Ordering::Relaxed);
+        self.memory.resize(options.clients_bytes_max);
+    }
+
+    /// The most clients at a time.
+    pub(super) fn clients_max(&self) -> usize {
+        self.clients_max.load(Ordering::Relaxed)
+    }
+
     /// Adds a client with its remote and local address. Returns `None` if the client list is full.
     pub(super) fn add_client(
         &self,
@@ -127,7 +148,7 @@ impl FrontEnd {
         handle: Option<ClientHandle>,
     ) -> Option<Arc<Client>> {
         let (client, displaced) =
-            self.clients.add(self.options.clients_max, !self.needs_password(), addrs, handle)?;
+            self.clients.add(self.clients_max(), !self.needs_password(), addrs, handle)?;
         if let Some(displaced) = displaced {
             self.record_displaced(&displaced.addr);
             displaced.disconnect();
@@ -167,7 +188,7 @@ impl FrontEnd {
 
     /// Records that the client at `addr` is turned away, because there are too many.
     pub(super) fn record_rejected(&self, addr: &str) {
-        let clients_max = self.options.clients_max;
+        let clients_max = self.clients_max();
         let why = format_args!("the node serves at most {clients_max} clients at a time");
         self.stats.drops.record(DropReason::Maxclients, addr, why);
     }
@@ -212,7 +233,7 @@ impl FrontEnd {
         let calls = stats.commands.iter().map(|command| command.calls.load(Ordering::Relaxed));
         FrontEndFigures {
             clients: self.clients.len() as u64,
-            clients_max: self.options.clients_max as u64,
+            clients_max: self.clients_max() as u64,
             clients_bytes: self.memory.held_bytes() as u64,
             resident_bytes: figures::resident_bytes() as u64,
             connections: stats.connections.load(Ordering::Relaxed),

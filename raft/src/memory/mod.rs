@@ -1,6 +1,6 @@
 //! How much memory this process has, and how its peers share it.
 //!
-//! One number, the [`limit`], bounds what all [`Replicated`](crate::Replicated) peers of a process hold
+//! One number, the [`limit()`], bounds what all [`Replicated`](crate::Replicated) peers of a process hold
 //! together. Each running peer gets an equal share of these fractions of it:
 //!
 //! | fraction | for |
@@ -13,6 +13,8 @@
 //! The rest is for the program's threads and clients, and for one command that needs more than its
 //! peer's share. The key-value store lets such commands run one at a time in a process.
 //!
+//! The shares follow the limit when it changes, as that of a container can.
+//!
 //! ```
 //! use oarlock_raft::memory;
 //!
@@ -21,17 +23,17 @@
 //! assert!(memory::limit().bytes <= 256 << 20);
 //! ```
 
+mod limit;
 pub(crate) mod spill;
 mod system;
 
-use std::fmt;
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use limit::address_bytes;
+pub use limit::{Limit, Source, limit, set_limit};
+#[doc(hidden)]
+pub use limit::{Watch, watch};
 use system::Quota;
-
-/// The limit on a system that says nothing about its memory.
-const ASSUMED_BYTES: u64 = 4 << 30;
 
 /// However many peers share the memory, each counts on this much of it.
 const SHARE_BYTES_MIN: u64 = 16 << 20;
@@ -42,80 +44,7 @@ const PEER_STACKS_BYTES: u64 = 24 << 20;
 /// What a resource limit must allow for each peer: its stacks, its buffers and its share.
 const PEER_RESERVED_BYTES: u64 = 64 << 20;
 
-static FOUND: LazyLock<Limit> = LazyLock::new(find_limit);
-static ADDRESS_BYTES: LazyLock<Option<u64>> =
-    LazyLock::new(|| Some(system::address_space()?.limit));
-static GIVEN_BYTES: AtomicU64 = AtomicU64::new(u64::MAX);
 static PEERS: AtomicU64 = AtomicU64::new(0);
-
-/// How much memory a process has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Limit {
-    /// The size.
-    pub bytes: u64,
-    /// What sets the size.
-    pub source: Source,
-}
-
-/// What sets a [`Limit`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Source {
-    /// The machine's memory.
-    Machine,
-    /// A control group of the process, as in a container.
-    ControlGroup,
-    /// `ulimit -d`.
-    DataSize,
-    /// A third of `ulimit -v`. The rest is for mapped files.
-    AddressSpace,
-    /// [`set_limit`].
-    Given,
-    /// The system says nothing, so 4 GiB are assumed.
-    Assumed,
-}
-
-impl fmt::Display for Source {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Machine => "machine",
-            Self::ControlGroup => "cgroup",
-            Self::DataSize => "ulimit -d",
-            Self::AddressSpace => "a third of ulimit -v",
-            Self::Given => "given",
-            Self::Assumed => "assumed",
-        })
-    }
-}
-
-/// The memory of this process: the least of the machine's, that of its control groups, its resource
-/// limits, and what [`set_limit`] was given. The system is asked only once.
-pub fn limit() -> Limit {
-    match GIVEN_BYTES.load(Ordering::Relaxed) {
-        bytes if bytes < FOUND.bytes => Limit { bytes, source: Source::Given },
-        _ => *FOUND,
-    }
-}
-
-/// Lowers the [`limit`] to `bytes`, also for peers that run already. It cannot be raised above what
-/// the system allows.
-pub fn set_limit(bytes: u64) {
-    GIVEN_BYTES.store(bytes, Ordering::Relaxed);
-}
-
-fn find_limit() -> Limit {
-    let of = |source| move |quota: Quota| Limit { bytes: quota.limit, source };
-    let third = |quota: Quota| Quota { limit: quota.limit / 3, ..quota };
-
-    let mut limits = Vec::from_iter(system::machine().map(of(Source::Machine)));
-    limits.extend(system::control_groups().into_iter().map(of(Source::ControlGroup)));
-    limits.extend(system::data().map(of(Source::DataSize)));
-    limits.extend(system::address_space().map(third).map(of(Source::AddressSpace)));
-
-    let least = limits.into_iter().min_by_key(|limit| limit.bytes);
-    least.unwrap_or(Limit { bytes: ASSUMED_BYTES, source: Source::Assumed })
-}
 
 /// The memory that this process shares with the processes that it starts: the least of the machine's
 /// and that of its control groups.
@@ -145,23 +74,23 @@ pub fn peers_max() -> u64 {
 
 /// Whether `ulimit -v` is set, so that mapped files are limited too.
 pub fn has_address_limit() -> bool {
-    ADDRESS_BYTES.is_some()
+    address_bytes().is_some()
 }
 
 /// The largest size of all states together, if `ulimit -v` limits it. The current snapshots and the
 /// next ones are mapped at the same time, and take up to two and a half times that size.
 pub fn state_bytes_max() -> Option<u64> {
-    ADDRESS_BYTES.map(|bytes| bytes / 4)
+    address_bytes().map(|bytes| bytes / 4)
 }
 
-/// Whether a file of `len` bytes can be mapped, and the process can still grow to its [`limit`].
+/// Whether a file of `len` bytes can be mapped, and the process can still grow to its [`limit()`].
 pub(crate) fn can_map(len: u64) -> bool {
-    let Some(space) = ADDRESS_BYTES.and_then(|_| system::address_space()) else { return true };
+    let Some(space) = address_bytes().and_then(|_| system::address_space()) else { return true };
     let to_grow = limit().bytes.saturating_sub(system::data_bytes());
     space.left() >= len.saturating_add(to_grow)
 }
 
-/// One peer's share of the [`limit`]. It shrinks when another peer starts, and grows when one ends.
+/// One peer's share of the [`limit()`]. It shrinks when another peer starts, and grows when one ends.
 #[derive(Debug)]
 pub(crate) struct Share {
     /// A size that does not depend on the process, for tests.

@@ -1,8 +1,17 @@
 //! What Linux says about the memory of this process: the machine's, that of its control groups, and
 //! its resource limits (`ulimit -d` and `ulimit -v`). Other systems say nothing.
 
-use std::fs;
-use std::path::Path;
+use std::cell::Cell;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+const MACHINE_FILE: &str = "/proc/meminfo";
+const MACHINE_FIELD: &str = "MemTotal:";
+const RESOURCES_FILE: &str = "/proc/self/limits";
+const DATA_FIELD: &str = "Max data size";
+const ADDRESS_SPACE_FIELD: &str = "Max address space";
+const GROUPS_FILE: &str = "/proc/self/cgroup";
+const GROUPS_ROOT: &str = "/sys/fs/cgroup";
 
 /// A limit, and how much of it is in use. Both are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,21 +26,64 @@ impl Quota {
     }
 }
 
+/// All limits, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Limits {
+    pub(super) machine: Option<u64>,
+    /// The least limit of any control group.
+    pub(super) control_group: Option<u64>,
+    pub(super) data: Option<u64>,
+    pub(super) address_space: Option<u64>,
+}
+
+impl Limits {
+    /// Returns `None` if the process lacked the descriptor or the memory to read a file. That must not
+    /// look like a limit that was lifted.
+    pub(super) fn read() -> Option<Self> {
+        let is_whole = Cell::new(true);
+        let read = |file: &Path| {
+            let text = fs::read_to_string(file);
+            is_whole.set(is_whole.get() && !text.as_ref().is_err_and(is_shortage));
+            text.unwrap_or_default()
+        };
+
+        let groups = folders_of_groups(Path::new(GROUPS_ROOT), &read(Path::new(GROUPS_FILE)));
+        let files = groups.iter().flat_map(GroupFolder::limit_files);
+        let resources = read(Path::new(RESOURCES_FILE));
+        let limits = Self {
+            machine: number_in(&read(Path::new(MACHINE_FILE)), MACHINE_FIELD)
+                .and_then(|kilobytes| kilobytes.checked_mul(1024)),
+            control_group: files.filter_map(|file| number_in(&read(&file), "")).min(),
+            data: number_in(&resources, DATA_FIELD),
+            address_space: number_in(&resources, ADDRESS_SPACE_FIELD),
+        };
+        is_whole.get().then_some(limits)
+    }
+}
+
+fn is_shortage(error: &io::Error) -> bool {
+    const ENFILE: i32 = 23;
+    const EMFILE: i32 = 24;
+
+    error.kind() == io::ErrorKind::OutOfMemory
+        || matches!(error.raw_os_error(), Some(ENFILE | EMFILE))
+}
+
 /// The machine's memory.
 pub(super) fn machine() -> Option<Quota> {
-    let limit = kilobytes("/proc/meminfo", "MemTotal:")?;
-    let available = kilobytes("/proc/meminfo", "MemAvailable:").unwrap_or(limit);
+    let limit = kilobytes(MACHINE_FILE, MACHINE_FIELD)?;
+    let available = kilobytes(MACHINE_FILE, "MemAvailable:").unwrap_or(limit);
     Some(Quota { limit, used: limit.saturating_sub(available) })
 }
 
 /// `ulimit -d`, which counts all writable private memory, even if it is never touched.
 pub(super) fn data() -> Option<Quota> {
-    resource("Max data size", "VmData:")
+    resource(DATA_FIELD, "VmData:")
 }
 
 /// `ulimit -v`, which counts mapped files too.
 pub(super) fn address_space() -> Option<Quota> {
-    resource("Max address space", "VmSize:")
+    resource(ADDRESS_SPACE_FIELD, "VmSize:")
 }
 
 /// How much writable private memory the process has.
@@ -40,25 +92,49 @@ pub(super) fn data_bytes() -> u64 {
 }
 
 fn resource(limit_field: &str, status_field: &str) -> Option<Quota> {
-    let limit = number_after("/proc/self/limits", limit_field)?;
+    let limit = number_after(RESOURCES_FILE, limit_field)?;
     Some(Quota { limit, used: kilobytes("/proc/self/status", status_field).unwrap_or(0) })
 }
 
 /// The limits of the process's control groups, and of all groups above those.
 pub(super) fn control_groups() -> Vec<Quota> {
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    quotas_of_groups(Path::new("/sys/fs/cgroup"), &groups)
+    let groups = fs::read_to_string(GROUPS_FILE).unwrap_or_default();
+    quotas_of_groups(Path::new(GROUPS_ROOT), &groups)
+}
+
+fn quotas_of_groups(root: &Path, groups: &str) -> Vec<Quota> {
+    let mut quotas = Vec::new();
+    for folder in folders_of_groups(root, groups) {
+        // Cached files do not count as used, since the kernel drops them when memory is short.
+        let used = number_after(folder.path.join("memory.stat"), folder.usage_field).unwrap_or(0);
+        let limits = folder.limit_files().filter_map(|file| number_after(file, ""));
+        quotas.extend(limits.map(|limit| Quota { limit, used }));
+    }
+    quotas
+}
+
+/// The folder of one control group, and what its version calls things.
+struct GroupFolder {
+    path: PathBuf,
+    limit_names: &'static [&'static str],
+    usage_field: &'static str,
+}
+
+impl GroupFolder {
+    fn limit_files(&self) -> impl Iterator<Item = PathBuf> {
+        self.limit_names.iter().map(|name| self.path.join(name))
+    }
 }
 
 /// `groups` is the text of `/proc/self/cgroup`, and the groups are mounted at `root`.
-fn quotas_of_groups(root: &Path, groups: &str) -> Vec<Quota> {
-    let mut quotas = Vec::new();
+fn folders_of_groups(root: &Path, groups: &str) -> Vec<GroupFolder> {
+    let mut folders = Vec::new();
     for line in groups.lines() {
         let mut parts = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(group)) = (parts.next(), parts.next()) else { continue };
 
         // Version 2 has one hierarchy, without a name. Version 1 has one for each controller.
-        let (mount, limit_files, usage_field) = if controllers.is_empty() {
+        let (mount, limit_names, usage_field) = if controllers.is_empty() {
             (root.to_owned(), &["memory.max", "memory.high"][..], "anon ")
         } else if controllers.split(',').any(|controller| controller == "memory") {
             (root.join("memory"), &["memory.limit_in_bytes"][..], "total_rss ")
@@ -67,14 +143,10 @@ fn quotas_of_groups(root: &Path, groups: &str) -> Vec<Quota> {
         };
 
         for group in Path::new(group.trim_start_matches('/')).ancestors() {
-            let folder = mount.join(group);
-            // Cached files do not count as used, since the kernel drops them when memory is short.
-            let used = number_after(folder.join("memory.stat"), usage_field).unwrap_or(0);
-            let limits = limit_files.iter().filter_map(|name| number_after(folder.join(name), ""));
-            quotas.extend(limits.map(|limit| Quota { limit, used }));
+            folders.push(GroupFolder { path: mount.join(group), limit_names, usage_field });
         }
     }
-    quotas
+    folders
 }
 
 /// Reads a line such as `VmSize: 1234 kB`, and returns bytes.
@@ -84,7 +156,10 @@ fn kilobytes(file: &str, field: &str) -> Option<u64> {
 
 /// The number on the first line of `file` that begins with `prefix`.
 fn number_after(file: impl AsRef<Path>, prefix: &str) -> Option<u64> {
-    let text = fs::read_to_string(file).ok()?;
+    number_in(&fs::read_to_string(file).ok()?, prefix)
+}
+
+fn number_in(text: &str, prefix: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(prefix))?;
     rest.split_whitespace().next()?.parse().ok()
 }

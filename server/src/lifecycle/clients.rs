@@ -4,6 +4,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 use oarlock_kvserver::resp::{FrontEnd, OtherProtocol, RespOptions};
+use oarlock_raft::memory::{Watch, watch};
 use oarlock_rpc::tcp::{Caller, FIRST_BYTE, Identity, ServerOptions, TcpServer};
 use oarlock_rpc::{Router, Service};
 
@@ -11,15 +12,54 @@ use super::memory;
 use crate::admin::gate;
 use crate::config::Config;
 
+/// Each event loop has its own requests in flight, whose answers need room.
+const CLIENTS_BYTES_PER_EVENT_LOOP: usize = 64 << 20;
+
+/// What limits the clients, beside the node's memory.
+#[derive(Clone, Copy)]
+pub(super) struct ClientLimits {
+    /// The Redis clients that the limit on open files allows.
+    pub(super) clients: usize,
+    /// The RPC connections that the limit on open files allows.
+    pub(super) rpc_connections: usize,
+    /// With TLS, the clients' memory that each client needs.
+    pub(super) bytes_per_client: Option<usize>,
+}
+
+impl ClientLimits {
+    /// The options of a front end that starts with the present memory.
+    pub(super) fn resp_options(self, password: Option<String>) -> RespOptions {
+        let defaults = RespOptions::default();
+        let clients_bytes_max = defaults.clients_bytes_max.min(memory::clients_bytes_max());
+        let affordable = self.bytes_per_client.map_or(usize::MAX, |each| clients_bytes_max / each);
+        let clients_max = self.clients.min(affordable);
+        let threads = defaults.threads.min(clients_bytes_max / CLIENTS_BYTES_PER_EVENT_LOOP).max(1);
+        RespOptions { clients_max, clients_bytes_max, password, threads, ..defaults }
+    }
+
+    fn rpc_connections_max(self) -> usize {
+        self.rpc_connections.min(memory::rpc_connections_max())
+    }
+
+    /// Lets the limits of `front` and `rpc` follow the node's memory, until the result is dropped.
+    pub(super) fn follow_memory(self, front: &Arc<FrontEnd>, rpc: &Arc<TcpServer>) -> Watch {
+        let (front, rpc) = (Arc::clone(front), Arc::clone(rpc));
+        watch(move || {
+            front.resize(&self.resp_options(None));
+            rpc.set_connections_max(self.rpc_connections_max());
+        })
+    }
+}
+
 /// Serves Oarlock's own RPC protocol on the client address, behind the [`gate`].
 pub(super) fn rpc_on_client_address(
     identity: Identity,
     to_clients: Router,
-    connections_max: usize,
+    limits: ClientLimits,
     front: Arc<FrontEnd>,
 ) -> (OtherProtocol, Arc<TcpServer>) {
     let mut options = ServerOptions::new(identity);
-    options.connections_max = connections_max.min(memory::rpc_connections_max());
+    options.connections_max = limits.rpc_connections_max();
     let all: Arc<dyn Service> = Arc::new(to_clients);
     let admit = move |caller: &Caller| gate::admit(caller, &front, Arc::clone(&all));
     let server = Arc::new(TcpServer::with_gate(options, Arc::new(admit)));
@@ -27,16 +67,6 @@ pub(super) fn rpc_on_client_address(
     let serving = Arc::clone(&server);
     let serve = move |stream: TcpStream| serving.serve_stream(stream);
     (OtherProtocol { first_byte: FIRST_BYTE, serve: Arc::new(serve) }, server)
-}
-
-pub(super) fn resp_options(clients_max: usize, password: Option<String>) -> RespOptions {
-    /// Each event loop has its own requests in flight, whose answers need room.
-    const CLIENTS_BYTES_PER_EVENT_LOOP: usize = 64 << 20;
-
-    let defaults = RespOptions::default();
-    let clients_bytes_max = defaults.clients_bytes_max.min(memory::clients_bytes_max());
-    let threads = defaults.threads.min(clients_bytes_max / CLIENTS_BYTES_PER_EVENT_LOOP).max(1);
-    RespOptions { clients_max, clients_bytes_max, password, threads, ..defaults }
 }
 
 /// Lets the rescuer in, and warns of what the node's own passwords leave open. The users may not be

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, never, select, tick};
 use oarlock_kvserver::KvServer;
-use oarlock_raft::{LeadershipTransferError, Stopped};
+use oarlock_raft::{LeadershipTransferError, Stopped, memory};
 use oarlock_shards::node::ShardedNode;
 use oarlock_storage::DiskPersister;
 use oarlock_sync::threads::Thread;
@@ -21,6 +21,9 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How often an idle node checks that its directory still exists. Every write checks it too.
 const DIRECTORY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How often a node that applies no entry reads its limits of memory.
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a removed node keeps answering the programs that are connected to it.
 const LINGER: Duration = Duration::from_secs(1);
@@ -41,6 +44,7 @@ pub(super) fn wait_for_end(
     let mut dismissed = dismissals.as_ref().map_or_else(never, |it| it.received.clone());
     let mut failed = kv.replicated().raft().stop_signal();
     let directory_check = tick(DIRECTORY_CHECK_INTERVAL);
+    let memory_check = tick(MEMORY_CHECK_INTERVAL);
     let mut saved_users = SavedUsers::default();
     loop {
         select! {
@@ -70,6 +74,10 @@ pub(super) fn wait_for_end(
                 let why = why.unwrap_or_else(|_| "the groups have stopped".to_owned());
                 let is_unusable = groups.has_unusable_directory();
                 return Err(if is_unusable { Error::Unusable(why) } else { Error::Failed(why) });
+            }
+            recv(memory_check) -> _ => {
+                // The call tells the watchers of a change.
+                memory::limit();
             }
             recv(directory_check) -> _ => {
                 Thread::checkpoint();

@@ -1,7 +1,8 @@
 //! Checks how much memory a node has, and derives from it what the node's clients may hold.
 //! [`oarlock_raft::memory`] has the shares of the log and the state.
 
-use oarlock_raft::memory::{self, Limit, Source};
+use oarlock_raft::memory::{self, Limit, Source, Watch};
+use parking_lot::Mutex;
 
 use crate::error::Error;
 
@@ -35,18 +36,41 @@ pub fn check_memory() -> Result<(), Error> {
     Ok(())
 }
 
-/// Logs how much memory the node has, and what follows from that.
-pub(crate) fn log_limit() {
-    let limit = memory::limit();
+/// Logs how much memory the node has, now and after each change, until the result is dropped.
+pub(crate) fn log_limits() -> Watch {
+    let logged = Mutex::new(None);
+    memory::watch(move || {
+        let bounds = Bounds { limit: memory::limit(), state_bytes_max: memory::state_bytes_max() };
+        let earlier = logged.lock().replace(bounds);
+        if earlier != Some(bounds) {
+            log_bounds(bounds);
+        }
+    })
+}
+
+/// What the log says of the memory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Bounds {
+    limit: Limit,
+    state_bytes_max: Option<u64>,
+}
+
+fn log_bounds(Bounds { limit, state_bytes_max }: Bounds) {
     log::info!("this node has {}", describe(limit));
-    if limit.bytes < NODE_BYTES_ADVISED {
+    if limit.bytes < NODE_BYTES_MIN {
+        log::error!(
+            "with less than {} MiB of memory this node may end, and would not start again: {}",
+            NODE_BYTES_MIN / MIB,
+            remedy(limit.source)
+        );
+    } else if limit.bytes < NODE_BYTES_ADVISED {
         log::warn!(
             "with less than {} MiB of memory, the largest transactions and scripts can end this node: {}",
             NODE_BYTES_ADVISED / MIB,
             remedy(limit.source)
         );
     }
-    if let Some(bytes) = memory::state_bytes_max() {
+    if let Some(bytes) = state_bytes_max {
         log::warn!(
             "ulimit -v counts mapped snapshots too, so this node can hold only {} MiB of data: use ulimit -d instead",
             bytes / MIB

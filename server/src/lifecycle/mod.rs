@@ -29,7 +29,7 @@ use oarlock_kvserver::resp::{FrontEnd, RespListener, RespOptions};
 use oarlock_node::{Site, listen_on_all};
 use oarlock_shards::node::ShardedNode;
 
-use self::clients::{allow_own_passwords, resp_options, rpc_on_client_address};
+use self::clients::{ClientLimits, allow_own_passwords, rpc_on_client_address};
 use self::end::{linger_if_removed, stop_reason, wait_for_end};
 use self::groups::{Groups, site_options};
 use self::hints::hints;
@@ -73,7 +73,7 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     tls.bind(config.listen_host.as_deref())?;
     let (mut cluster, persister, peer_listener) = Site::prepare(&site)?.split();
     discovery.as_mut().map_or(Ok(()), |discovery| discovery.complete(&mut cluster))?;
-    memory::log_limit();
+    let _memory_log = memory::log_limits();
     handle.enter(Stage::Starting);
 
     let identity = peer_listener.identity();
@@ -111,11 +111,16 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     };
 
     let room = open_files::connection_limits(RespOptions::default().clients_max);
-    let options = tls.limit(resp_options(room.clients, config.password.clone()));
-    let front = FrontEnd::new(groups.store(), options);
+    let limits = ClientLimits {
+        clients: room.clients,
+        rpc_connections: room.rpc_connections,
+        bytes_per_client: tls.bytes_per_client(),
+    };
+    let front = FrontEnd::new(groups.store(), limits.resp_options(config.password.clone()));
     allow_own_passwords(config, &front);
     let (other, rpc_server) =
-        rpc_on_client_address(identity, to_clients, room.rpc_connections, Arc::clone(&front));
+        rpc_on_client_address(identity, to_clients, limits, Arc::clone(&front));
+    let _following = limits.follow_memory(&front, &rpc_server);
     tls.watch(&list.client_addrs(own.id, &own.client_addr)[&site.id], &monitor);
     monitoring.start(&monitor, &front, config)?;
     let reports = reports::thread::start(&reporter, rounds, Arc::clone(&front))

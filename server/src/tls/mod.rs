@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use crossbeam_channel::{RecvTimeoutError, bounded};
 use oarlock_kvserver::KvServer;
-use oarlock_kvserver::resp::{FrontEnd, RespOptions, RespTls};
+use oarlock_kvserver::resp::{FrontEnd, RespTls};
 use oarlock_rpc::tcp::{Listener, TcpServer, TlsServer};
 use oarlock_sync::threads::Thread;
 
@@ -105,13 +105,9 @@ impl Tls {
         TlsAddress::of(self.addr.as_deref())
     }
 
-    /// Lowers the number of clients to what the memory allows with TLS.
-    pub(crate) fn limit(&self, mut options: RespOptions) -> RespOptions {
-        if self.server.is_some() {
-            options.clients_max =
-                options.clients_max.min(options.clients_bytes_max / BYTES_PER_CLIENT);
-        }
-        options
+    /// The clients' memory that each client needs because of TLS, if the node has TLS.
+    pub(crate) fn bytes_per_client(&self) -> Option<usize> {
+        self.server.as_ref().map(|_| BYTES_PER_CLIENT)
     }
 
     /// Starts the thread, and returns what the client port needs. `rpc` serves the tools.

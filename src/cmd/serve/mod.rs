@@ -18,7 +18,7 @@ pub(crate) use self::args::Args;
 use crate::cmd::shared::process::{logging, memory};
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
-    memory::settle(args.memory).map_err(with_exit_code)?;
+    let _allocator = memory::settle(args.memory).map_err(with_exit_code)?;
 
     // The node also needs the threads for its log, its signals and its standard input.
     let handle = Handle::default();

@@ -121,14 +121,14 @@ fn clients_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
     let awaited_keys = |condition| listeners.map_or(0, |it| it.count_keys(condition));
     fields! {
         "connected_clients": context.front.clients.len(),
-        "maxclients": context.front.options.clients_max,
+        "maxclients": context.front.clients_max(),
         "blocked_clients": context.front.clients.count(|client| client.blocking == Blocking::Yes),
         "total_blocking_keys": awaited_keys(|_| true),
         // The keys whose deletion ends a wait.
         "total_blocking_keys_on_nokey": awaited_keys(AwaitedKey::has_group),
         "pubsub_clients": context.front.clients.count(ClientDetails::is_subscriber),
         "mem_clients_normal": context.front.memory.held_bytes(),
-        "maxmemory_clients": context.front.memory.bytes_max,
+        "maxmemory_clients": context.front.memory.bytes_max(),
     }
 }
 

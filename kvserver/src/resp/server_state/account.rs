@@ -40,7 +40,7 @@ impl Counted {
 /// The clients' share of the node's memory, and what is in use of it.
 #[derive(Debug, Default)]
 pub(in crate::resp) struct MemoryAccount {
-    pub(in crate::resp) bytes_max: usize,
+    bytes_max: AtomicUsize,
     /// The connections with their input, commands, transactions, watched keys and replies.
     pub(in crate::resp) connections: SharedBytes,
     /// The commands that wait for a request to the store, or are in one.
@@ -51,7 +51,16 @@ pub(in crate::resp) struct MemoryAccount {
 
 impl MemoryAccount {
     pub(in crate::resp) fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, ..Self::default() }
+        Self { bytes_max: AtomicUsize::new(bytes_max), ..Self::default() }
+    }
+
+    /// The size of the share.
+    pub(in crate::resp) fn bytes_max(&self) -> usize {
+        self.bytes_max.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::resp) fn resize(&self, bytes_max: usize) {
+        self.bytes_max.store(bytes_max, Ordering::Relaxed);
     }
 
     /// The bytes that are in use.
@@ -61,23 +70,23 @@ impl MemoryAccount {
 
     /// The bytes that are not in use. The answers to requests in flight may take them.
     pub(in crate::resp) fn free_bytes(&self) -> usize {
-        self.bytes_max.saturating_sub(self.held_bytes())
+        self.bytes_max().saturating_sub(self.held_bytes())
     }
 
     /// Whether so much is in use that long pipelines must wait for permits.
     pub(in crate::resp) fn is_scarce(&self) -> bool {
-        self.held_bytes() + self.reserved.get() > self.bytes_max / 4
+        self.held_bytes() + self.reserved.get() > self.bytes_max() / 4
     }
 
     /// Whether `bytes` more may be reserved.
     pub(in crate::resp) fn has_room_for(&self, bytes: usize) -> bool {
-        self.held_bytes() + self.reserved.get() + bytes <= self.bytes_max
+        self.held_bytes() + self.reserved.get() + bytes <= self.bytes_max()
     }
 
     /// Whether a request of `bytes` may be queued for the store. No eviction frees a request, so
     /// requests get at most three quarters of the share, unless one alone is larger.
     pub(in crate::resp) fn has_room_for_request(&self, bytes: usize) -> bool {
         let requests = self.requests.get();
-        requests == 0 || requests + bytes <= self.bytes_max / 4 * 3
+        requests == 0 || requests + bytes <= self.bytes_max() / 4 * 3
     }
 }

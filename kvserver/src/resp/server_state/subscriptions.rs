@@ -323,7 +323,7 @@ fn pattern_bytes(topic: Topic, name: &[u8]) -> usize {
 
 /// The most bytes of messages that may wait for one event loop.
 pub(in crate::resp) fn queue_bytes_max(account: &MemoryAccount) -> usize {
-    BACKLOG_BYTES_MAX.min(account.bytes_max / QUEUE_SHARE_DIVISOR)
+    BACKLOG_BYTES_MAX.min(account.bytes_max() / QUEUE_SHARE_DIVISOR)
 }
 
 fn subscription_bytes(topic: Topic, name: &[u8]) -> usize {

@@ -110,7 +110,7 @@ impl ClientMemory {
     /// The connection that this loop must evict now, if any. If another loop must evict one, that
     /// loop is woken.
     pub(in crate::resp) fn next_to_evict(&self) -> Option<u64> {
-        let bytes_max = self.account.bytes_max;
+        let bytes_max = self.account.bytes_max();
         let excess = self.account.held_bytes().checked_sub(bytes_max).filter(|bytes| *bytes > 0)?;
         let own = self.by_size.last().copied();
         let own_bytes = own.map_or(0, |(bytes, _)| bytes);

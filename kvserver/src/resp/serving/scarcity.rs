@@ -99,7 +99,7 @@ impl Driver {
             let why = format_args!(
                 "the clients' {} bytes of memory are used up, and it holds the most, {} bytes; \
                  its further commands get errors",
-                memory.bytes_max,
+                memory.bytes_max(),
                 socket.registered.memory.bytes(),
             );
             stats.drops.record(DropReason::Memory, &socket.addr, why);

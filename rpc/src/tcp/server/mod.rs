@@ -69,6 +69,12 @@ impl TcpServer {
         Self { shared, local_addr: None, accepting: Mutex::new(None) }
     }
 
+    /// Changes [`ServerOptions::connections_max`]. Connections beyond a lower number stay.
+    #[doc(hidden)]
+    pub fn set_connections_max(&self, connections_max: usize) {
+        self.shared.registry.set_connections_max(connections_max);
+    }
+
     /// The address this server listens on, or listened on; `None` without a listener.
     pub fn local_addr(&self) -> Option<SocketAddr> {
         self.local_addr

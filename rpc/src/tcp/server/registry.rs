@@ -66,6 +66,10 @@ impl Registry {
         Self(Mutex::new(State { connections_max, handshaking_max, ..State::default() }))
     }
 
+    pub(crate) fn set_connections_max(&self, connections_max: usize) {
+        self.0.lock().connections_max = connections_max;
+    }
+
     /// Admits a connection and starts its reader thread. `read` gets the connection's id, and must
     /// call [`Registry::leave`] when it ends.
     ///

@@ -20,7 +20,8 @@ const KEPT_BYTES: i32 = 8 << 20;
 
 const STACK_BYTES: usize = 512 << 10;
 
-/// Sets the allocator up for a process with `memory_bytes`. Call it before a thread is started.
+/// Sets the allocator up for a process with `memory_bytes`. After a later call, the arenas that exist
+/// stay, but large blocks no longer come from them. No call brings the defaults back.
 pub(super) fn economise(memory_bytes: u64, has_address_limit: bool) {
     if memory_bytes > SMALL_MEMORY_BYTES && !has_address_limit {
         return;
@@ -32,8 +33,9 @@ pub(super) fn economise(memory_bytes: u64, has_address_limit: bool) {
         (libc::M_MMAP_THRESHOLD, MAPPED_BLOCK_BYTES),
         (libc::M_TRIM_THRESHOLD, KEPT_BYTES),
     ] {
-        // SAFETY: the call takes two numbers and no pointer, and no other thread allocates yet. A
-        // value that it refuses leaves the default in force.
+        // SAFETY: the call takes two numbers and no pointer, and holds the main arena's lock. Each
+        // parameter is one word, and a thread that allocates meanwhile is right with either value:
+        // `free` changes both thresholds in the same way. A value that is refused changes nothing.
         unsafe { libc::mallopt(parameter, value) };
     }
 }
