@@ -103,4 +103,6 @@ pub use operation::{
 pub use operation::{ANSWER_ITEM_BYTES, Caller, Callers, LoginCheck};
 #[doc(hidden)]
 pub use rdb::{DUMP_OVERHEAD_BYTES, file as rdb_file};
+#[doc(hidden)]
+pub use settings::Confirmation;
 pub use settings::Settings;

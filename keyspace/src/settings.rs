@@ -44,7 +44,7 @@ enum Kind {
 }
 
 /// All settings.
-pub(crate) static SETTINGS: [Setting; 8] = [
+pub(crate) static SETTINGS: [Setting; 10] = [
     Setting { name: "maxmemory", kind: Kind::Bytes, default: 0, level: Level::TWO },
     Setting {
         name: "maxmemory-policy",
@@ -99,6 +99,21 @@ pub(crate) static SETTINGS: [Setting; 8] = [
         default: 128,
         level: Level::TWO,
     },
+    Setting {
+        name: "confirm-pops",
+        kind: Kind::Choice {
+            words: &["arrival", "next-command"],
+            why: "It says what proves that a worker has got the reply to its pop",
+        },
+        default: 0,
+        level: Level::THREE,
+    },
+    Setting {
+        name: "confirm-pops-timeout",
+        kind: Kind::Integer(0..=u32::MAX as u64),
+        default: 0,
+        level: Level::THREE,
+    },
 ];
 
 /// Positions in [`SETTINGS`].
@@ -110,6 +125,8 @@ const REDELIVER_POPS: usize = 4;
 const CLUSTER_ENABLED: usize = 5;
 const SLOWLOG_LOG_SLOWER_THAN: usize = 6;
 const SLOWLOG_MAX_LEN: usize = 7;
+const CONFIRM_POPS: usize = 8;
+const CONFIRM_POPS_TIMEOUT: usize = 9;
 
 /// The value of a setting of microseconds that is switched off.
 const NEVER: u64 = u64::MAX;
@@ -117,6 +134,9 @@ const NEVER: u64 = u64::MAX;
 /// Positions among the words of `redeliver-pops`.
 const BLOCKING_POPS: u64 = 0;
 const ALL_POPS: u64 = 1;
+
+/// A position among the words of `confirm-pops`.
+const BY_NEXT_COMMAND: u64 = 1;
 
 /// Redis's units of memory.
 const UNITS: [(&str, u64); 8] = [
@@ -192,6 +212,17 @@ fn parse_bytes(text: &str) -> Option<u64> {
     number.checked_mul(*factor)
 }
 
+/// What makes a node confirm a delivery.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Confirmation {
+    /// The reply has arrived at the other end of the connection.
+    #[default]
+    Arrival,
+    /// The client has sent a command after that, and within `timeout` of the pop if there is one.
+    NextCommand { timeout: Option<Duration> },
+}
+
 /// The values of all settings of a store, and its users.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
@@ -245,9 +276,24 @@ impl Settings {
         pops == ALL_POPS || (pops == BLOCKING_POPS && is_blocking)
     }
 
+    /// What makes a node confirm a delivery.
+    #[doc(hidden)]
+    pub fn confirmation(&self) -> Confirmation {
+        if self.value(CONFIRM_POPS) != BY_NEXT_COMMAND {
+            return Confirmation::Arrival;
+        }
+        let seconds = self.value(CONFIRM_POPS_TIMEOUT);
+        Confirmation::NextCommand { timeout: (seconds > 0).then(|| Duration::from_secs(seconds)) }
+    }
+
     /// The name and the value of each setting, as `CONFIG GET` shows them.
     pub fn pairs(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let rows = SETTINGS.iter().enumerate();
+        self.pairs_at(Level::HIGHEST)
+    }
+
+    /// Like [`pairs`](Self::pairs), without the settings that a level after `level` has added.
+    pub(crate) fn pairs_at(&self, level: Level) -> impl Iterator<Item = (&'static str, String)> {
+        let rows = SETTINGS.iter().enumerate().filter(move |(_, setting)| setting.level <= level);
         rows.map(|(position, setting)| (setting.name, setting.show(self.value(position))))
     }
 

@@ -87,7 +87,8 @@ fn config_get(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     context.data.budget.charge(Work::BeginScan { pattern_len })?;
 
     let is_wanted = parameter_filter(args.rest())?;
-    let wanted = context.data.keyspace().settings().pairs().filter(|(name, _)| is_wanted(name));
+    let pairs = context.data.keyspace().settings().pairs_at(context.data.level());
+    let wanted = pairs.filter(|(name, _)| is_wanted(name));
     Ok(Reply::map(wanted.map(|(name, value)| (name, Reply::bulk(value)))))
 }
 

@@ -3,7 +3,7 @@
 //! A node may die after a pop is committed and before its reply is sent. So the pop also notes a
 //! *delivery*, and answers with a [`Receipt`](crate::Receipt). The node confirms the delivery once the
 //! client's machine has the reply. If the node hands the delivery back, or says nothing for ten seconds,
-//! the elements return to their key.
+//! the elements return to their key. A node that waits for a worker's next command prolongs the delivery.
 //!
 //! Deliveries are records of the tree, so snapshots and moves between groups treat them like chunks.
 //!

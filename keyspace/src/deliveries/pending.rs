@@ -8,6 +8,9 @@ use crate::operation::{Receipt, Settlement};
 /// The time that a node has to confirm a delivery.
 pub(super) const CONFIRM_WITHIN_MILLIS: u64 = 10_000;
 
+/// The deadline of a delivery that was handed back.
+const HANDED_BACK: u64 = 0;
+
 /// An overdue delivery takes along those that are due within this time. A node that died has left
 /// deliveries of slightly different ages, and their elements keep their order only if they return together.
 const TAKEN_ALONG_MILLIS: u64 = 1000;
@@ -21,7 +24,7 @@ impl Keyspace {
         self.write_own(key, value);
     }
 
-    /// Ends the delivery of `receipt`. Returns whether it was still pending.
+    /// Ends or prolongs the delivery of `receipt`. Returns whether it was still pending.
     pub(crate) fn settle(&mut self, receipt: Receipt, settlement: Settlement) -> bool {
         // The last records of a delivery return first, so no record follows a missing one.
         let is_pending = |key: &Key| self.tree.get(key).is_some();
@@ -30,16 +33,24 @@ impl Keyspace {
             match settlement {
                 Settlement::Confirm => self.write_delivery(key, None),
                 // The sweep returns the elements, in order and within its limit of work.
-                Settlement::HandBack => self.make_overdue(key),
+                Settlement::HandBack => self.set_delivery_deadline(key, HANDED_BACK),
+                Settlement::Prolong => self.prolong(key),
             }
         }
         !keys.is_empty()
     }
 
-    fn make_overdue(&mut self, key: &Key) {
+    /// A prolongation that was sent again may arrive after the hand-back, and must not undo that.
+    fn prolong(&mut self, key: &Key) {
+        if self.tree.get(key).is_some_and(|value| value.deadline != Some(HANDED_BACK)) {
+            self.set_delivery_deadline(key, self.clock.millis() + CONFIRM_WITHIN_MILLIS);
+        }
+    }
+
+    fn set_delivery_deadline(&mut self, key: &Key, deadline: u64) {
         self.tree.set_counting(true);
         let bytes = self.tree.take_value(key, false);
-        self.write_delivery(key, Some(Value::new(Kind::String, bytes, Some(0))));
+        self.write_delivery(key, Some(Value::new(Kind::String, bytes, Some(deadline))));
     }
 
     /// The keys of the deliveries from database `db`.

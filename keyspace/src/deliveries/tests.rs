@@ -5,7 +5,7 @@ use crate::collection::tests::TestStore;
 use crate::commands::Scope;
 use crate::execute::{execute, scope_of};
 use crate::key::key_slot;
-use crate::operation::Settlement::{Confirm, HandBack};
+use crate::operation::Settlement::{Confirm, HandBack, Prolong};
 use crate::operation::{
     Answer, Batch, ELEMENT_BYTES_MAX, KEY_BYTES_MAX, Op, OpError, Receipt, Settlement,
 };
@@ -98,6 +98,24 @@ fn a_delivery_that_is_handed_back_returns_alone_with_the_next_tick() {
     assert_eq!(store.keyspace.timing().next_deadline, Some(0));
     store.check("1; LRANGE q 0 -1 => *1 $1 a");
     assert_eq!(store.messages(), ["__keyspace@0__:q lpush"]);
+}
+
+#[test]
+fn a_prolonged_delivery_gets_ten_more_seconds_unless_it_was_handed_back() {
+    let mut store = store_with("RPUSH q a b");
+    let [kept, handed_back] = ["BLPOP q 0"; 2].map(|line| store.pop(line));
+    for _ in 0..3 {
+        store.check("8000; LLEN q => :0");
+        assert!(store.settle(kept, Prolong) && store.settle(handed_back, Prolong));
+    }
+    store.restart();
+
+    assert!(store.settle(handed_back, HandBack));
+    store.settle(handed_back, Prolong);
+    store.check("1; LRANGE q 0 -1 => *1 $1 b");
+    store.check("9999; LLEN q => :1");
+    store.check("1; LRANGE q 0 -1 => *2 $1 a $1 b");
+    assert!(!store.settle(kept, Prolong));
 }
 
 #[test]

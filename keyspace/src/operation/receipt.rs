@@ -40,4 +40,7 @@ pub enum Settlement {
     Confirm,
     /// The client may not have received the elements, so they return to their key.
     HandBack,
+    /// The delivery does not end yet, and its ten seconds begin anew. Logs have this from level 3 on.
+    #[doc(hidden)]
+    Prolong,
 }

@@ -25,7 +25,7 @@ use self::permit::Permit;
 use self::plaintext::PlaintextRefusal;
 use self::replies::{Replies, SharedPayload, count_replies};
 use self::tls::Tls;
-use self::unconfirmed::Unconfirmed;
+use self::unconfirmed::{Unconfirmed, acknowledged_bytes};
 use super::batch::closed_loop::ClosedLoopDetector;
 use super::conversation::{Conversation, Next};
 use super::event_queue::poller::Interest;
@@ -163,6 +163,8 @@ pub(super) struct InputState {
     /// Whether the client has closed its side behind bytes that have not been read.
     pub(super) will_end: bool,
     cutoff: Option<InputCutoff>,
+    /// How many bytes were read from the socket in all.
+    received_bytes: u64,
     /// When bytes last arrived or reading last resumed, whichever was later.
     silent_since: Option<Instant>,
     /// The bytes received towards [`PROGRESS_BYTES`] while the client read no replies.
@@ -217,6 +219,7 @@ impl ClientSocket {
                 Ok(Some(0))
             }
             Ok(len) => {
+                self.input.received_bytes += len as u64;
                 if let Some(cutoff) = &mut self.input.cutoff {
                     cutoff.bytes_left -= len;
                     self.input.has_ended = cutoff.bytes_left == 0;
@@ -273,7 +276,7 @@ impl ClientSocket {
         took: Duration,
         now: Instant,
     ) -> Option<StoreRequest> {
-        self.unconfirmed.add(result.unwrap_or_default());
+        self.unconfirmed.add(result.unwrap_or_default(), now);
         self.unconfirmed.hold(now);
         let Phase::Active(conversation) = &mut self.phase else { return None };
         if let Some(eviction) = &mut self.eviction {
@@ -288,7 +291,8 @@ impl ClientSocket {
         let retry = conversation.answer(result, took, &mut self.out.open);
         if retry.is_none() {
             let sealed = self.tls.as_ref().map_or(0, |tls| tls.sealed_bytes());
-            self.unconfirmed.place(self.written_bytes + (sealed + self.out.unsent_bytes()) as u64);
+            let end = self.written_bytes + (sealed + self.out.unsent_bytes()) as u64;
+            self.unconfirmed.place(end, || self.input.received_bytes + unread_bytes(&self.stream));
             self.unconfirmed.locate(self.written_bytes, self.wire_bytes);
         }
 
@@ -319,6 +323,10 @@ impl ClientSocket {
     /// Passes received bytes to the conversation, if the connection is active.
     pub(super) fn feed(&mut self, bytes: &[u8], front: &FrontEnd, now: Instant) {
         self.unconfirmed.end_hold();
+        if self.unconfirmed.awaits_command() {
+            let acknowledged = acknowledged_bytes(&self.stream, self.wire_bytes);
+            self.unconfirmed.on_input(self.input.received_bytes, acknowledged);
+        }
         let is_blocked = self.has_replies();
         let Phase::Active(conversation) = &mut self.phase else { return };
         self.input.silent_since = Some(now);

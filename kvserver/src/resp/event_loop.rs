@@ -334,6 +334,7 @@ impl EventLoop {
         let Some(socket) = self.sockets.get_mut(&token) else { return };
         let disposition = handle(&mut self.driver, socket).unwrap_or_else(|error| {
             self.driver.on_lost(socket, &error);
+            socket.unconfirmed.on_error(&error);
             Disposition::Close
         });
         if disposition != Disposition::Keep {
@@ -396,7 +397,6 @@ impl EventLoop {
                 Err(error) => self.driver.on_lost(&socket, &error),
             }
         } else {
-            socket.end_tls();
             self.deliveries.close(socket, self.driver.now);
         }
     }

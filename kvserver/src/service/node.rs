@@ -121,6 +121,11 @@ impl Node {
         if !request.fits(level) && !request.is_read() {
             Arc::make_mut(&mut request).cut_down_for(level);
         }
+        // Nor could it read a prolongation. Those travel alone, and the next one follows in seconds.
+        if level < Level::THREE && request.has_prolongation() {
+            let answers = vec![Answer::Error(OpError::LeaderOnly); request.list_len()];
+            return done(KvReply::Answers(answers.into()));
+        }
 
         if let Action::CallShard { command, .. } = &request.action
             && !request.is_read()

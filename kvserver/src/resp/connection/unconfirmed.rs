@@ -5,13 +5,18 @@
 //!
 //! Celery notes a job that has arrived on a second connection, and drops it if the node has died by
 //! then. So a delivery is *held* until its client sends more, or has had the time for such a note.
+//!
+//! A proxy acknowledges a reply in its worker's place. So with [`Confirmation::NextCommand`] a delivery
+//! also *awaits* a command: input that had not arrived when the reply was made, and is read after the
+//! reply's acknowledgement. A worker may take hours for that, so the delivery is prolonged meanwhile.
 
 use std::collections::VecDeque;
+use std::io::{self, ErrorKind};
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::{Answer, Receipt};
+use oarlock_keyspace::{Answer, Confirmation, Receipt};
 
 /// A connection that acknowledges nothing for this long has failed. That is half the time after
 /// which the store returns a delivery by itself.
@@ -19,6 +24,10 @@ const STALL_MAX: Duration = Duration::from_secs(5);
 
 /// The longest time for which a delivery is held.
 pub(in crate::resp) const HOLD_MAX: Duration = Duration::from_secs(1);
+
+/// How long after its pop, or its last prolongation, a delivery that awaits a command is prolonged.
+/// Two prolongations in a row may fail before the store returns the delivery.
+const PROLONG_AFTER: Duration = Duration::from_millis(2500);
 
 /// The end of a reply that waits behind a postponed command, and so has no place yet.
 const UNPLACED: u64 = u64::MAX;
@@ -31,13 +40,29 @@ struct Delivery {
     end: u64,
     /// In the bytes that TCP acknowledges. With TLS it is [`UNPLACED`] until the reply is written.
     wire_end: u64,
+    awaited: Option<AwaitedCommand>,
+}
+
+/// The command that must follow the reply of a delivery.
+#[derive(Debug)]
+struct AwaitedCommand {
+    /// It ends beyond this many bytes of input. [`UNPLACED`] until the reply has its place.
+    beyond: u64,
+    /// The delivery is handed back at this time.
+    deadline: Option<Instant>,
 }
 
 /// The unconfirmed deliveries of one connection.
 #[derive(Debug, Default)]
 pub(in crate::resp) struct Unconfirmed {
-    /// Their offsets ascend.
+    /// Their offsets ascend. Those that await a command come last.
     deliveries: VecDeque<Delivery>,
+    /// What confirms the deliveries that are added from now on.
+    pub(in crate::resp) confirmation: Confirmation,
+    /// When those that await a command are prolonged next.
+    prolong_at: Option<Instant>,
+    /// Whether the other end has reset the connection without closing it first.
+    is_reset: bool,
     /// Whether the bytes that TCP acknowledges are others than those of the replies.
     pub(in crate::resp) is_encrypted: bool,
     /// How many bytes were acknowledged at the last look.
@@ -56,16 +81,56 @@ impl Unconfirmed {
     }
 
     /// Adds the deliveries among `answers`.
-    pub(in crate::resp) fn add(&mut self, answers: &[Answer]) {
-        let unplaced = |receipt| Delivery { receipt, end: UNPLACED, wire_end: UNPLACED };
-        self.deliveries.extend(receipts_in(answers).map(unplaced));
+    pub(in crate::resp) fn add(&mut self, answers: &[Answer], now: Instant) {
+        for receipt in receipts_in(answers) {
+            let awaited = match self.confirmation {
+                Confirmation::NextCommand { timeout } => {
+                    Some(AwaitedCommand { beyond: UNPLACED, deadline: timeout.map(|it| now + it) })
+                }
+                // The setting may have changed, and deliveries are confirmed in their order.
+                Confirmation::Arrival => self
+                    .awaits_command()
+                    .then_some(AwaitedCommand { beyond: UNPLACED, deadline: None }),
+            };
+            if !self.awaits_command() {
+                self.prolong_at = awaited.as_ref().map(|_| now + PROLONG_AFTER);
+            }
+            self.deliveries.push_back(Delivery {
+                receipt,
+                end: UNPLACED,
+                wire_end: UNPLACED,
+                awaited,
+            });
+        }
     }
 
-    /// Records that the replies of all deliveries so far lie before `offset`.
-    pub(in crate::resp) fn place(&mut self, offset: u64) {
+    /// Whether any delivery awaits a command.
+    pub(in crate::resp) fn awaits_command(&self) -> bool {
+        self.deliveries.back().is_some_and(|it| it.awaited.is_some())
+    }
+
+    /// Whether there are deliveries, and nothing but a command is missing for any of them.
+    pub(in crate::resp) fn awaits_only_command(&self) -> bool {
+        let have_arrived =
+            self.deliveries.back().is_some_and(|it| it.wire_end <= self.acknowledged);
+        have_arrived && self.first_awaiting() == 0
+    }
+
+    /// The position of the first delivery that awaits a command.
+    fn first_awaiting(&self) -> usize {
+        self.deliveries.partition_point(|it| it.awaited.is_none())
+    }
+
+    /// Records that the replies of all deliveries so far lie before `offset`. `arrived_input` tells how
+    /// many bytes of input have arrived by now, read or not.
+    pub(in crate::resp) fn place(&mut self, offset: u64, arrived_input: impl FnOnce() -> u64) {
+        let input = self.awaits_command().then(arrived_input);
         for delivery in self.deliveries.iter_mut().rev().take_while(|it| it.end == UNPLACED) {
             delivery.end = offset;
             delivery.wire_end = if self.is_encrypted { UNPLACED } else { offset };
+            if let Some((awaited, input)) = delivery.awaited.as_mut().zip(input) {
+                awaited.beyond = input;
+            }
         }
     }
 
@@ -91,8 +156,63 @@ impl Unconfirmed {
         self.held_until = None;
     }
 
+    /// Records that `received` bytes of input have been read, and `acknowledged` bytes of replies have
+    /// arrived.
+    pub(in crate::resp) fn on_input(&mut self, received: u64, acknowledged: u64) {
+        let first = self.first_awaiting();
+        for delivery in self.deliveries.range_mut(first..) {
+            let has_arrived = delivery.wire_end <= acknowledged;
+            if delivery.awaited.take_if(|it| has_arrived && it.beyond < received).is_none() {
+                break;
+            }
+        }
+    }
+
+    /// Records an error of the socket.
+    ///
+    /// A program that closes a socket with unread input resets the connection (RFC 2525, section 2.17),
+    /// and Linux reports that once, as `ECONNRESET`. A reset after an orderly close is `EPIPE`, and only
+    /// answers bytes that were sent too late. A program can also reset a connection on purpose after it
+    /// has read all, and nothing tells the two apart.
+    pub(in crate::resp) fn on_error(&mut self, error: &io::Error) {
+        self.is_reset |= error.kind() == ErrorKind::ConnectionReset;
+    }
+
+    pub(in crate::resp) fn is_reset(&self) -> bool {
+        self.is_reset
+    }
+
+    /// The deliveries that must be prolonged now.
+    pub(in crate::resp) fn due_for_prolongation(
+        &mut self,
+        now: Instant,
+    ) -> impl Iterator<Item = Receipt> {
+        let is_due = self.prolong_at.is_some_and(|at| at <= now);
+        if is_due {
+            self.prolong_at = Some(now + PROLONG_AFTER);
+        }
+        let first = if is_due { self.first_awaiting() } else { self.deliveries.len() };
+        self.deliveries.range(first..).map(|it| it.receipt)
+    }
+
+    /// Removes the deliveries that have awaited a command for too long.
+    pub(in crate::resp) fn take_overdue(&mut self, now: Instant) -> impl Iterator<Item = Receipt> {
+        let is_overdue = |delivery: &&Delivery| {
+            delivery.awaited.as_ref().and_then(|it| it.deadline).is_some_and(|at| at <= now)
+        };
+        let first = self.first_awaiting();
+        let overdue = self.deliveries.range(first..).take_while(is_overdue).count();
+        self.deliveries.drain(first..first + overdue).map(|it| it.receipt)
+    }
+
+    /// Removes the deliveries that await a command.
+    pub(in crate::resp) fn take_awaiting(&mut self) -> impl Iterator<Item = Receipt> {
+        let first = self.first_awaiting();
+        self.deliveries.drain(first..).map(|it| it.receipt)
+    }
+
     /// Removes the deliveries whose replies lie within the first `acknowledged` bytes, unless they are
-    /// held.
+    /// held or await a command.
     pub(in crate::resp) fn take_arrived(
         &mut self,
         acknowledged: u64,
@@ -108,7 +228,8 @@ impl Unconfirmed {
         self.stalled_since = is_under_way.then(|| self.stalled_since.unwrap_or(now));
 
         self.held_until.take_if(|until| *until <= now);
-        let confirmed = if self.held_until.is_some() { 0 } else { arrived };
+        let confirmed =
+            if self.held_until.is_some() { 0 } else { arrived.min(self.first_awaiting()) };
         self.deliveries.drain(..confirmed).map(|it| it.receipt)
     }
 

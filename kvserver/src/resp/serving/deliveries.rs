@@ -1,16 +1,20 @@
 //! Decides for each delivery whether the client has received its reply.
 //!
 //! A delivery is confirmed once the client's machine has acknowledged the reply, and its hold has ended.
-//! It is handed back if the connection fails or stalls before the acknowledgement. No event tells of
-//! that. So a connection with a delivery is looked at whenever it has any event, and every 20 ms.
+//! It is handed back if the connection fails or stalls before the acknowledgement, or is reset during the
+//! hold. No event tells of an acknowledgement. So a connection with a delivery is looked at whenever it
+//! has any event, and every 20 ms.
+//!
+//! A delivery that awaits a command is handed back however its connection ends, because a proxy closes
+//! the connection of a vanished worker in the usual way. Once its reply has arrived, two looks a second
+//! are enough to prolong it.
 
 use std::collections::BTreeSet;
-use std::mem;
 use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::Answer;
-use oarlock_keyspace::Settlement::{Confirm, HandBack};
+use oarlock_keyspace::Settlement::{Confirm, HandBack, Prolong};
 use socket2::SockRef;
 
 use super::settlements::Settlements;
@@ -19,6 +23,7 @@ use crate::resp::connection::ClientSocket;
 use crate::resp::connection::unconfirmed::{Unconfirmed, acknowledged_bytes, receipts_in};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const LOOK_INTERVAL_AWAITING: Duration = Duration::from_millis(500);
 
 /// The deliveries of one event loop.
 #[derive(Default)]
@@ -30,6 +35,9 @@ pub(in crate::resp) struct Deliveries {
     closed: Vec<ClosedConnection>,
     /// Set while any connection is watched or closed.
     next_look: Option<Instant>,
+    /// Like `watched` and `next_look`, for the connections that only await a command.
+    awaiting: BTreeSet<u64>,
+    next_look_at_awaiting: Option<Instant>,
 }
 
 /// A connection that has left the event loop. Its socket stays open while replies are under way.
@@ -57,9 +65,14 @@ impl Deliveries {
             self.settlements.add(unwritten, HandBack, now);
         }
         let acknowledged = acknowledged_bytes(&socket.stream, socket.wire_bytes);
+        self.settlements.add(socket.unconfirmed.take_overdue(now), HandBack, now);
         self.settlements.add(socket.unconfirmed.take_arrived(acknowledged, now), Confirm, now);
+        self.settlements.add(socket.unconfirmed.due_for_prolongation(now), Prolong, now);
 
-        if !socket.unconfirmed.is_empty() {
+        if socket.unconfirmed.awaits_only_command() {
+            self.awaiting.insert(token);
+            self.next_look_at_awaiting.get_or_insert(now + LOOK_INTERVAL_AWAITING);
+        } else if !socket.unconfirmed.is_empty() {
             self.watched.insert(token);
             self.next_look.get_or_insert(now + LOOK_INTERVAL);
         }
@@ -78,13 +91,25 @@ impl Deliveries {
     }
 
     /// Closes a connection. For the client that happens at once, even if replies are under way.
-    pub(in crate::resp) fn close(&mut self, socket: ClientSocket, now: Instant) {
+    pub(in crate::resp) fn close(&mut self, mut socket: ClientSocket, now: Instant) {
+        // This comes before the last bytes of TLS, which may cause a reset themselves.
+        if !socket.unconfirmed.is_empty()
+            && let Ok(Some(error)) = socket.stream.take_error()
+        {
+            socket.unconfirmed.on_error(&error);
+        }
+        socket.end_tls();
         if socket.unconfirmed.is_empty() {
             return;
         }
+
         let ClientSocket { phase, stream, written_bytes, wire_bytes, mut unconfirmed, .. } = socket;
         drop(phase);
-        unconfirmed.end_hold();
+        // After a reset the hold stays, so that no reply counts as read which the client has not followed up.
+        if !unconfirmed.is_reset() {
+            unconfirmed.end_hold();
+        }
+        self.settlements.add(unconfirmed.take_awaiting(), HandBack, now);
         self.settlements.add(unconfirmed.take_beyond(written_bytes), HandBack, now);
 
         let mut closed = ClosedConnection { stream, wire_bytes, unconfirmed };
@@ -98,17 +123,22 @@ impl Deliveries {
 
     /// If a look at all connections is due, looks at the closed ones and returns the tokens of the others.
     pub(in crate::resp) fn take_due(&mut self, now: Instant) -> BTreeSet<u64> {
-        if self.next_look.is_none_or(|at| at > now) {
-            return BTreeSet::new();
+        let mut due = BTreeSet::new();
+        if self.next_look.is_some_and(|at| at <= now) {
+            self.closed.retain_mut(|closed| closed.settle(&mut self.settlements, now));
+            self.next_look = (!self.closed.is_empty()).then(|| now + LOOK_INTERVAL);
+            due.append(&mut self.watched);
         }
-        self.closed.retain_mut(|closed| closed.settle(&mut self.settlements, now));
-        self.next_look = (!self.closed.is_empty()).then(|| now + LOOK_INTERVAL);
-        mem::take(&mut self.watched)
+        if self.next_look_at_awaiting.take_if(|at| *at <= now).is_some() {
+            due.append(&mut self.awaiting);
+        }
+        due
     }
 
     /// When the next look is due, or the next request with settlements.
     pub(in crate::resp) fn deadline(&self) -> Option<Instant> {
-        self.next_look.into_iter().chain(self.settlements.deadline()).min()
+        let deadlines = [self.next_look, self.next_look_at_awaiting, self.settlements.deadline()];
+        deadlines.into_iter().flatten().min()
     }
 
     /// Whether the store knows the outcome of all deliveries to closed connections.

@@ -1,10 +1,11 @@
-//! Tells the store which deliveries are confirmed, and which are handed back.
+//! Tells the store which deliveries are confirmed, handed back or prolonged.
 //!
 //! These *settlements* join the next request that writes, so a worker that pops in a loop needs one
 //! entry of the log for each job. Without such a request they go alone, after 20 ms.
 //!
 //! A settlement may be sent any number of times, so those of a failed request are sent again. They then
-//! go alone: their group may be down, and must not fail the commands for other groups.
+//! go alone: their group may be down, and must not fail the commands for other groups. Prolongations
+//! always go alone, since a group refuses them until it has their level.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -30,7 +31,8 @@ const FIRST_TOKEN: u64 = 1 << 63;
 #[derive(Default)]
 pub(in crate::resp) struct Settlements {
     new: Queue,
-    failed: Queue,
+    /// Those that join no other request.
+    alone: Queue,
     /// By the tokens of their requests.
     in_flight: HashMap<u64, Vec<Pending>>,
     request_count: u64,
@@ -75,15 +77,16 @@ impl Settlements {
         now: Instant,
     ) {
         let pending = receipts.map(|receipt| Pending { receipt, settlement, since: now });
-        self.new.extend(pending, now + WAIT_MAX);
+        let queue = if settlement == Settlement::Prolong { &mut self.alone } else { &mut self.new };
+        queue.extend(pending, now + WAIT_MAX);
     }
 
     /// Passes the settlements that are due, or that can join a write, to `batches`.
     pub(in crate::resp) fn send(&mut self, batches: &mut Batches, now: Instant) {
         let new = self.new.take_due(now, batches.has_waiting_writes());
-        let failed = self.failed.take_due(now, false);
+        let alone = self.alone.take_due(now, false);
 
-        for (all, sharing) in [(new, Sharing::Writes), (failed, Sharing::None)] {
+        for (all, sharing) in [(new, Sharing::Writes), (alone, Sharing::None)] {
             for some in all.chunks(COMMANDS_MAX) {
                 let token = FIRST_TOKEN + self.request_count;
                 self.request_count += 1;
@@ -106,13 +109,13 @@ impl Settlements {
     pub(super) fn on_result(&mut self, token: u64, is_answered: bool, now: Instant) {
         if let Some(sent) = self.in_flight.remove(&token).filter(|_| !is_answered) {
             let still_useful = sent.into_iter().filter(|pending| now < pending.since + RETRY_MAX);
-            self.failed.extend(still_useful, now + RETRY_PAUSE);
+            self.alone.extend(still_useful, now + RETRY_PAUSE);
         }
     }
 
     /// When [`send`](Self::send) must be called at the latest.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.new.due.into_iter().chain(self.failed.due).min()
+        self.new.due.into_iter().chain(self.alone.due).min()
     }
 
     pub(super) fn is_empty(&self) -> bool {

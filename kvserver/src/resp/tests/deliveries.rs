@@ -6,7 +6,7 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::Barrier;
 use std::time::Instant;
 
-use oarlock_keyspace::{Answer, Bytes, Settlement};
+use oarlock_keyspace::{Answer, Bytes, Confirmation, Settlement};
 use socket2::{Domain, SockRef, Socket, Type};
 
 use super::port::{Port, exchange, expect_replies};
@@ -19,10 +19,23 @@ const RECEIVE_BYTES: usize = 4 << 10;
 
 /// A port whose list `q` has `jobs`, and on which all pops note deliveries.
 fn port_with(jobs: &[&str]) -> Port {
+    port_at(crate::Level::TWO, jobs)
+}
+
+/// Like [`port_with`], and only the next command confirms a delivery, within `timeout` seconds.
+fn port_awaiting_commands(jobs: &[&str], timeout: u32) -> Port {
+    let port = port_at(crate::Level::THREE, jobs);
+    let mut set = redis::cmd("CONFIG");
+    set.arg(&["SET", "confirm-pops", "next-command", "confirm-pops-timeout"]).arg(timeout);
+    set.exec(&mut port.redis("")).unwrap();
+    port
+}
+
+fn port_at(level: crate::Level, jobs: &[&str]) -> Port {
     let port = Port::with_one_event_loop();
     let mut state = port.store.state.lock();
     state.keeps_batches = true;
-    state.machine.apply_at(0, Request::raise_level(crate::Level::TWO)).unwrap();
+    state.machine.apply_at(0, Request::raise_level(level)).unwrap();
     drop(state);
 
     let mut setup = redis::pipe();
@@ -195,32 +208,130 @@ fn a_delivery_that_has_arrived_is_confirmed_only_after_its_hold() {
     assert!(asked.elapsed() >= HOLD_MAX);
 }
 
-#[test]
-fn a_connection_stalls_after_five_seconds_in_which_nothing_was_acknowledged() {
+/// The answers to a pop that has noted a delivery.
+fn answers_with_delivery() -> Vec<Answer> {
     let port = port_with(&["job"]);
     let words = vec!["LPOP".into(), "q".into()];
     let mut batch = Batch::default();
     batch.notes_deliveries = true;
     batch.push(1, false);
     let pop = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
-    let answers = port.store.execute(vec![pop, Op::Batch(batch)]).unwrap();
+    port.store.execute(vec![pop, Op::Batch(batch)]).unwrap().to_vec()
+}
 
+#[test]
+fn a_connection_stalls_after_five_seconds_in_which_nothing_was_acknowledged() {
+    let answers = answers_with_delivery();
     let start = Instant::now();
     let look = |unconfirmed: &mut Unconfirmed, second, acknowledged| {
         let now = start + Duration::from_secs(second);
         (unconfirmed.take_arrived(acknowledged, now).count(), unconfirmed.is_stalled(now))
     };
     let mut unconfirmed = Unconfirmed::default();
-    unconfirmed.add(&answers);
+    unconfirmed.add(&answers, start);
     assert_eq!(look(&mut unconfirmed, 0, 0), (0, false));
     assert_eq!(look(&mut unconfirmed, 6, 0), (0, false), "the reply waits for the store");
 
-    unconfirmed.place(100);
-    unconfirmed.add(&answers);
-    unconfirmed.place(200);
+    unconfirmed.place(100, || 0);
+    unconfirmed.add(&answers, start);
+    unconfirmed.place(200, || 0);
     assert_eq!(look(&mut unconfirmed, 6, 0), (0, false));
     assert_eq!(look(&mut unconfirmed, 10, 99), (0, false));
     assert_eq!(look(&mut unconfirmed, 14, 100), (1, false));
     assert_eq!(look(&mut unconfirmed, 18, 100), (0, false));
     assert_eq!(look(&mut unconfirmed, 19, 100), (0, true));
+}
+
+#[test]
+fn a_reset_with_the_reply_unread_hands_the_job_back() {
+    for awaits_command in [false, true] {
+        let port =
+            if awaits_command { port_awaiting_commands(&["job"], 0) } else { port_with(&["job"]) };
+        let mut worker = port.connect();
+        let asked = Instant::now();
+        worker.write_all(b"LPOP q\r\n").unwrap();
+        worker.peek(&mut [0]).unwrap();
+        SockRef::from(&worker).set_tcp_quickack(true).unwrap();
+        drop(worker);
+
+        // On a machine that stalls for the whole hold, the node may rightly have confirmed.
+        port.wait_for_info("connected_clients", |clients| clients == 1);
+        if awaits_command || asked.elapsed() < HOLD_MAX {
+            assert_eq!(len_when_settled(&port), 1, "{awaits_command}");
+        }
+    }
+}
+
+#[test]
+fn a_reset_after_a_further_command_hands_nothing_back() {
+    for port in [port_with(&["job"]), port_awaiting_commands(&["job"], 0)] {
+        let mut worker = port.connect();
+        exchange(&mut worker, "LPOP q\r\n", "$3\r\njob\r\n");
+        worker.write_all(b"PING\r\n").unwrap();
+        worker.peek(&mut [0]).unwrap();
+        drop(worker);
+        assert_eq!(len_when_settled(&port), 0);
+    }
+}
+
+#[test]
+fn an_orderly_close_confirms_unless_a_command_is_awaited() {
+    for (port, returned) in [(port_with(&["job"]), 0), (port_awaiting_commands(&["job"], 0), 1)] {
+        // A command that was sent before the reply proves nothing.
+        let mut proxy = port.connect();
+        exchange(&mut proxy, "LPOP q\r\nPING\r\n", "$3\r\njob\r\n+PONG\r\n");
+        drop(proxy);
+        assert_eq!(len_when_settled(&port), returned);
+    }
+}
+
+#[test]
+fn a_delivery_is_prolonged_until_its_worker_sends_a_command() {
+    let port = port_awaiting_commands(&["job"], 0);
+    let mut worker = port.connect();
+    exchange(&mut worker, "LPOP q\r\n", "$3\r\njob\r\n");
+
+    // The store's clock stands at 8 s for the prolongation, and then goes beyond the pop's ten seconds.
+    let popped_at = {
+        let mut state = port.store.state.lock();
+        state.passed += Duration::from_secs(8);
+        state.index
+    };
+    port.wait_for(|state| state.index > popped_at);
+    port.store.state.lock().passed += Duration::from_secs(8);
+    let mut other = port.connect();
+    exchange(&mut other, "DEL tick\r\n", ":0\r\n");
+    exchange(&mut other, "LLEN q\r\n", ":0\r\n");
+    assert_eq!(pending(&port.store.state.lock()), 1);
+
+    exchange(&mut worker, "QUIT\r\n", "+OK\r\n");
+    port.wait_for(|state| pending(state) == 0);
+    exchange(&mut other, "LLEN q\r\n", ":0\r\n");
+}
+
+#[test]
+fn a_job_returns_if_no_command_follows_within_the_timeout() {
+    let port = port_awaiting_commands(&["job"], 1);
+    let mut proxy = port.connect();
+    let asked = Instant::now();
+    exchange(&mut proxy, "LPOP q\r\n", "$3\r\njob\r\n");
+    assert_eq!(len_when_settled(&port), 1);
+    assert!(asked.elapsed() >= Duration::from_secs(1));
+}
+
+#[test]
+fn only_input_that_follows_the_reply_is_the_awaited_command() {
+    let now = Instant::now();
+    let mut unconfirmed = Unconfirmed::default();
+    unconfirmed.confirmation = Confirmation::NextCommand { timeout: None };
+    unconfirmed.add(&answers_with_delivery(), now);
+    unconfirmed.place(100, || 50);
+
+    let mut confirms = |received, acknowledged| {
+        unconfirmed.on_input(received, acknowledged);
+        unconfirmed.take_arrived(100, now).count()
+    };
+    assert_eq!(confirms(50, 100), 0, "it was in the socket when the reply was made");
+    assert_eq!(confirms(60, 99), 0, "it has crossed the reply");
+    assert_eq!(confirms(70, 100), 1);
 }
