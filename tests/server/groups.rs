@@ -59,7 +59,11 @@ pub(crate) fn wait_for_keys_per_group(nodes: &Nodes, expected: &[&str]) {
 
 /// Three nodes with one group, in which `key N` has the value N.
 pub(crate) fn filled_cluster() -> Nodes {
-    let nodes = Nodes::start();
+    filled(Nodes::start())
+}
+
+/// Gives `nodes` the keys of [`filled_cluster`].
+pub(crate) fn filled(nodes: Nodes) -> Nodes {
     let pairs: Vec<_> = (0..KEYS).map(|number| (format!("key {number}"), number)).collect();
     let () = nodes.redis(nodes.leader()).mset(&pairs).unwrap();
     nodes

@@ -90,6 +90,11 @@ pub(crate) fn can_map(len: u64) -> bool {
     space.left() >= len.saturating_add(to_grow)
 }
 
+/// The [`limit()`], divided by the number of running peers.
+pub(crate) fn bytes_per_peer() -> u64 {
+    limit().bytes / PEERS.load(Ordering::Relaxed).max(1)
+}
+
 /// One peer's share of the [`limit()`]. It shrinks when another peer starts, and grows when one ends.
 #[derive(Debug)]
 pub(crate) struct Share {

@@ -1,9 +1,12 @@
 //! A copy of a running peer's committed state, for backups.
 
+use std::time::Duration;
+
 use crate::error::Stopped;
 use crate::log::memory_bytes;
 use crate::memory::{self, spill::spill_entries};
 use crate::raft::Raft;
+use crate::rules::Rules;
 use crate::types::{Entry, EntryId, Index, Snapshot, Term};
 
 /// The most entries that are cloned while the peer's lock is held once.
@@ -13,7 +16,7 @@ const ENTRIES_PER_LOCK: usize = 4096;
 const BYTES_PER_LOCK: usize = 4 << 20;
 
 /// A copy keeps its entries alive after the log has dropped them. Those beyond this fraction of the
-/// process's memory are spilled to the disk.
+/// peer's part of the process's memory are spilled to the disk. A backup has a copy of each peer.
 const MEMORY_FRACTION: u64 = 32;
 
 /// A peer's snapshot and committed entries. The value shares the peer's memory and files, and keeps
@@ -29,6 +32,20 @@ pub struct CommittedState {
 }
 
 impl Raft {
+    /// Lets this leader commit nothing for at most `time_max`, and returns its last committed entry.
+    /// Returns `None` unless this peer leads, and has committed an entry in its term.
+    #[doc(hidden)]
+    pub fn hold_commits(&self, time_max: Duration) -> Option<EntryId> {
+        self.shared().step(|rules, now| rules.hold_commits(now + time_max, now)).ok()?
+    }
+
+    /// Ends a hold, if there is one, and returns the last entry that was committed before. Returns
+    /// `None` as [`hold_commits`](Self::hold_commits) does.
+    #[doc(hidden)]
+    pub fn release_commits(&self) -> Option<EntryId> {
+        self.shared().step(Rules::release_commits).ok()?
+    }
+
     /// Returns this peer's state up to its commit index.
     ///
     /// Returns `None` if the commit index is below `at_least`, or if a new snapshot is just
@@ -64,7 +81,7 @@ impl Raft {
             // The log was compacted meanwhile.
             let Some(mut more) = more else { return Ok(None) };
             held_bytes += more.iter().map(memory_bytes).sum::<u64>();
-            if held_bytes > memory::limit().bytes / MEMORY_FRACTION {
+            if held_bytes > memory::bytes_per_peer() / MEMORY_FRACTION {
                 spill_entries(&*self.inner.stage, &mut more);
             }
             last += more.len() as Index;

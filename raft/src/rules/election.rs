@@ -37,7 +37,9 @@ impl Rules {
                 self.check_quorum(now);
             }
             self.expire_leadership_transfer(now);
-            return Due::At(self.election_timer.deadline).or_at(self.transfer_until());
+            self.expire_commit_hold(now);
+            let due = Due::At(self.election_timer.deadline).or_at(self.transfer_until());
+            return due.or_at(self.commits_held_until);
         }
 
         let may_campaign = self.may_campaign();

@@ -18,6 +18,7 @@
 
 mod apply;
 mod commands;
+mod commit_hold;
 mod due;
 #[cfg(test)]
 mod elected;
@@ -101,6 +102,8 @@ pub(crate) struct Rules {
     stall_watch: StallWatch,
     /// The leadership transfer that this leader has under way, if any.
     transfer: Option<LeadershipTransfer>,
+    /// As a leader, this peer commits nothing before this time.
+    commits_held_until: Option<Instant>,
     identity: StorageIdentity,
     must_stop: Option<MustStop>,
 
@@ -154,6 +157,7 @@ impl Rules {
             space: DiskSpace::default(),
             stall_watch: StallWatch::default(),
             transfer: None,
+            commits_held_until: None,
             identity: StorageIdentity::default(),
             must_stop: None,
             wake: Wake::default(),

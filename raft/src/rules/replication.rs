@@ -153,6 +153,10 @@ impl Rules {
     /// it is of the leader's own term. Earlier entries are committed with it (Figure 8 shows why).
     pub(super) fn advance_commit(&mut self, now: Instant) {
         let Role::Leader { progress } = &self.role else { return };
+        if self.commits_held_until.is_some_and(|until| now < until) {
+            return;
+        }
+
         let is_counted_early = mistake!(CountsItselfBeforeSync);
         let own =
             if is_counted_early { self.log.last().index } else { self.mutations.durable_index() };

@@ -20,13 +20,15 @@ use crate::health::calls::HEALTH;
 const OPEN_CALLS: [Method; 7] =
     [CLUSTER, CLUSTER_LEVELS, GROUP, GROUPS_OVERVIEW, HEALTH, LEVELS, KV_STATUS];
 
-const ADMIN_CALLS: [(Method, AdminRight); 8] = [
+const ADMIN_CALLS: [(Method, AdminRight); 10] = [
     (CHANGE, AdminRight::Member),
     (ADMIT, AdminRight::Member),
     (REACH, AdminRight::Member),
     (GROUPS_CALL, AdminRight::Group),
     (backup::BEGIN, AdminRight::Backup),
     (backup::BEGIN_GROUP, AdminRight::Backup),
+    (backup::BEGIN_PART, AdminRight::Backup),
+    (backup::COMMITS, AdminRight::Backup),
     (backup::PIECE, AdminRight::Backup),
     (backup::RELAY, AdminRight::Backup),
 ];

@@ -18,7 +18,7 @@ use super::messages::{
 };
 use crate::admin::admission::{ADMIT, Admission, AdmitReply};
 use crate::admin::reach::{Prober, REACH, ReachReply, ReachRequest, Unreachable};
-use crate::backup::{self, Backups, Begin, BeginGroup};
+use crate::backup::{self, Backups, Begin, BeginGroup, BeginPart, Wanted};
 use crate::health::calls::HEALTH;
 use crate::reports::message::REPORT;
 use crate::reports::reporter::Reporter;
@@ -70,24 +70,8 @@ impl Service for NodeService {
             if let Ok(request) = codec::decode(args) {
                 self.reach(request, reply);
             }
-        } else if method == backup::BEGIN.name {
-            if let Ok(Begin { at_least }) = codec::decode(args) {
-                self.backups.begin(&self.groups, self.cluster_id, None, at_least, reply);
-            }
-        } else if method == backup::BEGIN_GROUP.name {
-            if let Ok(BeginGroup { group, at_least }) = codec::decode(args) {
-                self.backups.begin(&self.groups, self.cluster_id, Some(group), at_least, reply);
-            }
-        } else if method == backup::PIECE.name {
-            if let Ok(request) = codec::decode(args) {
-                self.backups.piece(request, reply);
-            }
-        } else if method == backup::RELAY.name {
-            if let Ok(relay) = codec::decode::<backup::Relay>(args) {
-                backup::relay(&self.groups, &relay, reply);
-            }
         } else {
-            return Err(UnknownMethod(method.to_owned()));
+            return self.handle_backup(method, args, reply);
         }
         Ok(())
     }
@@ -116,6 +100,45 @@ impl NodeService {
 
     fn raft(&self) -> &Raft {
         self.server.replicated().raft()
+    }
+
+    /// The part of [`handle`](Service::handle) for backups.
+    fn handle_backup(
+        &self,
+        method: &str,
+        args: &[u8],
+        reply: ReplySlot,
+    ) -> Result<(), UnknownMethod> {
+        let begin =
+            |wanted, reply| self.backups.begin(&self.groups, self.cluster_id, wanted, reply);
+        if method == backup::BEGIN.name {
+            if let Ok(Begin { at_least }) = codec::decode(args) {
+                begin(Wanted { backup: None, group: None, at_least }, reply);
+            }
+        } else if method == backup::BEGIN_GROUP.name {
+            if let Ok(BeginGroup { group, at_least }) = codec::decode(args) {
+                begin(Wanted { backup: None, group: Some(group), at_least }, reply);
+            }
+        } else if method == backup::BEGIN_PART.name {
+            if let Ok(BeginPart { backup, group, at_least }) = codec::decode(args) {
+                begin(Wanted { backup: Some(backup), group: Some(group), at_least }, reply);
+            }
+        } else if method == backup::COMMITS.name {
+            if let Ok(call) = codec::decode(args) {
+                backup::step_commits(&self.groups, call, reply);
+            }
+        } else if method == backup::PIECE.name {
+            if let Ok(request) = codec::decode(args) {
+                self.backups.piece(request, reply);
+            }
+        } else if method == backup::RELAY.name {
+            if let Ok(relay) = codec::decode::<backup::Relay>(args) {
+                backup::relay(&self.groups, &relay, reply);
+            }
+        } else {
+            return Err(UnknownMethod(method.to_owned()));
+        }
+        Ok(())
     }
 
     /// Advances a membership change by one step, if its new nodes have the cluster's level. The

@@ -1,62 +1,95 @@
 //! Copies all groups of a cluster into a directory, and checks the result.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use oarlock_shards::node::{FIRST, GroupReport, group_dir, group_dirs};
+use oarlock_shards::GroupId;
+use oarlock_shards::node::group_dirs;
 use oarlock_storage::Identity;
 use oarlock_storage::inspect::{self, Copy};
 
+use super::cut::{Cut, NoCut};
 use super::error::Error;
 use super::incomplete::{Incomplete, rename_durably};
-use super::source::{NO_NODE, Source};
+use super::source::{BREAKS_MAX, NO_NODE, Source, folder_of};
 
 /// A backup that is copied, and not verified yet.
 pub struct Copied {
     pub dir: PathBuf,
     /// What it holds, for the user.
     pub description: String,
+    /// Set if its groups are not of one moment.
+    pub no_cut: Option<NoCut>,
 }
 
 /// Copies all groups into a directory within `incomplete`.
 ///
-/// Groups are copied one after the other, so a slot that moves meanwhile could be missing from both
-/// copies. The backup begins again in that case, for as long as its time limit allows.
+/// A slot that moves meanwhile could be in the middle of its move, or missing from both groups. The
+/// backup begins again in that case, for as long as its time limit allows.
 pub fn copy(source: &Source<'_>, incomplete: &Incomplete) -> Result<Copied, Error> {
     rehearse(incomplete)?;
-    if let Some(pin) = incomplete.pinned() {
-        source.release(pin);
-    }
+    incomplete.pinned().for_each(|pin| source.release(pin));
 
     let dir = incomplete.join("data");
     if let Some(contents) = source.copy(None, &dir, incomplete)? {
         let last = contents.last_index;
         let bytes = contents.snapshot.map_or(0, |head| head.bytes);
         let description = format!("all up to entry {last}, with a snapshot of {bytes} bytes");
-        return Ok(Copied { dir, description });
+        return Ok(Copied { dir, description, no_cut: None });
     }
 
     let mut before = source.groups_at_rest()?;
     loop {
-        let copied = before.groups.iter().try_for_each(|GroupReport { group, .. }| {
-            let position = if *group == FIRST { dir.clone() } else { group_dir(&dir, *group) };
-            source.copy(Some(*group), &position, incomplete).map(drop)
-        });
-        // A group that was removed meanwhile cannot be copied, and need not be.
-        let after = match copied {
-            Ok(()) => source.groups_at_rest()?,
+        let groups: Vec<GroupId> = before.groups.iter().map(|report| report.group).collect();
+        before = match copy_groups(source, &groups, &dir, incomplete) {
+            Ok(no_cut) => {
+                let after = source.groups_at_rest()?;
+                if after.settled == before.settled {
+                    let description = format!("{} groups", groups.len());
+                    let no_cut = no_cut.filter(|_| groups.len() > 1);
+                    return Ok(Copied { dir, description, no_cut });
+                }
+                after
+            }
+            // A group that was removed meanwhile cannot be copied, and need not be.
             Err(error) => source.groups_after_change(before.settled).ok_or(error)?,
         };
-        if after.settled == before.settled {
-            return Ok(Copied { dir, description: format!("{} groups", before.groups.len()) });
-        }
 
         source.report("beginning again, because slots have moved");
-        if dir.exists() {
-            fs::remove_dir_all(&dir)?;
-        }
-        before = after;
+        discard(&dir)?;
     }
+}
+
+/// Copies `groups` into `dir` as they are at one moment. If that is not possible, copies one after the
+/// other, and returns the reason.
+fn copy_groups(
+    source: &Source<'_>,
+    groups: &[GroupId],
+    dir: &Path,
+    incomplete: &Incomplete,
+) -> Result<Option<NoCut>, Error> {
+    let mut failed = Vec::new();
+    let mut breaks = 0;
+    let no_cut = loop {
+        let copied = match Cut::make(source, groups, incomplete, &mut failed)? {
+            Ok(cut) => cut.copy(dir, &mut failed),
+            Err(no_cut) => break no_cut,
+        };
+        match copied {
+            Err(Error::BrokenOff(_)) if breaks < BREAKS_MAX => breaks += 1,
+            copied => return copied.map(|()| None),
+        }
+        discard(dir)?;
+    };
+
+    for &group in groups {
+        source.copy(Some(group), &folder_of(group, dir), incomplete)?;
+    }
+    Ok(Some(no_cut))
+}
+
+fn discard(dir: &Path) -> io::Result<()> {
+    if dir.exists() { fs::remove_dir_all(dir) } else { Ok(()) }
 }
 
 /// Runs the final steps on an empty backup. A file system that cannot lock, read or rename as needed

@@ -13,8 +13,8 @@ use super::message::Pin;
 
 pub(super) const SUFFIX: &str = ".incomplete";
 
-/// The locked file. It holds the number under which a node has pinned its state, and then that node's
-/// id if it is a donor, or else 0.
+/// The locked file. For each node that has pinned a state, it holds the number of that pin, and then the
+/// node's id if it is a donor, or else 0.
 const LOCK: &str = "oarlock-backup.lock";
 
 /// Dropping this value removes the directory.
@@ -77,19 +77,24 @@ impl Incomplete {
         self.path.join(name)
     }
 
-    /// The state that a killed maker has left pinned at a node.
-    pub fn pinned(&self) -> Option<Pin> {
-        let word_at = |offset| {
+    /// The states that a killed maker has left pinned at nodes.
+    pub fn pinned(&self) -> impl Iterator<Item = Pin> {
+        let word_at = |position: u64| {
             let mut bytes = [0; size_of::<u64>()];
+            let offset = position * bytes.len() as u64;
             self.lock.read_exact_at(&mut bytes, offset).ok().map(|()| u64::from_le_bytes(bytes))
         };
-        let donor = word_at(size_of::<u64>() as u64).filter(|&donor| donor != 0);
-        Some(Pin { number: word_at(0)?, donor })
+        (0..).step_by(2).map_while(move |position| {
+            let donor = word_at(position + 1).filter(|&donor| donor != 0);
+            Some(Pin { number: word_at(position)?, donor })
+        })
     }
 
-    pub(super) fn note_pinned(&self, pin: Pin) -> io::Result<()> {
-        let words = [pin.number, pin.donor.unwrap_or(0)].map(u64::to_le_bytes);
-        self.lock.write_all_at(words.as_flattened(), 0)
+    pub(super) fn note_pinned(&self, pins: &[Pin]) -> io::Result<()> {
+        let words = pins.iter().flat_map(|pin| [pin.number, pin.donor.unwrap_or(0)]);
+        let bytes: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
+        self.lock.write_all_at(&bytes, 0)?;
+        self.lock.set_len(bytes.len() as u64)
     }
 
     /// Renames `built`, which is durable, to the destination.

@@ -1,5 +1,7 @@
 //! The messages between `oarlock backup` and the node that it copies.
 
+use std::time::Duration;
+
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_shards::GroupId;
@@ -11,6 +13,15 @@ pub(crate) const BEGIN: Method = Method::urgent("Node.Backup");
 
 /// Begins the backup of one group, on a node that has several.
 pub(crate) const BEGIN_GROUP: Method = Method::urgent("Node.BackupGroup");
+
+/// Like [`BEGIN_GROUP`], for a backup that pins all groups at once. Nodes know it from level 3 on.
+pub(crate) const BEGIN_PART: Method = Method::urgent("Node.BackupPart");
+
+/// Holds or releases the commits of one group. Nodes know it from level 3 on.
+pub(crate) const COMMITS: Method = Method::urgent("Node.BackupCommits");
+
+/// A leader ends a hold by itself after this time.
+pub(super) const HOLD_MAX: Duration = Duration::from_millis(500);
 
 /// Fetches one piece of a backup. The same piece may be fetched again.
 pub(crate) const PIECE: Method = Method::bulk("Node.BackupPiece");
@@ -30,6 +41,8 @@ pub(crate) struct Relay {
 pub(crate) enum DonorCall {
     Begin(BeginGroup),
     Piece(PieceRequest),
+    Part(BeginPart),
+    Commits(CommitsCall),
 }
 
 impl DonorCall {
@@ -38,6 +51,8 @@ impl DonorCall {
         match self {
             Self::Begin(begin) => (BEGIN_GROUP, encode(begin)),
             Self::Piece(request) => (PIECE, encode(request)),
+            Self::Part(begin) => (BEGIN_PART, encode(begin)),
+            Self::Commits(call) => (COMMITS, encode(call)),
         }
     }
 
@@ -54,8 +69,9 @@ pub(super) fn encode(question: &impl Wire) -> Vec<u8> {
     codec::encode(question).expect("a few numbers fit")
 }
 
-/// A state that a node has pinned for a backup.
-#[derive(Clone, Copy)]
+/// A state that a node has pinned for a backup. With the id of a backup in parts as its number, it stands
+/// for all parts at that node.
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Pin {
     /// That node, unless it is the one that is asked.
     pub(super) donor: Option<u64>,
@@ -81,7 +97,37 @@ pub(crate) struct BeginGroup {
     pub(crate) at_least: u64,
 }
 
-/// The reply to [`Begin`] and [`BeginGroup`].
+/// Pins `group` beside the other parts of `backup`, and in place of an earlier pin of the same group.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct BeginPart {
+    /// The random id that the maker has chosen.
+    pub(crate) backup: u64,
+    pub(crate) group: GroupId,
+    pub(crate) at_least: u64,
+}
+
+/// A call for the leader of `group`. Another replica forwards it, once.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct CommitsCall {
+    pub(crate) group: GroupId,
+    pub(crate) step: CommitsStep,
+    pub(crate) is_forwarded: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum CommitsStep {
+    /// Commit nothing for [`HOLD_MAX`]. All entries up to the index in the reply are committed.
+    Hold,
+    /// End the hold, if there is one. No entry beyond the index in the reply was committed when the
+    /// call was made.
+    Release,
+}
+
+/// The reply to a [`CommitsCall`]. Without a leader there is no reply.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct CommitIndex(pub(crate) u64);
+
+/// The reply to [`Begin`], [`BeginGroup`] and [`BeginPart`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum BeginReply {
     /// The backup has begun, and its pieces can be fetched.
@@ -144,6 +190,9 @@ pub(crate) enum Piece {
 impl Wire for Relay {}
 impl Wire for Begin {}
 impl Wire for BeginGroup {}
+impl Wire for BeginPart {}
+impl Wire for CommitsCall {}
+impl Wire for CommitIndex {}
 impl Wire for BeginReply {}
 impl Wire for PieceRequest {}
 impl Wire for Piece {

@@ -9,12 +9,14 @@
 //! |---|---|
 //! | `message`, `serving` | the calls, and the node's side of them |
 //! | `source`, `coverage` | the maker's side for one group: which replica is copied, and how far |
+//! | `cut` | one moment for all groups |
 //! | `copy`, `incomplete` | all groups, and the directory in which they are gathered |
 //! | `error`, `disk_error` | why a backup has failed |
 //! | `schedule` | the thread that makes backups at a node |
 
 pub mod copy;
 mod coverage;
+mod cut;
 pub mod disk_error;
 mod error;
 pub mod incomplete;
@@ -25,9 +27,12 @@ pub mod source;
 
 use std::path::Path;
 
+pub use cut::NoCut;
 pub use error::Error;
-pub(crate) use message::{BEGIN, BEGIN_GROUP, Begin, BeginGroup, PIECE, RELAY, Relay};
-pub(crate) use serving::{Backups, relay};
+pub(crate) use message::{
+    BEGIN, BEGIN_GROUP, BEGIN_PART, Begin, BeginGroup, BeginPart, COMMITS, PIECE, RELAY, Relay,
+};
+pub(crate) use serving::{Backups, Wanted, relay, step_commits};
 pub use source::NO_NODE;
 
 /// The command that restores the backup in `dir`.

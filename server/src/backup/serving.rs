@@ -3,7 +3,7 @@
 //!
 //! The pinned state does not change, and nothing is copied before it is requested. But its files
 //! and its memory cannot be freed until the backup ends. So a node runs one backup at a time, and
-//! ends it after a minute without a request.
+//! releases a state after a minute without a request. One backup may pin a state of each group.
 
 use std::time::Duration;
 
@@ -17,7 +17,10 @@ use oarlock_storage::Entry;
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
-use super::message::{BeginReply, Contents, Piece, PieceRequest, Position, Relay, SnapshotHead};
+use super::message::{
+    BeginReply, CommitIndex, CommitsCall, CommitsStep, Contents, DonorCall, HOLD_MAX, Piece,
+    PieceRequest, Position, Relay, SnapshotHead,
+};
 
 /// The size of a piece. A piece of the log is larger if a single entry is.
 const PIECE_BYTES: usize = 1 << 20;
@@ -25,44 +28,55 @@ const PIECE_BYTES: usize = 1 << 20;
 /// A backup ends when no piece has been requested for this long.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// The node's running or most recent backup.
+/// The pinned states of the node's running or most recent backup.
 #[derive(Default)]
-pub(crate) struct Backups(Mutex<Option<RunningBackup>>);
+pub(crate) struct Backups(Mutex<Vec<PinnedState>>);
 
-struct RunningBackup {
-    /// A random id, so that a request cannot fit another backup at any node.
+struct PinnedState {
+    /// The id of the backup, if that has several parts.
+    backup: Option<u64>,
+    group: GroupId,
+    /// A random id, so that a request cannot fit another state at any node.
     number: u64,
-    /// Requests for pieces, to the backup's thread.
+    /// Requests for pieces, to the state's thread. That ends when this sender is dropped.
     piece_requests: Sender<(Position, ReplySlot)>,
     sender_thread: Thread,
 }
 
+/// What a maker asks a node to pin.
+#[derive(Clone, Copy)]
+pub(crate) struct Wanted {
+    /// The id of the backup, if that has several parts.
+    pub(crate) backup: Option<u64>,
+    /// `None` stands for the node's only group.
+    pub(crate) group: Option<GroupId>,
+    pub(crate) at_least: u64,
+}
+
 impl Backups {
-    /// Begins a backup of `group`, or of the only group, unless another backup is running.
+    /// Pins a state, unless another backup is running.
     pub(crate) fn begin(
         &self,
         node: &ShardedNode,
         cluster_id: u64,
-        group: Option<GroupId>,
-        at_least: u64,
+        wanted: Wanted,
         reply: ReplySlot,
     ) {
         // A node that has stopped does not answer.
-        if let Some(begun) = self.try_begin(node, cluster_id, group, at_least) {
+        if let Some(begun) = self.try_begin(node, cluster_id, wanted) {
             answer(reply, &begun);
         }
     }
 
-    fn try_begin(
-        &self,
-        node: &ShardedNode,
-        cluster_id: u64,
-        group: Option<GroupId>,
-        at_least: u64,
-    ) -> Option<BeginReply> {
-        let mut running = self.0.lock();
-        if running.as_ref().is_some_and(|last| !last.sender_thread.is_finished()) {
-            return Some(BeginReply::Busy);
+    fn try_begin(&self, node: &ShardedNode, cluster_id: u64, wanted: Wanted) -> Option<BeginReply> {
+        let Wanted { backup, group, at_least } = wanted;
+        let mut pinned = self.0.lock();
+        pinned.retain(|state| !state.sender_thread.is_finished());
+        if pinned.iter().any(|state| backup.is_none() || state.backup != backup) {
+            // A node that is only the donor of another backup lets the maker go on, and wait there.
+            let is_donor = pinned.iter().all(|state| state.group != FIRST);
+            let may_wait = is_donor && group.is_none() && node.has_other_groups();
+            return Some(if may_wait { BeginReply::SeveralGroups } else { BeginReply::Busy });
         }
 
         let Some(member) = node.member_of(group.unwrap_or(FIRST)) else {
@@ -84,7 +98,9 @@ impl Backups {
         match Thread::optional("backup").spawn(move || send_pieces(&committed, &requests)) {
             Ok(sender_thread) => {
                 let sender_thread = sender_thread.detached_on_drop();
-                *running = Some(RunningBackup { number, piece_requests, sender_thread });
+                let group = group.unwrap_or(FIRST);
+                pinned.retain(|state| state.group != group);
+                pinned.push(PinnedState { backup, group, number, piece_requests, sender_thread });
                 Some(BeginReply::Ready(contents))
             }
             Err(error) => {
@@ -94,22 +110,50 @@ impl Backups {
         }
     }
 
-    /// Passes a request for a piece on to the backup's thread, which replies.
+    /// Passes a request for a piece on to the thread of its state, which replies.
     pub(crate) fn piece(&self, PieceRequest { number, position }: PieceRequest, reply: ReplySlot) {
-        let mut running = self.0.lock();
-        let unsent_reply = match running.as_ref().filter(|last| last.number == number) {
-            Some(last) => {
-                last.piece_requests.send((position, reply)).err().map(|unsent| unsent.0.1)
+        let mut pinned = self.0.lock();
+        let unsent_reply = match pinned.iter().find(|state| state.number == number) {
+            Some(state) => {
+                state.piece_requests.send((position, reply)).err().map(|unsent| unsent.0.1)
             }
             None => Some(reply),
         };
-        // The next backup may begin before the thread of this one has ended.
-        running.take_if(|last| last.number == number && position == Position::End);
-        drop(running);
+        // The next backup may begin before the threads of this one have ended.
+        if position == Position::End {
+            pinned.retain(|state| state.number != number && state.backup != Some(number));
+        }
+        drop(pinned);
 
         if let Some(reply) = unsent_reply {
             let why = "the node was started again meanwhile, or was not asked for a minute";
             answer(reply, &Piece::Refused(why.to_owned()));
+        }
+    }
+}
+
+/// Holds or releases the commits of a group, or forwards that call to the group's leader.
+pub(crate) fn step_commits(node: &ShardedNode, call: CommitsCall, reply: ReplySlot) {
+    let Some(member) = node.member_of(call.group) else { return };
+    let replicated = member.replicated();
+    let last = match call.step {
+        CommitsStep::Hold => replicated.raft().hold_commits(HOLD_MAX),
+        CommitsStep::Release => replicated.raft().release_commits(),
+    };
+
+    match (last, call.step) {
+        (Some(last), CommitsStep::Hold) => answer(reply, &CommitIndex(last.index)),
+        // If this peer still leads the same term, no later leader had committed anything.
+        (Some(last), CommitsStep::Release) => replicated.ask_read_index(move |confirmed| {
+            if confirmed.is_ok_and(|confirmed| confirmed.term == last.term) {
+                answer(reply, &CommitIndex(last.index));
+            }
+        }),
+        (None, _) => {
+            if let Some(leader) = replicated.leader().1.filter(|_| !call.is_forwarded) {
+                let call = DonorCall::Commits(CommitsCall { is_forwarded: true, ..call });
+                relay(node, &Relay { donor: leader.node().0, call }, reply);
+            }
         }
     }
 }
@@ -122,7 +166,7 @@ pub(crate) fn relay(node: &ShardedNode, Relay { donor, call }: &Relay, reply: Re
     }
 }
 
-/// The backup's thread: sends pieces until the backup ends or falls silent.
+/// The thread of a pinned state: sends pieces until the state is released, or its maker falls silent.
 fn send_pieces(committed: &CommittedState, requests: &Receiver<(Position, ReplySlot)>) {
     while let Ok((position, reply)) = requests.recv_timeout(IDLE_MAX) {
         answer(reply, &piece(committed, position));

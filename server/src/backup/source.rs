@@ -1,17 +1,18 @@
 //! The maker's side of a backup: fetches one group's snapshot and log from a node, and writes
 //! them into a directory. If the node lacks the group, it relays the calls to a *donor* that has it.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, TryRecvError, never};
+use oarlock_kvserver::Level;
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{End, Method};
+use oarlock_rpc::{Call, End, Method};
 use oarlock_shards::GroupId;
-use oarlock_shards::node::{FIRST, GROUPS_CALL, GroupsCall, GroupsReply, Report};
+use oarlock_shards::node::{FIRST, GROUPS_CALL, GroupsCall, GroupsReply, Report, group_dir};
 use oarlock_storage::inspect::Copy;
 use oarlock_storage::{Identity, SnapshotMeta};
 
@@ -19,10 +20,12 @@ use super::coverage::{Obstacle, donors, has_leader, needed_index};
 use super::error::Error;
 use super::incomplete::Incomplete;
 use super::message::{
-    BEGIN, Begin, BeginGroup, BeginReply, Contents, DonorCall, Piece, Pin, Position, SnapshotHead,
-    encode,
+    BEGIN, Begin, BeginGroup, BeginPart, BeginReply, Contents, DonorCall, Piece, Pin, Position,
+    SnapshotHead, encode,
 };
-use crate::admin::messages::{Ask, AskGroup, CLUSTER, ClusterStatus, GROUP, ask_overview};
+use crate::admin::messages::{
+    Ask, AskGroup, CLUSTER, ClusterStatus, GROUP, LEVELS, NodeLevels, ask_overview,
+};
 use crate::admin::retry::Retry;
 
 /// The node id of a backup. No running node has it.
@@ -36,8 +39,10 @@ const LAG_MAX: Duration = Duration::from_secs(20);
 pub const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a donor may fail to answer, before its group is begun again.
 const DONOR_SILENCE_MAX: Duration = Duration::from_secs(10);
-/// How often the copy of one group may break off.
-const BREAKS_MAX: usize = 5;
+/// How often a state that waits for its copy is asked for, so that its node keeps it pinned.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a copy may break off.
+pub(super) const BREAKS_MAX: usize = 5;
 /// The pause before a request is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -69,13 +74,17 @@ pub struct Source<'a> {
     tell: &'a dyn Fn(&str),
     /// What it was told last.
     doing: RefCell<String>,
+    /// The states that wait for their copy, and when they were last asked for.
+    kept: RefCell<Vec<Pin>>,
+    kept_at: Cell<Instant>,
 }
 
 impl<'a> Source<'a> {
     pub fn new(end: Arc<dyn End>, time_limit: Duration, tell: &'a dyn Fn(&str)) -> Self {
         let doing = RefCell::new("waiting for the node's answer".to_owned());
         let deadline = oarlock_sync::deadline_in(time_limit);
-        Self { end, time_limit, deadline, stopped: never(), tell, doing }
+        let (kept, kept_at) = (RefCell::default(), Cell::new(Instant::now()));
+        Self { end, time_limit, deadline, stopped: never(), tell, doing, kept, kept_at }
     }
 
     /// Gives the backup up at its next call once `stopped` is disconnected.
@@ -142,6 +151,29 @@ impl<'a> Source<'a> {
         release(&*self.end, pin);
     }
 
+    /// Keeps `pins` from now on, and no others, for as long as this source makes calls.
+    pub(super) fn keep_pinned(&self, pins: impl Iterator<Item = Pin>) {
+        self.kept.replace(pins.collect());
+    }
+
+    fn ask_for_kept_pins(&self) {
+        if self.kept_at.get().elapsed() >= KEEP_ALIVE_INTERVAL {
+            self.kept_at.set(Instant::now());
+            for pin in &*self.kept.borrow() {
+                // The answer is an empty piece. A pin that is lost shows when it is copied.
+                let (method, args) = pin.call_for(Position::Log(u64::MAX));
+                drop(self.end.call(method, args));
+            }
+        }
+    }
+
+    /// The level that the node has applied. All members know it.
+    pub(super) fn level(&self) -> Result<Level, Error> {
+        // The releases without this call have level 1.
+        let levels: Option<NodeLevels> = self.ask((LEVELS, encode(&Ask)))?;
+        Ok(levels.map_or(Level::ONE, |levels| levels.report.level))
+    }
+
     /// Copies into `dir` every write that `group` has answered by now. Without a `group` it copies
     /// the node's only group, and returns `None` if the node has several.
     pub(super) fn copy(
@@ -152,8 +184,8 @@ impl<'a> Source<'a> {
     ) -> Result<Option<Contents>, Error> {
         let mut failed = Vec::new();
         loop {
-            let Some((pin, contents)) = self.begin(group, &failed)? else { return Ok(None) };
-            let noted = incomplete.note_pinned(pin).map_err(Error::from);
+            let Some((pin, contents)) = self.begin(None, group, &failed)? else { return Ok(None) };
+            let noted = incomplete.note_pinned(&[pin]).map_err(Error::from);
             let copied = noted.and_then(|()| self.copy_pieces(pin, &contents, group, dir));
             self.release(pin);
 
@@ -170,8 +202,12 @@ impl<'a> Source<'a> {
 
     /// Begins the backup at a node, as soon as that has committed every answered write. The donors
     /// that have `failed` are asked last.
-    fn begin(
+    ///
+    /// A part of the `backup` with an id does not wait for another backup, which may wait for an earlier
+    /// part. It fails with [`Error::Busy`].
+    pub(super) fn begin(
         &self,
+        backup: Option<u64>,
         group: Option<GroupId>,
         failed: &[Option<u64>],
     ) -> Result<Option<(Pin, Contents)>, Error> {
@@ -187,19 +223,20 @@ impl<'a> Source<'a> {
             let mut candidates = candidates(&cluster, group);
             candidates.sort_by_key(|donor| failed.contains(donor));
 
-            let mut is_passing = needed == Err(Obstacle::Changing) && has_leader(&cluster);
+            let is_passing = needed == Err(Obstacle::Changing) && has_leader(&cluster);
+            let mut is_busy = false;
             for (nth, &donor) in candidates.iter().enumerate() {
                 let Ok(at_least) = needed else { break };
                 // The others have had their time while the first was waited for.
                 let time_max = if nth == 0 { recompute_in } else { Duration::ZERO };
-                match self.begin_at(donor, group, at_least, time_max)? {
+                match self.begin_at(donor, backup, group, at_least, time_max)? {
                     Some(BeginReply::Ready(contents)) => {
                         return Ok(Some((Pin { donor, number: contents.number }, contents)));
                     }
                     Some(BeginReply::SeveralGroups) => return Ok(None),
                     Some(BeginReply::Busy) if further(group).is_some() => {
                         self.report(format!("waiting for another backup{}", in_group(group)));
-                        is_passing = true;
+                        is_busy = true;
                     }
                     Some(BeginReply::Busy) => return Err(Error::Busy),
                     // Without a leader the node cannot tell who may make a backup.
@@ -210,7 +247,10 @@ impl<'a> Source<'a> {
                 }
             }
 
-            if is_passing {
+            if is_busy && backup.is_some() {
+                return Err(Error::Busy);
+            }
+            if is_passing || is_busy {
                 retry.note_progress(Instant::now());
             }
             if !retry.wait_for_next() {
@@ -223,15 +263,21 @@ impl<'a> Source<'a> {
     fn begin_at(
         &self,
         donor: Option<u64>,
+        backup: Option<u64>,
         group: Option<GroupId>,
         at_least: u64,
         time_max: Duration,
     ) -> Result<Option<BeginReply>, Error> {
         let retry = Retry::new(time_max).with_pause(RETRY_PAUSE);
         loop {
-            let call = match group {
-                None => (BEGIN, encode(&Begin { at_least })),
-                Some(group) => DonorCall::Begin(BeginGroup { group, at_least }).encode_for(donor),
+            let call = match (group, backup) {
+                (None, _) => (BEGIN, encode(&Begin { at_least })),
+                (Some(group), None) => {
+                    DonorCall::Begin(BeginGroup { group, at_least }).encode_for(donor)
+                }
+                (Some(group), Some(backup)) => {
+                    DonorCall::Part(BeginPart { backup, group, at_least }).encode_for(donor)
+                }
             };
             let reply = self.call(call)?;
             // A state that the node has pinned must be returned, so that it is released.
@@ -274,12 +320,26 @@ impl<'a> Source<'a> {
     }
 
     fn call<A: Wire>(&self, (method, args): (Method, Vec<u8>)) -> Result<Option<A>, Error> {
-        let deadline = self.deadline.min(Instant::now() + PIECE_TIMEOUT);
-        let bytes = self.end.call(method, args).reply_until(deadline)?;
+        self.ask_for_kept_pins();
+        self.answer_to(self.end.call(method, args), Instant::now() + PIECE_TIMEOUT)
+    }
+
+    /// Makes all `calls` at once. An answer that has not come by `deadline` is `None`.
+    pub(super) fn call_all<A: Wire>(
+        &self,
+        calls: impl Iterator<Item = (Method, Vec<u8>)>,
+        deadline: Instant,
+    ) -> Result<Vec<Option<A>>, Error> {
+        let calls: Vec<Call> = calls.map(|(method, args)| self.end.call(method, args)).collect();
+        calls.into_iter().map(|call| self.answer_to(call, deadline)).collect()
+    }
+
+    fn answer_to<A: Wire>(&self, call: Call, deadline: Instant) -> Result<Option<A>, Error> {
+        let bytes = call.reply_until(deadline.min(self.deadline))?;
         Ok(bytes.and_then(|bytes| codec::decode(&bytes).ok()))
     }
 
-    fn check_may_go_on(&self) -> Result<(), Error> {
+    pub(super) fn check_may_go_on(&self) -> Result<(), Error> {
         self.check_not_stopped()?;
         if Instant::now() >= self.deadline {
             return Err(Error::Failed(format!(
@@ -297,7 +357,8 @@ impl<'a> Source<'a> {
         self.doing.replace(doing);
     }
 
-    fn copy_pieces(
+    /// Copies the pinned state into `dir`, up to the last index of `contents`.
+    pub(super) fn copy_pieces(
         &self,
         pin: Pin,
         contents: &Contents,
@@ -335,9 +396,10 @@ impl<'a> Source<'a> {
                 contents.last_index
             ));
             match self.piece(pin, Position::Log(last + 1))? {
-                Piece::Entries(entries)
+                Piece::Entries(mut entries)
                     if entries.first().is_some_and(|first| first.id.index == last + 1) =>
                 {
+                    entries.retain(|entry| entry.id.index <= contents.last_index);
                     copy.append(&entries)?;
                     last += entries.len() as u64;
                 }
@@ -372,6 +434,11 @@ impl<'a> Source<'a> {
             }
         }
     }
+}
+
+/// The folder of `group` in the backup `dir`.
+pub(super) fn folder_of(group: GroupId, dir: &Path) -> PathBuf {
+    if group == FIRST { dir.to_owned() } else { group_dir(dir, group) }
 }
 
 /// `group`, unless it is the first, of which every node has a replica.

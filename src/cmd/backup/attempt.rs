@@ -49,8 +49,8 @@ impl Attempt {
     /// Cleans up while the other thread still works, and lets `signal` end the process.
     fn abandon(&self, signal: i32) {
         // The node would refuse other backups for a minute.
-        if let Some((node, pin)) = self.node.get().zip(self.incomplete.pinned()) {
-            release(&**node, pin);
+        if let Some(node) = self.node.get() {
+            self.incomplete.pinned().for_each(|pin| release(&**node, pin));
         }
         self.incomplete.remove_in_use();
         // This fails only for a signal that does not exist.

@@ -13,7 +13,7 @@ use anyhow::Context as _;
 use oarlock_cli::access::{ADDR_VARIABLE, Access, AnyNode, Connector};
 use oarlock_cli::exit::NoAnswer;
 use oarlock_cli::output::program;
-use oarlock_cli::output::say;
+use oarlock_cli::output::{remark, say};
 use oarlock_cli::progress::{ProgressReporter, Stream, clock};
 use oarlock_rpc::End;
 use oarlock_rpc::tcp::{self, TcpEnd};
@@ -68,6 +68,9 @@ impl NodeArgs {
         };
         let copied = back_up();
         progress.erase();
+        if let Ok(Copied { no_cut: Some(no_cut), .. }) = &copied {
+            remark(format!("warning: {}", no_cut.warning()));
+        }
         copied.with_context(|| format!("no backup from {addr}"))
     }
 }

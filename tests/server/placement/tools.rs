@@ -2,14 +2,17 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 
 use oarlock::storage::inspect::Salvage;
 use oarlock_processes::Process;
+use redis::Commands as _;
 use serde_json::Value;
 
 use super::holders;
-use crate::groups::{check_keys, filled_cluster, query, run_at};
-use crate::processes::{Nodes, info_number, oarlock, run, run_err, run_ok, wait_for};
+use crate::groups::{SetOnDrop, check_keys, filled, filled_cluster, query, run_at};
+use crate::processes::{Nodes, Start, info_number, oarlock, run, run_err, run_ok, wait_for};
 
 const NODES: usize = 4;
 
@@ -43,7 +46,9 @@ fn the_tools_cover_all_groups_wherever_they_lie() {
 
 #[test]
 fn a_backup_begins_again_if_slots_move_meanwhile() {
-    let mut nodes = filled_cluster();
+    // At this level the groups are copied one after the other, so a dead node halts the copy midway.
+    let start = Start { args: ["--hold-level", "2"].map(str::to_owned).into(), ..Start::default() };
+    let mut nodes = filled(Nodes::start_in(tempfile::tempdir().unwrap(), start));
     for command in ["group replicas 1", "group add", "group add"] {
         run_at(&nodes, 1, command);
     }
@@ -65,6 +70,8 @@ fn a_backup_begins_again_if_slots_move_meanwhile() {
     run_at(&nodes, second, "group move 0-999 3");
     nodes.start_node(last);
     assert!(copying.wait().success());
+    let said = copying.log().text();
+    assert!(said.contains("a moment of its own") && said.contains("not at level 3"), "{said}");
 
     // The first group was copied before the move, so only a second copy has later entries.
     assert!(Salvage::read(&nodes.dir_of(backup)).unwrap().last().index > before_move);
@@ -135,4 +142,48 @@ fn check_log_commands(nodes: &Nodes, holder: usize) {
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1));
     assert!(error.contains("group 1: ") && error.contains("group 2: "), "{error}");
+}
+
+#[test]
+fn a_backup_of_placed_groups_has_no_write_without_those_that_were_answered_before_it() {
+    const BACKUPS: usize = 3;
+    // With three groups, each has some of these keys.
+    const COUNTERS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+
+    let args = ["--snapshot-log-bytes", "65536"].map(str::to_owned).into();
+    let mut nodes =
+        Nodes::start_in(tempfile::tempdir().unwrap(), Start { args, ..Start::default() });
+    for command in ["group replicas 2", "group add", "group add"] {
+        run_at(&nodes, nodes.leader(), command);
+    }
+    let backups = [(); BACKUPS].map(|()| nodes.new_place());
+
+    let done = AtomicBool::new(false);
+    let mut writer = nodes.redis(1);
+    thread::scope(|scope| {
+        let _done = SetOnDrop(&done);
+        scope.spawn(|| {
+            for round in (1..).take_while(|_| !done.load(Ordering::SeqCst)) {
+                for key in COUNTERS {
+                    wait_for("a write", || writer.set::<_, u64, ()>(key, round).ok());
+                }
+            }
+        });
+        wait_for("a round", || nodes.redis(1).get::<_, Option<u64>>("f").ok()?);
+        for (asked, backup) in (1..).zip(backups) {
+            let output =
+                run(&["backup", &dir(&nodes, backup), "--addr", &nodes.client_addr(asked)]);
+            let said = String::from_utf8_lossy(&output.stderr);
+            assert!(output.status.success() && !said.contains("warning"), "{said}");
+        }
+    });
+
+    for backup in backups {
+        run_ok(&["log", "new-cluster", &dir(&nodes, backup), &nodes.member(backup)]);
+        nodes.start_node(backup);
+        let rounds: Vec<u64> = wait_for("a read", || nodes.redis(backup).mget(&COUNTERS).ok());
+        let is_of_one_moment = rounds.is_sorted_by(|a, b| a >= b) && rounds[0] <= rounds[5] + 1;
+        assert!(is_of_one_moment, "{rounds:?}");
+        nodes.kill(backup);
+    }
 }

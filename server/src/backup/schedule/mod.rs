@@ -262,6 +262,9 @@ impl Maker {
             began.elapsed(),
             copied.description
         );
+        if let Some(no_cut) = copied.no_cut {
+            log::warn!("{}: {}", path.display(), no_cut.warning());
+        }
         self.directory.remove_old(time, self.keep)
     }
 }

@@ -1,0 +1,274 @@
+//! Pins all groups as they were at one moment: a *cut*.
+//!
+//! The maker asks each group's leader for its commit index. Once all have answered, at the moment T, it
+//! asks them again, and each confirms with a majority that it still leads. If no index has changed, each
+//! group had committed exactly the entries up to its index at T. So the backup has every write that was
+//! answered before T, and no write that began after T.
+//!
+//! Under load the indexes would always change. So the first call also makes each leader hold its commits
+//! until the second. The argument does not depend on that: a hold that ends early, a new leader or a
+//! wrong clock only cost another attempt.
+//!
+//! The states are pinned after the hold, which keeps it short, and their logs are copied up to the
+//! indexes. If a snapshot has passed an index by then, the next attempt pins during the hold. Where
+//! snapshots are that frequent, logs are short, and pinning is quick.
+
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use oarlock_kvserver::Level;
+use oarlock_shards::GroupId;
+
+use super::error::Error;
+use super::incomplete::Incomplete;
+use super::message::{
+    BeginPart, BeginReply, CommitIndex, CommitsCall, CommitsStep, Contents, DonorCall, HOLD_MAX,
+    Pin,
+};
+use super::source::{Source, folder_of};
+
+/// After this many attempts the groups are copied one after the other.
+const ATTEMPTS_MAX: usize = 10;
+/// The pause between two attempts is random, from half of this up to this, so that two makers part.
+const ATTEMPT_PAUSE_MAX: Duration = Duration::from_millis(600);
+/// How long a leader or a donor may take to answer while no commits are held.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// The pause before a donor that is behind is asked again.
+const BEHIND_PAUSE: Duration = Duration::from_millis(2);
+
+/// Why the groups of a backup are each of a moment of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum NoCut {
+    /// Some nodes may not know the calls.
+    #[error("the cluster is not at level 3 yet; see `oarlock status`")]
+    OlderNodes,
+    /// The group has no leader, or none that answers in time.
+    #[error("no leader of {0} has answered in time; see `oarlock health`")]
+    NoLeader(GroupId),
+    /// The group has committed an entry between the two calls.
+    #[error("{0} has gone on before all groups had paused; make the backup nearer to the nodes")]
+    WentOn(GroupId),
+    /// The donor has not committed the index in time.
+    #[error("the copied replica of {0} lags; ask another node, with --addr")]
+    Behind(GroupId),
+    /// The donor has a snapshot beyond the index.
+    #[error("a snapshot of {0} has passed the chosen moment; try again under less load")]
+    Overtaken(GroupId),
+}
+
+impl NoCut {
+    /// The sentence for the operator.
+    pub fn warning(self) -> String {
+        format!(
+            "each group in this backup is of a moment of its own, so it may have a write and lack an \
+             earlier one to another group, because {self}"
+        )
+    }
+}
+
+/// When an attempt pins the states.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pinning {
+    AfterHold,
+    DuringHold,
+}
+
+/// The pinned state of one group.
+struct Part {
+    group: GroupId,
+    pin: Pin,
+    contents: Contents,
+}
+
+/// The pinned states of all groups. Dropping this value releases them.
+pub(super) struct Cut<'a> {
+    source: &'a Source<'a>,
+    /// The id by which the donors know the parts of this backup.
+    backup: u64,
+    /// One pin for all parts at each donor.
+    donors: Vec<Pin>,
+    parts: Vec<Part>,
+}
+
+impl<'a> Cut<'a> {
+    /// Pins `groups` as they are at one moment. The donors that have `failed` are asked last.
+    pub(super) fn make(
+        source: &'a Source<'a>,
+        groups: &[GroupId],
+        incomplete: &Incomplete,
+        failed: &mut Vec<Option<u64>>,
+    ) -> Result<Result<Self, NoCut>, Error> {
+        if source.level()? < Level::THREE {
+            return Ok(Err(NoCut::OlderNodes));
+        }
+
+        // All attempts have one id, so that a pin which arrives late does not block the next one.
+        let backup = fastrand::u64(..);
+        let mut pinning = Pinning::AfterHold;
+        let mut attempts = 0;
+        loop {
+            match Self::reserve(source, backup, groups, incomplete, failed) {
+                Err(Error::Busy) => source.report("waiting for another backup"),
+                reserved => {
+                    let mut cut = reserved?;
+                    let Err(miss) = cut.align(pinning)? else { return Ok(Ok(cut)) };
+                    source.check_may_go_on()?;
+                    attempts += 1;
+                    if attempts == ATTEMPTS_MAX {
+                        return Ok(Err(miss));
+                    }
+
+                    let lagging = cut.parts.iter().filter(|it| miss == NoCut::Behind(it.group));
+                    failed.extend(lagging.map(|part| part.pin.donor));
+                    let is_overtaken = matches!(miss, NoCut::Overtaken(_));
+                    pinning = if is_overtaken { Pinning::DuringHold } else { Pinning::AfterHold };
+                }
+            }
+            thread::sleep(ATTEMPT_PAUSE_MAX.mul_f64(f64::midpoint(1.0, fastrand::f64())));
+        }
+    }
+
+    /// Pins each group at a donor, at any moment. All waiting for donors happens here, before the hold.
+    fn reserve(
+        source: &'a Source<'a>,
+        backup: u64,
+        groups: &[GroupId],
+        incomplete: &Incomplete,
+        failed: &[Option<u64>],
+    ) -> Result<Self, Error> {
+        let mut cut = Self { source, backup, donors: Vec::new(), parts: Vec::new() };
+        for &group in groups {
+            let begun = source.begin(Some(backup), Some(group), failed)?;
+            let (pin, contents) =
+                begun.ok_or_else(|| Error::Failed(format!("the node has not pinned {group}")))?;
+            cut.parts.push(Part { group, pin, contents });
+            cut.keep_parts();
+
+            let all_parts = Pin { number: backup, ..pin };
+            if !cut.donors.contains(&all_parts) {
+                cut.donors.push(all_parts);
+                incomplete.note_pinned(&cut.donors)?;
+            }
+        }
+        Ok(cut)
+    }
+
+    fn keep_parts(&self) {
+        self.source.keep_pinned(self.parts.iter().map(|part| part.pin));
+    }
+
+    /// Makes one attempt to bring all parts to one moment.
+    fn align(&mut self, pinning: Pinning) -> Result<Result<(), NoCut>, Error> {
+        // No client has to wait for a group that has no leader.
+        self.source.report("waiting for the leaders of all groups");
+        if let Err(miss) = self.step(CommitsStep::Release, Instant::now() + ANSWER_TIMEOUT)? {
+            return Ok(Err(miss));
+        }
+
+        let hold_ends = Instant::now() + HOLD_MAX;
+        let mut held = self.step(CommitsStep::Hold, hold_ends)?;
+        if let (Ok(indexes), Pinning::DuringHold) = (&held, pinning)
+            && let Err(miss) = self.pin_through(indexes, hold_ends)?
+        {
+            held = Err(miss);
+        }
+        let released = self.step(CommitsStep::Release, Instant::now() + ANSWER_TIMEOUT)?;
+
+        let (held, released) = match (held, released) {
+            (Ok(held), Ok(released)) => (held, released),
+            (Err(miss), _) | (_, Err(miss)) => return Ok(Err(miss)),
+        };
+        if let Some(changed) =
+            held.iter().zip(&released).position(|(first, second)| first != second)
+        {
+            return Ok(Err(NoCut::WentOn(self.parts[changed].group)));
+        }
+        self.pin_through(&held, Instant::now() + ANSWER_TIMEOUT)
+    }
+
+    /// Takes `step` at all leaders at once, and returns their commit indexes in the order of the parts.
+    fn step(&self, step: CommitsStep, deadline: Instant) -> Result<Result<Vec<u64>, NoCut>, Error> {
+        let call = |part: &Part| {
+            let call = CommitsCall { group: part.group, step, is_forwarded: false };
+            DonorCall::Commits(call).encode_for(part.pin.donor)
+        };
+        let answers = self.source.call_all(self.parts.iter().map(call), deadline)?;
+        let index = |(part, answer): (&Part, Option<CommitIndex>)| {
+            answer.map(|CommitIndex(index)| index).ok_or(NoCut::NoLeader(part.group))
+        };
+        Ok(self.parts.iter().zip(answers).map(index).collect())
+    }
+
+    /// Makes each part end at its one of `indexes`. A part that ends earlier is pinned anew.
+    fn pin_through(
+        &mut self,
+        indexes: &[u64],
+        deadline: Instant,
+    ) -> Result<Result<(), NoCut>, Error> {
+        let backup = self.backup;
+        loop {
+            let parts = self.parts.iter_mut().zip(indexes);
+            let behind: Vec<_> =
+                parts.filter(|(part, index)| part.contents.last_index < **index).collect();
+            let Some((first, _)) = behind.first() else { break };
+            if Instant::now() >= deadline {
+                return Ok(Err(NoCut::Behind(first.group)));
+            }
+
+            let calls = behind.iter().map(|(part, at_least)| {
+                let begin = BeginPart { backup, group: part.group, at_least: **at_least };
+                DonorCall::Part(begin).encode_for(part.pin.donor)
+            });
+            let answers = self.source.call_all(calls, deadline)?;
+            let mut are_all_ready = true;
+            for ((part, _), answer) in behind.into_iter().zip(answers) {
+                if let Some(BeginReply::Ready(contents)) = answer {
+                    part.pin.number = contents.number;
+                    part.contents = contents;
+                } else {
+                    are_all_ready = false;
+                }
+            }
+            if !are_all_ready {
+                thread::sleep(BEHIND_PAUSE);
+            }
+        }
+
+        for (part, &index) in self.parts.iter_mut().zip(indexes) {
+            if part.contents.snapshot.as_ref().is_some_and(|it| it.last_included.index > index) {
+                return Ok(Err(NoCut::Overtaken(part.group)));
+            }
+            part.contents.last_index = index;
+        }
+        Ok(Ok(()))
+    }
+
+    /// Copies each group into its folder within `dir`, and releases it. A donor whose copy has broken off
+    /// joins those that have `failed`.
+    pub(super) fn copy(mut self, dir: &Path, failed: &mut Vec<Option<u64>>) -> Result<(), Error> {
+        while !self.parts.is_empty() {
+            let Part { group, pin, contents } = self.parts.remove(0);
+            self.keep_parts();
+            let copied =
+                self.source.copy_pieces(pin, &contents, Some(group), &folder_of(group, dir));
+            if matches!(copied, Err(Error::BrokenOff(_))) {
+                failed.push(pin.donor);
+            }
+            copied?;
+            self.source.release(pin);
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Cut<'_> {
+    fn drop(&mut self) {
+        self.source.keep_pinned(std::iter::empty());
+        self.donors.iter().for_each(|&all_parts| self.source.release(all_parts));
+    }
+}
+
+#[cfg(test)]
+mod tests;
