@@ -120,8 +120,7 @@ impl<'a> Cut<'a> {
                         return Ok(Err(miss));
                     }
 
-                    let lagging = cut.parts.iter().filter(|it| miss == NoCut::Behind(it.group));
-                    failed.extend(lagging.map(|part| part.pin.donor));
+                    failed.extend(cut.suspects(miss));
                     let is_overtaken = matches!(miss, NoCut::Overtaken(_));
                     pinning = if is_overtaken { Pinning::DuringHold } else { Pinning::AfterHold };
                 }
@@ -153,6 +152,14 @@ impl<'a> Cut<'a> {
             }
         }
         Ok(cut)
+    }
+
+    /// The donors that may have caused `miss`. A donor whose link to the leader is cut is not behind
+    /// while its group is idle, but it cannot forward a call.
+    fn suspects(&self, miss: NoCut) -> Vec<Option<u64>> {
+        let (NoCut::Behind(group) | NoCut::NoLeader(group)) = miss else { return Vec::new() };
+        let of_group = self.parts.iter().filter(|part| part.group == group);
+        of_group.map(|part| part.pin.donor).collect()
     }
 
     fn keep_parts(&self) {

@@ -94,3 +94,22 @@ fn a_snapshot_passes_the_moment_only_if_the_state_is_pinned_after_the_hold() {
     assert_eq!(attempt(second(), Pinning::AfterHold).0, Err(NoCut::Overtaken(GROUPS[1])));
     assert_eq!(attempt(second(), Pinning::DuringHold).0, Ok(vec![3, 4]));
 }
+
+#[test]
+fn a_donor_that_reaches_no_leader_is_suspected() {
+    // These groups answer no call that is relayed to a donor.
+    let groups = Arc::new(Groups::default());
+    let source = Source::new(groups, Duration::from_secs(60), &|_| {});
+    let part = |group: GroupId, donor: Option<u64>| Part {
+        group,
+        pin: Pin { donor, number: 0 },
+        contents: contents(0, false),
+    };
+    let parts = vec![part(GROUPS[0], None), part(GROUPS[1], Some(5))];
+    let mut cut = Cut { source: &source, backup: 9, donors: Vec::new(), parts };
+
+    let miss = cut.align(Pinning::AfterHold).unwrap().unwrap_err();
+    assert_eq!(miss, NoCut::NoLeader(GROUPS[1]));
+    assert_eq!(cut.suspects(miss), [Some(5)]);
+    assert!(cut.suspects(NoCut::WentOn(GROUPS[1])).is_empty());
+}
