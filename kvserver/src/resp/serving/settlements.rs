@@ -5,7 +5,7 @@
 //!
 //! A settlement may be sent any number of times, so those of a failed request are sent again. They then
 //! go alone: their group may be down, and must not fail the commands for other groups. Prolongations
-//! always go alone, since a group refuses them until it has their level.
+//! share a request with no other settlement, since a leader may refuse the whole request for their level.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -31,8 +31,9 @@ const FIRST_TOKEN: u64 = 1 << 63;
 #[derive(Default)]
 pub(in crate::resp) struct Settlements {
     new: Queue,
-    /// Those that join no other request.
-    alone: Queue,
+    /// The confirmations and hand-backs whose request has failed.
+    failed: Queue,
+    prolongations: Queue,
     /// By the tokens of their requests.
     in_flight: HashMap<u64, Vec<Pending>>,
     request_count: u64,
@@ -77,16 +78,20 @@ impl Settlements {
         now: Instant,
     ) {
         let pending = receipts.map(|receipt| Pending { receipt, settlement, since: now });
-        let queue = if settlement == Settlement::Prolong { &mut self.alone } else { &mut self.new };
+        let queue =
+            if settlement == Settlement::Prolong { &mut self.prolongations } else { &mut self.new };
         queue.extend(pending, now + WAIT_MAX);
     }
 
     /// Passes the settlements that are due, or that can join a write, to `batches`.
     pub(in crate::resp) fn send(&mut self, batches: &mut Batches, now: Instant) {
         let new = self.new.take_due(now, batches.has_waiting_writes());
-        let alone = self.alone.take_due(now, false);
+        let failed = self.failed.take_due(now, false);
+        let prolongations = self.prolongations.take_due(now, false);
 
-        for (all, sharing) in [(new, Sharing::Writes), (alone, Sharing::None)] {
+        for (all, sharing) in
+            [(new, Sharing::Writes), (failed, Sharing::None), (prolongations, Sharing::None)]
+        {
             for some in all.chunks(COMMANDS_MAX) {
                 let token = FIRST_TOKEN + self.request_count;
                 self.request_count += 1;
@@ -109,13 +114,16 @@ impl Settlements {
     pub(super) fn on_result(&mut self, token: u64, is_answered: bool, now: Instant) {
         if let Some(sent) = self.in_flight.remove(&token).filter(|_| !is_answered) {
             let still_useful = sent.into_iter().filter(|pending| now < pending.since + RETRY_MAX);
-            self.alone.extend(still_useful, now + RETRY_PAUSE);
+            let (prolongations, others): (Vec<Pending>, Vec<Pending>) =
+                still_useful.partition(|pending| pending.settlement == Settlement::Prolong);
+            self.prolongations.extend(prolongations.into_iter(), now + RETRY_PAUSE);
+            self.failed.extend(others.into_iter(), now + RETRY_PAUSE);
         }
     }
 
     /// When [`send`](Self::send) must be called at the latest.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.new.due.into_iter().chain(self.alone.due).min()
+        [self.new.due, self.failed.due, self.prolongations.due].into_iter().flatten().min()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -132,5 +140,34 @@ fn request_for(settlements: &[Pending], sharing: Sharing) -> StoreRequest {
         sharing,
         is_transaction: false,
         caller: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize as _;
+    use serde::de::value::{Error, SeqDeserializer};
+
+    use super::*;
+
+    fn waiting_in(queue: &Queue) -> Vec<Settlement> {
+        queue.waiting.iter().map(|pending| pending.settlement).collect()
+    }
+
+    #[test]
+    fn a_confirmation_that_is_sent_again_shares_no_request_with_a_prolongation() {
+        let fields = SeqDeserializer::<_, Error>::new([0_u8; 4].into_iter());
+        let receipt = Receipt::deserialize(fields).unwrap();
+        let now = Instant::now();
+        let mut settlements = Settlements::default();
+        for settlement in [Settlement::Confirm, Settlement::Prolong] {
+            let sent = vec![Pending { receipt, settlement, since: now }];
+            settlements.in_flight.insert(FIRST_TOKEN, sent);
+            settlements.on_result(FIRST_TOKEN, false, now);
+        }
+        settlements.add(std::iter::once(receipt), Settlement::Prolong, now);
+
+        assert_eq!(waiting_in(&settlements.failed), [Settlement::Confirm]);
+        assert_eq!(waiting_in(&settlements.prolongations), [Settlement::Prolong; 2]);
     }
 }
