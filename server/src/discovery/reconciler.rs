@@ -59,7 +59,7 @@ pub(super) struct Memory {
     numbers: BTreeMap<DirectoryId, u64>,
     released: BTreeSet<u64>,
     last_decision: Option<Decision>,
-    /// When a round last found this node in touch with a leader.
+    /// When this node was last found in touch with a leader.
     led_at: Option<Instant>,
     /// Set once the node has learnt of its removal.
     is_removed_by_hand: Option<bool>,
@@ -69,6 +69,21 @@ pub(super) struct Memory {
     of_client_addrs: Notice,
     of_strangers: Notice,
     of_change: Notice,
+}
+
+impl Memory {
+    /// The memory before the first round, of a node that has got its place at `placed_at`, if that was
+    /// since its start.
+    pub(super) fn new(placed_at: Option<Instant>) -> Self {
+        Self { led_at: placed_at, ..Self::default() }
+    }
+
+    /// Notes that this node was removed, and returns whether an operator has done that. The leader by
+    /// itself removes only a node that it has not heard for `remove_after`, or that it replaces.
+    fn note_removal(&mut self, remove_after: Duration) -> bool {
+        let was_in_touch = self.led_at.is_some_and(|at| at.elapsed() < remove_after);
+        *self.is_removed_by_hand.get_or_insert(was_in_touch)
+    }
 }
 
 impl Reconciler {
@@ -117,7 +132,7 @@ impl Reconciler {
         if is_led {
             self.memory.led_at = Some(Instant::now());
         } else if self.raft().stopped() == Some(Stopped::removed()) {
-            self.note_removal();
+            self.memory.note_removal(self.members.remove_after);
         }
 
         let leader = status.leader.and_then(|leader| status.configuration.address(leader));
@@ -131,7 +146,8 @@ impl Reconciler {
         self.reports.update(|report| report.stays_out = stays_out(&own, &answers));
         match verdict_on(&own, &answers) {
             Some(Verdict::Released) => {
-                return Err(Dismissal::Removed { is_by_hand: self.note_removal() });
+                let is_by_hand = self.memory.note_removal(self.members.remove_after);
+                return Err(Dismissal::Removed { is_by_hand });
             }
             Some(Verdict::Void) => {
                 return Err(Dismissal::SetAside("the others have bootstrapped without it"));
@@ -144,14 +160,6 @@ impl Reconciler {
 
         let has_acted = own.rulings.is_some() && self.lead(&answers);
         Ok(if has_acted { PAUSE_IN_CHANGE } else { PAUSE })
-    }
-
-    /// Notes that this node was removed, and returns whether an operator has done that. The leader by
-    /// itself removes only a node that it has not heard for `--remove-after`, or that it replaces.
-    fn note_removal(&mut self) -> bool {
-        let was_in_touch =
-            self.memory.led_at.is_some_and(|at| at.elapsed() < self.members.remove_after);
-        *self.memory.is_removed_by_hand.get_or_insert(was_in_touch)
     }
 
     /// No address while all is well, as far as this node is concerned.
@@ -367,4 +375,16 @@ fn listed_client_addr(own: &Report, configuration: &Configuration) -> Option<Str
             )
         })
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_is_removed_right_after_it_has_joined_was_removed_by_hand() {
+        assert!(Memory::new(Some(Instant::now())).note_removal(Duration::MAX));
+        assert!(!Memory::new(Some(Instant::now())).note_removal(Duration::ZERO), "it was cut off");
+        assert!(!Memory::new(None).note_removal(Duration::MAX), "it was stopped");
+    }
 }

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use oarlock_kvserver::Level;
@@ -44,6 +44,8 @@ pub(crate) struct Discovery {
     record: Record,
     reports: Arc<ReportService>,
     redirects: Option<Arc<Redirects>>,
+    /// When the node has got its place, unless its directory had one.
+    placed_at: Option<Instant>,
 }
 
 /// The thread `discovery` of a running node. Dropping this value ends it, and unlocks the directory.
@@ -98,6 +100,7 @@ impl Discovery {
             ..Report::default()
         });
 
+        let was_empty = record.standing().place.is_none();
         let place = if let Some(place) = record.standing().place {
             place
         } else {
@@ -127,6 +130,7 @@ impl Discovery {
             record,
             reports,
             redirects: None,
+            placed_at: was_empty.then(Instant::now),
         }))
     }
 
@@ -166,7 +170,7 @@ impl Discovery {
             reports: self.reports,
             redirects: self.redirects.expect("the cluster was completed"),
             survey: Survey::new(self.secret),
-            memory: Memory::default(),
+            memory: Memory::new(self.placed_at),
         };
 
         let (sender, received) = bounded(1);
