@@ -171,9 +171,11 @@ impl Unconfirmed {
     /// Records an error of the socket.
     ///
     /// A program that closes a socket with unread input resets the connection (RFC 2525, section 2.17),
-    /// and Linux reports that once, as `ECONNRESET`. A reset after an orderly close is `EPIPE`, and only
-    /// answers bytes that were sent too late. A program can also reset a connection on purpose after it
-    /// has read all, and nothing tells the two apart.
+    /// and Linux reports that once, as `ECONNRESET`. A program can also reset a connection on purpose
+    /// after it has read all, and nothing tells the two apart.
+    ///
+    /// A reset after an orderly shutdown is `EPIPE`, and does not count: it may only answer bytes that
+    /// were sent too late.
     pub(in crate::resp) fn on_error(&mut self, error: &io::Error) {
         self.is_reset |= error.kind() == ErrorKind::ConnectionReset;
     }
