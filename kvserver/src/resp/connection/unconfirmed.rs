@@ -63,6 +63,8 @@ pub(in crate::resp) struct Unconfirmed {
     prolong_at: Option<Instant>,
     /// Whether the other end has reset the connection without closing it first.
     is_reset: bool,
+    /// The checksum of the latest delivery's reply, by which the same job is known on another connection.
+    pub(in crate::resp) last_reply: u32,
     /// Whether the bytes that TCP acknowledges are others than those of the replies.
     pub(in crate::resp) is_encrypted: bool,
     /// How many bytes were acknowledged at the last look.
@@ -82,7 +84,9 @@ impl Unconfirmed {
 
     /// Adds the deliveries among `answers`.
     pub(in crate::resp) fn add(&mut self, answers: &[Answer], now: Instant) {
-        for receipt in receipts_in(answers) {
+        for answer in answers {
+            let Answer::Delivered(delivered) = answer else { continue };
+            self.last_reply = crc32fast::hash(&delivered.reply);
             let awaited = match self.confirmation {
                 Confirmation::NextCommand { timeout } => {
                     Some(AwaitedCommand { beyond: UNPLACED, deadline: timeout.map(|it| now + it) })
@@ -96,7 +100,7 @@ impl Unconfirmed {
                 self.prolong_at = awaited.as_ref().map(|_| now + PROLONG_AFTER);
             }
             self.deliveries.push_back(Delivery {
-                receipt,
+                receipt: delivered.receipt,
                 end: UNPLACED,
                 wire_end: UNPLACED,
                 awaited,

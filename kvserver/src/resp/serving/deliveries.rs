@@ -5,11 +5,14 @@
 //! hold. No event tells of an acknowledgement. So a connection with a delivery is looked at whenever it
 //! has any event, and every 20 ms.
 //!
+//! Some libraries end every connection with a reset, also after they have read all. A job would then go round
+//! for ever, so the second reset in a row for the same reply confirms it.
+//!
 //! A delivery that awaits a command is handed back however its connection ends, because a proxy closes
 //! the connection of a vanished worker in the usual way. Once its reply has arrived, two looks a second
 //! are enough to prolong it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
@@ -25,6 +28,9 @@ use crate::resp::connection::unconfirmed::{Unconfirmed, acknowledged_bytes, rece
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 const LOOK_INTERVAL_AWAITING: Duration = Duration::from_millis(500);
 
+/// An event loop remembers this many replies that it has handed back at a reset.
+const RESET_REPLIES_MAX: usize = 4096;
+
 /// The deliveries of one event loop.
 #[derive(Default)]
 pub(in crate::resp) struct Deliveries {
@@ -38,6 +44,8 @@ pub(in crate::resp) struct Deliveries {
     /// Like `watched` and `next_look`, for the connections that only await a command.
     awaiting: BTreeSet<u64>,
     next_look_at_awaiting: Option<Instant>,
+    /// The checksums of the replies that were handed back at a reset, the oldest first.
+    reset_replies: VecDeque<u32>,
 }
 
 /// A connection that has left the event loop. Its socket stays open while replies are under way.
@@ -106,7 +114,7 @@ impl Deliveries {
         let ClientSocket { phase, stream, written_bytes, wire_bytes, mut unconfirmed, .. } = socket;
         drop(phase);
         // After a reset the hold stays, so that no reply counts as read which the client has not followed up.
-        if !unconfirmed.is_reset() {
+        if !unconfirmed.is_reset() || self.is_second_reset(unconfirmed.last_reply) {
             unconfirmed.end_hold();
         }
         self.settlements.add(unconfirmed.take_awaiting(), HandBack, now);
@@ -119,6 +127,19 @@ impl Deliveries {
             self.closed.push(closed);
             self.next_look.get_or_insert(now + LOOK_INTERVAL);
         }
+    }
+
+    /// Notes a reset after the reply with this `checksum`. Returns whether that reply has come back from one.
+    fn is_second_reset(&mut self, checksum: u32) -> bool {
+        if let Some(position) = self.reset_replies.iter().position(|it| *it == checksum) {
+            self.reset_replies.remove(position);
+            return true;
+        }
+        if self.reset_replies.len() == RESET_REPLIES_MAX {
+            self.reset_replies.pop_front();
+        }
+        self.reset_replies.push_back(checksum);
+        false
     }
 
     /// If a look at all connections is due, looks at the closed ones and returns the tokens of the others.

@@ -263,6 +263,22 @@ fn a_reset_with_the_reply_unread_hands_the_job_back() {
 }
 
 #[test]
+fn a_job_does_not_go_round_for_ever_if_its_workers_always_close_by_a_reset() {
+    let port = port_with(&["job"]);
+    let mut runs = 0;
+    while len_when_settled(&port) > 0 {
+        runs += 1;
+        assert!(runs <= 2, "the job runs for the third time");
+
+        let mut worker = port.connect();
+        exchange(&mut worker, "LPOP q\r\n", "$3\r\njob\r\n");
+        SockRef::from(&worker).set_tcp_quickack(true).unwrap();
+        SockRef::from(&worker).set_linger(Some(Duration::ZERO)).unwrap();
+    }
+    assert!(runs > 0);
+}
+
+#[test]
 fn a_reset_after_a_further_command_hands_nothing_back() {
     for port in [port_with(&["job"]), port_awaiting_commands(&["job"], 0)] {
         let mut worker = port.connect();
