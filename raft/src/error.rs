@@ -176,6 +176,17 @@ pub enum SnapshotError {
     StateMachine(String),
 }
 
+impl SnapshotError {
+    /// The error for a snapshot that storage does not finish. Damage is then that of spilled bytes, so
+    /// the state may be wrong.
+    pub(crate) fn of_finish(error: oarlock_storage::StorageError) -> Self {
+        match error {
+            oarlock_storage::StorageError::Damaged { .. } => Self::Damaged(error.to_string()),
+            other => Self::Storage(other),
+        }
+    }
+}
+
 fn at_entry(id: Option<EntryId>) -> String {
     id.map_or_else(String::new, |id| format!(" at {id}"))
 }

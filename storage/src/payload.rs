@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::SnapshotBytes;
+use crate::{SnapshotBytes, StorageError};
 
 /// An entry's bytes. Clones share them.
 ///
@@ -73,6 +73,17 @@ impl Payload {
     /// Whether the bytes are mapped from a file, and so take no memory for good.
     pub fn is_mapped(&self) -> bool {
         matches!(&self.0, Repr::Part { whole, .. } if whole.is_mapped())
+    }
+
+    /// Verifies the bytes, if they were spilled to a file. Call it before sending them to another node.
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), StorageError> {
+        match &self.0 {
+            Repr::Own(_) => Ok(()),
+            Repr::Part { whole, at, len } => {
+                whole.check(*at as usize..*at as usize + *len as usize)
+            }
+        }
     }
 
     /// The offset of `part`, if it is a slice of these very bytes and not of a copy.

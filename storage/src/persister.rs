@@ -186,6 +186,9 @@ pub trait SnapshotWriter: Send {
 
     /// Completes and syncs the snapshot. It is then durable, but becomes current only through
     /// [`Persister::save_state_and_snapshot`].
+    ///
+    /// Fails with [`StorageError::Damaged`] if [spilled](SnapshotStage::spill) bytes have changed, of
+    /// which the content may be made.
     fn finish(self: Box<Self>) -> Result<StagedSnapshot, StorageError>;
 }
 

@@ -88,6 +88,10 @@ fn start(shared: &Arc<Shared>, to: (PeerId, &dyn End), message: Outgoing) {
     let peer = to.0;
     match message {
         Outgoing::Append(args, sent, header) => {
+            // The follower would store damaged bytes of a spilled entry under a new, valid checksum.
+            if let Err(error) = args.entries.iter().try_for_each(|entry| entry.data.check()) {
+                return shared.fail(&error);
+            }
             let term = args.term;
             call(shared, to, APPEND_ENTRIES, (&args, header), move |rules, reply, now| {
                 rules.on_append_reply(peer, term, &sent, reply.as_ref(), now);

@@ -50,12 +50,18 @@ fn write(shared: &Shared, stage: &dyn SnapshotStage, frozen: FrozenState) {
             drop(garbage);
         }
         Ok(None) => shared.snapshot_failed(),
-        Err(error @ SnapshotError::Damaged(_)) => shared.fail(&error),
-        Err(error) => {
-            log::warn!(target: "SNAP", "cannot write a snapshot, so the log keeps growing: {error}");
-            shared.snapshot_failed();
-        }
+        Err(error) => report_failed_snapshot(shared, &error),
     }
+}
+
+/// Reports that a snapshot could not be written. A damaged state stops the peer. Otherwise the log is
+/// kept, and a later attempt follows.
+pub(crate) fn report_failed_snapshot(shared: &Shared, error: &SnapshotError) {
+    if matches!(error, SnapshotError::Damaged(_)) {
+        return shared.fail(error);
+    }
+    log::warn!(target: "SNAP", "cannot write a snapshot, so the log keeps growing: {error}");
+    shared.snapshot_failed();
 }
 
 impl FrozenState {
@@ -99,7 +105,7 @@ impl FrozenState {
                     "ulimit -v leaves no room to map it; raise that, or use ulimit -d instead";
                 Err(SnapshotError::StateMachine(why.to_owned()))
             }
-            (None, Ok(())) => Ok(Some(out.writer.finish()?)),
+            (None, Ok(())) => out.writer.finish().map(Some).map_err(SnapshotError::of_finish),
         }
     }
 }

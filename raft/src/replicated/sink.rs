@@ -15,6 +15,7 @@ use crate::memory::spill::{Spiller, spill_entries};
 use crate::peer::Shared;
 use crate::peer::applier::{ServiceGone, Sink, Taken};
 use crate::peer::jobs::{FrozenState, Job};
+use crate::peer::snapshots::report_failed_snapshot;
 use crate::replicated::applied_state::{AppliedState, Waiting};
 use crate::replicated::state_machine::{Frozen, Room, StateMachine};
 use crate::rules::{Allowance, ApplyWork, Bounds, Cost, Rules, SnapshotReason, WORK_MAX};
@@ -250,7 +251,7 @@ impl<M: StateMachine> MachineSink<M> {
                 // Removing a file or freeing the log is too slow to do under the lock.
                 drop(garbage);
             }
-            Err(error) => report_failed_snapshot(shared, &error.into()),
+            Err(error) => report_failed_snapshot(shared, &SnapshotError::of_finish(error)),
         }
     }
 }
@@ -260,12 +261,6 @@ impl<M: StateMachine> MachineSink<M> {
 fn log_is_long(limit: u64, unsaved_bytes: u64) -> SnapshotReason {
     let unsaved_max = limit.saturating_mul(3).saturating_add(UNSAVED_MARGIN_BYTES);
     SnapshotReason::LogIsLong { limit: if unsaved_bytes > unsaved_max { 0 } else { limit } }
-}
-
-/// Reports that a snapshot could not be written. The log is kept, and a later attempt follows.
-fn report_failed_snapshot(shared: &Shared, error: &SnapshotError) {
-    log::warn!(target: "SNAP", "cannot write a snapshot, so the log keeps growing: {error}");
-    shared.snapshot_failed();
 }
 
 /// Stops the peer, because its state machine cannot handle an entry or a snapshot.

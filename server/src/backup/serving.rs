@@ -199,7 +199,7 @@ fn contents(committed: &CommittedState, number: u64, cluster_id: u64) -> Content
 fn piece(committed: &CommittedState, position: Position) -> Piece {
     let piece = match position {
         Position::Snapshot(at) => content(committed, at),
-        Position::Log(index) => Ok(Piece::Entries(entries(&committed.entries, index))),
+        Position::Log(index) => verified(entries(&committed.entries, index)),
         Position::End => Ok(Piece::Entries(Vec::new())),
     };
     piece.unwrap_or_else(|error| {
@@ -214,6 +214,12 @@ fn content(committed: &CommittedState, at: u64) -> Result<Piece, String> {
     // Verify first: bytes that the disk has corrupted must not be copied under a new checksum.
     snapshot.check(at, PIECE_BYTES).map_err(|error| error.to_string())?;
     Ok(Piece::Content(snapshot.copy(at, PIECE_BYTES).into()))
+}
+
+/// The piece with `entries`, unless the disk has corrupted one that was spilled.
+fn verified(entries: Vec<Entry>) -> Result<Piece, String> {
+    entries.iter().try_for_each(|entry| entry.data.check()).map_err(|error| error.to_string())?;
+    Ok(Piece::Entries(entries))
 }
 
 /// The entries from `index` on that fit into one piece.

@@ -14,6 +14,7 @@ use super::reading::replay::Replay;
 use super::reading::scan::Scan;
 use super::remover::Remover;
 use super::segment::{self, BatchesEnd, Segment, zero};
+use super::spill::Spills;
 use super::vote::{self, VoteFile};
 use super::wal::{Closed, Wal, segment_bytes_for};
 use super::{DiskOptions, DiskPersister, DiskStage, FilesOf, snapshot};
@@ -59,6 +60,7 @@ pub(crate) fn open(
             cluster_id: identity.cluster_id,
             reserved_space: wal.reserved_space(),
             map: options.map_files,
+            spills: Spills::new(&files),
         }),
         remover: options.prepare_spares.then(|| Remover::new(Arc::clone(&files))),
         files,

@@ -1,15 +1,24 @@
 //! Moves bytes out of memory: into a file without a name, from which they are mapped.
 //!
 //! The kernel can drop mapped pages and read them again, so they count neither as the process's data
-//! nor against its control group for good. The file is not synced, and is gone with its last payload
-//! or with the process.
+//! nor against its control group for good. The file is gone with its last payload or with the process.
+//!
+//! The file is not synced, because the applier would wait for that. So a page may come back changed, or
+//! may never have reached the disk. Checksums, which stay in memory, find both. A state machine can copy
+//! spilled bytes anywhere, so every file that was read is verified: when it is dropped, and before a
+//! snapshot is finished. After one wrong checksum the directory finishes no snapshot any more.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
 
 use super::directory::TEMP_SUFFIX;
 use super::files::{File, Files};
-use crate::fs::OpenMode;
+use crate::fs::{OpenMode, PAGE_BYTES};
 use crate::{Payload, SnapshotBytes, StorageError};
 
 /// The most files that the process has spilled to at a time. Linux allows a process 65,530 mappings.
@@ -17,12 +26,60 @@ const FILES_MAX: usize = 16 << 10;
 
 static FILES: AtomicUsize = AtomicUsize::new(0);
 
+/// The spilled files of one directory.
+pub(crate) struct Spills {
+    dir: PathBuf,
+    ledger: Mutex<Ledger>,
+}
+
+#[derive(Default)]
+struct Ledger {
+    /// How many files there have been. They are numbered from 0.
+    count: u64,
+    files: BTreeMap<u64, Arc<Content>>,
+    /// The offset of the first page that was found wrong, in any file.
+    damaged_at: Option<usize>,
+}
+
+/// The content of one file.
+struct Content {
+    mapped: Arc<dyn SnapshotBytes>,
+    /// The CRC that each page had in memory.
+    crcs: Box<[u32]>,
+    /// Whether the bytes were handed out since they were last verified.
+    was_read: AtomicBool,
+    /// Held during a verification, so that a second one does not end before the result is known.
+    verifying: Mutex<()>,
+}
+
+impl Content {
+    /// The offset of the first page in `range` that has a wrong checksum.
+    fn first_damage(&self, range: Range<usize>) -> Option<usize> {
+        let bytes = self.mapped.bytes();
+        let is_wrong = |nth: &usize| {
+            let page = &bytes[nth * PAGE_BYTES..bytes.len().min((nth + 1) * PAGE_BYTES)];
+            crc32fast::hash(page) != self.crcs[*nth]
+        };
+        let mut pages = range.start / PAGE_BYTES..range.end.div_ceil(PAGE_BYTES);
+        pages.find(is_wrong).map(|nth| nth * PAGE_BYTES)
+    }
+}
+
 /// A mapped file, which counts in [`FILES`].
-struct Spilled(Arc<dyn SnapshotBytes>);
+struct Spilled {
+    number: u64,
+    content: Arc<Content>,
+    spills: Arc<Spills>,
+}
 
 impl SnapshotBytes for Spilled {
     fn bytes(&self) -> &[u8] {
-        self.0.bytes()
+        self.content.was_read.store(true, Ordering::Release);
+        self.content.mapped.bytes()
+    }
+
+    fn check(&self, range: Range<usize>) -> Result<(), StorageError> {
+        self.content.first_damage(range).map_or(Ok(()), |at| Err(self.spills.damaged(at)))
     }
 
     fn is_mapped(&self) -> bool {
@@ -32,32 +89,82 @@ impl SnapshotBytes for Spilled {
 
 impl Drop for Spilled {
     fn drop(&mut self) {
+        self.spills.verify_if_read(&self.content);
+        self.spills.ledger.lock().files.remove(&self.number);
         FILES.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// Mapped copies of `pieces`; `None` if the disk has no room, or too much is spilled already.
-pub(crate) fn spill(files: &Files, pieces: &[&[u8]]) -> Option<Vec<Payload>> {
-    let len: usize = pieces.iter().map(|piece| piece.len()).sum();
-    if FILES.load(Ordering::Relaxed) >= FILES_MAX || u32::try_from(len).is_err() {
-        return None;
+impl Spills {
+    pub(crate) fn new(files: &Files) -> Arc<Self> {
+        Arc::new(Self { dir: files.dir().to_owned(), ledger: Mutex::default() })
     }
 
-    let mapped = match pieces {
-        [only] => write_and_map(files, only),
-        several => write_and_map(files, &several.concat()),
-    };
-    let mapped = mapped.inspect_err(|error| log::debug!("{len} bytes stay in memory: {error}"));
-    let whole: Arc<dyn SnapshotBytes> = Arc::new(Spilled(mapped.ok()?));
-    FILES.fetch_add(1, Ordering::Relaxed);
+    /// Mapped copies of `pieces`; `None` if the disk has no room, or too much is spilled already.
+    pub(crate) fn spill(self: &Arc<Self>, files: &Files, pieces: &[&[u8]]) -> Option<Vec<Payload>> {
+        let len: usize = pieces.iter().map(|piece| piece.len()).sum();
+        if FILES.load(Ordering::Relaxed) >= FILES_MAX || u32::try_from(len).is_err() {
+            return None;
+        }
 
-    let mut end = 0;
-    let next_payload = |piece: &&[u8]| {
-        let at = end;
-        end += piece.len() as u32;
-        Payload::part(Arc::clone(&whole), at, end - at)
-    };
-    Some(pieces.iter().map(next_payload).collect())
+        let content = match pieces {
+            [only] => write_and_map(files, only),
+            several => write_and_map(files, &several.concat()),
+        };
+        let content =
+            content.inspect_err(|error| log::debug!("{len} bytes stay in memory: {error}"));
+        let whole: Arc<dyn SnapshotBytes> = Arc::new(self.register(Arc::new(content.ok()?)));
+
+        let mut end = 0;
+        let next_payload = |piece: &&[u8]| {
+            let at = end;
+            end += piece.len() as u32;
+            Payload::part(Arc::clone(&whole), at, end - at)
+        };
+        Some(pieces.iter().map(next_payload).collect())
+    }
+
+    fn register(self: &Arc<Self>, content: Arc<Content>) -> Spilled {
+        FILES.fetch_add(1, Ordering::Relaxed);
+        let mut ledger = self.ledger.lock();
+        let number = ledger.count;
+        ledger.count += 1;
+        ledger.files.insert(number, Arc::clone(&content));
+        Spilled { number, content, spills: Arc::clone(self) }
+    }
+
+    /// How many files were spilled so far.
+    pub(crate) fn count(&self) -> u64 {
+        self.ledger.lock().count
+    }
+
+    /// Fails if wrong bytes may have been read from any of the first `count` files.
+    pub(crate) fn verify_first(&self, count: u64) -> Result<(), StorageError> {
+        let contents: Vec<Arc<Content>> =
+            self.ledger.lock().files.range(..count).map(|(_, it)| Arc::clone(it)).collect();
+        for content in contents {
+            self.verify_if_read(&content);
+        }
+        self.ledger.lock().damaged_at.map_or(Ok(()), |at| Err(self.damaged(at)))
+    }
+
+    fn verify_if_read(&self, content: &Content) {
+        let _verifying = content.verifying.lock();
+        if content.was_read.swap(false, Ordering::AcqRel)
+            && let Some(at) = content.first_damage(0..content.mapped.bytes().len())
+        {
+            self.ledger.lock().damaged_at.get_or_insert(at);
+        }
+    }
+
+    fn damaged(&self, at: usize) -> StorageError {
+        StorageError::Damaged {
+            path: self.dir.clone(),
+            offset: at as u64,
+            what: "a temporary file has not kept the bytes that were written to it".to_owned(),
+            cure: "check the disk, and start again; the log still has those bytes",
+        }
+    }
 }
 
 /// Creates an empty file, and removes its name.
@@ -68,10 +175,15 @@ pub(crate) fn create_nameless(files: &Files) -> Result<File, StorageError> {
     Ok(file)
 }
 
-fn write_and_map(files: &Files, bytes: &[u8]) -> Result<Arc<dyn SnapshotBytes>, StorageError> {
+fn write_and_map(files: &Files, bytes: &[u8]) -> Result<Content, StorageError> {
     let file = create_nameless(files)?;
     file.write_at(bytes, 0)?;
-    file.map(0, bytes.len())
+    Ok(Content {
+        mapped: file.map(0, bytes.len())?,
+        crcs: bytes.chunks(PAGE_BYTES).map(crc32fast::hash).collect(),
+        was_read: AtomicBool::new(false),
+        verifying: Mutex::new(()),
+    })
 }
 
 #[cfg(test)]
@@ -83,14 +195,17 @@ mod tests {
     fn spilled_bytes_are_mapped_and_leave_no_name_behind() {
         let dir = tempfile::tempdir().unwrap();
         let files = Files::new(Arc::new(RealFs), dir.path());
+        let spills = Spills::new(&files);
         for pieces in [&[&b"one"[..], b"", b"three"][..], &[b"alone"]] {
-            let payloads = spill(&files, pieces).unwrap();
+            let payloads = spills.spill(&files, pieces).unwrap();
             assert!(payloads.iter().map(|payload| &**payload).eq(pieces.iter().copied()));
-            assert!(payloads.iter().all(Payload::is_mapped));
+            assert!(payloads.iter().all(|payload| payload.is_mapped() && payload.check().is_ok()));
             assert_eq!(files.list().unwrap(), [""; 0]);
         }
+        spills.verify_first(spills.count()).unwrap();
+        assert!(spills.ledger.lock().files.is_empty(), "dropped files free their space");
 
         let missing = Files::new(Arc::new(RealFs), &dir.path().join("missing"));
-        assert_eq!(spill(&missing, &[b"one"]), None);
+        assert_eq!(spills.spill(&missing, &[b"one"]), None);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::staging::parent_of;
 use crate::disk::files::{File, Files};
-use crate::disk::spill::{create_nameless, spill};
+use crate::disk::spill::{Spills, create_nameless};
 use crate::fs::RealFs;
 use crate::{Payload, SnapshotBytes, Spill};
 
@@ -17,13 +17,15 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// with the process.
 pub struct Scratch {
     files: Files,
+    spills: Arc<Spills>,
     memory_bytes_max: u64,
 }
 
 impl Scratch {
     /// Uses the directory that `dir` is in, for a tool that may hold `memory_bytes_max` of data.
     pub fn beside(dir: &Path, memory_bytes_max: u64) -> Self {
-        Self { files: Files::new(Arc::new(RealFs), parent_of(dir)), memory_bytes_max }
+        let files = Files::new(Arc::new(RealFs), parent_of(dir));
+        Self { spills: Spills::new(&files), files, memory_bytes_max }
     }
 
     /// Whether a tool that holds `held_bytes` in memory must move them to the disk.
@@ -31,7 +33,8 @@ impl Scratch {
         held_bytes > self.memory_bytes_max
     }
 
-    /// Lets `produce` write a new file, and returns its mapped content.
+    /// Lets `produce` write a new file, and returns its mapped content. Fails if spilled bytes have
+    /// changed, of which the content may be made.
     pub fn write(
         &self,
         produce: impl FnOnce(&mut dyn Write) -> io::Result<()>,
@@ -40,6 +43,7 @@ impl Scratch {
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, Appender { file: &file, len: 0 });
         produce(&mut out)?;
         out.flush()?;
+        self.spills.verify_first(self.spills.count()).map_err(io::Error::other)?;
 
         // Some file systems report a failed write only at the sync.
         file.sync().and_then(|()| file.map(0, out.get_ref().len)).map_err(io::Error::other)
@@ -51,7 +55,7 @@ impl Spill for Scratch {
         if !self.is_memory_short(held_bytes) {
             return None;
         }
-        spill(&self.files, &[value])?.pop()
+        self.spills.spill(&self.files, &[value])?.pop()
     }
 }
 

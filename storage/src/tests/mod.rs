@@ -19,6 +19,7 @@ mod repair;
 mod repair_crash;
 mod restart;
 mod segment_pool;
+mod spill;
 mod standby;
 mod torn_blocks;
 mod tree;

@@ -7,7 +7,7 @@ use super::{content, name};
 use crate::disk::directory::TEMP_SUFFIX;
 use crate::disk::files::{File, Files};
 use crate::disk::segment_pool::{Loan, ReservedSpace};
-use crate::disk::spill::spill;
+use crate::disk::spill::Spills;
 use crate::format::{CHUNK_BYTES, HEAD_BYTES, SnapshotFooter, SnapshotHead, SnapshotRef};
 use crate::fs::OpenMode;
 use crate::{
@@ -28,6 +28,7 @@ pub(crate) struct DiskStage {
     pub(crate) reserved_space: ReservedSpace,
     /// Whether contents are mapped, or read into memory.
     pub(crate) map: bool,
+    pub(crate) spills: Arc<Spills>,
 }
 
 impl SnapshotStage for DiskStage {
@@ -62,11 +63,13 @@ impl SnapshotStage for DiskStage {
             space,
             footer_crc: None,
             map: self.map,
+            spills: Arc::clone(&self.spills),
+            spilled_before: self.spills.count(),
         }))
     }
 
     fn spill(&self, pieces: &[&[u8]]) -> Option<Vec<Payload>> {
-        self.map.then(|| spill(&self.files, pieces))?
+        self.map.then(|| self.spills.spill(&self.files, pieces))?
     }
 }
 
@@ -120,6 +123,9 @@ struct DiskWriter {
     /// The footer's CRC, once the file is complete.
     footer_crc: Option<u32>,
     map: bool,
+    spills: Arc<Spills>,
+    /// How many files were spilled before the snapshot began. Later ones hold nothing of its state.
+    spilled_before: u64,
 }
 
 impl DiskWriter {
@@ -198,6 +204,7 @@ impl SnapshotWriter for DiskWriter {
     }
 
     fn finish(mut self: Box<Self>) -> Result<StagedSnapshot, StorageError> {
+        self.spills.verify_first(self.spilled_before)?;
         self.complete()?;
         self.file.set_read_only()?;
         self.file.sync()?;
