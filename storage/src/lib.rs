@@ -73,6 +73,8 @@ pub use fs::simulation::disk::{Fault as SimFault, SimFs, Unmade as SimUnmade};
 pub use fs::simulation::power_cut::PowerCut;
 pub use memory::{MemoryPersister, MemoryRoom};
 pub use payload::Payload;
+#[doc(hidden)]
+pub use persister::Scrubber;
 pub use persister::{
     Batch, Persister, Recovered, SnapshotStage, SnapshotWriter, Spill, StagedSnapshot,
 };

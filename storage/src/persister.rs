@@ -50,6 +50,12 @@ pub trait Persister: Send {
     /// Returns a handle with which any thread can stage snapshots while the log is being written.
     fn snapshot_stage(&self) -> Arc<dyn SnapshotStage>;
 
+    /// Returns a handle with which any thread can verify the files. The default has no files.
+    #[doc(hidden)]
+    fn scrubber(&self) -> Option<Arc<dyn Scrubber>> {
+        None
+    }
+
     /// Applies `batch` and then makes `staged` the current snapshot, durably and in one atomic
     /// step.
     ///
@@ -155,6 +161,22 @@ pub trait SnapshotStage: Send + Sync {
         let _ = pieces;
         None
     }
+}
+
+/// Verifies the files of a running peer, and keeps the mark which says that its state is wrong.
+pub trait Scrubber: Send + Sync {
+    /// Reads all needed files from the disk, and describes each damaged one. An error means that a file
+    /// could not be opened, which says nothing about its content.
+    ///
+    /// `goes_on` is told the length of each piece that was read. It may pause, and ends the scrub by
+    /// returning false.
+    fn scrub(&self, goes_on: &mut dyn FnMut(u64) -> bool) -> Result<Vec<String>, StorageError>;
+
+    /// Whether the storage was [marked as diverged](Self::set_diverged) when it was opened.
+    fn was_diverged(&self) -> bool;
+
+    /// Durably sets or removes the mark which says that the peer's state differs from the others'.
+    fn set_diverged(&self, is_diverged: bool) -> Result<(), StorageError>;
 }
 
 /// The disk, as a place for a state machine's large values until a snapshot holds them.

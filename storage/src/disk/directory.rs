@@ -9,9 +9,13 @@ use super::{snapshot, vote};
 use crate::format::{
     BlockFault, HEAD_BYTES, IDENTITY_BYTES, Identity, LogState, SegmentHead, is_zero,
 };
+use crate::fs::OpenMode;
 use crate::{StorageError, StorageId};
 
 const IDENTITY: &str = "IDENTITY";
+/// While a file of this name exists, the peer's state is known to differ from the others'. It is empty,
+/// so that it fits on a full disk.
+pub(crate) const DIVERGED: &str = "DIVERGED";
 /// The suffix of temporary files.
 pub(crate) const TEMP_SUFFIX: &str = ".tmp";
 
@@ -96,6 +100,21 @@ pub(crate) fn write_identity(
     storage_id: StorageId,
 ) -> Result<(), StorageError> {
     files.write_atomically(IDENTITY, &identity.encode(storage_id))?;
+    files.sync_dir()
+}
+
+/// Whether the directory is marked as diverged.
+pub(crate) fn is_diverged(files: &Files) -> Result<bool, StorageError> {
+    Ok(files.open_existing(DIVERGED)?.is_some())
+}
+
+/// Durably sets or removes that mark.
+pub(crate) fn set_diverged(files: &Files, diverged: bool) -> Result<(), StorageError> {
+    if diverged {
+        files.open(DIVERGED, OpenMode::Create)?.sync()?;
+    } else if is_diverged(files)? {
+        files.unlink(DIVERGED)?;
+    }
     files.sync_dir()
 }
 

@@ -22,11 +22,18 @@ pub(crate) fn io_error(operation: &'static str, path: &Path, source: io::Error) 
 pub(crate) struct Files {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
+    /// Whether files that are opened to read are read from the disk, and not from the page cache.
+    bypasses_cache: bool,
 }
 
 impl Files {
     pub(crate) fn new(fs: Arc<dyn Fs>, dir: &Path) -> Self {
-        Self { fs, dir: dir.into() }
+        Self { fs, dir: dir.into(), bypasses_cache: false }
+    }
+
+    /// The same directory, with reads that bypass the page cache.
+    pub(crate) fn uncached(&self) -> Self {
+        Self { fs: Arc::clone(&self.fs), dir: self.dir.clone(), bypasses_cache: true }
     }
 
     pub(crate) fn fs(&self) -> &dyn Fs {
@@ -81,7 +88,10 @@ impl Files {
     pub(crate) fn open(&self, name: &str, mode: OpenMode) -> Result<File, StorageError> {
         let path = self.path(name);
         let operation = if mode.creates() { "create" } else { "open" };
-        match self.fs.open(&path, mode) {
+        let is_uncached = self.bypasses_cache && mode == OpenMode::Read;
+        let opened =
+            if is_uncached { self.fs.open_uncached(&path) } else { self.fs.open(&path, mode) };
+        match opened {
             Ok(file) => Ok(File { file, path }),
             Err(error) => Err(io_error(operation, &path, error)),
         }

@@ -11,6 +11,7 @@ pub(crate) mod lock_file;
 pub(crate) mod reading;
 pub(crate) mod recovery;
 pub(crate) mod remover;
+pub(crate) mod scrub;
 pub(crate) mod segment;
 pub(crate) mod segment_pool;
 pub(crate) mod snapshot;
@@ -22,17 +23,20 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use crate::format::{Changes, LogState, Mark, extent_of};
 use crate::fs::{Fs, RealFs};
 use crate::log_shape::LogShape;
 use crate::{
-    Batch, EntryId, Identity, Persister, Recovered, Snapshot, SnapshotStage, StagedSnapshot,
-    StorageError, StorageId,
+    Batch, EntryId, Identity, Persister, Recovered, Scrubber, Snapshot, SnapshotStage,
+    StagedSnapshot, StorageError, StorageId,
 };
 use directory::DirectoryAnchor;
 use files::Files;
 use lock_file::LockFile;
 use remover::Remover;
+use scrub::{DiskScrubber, NeededFiles};
 use snapshot::DiskStage;
 use vote::VoteFile;
 use wal::Wal;
@@ -92,6 +96,10 @@ pub struct DiskPersister {
     /// Whether the current snapshot was unreadable, so that recovery fell back on the previous one.
     /// The next snapshot must not keep the damaged one as its fallback.
     current_is_damaged: bool,
+    /// Whether the directory was marked as diverged when it was opened.
+    was_diverged: bool,
+    /// What a scrub is to read. A file leaves this list before it is removed.
+    needed: Arc<Mutex<NeededFiles>>,
     recovered: Option<Recovered>,
     /// The first error, after which every call is refused.
     failure: Option<String>,
@@ -223,7 +231,14 @@ impl DiskPersister {
         let last = self.shape.last();
         self.state.last_index = last.index;
         self.state.last_term = Some(last.term);
+        self.publish_segments();
         Ok(())
+    }
+
+    fn publish_segments(&self) {
+        let mut needed = self.needed.lock();
+        needed.sealed = self.wal.closed_numbers();
+        needed.active_end = self.wal.active_end();
     }
 
     /// Whether keeping the current snapshot as a fallback would take far more space than `staged`
@@ -248,6 +263,10 @@ impl DiskPersister {
         names.extend(self.wal.purge(self.state.floor()));
         let known = [self.state.current, self.state.previous].map(|r| r.map(|r| r.last_included));
         self.files_of.retain(|id, _| known.contains(&Some(*id)));
+        self.publish_segments();
+        self.needed.lock().snapshots =
+            self.files_of.values().flatten().flatten().copied().collect();
+
         let is_obsolete =
             |name: &String| snapshot::id_of(name).is_some_and(|id| !is_kept(&self.files_of, id));
         names.extend(self.files.list()?.into_iter().filter(is_obsolete));
@@ -302,6 +321,15 @@ impl Persister for DiskPersister {
 
     fn snapshot_stage(&self) -> Arc<dyn SnapshotStage> {
         Arc::clone(&self.snapshots) as Arc<dyn SnapshotStage>
+    }
+
+    fn scrubber(&self) -> Option<Arc<dyn Scrubber>> {
+        Some(Arc::new(DiskScrubber {
+            files: self.files.uncached(),
+            identity: self.identity,
+            needed: Arc::clone(&self.needed),
+            was_diverged: self.was_diverged,
+        }))
     }
 
     fn save_state_and_snapshot(

@@ -40,6 +40,7 @@ pub(crate) fn open(
     let VerifiedDirectory { log, shape, recovered, current_is_damaged } =
         read_and_verify(&files, identity, options.map_files, segment_bytes)?;
     let files_of = files_of(&files, &log.replay.state, recovered.snapshot.as_ref());
+    let was_diverged = directory::is_diverged(&files)?;
 
     lock.describe(&files, options.node_id)?;
     let OpenFiles { wal, vote, leftovers } =
@@ -71,6 +72,8 @@ pub(crate) fn open(
         wal,
         vote,
         current_is_damaged,
+        was_diverged,
+        needed: Arc::default(),
         recovered: Some(recovered),
         failure: None,
         _lock: lock,

@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::files::{Files, io_error};
@@ -80,6 +81,16 @@ impl Wal {
     /// How many bytes of segments were used since the directory was opened.
     pub(crate) fn written_bytes(&self) -> u64 {
         self.written_bytes
+    }
+
+    /// The numbers of the closed segments. The active one has the next number.
+    pub(crate) fn closed_numbers(&self) -> Range<u64> {
+        self.closed.front().map_or(self.active.number, |oldest| oldest.number)..self.active.number
+    }
+
+    /// Where the batches of the active segment end.
+    pub(crate) fn active_end(&self) -> u64 {
+        self.active.end.at
     }
 
     /// Whether the pool has finished its work, so that `has_room` is up to date.

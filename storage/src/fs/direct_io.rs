@@ -7,9 +7,13 @@
 //! A direct write must consist of whole sectors, from page-aligned memory (see `write_buffer`). All
 //! other writes go through the page cache, as do all writes on a file system without direct I/O.
 //! The two kinds can be mixed, and a sync makes both durable.
+//!
+//! A scrub reads with direct I/O too. It is to see what the disk holds, and the page cache cannot be
+//! told to drop pages that are mapped.
 
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::io::ErrorKind::{Interrupted, InvalidInput};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -59,12 +63,49 @@ impl DirectFile {
         }
 
         match write(bytes, offset) {
-            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+            Err(error) if error.kind() == InvalidInput => {
                 self.is_refused.store(true, Ordering::Relaxed);
                 Ok(false)
             }
             written => written.map(|()| true),
         }
+    }
+}
+
+/// A file opened for direct reads.
+pub(super) struct DirectReader(File);
+
+impl DirectReader {
+    /// The most bytes that one call of the system reads.
+    const PIECE_BYTES: usize = 256 << 10;
+
+    /// Opens a second handle to an existing file. Returns `None` if the file system has no direct
+    /// I/O.
+    pub(super) fn open(path: &Path) -> Option<Self> {
+        let flags = i32::try_from(OFlags::DIRECT.bits()).ok()?;
+        OpenOptions::new().read(true).custom_flags(flags).open(path).ok().map(Self)
+    }
+
+    /// Fills `buffer` from `offset`, by way of whole pages. Returns false if direct I/O cannot do it;
+    /// the caller then uses an ordinary read.
+    pub(super) fn read(&self, buffer: &mut [u8], mut offset: u64) -> io::Result<bool> {
+        let mut memory = vec![0; buffer.len().min(Self::PIECE_BYTES) + 3 * PAGE_BYTES];
+        let aligned_at = memory.as_ptr().addr().wrapping_neg() % PAGE_BYTES;
+        for piece in buffer.chunks_mut(Self::PIECE_BYTES) {
+            let skipped = (offset % PAGE_BYTES as u64) as usize;
+            let end = skipped + piece.len();
+            let pages = &mut memory[aligned_at..][..end.next_multiple_of(PAGE_BYTES)];
+            match self.0.read_at(pages, offset - skipped as u64) {
+                Ok(len) if len >= end => piece.copy_from_slice(&pages[skipped..end]),
+                Ok(_) => return Ok(false),
+                Err(error) if matches!(error.kind(), InvalidInput | Interrupted) => {
+                    return Ok(false);
+                }
+                Err(error) => return Err(error),
+            }
+            offset += piece.len() as u64;
+        }
+        Ok(true)
     }
 }
 
@@ -107,6 +148,22 @@ mod tests {
         assert!(!file.write(&bytes[512..], 1024).unwrap(), "not at a page's border in memory");
         assert!(!file.write(&[], 1024).unwrap(), "nothing");
         assert!(std::fs::read(&path).unwrap() == before, "nothing was written");
+    }
+
+    #[test]
+    #[ignore = "needs direct I/O"]
+    fn any_range_of_a_file_is_read_directly() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("f");
+        let content: Vec<u8> = (0..600_001_usize).map(|at| (at % 251) as u8).collect();
+        std::fs::write(&path, &content).unwrap();
+        let reader = DirectReader::open(&path).expect("the file system allows direct I/O");
+        for range in [0..4096, 1..2, 4095..4097, 77..content.len(), 600_000..600_001] {
+            let mut found = vec![0; range.len()];
+            assert!(reader.read(&mut found, range.start as u64).unwrap(), "{range:?}");
+            assert!(found == content[range.clone()], "{range:?}");
+        }
+        assert!(!reader.read(&mut [0; 2], 600_000).unwrap(), "beyond the end");
     }
 
     #[test]

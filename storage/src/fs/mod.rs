@@ -66,6 +66,10 @@ pub(crate) trait Fs: Send + Sync {
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
     /// Opens a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn FsFile>>;
+    /// Opens a file to read what the disk holds, whatever the page cache has.
+    fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn FsFile>> {
+        self.open(path, OpenMode::Read)
+    }
     /// Renames a file atomically, replacing any file of the new name.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a name.

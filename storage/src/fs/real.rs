@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt, MetadataExt as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::direct_io::DirectFile;
+use super::direct_io::{DirectFile, DirectReader};
 use super::{Fs, FsFile, LockGuard, OpenMode, mmap};
 use crate::SnapshotBytes;
 
@@ -49,7 +49,12 @@ impl Fs for RealFs {
         let file = options.open(path)?;
         let is_log = matches!(mode, OpenMode::WriteLog | OpenMode::CreateLog);
         let direct = if is_log { DirectFile::open(path) } else { None };
-        Ok(Arc::new(RealFile { file, direct }))
+        Ok(Arc::new(RealFile { file, direct, direct_reader: None }))
+    }
+
+    fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn FsFile>> {
+        let file = File::open(path)?;
+        Ok(Arc::new(RealFile { file, direct: None, direct_reader: DirectReader::open(path) }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -106,8 +111,10 @@ fn locked(
 
 struct RealFile {
     file: File,
-    /// A second handle to the file, for direct I/O.
+    /// A second handle to the file, for direct writes.
     direct: Option<DirectFile>,
+    /// A second handle to the file, for direct reads.
+    direct_reader: Option<DirectReader>,
 }
 
 impl FsFile for RealFile {
@@ -116,7 +123,10 @@ impl FsFile for RealFile {
     }
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.file.read_exact_at(buffer, offset)
+        match &self.direct_reader {
+            Some(direct) if direct.read(buffer, offset)? => Ok(()),
+            _ => self.file.read_exact_at(buffer, offset),
+        }
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {

@@ -190,6 +190,13 @@ impl Report {
                 {
                     self.add(defect);
                 }
+            } else if name == crate::disk::directory::DIVERGED {
+                let path = reading.files.path(&name);
+                self.notes.push(format!(
+                    "{}: this data differed from that of the other replicas; prefer any other \
+                     directory for a new cluster",
+                    path.display()
+                ));
             } else if name.ends_with(crate::disk::directory::TEMP_SUFFIX) {
                 let path = reading.files.path(&name);
                 self.notes.push(format!("{}: unfinished work, or a spare", path.display()));

@@ -18,6 +18,7 @@ mod removal;
 mod repair;
 mod repair_crash;
 mod restart;
+mod scrub;
 mod segment_pool;
 mod spill;
 mod standby;

@@ -5,4 +5,4 @@ pub(crate) mod progress_log;
 pub(crate) mod replay;
 pub(crate) mod scan;
 pub(crate) mod segment_reader;
-mod window;
+pub(crate) mod window;

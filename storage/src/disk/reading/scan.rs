@@ -118,6 +118,20 @@ impl Scan {
         Some((header, batch))
     }
 
+    /// Whether `rest` may be only the beginning of a good batch or of the seal.
+    pub(crate) fn needs_more(&self, rest: &[u8]) -> bool {
+        let is_cut = |(header, _): (BatchHeader, u32)| {
+            self.check_order(&header).is_ok() && header.extent() > rest.len()
+        };
+        rest.len() < SECTOR_BYTES || BatchHeader::decode(rest).is_some_and(is_cut)
+    }
+
+    /// Whether `rest`, where [`batch`](Self::batch) found no good batch, begins with an intact seal.
+    pub(crate) fn is_seal(&self, rest: &[u8]) -> bool {
+        let is_seal = BatchHeader::decode(rest).is_some_and(|(header, _)| header.is_seal);
+        is_seal && rest.get(..SECTOR_BYTES).is_some_and(|frame| self.judge(frame) == Ok(End::Seal))
+    }
+
     /// The distance from the batch at the cursor to the next batch, including padding.
     fn stride_of(&self, header: &BatchHeader) -> usize {
         let is_aligned = self.number.saturating_add(1) >= self.aligned_from;

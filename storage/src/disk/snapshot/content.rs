@@ -113,6 +113,22 @@ impl Unverified<'_> {
         })
     }
 
+    /// Like [`verify`](Self::verify), on this thread alone. `goes_on` is told the length of each piece,
+    /// and ends the work by returning false.
+    pub(super) fn verify_while(
+        &self,
+        goes_on: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Result<(), u64>, StorageError> {
+        for first in (0..self.crcs.len()).step_by(PIECE_CHUNKS) {
+            let verified = self.verify_chunks(first..first + 1, |_| {})?;
+            if verified.is_err() || !goes_on((PIECE_CHUNKS * CHUNK_BYTES) as u64) {
+                return Ok(verified);
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// Verifies the pieces that begin at `chunks`.
     fn verify_chunks(
         &self,
         chunks: Range<usize>,

@@ -5,7 +5,7 @@ mod content;
 mod reader;
 mod writer;
 
-pub(crate) use reader::{files_of, open, open_alone};
+pub(crate) use reader::{files_of, open, open_alone, scrub};
 pub(crate) use writer::{DiskStage, extent_of, publish};
 
 use crate::EntryId;

@@ -11,6 +11,8 @@ use crate::format::{
 };
 use crate::{EntryId, Part, Snapshot, SnapshotBytes, SnapshotMeta, StorageError};
 
+const WRONG_CONTENT: &str = "the checksum of the content does not match";
+
 /// The reference to the last of `parts`, for a new snapshot that builds on them.
 ///
 /// Reads the head and footer of each part's file and checks that they form a chain, so that the new
@@ -126,6 +128,55 @@ fn verified_file(
     map: bool,
     expected: Option<&SnapshotRef>,
 ) -> Result<VerifiedFile, StorageError> {
+    let OpenFile { file, content_bytes, crcs, configuration, below } =
+        open_file(files, last_included, cluster_id, expected)?;
+    let name = name(last_included);
+    let mut progress = ProgressLog::begin();
+    let dir = files.dir().display();
+    let total_mib = content_bytes >> 20;
+    let tell = |done: u64| {
+        let done = done >> 20;
+        let what =
+            format_args!("opening {dir}: {done} of {total_mib} MiB of snapshot {last_included}");
+        progress.tell(what);
+    };
+    Unverified { file: &file, content_bytes, crcs: &crcs }
+        .verify(tell)?
+        .map_err(|at| files.damaged(&name, at, WRONG_CONTENT))?;
+    let content = content::open(&file, files.path(&name), content_bytes, crcs, map)?;
+    Ok(VerifiedFile { content, configuration, below })
+}
+
+/// Verifies the one file that is named by `last_included`, for a [scrub](crate::Scrubber::scrub).
+pub(crate) fn scrub(
+    files: &Files,
+    last_included: EntryId,
+    cluster_id: u64,
+    goes_on: &mut dyn FnMut(u64) -> bool,
+) -> Result<(), StorageError> {
+    let OpenFile { file, content_bytes, crcs, .. } =
+        open_file(files, last_included, cluster_id, None)?;
+    Unverified { file: &file, content_bytes, crcs: &crcs }
+        .verify_while(goes_on)?
+        .map_err(|at| files.damaged(&name(last_included), at, WRONG_CONTENT))
+}
+
+/// A file of which all is verified but the content.
+struct OpenFile {
+    file: File,
+    content_bytes: u64,
+    /// The CRC of each chunk of the content.
+    crcs: Box<[u32]>,
+    configuration: Arc<[u8]>,
+    below: Option<SnapshotRef>,
+}
+
+fn open_file(
+    files: &Files,
+    last_included: EntryId,
+    cluster_id: u64,
+    expected: Option<&SnapshotRef>,
+) -> Result<OpenFile, StorageError> {
     let name = name(last_included);
     let damaged = |offset: u64, what: &str| files.damaged(&name, offset, what);
     let Some(file) = files.open_existing(&name)? else {
@@ -167,20 +218,11 @@ fn verified_file(
     }
 
     let (configuration, crcs) = table.split_at(footer.configuration_bytes as usize);
-    let mut progress = ProgressLog::begin();
-    let dir = files.dir().display();
-    let total_mib = footer.content_bytes >> 20;
-    let tell = |done: u64| {
-        let done = done >> 20;
-        let what =
-            format_args!("opening {dir}: {done} of {total_mib} MiB of snapshot {last_included}");
-        progress.tell(what);
-    };
-    let crcs: Box<[u32]> = crcs.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
-    let content_bytes = footer.content_bytes;
-    Unverified { file: &file, content_bytes, crcs: &crcs }
-        .verify(tell)?
-        .map_err(|at| damaged(at, "the checksum of the content does not match"))?;
-    let content = content::open(&file, files.path(&name), content_bytes, crcs, map)?;
-    Ok(VerifiedFile { content, configuration: configuration.into(), below: head.below })
+    Ok(OpenFile {
+        file,
+        content_bytes: footer.content_bytes,
+        crcs: crcs.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect(),
+        configuration: configuration.into(),
+        below: head.below,
+    })
 }

@@ -1,0 +1,145 @@
+//! Scrubbing: reads the files of a running peer from the disk, and verifies their checksums.
+//!
+//! The log writer goes on meanwhile. It publishes which files it needs, and how far the active segment
+//! is written. A file is only reported if it fails twice, and is still needed after that.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::files::Files;
+use super::reading::scan::Scan;
+use super::reading::segment_reader::SegmentReader;
+use super::reading::window::Window;
+use super::{directory, segment, snapshot};
+use crate::{EntryId, Identity, Scrubber, StorageError};
+
+/// The files that a start would read, or could fall back on.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NeededFiles {
+    /// The numbers of the sealed segments. The active segment has the next number.
+    pub(crate) sealed: Range<u64>,
+    /// Where the durable batches of the active segment end.
+    pub(crate) active_end: u64,
+    /// The files of the snapshots, each by its last entry.
+    pub(crate) snapshots: BTreeSet<EntryId>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Needed {
+    Segment(u64),
+    Snapshot(EntryId),
+}
+
+impl NeededFiles {
+    fn all(&self) -> impl Iterator<Item = Needed> {
+        let segments = (self.sealed.start..=self.sealed.end).map(Needed::Segment);
+        self.snapshots.iter().copied().map(Needed::Snapshot).chain(segments)
+    }
+}
+
+/// The scrubber of one directory.
+pub(super) struct DiskScrubber {
+    /// Its reads bypass the page cache.
+    pub(super) files: Files,
+    pub(super) identity: Identity,
+    pub(super) needed: Arc<Mutex<NeededFiles>>,
+    pub(super) was_diverged: bool,
+}
+
+impl Scrubber for DiskScrubber {
+    fn was_diverged(&self) -> bool {
+        self.was_diverged
+    }
+
+    fn set_diverged(&self, is_diverged: bool) -> Result<(), StorageError> {
+        directory::set_diverged(&self.files, is_diverged)
+    }
+
+    fn scrub(&self, goes_on: &mut dyn FnMut(u64) -> bool) -> Result<Vec<String>, StorageError> {
+        let needed = self.needed.lock().clone();
+        let mut damage = Vec::new();
+        for file in needed.all() {
+            if !goes_on(0) {
+                break;
+            }
+            let verified = self.verify(file, goes_on).or_else(|_| self.verify(file, goes_on));
+            if let Err(error) = verified
+                && self.needed.lock().all().any(|it| it == file)
+            {
+                damage.push(describe_damage(error)?);
+            }
+        }
+        Ok(damage)
+    }
+}
+
+impl DiskScrubber {
+    fn verify(
+        &self,
+        file: Needed,
+        goes_on: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<(), StorageError> {
+        match file {
+            Needed::Segment(number) => self.verify_segment(number, goes_on),
+            Needed::Snapshot(id) => {
+                snapshot::scrub(&self.files, id, self.identity.cluster_id, goes_on)
+            }
+        }
+    }
+
+    /// Verifies the batches of a segment up to its seal, or those of the active one that are durable.
+    fn verify_segment(
+        &self,
+        number: u64,
+        goes_on: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<(), StorageError> {
+        let active_end = {
+            let needed = self.needed.lock();
+            (needed.sealed.end == number).then_some(needed.active_end)
+        };
+        let reader = SegmentReader { files: &self.files, identity: self.identity, map: false };
+        let (file, head) = reader.open_head(number)?;
+
+        let end = active_end.unwrap_or(head.file_bytes) as usize;
+        let mut window = Window::new(&file, end, false, Vec::new())?;
+        let mut scan = Scan::new(&head);
+        loop {
+            let at = scan.at();
+            let rest = window.rest(at);
+            if scan.batch(rest).is_some() {
+                if !goes_on((scan.at() - at) as u64) {
+                    return Ok(());
+                }
+            } else if scan.needs_more(rest) && !window.is_complete() {
+                window.read_on(at)?;
+            } else if active_end.map_or_else(|| scan.is_seal(rest), |_| at >= end) {
+                return Ok(());
+            } else {
+                let what = format!("the checksum of batch {} does not match", scan.number());
+                return Err(self.files.damaged(&segment::name(number), at as u64, what));
+            }
+        }
+    }
+}
+
+/// A sentence for the damage that `error` shows. Returns the error if it shows none.
+fn describe_damage(error: StorageError) -> Result<String, StorageError> {
+    match error {
+        StorageError::Damaged { path, offset, what, .. } => {
+            Ok(format!("{} is damaged at offset {offset}: {what}", path.display()))
+        }
+        StorageError::Foreign { path, what } => {
+            Ok(format!("{} was replaced: {what}", path.display()))
+        }
+        StorageError::Io { operation: "read", path, source }
+            if source.kind() != ErrorKind::OutOfMemory =>
+        {
+            Ok(format!("{} cannot be read: {source}", path.display()))
+        }
+        other => Err(other),
+    }
+}
