@@ -8,8 +8,10 @@
 //! 3. Once the new snapshot is published, the applier [rebases](LsmTree::rebase) the tree on it, and
 //!    drops the tables that it replaces.
 //!
-//! So the tree takes memory for at most two memtables, however large the state is. No answer, and no
-//! byte of a snapshot that is written as a whole, depends on which table a key is in.
+//! A [view](LsmTree::view) for a digest freezes a large memtable too, which the next snapshot then takes
+//! along. So the tree takes memory only for the writes since the last snapshot, however large the state
+//! is. No answer, no digest, and no byte of a snapshot that is written as a whole, depends on which table
+//! a key is in.
 
 use std::cell::LazyCell;
 use std::iter;
@@ -28,6 +30,7 @@ use crate::tree::merge::{Merged, Source};
 use crate::tree::older::OlderTables;
 use crate::tree::section::Section;
 use crate::tree::totals::{Total, Totals};
+use crate::tree::view::TreeView;
 
 /// The applier frees a cleared space of up to this many records itself. Freeing a larger one would
 /// take too long, so it is left to the snapshot thread.
@@ -40,12 +43,18 @@ const LARGE_VALUE_BYTES: usize = 16 << 10;
 /// large snapshot is written, but cannot outrun the disk for ever.
 const SPILLED_BYTES_PER_UNSAVED_BYTE: u64 = 16;
 
+/// A view copies a memtable of up to this much memory, which takes a few milliseconds. If it froze each
+/// one, a store with few writes would collect many tables before its next snapshot.
+const COPIED_BYTES_MAX: u64 = 4 << 20;
+
 /// All keys and values.
 #[derive(Clone, Debug, Default)]
 pub struct LsmTree {
     /// It has a tombstone only for a key that `older` has.
     memtable: MemTable,
     older: OlderTables,
+    /// How many of the frozen memtables the snapshot holds that was begun last, until it is published.
+    tables_being_saved: usize,
     /// The totals of the whole tree; while counting is off, those of `older` alone.
     totals: Totals,
     is_counting_off: bool,
@@ -60,8 +69,10 @@ pub struct LsmTree {
 /// What the tree holds besides its memtable, and where large values go when memory is short.
 #[derive(Clone, Debug, Default)]
 struct Memory {
-    /// The memory of the frozen memtable, and the values that it has spilled.
+    /// The memory of the memtables that are being saved, and the values that they have spilled.
     frozen_bytes: u64,
+    /// The memory of the memtables that views have frozen since.
+    viewed_bytes: u64,
     /// The memory of the garbage.
     garbage_bytes: u64,
     /// What the values that were spilled since the last freeze count as.
@@ -250,10 +261,10 @@ impl LsmTree {
     ) -> impl Iterator<Item = Record<'_>> + Clone {
         let space = space_of(position);
         let older = self.older_unless_cleared(space);
-        let frozen = older.and_then(|older| older.frozen.as_deref());
+        let frozen = older.into_iter().flat_map(|older| older.frozen_spaces(space));
 
-        let tables = iter::once(&self.memtable).chain(frozen);
-        let tables = tables.map(|table| Source::MemTable(table[space].iter_from(position)));
+        let tables = iter::once(&self.memtable[space]).chain(frozen);
+        let tables = tables.map(|table| Source::MemTable(table.iter_from(position)));
         let sections = older.into_iter().flat_map(|older| older.sections(space));
         Merged::new(tables.chain(sections.map(|it| Source::Section(it.iter_from(position)))))
     }
@@ -315,9 +326,10 @@ impl LsmTree {
     /// About how much memory the writes that are in no snapshot take, without the entries of the log
     /// that they point into. Spilled values count a little, too.
     pub fn unsaved_bytes(&self) -> u64 {
-        let Memory { frozen_bytes, garbage_bytes, spilled_bytes, .. } = self.memory;
+        let Memory { frozen_bytes, viewed_bytes, garbage_bytes, spilled_bytes, .. } = self.memory;
         let undo_bytes = self.undo_log.as_ref().map_or(0, |undo_log| undo_log.memory_bytes);
-        self.memtable.memory_bytes() + frozen_bytes + garbage_bytes + spilled_bytes + undo_bytes
+        let tables_bytes = self.memtable.memory_bytes() + frozen_bytes + viewed_bytes;
+        tables_bytes + garbage_bytes + spilled_bytes + undo_bytes
     }
 
     /// From now on, large new values go to `spill` while memory is short.
@@ -354,7 +366,7 @@ impl LsmTree {
         state_bytes <= bytes_max
             && snapshot_bytes as u64 <= bytes_max
             && self.garbage.is_empty()
-            && self.older.frozen.is_none()
+            && self.older.frozen.is_empty()
             && self.older.part_files().all(|part| part.check(0..part.len()).is_ok())
     }
 
@@ -371,11 +383,14 @@ impl LsmTree {
         self.set_counting(true);
         let memtable = take(&mut self.memtable);
         self.memory.frozen_bytes += memtable.memory_bytes() + take(&mut self.memory.spilled_bytes);
-        match &mut self.older.frozen {
-            // The last snapshot failed, so the next one must hold its writes, too.
-            Some(frozen) => Arc::make_mut(frozen).extend(memtable),
-            none => *none = Some(Arc::new(memtable)),
+        self.memory.frozen_bytes += take(&mut self.memory.viewed_bytes);
+        let has_failed = self.tables_being_saved > 0;
+        match self.older.frozen.last_mut().and_then(Arc::get_mut) {
+            // Snapshots that fail again and again must not add a table each.
+            Some(newest) if has_failed => newest.extend(memtable),
+            _ => self.older.frozen.push(Arc::new(memtable)),
         }
+        self.tables_being_saved = self.older.frozen.len();
 
         let whole_bytes = head_bytes + self.totals.record_bytes();
         self.older.choose_kept_parts(current, head_bytes, whole_bytes, policy);
@@ -389,7 +404,8 @@ impl LsmTree {
     pub fn rebase(&mut self, section: Section) -> Box<dyn Send> {
         let mut parts = self.older.parts[..self.older.kept].to_vec();
         parts.push(vec![section]);
-        let replaced = replace(&mut self.older, OlderTables { parts, ..OlderTables::default() });
+        let frozen = self.older.frozen.split_off(take(&mut self.tables_being_saved));
+        let replaced = replace(&mut self.older, OlderTables { frozen, parts, kept: 0 });
         self.memory.frozen_bytes = 0;
         self.memory.garbage_bytes = 0;
         Box::new((replaced, take(&mut self.garbage)))
@@ -399,6 +415,26 @@ impl LsmTree {
     pub fn detach_from_log(&mut self) {
         self.memtable.detach_from_log();
         self.memory.spilled_bytes = 0;
+    }
+}
+
+/// Views.
+impl LsmTree {
+    /// All records of this moment, for another thread to read while the tree goes on changing.
+    #[doc(hidden)]
+    pub fn view(&mut self) -> TreeView {
+        self.view_copying(COPIED_BYTES_MAX)
+    }
+
+    fn view_copying(&mut self, bytes_max: u64) -> TreeView {
+        if self.memtable.memory_bytes() > bytes_max {
+            self.set_counting(true);
+            self.memory.viewed_bytes += self.memtable.memory_bytes();
+            self.older.frozen.push(Arc::new(take(&mut self.memtable)));
+        }
+        let mut tables = self.older.clone();
+        tables.frozen.push(Arc::new(self.memtable.clone()));
+        TreeView::of(tables)
     }
 }
 

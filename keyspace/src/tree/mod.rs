@@ -6,6 +6,7 @@
 //! - `gaps`: skips runs of tombstones.
 //! - `older`: the tables that do not change until the next snapshot.
 //! - [`lsm`]: the tree, which holds all tables together.
+//! - `view`: the records of one moment, for a digest.
 //! - [`totals`]: the counts of records and bytes.
 //! - [`compaction`]: decides how much of the last snapshot the next one writes again.
 
@@ -18,5 +19,7 @@ mod merge;
 mod older;
 pub mod section;
 pub mod totals;
+#[doc(hidden)]
+pub mod view;
 
 pub use older::OlderTables;

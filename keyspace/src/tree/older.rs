@@ -1,8 +1,9 @@
-//! The tables below the memtable: the frozen memtable, if a snapshot is being written, and the sections
-//! of the last snapshot. They do not change, so the snapshot thread shares them with the applier.
+//! The tables below the memtable: the frozen memtables, and the sections of the last snapshot. They do
+//! not change, so the snapshot thread and the verifier share them with the applier.
 
 use std::cell::OnceCell;
 use std::io;
+use std::mem::replace;
 use std::sync::Arc;
 
 use oarlock_storage::{Part, Snapshot};
@@ -10,7 +11,7 @@ use oarlock_storage::{Part, Snapshot};
 use crate::bytes::Bytes;
 use crate::key::{Key, Record, Value, space_of};
 use crate::tree::compaction::{Policy, SECTIONS_MAX};
-use crate::tree::memtable::MemTable;
+use crate::tree::memtable::{MemTable, Space};
 use crate::tree::merge::{Merged, Source};
 use crate::tree::section::Section;
 use crate::tree::totals::Totals;
@@ -18,8 +19,8 @@ use crate::tree::totals::Totals;
 /// The tables that do not change until the next snapshot.
 #[derive(Clone, Debug, Default)]
 pub struct OlderTables {
-    /// The writes that the next snapshot adds. They are newer than all sections.
-    pub(super) frozen: Option<Arc<MemTable>>,
+    /// The writes that the next snapshot adds, oldest first. They are newer than all sections.
+    pub(super) frozen: Vec<Arc<MemTable>>,
     /// The sections of each part of the last snapshot, oldest first.
     pub(super) parts: Vec<Vec<Section>>,
     /// The next snapshot keeps this many of the oldest parts as they are.
@@ -28,7 +29,7 @@ pub struct OlderTables {
 
 impl OlderTables {
     pub(super) fn get(&self, key: &Key) -> Option<Value<&[u8]>> {
-        let in_frozen = self.frozen.as_ref().and_then(|table| table[key.space()].get(key));
+        let in_frozen = self.frozen_spaces(key.space()).find_map(|table| table.get(key));
         let in_sections =
             || self.sections(key.space()).find_map(|section| section.get(key.borrowed()));
         in_frozen.or_else(in_sections)?.value
@@ -37,7 +38,7 @@ impl OlderTables {
     /// The bytes of the value of `key`, which are `bytes`. They are shared if they are mapped from a
     /// file, and copied otherwise: they must not keep an entry of the log in memory.
     pub(super) fn share(&self, key: &Key, bytes: &[u8]) -> Bytes {
-        let in_frozen = self.frozen.as_ref().and_then(|table| table[key.space()].bytes_of(key));
+        let in_frozen = self.frozen_spaces(key.space()).find_map(|table| table.bytes_of(key));
         if let Some(mapped) = in_frozen.filter(|bytes| bytes.is_mapped()) {
             return mapped.clone();
         }
@@ -45,10 +46,17 @@ impl OlderTables {
         in_section.map_or_else(|| bytes.into(), Bytes::mapped)
     }
 
+    /// The frozen writes to `space`, newest first, back to the last time that it was cleared.
+    pub(super) fn frozen_spaces(&self, space: u8) -> impl Iterator<Item = &Space> {
+        let mut is_hidden = false;
+        let tables = self.frozen.iter().rev().map(move |table| &table[space]);
+        tables.take_while(move |table| !replace(&mut is_hidden, table.is_cleared))
+    }
+
     /// The sections that may hold live records of `space`, newest first. A table that has cleared the
     /// space hides all older tables.
     pub(super) fn sections(&self, space: u8) -> impl Iterator<Item = &Section> {
-        let mut is_hidden = self.frozen.as_ref().is_some_and(|table| table[space].is_cleared);
+        let mut is_hidden = self.frozen.iter().any(|table| table[space].is_cleared);
         self.parts.iter().flatten().rev().take_while(move |section| {
             let is_visible = !is_hidden;
             is_hidden = has_space(section.cleared_spaces(), space);
@@ -64,26 +72,34 @@ impl OlderTables {
         &'a self,
         damage: &'a OnceCell<io::Error>,
     ) -> (u64, impl Iterator<Item = Record<'a>> + Clone) {
-        let mut sources = Vec::new();
-        let mut cleared_spaces = 0;
-        if let Some(table) = &self.frozen {
-            sources.push(Source::MemTable(table.all()));
-            cleared_spaces = table.cleared_spaces();
-        }
-        for section in self.parts[self.kept..].iter().flatten().rev() {
-            let hidden = cleared_spaces;
-            let is_visible =
-                move |record: &Record<'_>| !has_space(hidden, space_of(record.key.position));
-            sources.push(Source::Section(section.verified_records(damage).filter(is_visible)));
-            cleared_spaces |= section.cleared_spaces();
-        }
+        let (cleared_spaces, records) = self.merged(damage);
 
         // Tombstones and cleared spaces are only needed to hide the records of kept parts.
         let keeps_parts = self.kept > 0;
-        let records = Merged::new(sources.into_iter())
-            .take_while(|_| damage.get().is_none())
-            .filter(move |record| keeps_parts || record.value.is_some());
+        let records = records.filter(move |record| keeps_parts || record.value.is_some());
         (if keeps_parts { cleared_spaces } else { 0 }, records)
+    }
+
+    /// Like [`to_write`](Self::to_write), with all cleared spaces and tombstones.
+    pub(super) fn merged<'a>(
+        &'a self,
+        damage: &'a OnceCell<io::Error>,
+    ) -> (u64, impl Iterator<Item = Record<'a>> + Clone) {
+        let outside = |hidden: u64| {
+            move |record: &Record<'_>| !has_space(hidden, space_of(record.key.position))
+        };
+        let mut sources = Vec::new();
+        let mut cleared_spaces = 0;
+        for table in self.frozen.iter().rev() {
+            sources.push(Source::MemTable(table.all()).filter(outside(cleared_spaces)));
+            cleared_spaces |= table.cleared_spaces();
+        }
+        for section in self.parts[self.kept..].iter().flatten().rev() {
+            let records = Source::Section(section.verified_records(damage));
+            sources.push(records.filter(outside(cleared_spaces)));
+            cleared_spaces |= section.cleared_spaces();
+        }
+        (cleared_spaces, Merged::new(sources.into_iter()).take_while(|_| damage.get().is_none()))
     }
 
     /// About how many bytes the records of [`to_write`](Self::to_write) take. `totals` are those of the
@@ -134,7 +150,7 @@ impl OlderTables {
     }
 
     fn frozen_bytes(&self) -> u64 {
-        self.frozen.as_ref().map_or(0, |table| table.record_bytes())
+        self.frozen.iter().map(|table| table.record_bytes()).sum()
     }
 
     pub(super) fn part_files(&self) -> impl Iterator<Item = &Part> {
@@ -143,6 +159,6 @@ impl OlderTables {
 }
 
 /// Whether a set of spaces, with one bit for each, has `space`.
-fn has_space(spaces: u64, space: u8) -> bool {
+pub(super) fn has_space(spaces: u64, space: u8) -> bool {
     spaces & (1 << space) != 0
 }

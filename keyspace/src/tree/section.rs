@@ -283,6 +283,12 @@ impl Section {
         })
     }
 
+    /// Verifies the checksums of the index, by which searches find their records.
+    pub(crate) fn verify_index(&self) -> io::Result<()> {
+        let verified = self.part.check(self.layout.index.clone());
+        verified.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
+    }
+
     fn record_bytes(&self) -> &[u8] {
         &self.part[self.layout.records.clone()]
     }

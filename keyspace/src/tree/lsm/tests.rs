@@ -53,6 +53,23 @@ struct World {
     current: Option<Snapshot>,
     /// The largest number of sections so far.
     most_sections: usize,
+    /// The last view, and the records that it must have.
+    viewing: Option<(TreeView, Vec<Vec<u8>>)>,
+    /// The largest number of frozen memtables so far.
+    most_frozen: usize,
+}
+
+/// The bytes of each record of `view`, sorted.
+fn records_in(view: TreeView) -> Vec<Vec<u8>> {
+    let mut records = Vec::new();
+    let sections = view.visit_memtables(|record| records.push(record.concat()));
+    let collect = |record: Option<&[&[u8]]>| {
+        records.extend(record.map(<[_]>::concat));
+        Ok(())
+    };
+    sections.visit(collect).unwrap();
+    records.sort();
+    records
 }
 
 /// Compares the keys, the index of deadlines, and the totals.
@@ -82,6 +99,8 @@ impl World {
             freezing: None,
             current: None,
             most_sections: 0,
+            viewing: None,
+            most_frozen: 0,
         }
     }
 
@@ -246,6 +265,19 @@ impl World {
         }
     }
 
+    /// Takes a view, which may freeze the memtable, and reads the view that was taken before.
+    fn view(&mut self) {
+        let copied_bytes_max = self.random.choice([0, u64::MAX]).unwrap();
+        let view = self.data.tree.view_copying(copied_bytes_max);
+        self.most_frozen = self.most_frozen.max(self.data.tree.older.frozen.len());
+
+        let expected = records_in(decode(&snapshot_of(encode(&self.data))).tree.view());
+        assert_eq!(expected.len(), self.data.tree.all().count());
+        if let Some((view, expected)) = self.viewing.replace((view, expected)) {
+            assert!(records_in(view) == expected, "a view depends on the tables, or has changed");
+        }
+    }
+
     /// Restores the current state from a snapshot, as a follower does.
     fn restore(&mut self) {
         self.freezing = None;
@@ -258,6 +290,7 @@ impl World {
 #[test]
 fn no_answer_depends_on_the_table_that_a_key_is_in() {
     let mut most_sections = 0;
+    let mut most_frozen = 0;
     for seed in 0..300 {
         println!("seed {seed}");
         let mut world = World::new(seed);
@@ -271,14 +304,32 @@ fn no_answer_depends_on_the_table_that_a_key_is_in() {
                 8 => world.data.tree.set_counting(world.random.bool()),
                 9..=10 => world.expire(),
                 11 => world.attempt(),
+                12 => world.view(),
                 _ => world.operate(),
             }
         }
         world.end_freezing();
         compare(&world.data.tree, &world.model);
         most_sections = most_sections.max(world.most_sections);
+        most_frozen = most_frozen.max(world.most_frozen);
     }
-    assert!(most_sections > 2, "{most_sections}");
+    assert!(most_sections > 2 && most_frozen > 2, "{most_sections}, {most_frozen}");
+}
+
+#[test]
+fn a_view_of_a_large_memtable_copies_nothing_and_holds_it_only_for_its_first_step() {
+    let mut tree = LsmTree::default();
+    let value = Value { bytes: vec![7; 1000].into(), ..Value::default() };
+    for n in 0..5000u32 {
+        tree.put(&Key::new(0, &n.to_le_bytes(), None), Some(value.clone()));
+    }
+    let unsaved_bytes = tree.unsaved_bytes();
+    let view = tree.view();
+    assert_eq!(tree.unsaved_bytes(), unsaved_bytes, "the frozen writes still count");
+    assert_eq!(Arc::strong_count(&tree.older.frozen[0]), 2);
+
+    let _sections = view.visit_memtables(|_| {});
+    assert_eq!(Arc::strong_count(&tree.older.frozen[0]), 1);
 }
 
 #[test]
