@@ -64,11 +64,12 @@ pub use oarlock_node::{
     Node, Site, SiteListener, SiteOptions, StartError, cluster_id_of, listen, listen_on_all,
 };
 pub use oarlock_raft::{
-    Change, ChangeError, ChangeState, Cluster, Configuration, Entry, EntryId, Frozen,
-    HandOverError, Index, Leadership, LeadershipTransferError, LeaseReads, OpenError, Options,
-    PeerId, PeerStatus, Peers, Raft, ReadError, Replicated, ReplicatedOptions, RestoreError,
-    RoleName, Room, Snapshot, SnapshotError, StateMachine, Status, Stopped, SubmitError,
-    TakeSnapshotError, Term,
+    Change, ChangeError, ChangeState, Cluster, ComparedReplica, Comparison, Configuration,
+    Consistency, Digest, Digester, Entry, EntryId, Frozen, HandOverError, Index, Leadership,
+    LeadershipTransferError, LeaseReads, OpenError, Options, PeerId, PeerStatus, Peers, Raft,
+    ReadError, Replicated, ReplicatedOptions, RestoreError, RoleName, Room, Snapshot,
+    SnapshotError, StateMachine, StateView, Status, Stopped, SubmitError, TakeSnapshotError, Term,
+    Verdict, VerifyError,
 };
 pub use oarlock_rpc::codec::{self, CodecError, Wire};
 pub use oarlock_rpc::tcp::Secret;

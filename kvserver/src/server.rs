@@ -87,6 +87,9 @@ pub struct KvExtras {
     /// The node agrees to no higher level than this, so that all nodes can go back to a build that
     /// knows only this level. A hold never lowers the level of a store. Default: none.
     pub hold_level: Option<Level>,
+    /// While the node leads, it lets the replicas compare their states once in this time: see
+    /// [`Replicated::verify_every`]. Default: only on request.
+    pub verify_every: Option<Duration>,
     /// The state that makes the store one of several groups.
     #[doc(hidden)]
     pub shard_state: Option<Box<dyn ShardState>>,
@@ -205,6 +208,7 @@ impl KvServer {
             timeout: options.request_timeout,
         };
         let replicated = Replicated::open_in(me, cluster, persister, machine, replicated_options)?;
+        replicated.verify_every(extras.verify_every);
 
         let raft = replicated.raft().clone();
         let turns = match first {

@@ -6,7 +6,8 @@
 //! - `peer`: the mutex around the rules, its condition variables, and a file for each thread.
 //! - `rules`: the protocol itself (Figure 2 of the paper and its extensions), as plain methods on
 //!   plain state.
-//! - `log`, `mutation`, `message`, `configuration`, `change`: the types that the rules work with.
+//! - `log`, `mutation`, `message`, `configuration`, `change`, `comparison`, `digest`: the types that
+//!   the rules work with.
 //! - [`memory`]: how much memory the process has, and how its peers share it.
 //!
 //! "Section" and "Figure" refer to the extended Raft paper (Ongaro and Ousterhout, 2014),
@@ -24,7 +25,9 @@
 
 mod change;
 mod cluster;
+mod comparison;
 mod configuration;
+mod digest;
 mod error;
 #[cfg(all(test, feature = "interleavings"))]
 mod interleavings;
@@ -50,7 +53,11 @@ mod types;
 
 pub use change::{CatchingUp, Change, ChangeError, ChangeState};
 pub use cluster::{Cluster, Connect, Peers};
+pub use comparison::{ComparedReplica, Comparison, Consistency, Outcome, Verdict};
+#[doc(hidden)]
+pub use comparison::{RoundId, VerifyState};
 pub use configuration::{Configuration, NewClusterError, adopt_history, first_of_new_cluster};
+pub use digest::{Digest, Digester, StateView};
 pub use error::{OpenError, ReadError, RestoreError, SnapshotError, Stopped, SubmitError};
 pub use oarlock_storage::Spill;
 pub use options::{LeaseReads, Options};
@@ -60,9 +67,10 @@ pub use raft::{
 };
 pub use released::{HandOverError, Holdings, ReadBy, Trouble, Vouch};
 #[doc(hidden)]
-pub use replicated::{COMMAND_ADVICE, ONCE_MAGIC};
+pub use replicated::{COMMAND_ADVICE, ONCE_MAGIC, VERIFY_INTERVAL};
 pub use replicated::{
     Frozen, Leadership, Replicated, ReplicatedOptions, Room, StateMachine, TakeSnapshotError,
+    VerifyError,
 };
 pub use rules::HealthIssue;
 #[doc(hidden)]

@@ -18,6 +18,11 @@ pub(crate) const TIMEOUT_NOW: Method = Method::urgent("Raft.TimeoutNow");
 /// `InstallSnapshot`. It uses the bulk connection, so that no heartbeat waits behind a chunk.
 pub(crate) const INSTALL_SNAPSHOT: Method = Method::bulk("Raft.InstallSnapshot");
 
+/// Asks a member how far it has come with its digest, in a comparison of states.
+pub(crate) const DIGEST: Method = Method::urgent("Raft.Digest");
+/// Tells a member the result of a comparison.
+pub(crate) const COMPARISON: Method = Method::urgent("Raft.Comparison");
+
 /// The largest command that fits a message with room for the fields around it.
 pub(crate) const COMMAND_BYTES_MAX: usize = 48 << 20;
 

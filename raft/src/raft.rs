@@ -28,8 +28,8 @@ use crate::configuration::Configuration;
 use crate::error::StateMachinePanic;
 use crate::error::{OpenError, SnapshotError, Stopped};
 use crate::message::{
-    APPEND_ENTRIES, AppendEntriesArgs, INSTALL_SNAPSHOT, InstallSnapshotArgs, REQUEST_VOTE,
-    RequestVoteArgs, TIMEOUT_NOW, TimeoutNowArgs,
+    APPEND_ENTRIES, AppendEntriesArgs, COMPARISON, DIGEST, INSTALL_SNAPSHOT, InstallSnapshotArgs,
+    REQUEST_VOTE, RequestVoteArgs, TIMEOUT_NOW, TimeoutNowArgs,
 };
 use crate::options::Options;
 use crate::peer::Shared;
@@ -406,6 +406,16 @@ impl Service for RaftService {
             if let Some(args) = args.filter(|args| args.configuration().is_ok()) {
                 shared
                     .answer(reply, |rules, now| rules.answer_install_snapshot((args, header), now));
+            }
+        } else if method == DIGEST.name {
+            if let Some(round) = decode(method, args) {
+                let examination = shared.step(|rules, _| rules.handle_digest(round)).ok();
+                reply.complete(examination.and_then(|it| codec::encode(&it).ok()));
+            }
+        } else if method == COMPARISON.name {
+            if let Some(comparison) = decode(method, args) {
+                let handled = shared.step(|rules, now| rules.handle_comparison(comparison, now));
+                reply.complete(handled.ok().map(|()| Vec::new()));
             }
         } else {
             return Err(UnknownMethod(method.to_owned()));

@@ -2,6 +2,7 @@
 
 mod control;
 mod mistakes;
+mod verify;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

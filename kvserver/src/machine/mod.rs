@@ -6,6 +6,7 @@ mod gauges;
 pub(crate) mod sharded;
 mod snapshot;
 mod version_4;
+mod view;
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -20,6 +21,7 @@ use oarlock_keyspace::tree::section::Section;
 use oarlock_keyspace::{Answers, Keyspace, Level, LogEntry, Op, Settings, check_supported};
 use oarlock_raft::{
     EntryId, Frozen, Part, RestoreError, Room, Snapshot, SnapshotMeta, Spill, StateMachine,
+    StateView,
 };
 use oarlock_rpc::codec::{self, CodecError};
 use oarlock_storage::Payload;
@@ -35,6 +37,7 @@ use crate::service::request::{Action, ServiceRequest, Work};
 use crate::sessions::table::{Admission, Limits, Refused, SessionTable};
 use audience::Audience;
 use snapshot::Head;
+use view::KvView;
 
 /// The applier writes the snapshot of a state of up to this many bytes itself. That takes less time
 /// than handing it to the snapshot thread.
@@ -439,6 +442,11 @@ impl StateMachine for KvMachine {
         // The caller now drops the log up to here. A small value must not keep a large entry in memory.
         self.keyspace.tree.detach_from_log();
         None
+    }
+
+    fn view(&mut self) -> Option<Box<dyn StateView>> {
+        let head = Head::new(&self.sessions, &self.keyspace, &self.current_extension());
+        Some(Box::new(KvView { head, tree: self.keyspace.tree.view() }))
     }
 
     fn published(&mut self, snapshot: &Snapshot) -> Option<Box<dyn Send>> {

@@ -82,6 +82,14 @@ impl Head {
         }
     }
 
+    /// Writes the head, and returns its length.
+    pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<usize> {
+        out.write_all(&self.before_sessions)?;
+        let sessions_len = encoding::write(out, self.horizon, &self.sessions)?;
+        out.write_all(&self.behind_sessions)?;
+        Ok(self.before_sessions.len() + sessions_len + self.behind_sessions.len())
+    }
+
     /// Writes a section with this head and with `records`, which are in order.
     pub(super) fn write_section<'a>(
         &self,
@@ -89,11 +97,7 @@ impl Head {
         cleared_spaces: u64,
         records: impl Iterator<Item = Record<'a>> + Clone,
     ) -> io::Result<()> {
-        out.write_all(&self.before_sessions)?;
-        let sessions_len = encoding::write(out, self.horizon, &self.sessions)?;
-        out.write_all(&self.behind_sessions)?;
-
-        let head_len = self.before_sessions.len() + sessions_len + self.behind_sessions.len();
+        let head_len = self.write(out)?;
         let index_bytes_max = (memory::limit().bytes / MEMORY_PER_INDEX_BYTE) as usize;
         section::write(out, head_len, cleared_spaces, records, index_bytes_max)
     }

@@ -171,7 +171,7 @@ impl SnapshotBytes for Spoilt {
 }
 
 #[test]
-fn a_damaged_snapshot_is_not_copied_into_the_next() {
+fn a_damaged_snapshot_has_no_digest_and_is_not_copied_into_the_next() {
     // A small state is written on the applier, a large one by the snapshot thread.
     for (keys, value_len) in [(10_u64, 99), (2000, 99), (20, 1 << 20)] {
         let mut machine = KvMachine::default();
@@ -184,6 +184,9 @@ fn a_damaged_snapshot_is_not_copied_into_the_next() {
         for spoilt_at in [usize::MAX, 1000, bytes.len() / 2, bytes.len() * 9 / 10] {
             let content = Arc::new(Spoilt(bytes.clone(), spoilt_at));
             machine.restore_from(&Snapshot::new(SnapshotMeta::default(), content)).unwrap();
+            let damage = digest_of(&mut machine).err().map(|error| error.kind());
+            assert_eq!(damage, (spoilt_at != usize::MAX).then_some(io::ErrorKind::InvalidData));
+
             let written = match machine.freeze(None, Room::Enough) {
                 None => Ok(machine.snapshot()),
                 Some(frozen) => {
@@ -262,5 +265,49 @@ fn sessions_remember_less_from_level_2_on() {
             machine.apply_at(nonce + 2, Request { client, seq: 1, acked_below: 1, ops }).unwrap();
         }
         assert_eq!(machine.sessions.len_bytes() / (512 << 10), sessions_kept);
+    }
+}
+
+fn digest_of(machine: &mut KvMachine) -> io::Result<oarlock_raft::Digest> {
+    oarlock_raft::Digest::of(machine.view().unwrap())
+}
+
+#[test]
+fn the_digest_changes_with_each_part_of_the_state() {
+    let digest_after = |lines: &str, change: fn(&mut KvMachine)| {
+        let mut machine = KvMachine::default();
+        machine.apply_at(1, Request::raise_level(Level::HIGHEST)).unwrap();
+        for line in lines.split("; ") {
+            let words = line.split(' ').map(Bytes::from).collect();
+            let protocol = oarlock_keyspace::Protocol::Resp2;
+            machine.execute_at(2, &[Op::Command { db: 0, protocol, writes: true, words }]);
+        }
+        change(&mut machine);
+        digest_of(&mut machine).unwrap()
+    };
+    let list = |last| format!("RPUSH k{}; LSET k 1500 {last}", " element".repeat(3000));
+
+    let of_commands = [
+        "SET k v",
+        "SET k w",
+        "SET j v",
+        "SET k v; MOVE k 1",
+        "SET k v PX 5000",
+        "SET k v PX 5001",
+        "SET k v; CONFIG SET maxmemory 1000000",
+        "SET k v; ACL SETUSER ann on",
+        &list("a"),
+        &list("b"),
+    ];
+    let changes: [fn(&mut KvMachine); 4] = [
+        |machine| machine.keyspace.clock.micros += 1,
+        |machine| machine.set_extension(vec![1]),
+        |machine| machine.reset_watches(0..1, 7),
+        |machine| drop(machine.apply_at(3, Request { ops: Vec::new(), ..append(1, 1, "") })),
+    ];
+    let mut digests = of_commands.map(|lines| digest_after(lines, |_| {})).to_vec();
+    digests.extend(changes.map(|change| digest_after("SET k v", change)));
+    for (nth, digest) in digests.iter().enumerate() {
+        assert!(!digests[..nth].contains(digest), "state {nth} has the digest of an earlier one");
     }
 }

@@ -11,7 +11,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use oarlock_keyspace::encoding::Input;
-use oarlock_raft::{EntryId, Frozen, Index, RestoreError, Room, Snapshot, Spill, StateMachine};
+use oarlock_raft::{
+    Digester, EntryId, Frozen, Index, RestoreError, Room, Snapshot, Spill, StateMachine, StateView,
+};
 use oarlock_rpc::codec::{self, CodecError, Wire};
 use serde::{Deserialize, Serialize};
 
@@ -206,6 +208,13 @@ impl<M: StateMachine<Output: Wire>> StateMachine for Once<M> {
         Some(Box::new(FrozenOnce { horizon, sessions, machine }))
     }
 
+    fn view(&mut self) -> Option<Box<dyn StateView>> {
+        let machine = self.machine.view()?;
+        let horizon = self.sessions.horizon();
+        let sessions = self.sessions.sessions().clone();
+        Some(Box::new(FrozenOnce { horizon, sessions, machine }))
+    }
+
     fn take_news(&mut self) -> bool {
         self.machine.take_news()
     }
@@ -229,14 +238,23 @@ fn write_sessions(
     encoding::write(out, horizon, sessions).map(|_| ())
 }
 
-/// The sessions and the inner machine at one log index, for the snapshot thread.
-struct FrozenOnce {
+/// The sessions and the inner machine at one log index, for a snapshot or a digest.
+struct FrozenOnce<M: ?Sized> {
     horizon: Index,
     sessions: Sessions<EncodedAnswer>,
-    machine: Box<dyn Frozen>,
+    machine: Box<M>,
 }
 
-impl Frozen for FrozenOnce {
+impl StateView for FrozenOnce<dyn StateView> {
+    fn digest(self: Box<Self>, digester: &mut Digester<'_>) -> io::Result<()> {
+        let Self { horizon, sessions, machine } = *self;
+        write_sessions(digester, horizon, &sessions)?;
+        drop(sessions);
+        machine.digest(digester)
+    }
+}
+
+impl Frozen for FrozenOnce<dyn Frozen> {
     fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
         write_sessions(out, self.horizon, &self.sessions)?;
         self.machine.write_to(out)

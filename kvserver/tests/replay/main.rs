@@ -14,6 +14,7 @@ mod level_two;
 mod numbers;
 mod stray;
 mod transcript;
+mod twin;
 
 use std::time::Duration;
 

@@ -1,7 +1,9 @@
-//! The jobs that the applier gives to the snapshot thread.
+//! The jobs that the applier gives to the snapshot thread and to the verifier.
 
 use oarlock_storage::SnapshotMeta;
 
+use crate::comparison::Round;
+use crate::digest::StateView;
 use crate::replicated::state_machine::Frozen;
 use crate::rules::SnapshotReason;
 
@@ -18,4 +20,10 @@ pub(crate) struct FrozenState {
     pub(crate) meta: SnapshotMeta,
     pub(crate) why: SnapshotReason,
     pub(crate) state: Box<dyn Frozen>,
+}
+
+/// A view that the applier took, for the verifier to digest.
+pub(crate) struct TakenView {
+    pub(crate) round: Round,
+    pub(crate) view: Box<dyn StateView>,
 }

@@ -10,6 +10,7 @@
 //! | `members` | the members differ from the connected ones, or a change has progressed | configuration changes, learners that caught up, loss of leadership | members thread, `change_membership` |
 //! | `leader` | the known leader has changed, or a leadership transfer timed out | role changes, new configurations | `wait_for_leader`, `Leadership` |
 //! | `jobs` | a snapshot is to be written | applier | snapshot thread |
+//! | `verifier` | a view is to be digested, a round has advanced, or the leader has changed | applier, the rules of comparisons | verifier, `verify`, `wait_for_comparison` |
 //! | `joined` | no call of `kill` is still joining threads | `kill` | other calls of `kill` |
 //!
 //! Every wait also ends when the peer stops. The rules only set flags for what has changed, and the
@@ -29,6 +30,7 @@ pub(crate) mod replication;
 mod senders;
 pub(crate) mod snapshots;
 pub(crate) mod threads;
+pub(crate) mod verifier;
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -45,7 +47,7 @@ use oarlock_sync::{Condvar, Mutex, MutexGuard};
 use crate::error::Stopped;
 use crate::mutation::{AfterDurable, Seq, Until};
 use crate::peer::counters::Counters;
-use crate::peer::jobs::Job;
+use crate::peer::jobs::{Job, TakenView};
 use crate::peer::senders::PeerSenders;
 use crate::peer_header::PeerHeader;
 use crate::rules::{Due, Persisted, Rules, WriteReport};
@@ -63,6 +65,8 @@ struct State {
     senders: PeerSenders,
     /// The snapshot thread's queue.
     jobs: VecDeque<Job>,
+    /// The view that the verifier is to digest next.
+    view: Option<TakenView>,
     /// Dropped when the peer stops, which disconnects every [`Shared::stop_signal`].
     stop_signal: Option<Sender<()>>,
     counters: Counters,
@@ -80,6 +84,7 @@ pub(crate) struct Shared {
     pub(crate) members: Condvar,
     pub(crate) leader: Condvar,
     pub(crate) durable: Condvar,
+    pub(crate) verifier: Condvar,
     joined: Condvar,
     jobs: Condvar,
     stop_signal: Receiver<()>,
@@ -105,6 +110,7 @@ impl Shared {
             joining: 0,
             senders: PeerSenders::default(),
             jobs: VecDeque::new(),
+            view: None,
             stop_signal: Some(sender),
             counters: Counters::default(),
         };
@@ -118,6 +124,7 @@ impl Shared {
             members: Condvar::new(),
             leader: Condvar::new(),
             durable: Condvar::new(),
+            verifier: Condvar::new(),
             joined: Condvar::new(),
             jobs: Condvar::new(),
             stop_signal: receiver,
@@ -285,11 +292,11 @@ impl Shared {
 
         state.stopped = Some(reason);
         let unsent_replies = std::mem::take(&mut state.outbox);
-        let unfinished_jobs = std::mem::take(&mut state.jobs);
+        let unfinished_jobs = (std::mem::take(&mut state.jobs), state.view.take());
         state.stop_signal = None;
         drop(state);
         let threads = [&self.election, &self.entries_to_send, &self.log_writer, &self.committed];
-        let others = [&self.members, &self.leader, &self.jobs, &self.durable];
+        let others = [&self.members, &self.leader, &self.jobs, &self.durable, &self.verifier];
         for wake in threads.into_iter().chain(others) {
             wake.notify_all();
         }
@@ -360,6 +367,15 @@ impl Shared {
         self.jobs.notify_all();
     }
 
+    /// Gives `view` to the verifier, in place of one that it has not begun with.
+    pub(crate) fn queue_view(&self, view: TakenView) {
+        let Ok(mut state) = self.running() else { return };
+        let replaced = state.view.replace(view);
+        drop(state);
+        self.verifier.notify_all();
+        drop(replaced);
+    }
+
     /// Sleeps until there is a job; `None` once the peer stops.
     pub(crate) fn take_job(&self) -> Option<Job> {
         let next = |state: &mut State, _| state.jobs.pop_front().map_or(Due::WhenWoken, Due::Now);
@@ -398,6 +414,7 @@ impl Shared {
             (wake.committed, &self.committed),
             (wake.members || wake.leader, &self.members),
             (wake.leader, &self.leader),
+            ((wake.verifier || wake.leader) && state.rules.is_verifying(), &self.verifier),
         ];
         for (_, condvar) in woken.into_iter().filter(|(wake, _)| *wake) {
             condvar.notify_all();

@@ -11,12 +11,16 @@ pub(crate) mod sink;
 pub(crate) mod state_machine;
 pub(crate) mod submit;
 mod take_snapshot;
+mod verify;
 
 pub use leadership::Leadership;
 #[doc(hidden)]
 pub use state_machine::{COMMAND_ADVICE, ONCE_MAGIC};
 pub use state_machine::{Frozen, Room, StateMachine};
 pub use take_snapshot::TakeSnapshotError;
+#[doc(hidden)]
+pub use verify::VERIFY_INTERVAL;
+pub use verify::VerifyError;
 
 use std::fmt;
 use std::sync::Arc;
@@ -37,6 +41,7 @@ use crate::options::Options;
 use crate::peer::Shared;
 use crate::peer::snapshots::snapshots_thread;
 use crate::peer::threads::spawn;
+use crate::peer::verifier::Verifier;
 use crate::raft::LeadershipTransferError;
 use crate::raft::{Raft, Status};
 use crate::replicated::applied_state::{AppliedState, Waiting};
@@ -146,6 +151,7 @@ impl<M: StateMachine> Replicated<M> {
         let stage = persister.snapshot_stage();
         let spiller = Arc::new(Spiller::new(share, Arc::clone(&stage)));
         machine.set_spill(Arc::clone(&spiller) as _);
+        let is_verifying = machine.view().is_some();
         let served = AppliedState::start(machine, &recovered)?;
         let (waiting, incoming) = unbounded();
         let sink = MachineSink {
@@ -160,9 +166,21 @@ impl<M: StateMachine> Replicated<M> {
             last_state_bytes: recovered.snapshot.as_ref().map_or(0, |s| s.len() as u64),
         };
         let command_bytes_max = options.raft.command_bytes_max;
-        let raft = Raft::launch(me, cluster, recovered, persister, options.raft, true, |_| sink)?;
+        let scrubber = persister.scrubber();
+        let prepare = |shared: &Arc<Shared>| {
+            // A peer that has diverged must know so before its election thread runs.
+            if is_verifying {
+                let was_diverged = scrubber.as_ref().is_some_and(|it| it.was_diverged());
+                drop(shared.step(|rules, now| rules.begin_verifying(was_diverged, now)));
+            }
+            sink
+        };
+        let raft = Raft::launch(me, cluster, recovered, persister, options.raft, true, prepare)?;
         let body = move |shared: &Arc<Shared>| snapshots_thread(shared, &*stage);
         spawn(raft.shared(), me, "snapshots", body)?;
+        if is_verifying {
+            spawn(raft.shared(), me, "verifier", |shared| Verifier { shared, scrubber }.run())?;
+        }
         let timeout = options.timeout;
         Ok(Self { raft, waiting, timeout, command_bytes_max })
     }

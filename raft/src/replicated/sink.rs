@@ -9,12 +9,13 @@ use crossbeam_channel::Receiver;
 use oarlock_rpc::codec;
 use oarlock_sync::large_work;
 
+use crate::comparison::{Outcome, Round};
 use crate::error::{self, SnapshotError, Stopped};
 use crate::log::memory_bytes;
 use crate::memory::spill::{Spiller, spill_entries};
 use crate::peer::Shared;
 use crate::peer::applier::{ServiceGone, Sink, Taken};
-use crate::peer::jobs::{FrozenState, Job};
+use crate::peer::jobs::{FrozenState, Job, TakenView};
 use crate::peer::snapshots::report_failed_snapshot;
 use crate::replicated::applied_state::{AppliedState, Waiting};
 use crate::replicated::state_machine::{Frozen, Room, StateMachine};
@@ -102,6 +103,7 @@ impl<M: StateMachine> MachineSink<M> {
                     self.snapshot_if_due(applied, Cost::default(), Some(why), shared);
                 }
             }
+            ApplyWork::View(round) => self.take_view(round, shared),
             ApplyWork::ServeReads { through } => self.served.serve_reads(through),
             ApplyWork::FailReads { through } => {
                 let leader = shared.look(|rules, _| rules.leader());
@@ -109,6 +111,15 @@ impl<M: StateMachine> MachineSink<M> {
             }
         }
         Ok(Taken::All)
+    }
+
+    /// Passes a view of the state to the verifier. A round from before the start has long ended.
+    fn take_view(&mut self, round: Round, shared: &Shared) {
+        let is_current = !self.served.is_replaying();
+        match is_current.then(|| codec::of_state(|| self.served.machine.view())).flatten() {
+            Some(view) => shared.queue_view(TakenView { round, view }),
+            None => drop(shared.step(|rules, _| rules.on_examined(round, Outcome::Missed.into()))),
+        }
     }
 
     /// Whether a large command has left more unsaved state than this peer may hold, so that no other

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use oarlock_rpc::codec::{self, CodecError, Wire};
 use oarlock_storage::{Payload, Spill};
 
+use crate::digest::StateView;
 use crate::error::RestoreError;
 use crate::types::{EntryId, Part, Snapshot};
 
@@ -159,6 +160,17 @@ pub trait StateMachine: Send + 'static {
     /// Returns any data that the machine no longer needs, to be dropped on another thread.
     fn published(&mut self, snapshot: &Snapshot) -> Option<Box<dyn Send>> {
         let _ = snapshot;
+        None
+    }
+
+    /// Returns a view of the current state, so that the peers can [compare](crate::Replicated::verify)
+    /// digests of their states. The default returns `None`, and the peer then takes no part.
+    ///
+    /// Commands and reads wait for this call. A small machine can return
+    /// `Some(Box::new(self.snapshot()))`; a large one should share immutable data.
+    ///
+    /// It is first called on the initial state. If it returns `None` then, it is not called again.
+    fn view(&mut self) -> Option<Box<dyn StateView>> {
         None
     }
 

@@ -7,6 +7,7 @@
 use std::time::{Duration, Instant};
 
 use super::{Due, ReadNumber, Rules, SnapshotReason};
+use crate::comparison::Round;
 use crate::mistake;
 use crate::types::{Entry, Index, Snapshot};
 
@@ -35,6 +36,8 @@ pub(crate) enum ApplyWork {
     Entries(Vec<Entry>),
     /// Take a snapshot of everything up to this index, for this reason.
     Snapshot(Index, SnapshotReason),
+    /// Take a view of the state, for its digest in this round.
+    View(Round),
 }
 
 impl Rules {
@@ -53,6 +56,10 @@ impl Rules {
 
         if let Some(snapshot) = self.take_published() {
             return Due::Now(ApplyWork::Published(snapshot, applied));
+        }
+
+        if let Some(round) = self.take_view_due(applied) {
+            return Due::Now(ApplyWork::View(round));
         }
 
         let base = self.log.base();
@@ -90,9 +97,10 @@ impl Rules {
         snapshot.map(|why| ApplyWork::Snapshot(applied, why)).or_at(paused_until)
     }
 
-    fn committed_after(&self, applied: Index) -> Vec<Entry> {
+    fn committed_after(&mut self, applied: Index) -> Vec<Entry> {
         let count_max = usize::try_from(self.commit_index - applied).unwrap_or(usize::MAX);
         let mut entries = self.log.slice(applied + 1, count_max.min(ENTRIES_MAX), BYTES_MAX);
+        self.cut_at_round(&mut entries);
         if mistake!(AppliesOutOfOrder) && entries.len() > 1 {
             entries.swap(0, 1);
         }

@@ -48,14 +48,14 @@ impl Rules {
     /// Why this peer refuses all commands, whatever the load; `None` if it takes them.
     ///
     /// A leader answers `NotLeader` when another peer is about to lead: during a leadership
-    /// transfer, or when its own disk is full while the others form a majority with room.
+    /// transfer, in quarantine, or when its own disk is full while the others form a majority with room.
     pub(crate) fn refusal(&self) -> Option<SubmitError> {
         let Role::Leader { progress } = &self.role else {
             return Some(SubmitError::NotLeader { leader: self.leader() });
         };
 
         let retry_elsewhere = Some(SubmitError::NotLeader { leader: None });
-        if self.transfers_leadership() || !self.is_bootstrapped() {
+        if self.transfers_leadership() || !self.is_bootstrapped() || self.is_quarantined() {
             return retry_elsewhere;
         }
 

@@ -58,4 +58,5 @@ pub(crate) struct Wake {
     pub(crate) committed: bool,
     pub(crate) leader: bool,
     pub(crate) members: bool,
+    pub(crate) verifier: bool,
 }

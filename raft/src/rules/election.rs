@@ -37,6 +37,7 @@ impl Rules {
                 self.check_quorum(now);
             }
             self.expire_leadership_transfer(now);
+            self.hand_over_if_quarantined(now);
             self.expire_commit_hold(now);
             let due = Due::At(self.election_timer.deadline).or_at(self.transfer_until());
             return due.or_at(self.commits_held_until);
@@ -61,14 +62,15 @@ impl Rules {
     }
 
     /// Whether this peer sends pre-vote requests only to get news of its cluster, and ignores the
-    /// votes. Learners do so, and voters whose storage id forbids a campaign.
+    /// votes. Learners do so, and voters whose storage id or quarantine forbids a campaign.
     ///
     /// Such a peer may have been removed while it was cut off. No member contacts it then, so
     /// without these requests it would never find out.
     fn only_polls(&self) -> bool {
         let configuration = self.configuration();
         configuration.is_learner(self.me)
-            || (configuration.is_voter(self.me) && !self.storage_allows_campaign())
+            || (configuration.is_voter(self.me)
+                && (!self.storage_allows_campaign() || self.abstains()))
     }
 
     /// Whether this peer may campaign: it is a voter, or was one before a change that is not known
@@ -79,6 +81,7 @@ impl Rules {
     pub(super) fn may_campaign(&self) -> bool {
         self.configurations.is_voter_since(self.commit_index, self.me)
             && self.storage_allows_campaign()
+            && !self.abstains()
     }
 
     /// Counts this peer's own vote, now that it is on disk.
@@ -115,6 +118,9 @@ impl Rules {
         // transfer, which that leader asked for.
         let listens = args.is_transfer || !self.has_live_leader(now);
         let granted = listens && self.storage_allows_vote(args) && self.grants_vote(args, now);
+        if listens {
+            self.note_candidate(args, now);
+        }
 
         let answer = if granted { "grants" } else { "refuses" };
         let kind = if args.pre_vote { " (pre-vote)" } else { "" };

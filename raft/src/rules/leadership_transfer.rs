@@ -28,8 +28,8 @@ impl Rules {
     /// Begins a leadership transfer that times out at `until`, and returns the successor.
     ///
     /// The successor is the voter `chosen`, or else the voter with the longest matching log. It
-    /// must have replied recently and have room on its disk. Returns `None` if there is no such
-    /// voter, or this peer does not lead. A transfer that is already under way continues.
+    /// must have replied recently, have room on its disk, and not have diverged. Returns `None` if there
+    /// is no such voter, or this peer does not lead. A transfer that is already under way continues.
     pub(crate) fn begin_leadership_transfer(
         &mut self,
         chosen: Option<PeerId>,
@@ -48,6 +48,7 @@ impl Rules {
             .filter(|(peer, _)| {
                 self.configuration().is_voter(**peer) && self.counts_in_majority(**peer)
             })
+            .filter(|(peer, _)| self.may_succeed(**peer, now))
             .filter(|(_, p)| is_recent(p.last_contact) && p.room != Some(false))
             .max_by_key(|(_, p)| p.match_index)?;
         self.transfer = Some(LeadershipTransfer { to, until, ask_at: Some(now) });
@@ -111,8 +112,8 @@ impl Rules {
                     self.wake.entries_to_send = true;
                 }
             }
-            // Either the successor has the message, and its campaign or the time-out ends the
-            // transfer; or the call belongs to an earlier term.
+            Some(_) if term == self.current_term => self.on_transfer_declined(now),
+            // The call belongs to an earlier term.
             Some(_) | None => {}
         }
     }

@@ -26,6 +26,7 @@ mod election;
 mod leadership_transfer;
 mod membership;
 mod peer_headers;
+mod quarantine;
 mod reads;
 mod replication;
 #[cfg(feature = "simulation")]
@@ -34,6 +35,7 @@ mod snapshots;
 mod state;
 mod storage_identity;
 mod unsaved;
+mod verification;
 
 use std::time::{Duration, Instant};
 
@@ -54,6 +56,7 @@ pub(crate) use state::snapshot_transfer::SentChunk;
 pub(crate) use state::snapshots::SnapshotReason;
 pub use state::stall::Stall;
 pub(crate) use state::unsaved::{Allowance, Bounds, Cost, WORK_MAX, permille};
+pub(crate) use verification::VerifierChore;
 
 use self::state::applied::Applied;
 use self::state::configurations::Configurations;
@@ -67,6 +70,7 @@ use self::state::snapshots::Snapshots;
 use self::state::stall::StallWatch;
 use self::state::storage_identity::StorageIdentity;
 use self::state::unsaved::Unsaved;
+use self::state::verification::Verification;
 use crate::configuration::Configuration;
 use crate::error::OpenError;
 use crate::log::Log;
@@ -105,6 +109,7 @@ pub(crate) struct Rules {
     /// As a leader, this peer commits nothing before this time.
     commits_held_until: Option<Instant>,
     identity: StorageIdentity,
+    verification: Verification,
     must_stop: Option<MustStop>,
 
     wake: Wake,
@@ -159,6 +164,7 @@ impl Rules {
             transfer: None,
             commits_held_until: None,
             identity: StorageIdentity::default(),
+            verification: Verification::default(),
             must_stop: None,
             wake: Wake::default(),
             options,

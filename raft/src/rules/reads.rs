@@ -15,9 +15,9 @@ use crate::mistake;
 use crate::types::EntryId;
 
 impl Rules {
-    /// Begins a read at the leader. Returns `None` if this peer does not lead.
+    /// Begins a read at the leader. Returns `None` if this peer does not lead, or is in quarantine.
     pub(crate) fn begin_read(&mut self, now: Instant) -> Option<ReadNumber> {
-        if !self.is_known_leader() {
+        if !self.is_known_leader() || self.is_quarantined() {
             return None;
         }
         let is_index_known = self.has_committed_in_term() || mistake!(ReadsBeforeOwnCommit);

@@ -45,6 +45,9 @@ impl Rules {
             NextMessage::Heartbeat { prev_index } => {
                 Due::Now(self.append_from(peer, prev_index, Vec::new(), &view))
             }
+            NextMessage::BeginSnapshot | NextMessage::Chunk if self.is_quarantined() => {
+                Due::At(now + view.heartbeat_interval)
+            }
             NextMessage::BeginSnapshot => self.begin_snapshot_to(peer, &view),
             NextMessage::Chunk => Due::Now(self.chunk_to(peer, now)),
         }
@@ -266,6 +269,7 @@ impl Rules {
         }
         self.become_follower(Some(leader), now);
         self.election_timer.heard_from_leader = Some(now);
+        self.verification.quarantine.is_log_wanted = false;
         self.postpone_election(now);
     }
 

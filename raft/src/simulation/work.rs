@@ -275,6 +275,7 @@ impl<M: StateMachine> Peer<M> {
                 drop(self.served.machine.published(&snapshot));
                 self.snapshot_if_log_is_long(now);
             }
+            ApplyWork::View(_) => unreachable!("a simulated peer takes no part in comparisons"),
             ApplyWork::ServeReads { through } => self.served.serve_reads(through),
             ApplyWork::FailReads { through } => {
                 self.served.fail_reads(through, self.rules.leader());

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use leading::LeaderService;
 use oarlock_kvserver::Numbers;
-use oarlock_raft::{PeerId, Replicated, ReplicatedOptions, StateMachine};
+use oarlock_raft::{PeerId, Replicated, ReplicatedOptions, StateMachine, VERIFY_INTERVAL};
 use oarlock_rpc::Router;
 use oarlock_rpc::codec::Wire;
 use oarlock_rpc::tcp::TcpServer;
@@ -31,6 +31,9 @@ use crate::site::{Site, SiteOptions, StartError};
 ///
 /// Dropping a node stops it and joins its threads, so a callback must not drop it: keep the node in
 /// an [`Arc`], and give callbacks a [`Weak`](std::sync::Weak).
+///
+/// If the state machine has a [`view`](StateMachine::view), the nodes compare their states every five
+/// minutes. [`wait_for_comparison`](Replicated::wait_for_comparison) tells the results.
 ///
 /// A node stops by itself if its disk fails, if `apply` or one of the node's threads panics, or if it is
 /// removed from its cluster. The process goes on: wait for `node.raft().stop_signal()`, and ask
@@ -69,6 +72,7 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
         let (cluster, persister, listener) = Site::prepare(site)?.split();
         let replicated =
             Replicated::open_in(site.id, cluster, Box::new(persister), machine, options)?;
+        replicated.verify_every(Some(VERIFY_INTERVAL));
 
         let level = Arc::new(StatedLevel::default());
         let service = Router::new()

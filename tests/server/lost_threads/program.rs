@@ -58,6 +58,7 @@ const NEEDED_THREADS: &[(&str, Cue)] = &[
     ("raft-1-members", Cue::Start),
     ("raft-1-replication", Cue::Start),
     ("raft-1-snapshots", Cue::Start),
+    ("raft-1-verifier", Cue::Start),
     ("reports", Cue::Time),
     ("resp-0", Cue::Write),
     ("resp-accept", Cue::ClientConnection),

@@ -16,6 +16,7 @@ mod store;
 use oarlock_kvserver::{KvMachine, Level, Request};
 
 use crate::groups::one_of_several;
+use crate::twin::{Twin, digest_of};
 use clients::Clients;
 use marks::Mark;
 use store::Store;
@@ -25,7 +26,10 @@ const STEPS_AT_LEVEL_ONE: usize = 300;
 
 /// Applies the log of `seed` to `machine`.
 fn replay(machine: KvMachine, seed: u64, steps: usize) -> Store {
-    let mut store = Store::new(machine);
+    replay_at(Store::new(machine, None), seed, steps)
+}
+
+fn replay_at(mut store: Store, seed: u64, steps: usize) -> Store {
     let mut clients = Clients::new(seed);
     for step in 0..steps {
         if step == STEPS_AT_LEVEL_ONE {
@@ -52,4 +56,18 @@ fn all_kinds_of_entries_of_one_of_several_groups_replay_as_released() {
     // Such a store has no sessions in front of its commands.
     store.marks.assert_all_reached_except(&[Mark::Duplicate, Mark::Forgotten]);
     assert_eq!(store.digest(), 0x1281_40f9, "seed 8");
+}
+
+/// Peers of different builds compare the digests of their states, so those are pinned too.
+#[test]
+fn a_replica_that_restarts_has_the_digests_of_one_that_keeps_parts_of_its_snapshots() {
+    let last_digest = |machine: fn() -> KvMachine, seed| {
+        println!("seed {seed}");
+        let store = replay_at(Store::new(machine(), Some(Twin::new(machine()))), seed, 3000);
+        let mut twin = store.twin.unwrap();
+        assert!(twin.most_parts > 3, "{} parts", twin.most_parts);
+        digest_of(&mut twin.machine).to_string()
+    };
+    assert_eq!(last_digest(KvMachine::default, 7), "e97b157de9a8b87c84e060d704909166");
+    assert_eq!(last_digest(one_of_several, 8), "a8b25fef1ca7edbdc117a8821ee7a833");
 }

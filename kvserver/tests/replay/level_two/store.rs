@@ -6,12 +6,15 @@ use oarlock_rpc::codec;
 use super::marks::{Counts, Marks};
 use crate::groups::routing_of;
 use crate::transcript::Transcript;
+use crate::twin::{Twin, digest_of};
 
 /// The store takes a snapshot, and restarts from it, after every so many entries.
 const SNAPSHOT_INTERVAL: u64 = 100;
 
 pub(super) struct Store {
     machine: KvMachine,
+    /// Another replica, whose state must have the same digest before and after each restart.
+    pub(super) twin: Option<Twin>,
     /// The index of the last entry.
     index: u64,
     transcript: Transcript,
@@ -19,8 +22,8 @@ pub(super) struct Store {
 }
 
 impl Store {
-    pub(super) fn new(machine: KvMachine) -> Self {
-        Self { machine, index: 0, transcript: Transcript::default(), marks: Marks::default() }
+    pub(super) fn new(machine: KvMachine, twin: Option<Twin>) -> Self {
+        Self { machine, twin, index: 0, transcript: Transcript::default(), marks: Marks::default() }
     }
 
     pub(super) fn level(&self) -> Level {
@@ -36,11 +39,11 @@ impl Store {
         }
 
         let before = Counts::of(&self.machine);
-        let result = if self.is_routed(request) {
-            self.apply_routed(request)
-        } else {
-            self.apply_encoded(request)
-        };
+        let result = apply(&mut self.machine, self.index, request);
+        if let Some(twin) = &mut self.twin {
+            assert_eq!(apply(&mut twin.machine, self.index, request), result);
+            twin.tend_snapshots(self.index);
+        }
         let reply = result.clone().map_or_else(KvReply::Refused, KvReply::Answers);
         self.transcript.note_bytes("reply", &codec::encode(&reply).unwrap());
         self.marks.note_entry(request, &result, before, Counts::of(&self.machine));
@@ -57,29 +60,34 @@ impl Store {
         self.transcript.digest()
     }
 
-    fn apply_encoded(&mut self, request: &Request) -> ApplyResult {
-        let entry = codec::encode(request).unwrap().into();
-        self.machine.apply_entry_at(self.index, &entry).unwrap()
-    }
-
-    /// Whether the store is one of several groups, and `request` is a client's.
-    fn is_routed(&self, request: &Request) -> bool {
-        self.machine.keyspace().sharding().is_on && request.seq != 0
-    }
-
-    /// Does what the shard state does with operations on the slots of its group.
-    fn apply_routed(&mut self, request: &Request) -> ApplyResult {
-        let [ops @ .., Op::Stamp(stamp)] = &request.ops[..] else {
-            panic!("{request:?} has no stamp");
-        };
-        self.apply_encoded(&Request::tick(**stamp))?;
-        Ok(self.machine.execute_at(self.index, ops))
-    }
-
     fn restart(&mut self) {
+        self.compare_with_twin();
         let snapshot = self.machine.to_bytes();
         self.transcript.note_state(&snapshot);
         self.machine.replace_by(&snapshot).unwrap();
         self.marks.note_snapshot(&self.machine);
+        self.compare_with_twin();
     }
+
+    fn compare_with_twin(&mut self) {
+        if let Some(twin) = &mut self.twin {
+            let index = self.index;
+            assert_eq!(digest_of(&mut self.machine), digest_of(&mut twin.machine), "entry {index}");
+        }
+    }
+}
+
+fn apply(machine: &mut KvMachine, index: u64, request: &Request) -> ApplyResult {
+    let is_routed = machine.keyspace().sharding().is_on && request.seq != 0;
+    if !is_routed {
+        let entry = codec::encode(request).unwrap().into();
+        return machine.apply_entry_at(index, &entry).unwrap();
+    }
+
+    // The store is one of several groups. This is what its shard state does with a client's operations.
+    let [ops @ .., Op::Stamp(stamp)] = &request.ops[..] else {
+        panic!("{request:?} has no stamp");
+    };
+    apply(machine, index, &Request::tick(**stamp))?;
+    Ok(machine.execute_at(index, ops))
 }

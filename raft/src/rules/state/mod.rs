@@ -16,3 +16,4 @@ pub(crate) mod snapshots;
 pub(crate) mod stall;
 pub(crate) mod storage_identity;
 pub(crate) mod unsaved;
+pub(crate) mod verification;

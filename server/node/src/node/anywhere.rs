@@ -89,6 +89,9 @@ impl<M: StateMachine> Node<M> {
     /// No command is applied while `f` runs, so `f` should be short and must not wait for other
     /// threads. If `f` panics, this call panics. The whole read, including any wait for a leader,
     /// takes at most the options' time-out.
+    ///
+    /// A node whose state has [diverged](oarlock_raft::Consistency::is_diverged) fails with
+    /// [`ReadError::NotLeader`].
     pub fn read<R: Send + 'static>(
         &self,
         f: impl FnOnce(&M) -> R + Send + 'static,
@@ -102,6 +105,10 @@ impl<M: StateMachine> Node<M> {
         f: impl FnOnce(&M) -> R + Send + 'static,
         deadline: Instant,
     ) -> Result<R, ReadError> {
+        if self.replicated.is_quarantined() {
+            return Err(ReadError::NotLeader { leader: self.replicated.leader().1 });
+        }
+
         // An attempt that fails has not called `f`, so all attempts can share it.
         let f = Arc::new(Mutex::new(Some(f)));
         let answer = self.ask_leader(deadline, |leader, term| {

@@ -71,6 +71,7 @@ pub(in crate::node) struct ReplicaFactory {
     /// The first group's options, from which those of the other groups are derived.
     pub(in crate::node) disk: DiskOptions,
     pub(in crate::node) options: KvOptions,
+    pub(in crate::node) verify_every: Option<Duration>,
 }
 
 pub(in crate::node) struct Hosting {
@@ -221,7 +222,7 @@ impl Hosting {
         initial: Configuration,
         may_found: bool,
     ) -> Result<KvServer, StartError> {
-        let ReplicaFactory { links, dir, disk, options } = &self.factory;
+        let ReplicaFactory { links, dir, disk, options, verify_every } = &self.factory;
         let connect = Arc::new(GroupLinks { links: Arc::clone(links), group });
         let cluster = Cluster { initial, connect };
 
@@ -237,6 +238,7 @@ impl Hosting {
 
         let mut extras = KvExtras::default();
         extras.shard_state = Some(GroupShardState::new(group, Arc::clone(&self.groups.view)));
+        extras.verify_every = *verify_every;
         extras.group_number = group.0.saturating_sub(1);
         extras.first_group = Some(self.groups.first.clone());
 

@@ -69,13 +69,15 @@ fn pursue(group: GroupId, raft: &Raft, change: &Change) {
     }
 }
 
-/// Whether `peer` has answered the `leader` recently, and has nearly all committed entries.
+/// Whether `peer` has answered the `leader` recently, has nearly all committed entries, and has not
+/// diverged.
 fn can_lead(leader: &KvServer, peer: PeerId) -> bool {
     let status = leader.replicated().status();
     let mut peers = status.peers.iter();
-    peers.any(|it| {
-        it.id == peer && is_caught_up(status.commit_index, it.match_index, it.last_contact)
-    })
+    leader.replicated().may_succeed(peer)
+        && peers.any(|it| {
+            it.id == peer && is_caught_up(status.commit_index, it.match_index, it.last_contact)
+        })
 }
 
 /// Takes the planner's step, as the leader of the first group. A step that fails is planned again.

@@ -6,7 +6,7 @@
 
 use oarlock_kvserver::sharding::{CHUNKS, CURSORS_PER_SLOT, DELIVERIES};
 use oarlock_kvserver::{KvReply, Receipt, Settlement, Stamp};
-use oarlock_raft::PeerId;
+use oarlock_raft::{PeerId, StateMachine as _};
 use oarlock_sync::random::SplitMix64;
 
 use super::digest::Digest;
@@ -55,6 +55,8 @@ const CASES: [&str; 17] = [
 /// One group, and the index of its last entry.
 struct Replica {
     machine: KvMachine,
+    /// A replica that never restarts. Its state must have the same digest.
+    twin: KvMachine,
     index: u64,
 }
 
@@ -72,7 +74,11 @@ struct Run {
 impl Run {
     fn new() -> Self {
         Self {
-            replicas: [FIRST, SECOND].map(|id| Replica { machine: new_machine(id), index: 0 }),
+            replicas: [FIRST, SECOND].map(|id| Replica {
+                machine: new_machine(id),
+                twin: new_machine(id),
+                index: 0,
+            }),
             random: SplitMix64::new(SEED),
             now: Duration::from_secs(2_000_000_000),
             numbering: Numbering::new(7),
@@ -107,6 +113,7 @@ impl Run {
         replica.index += 1;
         let entry = codec::encode(request).unwrap().into();
         let answers = replica.machine.apply_entry_at(replica.index, &entry).unwrap().unwrap();
+        replica.twin.apply_entry_at(replica.index, &entry).unwrap().unwrap();
 
         if replica.index.is_multiple_of(SNAPSHOT_INTERVAL) {
             self.restart(group);
@@ -120,6 +127,10 @@ impl Run {
         let snapshot = replica.machine.to_bytes();
         replica.machine = new_machine(group);
         replica.machine.replace_by(&snapshot).unwrap();
+
+        let [restarted, replayed] = [&mut replica.machine, &mut replica.twin]
+            .map(|machine| oarlock_raft::Digest::of(machine.view().unwrap()).unwrap());
+        assert_eq!(restarted, replayed, "{group}, entry {}", replica.index);
         self.digest.write(&snapshot);
     }
 

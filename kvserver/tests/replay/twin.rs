@@ -1,0 +1,47 @@
+//! No false alarm: replicas with the same log have the same digest, wherever their records lie.
+
+use std::sync::Arc;
+
+use oarlock_kvserver::KvMachine;
+use oarlock_raft::{Digest, Frozen, Room, Snapshot, SnapshotMeta, StateMachine};
+
+pub(crate) fn digest_of(machine: &mut KvMachine) -> Digest {
+    Digest::of(machine.view().unwrap()).unwrap()
+}
+
+/// A second replica, which never restarts, and writes snapshots of several parts while it goes on.
+pub(crate) struct Twin {
+    pub(crate) machine: KvMachine,
+    frozen: Option<Box<dyn Frozen>>,
+    current: Option<Snapshot>,
+    pub(crate) most_parts: usize,
+}
+
+impl Twin {
+    /// A snapshot begins, or ends, after every so many entries.
+    const SNAPSHOT_INTERVAL: u64 = 73;
+
+    pub(crate) fn new(mut machine: KvMachine) -> Self {
+        machine.set_keep(|parts, _, _| parts.len() % 5);
+        Self { machine, frozen: None, current: None, most_parts: 0 }
+    }
+
+    /// Takes the next step of a snapshot, if one is due after the entry at `index`.
+    pub(crate) fn tend_snapshots(&mut self, index: u64) {
+        if !index.is_multiple_of(Self::SNAPSHOT_INTERVAL) {
+            return;
+        }
+        let Some(frozen) = self.frozen.take() else {
+            let frozen = self.machine.freeze_state(self.current.as_ref(), Room::Enough);
+            self.frozen = Some(Box::new(frozen));
+            return;
+        };
+
+        let mut part = Vec::new();
+        frozen.write_to(&mut part).unwrap();
+        let snapshot = Snapshot::on(frozen.below(), SnapshotMeta::default(), Arc::new(part));
+        self.machine.rebase(&snapshot);
+        self.most_parts = self.most_parts.max(snapshot.parts().len());
+        self.current = Some(snapshot);
+    }
+}

@@ -1,0 +1,113 @@
+//! The digest of a state: 128 bits that are equal at all peers with that state.
+//!
+//! It is made with SipHash-1-3, which finds accidents and is no defence against a peer that lies. Peers
+//! of different builds compare their digests, so the way in which one is made must never change.
+
+use std::fmt;
+use std::hash::Hasher as _;
+use std::io::{self, Write};
+
+use serde::{Deserialize, Serialize};
+use siphasher::sip128::{Hasher128 as _, SipHasher13};
+
+/// A digester may pause after this many bytes.
+const STEP_BYTES: u64 = 256 << 10;
+
+/// Each call of [`Digester::pace`] counts as this many bytes, so that many small records are work too.
+const BYTES_PER_CALL: u64 = 32;
+
+/// The state of a [`StateMachine`](crate::StateMachine) at one moment, for another thread to digest.
+pub trait StateView: Send + 'static {
+    /// Feeds the whole state to `digester`. Equal states must feed it equally, also if one of them was
+    /// restored from a snapshot, and in all builds that share a log.
+    ///
+    /// An error of `digester` must be returned. An error of the kind [`io::ErrorKind::InvalidData`] says
+    /// that the state is damaged.
+    fn digest(self: Box<Self>, digester: &mut Digester<'_>) -> io::Result<()>;
+}
+
+/// A state that is already serialised in memory.
+impl StateView for Vec<u8> {
+    fn digest(self: Box<Self>, digester: &mut Digester<'_>) -> io::Result<()> {
+        self.chunks(STEP_BYTES as usize).try_for_each(|piece| {
+            digester.write_all(piece)?;
+            digester.pace()
+        })
+    }
+}
+
+/// The digest of a state. It is shown as 32 hexadecimal digits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Digest([u8; 16]);
+
+impl Digest {
+    /// Digests `view` on this thread, without a pause. Use it to test that a restored state has the
+    /// digest of the original.
+    pub fn of(view: Box<dyn StateView>) -> io::Result<Self> {
+        Self::paced(view, &mut |_| true)
+    }
+
+    /// Like [`of`](Self::of). `goes_on` is told the bytes of each step, and may pause or end the work.
+    pub(crate) fn paced(
+        view: Box<dyn StateView>,
+        goes_on: &mut dyn FnMut(u64) -> bool,
+    ) -> io::Result<Self> {
+        let mut digester = Digester { ordered: SipHasher13::new(), sum: 0, step_bytes: 0, goes_on };
+        view.digest(&mut digester)?;
+
+        digester.ordered.write(&digester.sum.to_le_bytes());
+        Ok(Self(digester.ordered.finish128().as_u128().to_be_bytes()))
+    }
+}
+
+impl fmt::Display for Digest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", u128::from_be_bytes(self.0))
+    }
+}
+
+/// Makes a [`Digest`] of bytes that are [written](Write) in order, and of records that are
+/// [added](Self::add) in any order.
+pub struct Digester<'a> {
+    ordered: SipHasher13,
+    /// The sum of the records' hashes.
+    sum: u128,
+    /// The bytes since the last chance to pause.
+    step_bytes: u64,
+    goes_on: &'a mut dyn FnMut(u64) -> bool,
+}
+
+impl Digester<'_> {
+    /// Adds one record, which consists of these `pieces` without anything between them. The order of
+    /// the records does not matter, so they may come from a hash map.
+    pub fn add(&mut self, pieces: &[&[u8]]) {
+        let mut hasher = SipHasher13::new();
+        for piece in pieces {
+            hasher.write(piece);
+            self.step_bytes += piece.len() as u64;
+        }
+        self.sum = self.sum.wrapping_add(hasher.finish128().as_u128());
+    }
+
+    /// Sleeps now and then, so that clients keep most of the processor. Call it after each record of a
+    /// large state. It fails if the digest is no longer wanted.
+    pub fn pace(&mut self) -> io::Result<()> {
+        self.step_bytes += BYTES_PER_CALL;
+        if self.step_bytes < STEP_BYTES || (self.goes_on)(std::mem::take(&mut self.step_bytes)) {
+            return Ok(());
+        }
+        Err(io::Error::other("this digest is no longer wanted"))
+    }
+}
+
+impl Write for Digester<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.ordered.write(bytes);
+        self.step_bytes += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,112 @@
+//! Comparisons of the members' states, as the embedding program schedules and requests them.
+
+use std::time::{Duration, Instant};
+
+use super::{Replicated, deadline_in};
+use crate::comparison::{Comparison, Consistency, RoundId, VerifyState};
+use crate::error::{Stopped, leader_is};
+use crate::replicated::state_machine::StateMachine;
+use crate::rules::Due;
+use crate::types::PeerId;
+
+/// How often a `Node` and a server of the store compare their replicas, unless they are told otherwise.
+#[doc(hidden)]
+pub const VERIFY_INTERVAL: Duration = Duration::from_secs(300);
+
+/// Why [`Replicated::verify`] has no result.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum VerifyError {
+    /// The state machine has no [`view`](StateMachine::view).
+    #[error("this state machine makes no digests; implement `StateMachine::view`")]
+    NoView,
+    /// This peer does not lead, or leads no longer.
+    #[error("this peer is not the leader; {}", leader_is(*.leader))]
+    NotLeader {
+        /// The leader, as far as this peer knows.
+        leader: Option<PeerId>,
+    },
+    /// The comparison goes on without the caller.
+    #[error("the comparison has not ended in time; it goes on")]
+    TimedOut,
+    /// The peer has stopped.
+    #[error(transparent)]
+    Stopped(#[from] Stopped),
+}
+
+impl<M: StateMachine> Replicated<M> {
+    /// Lets this peer, whenever it leads, begin a comparison of all members' states once in each
+    /// `interval`. With `None` it begins one only on request. The state machine needs a
+    /// [`view`](StateMachine::view).
+    ///
+    /// A `Node` starts with five minutes, and a peer that is opened directly with `None`.
+    pub fn verify_every(&self, interval: Option<Duration>) {
+        // A peer that has stopped compares nothing.
+        drop(self.raft.shared().step(|rules, _| rules.set_verify_interval(interval)));
+    }
+
+    /// Compares the states of all members now, and lets each verify its files. This peer must lead.
+    ///
+    /// A result does not mean that all is well: see [`Comparison::is_sound`].
+    pub fn verify(&self, timeout: Duration) -> Result<Comparison, VerifyError> {
+        let shared = self.raft.shared();
+        if !shared.look(|rules, _| rules.is_verifying()) {
+            return Err(VerifyError::NoView);
+        }
+
+        let deadline = deadline_in(timeout);
+        let mut own_ticket = None;
+        let result = shared.take(&shared.verifier, |rules, now| {
+            let result = match rules.pursue_verification(own_ticket) {
+                VerifyState::Done(comparison) => Some(Ok(comparison)),
+                VerifyState::NotLeader => {
+                    Some(Err(VerifyError::NotLeader { leader: rules.leader() }))
+                }
+                VerifyState::Running { ticket, .. } => {
+                    own_ticket = Some(ticket);
+                    None
+                }
+            };
+            Due::by(deadline, now, result)
+        })?;
+        result.unwrap_or(Err(VerifyError::TimedOut))
+    }
+
+    /// Like [`verify`](Self::verify), but returns at once. Repeat the call with the ticket that it gives.
+    #[doc(hidden)]
+    pub fn pursue_verification(&self, ticket: Option<RoundId>) -> VerifyState {
+        let state = self.raft.shared().step(|rules, _| rules.pursue_verification(ticket));
+        state.unwrap_or(VerifyState::NotLeader)
+    }
+
+    /// What the comparisons so far have found.
+    pub fn consistency(&self) -> Consistency {
+        self.raft.shared().look(|rules, _| rules.consistency().clone())
+    }
+
+    /// Waits until this peer knows of a comparison other than `known`, and returns it. Returns `None` at
+    /// the `deadline`.
+    pub fn wait_for_comparison(
+        &self,
+        known: Option<&Comparison>,
+        deadline: Instant,
+    ) -> Result<Option<Comparison>, Stopped> {
+        let shared = self.raft.shared();
+        shared.take(&shared.verifier, |rules, now| {
+            let latest = rules.consistency().latest.as_ref();
+            Due::by(deadline, now, latest.filter(|latest| Some(*latest) != known).cloned())
+        })
+    }
+
+    /// Whether this peer has diverged, and another voter could serve in its place.
+    #[doc(hidden)]
+    pub fn is_quarantined(&self) -> bool {
+        self.raft.shared().look(|rules, _| rules.is_quarantined())
+    }
+
+    /// Whether `peer` would take the leadership, as far as this peer knows.
+    #[doc(hidden)]
+    pub fn may_succeed(&self, peer: PeerId) -> bool {
+        self.raft.shared().look(|rules, now| rules.may_succeed(peer, now))
+    }
+}

@@ -1,0 +1,89 @@
+//! Keeps a peer whose state has diverged from serving that state.
+//!
+//! Its log is as good as any, so it still votes and counts towards a majority. But it does not campaign.
+//! As a leader it takes no command, serves no read, sends no snapshot, and transfers its leadership.
+//!
+//! There is one exception. When the leader fails, the diverged peer may have the only log that holds all
+//! committed entries, and must refuse its vote to every other voter. It then campaigns, passes its log
+//! on, and transfers the leadership, without having served anything.
+
+use std::time::{Duration, Instant};
+
+use super::{Role, Rules};
+use crate::comparison::Verdict;
+use crate::message::RequestVoteArgs;
+use crate::types::PeerId;
+
+/// A voter that has declined the leadership is not offered it again for this long. Each offer holds up
+/// commands for a round trip.
+const DECLINED_FOR: Duration = Duration::from_secs(10);
+
+impl Rules {
+    pub(crate) fn is_diverged(&self) -> bool {
+        self.verification.known.is_diverged
+    }
+
+    /// Whether this peer has diverged, and another voter could serve in its place.
+    pub(crate) fn is_quarantined(&self) -> bool {
+        self.is_diverged() && self.configuration().voters().iter().any(|voter| *voter != self.me)
+    }
+
+    pub(super) fn set_diverged(&mut self, is_diverged: bool, now: Instant) {
+        if !is_diverged && !self.is_diverged() {
+            return;
+        }
+        self.verification.known.is_diverged = is_diverged;
+        self.verification.quarantine.must_record = true;
+        self.wake.election = true;
+
+        let campaigns = matches!(self.role, Role::PreCandidate { .. } | Role::Candidate { .. });
+        if is_diverged && campaigns {
+            self.become_follower(None, now);
+        }
+    }
+
+    /// Whether the quarantine keeps this peer from campaigning.
+    pub(super) fn abstains(&self) -> bool {
+        self.is_quarantined() && !self.verification.quarantine.is_log_wanted
+    }
+
+    /// Notes a request for a vote, which has come while this peer hears no leader.
+    pub(super) fn note_candidate(&mut self, args: &RequestVoteArgs, now: Instant) {
+        let lacks_entries = args.last_log < self.log.last();
+        let is_voter = self.configuration().is_voter(args.candidate_id);
+        if self.abstains() && lacks_entries && is_voter && !self.is_leader() {
+            self.verification.quarantine.is_log_wanted = true;
+            // A sound voter with a log as long as this one may still come first.
+            self.postpone_election(now);
+        }
+    }
+
+    /// Lets a quarantined leader transfer its leadership, once it knows which followers answer.
+    pub(super) fn hand_over_if_quarantined(&mut self, now: Instant) {
+        if self.is_quarantined() && self.has_committed_in_term() {
+            self.verification.quarantine.is_log_wanted = false;
+            self.begin_leadership_transfer(None, now + self.election_timeout_max(), now);
+        }
+    }
+
+    /// Ends the leadership transfer, because the successor has answered without campaigning. That is how
+    /// a leader that has seen no comparison learns of a quarantine.
+    pub(super) fn on_transfer_declined(&mut self, now: Instant) {
+        if self.verification.is_on
+            && let Some(transfer) = self.transfer.take()
+        {
+            let declined_until = &mut self.verification.quarantine.declined_until;
+            declined_until.retain(|_, until| now < *until);
+            declined_until.insert(transfer.to, now + DECLINED_FOR);
+            self.wake.leader = true;
+        }
+    }
+
+    /// Whether `peer` would take the leadership, as far as this peer knows.
+    pub(crate) fn may_succeed(&self, peer: PeerId, now: Instant) -> bool {
+        let latest = self.verification.known.latest.as_ref();
+        let declined_until = self.verification.quarantine.declined_until.get(&peer);
+        latest.is_none_or(|comparison| comparison.verdict_of(peer) != Verdict::Diverged)
+            && declined_until.is_none_or(|until| now >= *until)
+    }
+}

@@ -1,0 +1,87 @@
+//! Nodes compare the states of an embedder's machine, and keep one that has diverged from serving.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use oarlock::{
+    EntryId, Node, Once, PeerId, ReadError, RestoreError, StateMachine, StateView, Verdict,
+    VerifyError,
+};
+
+use crate::{Account, Change, Cluster, LONG};
+
+/// An account that takes part in comparisons. A read can change it, which no sound machine allows.
+#[derive(Default)]
+struct Compared(Cell<u64>);
+
+impl StateMachine for Compared {
+    type Command = Change;
+    type Output = ();
+
+    fn apply(&mut self, _id: EntryId, change: Change) {
+        if let Change::Put(amount) = change {
+            *self.0.get_mut() += amount;
+        }
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.0.get().to_le_bytes().to_vec()
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+        self.0.set(u64::from_le_bytes(snapshot.try_into().unwrap()));
+        Ok(())
+    }
+
+    fn view(&mut self) -> Option<Box<dyn StateView>> {
+        Some(Box::new(self.snapshot()))
+    }
+}
+
+type Machine = Once<Compared>;
+
+/// Waits for a comparison at `node` in which the replica `id` has this `verdict`.
+fn wait_for_verdict(node: &Node<Machine>, id: PeerId, verdict: Verdict) {
+    let deadline = Instant::now() + LONG;
+    let mut known = None;
+    loop {
+        let comparison = node.wait_for_comparison(known.as_ref(), deadline).unwrap();
+        let comparison = comparison.unwrap_or_else(|| panic!("the last result was {known:?}"));
+        if comparison.verdict_of(id) == verdict {
+            return;
+        }
+        known = Some(comparison);
+    }
+}
+
+#[test]
+fn a_leader_that_diverges_is_found_in_the_background_and_serves_no_more_also_after_a_restart() {
+    let mut cluster = Cluster::<Machine>::start();
+    let (odd, others) = cluster.settled();
+    cluster.nodes[&odd].submit_once(Change::Put(5)).unwrap();
+    cluster.nodes[&odd].read(|account| account.0.set(6)).unwrap();
+    cluster.nodes[&odd].submit_once(Change::Put(10)).unwrap();
+    cluster.nodes[&odd].take_snapshot(LONG).unwrap();
+
+    cluster.nodes.values().for_each(|node| node.verify_every(Some(Duration::from_millis(100))));
+    cluster.nodes.values().for_each(|node| wait_for_verdict(node, odd, Verdict::Diverged));
+    cluster.nodes.values().for_each(|node| node.verify_every(None));
+    assert_eq!(cluster.nodes[&others[0]].read(|account| account.0.get()), Ok(15));
+    assert_ne!(cluster.nodes[&others[0]].leader().1, Some(odd));
+
+    let mark = cluster.dir.path().join(odd.to_string()).join("DIVERGED");
+    oarlock_processes::wait_for("the mark", || mark.exists().then_some(()));
+    cluster.nodes.remove(&odd);
+    cluster.start_one(odd);
+    let node = &cluster.nodes[&odd];
+    assert!(node.consistency().is_diverged);
+    assert!(matches!(node.read(|_| ()), Err(ReadError::NotLeader { .. })));
+    node.submit_once(Change::Put(1)).expect("its commands go to the leader");
+}
+
+#[test]
+fn a_machine_without_a_view_takes_no_part() {
+    let cluster = Cluster::<Account>::start();
+    let (leader, _) = cluster.settled();
+    assert_eq!(cluster.nodes[&leader].verify(LONG), Err(VerifyError::NoView));
+}
