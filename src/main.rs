@@ -24,6 +24,7 @@ enum Command {
     Serve(Box<cmd::serve::Args>),
     Status(cmd::status::Args),
     Health(cmd::health::Args),
+    Verify(cmd::verify::Args),
     Member(cmd::member::change::Args),
     Group(cmd::group::Args),
     Get(cmd::kv::GetArgs),
@@ -56,6 +57,10 @@ fn main() -> ExitCode {
         Command::Serve(args) => cmd::serve::run(&args),
         Command::Status(args) => cmd::status::run(&args),
         Command::Health(args) => match cmd::health::run(&args) {
+            Ok(code) => return code.into(),
+            Err(error) => Err(error),
+        },
+        Command::Verify(args) => match cmd::verify::run(&args) {
             Ok(code) => return code.into(),
             Err(error) => Err(error),
         },

@@ -1,4 +1,4 @@
-# Alerts for Oarlock. A critical one means that clients get errors. `promtool test rules alerts_test.yml` tests them.
+# Alerts for Oarlock. A critical one means that clients get errors, or that data is damaged. `promtool test rules alerts_test.yml` tests them.
 groups:
   - name: oarlock
     rules:
@@ -25,6 +25,13 @@ groups:
         annotations:
           summary: "The data has reached maxmemory, and writes are refused."
           description: "Delete keys, or raise the limit with CONFIG SET maxmemory."
+
+      - alert: OarlockDataDamaged
+        expr: max by (job, kind, node) (oarlock_finding{kind=~"diverged_replica|replicas_disagree|damaged_file"})
+        labels: { severity: critical }
+        annotations:
+          summary: "Not every copy of the data is sound: {{ $labels.kind }}."
+          description: "Run `oarlock health`, which says what to do."
 
       - alert: OarlockNoNodeStarted
         expr: max by (job) (oarlock_starting) unless on (job) oarlock_node_info

@@ -252,6 +252,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'oarlock_finding{job="oarlock",instance="a",kind="diverged_replica",severity="critical",node="3"}'
+        values: _ _ 1x20
+    alert_rule_test:
+      - { alertname: OarlockDataDamaged, eval_time: 1m }
+      - alertname: OarlockDataDamaged
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "critical", kind: "diverged_replica", node: "3" }
+            exp_annotations:
+              summary: "Not every copy of the data is sound: diverged_replica."
+              description: "Run `oarlock health`, which says what to do."
+
+  - interval: 1m
+    input_series:
       - series: 'oarlock_finding{job="oarlock",instance="a",kind="maxmemory_reached",severity="critical"}'
         values: _ _ 1x20
     alert_rule_test:

@@ -17,7 +17,8 @@ use crate::cmd::shared::no_answer::no_answer;
 
 /// Say what is wrong with a cluster and what to do, and whether one more node may be stopped.
 ///
-/// The exit code is 0 if any one node may be stopped, 8 if not, and 9 if some keys are not served.
+/// The exit code is 0 if any one node may be stopped, 8 if not, and 9 if some keys are not served or
+/// some data is damaged.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// The client address of any node. Of several, the first that answers is asked.
@@ -62,7 +63,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
     })
 }
 
-fn ask(addr: &str, connector: &Connector) -> anyhow::Result<Health> {
+pub(super) fn ask(addr: &str, connector: &Connector) -> anyhow::Result<Health> {
     let end = connector.end_to(addr, HEALTH_TIMEOUT)?;
 
     let deadline = Instant::now() + HEALTH_TIMEOUT;

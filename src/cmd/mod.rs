@@ -15,3 +15,4 @@ pub(crate) mod serve;
 pub(crate) mod shared;
 pub(crate) mod snapshot;
 pub(crate) mod status;
+pub(crate) mod verify;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use oarlock_processes::{Log, Process, Program, cluster_args};
+use oarlock_processes::{Log, Process, Program, cluster_args, wait_for};
 
 use crate::program::{Cluster, Turn, three_ports};
 use crate::{dialogue, file};
@@ -35,8 +35,19 @@ fn check(name: &str, contents: &str) {
         for node in 0..3 {
             dialogue::hold(&file(contents), &cluster, node);
         }
+        assert_replicas_agree(&cluster);
         cluster.stop();
     }
+}
+
+/// The nodes took their snapshots at different entries, in old formats. That must raise no false alarm.
+fn assert_replicas_agree(cluster: &Cluster) {
+    let addr = format!("127.0.0.1:{}", cluster.first_port);
+    let verified = wait_for("all replicas take part", || {
+        let output = Program::new(crate::oarlock()).run(&["verify", "--addr", &addr]).unwrap();
+        (output.status.code() != Some(12)).then_some(output)
+    });
+    assert!(verified.status.success(), "{verified:?}");
 }
 
 #[test]

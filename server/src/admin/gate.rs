@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use oarlock_kvserver::resp::{AdminRight, Claim, FrontEnd, NotAllowed, Visitor};
 use oarlock_kvserver::{KV_REQUEST, KV_STATUS, KvReply};
-use oarlock_raft::ChangeError;
+use oarlock_raft::{ChangeError, VerifyState};
 use oarlock_rpc::tcp::{Admission, Caller};
 use oarlock_rpc::{Denial, Method, ReplySlot, Service, UnknownMethod, codec};
 use oarlock_shards::node::{GROUPS_CALL, GROUPS_OVERVIEW, GroupsCall, GroupsReply};
@@ -13,6 +13,7 @@ use oarlock_shards::node::{GROUPS_CALL, GROUPS_OVERVIEW, GroupsCall, GroupsReply
 use crate::admin::admission::ADMIT;
 use crate::admin::messages::{CHANGE, CLUSTER, CLUSTER_LEVELS, ChangeReply, GROUP, LEVELS};
 use crate::admin::reach::{REACH, ReachReply, Unreachable};
+use crate::admin::verify::VERIFY;
 use crate::backup;
 use crate::health::calls::HEALTH;
 
@@ -20,7 +21,7 @@ use crate::health::calls::HEALTH;
 const OPEN_CALLS: [Method; 7] =
     [CLUSTER, CLUSTER_LEVELS, GROUP, GROUPS_OVERVIEW, HEALTH, LEVELS, KV_STATUS];
 
-const ADMIN_CALLS: [(Method, AdminRight); 10] = [
+const ADMIN_CALLS: [(Method, AdminRight); 11] = [
     (CHANGE, AdminRight::Member),
     (ADMIT, AdminRight::Member),
     (REACH, AdminRight::Member),
@@ -31,6 +32,7 @@ const ADMIN_CALLS: [(Method, AdminRight); 10] = [
     (backup::COMMITS, AdminRight::Backup),
     (backup::PIECE, AdminRight::Backup),
     (backup::RELAY, AdminRight::Backup),
+    (VERIFY, AdminRight::Verify),
 ];
 
 /// Decides what `caller` gets of `all` calls.
@@ -114,6 +116,8 @@ fn reply_without_leader(method: &str) -> Option<Vec<u8>> {
         codec::encode(&ReachReply(Some(Unreachable::without_leader())))
     } else if method == GROUPS_CALL.name {
         codec::encode(&GroupsReply(Err(oarlock_shards::Error::NotExecuted)))
+    } else if method == VERIFY.name {
+        codec::encode(&VerifyState::NotLeader)
     } else {
         return None;
     };

@@ -8,6 +8,7 @@
 //! | `service` | answers them |
 //! | `gate` | decides which caller on the client address may call what |
 //! | `admission`, `reach` | the leader's checks of a new member, and of one that has moved |
+//! | `verify` | the call that has the replicas of a group compared |
 //! | `join` | a new node's questions before it joins |
 
 pub mod admission;
@@ -17,3 +18,4 @@ pub mod messages;
 pub mod reach;
 pub mod retry;
 pub(crate) mod service;
+pub mod verify;

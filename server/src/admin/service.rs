@@ -1,4 +1,4 @@
-//! The service behind `oarlock status`, `health`, `member` and `backup`: the methods named
+//! The service behind `oarlock status`, `health`, `member`, `verify` and `backup`: the methods named
 //! `Node.…`.
 
 use std::collections::BTreeMap;
@@ -18,6 +18,7 @@ use super::messages::{
 };
 use crate::admin::admission::{ADMIT, Admission, AdmitReply};
 use crate::admin::reach::{Prober, REACH, ReachReply, ReachRequest, Unreachable};
+use crate::admin::verify::{self, VERIFY};
 use crate::backup::{self, Backups, Begin, BeginGroup, BeginPart, Wanted};
 use crate::health::calls::HEALTH;
 use crate::reports::message::REPORT;
@@ -69,6 +70,10 @@ impl Service for NodeService {
         } else if method == REACH.name {
             if let Ok(request) = codec::decode(args) {
                 self.reach(request, reply);
+            }
+        } else if method == VERIFY.name {
+            if let Ok(request) = codec::decode(args) {
+                verify::answer(&self.groups, request, reply);
             }
         } else {
             return self.handle_backup(method, args, reply);

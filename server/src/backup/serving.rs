@@ -28,6 +28,8 @@ const PIECE_BYTES: usize = 1 << 20;
 /// A backup ends when no piece has been requested for this long.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
+const DIVERGED: &str = "this node's data differs from that of the other replicas; ask another node";
+
 /// The pinned states of the node's running or most recent backup.
 #[derive(Default)]
 pub(crate) struct Backups(Mutex<Vec<PinnedState>>);
@@ -95,7 +97,9 @@ impl Backups {
         let number = fastrand::u64(..);
         let contents = contents(&committed, number, cluster_id);
         let (piece_requests, requests) = unbounded();
-        match Thread::optional("backup").spawn(move || send_pieces(&committed, &requests)) {
+        let is_diverged = member.replicated().consistency().is_diverged;
+        let send = move || send_pieces((!is_diverged).then_some(&committed), &requests);
+        match Thread::optional("backup").spawn(send) {
             Ok(sender_thread) => {
                 let sender_thread = sender_thread.detached_on_drop();
                 let group = group.unwrap_or(FIRST);
@@ -167,9 +171,11 @@ pub(crate) fn relay(node: &ShardedNode, Relay { donor, call }: &Relay, reply: Re
 }
 
 /// The thread of a pinned state: sends pieces until the state is released, or its maker falls silent.
-fn send_pieces(committed: &CommittedState, requests: &Receiver<(Position, ReplySlot)>) {
+/// A replica that has diverged gives no state, and refuses each piece: no reply to the first call can say why.
+fn send_pieces(committed: Option<&CommittedState>, requests: &Receiver<(Position, ReplySlot)>) {
     while let Ok((position, reply)) = requests.recv_timeout(IDLE_MAX) {
-        answer(reply, &piece(committed, position));
+        let refused = || Piece::Refused(DIVERGED.to_owned());
+        answer(reply, &committed.map_or_else(refused, |committed| piece(committed, position)));
         if position == Position::End {
             return;
         }

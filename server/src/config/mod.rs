@@ -62,6 +62,9 @@ pub struct Config {
     /// A snapshot is due when the log since the last one is longer than this, and longer than half of that
     /// snapshot. It is within [`SNAPSHOT_LOG_BYTES`](Self::SNAPSHOT_LOG_BYTES). Default: 8 MiB.
     pub snapshot_log_bytes: u64,
+    /// The time from one comparison of a group's replicas to the next, which is a second or more. That of
+    /// the group's leader counts. With `None` they are compared only on request. Default: 5 minutes.
+    pub verify_every: Option<Duration>,
     /// How the commands that the node suggests call the program. Default: `oarlock`.
     pub program: String,
 }
@@ -93,6 +96,7 @@ impl Config {
             placement: PlacementOptions::default(),
             segment_bytes: Self::SEGMENT_BYTES_DEFAULT,
             snapshot_log_bytes: Self::SNAPSHOT_LOG_BYTES_DEFAULT,
+            verify_every: Some(oarlock_raft::VERIFY_INTERVAL),
             program: "oarlock".to_owned(),
         }
     }
@@ -120,6 +124,9 @@ impl Config {
         }
         if self.placement.replace_after < Duration::from_secs(1) {
             return Err("placement.replace_after is too short: give a second or more".to_owned());
+        }
+        if self.verify_every.is_some_and(|time| time < Duration::from_secs(1)) {
+            return Err("verify_every is too short: give a second or more".to_owned());
         }
         if self.hold_level.is_some_and(|hold| !(Level::ONE..=Level::HIGHEST).contains(&hold)) {
             return Err(format!(

@@ -91,7 +91,7 @@ pub struct Member {
 pub enum State {
     /// Its node has not answered for seconds.
     Dead,
-    /// It has lost its data, and neither votes nor counts.
+    /// It has lost its data, and neither votes nor counts. Or its data has diverged, and it does not lead.
     Lost,
     /// Its node answers, but does not run the group.
     Missing,
@@ -132,7 +132,7 @@ impl Group {
 }
 
 impl Health {
-    /// Whether all keys can be read and written.
+    /// Whether all keys can be read and written, and no replica's data is known to be wrong.
     pub fn serves_all_keys(&self) -> bool {
         self.findings.iter().all(|finding| finding.severity != Severity::Critical)
     }

@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
+    DivergedReplica,
+    ReplicasDisagree,
+    DamagedFile,
     LostMajority,
     NoLeader,
     WritesRefused,
@@ -35,10 +38,17 @@ pub enum Kind {
     Other,
 }
 
+impl Kind {
+    /// Whether this is about data that is wrong, and not about service.
+    pub fn is_damage(self) -> bool {
+        matches!(self, Self::DivergedReplica | Self::ReplicasDisagree | Self::DamagedFile)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// Some keys cannot be read, or cannot be written.
+    /// Some keys cannot be read or cannot be written, or a replica's data is wrong.
     Critical,
     /// All keys are served.
     Warning,

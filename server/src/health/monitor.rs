@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use super::assessment::Health;
 use super::finding::Finding;
 use super::peers::Peers;
-use super::picture::{Contact, Listing, MemberReport, NodeReport, Picture, Resources};
+use super::picture::{Contact, Integrity, Listing, MemberReport, NodeReport, Picture, Resources};
 use super::rules::assess;
 use super::trends::Trends;
 use crate::reports::rounds::Rounds;
@@ -245,7 +245,7 @@ impl Monitor {
     }
 }
 
-/// A lost member and a learner never campaign, and so go on naming a leader that is long gone. Their
+/// A lost or diverged member and a learner do not campaign, and so go on naming a leader that is long gone. Their
 /// reports name a leader only while they hear it.
 fn report_of(server: &KvServer) -> MemberReport {
     let raft = server.replicated().raft();
@@ -253,8 +253,9 @@ fn report_of(server: &KvServer) -> MemberReport {
     let own = status.members.iter().find(|member| member.id == status.id);
     let campaigns =
         status.trouble.is_none() && own.is_some_and(|it| it.role != MemberRole::Learner);
-    if !campaigns && !raft.hears_leader() {
+    let integrity = Integrity::of(server.replicated().consistency(), &raft.configuration());
+    if (!campaigns || integrity.is_diverged) && !raft.hears_leader() {
         status.leader = None;
     }
-    MemberReport { status, writing_for: raft.counters().writing_for }
+    MemberReport { status, writing_for: raft.counters().writing_for, integrity }
 }

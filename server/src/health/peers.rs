@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use oarlock_kvserver::NodeStatus;
 use parking_lot::Mutex;
@@ -112,7 +112,7 @@ impl Peer {
 
         Contact::Answers(self.report.clone().unwrap_or_else(|| {
             let member = |(group, status): (&u64, &NodeStatus)| {
-                (*group, MemberReport { status: status.clone(), writing_for: Duration::ZERO })
+                (*group, MemberReport::of_status(status.clone()))
             };
             let members = self.statuses.iter().map(member).collect();
             Arc::new(NodeReport { members, ..NodeReport::default() })

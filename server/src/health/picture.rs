@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oarlock_kvserver::NodeStatus;
-use oarlock_raft::PeerId;
+use oarlock_raft::{Configuration, Consistency, PeerId, RoundId, Verdict};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::Overview;
 use serde::{Deserialize, Serialize};
@@ -57,6 +57,53 @@ pub(crate) struct MemberReport {
     pub(crate) status: NodeStatus,
     /// How long the write to the log that is under way has taken so far.
     pub(crate) writing_for: Duration,
+    #[serde(default)]
+    pub(crate) integrity: Integrity,
+}
+
+impl MemberReport {
+    /// The report of a member of which only the `status` is known.
+    pub(crate) fn of_status(status: NodeStatus) -> Self {
+        Self { status, writing_for: Duration::ZERO, integrity: Integrity::default() }
+    }
+}
+
+/// What the comparisons of a group's replicas have told one member.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Integrity {
+    /// Whether the member's own state has diverged.
+    pub(crate) is_diverged: bool,
+    /// A sentence for each of its damaged files.
+    pub(crate) damaged_files: Vec<String>,
+    /// The latest comparison that it knows of.
+    pub(crate) round: Option<RoundId>,
+    /// The nodes whose replicas that comparison has found wrong, as far as they are still members.
+    pub(crate) diverged: Vec<u64>,
+    /// Likewise, the nodes whose replicas differ without a majority.
+    pub(crate) disputed: Vec<u64>,
+}
+
+impl Integrity {
+    /// What a member with this `consistency` says of a group that has these `members` now.
+    pub(crate) fn of(consistency: Consistency, members: &Configuration) -> Self {
+        let Consistency { is_diverged, damaged_files, latest, .. } = consistency;
+        let with = |verdict: Verdict| {
+            let replicas = latest.iter().flat_map(|comparison| &comparison.replicas);
+            replicas.filter(move |it| it.verdict == verdict && members.is_member(it.id))
+        };
+        let first = with(Verdict::Disputed).next();
+        let still_differ =
+            with(Verdict::Disputed).any(|it| Some(&it.outcome) != first.map(|it| &it.outcome));
+        let disputed = with(Verdict::Disputed).filter(|_| still_differ);
+        Self {
+            is_diverged,
+            damaged_files,
+            round: latest.as_ref().map(|comparison| comparison.round),
+            diverged: with(Verdict::Diverged).map(|it| it.id.node().0).collect(),
+            disputed: disputed.map(|it| it.id.node().0).collect(),
+        }
+    }
 }
 
 /// What a node uses of its machine.
@@ -144,6 +191,23 @@ impl Picture {
     /// What `node` says of its member of `group`.
     pub(crate) fn status(&self, node: u64, group: u64) -> Option<&NodeStatus> {
         Some(&self.report(node)?.members.get(&group)?.status)
+    }
+
+    /// What comparisons have told the member of `group` on `node`.
+    pub(crate) fn integrity(&self, node: u64, group: u64) -> Option<&Integrity> {
+        Some(&self.report(node)?.members.get(&group)?.integrity)
+    }
+
+    /// What the member of `group` says that knows of the latest comparison.
+    pub(crate) fn latest_comparison(&self, group: u64) -> Option<&Integrity> {
+        let all = self.nodes.keys().filter_map(|&node| self.integrity(node, group));
+        all.max_by_key(|integrity| integrity.round)
+    }
+
+    /// Whether the state of the member of `group` on `node` is known to be wrong.
+    pub(crate) fn is_diverged(&self, node: u64, group: u64) -> bool {
+        self.integrity(node, group).is_some_and(|own| own.is_diverged)
+            || self.latest_comparison(group).is_some_and(|latest| latest.diverged.contains(&node))
     }
 
     /// The statuses of all members of `group` that answer.

@@ -7,8 +7,8 @@
 use std::fmt;
 
 use oarlock_kvserver::resp::FrontEndFigures;
-use oarlock_kvserver::{Level, MemberRole, NodeStatus};
-use oarlock_raft::{Counters, Histogram, memory};
+use oarlock_kvserver::{KvServer, Level, MemberRole, NodeStatus};
+use oarlock_raft::{Counters, Histogram, Verdict, memory};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, text};
 use prometheus_client::metrics::MetricType;
@@ -44,6 +44,8 @@ struct LocalMember {
     status: NodeStatus,
     counters: Counters,
     level: Level,
+    /// The index of the latest comparison, if this member has agreed with a majority in it.
+    verified_index: Option<u64>,
 }
 
 enum Value<'a> {
@@ -63,6 +65,7 @@ pub(super) fn scrape(monitor: &Monitor, front: FrontEndFigures) -> Response {
         status: server.status(),
         counters: server.replicated().raft().counters(),
         level: server.level(),
+        verified_index: verified_index(&server),
     });
     let scrape = Scrape {
         health: monitor.health(),
@@ -72,6 +75,12 @@ pub(super) fn scrape(monitor: &Monitor, front: FrontEndFigures) -> Response {
         members: members.collect(),
     };
     respond(scrape)
+}
+
+fn verified_index(server: &KvServer) -> Option<u64> {
+    let me = server.replicated().status().id;
+    let latest = server.replicated().consistency().latest?;
+    (latest.verdict_of(me) == Verdict::Agrees).then_some(latest.index)
 }
 
 /// The response of a node that does not serve yet, for this `reason`.
@@ -219,6 +228,11 @@ impl Scrape {
         metric("disk_has_room", "1 if the log has room", |it| Gauge(it.status.has_room.into()))?;
         metric("keys", "The number of keys", |it| Gauge(it.status.keys))?;
         metric("data_bytes", "The size of keys and values", |it| Gauge(it.status.data_bytes))?;
+        metric(
+            "verified_index",
+            "The entry at which the data last agreed with a majority's",
+            |it| Gauge(it.verified_index.unwrap_or(0)),
+        )?;
         metric("level", "The group's level", |it| Gauge(it.level.number().into()))
     }
 

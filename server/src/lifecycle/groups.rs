@@ -64,6 +64,7 @@ impl Groups {
         };
         let mut extras = KvExtras::default();
         extras.hold_level = config.hold_level;
+        extras.verify_every = config.verify_every;
 
         let persister = Box::new(persister);
         let placement = config.placement.clone();

@@ -108,6 +108,10 @@ pub(crate) struct Args {
     /// version: 1 is the level of 0.1.0. The cluster rises once no node has this flag.
     #[arg(long, value_name = "LEVEL", value_parser = level::parse)]
     hold_level: Option<u32>,
+    /// Let the replicas of each group compare their data and check their files this often, in the
+    /// background. With `off`, only `oarlock verify` does so. Give all nodes the same time.
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_interval)]
+    verify_every: Interval,
     #[command(flatten)]
     placement: PlacementArgs,
     #[command(flatten)]
@@ -146,6 +150,7 @@ impl Args {
         config.placement = self.placement.options();
         config.segment_bytes = self.segment_bytes;
         config.snapshot_log_bytes = self.snapshot_log_bytes;
+        config.verify_every = self.verify_every.0;
         config.program = program();
         Ok(config)
     }
@@ -267,6 +272,15 @@ fn parse_time(text: &str) -> Result<Duration, String> {
     let time = seconds.or_else(|_| humantime::parse_duration(text)).ok();
     time.filter(|time| *time >= Duration::from_secs(1))
         .ok_or_else(|| "expected a time of one second or more, such as 90s or 10m".to_owned())
+}
+
+/// A time, or `None` for never.
+#[derive(Clone, Copy)]
+struct Interval(Option<Duration>);
+
+fn parse_interval(text: &str) -> Result<Interval, String> {
+    let time = (text != "off").then(|| parse_time(text)).transpose();
+    time.map(Interval).map_err(|why| format!("{why}, or `off`"))
 }
 
 fn parse_period(text: &str) -> Result<Duration, String> {

@@ -44,14 +44,9 @@ fn tools_need_their_rights_from_this_machine_too_and_no_password_is_stored() {
     run(&mut admin, "ACL SETUSER keeper on >keeper-pw +oarlock|backup").unwrap();
     run(&mut admin, "ACL SETUSER default >lost <oarlock-rescue-pw").unwrap();
 
-    let member = format!("3={}", nodes.peer_addr(3));
-    for line in [
-        "member remove 3",
-        &format!("member move {member}"),
-        "group add",
-        "group remove 2",
-        "backup copy",
-    ] {
+    let moved = format!("member move 3={}", nodes.peer_addr(3));
+    for line in ["member remove 3", &moved, "group add", "group remove 2", "backup copy", "verify"]
+    {
         assert_denied(&tool(&nodes, None, line), "this needs a user and its password");
         assert_denied(
             &tool(&nodes, Some("app"), line),

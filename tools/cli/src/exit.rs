@@ -21,10 +21,14 @@ pub const LOCK_LOST: u8 = 6;
 pub const LOCK_TAKEN: u8 = 7;
 /// `health`: all keys are served, but no node may be stopped, or not the given one.
 pub const NO_NODE_TO_SPARE: u8 = 8;
-/// `health`: some keys cannot be read, or cannot be written.
+/// `health`: some keys cannot be read or cannot be written, or a replica's data is wrong.
 pub const KEYS_NOT_SERVED: u8 = 9;
 /// `import`: all else is imported, but some keys or functions cannot be taken.
 pub const LEFT_OUT: u8 = 10;
+/// `verify`: replicas differ, or a file is damaged.
+pub const DAMAGE_FOUND: u8 = 11;
+/// `verify`: no damage was found, but some replicas were not compared.
+pub const NOT_ALL_VERIFIED: u8 = 12;
 /// `lock`: the command cannot be executed. Shells use the same code.
 pub const NOT_EXECUTABLE: u8 = 126;
 /// `lock`: the command does not exist. Shells use the same code.

@@ -14,11 +14,13 @@ pub enum AdminRight {
     Backup,
     /// `oarlock|console`: to see the console, which shows names of keys and slow commands.
     Console,
+    /// `oarlock|verify`: to make all replicas read their whole data, and compare it.
+    Verify,
 }
 
 impl AdminRight {
-    pub(in crate::resp) const ALL: [Self; 4] =
-        [Self::Member, Self::Group, Self::Backup, Self::Console];
+    pub(in crate::resp) const ALL: [Self; 5] =
+        [Self::Member, Self::Group, Self::Backup, Self::Console, Self::Verify];
 
     /// The name in a rule.
     pub fn name(self) -> &'static str {
@@ -27,6 +29,7 @@ impl AdminRight {
             Self::Group => "oarlock|group",
             Self::Backup => "oarlock|backup",
             Self::Console => "oarlock|console",
+            Self::Verify => "oarlock|verify",
         }
     }
 

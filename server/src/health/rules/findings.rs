@@ -1,6 +1,6 @@
 //! Turns the states of all members into findings. A fault that shows in several groups is one finding.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use oarlock_kvserver::{MemberRole, SLOTS};
@@ -35,6 +35,9 @@ pub(super) fn all(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
         let mut finding = node.map_or_else(|| fault.of_groups(kind), |it| fault.of_node(kind, it));
         // The only command for a fault of one node is its replacement.
         unused_id += u64::from(node.is_some() && finding.command.is_some());
+        if kind.is_damage() {
+            finding.severity = Severity::Critical;
+        }
         finding.node = node;
         finding.groups = fault.group_ids();
         findings.push(finding);
@@ -72,7 +75,10 @@ fn faults_of_group(picture: &Picture, group: &Group) -> impl Iterator<Item = Kin
 
     let is_stuck = picture.trends.get(&group.id).is_some_and(|it| it.changing_for >= STUCK_AFTER);
     let is_stuck = is_stuck && !picture.is_reconciled(group.id);
-    outage.into_iter().chain(is_stuck.then_some(Kind::StuckChange))
+    let is_disputed = picture.latest_comparison(group.id).is_some_and(|it| !it.disputed.is_empty());
+    let others =
+        [is_stuck.then_some(Kind::StuckChange), is_disputed.then_some(Kind::ReplicasDisagree)];
+    outage.into_iter().chain(others.into_iter().flatten())
 }
 
 fn faults_of_member(
@@ -86,8 +92,10 @@ fn faults_of_member(
     let is_informed = picture
         .report(member.node)
         .is_some_and(|report| report.version.is_none() || report.slots.contains_key(&group.id));
+    let is_diverged = picture.is_diverged(member.node, group.id);
     let by_state = match member.state {
         State::Dead => Some(Kind::DeadNode),
+        State::Lost if is_diverged => None,
         State::Lost | State::Missing if has_lost_all => Some(Kind::LostNode),
         State::Lost => Some(Kind::LostGroup),
         State::Missing if is_informed => Some(Kind::MissingGroup),
@@ -100,7 +108,11 @@ fn faults_of_member(
     let report = picture.report(member.node).and_then(|report| report.members.get(&group.id));
     let is_slow = report
         .is_some_and(|it| it.status.write_takes >= SLOW_WRITE || it.writing_for >= 4 * SLOW_WRITE);
-    by_state.into_iter().chain(is_slow.then_some(Kind::SlowDisk))
+    // A damaged file is the cause if the state has diverged too, and both have one cure.
+    let has_damaged_file = report.is_some_and(|it| !it.integrity.damaged_files.is_empty());
+    let damage = has_damaged_file.then_some(Kind::DamagedFile);
+    let damage = damage.or(is_diverged.then_some(Kind::DivergedReplica));
+    [by_state, damage, is_slow.then_some(Kind::SlowDisk)].into_iter().flatten()
 }
 
 /// One kind of fault, and the groups in which it shows.
@@ -154,6 +166,7 @@ impl Fault<'_> {
                 "Free space on the full disks, or enlarge them. Writes then resume by themselves.",
             ),
             Kind::StuckChange => return self.stuck_change(),
+            Kind::ReplicasDisagree => return self.disagreement(),
             _ => Finding::new(
                 kind,
                 format!("{subject} {has} no leader: {keys} served."),
@@ -177,6 +190,60 @@ impl Fault<'_> {
         let cure = "A new node may still be catching up. Otherwise repeat the `oarlock member` \
                     command that began the change, or withdraw a new node:";
         Finding::new(Kind::StuckChange, sentence, cure).typing("oarlock member remove ID")
+    }
+
+    fn disagreement(&self) -> Finding {
+        let latest = self.affected.iter().filter_map(|it| self.picture.latest_comparison(it.id));
+        let nodes: BTreeSet<u64> = latest.flat_map(|it| it.disputed.iter().copied()).collect();
+        let sentence = format!(
+            "The data of {} differs{}, and no majority says which is right.",
+            listed("node", &Vec::from_iter(nodes)),
+            self.in_groups()
+        );
+        let first = "If a replica is down, start it and run `oarlock verify`. Otherwise take a backup \
+                     at each of those nodes, and decide which to believe.";
+        let (then, command) = if self.all_groups.len() == 1 {
+            (
+                "Remove the others, and then add nodes with empty directories:",
+                "oarlock member remove ID",
+            )
+        } else {
+            (
+                "Stop all nodes, and begin anew from its backup:",
+                "oarlock log new-cluster DIRECTORY ID=HOST:PORT/HOST:PORT",
+            )
+        };
+        Finding::new(Kind::ReplicasDisagree, sentence, format!("{first} {then}")).typing(command)
+    }
+
+    fn damaged_file(&self, node: u64) -> Finding {
+        let reports = self.affected.iter().filter_map(|it| self.picture.integrity(node, it.id));
+        let files: Vec<&str> =
+            reports.flat_map(|it| &it.damaged_files).map(String::as_str).collect();
+        let count = match files.len() {
+            1 => "a damaged file".to_owned(),
+            count => format!("{count} damaged files, among them"),
+        };
+        let sentence = format!("Node {node} has {count}: {}.", files.first().unwrap_or(&""));
+        let finding = |cure| Finding::new(Kind::DamagedFile, sentence, cure);
+
+        let has_other_voter = |group: &&Group| {
+            group.members.iter().any(|it| it.node != node && it.role != MemberRole::Learner)
+        };
+        if self.affected.iter().all(has_other_voter) {
+            return self.replacing(finding("Check its disk."), node);
+        }
+        finding(
+            "No other node has that data, and this one may not start again. Take a backup now, and \
+             restore it on a sound disk. If that fails, restore an earlier one:",
+        )
+        .typing("oarlock backup DIRECTORY")
+    }
+
+    /// Adds how to replace `node`, which still runs.
+    fn replacing(&self, finding: Finding, node: u64) -> Finding {
+        let verb = if self.picture.has_member_list { " Stop it, and start" } else { " Start" };
+        self.with_replacement(finding, node, verb)
     }
 
     fn of_node(&self, kind: Kind, node: u64) -> Finding {
@@ -203,6 +270,12 @@ impl Fault<'_> {
                 );
                 self.with_replacement(dead, node, &verb)
             }
+            Kind::DivergedReplica => {
+                let predicate = format!("has other data than the majority{in_groups}");
+                let cure = "It does not lead, and gives its data to no other node. Replace it.";
+                self.replacing(finding(predicate, cure), node)
+            }
+            Kind::DamagedFile => self.damaged_file(node),
             Kind::LostNode => {
                 let predicate = "has lost its data, and neither votes nor counts".to_owned();
                 self.lost(finding(predicate, ""), node)

@@ -130,7 +130,7 @@ fn state(
     let lacks_leader = has_leader && status.leader.is_none();
     // Only a leader can tell a replica that it is lost. But such a voter had a log when it got its vote.
     let is_emptied = !has_leader && picture.is_reconciled(group) && status.last_index == 0;
-    if status.trouble.is_some() || is_emptied {
+    if status.trouble.is_some() || is_emptied || picture.is_diverged(node, group) {
         State::Lost
     } else if !status.has_room || report.resources.is_some_and(is_disk_full) {
         State::Full
@@ -193,8 +193,10 @@ fn summary(findings: &[Finding], nodes: &[Node], groups: &[Group]) -> String {
         _ => format!("{count} {noun}s"),
     };
     let unsound = unsound_among(nodes);
-    if findings.iter().any(|finding| finding.severity == Severity::Critical) {
+    if findings.iter().any(|it| it.severity == Severity::Critical && !it.kind.is_damage()) {
         "Not all keys are served.".to_owned()
+    } else if findings.iter().any(|finding| finding.kind.is_damage()) {
+        "All keys are served, but not every copy of them is sound.".to_owned()
     } else if findings.is_empty() && !unsound.is_empty() {
         format!("All keys are served, but the state of {} is unclear.", listed("node", &unsound))
     } else if findings.is_empty() {
@@ -255,6 +257,8 @@ fn readiness(picture: &Picture, groups: &[Group]) -> Readiness {
         Some("is stopping".to_owned())
     } else if own_members().next().is_none() {
         Some("is no member of a cluster".to_owned())
+    } else if groups.iter().any(|group| picture.is_diverged(me, group.id)) {
+        Some("has data that differs from that of the other replicas".to_owned())
     } else if !needed().any(|group| group.is_served_here) {
         Some("reaches no leader".to_owned())
     } else if !cut_off.is_empty() {

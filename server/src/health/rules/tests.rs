@@ -7,7 +7,9 @@ use oarlock_shards::GroupId;
 
 use super::*;
 use crate::health::finding::{Finding, Kind};
-use crate::health::picture::{Contact, Listing, MemberReport, NodeReport, Reconciliation};
+use crate::health::picture::{
+    Contact, Integrity, Listing, MemberReport, NodeReport, Reconciliation,
+};
 
 const LONG: Duration = Duration::from_secs(100);
 
@@ -50,7 +52,7 @@ fn cluster(groups: &[&[u64]]) -> Picture {
             picture.trends.entry(group).or_default().due_index = 90;
             if members.contains(&node) {
                 let status = status(node, members);
-                report.members.insert(group, MemberReport { status, writing_for: Duration::ZERO });
+                report.members.insert(group, MemberReport::of_status(status));
             }
         }
         picture.nodes.insert(node, Contact::Answers(Arc::new(report)));
@@ -387,5 +389,50 @@ fn a_stalled_change_names_what_it_waits_for_and_the_way_out() {
         let Finding { sentence, command, .. } = &assess(&picture).findings[0];
         assert!(sentence.contains(WAIT), "{sentence}");
         assert_eq!(command.as_deref(), Some("oarlock group cancel"));
+    }
+}
+
+fn integrity(picture: &mut Picture, node: u64, group: u64) -> &mut Integrity {
+    &mut report(picture, node).members.get_mut(&group).unwrap().integrity
+}
+
+#[test]
+fn a_diverged_replica_is_critical_and_its_node_is_neither_ready_nor_counted_on() {
+    let mut picture = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
+    integrity(&mut picture, 3, 2).is_diverged = true;
+    assert_eq!(kinds(&picture), [(Kind::DivergedReplica, Some(3))]);
+    assert_eq!(ready_nodes(&picture), [1, 2]);
+
+    let health = assess(&picture);
+    assert_eq!(health.summary, "All keys are served, but not every copy of them is sound.");
+    assert_eq!(
+        (health.findings[0].severity, health.verdict.may_stop),
+        (Severity::Critical, vec![3])
+    );
+    let command = health.findings[0].command.as_deref();
+    assert_eq!(command, Some("oarlock member replace 3 9=HOST:PORT/HOST:PORT"));
+}
+
+#[test]
+fn replicas_that_differ_without_a_majority_are_all_named_and_all_stay_ready() {
+    let mut picture = cluster(&[&[1, 2]]);
+    for node in [1, 2] {
+        integrity(&mut picture, node, 1).disputed = vec![1, 2];
+    }
+    assert_eq!(kinds(&picture), [(Kind::ReplicasDisagree, None)]);
+    assert_eq!(ready_nodes(&picture), [1, 2]);
+    let sentence = "The data of nodes 1 and 2 differs, and no majority says which is right.";
+    assert_eq!(assess(&picture).findings[0].sentence, sentence);
+}
+
+#[test]
+fn the_only_replica_is_not_replaced_for_a_damaged_file() {
+    for (members, command) in [(&[1][..], "oarlock backup"), (&[1, 2], "oarlock member replace 1")]
+    {
+        let mut picture = cluster(&[members]);
+        integrity(&mut picture, 1, 1).damaged_files = vec!["f is damaged".to_owned()];
+        assert_eq!(kinds(&picture), [(Kind::DamagedFile, Some(1))]);
+        assert_eq!(ready_nodes(&picture), members);
+        assert!(assess(&picture).findings[0].command.as_ref().unwrap().starts_with(command));
     }
 }

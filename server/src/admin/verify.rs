@@ -1,0 +1,40 @@
+//! The call by which `oarlock verify` has the replicas of one group compared.
+
+use oarlock_raft::{RoundId, VerifyState};
+use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc::{Method, ReplySlot};
+use oarlock_shards::GroupId;
+use oarlock_shards::node::ShardedNode;
+use serde::{Deserialize, Serialize};
+
+/// Takes a [`VerifyRequest`], and replies at once with a [`VerifyState`].
+pub const VERIFY: Method = Method::urgent("Node.Verify");
+
+/// Asks for a comparison, or for its state. A node that does not lead the group forwards the request to
+/// the leader, once.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct VerifyRequest {
+    pub group: GroupId,
+    /// The ticket of the last answer; `None` asks for a new comparison.
+    pub ticket: Option<RoundId>,
+    pub forwarded: bool,
+}
+
+impl Wire for VerifyRequest {}
+
+pub(super) fn answer(node: &ShardedNode, request: VerifyRequest, reply: ReplySlot) {
+    let state = node.member_of(request.group).map_or(VerifyState::NotLeader, |member| {
+        member.replicated().pursue_verification(request.ticket)
+    });
+
+    if state == VerifyState::NotLeader
+        && !request.forwarded
+        && let Some(leader) = node.leader_of(request.group)
+        && let Some(end) = node.first().replicated().raft().end_to(leader)
+    {
+        let request = VerifyRequest { forwarded: true, ..request };
+        let args = codec::encode(&request).expect("it came in a message, and fits one");
+        return end.start(VERIFY, args, reply);
+    }
+    reply.complete(codec::encode(&state).ok());
+}

@@ -1,0 +1,268 @@
+//! `oarlock verify`: has the replicas of all groups compared now, and prints what each has found.
+
+use std::time::{Duration, Instant};
+
+use oarlock_cli::access::{ADDR_VARIABLE, Access, AnyNode};
+use oarlock_cli::exit::{DAMAGE_FOUND, NOT_ALL_VERIFIED};
+use oarlock_cli::output::{json, say, write};
+use oarlock_cli::progress::{ProgressReporter, Stream, clock};
+use oarlock_cli::table::aligned;
+use oarlock_raft::{ComparedReplica, Comparison, Outcome, Verdict, VerifyState};
+use oarlock_rpc::{Denial, End};
+use oarlock_server::admin::messages::ask;
+use oarlock_server::admin::retry::Retry;
+use oarlock_server::admin::verify::{VERIFY, VerifyRequest};
+use oarlock_server::health::finding::name_of;
+use oarlock_shards::GroupId;
+use serde::Serialize;
+
+use crate::cmd::health;
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(4);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A group is given up when no leader of it has answered for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// It is also given up when its replicas have read nothing for this long. A leader gives up a replica
+/// sooner, so then the leader itself stands still.
+const STALL_MAX: Duration = Duration::from_secs(180);
+
+/// Compare the data of all replicas now, and let each check its files. The cluster goes on serving.
+///
+/// The exit code is 0 if every replica of every group agrees and has no damaged file, 11 if one differs
+/// or has such a file, and 12 if some could not be compared.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// The client address of any node. Of several, the first that answers is asked.
+    #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001")]
+    addr: AnyNode,
+    /// Print JSON instead of a table.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    access: Access,
+}
+
+/// Prints the result, and returns the exit code.
+pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
+    let connector = args.access.connector()?;
+    let addr = args.addr.choose(&connector);
+    let groups = health::ask(addr, &args.access.anonymous_connector()?)?.groups;
+    let end = connector.end_to(addr, CALL_TIMEOUT)?;
+
+    let mut pursuits: Vec<Pursuit> = groups.iter().map(|it| Pursuit::new(GroupId(it.id))).collect();
+    pursue_all(&end, &mut pursuits)?;
+
+    let report = Report::of(pursuits.into_iter().filter_map(|it| it.result).collect());
+    if args.json {
+        say(format_args!("{:#}", json(&report)?))?;
+    } else {
+        write(report.text().as_bytes())?;
+    }
+    Ok(match report.result {
+        Conclusion::Sound => 0,
+        Conclusion::Damaged => DAMAGE_FOUND,
+        Conclusion::Incomplete => NOT_ALL_VERIFIED,
+    })
+}
+
+/// Asks for all groups again and again, until each has its result.
+fn pursue_all(end: &dyn End, pursuits: &mut [Pursuit]) -> Result<(), Denial> {
+    let progress = ProgressReporter::new(Stream::Stderr);
+    loop {
+        for pursuit in pursuits.iter_mut().filter(|it| it.result.is_none()) {
+            pursuit.step(end).inspect_err(|_| progress.erase())?;
+        }
+        let done = pursuits.iter().filter(|it| it.result.is_some()).count();
+        if done == pursuits.len() {
+            progress.erase();
+            return Ok(());
+        }
+
+        let mib = pursuits.iter().map(|it| it.bytes).sum::<u64>() >> 20;
+        let time = clock(progress.elapsed());
+        let all = pursuits.len();
+        progress.update(|| format!("{done} of {all} groups done, {mib} MiB read, {time}"));
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// The comparison of one group, while it is under way.
+struct Pursuit {
+    request: VerifyRequest,
+    /// How many bytes its replicas have read.
+    bytes: u64,
+    answers: Retry,
+    advances: Retry,
+    result: Option<GroupReport>,
+}
+
+impl Pursuit {
+    fn new(group: GroupId) -> Self {
+        Self {
+            request: VerifyRequest { group, ticket: None, forwarded: false },
+            bytes: 0,
+            answers: Retry::new(SILENCE_MAX),
+            advances: Retry::new(STALL_MAX),
+            result: None,
+        }
+    }
+
+    fn step(&mut self, end: &dyn End) -> Result<(), Denial> {
+        let group = self.request.group.0;
+        let state = ask(end, VERIFY, &self.request, Instant::now() + CALL_TIMEOUT)?;
+        let now = Instant::now();
+        let obstacle = match state {
+            Some(VerifyState::Done(comparison)) => {
+                self.result = Some(GroupReport::of(group, &comparison));
+                return Ok(());
+            }
+            Some(VerifyState::Running { ticket, bytes }) => {
+                self.request.ticket = Some(ticket);
+                self.answers.note_progress(now);
+                if std::mem::replace(&mut self.bytes, bytes) != bytes {
+                    self.advances.note_progress(now);
+                }
+                "its leader does not advance"
+            }
+            Some(VerifyState::NotLeader) => "it has no leader",
+            None => "its leader or the node that was asked does not answer, or is older than 0.3.0",
+        };
+        if self.answers.is_over(now) || self.advances.is_over(now) {
+            let error = Some(obstacle);
+            self.result = Some(GroupReport { group, index: None, error, replicas: Vec::new() });
+        }
+        Ok(())
+    }
+}
+
+#[derive(Serialize)]
+struct Report {
+    result: Conclusion,
+    groups: Vec<GroupReport>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Conclusion {
+    Damaged,
+    Incomplete,
+    Sound,
+}
+
+#[derive(Serialize)]
+struct GroupReport {
+    group: u64,
+    /// The entry after which the states were compared.
+    index: Option<u64>,
+    /// Why they were not.
+    error: Option<&'static str>,
+    replicas: Vec<ReplicaReport>,
+}
+
+#[derive(Serialize)]
+struct ReplicaReport {
+    node: u64,
+    digest: Option<String>,
+    verdict: ReplicaVerdict,
+    /// Why the replica was not compared.
+    error: Option<String>,
+    damaged_files: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum ReplicaVerdict {
+    Agrees,
+    Diverged,
+    Disputed,
+    Unverified,
+}
+
+impl Report {
+    fn of(groups: Vec<GroupReport>) -> Self {
+        let worst = groups.iter().map(GroupReport::conclusion).min();
+        Self { result: worst.unwrap_or(Conclusion::Incomplete), groups }
+    }
+
+    fn text(&self) -> String {
+        let mut rows = Vec::new();
+        let mut notes = Vec::new();
+        let dash = || "-".to_owned();
+        for GroupReport { group, index, error, replicas } in &self.groups {
+            notes.extend(error.map(|why| format!("group {group} was not compared: {why}")));
+            for ReplicaReport { node, digest, verdict, error, damaged_files } in replicas {
+                let files = match damaged_files.len() {
+                    0 if digest.is_some() => "sound".to_owned(),
+                    0 => dash(),
+                    count => format!("{count} damaged"),
+                };
+                let entry = index.map_or_else(dash, |index| index.to_string());
+                let digest = digest.clone().unwrap_or_else(dash);
+                rows.push([
+                    group.to_string(),
+                    node.to_string(),
+                    entry,
+                    digest,
+                    name_of(verdict),
+                    files,
+                ]);
+
+                let sentences = error.iter().chain(damaged_files);
+                notes.extend(sentences.map(|it| format!("group {group}, node {node}: {it}")));
+            }
+        }
+
+        notes.push(String::from(match self.result {
+            Conclusion::Sound => "All replicas agree, and no file is damaged.",
+            Conclusion::Damaged => "Not every copy is sound. `oarlock health` says what to do.",
+            Conclusion::Incomplete => "No damage was found, but not all replicas were compared.",
+        }));
+        let table = aligned(["group", "node", "entry", "digest", "data", "files"], &rows);
+        format!("{table}\n{}\n", notes.join("\n"))
+    }
+}
+
+impl GroupReport {
+    fn of(group: u64, comparison: &Comparison) -> Self {
+        let replicas = comparison.replicas.iter().map(ReplicaReport::of).collect();
+        Self { group, index: Some(comparison.index), error: None, replicas }
+    }
+
+    fn conclusion(&self) -> Conclusion {
+        let of_replica = |replica: &ReplicaReport| match replica.verdict {
+            _ if !replica.damaged_files.is_empty() => Conclusion::Damaged,
+            ReplicaVerdict::Diverged | ReplicaVerdict::Disputed => Conclusion::Damaged,
+            ReplicaVerdict::Unverified => Conclusion::Incomplete,
+            ReplicaVerdict::Agrees => Conclusion::Sound,
+        };
+        self.replicas.iter().map(of_replica).min().unwrap_or(Conclusion::Incomplete)
+    }
+}
+
+impl ReplicaReport {
+    fn of(replica: &ComparedReplica) -> Self {
+        let verdict = match replica.verdict {
+            Verdict::Agrees => ReplicaVerdict::Agrees,
+            Verdict::Diverged => ReplicaVerdict::Diverged,
+            Verdict::Disputed => ReplicaVerdict::Disputed,
+            _ => ReplicaVerdict::Unverified,
+        };
+        let why = match &replica.outcome {
+            Outcome::Digest(_) => "too few other replicas have given their digests",
+            Outcome::Silent => "it does not answer; it is down, cut off, or older than 0.3.0",
+            Outcome::Behind | Outcome::Missed => "it is behind the others, or was catching up",
+            Outcome::Damaged => "its data lies in a damaged file",
+            Outcome::Failed(why) => why,
+            _ => "it has stopped advancing",
+        };
+        let digest =
+            if let Outcome::Digest(it) = replica.outcome { Some(it.to_string()) } else { None };
+        Self {
+            node: replica.id.node().0,
+            digest,
+            verdict,
+            error: (verdict == ReplicaVerdict::Unverified).then(|| why.to_owned()),
+            damaged_files: replica.damaged_files.clone(),
+        }
+    }
+}
