@@ -81,7 +81,10 @@ pub(crate) struct Collection {
 #[derive(Debug)]
 struct Examinee {
     examination: Examination,
-    changed_at: Instant,
+    /// Since when its calls have failed, if the last one has.
+    silent_since: Option<Instant>,
+    /// When it last reported more bytes than before; at first, when the round began.
+    advanced_at: Instant,
     /// The most bytes that it has reported as read.
     bytes: u64,
     stage: Stage,
@@ -103,7 +106,8 @@ impl Collection {
     ) -> Self {
         let examinee = || Examinee {
             examination: Outcome::Behind.into(),
-            changed_at: now,
+            silent_since: None,
+            advanced_at: now,
             bytes: 0,
             stage: Stage::ToBeAsked,
         };
@@ -124,20 +128,26 @@ impl Collection {
     /// Records the answer of the member `id`.
     pub(crate) fn on_answer(&mut self, id: PeerId, examination: Examination, now: Instant) {
         let Some(member) = self.members.get_mut(&id) else { return };
-        if member.examination != examination {
-            member.changed_at = now;
+        if let Outcome::Working { bytes } = examination.outcome
+            && bytes > member.bytes
+        {
+            member.bytes = bytes;
+            member.advanced_at = now;
         }
 
-        let patience = match examination.outcome {
-            Outcome::Silent => SILENCE_MAX,
-            Outcome::Behind => LAG_MAX,
-            Outcome::Working { bytes } => {
-                member.bytes = member.bytes.max(bytes);
-                STALL_MAX
+        // Only progress gains a member time. Otherwise a link that loses some calls would keep the round
+        // open for ever.
+        let silent_since = member.silent_since.take().unwrap_or(now);
+        let settles_at = match examination.outcome {
+            Outcome::Silent => {
+                member.silent_since = Some(silent_since);
+                silent_since + SILENCE_MAX
             }
-            _ => Duration::ZERO,
+            Outcome::Behind => member.advanced_at + LAG_MAX,
+            Outcome::Working { .. } => member.advanced_at + STALL_MAX,
+            _ => now,
         };
-        let is_settled = now >= member.changed_at + patience;
+        let is_settled = now >= settles_at;
         member.stage = if is_settled { Stage::Settled } else { Stage::ToBeAsked };
         member.examination = examination;
     }

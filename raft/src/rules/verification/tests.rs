@@ -149,6 +149,24 @@ fn a_member_that_is_silent_or_stands_still_is_given_up_and_one_that_advances_is_
 }
 
 #[test]
+fn a_member_that_stands_still_is_given_up_although_some_calls_to_it_fail() {
+    for stuck in [Outcome::Behind, Outcome::Working { bytes: 7 }] {
+        let mut leader = Leader::new();
+        let mut calls = 0_u32;
+        let comparison = leader.round(|_, peer| {
+            if peer == PeerId(2) {
+                return Some(digest_of(0));
+            }
+            calls += 1;
+            assert!(calls < 1000, "the round does not end");
+            (!calls.is_multiple_of(5)).then(|| Examination::from(stuck.clone()))
+        });
+        assert!(calls > 5, "no call has failed");
+        assert_eq!(comparison.replicas[1].outcome, stuck);
+    }
+}
+
+#[test]
 fn a_request_is_answered_only_by_a_round_that_begins_after_it() {
     let mut leader = Leader::new();
     leader.round(|_, _| Some(digest_of(0)));
