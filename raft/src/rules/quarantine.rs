@@ -60,10 +60,32 @@ impl Rules {
 
     /// Lets a quarantined leader transfer its leadership, once it knows which followers answer.
     pub(super) fn hand_over_if_quarantined(&mut self, now: Instant) {
-        if self.is_quarantined() && self.has_committed_in_term() {
-            self.verification.quarantine.is_log_wanted = false;
-            self.begin_leadership_transfer(None, now + self.election_timeout_max(), now);
+        // Without a no-op, a leader that refuses all commands never commits an entry of its term.
+        let awaits_no_op = self.options.no_op_on_election && !self.has_committed_in_term();
+        if !self.is_quarantined() || awaits_no_op {
+            return;
         }
+
+        self.verification.quarantine.is_log_wanted = false;
+        let until = now + self.election_timeout_max();
+        let successor = self.begin_leadership_transfer(None, until, now);
+
+        // No transfer goes to a voter with a full disk, but that voter can win an election and serve reads.
+        if successor.is_none() && self.has_electable_follower(now) {
+            self.become_follower(None, now);
+        }
+    }
+
+    /// Whether a voter that has not diverged answers this leader, and holds its whole log.
+    fn has_electable_follower(&self, now: Instant) -> bool {
+        let Role::Leader { progress } = &self.role else { return false };
+        progress.iter().any(|(&peer, follower)| {
+            self.configuration().is_voter(peer)
+                && self.counts_in_majority(peer)
+                && self.may_succeed(peer, now)
+                && now < follower.last_contact + self.election_timeout_min()
+                && follower.match_index == self.log.last().index
+        })
     }
 
     /// Ends the leadership transfer, because the successor has answered without campaigning. That is how

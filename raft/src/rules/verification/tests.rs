@@ -200,6 +200,31 @@ fn a_diverged_leader_serves_nothing_and_transfers_its_leadership() {
 }
 
 #[test]
+fn a_diverged_leader_steps_down_if_the_disks_of_the_other_voters_are_full() {
+    let Leader { mut rules, now, .. } = Leader::new();
+    rules.begin_verifying(true, now);
+    let Role::Leader { progress } = &mut rules.role else { panic!("it does not lead") };
+    for follower in progress.values_mut() {
+        follower.room = Some(false);
+    }
+
+    _ = rules.election_due(now);
+    assert!(!rules.is_leader() && !rules.may_campaign());
+}
+
+#[test]
+fn a_diverged_leader_waits_for_its_first_commit_only_if_leaders_append_a_no_op() {
+    for no_op_on_election in [true, false] {
+        let (mut rules, now) = leader_of(3);
+        rules.options.no_op_on_election = no_op_on_election;
+        rules.begin_verifying(true, now);
+
+        _ = rules.election_due(now);
+        assert_eq!(rules.transfers_leadership(), !no_op_on_election);
+    }
+}
+
+#[test]
 fn the_leadership_is_not_offered_to_a_voter_that_has_diverged_or_declined() {
     let mut leader = Leader::new();
     leader.round(|_, peer| Some(digest_of((peer == PeerId(1)).into())));
