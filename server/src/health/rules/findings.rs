@@ -63,7 +63,15 @@ pub(super) fn all(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
 }
 
 fn faults_of_group(picture: &Picture, group: &Group) -> impl Iterator<Item = Kind> {
-    let may_vote = |it: &Member| !matches!(it.state, State::Dead | State::Lost | State::Missing);
+    let may_vote = |it: &Member| match it.state {
+        State::Dead | State::Missing => false,
+        // A replica that has only diverged still votes, and stores the log.
+        State::Lost => {
+            picture.is_diverged(it.node, group.id)
+                && picture.status(it.node, group.id).is_some_and(|status| status.trouble.is_none())
+        }
+        _ => true,
+    };
     let lacks_room = |it: &Member| picture.status(it.node, group.id).is_some_and(|it| !it.has_room);
     let may_write = |it: &Member| may_vote(it) && !lacks_room(it);
     let has_full_disk = group.members.iter().any(lacks_room);

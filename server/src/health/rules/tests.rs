@@ -414,6 +414,26 @@ fn a_diverged_replica_is_critical_and_its_node_is_neither_ready_nor_counted_on()
 }
 
 #[test]
+fn a_diverged_replica_counts_for_the_majority_that_elects_and_writes() {
+    let has = |picture: &Picture, kind: Kind| kinds(picture).contains(&(kind, None));
+    let mut picture = cluster(&[&[1, 2, 3]]);
+    integrity(&mut picture, 3, 1).is_diverged = true;
+    member(&mut picture, 2, 1).has_room = false;
+    assert!(!has(&picture, Kind::WritesRefused), "{:?}", kinds(&picture));
+
+    picture.nodes.insert(2, Contact::Silent(LONG));
+    for node in [1, 3] {
+        let status = member(&mut picture, node, 1);
+        status.role = NodeRole::Follower;
+        status.leader = None;
+    }
+    assert!(!has(&picture, Kind::LostMajority), "{:?}", kinds(&picture));
+
+    member(&mut picture, 3, 1).trouble = Some("lost".to_owned());
+    assert!(has(&picture, Kind::LostMajority), "{:?}", kinds(&picture));
+}
+
+#[test]
 fn replicas_that_differ_without_a_majority_are_all_named_and_all_stay_ready() {
     let mut picture = cluster(&[&[1, 2]]);
     for node in [1, 2] {
