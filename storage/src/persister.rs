@@ -165,8 +165,8 @@ pub trait SnapshotStage: Send + Sync {
 
 /// Verifies the files of a running peer, and keeps the mark which says that its state is wrong.
 pub trait Scrubber: Send + Sync {
-    /// Reads all needed files from the disk, and describes each damaged one. An error means that a file
-    /// could not be opened, which says nothing about its content.
+    /// Reads all needed files from the disk, and describes each damaged one. An error says nothing about
+    /// a file's content: the process lacks memory or file descriptors, for example.
     ///
     /// `goes_on` is told the length of each piece that was read. It may pause, and ends the scrub by
     /// returning false.

@@ -4,11 +4,12 @@
 //! is written. A file is only reported if it fails twice, and is still needed after that.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rustix::io::Errno;
 
 use super::files::Files;
 use super::reading::scan::Scan;
@@ -135,11 +136,15 @@ fn describe_damage(error: StorageError) -> Result<String, StorageError> {
         StorageError::Foreign { path, what } => {
             Ok(format!("{} was replaced: {what}", path.display()))
         }
-        StorageError::Io { operation: "read", path, source }
-            if source.kind() != ErrorKind::OutOfMemory =>
-        {
+        StorageError::Io { path, source, .. } if !is_shortage(&source) => {
             Ok(format!("{} cannot be read: {source}", path.display()))
         }
         other => Err(other),
     }
+}
+
+/// Whether `error` says that the process lacks memory or file descriptors, and nothing about the file.
+fn is_shortage(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::OutOfMemory
+        || matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }

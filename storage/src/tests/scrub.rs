@@ -81,6 +81,10 @@ fn a_changed_byte_or_a_missing_file_is_found_in_each_segment_and_snapshot() {
         let away = dir.path().join("away");
         std::fs::rename(&path, &away).unwrap();
         assert!(is_named(), "{} is missing", path.display());
+
+        // No user can open a link that points to itself.
+        std::os::unix::fs::symlink(&path, &path).unwrap();
+        assert!(is_named(), "{} cannot be opened", path.display());
         std::fs::rename(&away, &path).unwrap();
     }
     assert_eq!(directory.scrub(), [""; 0]);
