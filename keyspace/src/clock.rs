@@ -6,11 +6,15 @@
 //! it only by time that has surely passed, namely the time since some member applied the last stamp.
 //! So the clock stands still while all nodes are down, and no wall clock can move it.
 //!
+//! **Monotonic clocks are trusted.** Each must count real time, also while its process or machine is
+//! paused, and no two may drift apart by one part in a thousand. Their origins do not matter. A key
+//! expires early by as much as a leader's monotonic clock runs fast.
+//!
 //! **A key hardly expires late.** While any key has a deadline, the leader stamps every entry. If no
 //! client writes, the leader appends an entry with only a stamp, a *tick*, when a key is due. It also
 //! ticks every 500 ms, so that a restart of all nodes loses no more time than that.
 //!
-//! **Unix time** is the state's clock plus an offset, which follows the wall clocks of a majority. A
+//! **Unix time** is the state's clock plus an offset, which follows the wall clocks of most nodes. A
 //! command converts a Unix time to a deadline at once, so a later change of the offset expires no key.
 
 use serde::{Deserialize, Serialize};
@@ -58,10 +62,10 @@ pub struct Stamp {
     /// The best reading of the state's clock that the leader knows of.
     #[doc(hidden)]
     pub last: Reading,
-    /// The wall time of the members.
+    /// The wall time of the nodes, which no single clock has pushed forward.
     #[doc(hidden)]
     pub wall: i64,
-    /// By how much `wall` may be wrong.
+    /// By how much the state's Unix time may differ from `wall` without being corrected.
     #[doc(hidden)]
     pub wall_error: i64,
 }

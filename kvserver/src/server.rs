@@ -6,7 +6,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use oarlock_keyspace::Level;
-use oarlock_raft::{Cluster, OpenError, Options, PeerId, Peers, Replicated, ReplicatedOptions};
+use oarlock_raft::{
+    Cluster, OpenError, Options, PeerId, Peers, Raft, Replicated, ReplicatedOptions,
+};
 use oarlock_rpc::{Router, Service};
 use oarlock_storage::Persister;
 use oarlock_sync::threads::Thread;
@@ -18,7 +20,6 @@ use crate::service::client::LocalClient;
 use crate::service::handler::KvService;
 use crate::service::level::keeper::{LevelKeeper, LevelSource};
 use crate::service::level::report::LevelReport;
-use crate::service::messages::Request;
 use crate::service::node::Node;
 use crate::service::timekeeper::Timekeeper;
 use crate::service::turns::hosts::NodesOfGroup;
@@ -195,7 +196,7 @@ impl KvServer {
         let key_counts = Arc::clone(&machine.key_counts);
         let settings = Arc::clone(&machine.published_settings);
         let level = Arc::clone(&machine.published_level);
-        let timekeeper = Timekeeper::new();
+        let timekeeper = Timekeeper::new(first.is_none());
         machine.on_timing({
             let timekeeper = Arc::clone(&timekeeper);
             move |timing| timekeeper.observe(timing)
@@ -234,11 +235,17 @@ impl KvServer {
             group: extras.group_number,
             client_addrs: Mutex::new(options.client_addrs),
         };
-        Self::start(Arc::new(node), options.request_timeout, options.forward)
+        let first_group = first.map(|first| first.replicated.raft().clone());
+        Self::start(Arc::new(node), first_group, options.request_timeout, options.forward)
     }
 
     /// Starts the client, the service and the threads of `node`.
-    fn start(node: Arc<Node>, request_timeout: Duration, forward: bool) -> Result<Self, OpenError> {
+    fn start(
+        node: Arc<Node>,
+        first_group: Option<Raft>,
+        request_timeout: Duration,
+        forward: bool,
+    ) -> Result<Self, OpenError> {
         let me = node.me;
         let _entered = node.replicated.raft().thread_supervisor().enter();
         let was_empty = node.replicated.status().last_index == 0;
@@ -263,7 +270,7 @@ impl KvServer {
         })?;
         inner.threads.lock().push(level_thread);
 
-        let keep_time = move || node.timekeeper.run(me, &node.replicated, Request::tick);
+        let keep_time = move || node.keep_time(first_group.as_ref());
         let clock = Thread::needed(format!("kv{me}-clock")).spawn(keep_time)?;
         inner.threads.lock().push(clock);
         Ok(Self { inner: Arc::new(inner) })

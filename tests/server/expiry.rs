@@ -7,13 +7,14 @@
 use std::process::Command;
 use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use oarlock::kvserver::{Answer, Clerk, Op};
 use oarlock::rpc::End;
 use oarlock::rpc::tcp::{EndOptions, TcpEnd};
 use redis::Commands as _;
 
+use crate::groups::{query, run_at};
 use crate::processes::{Nodes, PATIENCE, Start, wait_for};
 
 const LATE_MAX: Duration = Duration::from_secs(1);
@@ -32,17 +33,20 @@ fn right_clock(_: &mut fastrand::Rng) -> Vec<String> {
     Vec::new()
 }
 
+fn wrong_clock(random: &mut fastrand::Rng) -> Vec<String> {
+    // Often a majority agrees on a wrong time.
+    clock_ahead_by([-3600, 3600, random.i32(-3600..3600)][random.usize(..3)])
+}
+
 /// Preloads libfaketime through `env`. The program `faketime` would start the node as a child, which
 /// a kill would not reach.
-fn wrong_clock(random: &mut fastrand::Rng) -> Vec<String> {
+fn clock_ahead_by(seconds: i32) -> Vec<String> {
     // A killed node leaves these files behind, and `faketime` fails if it gets that node's process id.
     let script = "rm -f /dev/shm/sem.faketime_sem_$$ /dev/shm/faketime_shm_$$ && \
                   exec faketime -m now printenv LD_PRELOAD";
     let library = Command::new("sh").args(["-c", script]).output().expect("a shell");
     assert!(library.status.success(), "{library:?}");
 
-    // Often a majority agrees on a wrong time.
-    let seconds = [-3600, 3600, random.i32(-3600..3600)][random.usize(..3)];
     let preload = format!("LD_PRELOAD={}", String::from_utf8_lossy(&library.stdout).trim());
     vec!["env".into(), preload, "DONT_FAKE_MONOTONIC=1".into(), format!("FAKETIME={seconds:+}")]
 }
@@ -203,4 +207,50 @@ fn next_leader_expires_a_key_though_nothing_is_written() {
     nodes.kill(leader);
     wait_for("it expires", || clerk.get("k").is_empty().then_some(()));
     assert!(began.elapsed() >= Duration::from_secs(1));
+}
+
+/// Three nodes, of which the last has a clock that is two hours ahead.
+fn nodes_with_one_clock_ahead() -> Nodes {
+    let through = [Vec::new(), Vec::new(), clock_ahead_by(2 * 3600)];
+    Nodes::start_in(tempfile::tempdir().unwrap(), Start { through, ..Start::default() })
+}
+
+/// Sets each of the `keys` to expire in an hour by the right clock, and checks that it has that long.
+#[track_caller]
+fn assert_absolute_expiries_hold(
+    redis: &mut redis::Connection,
+    keys: impl Iterator<Item = String>,
+) {
+    for key in keys {
+        let in_an_hour = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() + 3600;
+        let set = format!("SET {key} v EXAT {in_an_hour}");
+        wait_for("a write", || query::<()>(redis, &set).ok());
+        let left: i64 = wait_for("a read", || redis.ttl(&key).ok());
+        assert!((3500..3700).contains(&left), "{key} has {left} s to live");
+    }
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn group_whose_only_replica_has_a_wrong_clock_follows_the_clocks_of_the_cluster() {
+    let nodes = nodes_with_one_clock_ahead();
+    let mut redis = nodes.redis(nodes.leader());
+    for command in ["group replicas 1", "group add", "group add"] {
+        run_at(&nodes, 1, command);
+    }
+
+    let list = run_at(&nodes, 1, "group list");
+    let is_led_by_3 = |row: &str| row.split_whitespace().nth(1) == Some("3");
+    assert!(list.lines().skip(2).any(is_led_by_3), "no further group is on node 3: {list}");
+    assert_absolute_expiries_hold(&mut redis, (0..20).map(|number| number.to_string()));
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn two_nodes_that_restart_go_by_the_earlier_of_their_clocks() {
+    let mut nodes = nodes_with_one_clock_ahead();
+    nodes.leader();
+    (1..=3).for_each(|id| nodes.kill(id));
+    (2..=3).for_each(|id| nodes.start_node(id));
+    assert_absolute_expiries_hold(&mut nodes.redis(3), ["k".to_owned()].into_iter());
 }

@@ -4,7 +4,8 @@
 //! a node leads, its [`NodeClock`] makes the stamps for those entries, and says when a tick is due.
 //! This file reads no system clock: the caller passes the time in.
 
-use std::collections::BTreeMap;
+mod walls;
+
 use std::time::Duration;
 
 use oarlock_keyspace::Op;
@@ -13,16 +14,11 @@ use oarlock_raft::{PeerId, Term};
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
+use self::walls::{Estimate, Evidence, Sample, Walls};
+
 /// The shortest and the longest time from one stamp to the next tick, while any key has a deadline.
 const TICK_MICROS_MIN: i64 = 5_000;
 const TICK_MICROS_MAX: i64 = 500_000;
-
-/// Wall clocks agree if they differ by at most this much.
-const AGREED_MICROS: i64 = 1_000_000;
-
-/// The replicated Unix time may differ by this much from wall clocks that agree. With this slack
-/// it is seldom corrected, so `PEXPIRETIME` returns exactly the time that `PEXPIREAT` was given.
-const WALL_ERROR_MICROS: i64 = 100_000;
 
 /// A node's two clocks at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,9 +62,7 @@ pub struct NodeClock {
     /// The latest reading of the replicated clock. Its age is stored as of monotonic time 0, so the
     /// current age is that value plus the current monotonic time.
     last: Reading,
-    /// Each other member's wall time as of monotonic time 0, or `None` until that member has
-    /// reported.
-    walls: BTreeMap<PeerId, Option<i64>>,
+    walls: Walls,
 }
 
 impl NodeClock {
@@ -85,11 +79,31 @@ impl NodeClock {
         self.timing.next_deadline.is_some() || ops.iter().any(Op::needs_time)
     }
 
+    /// Whether a [`stamp`](Self::stamp) is safe from this node's wall clock. It is not if it would be the
+    /// state's first, which sets Unix time, and no other member has been [heard](Self::hear) lately. The
+    /// leader should then ask the others before it stamps a request.
+    pub fn may_stamp(&self, now: Now) -> bool {
+        self.timing.clock.term != 0 || self.estimate_wall(now).evidence != Evidence::OwnClock
+    }
+
+    /// Whether the members that have not been heard lately could not change the wall time of a stamp.
+    pub(crate) fn is_sure_of_wall(&self, now: Now) -> bool {
+        self.estimate_wall(now).evidence == Evidence::Conclusive
+    }
+
     /// A stamp with the time `now`, for this node as the leader of `term`.
     pub fn stamp(&self, term: Term, now: Now) -> Stamp {
-        let (wall, wall_error) = self.estimate_wall(now);
+        let estimate = self.estimate_wall(now);
+        let stamp = self.stamp_keeping_unix_time(term, now, estimate.reached);
+        let clock = self.timing.clock.after(&stamp).unwrap_or(self.timing.clock);
+        let unix = clock.micros.saturating_add(clock.unix_offset);
+        Stamp { wall_error: estimate.error_for(unix), ..stamp }
+    }
+
+    /// A stamp whose `wall` counts only if the state has no Unix time yet.
+    fn stamp_keeping_unix_time(&self, term: Term, now: Now, wall: i64) -> Stamp {
         let last = self.report(now).last;
-        Stamp { term, monotonic: micros(now.monotonic), last, wall, wall_error }
+        Stamp { term, monotonic: micros(now.monotonic), last, wall, wall_error: i64::MAX }
     }
 
     /// How long this node, as the leader of `term`, may wait before it appends a
@@ -99,15 +113,15 @@ impl NodeClock {
         // A key expires in the first millisecond after its deadline.
         let expires_at = micros(Duration::from_millis(next_deadline?.saturating_add(1)));
         let interval = (expires_at - clock.micros).clamp(TICK_MICROS_MIN, TICK_MICROS_MAX);
-        let elapsed = clock.after(&self.stamp(term, now))?.micros - clock.micros;
+        let stamp = self.stamp_keeping_unix_time(term, now, micros(now.wall));
+        let elapsed = clock.after(&stamp)?.micros - clock.micros;
         Some(Duration::from_micros((interval - elapsed).try_into().unwrap_or(0)))
     }
 
     /// Sets the other members whose wall clocks count. Without any, this node's wall clock decides
     /// alone.
     pub fn set_members(&mut self, others: impl IntoIterator<Item = PeerId>) {
-        let known = |peer| (peer, self.walls.get(&peer).copied().flatten());
-        self.walls = others.into_iter().map(known).collect();
+        self.walls.set_nodes(others);
     }
 
     /// The report for another member. A member that has restarted learns from it how much time has
@@ -118,12 +132,28 @@ impl NodeClock {
         ClockReport { last: Reading { age, ..self.last }, wall: micros(now.wall) }
     }
 
-    /// Records a report that the member `peer` made at any time before `now`.
+    /// Records a report that the member `peer` has made shortly before `now`. Its wall clock counts for
+    /// 15 s, so the members should report every few seconds.
     pub fn hear(&mut self, peer: PeerId, report: ClockReport, now: Now) {
+        self.hear_reading(report, now);
+        self.hear_wall(peer, report, now.monotonic, now);
+    }
+
+    /// Takes the replicated clock from the `report` of a member of the same group.
+    pub(crate) fn hear_reading(&mut self, report: ClockReport, now: Now) {
         self.keep_if_later(report.last, now);
-        if let Some(wall) = self.walls.get_mut(&peer) {
-            *wall = Some(report.wall.saturating_sub(micros(now.monotonic)));
-        }
+    }
+
+    /// Takes the wall clock from a `report` that `node` has made between `asked_at` and `now`.
+    pub(crate) fn hear_wall(
+        &mut self,
+        node: PeerId,
+        report: ClockReport,
+        asked_at: Duration,
+        now: Now,
+    ) {
+        let heard_at = micros(now.monotonic);
+        self.walls.hear(node, Sample { wall: report.wall, asked_at: micros(asked_at), heard_at });
     }
 
     /// Keeps `reading`, whose age is as of `now`, if it is later than the reading known so far.
@@ -132,24 +162,8 @@ impl NodeClock {
         self.last = self.last.max(Reading { age, ..reading });
     }
 
-    /// Returns the median of the members' wall clocks, and a bound on its error, in microseconds.
-    /// Until a majority has reported, returns this node's wall clock with an unbounded error.
-    fn estimate_wall(&self, now: Now) -> (i64, i64) {
-        let own = micros(now.wall);
-        let monotonic = micros(now.monotonic);
-        let others = self.walls.values().flatten().map(|wall| wall.saturating_add(monotonic));
-        let mut walls: Vec<i64> = others.chain([own]).collect();
-        walls.sort_unstable();
-
-        let majority = self.walls.len().div_ceil(2) + 1;
-        if walls.len() < majority {
-            return (own, i64::MAX);
-        }
-
-        let spread = |sorted: &[i64]| sorted[sorted.len() - 1].saturating_sub(sorted[0]);
-        let majority_agrees = walls.windows(majority).any(|group| spread(group) <= AGREED_MICROS);
-        let error = if majority_agrees { WALL_ERROR_MICROS } else { spread(&walls) };
-        (walls[walls.len() / 2], error)
+    fn estimate_wall(&self, now: Now) -> Estimate {
+        self.walls.estimate(micros(now.monotonic), micros(now.wall))
     }
 }
 

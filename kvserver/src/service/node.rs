@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::{Answer, Batch, Level, OpError};
-use oarlock_raft::{PeerId, ReadError, Replicated, SubmitError};
+use oarlock_raft::{PeerId, Raft, ReadError, Replicated, SubmitError};
 use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, End};
 use parking_lot::Mutex;
@@ -107,6 +107,12 @@ impl Node {
     pub(crate) fn keep_level(self: &Arc<Self>, was_empty: bool) {
         let resume = |(request, done): QueuedCall| self.execute_here(request, done);
         self.level_keeper.run(self.me, was_empty, &self.replicated, resume);
+    }
+
+    /// The body of the clock thread: see [`Timekeeper::run`].
+    pub(crate) fn keep_time(&self, first_group: Option<&Raft>) {
+        let resume = |(request, done): QueuedCall| self.submit(request, done);
+        self.timekeeper.run(self.me, &self.replicated, first_group, resume);
     }
 
     /// Like [`execute_here`](Self::execute_here), for a request that need not wait for the level.
@@ -210,7 +216,10 @@ impl Node {
             request.needs_time() || (!is_read && self.timekeeper.must_stamp(request.ops()));
         let stamp = match needs_time.then(|| self.replicated.leader()) {
             None => None,
-            Some((term, leader)) if leader == Some(self.me) => Some(self.timekeeper.stamp(term)),
+            Some((term, leader)) if leader == Some(self.me) => match self.timekeeper.stamp(term) {
+                None => return self.timekeeper.delay((request, Box::new(done))),
+                stamp => stamp,
+            },
             Some((_, leader)) => return done(KvReply::NotLeader { leader }),
         };
 

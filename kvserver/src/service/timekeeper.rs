@@ -1,29 +1,40 @@
 //! Runs a node's [`NodeClock`] on the system's clocks.
 //!
-//! The clock thread has two jobs. While the node leads, it appends *ticks*: entries that only
-//! advance the replicated clock, so that keys expire even if no client writes. And it regularly
-//! asks the other voters for their time.
+//! The clock thread has three jobs. While the node leads, it appends *ticks*: entries that only
+//! advance the replicated clock, so that keys expire even if no client writes. It regularly asks the
+//! other nodes for their time. And it resumes the requests that a new leader has delayed until it had
+//! those answers.
+//!
+//! The wall clocks that count are those of the first group's voters, in every group. So a group with
+//! one replica does not depend on the clock of that node.
 
+use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use oarlock_keyspace::Op;
 use oarlock_keyspace::clock::{Stamp, Timing};
-use oarlock_raft::{PeerId, Raft, Replicated, StateMachine, Term};
-use oarlock_rpc::{Completion, codec};
+use oarlock_raft::{PeerId, Raft, Replicated, Term};
+use oarlock_rpc::{Completion, End, codec};
 use oarlock_sync::threads::Thread;
 use parking_lot::{Condvar, Mutex};
 
+use crate::machine::KvMachine;
 use crate::service::clock::{ClockReport, NodeClock, Now};
-use crate::service::messages::KV_CLOCK;
+use crate::service::messages::{KV_CLOCK, KvReply, QueuedCall, Request};
 
-/// How often the other voters are asked for their time. They are also asked when the leader
-/// changes.
+/// How often the other nodes are asked for their time. They are also asked when the leader changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The same time while a request or a tick waits for their answers.
+const URGENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A report whose round trip took longer says too little about the member's wall clock, and is
-/// ignored.
-const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
+/// A new leader waits for this many polls for the clocks that it lacks. Then it goes by those that it has.
+const DOUBTING_POLLS_MAX: u32 = 5;
+
+/// A state's first stamp waits for a second clock for this many polls. A further group then refuses its
+/// requests. The first group goes by its own clock: a leader that hears no majority steps down sooner,
+/// so if it still leads, its ends do not carry the question.
+const UNANSWERED_POLLS_MAX: u32 = 20;
 
 /// The pause after a tick that failed, as ticks do while the disks are full.
 const FAILED_TICK_PAUSE: Duration = Duration::from_millis(100);
@@ -42,38 +53,134 @@ pub(crate) struct Timekeeper {
 #[derive(Default)]
 struct State {
     clock: NodeClock,
+    is_first_group: bool,
     /// The term in which this node leads, if it does.
     leads_in: Option<Term>,
     /// No tick is appended before this time, because one is in flight or has failed.
     paused_until: Duration,
-    /// When the other voters are next asked for their time.
-    polls_at: Duration,
+    polls: Polls,
+    /// The requests that wait until they may be stamped.
+    delayed: Vec<QueuedCall>,
     /// When the clock thread wakes without a notification.
     wakes_at: Duration,
     is_closed: bool,
 }
 
+/// How far this node has come with asking the others.
+#[derive(Default)]
+struct Polls {
+    /// When the last poll began; `None` if the next is due at once.
+    last_at: Option<Duration>,
+    /// The latest term in which this node has led.
+    term: Term,
+    /// The polls since that term began. Before the first, the node may not know which clocks count.
+    in_term: u32,
+    /// Whether the wait at the beginning of that term is over.
+    is_wait_over: bool,
+    /// The polls in that term since the last answer with a wall clock.
+    unanswered: u32,
+}
+
+impl Polls {
+    fn are_in_vain(&self) -> bool {
+        self.unanswered > UNANSWERED_POLLS_MAX
+    }
+}
+
 /// A task of the clock thread.
 enum ClockTask {
-    PollVoters,
+    /// Ask the other nodes. `term` is that of [`Polls`].
+    Poll {
+        term: Term,
+    },
+    Resume(Vec<QueuedCall>),
+    /// No other node answers, so these requests cannot be stamped.
+    Refuse(Vec<QueuedCall>),
     Tick(Stamp),
 }
 
 impl State {
-    /// When the next tick is due; `Duration::MAX` if none is needed.
-    fn ticks_at(&self, now: Now) -> Duration {
-        let delay = self.leads_in.and_then(|term| self.clock.next_tick(term, now));
-        delay.map_or(Duration::MAX, |delay| self.paused_until.max(now.monotonic + delay))
+    /// Notes that this node leads in `term`.
+    fn note_leading(&mut self, term: Term) {
+        if term > self.polls.term {
+            self.polls = Polls { term, ..Polls::default() };
+        }
+    }
+
+    /// Ends the wait of a new leader, if it has heard enough or has asked often enough.
+    fn review_wait(&mut self, now: Now) {
+        let Polls { in_term, is_wait_over, .. } = &mut self.polls;
+        *is_wait_over = *is_wait_over
+            || *in_term > DOUBTING_POLLS_MAX
+            || (*in_term > 0 && self.clock.is_sure_of_wall(now));
+    }
+
+    fn may_stamp(&self, now: Now) -> bool {
+        let is_alone = self.is_first_group && self.polls.are_in_vain();
+        self.polls.is_wait_over && (is_alone || self.clock.may_stamp(now))
+    }
+
+    /// When the next tick is due; `None` if none is needed.
+    fn ticks_at(&self, now: Now) -> Option<Duration> {
+        let delay = self.clock.next_tick(self.leads_in?, now)?;
+        Some(self.paused_until.max(now.monotonic + delay))
+    }
+
+    /// When a request or a tick next needs a stamp; `Duration::MAX` if none does.
+    fn stamps_at(&self, now: Now) -> Duration {
+        if self.delayed.is_empty() {
+            self.ticks_at(now).unwrap_or(Duration::MAX)
+        } else {
+            now.monotonic
+        }
+    }
+
+    fn polls_at(&self, now: Now) -> Duration {
+        let is_urgent = !self.may_stamp(now) && self.stamps_at(now) != Duration::MAX;
+        let interval = if is_urgent { URGENT_POLL_INTERVAL } else { POLL_INTERVAL };
+        self.polls.last_at.map_or(Duration::ZERO, |last_at| last_at + interval)
     }
 
     fn next_task_at(&self, now: Now) -> Duration {
-        self.ticks_at(now).min(self.polls_at)
+        let stamps_at = if self.may_stamp(now) { self.stamps_at(now) } else { Duration::MAX };
+        stamps_at.min(self.polls_at(now))
+    }
+
+    /// Takes the task that is due, if one is.
+    fn take_task(&mut self, now: Now) -> Option<ClockTask> {
+        if self.polls_at(now) <= now.monotonic {
+            self.polls.last_at = Some(now.monotonic);
+            return Some(ClockTask::Poll { term: self.polls.term });
+        }
+        if self.polls.are_in_vain() && !self.delayed.is_empty() && !self.may_stamp(now) {
+            return Some(ClockTask::Refuse(mem::take(&mut self.delayed)));
+        }
+        if self.next_task_at(now) > now.monotonic {
+            return None;
+        }
+        if !self.delayed.is_empty() {
+            return Some(ClockTask::Resume(mem::take(&mut self.delayed)));
+        }
+
+        // Only one tick is in flight at a time.
+        self.paused_until = Duration::MAX;
+        Some(ClockTask::Tick(self.clock.stamp(self.leads_in?, now)))
+    }
+
+    /// Records that a poll of the `others` begins, which was due in `term`.
+    fn begin_poll(&mut self, term: Term, others: impl IntoIterator<Item = PeerId>) {
+        self.clock.set_members(others);
+        if term == self.polls.term {
+            self.polls.in_term = self.polls.in_term.saturating_add(1);
+            self.polls.unanswered = self.polls.unanswered.saturating_add(1);
+        }
     }
 }
 
 impl Timekeeper {
-    pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self { started: Instant::now(), state: Mutex::default(), changed: Condvar::new() })
+    pub(crate) fn new(is_first_group: bool) -> Arc<Self> {
+        let state = Mutex::new(State { is_first_group, ..State::default() });
+        Arc::new(Self { started: Instant::now(), state, changed: Condvar::new() })
     }
 
     /// Records the state machine's clock and its next expiry, after an entry has changed them.
@@ -85,7 +192,10 @@ impl Timekeeper {
     pub(crate) fn set_leader(&self, leads_in: Option<Term>) {
         self.update(|state, _| {
             state.leads_in = leads_in;
-            state.polls_at = Duration::ZERO;
+            if let Some(term) = leads_in {
+                state.note_leading(term);
+            }
+            state.polls.last_at = None;
             state.paused_until = Duration::ZERO;
         });
     }
@@ -96,8 +206,29 @@ impl Timekeeper {
     }
 
     /// A stamp with the current time. The caller has just seen that this node leads in `term`.
-    pub(crate) fn stamp(&self, term: Term) -> Stamp {
-        self.state.lock().clock.stamp(term, self.now())
+    ///
+    /// Returns `None` while the node waits for the other nodes' clocks. The caller then
+    /// [delays](Self::delay) its request.
+    pub(crate) fn stamp(&self, term: Term) -> Option<Stamp> {
+        let mut state = self.state.lock();
+        let now = self.now();
+        state.note_leading(term);
+        state.may_stamp(now).then(|| state.clock.stamp(term, now))
+    }
+
+    /// Keeps a request until it may be stamped. The clock thread then resumes it.
+    pub(crate) fn delay(&self, call: QueuedCall) {
+        self.update(|state, _| state.delayed.push(call));
+        self.refuse_delayed_if_closed();
+    }
+
+    fn refuse_delayed_if_closed(&self) {
+        let mut state = self.state.lock();
+        let refused = if state.is_closed { mem::take(&mut state.delayed) } else { Vec::new() };
+        drop(state);
+        for (_, done) in refused {
+            done(KvReply::Stopped { may_have_taken_effect: false });
+        }
     }
 
     /// See [`NodeClock::report`].
@@ -108,21 +239,30 @@ impl Timekeeper {
     /// Lets [`run`](Self::run) return.
     pub(crate) fn close(&self) {
         self.update(|state, _| state.is_closed = true);
+        self.refuse_delayed_if_closed();
     }
 
-    /// The body of the clock thread of the node `me`. `tick` makes the command for a stamp.
-    pub(crate) fn run<M: StateMachine>(
+    /// The body of the clock thread of the peer `me`. A further group has the node's peer of the
+    /// `first_group`. `resume` executes a request that was delayed.
+    pub(crate) fn run(
         self: &Arc<Self>,
         me: PeerId,
-        replicated: &Replicated<M>,
-        tick: fn(Stamp) -> M::Command,
+        replicated: &Replicated<KvMachine>,
+        first_group: Option<&Raft>,
+        resume: impl Fn(QueuedCall),
     ) {
         Thread::checkpoint();
         while let Some(task) = self.wait_for_task() {
             match task {
-                ClockTask::PollVoters => self.poll_voters(me, replicated.raft()),
+                ClockTask::Poll { term } => self.poll(me, term, replicated.raft(), first_group),
+                ClockTask::Resume(delayed) => delayed.into_iter().for_each(&resume),
+                ClockTask::Refuse(delayed) => {
+                    for (_, done) in delayed {
+                        done(KvReply::NotLeader { leader: None });
+                    }
+                }
                 ClockTask::Tick(stamp) if replicated.leader() == (stamp.term, Some(me)) => {
-                    self.submit_tick(replicated, &tick(stamp));
+                    self.submit_tick(replicated, &Request::tick(stamp));
                 }
                 // This node has stepped down. Ticks stay paused until `set_leader` is called.
                 ClockTask::Tick(_) => {}
@@ -131,11 +271,7 @@ impl Timekeeper {
     }
 
     /// Submits a tick, and allows the next one when its result is known.
-    fn submit_tick<M: StateMachine>(
-        self: &Arc<Self>,
-        replicated: &Replicated<M>,
-        tick: &M::Command,
-    ) {
+    fn submit_tick(self: &Arc<Self>, replicated: &Replicated<KvMachine>, tick: &Request) {
         let timekeeper = Arc::clone(self);
         replicated.submit_with(tick, move |result| {
             let pause = if result.is_ok() { Duration::ZERO } else { FAILED_TICK_PAUSE };
@@ -143,25 +279,47 @@ impl Timekeeper {
         });
     }
 
-    /// Asks each other voter for its [`ClockReport`], without waiting for the replies.
-    fn poll_voters(self: &Arc<Self>, me: PeerId, raft: &Raft) {
-        let mut others = raft.configuration().voters().clone();
-        others.remove(&me);
-        self.state.lock().clock.set_members(others.iter().copied());
+    /// Asks the other nodes for their wall clocks, and the other voters of `group` for their readings of
+    /// its replicated clock. Does not wait for the replies.
+    fn poll(self: &Arc<Self>, me: PeerId, term: Term, group: &Raft, first_group: Option<&Raft>) {
+        let is_first = first_group.is_none();
+        let nodes = first_group.unwrap_or(group);
+        let other_nodes = other_voters(nodes, if is_first { me } else { me.node() });
+        self.update(|state, _| state.begin_poll(term, other_nodes.iter().copied()));
 
-        for peer in others {
-            let Some(end) = raft.end_to(peer) else { continue };
-            let timekeeper = Arc::clone(self);
-            let sent = Instant::now();
-            let on_reply = move |reply: Option<Vec<u8>>| {
-                if let Some(Ok(report)) = reply.map(|bytes| codec::decode(&bytes))
-                    && sent.elapsed() <= ROUND_TRIP_MAX
-                {
-                    timekeeper.update(|state, now| state.clock.hear(peer, report, now));
+        for node in other_nodes {
+            let Some(end) = nodes.end_to(node) else { continue };
+            let asked_at = self.now().monotonic;
+            self.ask(&*end, move |state, report, now| {
+                state.polls.unanswered = 0;
+                state.clock.hear_wall(node, report, asked_at, now);
+                if is_first {
+                    state.clock.hear_reading(report, now);
                 }
-            };
-            end.start(KV_CLOCK, Vec::new(), Completion::new(on_reply));
+            });
         }
+
+        if !is_first {
+            for end in other_voters(group, me).into_iter().filter_map(|peer| group.end_to(peer)) {
+                self.ask(&*end, |state, report, now| state.clock.hear_reading(report, now));
+            }
+        }
+    }
+
+    /// Asks the peer behind `end` for its report. Without an answer `hear` is not called, and the next
+    /// poll asks again.
+    fn ask(
+        self: &Arc<Self>,
+        end: &dyn End,
+        hear: impl FnOnce(&mut State, ClockReport, Now) + Send + 'static,
+    ) {
+        let timekeeper = Arc::clone(self);
+        let on_reply = move |reply: Option<Vec<u8>>| {
+            if let Some(Ok(report)) = reply.map(|bytes| codec::decode(&bytes)) {
+                timekeeper.update(|state, now| hear(state, report, now));
+            }
+        };
+        end.start(KV_CLOCK, Vec::new(), Completion::new(on_reply));
     }
 
     /// Blocks until a task is due. Returns `None` after [`close`](Self::close).
@@ -169,20 +327,11 @@ impl Timekeeper {
         let mut state = self.state.lock();
         while !state.is_closed {
             let now = self.now();
-            if state.polls_at <= now.monotonic {
-                state.polls_at = now.monotonic + POLL_INTERVAL;
-                return Some(ClockTask::PollVoters);
+            if let Some(task) = state.take_task(now) {
+                return Some(task);
             }
 
             let due_at = state.next_task_at(now);
-            if let Some(term) = state.leads_in
-                && due_at <= now.monotonic
-            {
-                // Only one tick is in flight at a time.
-                state.paused_until = Duration::MAX;
-                return Some(ClockTask::Tick(state.clock.stamp(term, now)));
-            }
-
             state.wakes_at = due_at;
             self.changed.wait_until(&mut state, self.started + due_at);
         }
@@ -194,6 +343,7 @@ impl Timekeeper {
         let mut state = self.state.lock();
         let now = self.now();
         change(&mut state, now);
+        state.review_wait(now);
         if state.is_closed || state.next_task_at(now) < state.wakes_at {
             self.changed.notify_all();
         }
@@ -203,6 +353,10 @@ impl Timekeeper {
         let wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         Now { monotonic: self.started.elapsed(), wall }
     }
+}
+
+fn other_voters(raft: &Raft, me: PeerId) -> Vec<PeerId> {
+    raft.configuration().voters().iter().copied().filter(|voter| *voter != me).collect()
 }
 
 #[cfg(test)]

@@ -87,6 +87,8 @@ pub enum ServiceMutant {
     ReadsFromAnyPeer,
     /// A leader measures times to live by its wall clock.
     ExpiresByWallClock,
+    /// A leader takes its own wall clock for that of the majority.
+    TrustsOwnClock,
     /// A leader raises the level without the answers of the learners.
     RaisesWithoutLearners,
     /// A leader counts a member's answer to an earlier round.
@@ -109,7 +111,7 @@ pub enum ServiceMutant {
 
 impl ServiceMutant {
     /// All of them. They need no cargo feature.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::NoDirectorySync,
         Self::NoLogSync,
         Self::NoSnapshotSync,
@@ -118,6 +120,7 @@ impl ServiceMutant {
         Self::RetriesUnderNewNumber,
         Self::ReadsFromAnyPeer,
         Self::ExpiresByWallClock,
+        Self::TrustsOwnClock,
         Self::RaisesWithoutLearners,
         Self::RaisesByOldAnswers,
         Self::BatchesBeforeRaise,

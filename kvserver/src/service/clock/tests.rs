@@ -147,3 +147,91 @@ fn tick_is_due_only_while_a_key_has_a_deadline() {
     assert_eq!(pause(Some(u64::MAX), 1040), Some(460));
     assert_eq!(pause(Some(7), 1000), Some(5), "keys that are overdue remain to be deleted");
 }
+
+/// A leader with this many other nodes, whose own wall clock is off by `own`. It has applied `clock`,
+/// and has heard the clocks that are off by `heard`, at the time 1000.
+fn leader_among(others: u64, clock: Clock, own: i64, heard: &[i64]) -> NodeClock {
+    let mut leader = node(clock, 0);
+    leader.set_members((0..others).map(PeerId));
+    for (peer, wrong) in (0..).zip(heard) {
+        leader.hear(PeerId(peer), NodeClock::default().report(at(1000, *wrong)), at(1000, own));
+    }
+    leader
+}
+
+/// By how much Unix time is off after a stamp of such a leader, if it was off by `before` or unset.
+fn error_after(others: u64, before: Option<i64>, own: i64, heard: &[i64]) -> i64 {
+    let set = |wrong| Clock::default().after(&NodeClock::default().stamp(1, at(0, wrong))).unwrap();
+    let clock = before.map(set).unwrap_or_default();
+    let stamp = leader_among(others, clock, own, heard).stamp(2, at(1000, own));
+    unix_millis(clock.after(&stamp).unwrap()) - 1000
+}
+
+#[test]
+fn no_single_wall_clock_sets_unix_time_forward() {
+    for others in 1..=6 {
+        for heard_count in 1..=others as usize {
+            for wrong_one in 0..=heard_count {
+                let mut clocks = vec![0; heard_count + 1];
+                clocks[wrong_one] = HOUR;
+                for before in [None, Some(0), Some(-5 * HOUR)] {
+                    let error = error_after(others, before, clocks[0], &clocks[1..]);
+                    assert!(error <= 0, "{others} others, {clocks:?}, {before:?}: {error}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn of_two_wall_clocks_that_disagree_the_earlier_wins() {
+    for (own, other) in [(0, HOUR), (HOUR, 0)] {
+        assert_eq!(error_after(1, Some(HOUR), own, &[other]), 0, "a node has joined a wrong one");
+        assert_eq!(error_after(2, None, own, &[other]), 0, "the third node has not started");
+        assert_eq!(error_after(2, Some(-60_000), own, &[other]), 0, "as after a restart");
+        assert_eq!(error_after(2, Some(2 * HOUR), own, &[other]), 0, "both clocks refute that");
+    }
+}
+
+#[test]
+fn one_wall_clock_of_three_does_not_set_unix_time_back() {
+    assert_eq!(error_after(2, Some(0), -HOUR, &[]), 0);
+    assert_eq!(error_after(2, Some(0), -HOUR, &[0]), 0);
+    assert_eq!(error_after(2, Some(0), 0, &[-HOUR]), 0);
+    assert_eq!(error_after(2, Some(0), 0, &[-HOUR, 0]), 0);
+}
+
+#[test]
+fn wall_clocks_that_were_wrong_at_different_times_form_no_majority() {
+    let clock = led_until(0);
+    let mut leader = leader_among(2, clock, 0, &[HOUR]);
+    leader.hear(PeerId(1), NodeClock::default().report(at(60_000, 0)), at(60_000, 0));
+    let stamp = leader.stamp(1, at(60_000, HOUR));
+    assert_eq!(unix_millis(clock.after(&stamp).unwrap()), 60_000);
+}
+
+#[test]
+fn first_stamp_needs_a_second_wall_clock_if_there_is_one() {
+    let may_stamp = |others, clock, heard: &[i64], real| {
+        leader_among(others, clock, 0, heard).may_stamp(at(real, 0))
+    };
+    assert!(may_stamp(0, Clock::default(), &[], 1000));
+    assert!(!may_stamp(2, Clock::default(), &[], 1000));
+    assert!(may_stamp(2, Clock::default(), &[HOUR], 1000));
+    assert!(!may_stamp(2, Clock::default(), &[0], 60_000), "that report is too old");
+    assert!(may_stamp(2, led_until(0), &[], 1000));
+}
+
+#[test]
+fn slow_reports_do_not_move_unix_time() {
+    for (round_trip, clock) in [(300, Clock::default()), (300, led_until(0)), (9000, led_until(0))]
+    {
+        let mut leader = leader_among(2, clock, 0, &[]);
+        let report = NodeClock::default().report(at(1000, 0));
+        let now = at(1000 + round_trip, 0);
+        for peer in 0..2 {
+            leader.hear_wall(PeerId(peer), report, at(1000, 0).monotonic, now);
+        }
+        assert_eq!(unix_millis(clock.after(&leader.stamp(1, now)).unwrap()), 1000 + round_trip);
+    }
+}

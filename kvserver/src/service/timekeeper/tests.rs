@@ -1,7 +1,11 @@
-//! Ticks on whole nodes and the simulated network.
+//! Ticks on whole nodes and the simulated network; and a leader's wait for the other nodes' clocks, in
+//! stated time.
+
+use oarlock_keyspace::clock::Clock;
 
 use super::*;
 use crate::server::tests::{Cluster, steady};
+use crate::service::request::{Action, ServiceRequest};
 
 #[test]
 fn leader_ticks_until_the_last_key_has_expired() {
@@ -29,4 +33,72 @@ fn leader_ticks_until_the_last_key_has_expired() {
     let replicated = leader.replicated();
     replicated.wait_for_leader(replicated.leader(), Instant::now() + Duration::from_millis(700));
     assert_eq!(leader.status().last_index, last, "an idle cluster appends nothing");
+}
+
+/// A leader of term 1 with two other nodes, at which a request waits for its stamp.
+fn waiting_leader(is_first_group: bool, clock: Clock) -> State {
+    let mut state = State { is_first_group, leads_in: Some(1), ..State::default() };
+    state.clock.observe(Timing { clock, next_deadline: None }, at(Duration::ZERO));
+    state.note_leading(1);
+    let request = ServiceRequest::new(Action::Execute(Vec::new()), None);
+    state.delayed.push((Arc::new(request), Box::new(drop)));
+    state
+}
+
+fn at(monotonic: Duration) -> Now {
+    Now { monotonic, wall: monotonic }
+}
+
+/// Runs the polls, which the first `answering` other nodes answer. Returns the task that follows them,
+/// and their number.
+fn poll_until_done(state: &mut State, answering: u64) -> (ClockTask, u32) {
+    let mut now = at(Duration::ZERO);
+    loop {
+        match state.take_task(now) {
+            None => now = at(state.next_task_at(now)),
+            Some(ClockTask::Poll { term }) => {
+                state.begin_poll(term, [PeerId(0), PeerId(1)]);
+                for node in (0..answering).map(PeerId) {
+                    state.clock.hear(node, NodeClock::default().report(now), now);
+                }
+                state.review_wait(now);
+            }
+            Some(task) => return (task, state.polls.in_term),
+        }
+    }
+}
+
+#[test]
+fn new_leader_stamps_nothing_before_it_knows_which_clocks_count() {
+    let mut state = waiting_leader(true, Clock::default());
+    state.review_wait(at(Duration::ZERO));
+    assert!(!state.may_stamp(at(Duration::ZERO)));
+    assert!(matches!(poll_until_done(&mut state, 1), (ClockTask::Resume(_), 1)));
+
+    state.note_leading(2);
+    state.begin_poll(1, []);
+    state.review_wait(at(Duration::ZERO));
+    assert!(!state.may_stamp(at(Duration::ZERO)), "that poll began in the earlier term");
+}
+
+#[test]
+fn leader_that_hears_no_clock_waits_briefly_if_the_state_has_a_unix_time() {
+    let mut state = waiting_leader(false, Clock { term: 1, ..Clock::default() });
+    let (task, polls) = poll_until_done(&mut state, 0);
+    assert!(matches!(task, ClockTask::Resume(_)));
+    assert_eq!(polls, DOUBTING_POLLS_MAX + 1);
+}
+
+#[test]
+fn new_group_that_hears_no_clock_refuses_its_requests() {
+    let mut state = waiting_leader(false, Clock::default());
+    assert!(matches!(poll_until_done(&mut state, 0).0, ClockTask::Refuse(_)));
+}
+
+#[test]
+fn first_group_whose_ends_carry_no_question_goes_by_its_own_clock_in_the_end() {
+    let mut state = waiting_leader(true, Clock::default());
+    let (task, polls) = poll_until_done(&mut state, 0);
+    assert!(matches!(task, ClockTask::Resume(_)));
+    assert_eq!(polls, UNANSWERED_POLLS_MAX + 1);
 }

@@ -141,6 +141,7 @@ invariants! {
         ForeignDirectoriesRefused = 43,
         /// A key lives for its whole time to live, whatever wall clocks do. It expires at the same
         /// entry on all peers and does not reappear, and the replicated clock never goes back.
+        /// No single wall clock sets the replicated Unix time forward.
         NeverEarlyNeverBack = 44,
         /// Once faults end, every key expires within the longest time to live plus one second.
         KeysExpire = 45,

@@ -58,6 +58,7 @@ const ORIGINS: &[(&str, &str)] = &[
     ("NoLogSync", "etcd#14143: unsynced writes were counted on"),
     ("NoSnapshotSync", "etcd#14098, etcd#14140"),
     ("ExpiresByWallClock", "a clock that is set forward ends a lock that is still held"),
+    ("TrustsOwnClock", "a new group took its founder's clock, and `EXAT` deleted keys"),
     ("AppliesDuplicates", "section 8"),
     ("SnapshotWithoutSessions", "dissertation, 6.3: sessions are part of the state"),
     ("RetriesUnderNewNumber", "dissertation, 6.3"),

@@ -7,7 +7,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use oarlock_kvserver::{ClockReport, Condition, Expiry, Now, Op, Request};
+use oarlock_kvserver::{ClockReport, Condition, Expiry, NodeClock, Now, Op, Request, Stamp};
 use oarlock_raft::PeerId;
 use oarlock_rpc::codec;
 
@@ -39,11 +39,16 @@ const RELEASE: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end";
 
 impl Cluster {
+    /// What a correct wall clock shows.
+    pub(crate) fn true_unix_time(&self) -> Duration {
+        WALL_CLOCK_START + self.engine.elapsed()
+    }
+
     /// The readings of a running node's monotonic clock and wall clock.
     fn read_clocks(&mut self, id: PeerId) -> Now {
-        let node = &mut self.nodes[id];
+        let wall = self.true_unix_time() + self.nodes[id].running().wall_clock_skew;
+        let node = &self.nodes[id];
         let elapsed = self.engine.elapsed();
-        let wall = WALL_CLOCK_START + elapsed + node.running().wall_clock_skew;
         if self.mutant == Some(ServiceMutant::ExpiresByWallClock) {
             return Now { monotonic: wall, wall };
         }
@@ -61,11 +66,39 @@ impl Cluster {
 
     /// Adds the node's time to a request that needs it.
     pub(crate) fn stamp(&mut self, id: PeerId, request: &mut Request) {
-        let now = self.read_clocks(id);
-        let process = self.nodes[id].running();
-        if process.clock.must_stamp(&request.ops) {
-            request.stamp(process.clock.stamp(process.peer.current_term(), now));
+        if self.nodes[id].running().clock.must_stamp(&request.ops) {
+            request.stamp(self.make_stamp(id));
         }
+    }
+
+    /// A stamp with the node's time. A real node may first wait for a second clock. Here a correct one
+    /// answers at once.
+    fn make_stamp(&mut self, id: PeerId) -> Stamp {
+        let now = self.read_clocks(id);
+        let correct = NodeClock::default().report(Now { wall: self.true_unix_time(), ..now });
+        let others = self.count_other_clocks(id);
+        let is_leader = self.nodes[id].is_leader();
+
+        let process = self.nodes[id].running();
+        match others.first() {
+            None if is_leader => self.locks.note_lone_skew(process.wall_clock_skew),
+            Some(&other) if !process.clock.may_stamp(now) => {
+                process.clock.hear(other, correct, now);
+            }
+            _ => {}
+        }
+        process.clock.stamp(process.peer.current_term(), now)
+    }
+
+    /// Tells a node's clock who the other members are, and returns them.
+    fn count_other_clocks(&mut self, id: PeerId) -> Vec<PeerId> {
+        let process = self.nodes[id].running();
+        let members = process.last_step.configuration.members();
+        let others: Vec<PeerId> = members.into_iter().filter(|&member| member != id).collect();
+        if self.mutant != Some(ServiceMutant::TrustsOwnClock) {
+            process.clock.set_members(others.iter().copied());
+        }
+        others
     }
 
     /// Each responsive node reports its time to a random node, and leaders advance the clock.
@@ -79,6 +112,7 @@ impl Cluster {
             if self.engine.random.permille(CLOCK_JUMP_PERMILLE) {
                 let skew = self.engine.random.duration(WALL_CLOCK_SKEW);
                 self.nodes[id].running().wall_clock_skew = skew;
+                self.locks.note_skew(id, skew);
                 self.engine.count(Counter::ClockJumps);
             }
 
@@ -98,17 +132,15 @@ impl Cluster {
 
     pub(crate) fn on_clock_report(&mut self, from: PeerId, to: PeerId, report: ClockReport) {
         let now = self.read_clocks(to);
-        let process = self.nodes[to].running();
-        let members = process.last_step.configuration.members();
-        process.clock.set_members(members.into_iter().filter(|&member| member != to));
-        process.clock.hear(from, report, now);
+        self.count_other_clocks(to);
+        self.nodes[to].running().clock.hear(from, report, now);
     }
 
     /// A leader appends a request about a lock, or else an entry that advances the clock, if due.
     fn on_leader_tick(&mut self, id: PeerId, now: Now) {
+        let stamp = self.make_stamp(id);
         let process = self.nodes[id].running();
         let term = process.peer.current_term();
-        let stamp = process.clock.stamp(term, now);
         let is_tick_due = process.clock.next_tick(term, now) == Some(Duration::ZERO);
 
         // Only an entry may expire a key. A key that a read alone takes for expired would reappear

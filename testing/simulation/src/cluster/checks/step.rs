@@ -115,6 +115,7 @@ impl Cluster {
     }
 
     fn check_applied_commands(&mut self, id: PeerId) {
+        let true_time = self.true_unix_time();
         let Process { peer, last_step, .. } = self.nodes[id].running();
         let old_applied = last_step.applied;
         let applied = peer.applied();
@@ -150,6 +151,7 @@ impl Cluster {
                         self.engine.now,
                         checks,
                     );
+                    self.locks.check_unix_time(command.locks, true_time, checks);
                     if let Some(states) = &command.queues {
                         let applied = (request, &command.outcome);
                         self.queues.check_applied(index, applied, states, &mut self.engine);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use oarlock_kvserver::{Answer, ClientId, KvMachine, Op};
-use oarlock_raft::Index;
+use oarlock_raft::{Index, PeerId};
 
 use crate::engine::invariant::{Checks, Invariant};
 
@@ -13,6 +13,8 @@ pub(crate) const LOCK_CLIENT: ClientId = ClientId { born: 0, nonce: 1 };
 pub(crate) const LOCK_KEYS: [&str; 2] = ["lock0", "lock1"];
 /// The longest time to live of a lock.
 pub(crate) const TTL_MAX: Duration = Duration::from_secs(2);
+/// Covers the rounding of stamps to microseconds.
+const ROUNDING: Duration = Duration::from_millis(1);
 
 pub(crate) fn read_all_locks() -> [Op; LOCK_KEYS.len()] {
     LOCK_KEYS.map(|key| Op::Get { key: key.as_bytes().to_vec().into() })
@@ -22,6 +24,7 @@ pub(crate) fn read_all_locks() -> [Op; LOCK_KEYS.len()] {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LockState {
     clock_millis: u64,
+    unix_time: Duration,
     /// For each lock, the request that holds it.
     holders: [Option<u64>; LOCK_KEYS.len()],
 }
@@ -33,7 +36,9 @@ impl LockState {
             Answer::Bytes(value) => Some(String::from_utf8_lossy(value).parse().expect("a number")),
             _ => None,
         });
-        Self { clock_millis: machine.timing().millis(), holders }
+        let timing = machine.timing();
+        let unix_time = Duration::from_micros(timing.clock.unix_micros());
+        Self { clock_millis: timing.millis(), unix_time, holders }
     }
 }
 
@@ -45,6 +50,10 @@ pub(crate) struct LockTracker {
     releases: BTreeMap<u64, u64>,
     /// The locks after each applied command.
     states: BTreeMap<Index, LockState>,
+    /// For each node, how far its wall clock has been ahead at most.
+    highest_skews: BTreeMap<PeerId, Duration>,
+    /// The same for the leaders that had no other member, and so no other clock.
+    highest_lone_skew: Duration,
     pub(crate) expired_count: u64,
     pub(crate) released_count: u64,
 }
@@ -60,6 +69,31 @@ impl LockTracker {
 
     pub(crate) fn expect_release(&mut self, seq: u64, holder: u64) {
         self.releases.insert(seq, holder);
+    }
+
+    pub(crate) fn note_skew(&mut self, node: PeerId, skew: Duration) {
+        let highest = self.highest_skews.entry(node).or_default();
+        *highest = skew.max(*highest);
+    }
+
+    pub(crate) fn note_lone_skew(&mut self, skew: Duration) {
+        self.highest_lone_skew = skew.max(self.highest_lone_skew);
+    }
+
+    /// Checks that the Unix time of `state` is no further ahead of `true_time` than two wall clocks
+    /// have been. A key with an absolute expiry would go early by the difference.
+    pub(crate) fn check_unix_time(
+        &self,
+        state: LockState,
+        true_time: Duration,
+        checks: &mut Checks,
+    ) {
+        let ahead = state.unix_time.saturating_sub(true_time + ROUNDING);
+        let witnesses = self.highest_skews.values().filter(|skew| **skew >= ahead).count();
+        let holds = witnesses >= 2 || ahead <= self.highest_lone_skew;
+        checks.require(Invariant::NeverEarlyNeverBack, holds, || {
+            format!("Unix time is {ahead:?} ahead, and the clocks only {:?}", self.highest_skews)
+        });
     }
 
     pub(crate) fn holder(&self, lock: usize) -> Option<u64> {

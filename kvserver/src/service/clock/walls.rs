@@ -1,0 +1,143 @@
+//! What the wall clocks of the nodes say together.
+//!
+//! A Unix time that is ahead expires keys early, and one that is behind only keeps them longer. So the
+//! replicated Unix time is only ever set to *the latest time that a majority of the clocks has reached*.
+//! If a majority is right, that is no later than a right clock. Of two clocks it is the earlier one.
+//!
+//! While the clocks leave a doubt, the replicated Unix time runs on by itself. So one clock that is
+//! behind does not set it back either, unless it is one of only two.
+//!
+//! All times are in microseconds.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use oarlock_raft::PeerId;
+
+/// Wall clocks agree if they differ by at most this much.
+const AGREED_MICROS: i64 = 1_000_000;
+
+/// The replicated Unix time may differ by this much from the wall clocks. With this slack it is seldom
+/// corrected, so `PEXPIRETIME` returns exactly the time that `PEXPIREAT` was given.
+const SLACK_MICROS: i64 = 100_000;
+
+/// A sample counts for this long. Otherwise two clocks that were wrong on different days could form a
+/// majority.
+const SAMPLE_LIFETIME_MICROS: i64 = 15_000_000;
+
+/// At most this much of a round trip is taken for the age of a sample that seems to be behind.
+const TRANSIT_MICROS_MAX: i64 = 500_000;
+
+/// One reading of another node's wall clock.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    pub(super) wall: i64,
+    /// This node's monotonic time before the other clock was read.
+    pub(super) asked_at: i64,
+    /// This node's monotonic time after the other clock was read.
+    pub(super) heard_at: i64,
+}
+
+/// The time that one wall clock shows now.
+#[derive(Clone, Copy)]
+struct Shown {
+    likely: i64,
+    at_most: i64,
+}
+
+impl Sample {
+    /// What the clock shows at the time `monotonic`, when this node's wall clock shows `own`.
+    fn shown(self, monotonic: i64, own: i64) -> Shown {
+        let at_least = self.wall.saturating_add(monotonic - self.heard_at);
+        let round_trip = self.heard_at - self.asked_at;
+
+        // A difference that the round trip explains is none. So a slow reply does not move Unix time.
+        let explained = at_least.saturating_add(round_trip.min(TRANSIT_MICROS_MAX));
+        Shown {
+            likely: own.clamp(at_least, explained),
+            at_most: at_least.saturating_add(round_trip),
+        }
+    }
+}
+
+/// On how many clocks an [`Estimate`] rests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Evidence {
+    /// There are other clocks, and none has been heard.
+    OwnClock,
+    /// The clocks that have not been heard may change the estimate.
+    Partial,
+    /// A majority agrees, or all clocks have been heard.
+    Conclusive,
+}
+
+/// The wall time of the nodes at one moment.
+#[derive(Debug)]
+pub(super) struct Estimate {
+    /// The latest time that a majority has reached. If fewer were heard, the earliest of their times.
+    pub(super) reached: i64,
+    /// The Unix times that the clocks do not refute.
+    plausible: RangeInclusive<i64>,
+    pub(super) evidence: Evidence,
+}
+
+impl Estimate {
+    /// The `wall_error` for a stamp of [`reached`](Self::reached), which keeps the replicated Unix time
+    /// if `unix` is plausible, and corrects it otherwise.
+    pub(super) fn error_for(&self, unix: i64) -> i64 {
+        let earliest = self.plausible.start().saturating_sub(SLACK_MICROS);
+        let latest = self.plausible.end().saturating_add(SLACK_MICROS);
+        if !(earliest..=latest).contains(&unix) {
+            return SLACK_MICROS;
+        }
+        self.reached.saturating_sub(earliest).max(latest.saturating_sub(self.reached))
+    }
+}
+
+/// The latest sample of each other node whose clock counts; `None` until that node has reported.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Walls(BTreeMap<PeerId, Option<Sample>>);
+
+impl Walls {
+    pub(super) fn set_nodes(&mut self, others: impl IntoIterator<Item = PeerId>) {
+        let known = |node| (node, self.0.get(&node).copied().flatten());
+        self.0 = others.into_iter().map(known).collect();
+    }
+
+    pub(super) fn hear(&mut self, node: PeerId, sample: Sample) {
+        if let Some(latest) = self.0.get_mut(&node) {
+            *latest = Some(sample);
+        }
+    }
+
+    /// The estimate at the time `monotonic`, when this node's wall clock shows `own`.
+    pub(super) fn estimate(&self, monotonic: i64, own: i64) -> Estimate {
+        let is_fresh = |sample: &&Sample| monotonic - sample.asked_at <= SAMPLE_LIFETIME_MICROS;
+        let others = self.0.values().flatten().filter(is_fresh).map(|it| it.shown(monotonic, own));
+        let mut heard: Vec<Shown> = others.chain([Shown { likely: own, at_most: own }]).collect();
+        heard.sort_unstable_by_key(|shown| shown.likely);
+        let earliest = heard[0].likely;
+
+        let count = self.0.len() + 1;
+        let majority = count / 2 + 1;
+        if heard.len() < majority {
+            let evidence = if heard.len() == 1 { Evidence::OwnClock } else { Evidence::Partial };
+            return Estimate { reached: earliest, plausible: i64::MIN..=i64::MAX, evidence };
+        }
+
+        let reached = heard[heard.len() - majority].likely;
+        let spread =
+            |clocks: &[Shown]| clocks[majority - 1].likely.saturating_sub(clocks[0].likely);
+        let is_agreed = heard.windows(majority).any(|clocks| spread(clocks) <= AGREED_MICROS);
+        let is_conclusive = is_agreed || heard.len() == count;
+
+        // A majority may have reached this time, if all clocks that were not heard are beyond it.
+        heard.sort_unstable_by_key(|shown| shown.at_most);
+        let latest = heard[count - majority].at_most;
+        Estimate {
+            reached,
+            plausible: if is_agreed { reached..=latest } else { earliest..=latest },
+            evidence: if is_conclusive { Evidence::Conclusive } else { Evidence::Partial },
+        }
+    }
+}
