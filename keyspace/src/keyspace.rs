@@ -56,6 +56,8 @@ pub struct Keyspace {
     pub clock: Clock,
     /// The keyspace's place among several groups.
     pub(crate) sharding: Sharding,
+    /// The slots that the group has released, and has not begun to delete.
+    released_slots: Vec<Range<u16>>,
     /// Which keys were written lately.
     pub activity: Activity,
     level: Level,
@@ -68,6 +70,8 @@ pub struct Keyspace {
     /// With several groups: the records that were written or swept since the last
     /// [`take_written_keys`](Self::take_written_keys).
     written_keys: Vec<Key>,
+    /// How many keys have expired since the last [`take_expired_count`](Self::take_expired_count).
+    expired_count: u64,
     /// Whether the last sweep stopped at its limit.
     is_sweep_cut_short: bool,
     /// For each database, a position that none of its deadline records lies before. It only shortens
@@ -405,8 +409,15 @@ impl Keyspace {
             self.discard_chunks(key, number);
         }
         if !self.is_foreign(key.slot()) {
+            self.expired_count += 1;
             self.notify(EventClass::Expired, "expired", key.space(), key.bytes());
         }
+    }
+
+    /// How many keys the sweeps have removed since the last call, without those of foreign slots.
+    #[doc(hidden)]
+    pub fn take_expired_count(&mut self) -> u64 {
+        std::mem::take(&mut self.expired_count)
     }
 
     /// Whether the last sweep may have left expired keys behind.

@@ -6,12 +6,14 @@
 //! ends up with exactly the records of the old group, in whichever order they travel.
 //!
 //! While a slot arrives or is deleted, a collection may lack chunks, and two keys may point to the
-//! same chunks. Such a slot is *foreign*, and only the move changes its collections:
+//! same chunks. Such a slot is *foreign*, and only the move changes its records:
 //!
 //! - Its garbage is not collected, and its deliveries do not return.
-//! - A collection that expires stays, because the old group may have renamed it or given it a
-//!   longer life. The sweep lists its key in the space [`OVERDUE`], and looks again once the slot
-//!   has arrived.
+//! - A key that expires stays, because the old group may have renamed it or given it a longer life.
+//!   The sweep lists the key in the space [`OVERDUE`], and looks again once the slot has arrived.
+//!
+//! A slot is also foreign to the old group from its release on. So a key expires either before the
+//! release, and travels as a deletion, or at the new group: `expired` is published exactly once.
 
 use std::ops::Range;
 
@@ -83,8 +85,8 @@ impl Keyspace {
         self.as_moving(key.borrowed(), self.tree.get(key)?)
     }
 
-    /// An expired string is left to the sweep. An expired collection moves like a live one, since
-    /// its key and its chunks must go together.
+    /// An expired string is left to the sweep, unless its expiry waits. An expired collection moves like
+    /// a live one, since its key and its chunks must go together.
     fn as_moving<'a>(
         &self,
         key: KeyRef<'_>,
@@ -92,7 +94,11 @@ impl Keyspace {
     ) -> Option<MovingValue<&'a [u8]>> {
         let Value { kind, bytes, deadline, .. } = value;
         let stays = match key.space() {
-            0 => kind == Kind::String && !self.is_alive(&value),
+            0 => {
+                kind == Kind::String
+                    && !self.is_alive(&value)
+                    && !self.expiry_waits(key.slot(), kind)
+            }
             // The list may still have collections from before there were several groups.
             GARBAGE => Garbage::database_of(key) != 0,
             _ => false,
@@ -190,13 +196,26 @@ impl Keyspace {
         self.sharding = sharding;
     }
 
+    /// Tells the keyspace which slots the group has released, and has not begun to delete.
+    #[doc(hidden)]
+    pub fn set_released_slots(&mut self, slots: Vec<Range<u16>>) {
+        self.released_slots = slots;
+    }
+
     pub(crate) fn is_foreign(&self, slot: u16) -> bool {
         self.foreign_range_of(slot).is_some()
     }
 
     /// The range of foreign slots that `slot` lies in.
     fn foreign_range_of(&self, slot: u16) -> Option<&Range<u16>> {
-        self.sharding.foreign_slots.iter().find(|slots| slots.contains(&slot))
+        let released =
+            self.released_slots.iter().filter(|_| self.level.rules().expires_only_at_owner);
+        self.sharding.foreign_slots.iter().chain(released).find(|slots| slots.contains(&slot))
+    }
+
+    /// Whether an expired key of this `kind` stays in `slot` until the move is over.
+    fn expiry_waits(&self, slot: u16, kind: Kind) -> bool {
+        self.is_foreign(slot) && (kind != Kind::String || self.level.rules().expires_only_at_owner)
     }
 
     /// The first record of one of the store's own spaces that is not in a foreign slot.
@@ -216,11 +235,10 @@ impl Keyspace {
         }
     }
 
-    /// Lists the expired `key` as overdue, if it is a collection in a foreign slot. Returns whether
-    /// it is.
+    /// Lists the expired `key` as overdue, if its expiry waits. Returns whether it does.
     pub(super) fn postpone_expiry(&mut self, key: &Key) -> bool {
         let is_postponed = self.is_foreign(key.slot())
-            && self.tree.get(key).is_some_and(|value| value.kind != Kind::String);
+            && self.tree.get(key).is_some_and(|value| self.expiry_waits(key.slot(), value.kind));
         if is_postponed {
             self.write_own(&key.in_space(OVERDUE), Some(Value::default()));
         }

@@ -34,6 +34,9 @@ pub struct Rules {
     pub(crate) scan_begin_steps_max: usize,
     /// Whether a rollback also restores the marks of watched keys.
     pub(crate) rolls_back_watches: bool,
+    /// Whether keys expire and deliveries return only at the group that serves their slot. Otherwise
+    /// the old group goes on with both after its release, and strings expire in foreign slots too.
+    pub expires_only_at_owner: bool,
     /// Whether too much work has errors of its own. Otherwise it gets that of too large an answer.
     pub(crate) names_exceeded_work: bool,
     /// Whether the error for an unknown command within a script names the command.
@@ -58,6 +61,7 @@ pub(super) const RULES: Rules = Rules {
     scan_steps_max: UNIT_WORK_STEPS_MAX,
     scan_begin_steps_max: UNIT_WORK_STEPS_MAX,
     rolls_back_watches: true,
+    expires_only_at_owner: true,
     names_exceeded_work: true,
     names_unknown_command: true,
     restores_only_strings: false,

@@ -10,5 +10,6 @@ pub(super) const RULES: Rules = Rules {
     state_version: 6,
     #[cfg(feature = "scripts")]
     script_dialect: oarlock_lua::Dialect::Two,
+    expires_only_at_owner: false,
     ..rules::RULES
 };

@@ -255,7 +255,7 @@ impl KvMachine {
         let returned = self.keyspace.return_deliveries(index, SWEPT_KEYS_PER_ENTRY);
         if swept + returned > 0 {
             let mut counts = self.key_counts.lock();
-            counts.expired += swept as u64;
+            counts.expired += self.keyspace.take_expired_count();
             counts.returned_elements += returned as u64;
         }
         self.report_written_keys();
@@ -307,7 +307,7 @@ impl KvMachine {
     fn replace(&mut self, mut state: snapshot::State, index: u64) -> Result<(), String> {
         if let Some(shard_state) = &mut self.shard_state {
             shard_state.restore(&state.extension)?;
-            state.keyspace.set_sharding(shard_state.sharding());
+            sharded::inform(&mut state.keyspace, &**shard_state);
         }
         state.keyspace.tree.set_spill(self.keyspace.tree.spill());
         self.sessions = state.sessions;

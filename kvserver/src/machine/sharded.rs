@@ -16,7 +16,7 @@ use oarlock_keyspace::{
 };
 use oarlock_rpc::codec::CodecError;
 
-use super::{KvMachine, snapshot};
+use super::{KeyCounts, KvMachine, snapshot};
 use crate::service::request::{RequestOutcome, ShardCall, Work};
 
 /// Checks that this build can read a command for a shard state.
@@ -46,6 +46,11 @@ pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
 
     /// What the keyspace must know of the groups now.
     fn sharding(&self) -> Sharding;
+
+    /// The slots that the group has released to another, and has not begun to delete.
+    fn released_slots(&self) -> Vec<Range<u16>> {
+        Vec::new()
+    }
 
     /// Encodes this state as the extension of a snapshot.
     fn snapshot_extension(&self) -> Vec<u8>;
@@ -90,6 +95,11 @@ impl KvMachine {
         &self.keyspace
     }
 
+    /// The numbers of keys, and what has expired and returned since this machine was made.
+    pub fn key_counts(&self) -> KeyCounts {
+        self.key_counts.lock().clone()
+    }
+
     /// Writes or deletes the records of a move, for the entry at `index`.
     pub fn install_at(&mut self, index: u64, records: Vec<MovingRecord>) {
         for record in records {
@@ -111,7 +121,7 @@ impl KvMachine {
 
     /// Puts `shard_state` in front of this store.
     pub fn set_shard_state(&mut self, shard_state: Box<dyn ShardState>) {
-        self.keyspace.set_sharding(shard_state.sharding());
+        inform(&mut self.keyspace, &*shard_state);
         self.shard_state = Some(shard_state);
     }
 
@@ -222,6 +232,12 @@ impl KvMachine {
             shard_state.note(&self.keyspace.take_written_keys());
         }
     }
+}
+
+/// Tells `keyspace` what it must know of the groups.
+pub(super) fn inform(keyspace: &mut Keyspace, shard_state: &dyn ShardState) {
+    keyspace.set_sharding(shard_state.sharding());
+    keyspace.set_released_slots(shard_state.released_slots());
 }
 
 fn execute_on_store<B: AsRef<[u8]>>(data: Database<'_>, work: &Work<'_, B>) -> Answers {

@@ -161,7 +161,7 @@ pub enum Release {
     No,
     /// The old group releases the slots if this page holds everything that the new group lacks.
     IfComplete,
-    /// The old group releases the slots, however many pages remain.
+    /// The old group releases the slots, however many pages remain, once it has swept its expired keys.
     Now,
 }
 

@@ -16,6 +16,9 @@
 //! **Nothing is lost.** The new group accepts only the page that begins at its cursor, so it cannot
 //! miss a page. A migrator sends `Delete` only after it has heard that the slots have arrived.
 //!
+//! **A key expires at one group.** The old group releases the slots only when it has swept all expired
+//! keys. From then on it leaves their records as they are, and the new group lets them expire.
+//!
 //! **The old group decides a withdrawal.** It either keeps the slots or releases them, and never both. A
 //! migrator sends `Discard` only after it has heard that they were kept.
 //!
@@ -97,6 +100,13 @@ impl Ownership {
         let is_foreign =
             |state: &&MoveState| matches!(state.phase, Phase::Arriving(_) | Phase::Deleting { .. });
         self.moves.values().filter(is_foreign).map(|state| &state.slots)
+    }
+
+    /// The slots that the group has released, and has not begun to delete.
+    pub(crate) fn released(&self) -> impl Iterator<Item = &Slots> {
+        let is_released =
+            |state: &&MoveState| matches!(state.phase, Phase::Leaving { is_released: true, .. });
+        self.moves.values().filter(is_released).map(|state| &state.slots)
     }
 
     /// How many slots the group has keys of: those that it owns, and those that are moving.
@@ -268,7 +278,7 @@ impl MoveState {
         let releases_now = match release {
             Release::No => false,
             Release::IfComplete => is_complete,
-            Release::Now => true,
+            Release::Now => !data.must_sweep_before_release(),
         };
         if releases_now {
             *is_released = true;

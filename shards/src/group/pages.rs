@@ -174,6 +174,11 @@ impl GroupData<'_> {
         (page, is_complete)
     }
 
+    /// Whether keys have expired that only this group can report, and only before it releases their slots.
+    pub(crate) fn must_sweep_before_release(&self) -> bool {
+        self.store.level().rules().expires_only_at_owner && self.store.keyspace().has_unswept_keys()
+    }
+
     /// Writes the records of `page` to the store, and imports its sessions.
     pub(crate) fn install(&mut self, mut page: Page) {
         if mistake!(LeavesDeliveries) {

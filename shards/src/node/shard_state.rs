@@ -3,7 +3,7 @@
 //!
 //! A move must preserve three things besides keys and values:
 //!
-//! - **Expiry.** A key travels with its remaining time to live. A key that expires during the move
+//! - **Expiry.** A key travels with its remaining time to live. A key that expires before the release
 //!   is sent as deleted, so it cannot come back.
 //! - **Watches.** A transaction fails if the slot of a watched key has moved.
 //! - **Fencing numbers.** The new owner's numbers continue above those of the old owner.
@@ -29,7 +29,7 @@ use crate::group::state::GroupState;
 use crate::mistake::mistake;
 use crate::placement::Move;
 use crate::sessions::SESSIONS_MAX;
-use crate::slots::{SLOTS, SlotSet};
+use crate::slots::{SLOTS, SlotSet, Slots};
 
 /// Each group numbers its watches within a range of its own, which is this many bits wide. So the
 /// new owner of a slot never mistakes a watch from the old owner for one of its own.
@@ -391,6 +391,10 @@ impl ShardState for GroupShardState {
             slots_held: ownership.slots_held(),
             foreign_slots: foreign_slots.cloned().collect(),
         }
+    }
+
+    fn released_slots(&self) -> Vec<Slots> {
+        self.state.group.ownership.released().cloned().collect()
     }
 
     fn snapshot_extension(&self) -> Vec<u8> {

@@ -2,6 +2,7 @@
 
 mod collections;
 mod digest;
+mod expiry;
 mod lanes;
 mod level_one;
 mod level_two;
