@@ -10,6 +10,14 @@ groups:
           summary: "No node reaches a leader in {{ $value }} of the groups."
           description: "Run `oarlock health`, which says what to do."
 
+      - alert: OarlockOwnerlessSlots
+        expr: max by (job) (oarlock_finding{kind="ownerless_slots"})
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "A move has stopped while slots change owners, and their keys are not served."
+          description: "Run `oarlock health`, which names the slots."
+
       - alert: OarlockWritesRefused
         expr: max by (job) (oarlock_finding{kind="writes_refused"})
         for: 30s

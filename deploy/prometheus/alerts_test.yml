@@ -25,6 +25,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'oarlock_finding{job="oarlock",instance="a",kind="ownerless_slots",severity="critical"}'
+        values: _ _ 1x20
+    alert_rule_test:
+      - { alertname: OarlockOwnerlessSlots, eval_time: 2m }
+      - alertname: OarlockOwnerlessSlots
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "critical" }
+            exp_annotations:
+              summary: "A move has stopped while slots change owners, and their keys are not served."
+              description: "Run `oarlock health`, which names the slots."
+
+  - interval: 1m
+    input_series:
       - series: 'oarlock_finding{job="oarlock",instance="a",kind="writes_refused",severity="critical"}'
         values: _ _ 1x20
     alert_rule_test:

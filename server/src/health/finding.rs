@@ -12,6 +12,7 @@ pub enum Kind {
     DamagedFile,
     LostMajority,
     NoLeader,
+    OwnerlessSlots,
     WritesRefused,
     MaxmemoryReached,
     ForeignNode,

@@ -14,7 +14,8 @@ use oarlock_kvserver::resp::{FrontEnd, Store};
 use oarlock_kvserver::{KvServer, Level, MemberRole};
 use oarlock_raft::PeerId;
 use oarlock_rpc::ReplySlot;
-use oarlock_shards::node::{Overview, ShardedNode};
+use oarlock_shards::GroupId;
+use oarlock_shards::node::{Overview, ShardedNode, Tenure};
 use parking_lot::Mutex;
 
 use super::assessment::Health;
@@ -172,7 +173,9 @@ impl Monitor {
 
     /// What this node tells the others of its health.
     pub(crate) fn own_report(&self) -> NodeReport {
-        let member = |(group, server): (u64, KvServer)| (group, report_of(&server));
+        let member = |(group, server): (u64, KvServer)| {
+            (group, report_of(&server, self.groups.tenure(GroupId(group))))
+        };
         let Notes { findings, resources, listing, replace_after, lacks_zone, .. } = self.notes();
         NodeReport {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
@@ -247,7 +250,7 @@ impl Monitor {
 
 /// A lost or diverged member and a learner do not campaign, and so go on naming a leader that is long gone. Their
 /// reports name a leader only while they hear it.
-fn report_of(server: &KvServer) -> MemberReport {
+fn report_of(server: &KvServer, tenure: Tenure) -> MemberReport {
     let raft = server.replicated().raft();
     let mut status = server.status();
     let own = status.members.iter().find(|member| member.id == status.id);
@@ -257,5 +260,10 @@ fn report_of(server: &KvServer) -> MemberReport {
     if (!campaigns || integrity.is_diverged) && !raft.hears_leader() {
         status.leader = None;
     }
-    MemberReport { status, writing_for: raft.counters().writing_for, integrity }
+    MemberReport {
+        status,
+        writing_for: raft.counters().writing_for,
+        integrity,
+        tenure: Some(tenure),
+    }
 }

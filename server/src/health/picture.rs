@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use oarlock_kvserver::NodeStatus;
 use oarlock_raft::{Configuration, Consistency, PeerId, RoundId, Verdict};
-use oarlock_shards::GroupId;
-use oarlock_shards::node::Overview;
+use oarlock_shards::node::{Overview, Tenure};
+use oarlock_shards::{GroupId, Slots};
 use serde::{Deserialize, Serialize};
 
 use super::finding::Finding;
@@ -57,6 +57,9 @@ pub(crate) struct MemberReport {
     pub(crate) status: NodeStatus,
     /// How long the write to the log that is under way has taken so far.
     pub(crate) writing_for: Duration,
+    /// `None` if the node's version does not tell.
+    #[serde(default)]
+    pub(crate) tenure: Option<Tenure>,
     #[serde(default)]
     pub(crate) integrity: Integrity,
 }
@@ -64,7 +67,7 @@ pub(crate) struct MemberReport {
 impl MemberReport {
     /// The report of a member of which only the `status` is known.
     pub(crate) fn of_status(status: NodeStatus) -> Self {
-        Self { status, writing_for: Duration::ZERO, integrity: Integrity::default() }
+        Self { status, writing_for: Duration::ZERO, integrity: Integrity::default(), tenure: None }
     }
 }
 
@@ -136,6 +139,13 @@ pub(crate) struct Trend {
     pub(crate) leaderless_for: BTreeMap<u64, Duration>,
 }
 
+/// Slots that one group has released, and that no group has taken over.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Release {
+    pub(crate) by: u64,
+    pub(crate) slots: Slots,
+}
+
 /// What the controller wants and does. It looks after the replicas of further groups from level 2 on.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reconciliation {
@@ -166,6 +176,8 @@ pub(crate) struct Picture {
     pub(crate) trends: BTreeMap<u64, Trend>,
     /// For how long slots have been due to move while none has.
     pub(crate) move_stalled_for: Duration,
+    /// The [open releases](Self::open_releases) that earlier pictures had too, and for how long.
+    pub(crate) ownerless_for: Vec<(Release, Duration)>,
     /// `None` with one group, and at level 1.
     pub(crate) reconciliation: Option<Reconciliation>,
 }
@@ -221,6 +233,39 @@ impl Picture {
             Some(Contact::Silent(silence)) => *silence,
             _ => Duration::ZERO,
         }
+    }
+
+    /// The slots of `group`, according to the member that has applied the most. `None` if no member
+    /// answers, or if that member does not tell.
+    fn tenure(&self, group: u64) -> Option<&Tenure> {
+        let members = self.reports().filter_map(|(_, report)| report.members.get(&group));
+        let furthest = members.max_by_key(|it| (it.status.last_applied, it.tenure.is_some()))?;
+        furthest.tenure.as_ref()
+    }
+
+    /// The slots that are between two owners, or whose new owner does not answer. Every move has them
+    /// for a moment.
+    pub(crate) fn open_releases(&self) -> Vec<Release> {
+        let mut tenures = BTreeMap::new();
+        for group in self.slots().into_keys() {
+            match self.tenure(group) {
+                Some(tenure) => _ = tenures.insert(group, tenure),
+                // A node of an earlier version may have taken over any slot.
+                None if self.statuses(group).next().is_some() => return Vec::new(),
+                None => {}
+            }
+        }
+
+        // The slots of a release arrive together.
+        let mut releases = Vec::new();
+        for (&by, tenure) in &tenures {
+            let is_taken = |slots: &&Slots| {
+                tenures.values().flat_map(|it| &it.owned).any(|owned| owned.contains(&slots.start))
+            };
+            let open = tenure.released.iter().filter(|slots| !is_taken(slots));
+            releases.extend(open.map(|slots| Release { by, slots: slots.clone() }));
+        }
+        releases
     }
 
     /// All groups with the numbers of their slots, according to the node that has applied the most of

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use oarlock_kvserver::MemberRole;
 use oarlock_shards::node::Overview;
 
-use super::picture::{Picture, Reconciliation, Trend};
+use super::picture::{Picture, Reconciliation, Release, Trend};
 
 /// A member lags if it has not applied what another member had applied this long ago.
 const LAG_MAX: Duration = Duration::from_secs(3);
@@ -19,6 +19,8 @@ pub(super) struct Trends {
     groups: BTreeMap<u64, GroupPast>,
     /// While slots move: the slots of each group, and since when they have been so.
     moving: Option<(BTreeMap<u64, usize>, Instant)>,
+    /// The releases that were open in the last round, and since when.
+    open_releases: Vec<(Release, Instant)>,
     /// The controller's latest overview, and since when it has had these waits.
     reconciliation: Option<(Overview, Instant)>,
 }
@@ -42,8 +44,18 @@ impl Trends {
             self.groups.entry(group).or_default().observe(picture, group, began);
         }
 
+        let with_beginning = |release: Release| {
+            let since = self.open_since(&release).unwrap_or(began);
+            (release, since)
+        };
+        self.open_releases = picture.open_releases().into_iter().map(with_beginning).collect();
+
         let unchanged = self.moving.take().filter(|(earlier, _)| *earlier == slots);
         self.moving = is_moving.then(|| unchanged.unwrap_or((slots, began)));
+    }
+
+    fn open_since(&self, release: &Release) -> Option<Instant> {
+        self.open_releases.iter().find(|(open, _)| open == release).map(|(_, since)| *since)
     }
 
     /// Takes the `overview` of the round that `began` then, if the controller looks after any replica.
@@ -65,6 +77,9 @@ impl Trends {
         };
         picture.trends = self.groups.iter().map(|(group, past)| (*group, trend(past))).collect();
         picture.move_stalled_for = self.moving.as_ref().map(|it| age(it.1)).unwrap_or_default();
+        let with_age =
+            |release: Release| self.open_since(&release).map(|since| (release, age(since)));
+        picture.ownerless_for = picture.open_releases().into_iter().filter_map(with_age).collect();
         picture.reconciliation = self.reconciliation.as_ref().map(|(overview, since)| {
             Reconciliation { overview: overview.clone(), unchanged_for: age(*since) }
         });

@@ -180,6 +180,16 @@ pub struct GroupReport {
     pub keys: u64,
 }
 
+/// The slots of one group, as far as one of its replicas has applied their moves.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Tenure {
+    /// The slots that the group serves.
+    pub owned: Vec<Slots>,
+    /// The slots that the group no longer serves, and whose arrival at their new group it has not heard of.
+    pub released: Vec<Slots>,
+}
+
 /// The RPC method that asks a node for an [`Overview`].
 pub const GROUPS_OVERVIEW: Method = Method::urgent("Groups.Overview");
 

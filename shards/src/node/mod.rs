@@ -49,9 +49,9 @@ mod view;
 
 pub use host::PlacementOptions;
 pub use merge::{Merged, Replayed};
-#[doc(hidden)]
-pub use messages::GROUPS_OVERVIEW;
 pub use messages::{GROUPS_CALL, GroupReport, GroupsCall, GroupsReply, Overview, Report};
+#[doc(hidden)]
+pub use messages::{GROUPS_OVERVIEW, Tenure};
 pub use server::ShardedNode;
 pub use supervisor::directories::{group_dir, group_dirs};
 

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use super::host::{Host, PlacementOptions};
 use super::links::{Links, MemberService};
 use super::local_groups::LocalGroups;
-use super::messages::Overview;
+use super::messages::{Overview, Tenure};
 use super::operator_service::{OperatorService, overview};
 use super::router::Router;
 use super::router::clerk_service::ClerkService;
@@ -163,6 +163,16 @@ impl ShardedNode {
     /// All groups, each with the number of its slots, as far as this node has applied their moves.
     pub fn slot_counts(&self) -> BTreeMap<GroupId, usize> {
         self.groups.view.get().slot_counts().clone()
+    }
+
+    /// The slots of `group`, according to its member on this node.
+    #[doc(hidden)]
+    pub fn tenure(&self, group: GroupId) -> Tenure {
+        let view = self.groups.view.get();
+        Tenure {
+            owned: view.owned.get(&group).map(|owned| owned.ranges().collect()).unwrap_or_default(),
+            released: view.released.get(&group).cloned().unwrap_or_default(),
+        }
     }
 
     /// Whether slots are moving between groups, as far as this node knows.

@@ -319,9 +319,15 @@ impl GroupShardState {
     fn publish(&self) {
         let NodeGroupState { group: GroupState { ownership, .. }, controller, .. } = &self.state;
         let view = self.view.get();
-        if view.owned.get(&ownership.group) != Some(&ownership.owned) {
-            self.view
-                .update(|view| _ = view.owned.insert(ownership.group, ownership.owned.clone()));
+        let group = ownership.group;
+        let released = self.released_slots();
+        if view.owned.get(&group) != Some(&ownership.owned)
+            || view.released.get(&group) != Some(&released)
+        {
+            self.view.update(|view| {
+                view.owned.insert(group, ownership.owned.clone());
+                view.released.insert(group, released);
+            });
         }
         if ownership.group == FIRST && *view.controller != *controller {
             self.view.update(|view| view.controller = Arc::new(controller.clone()));

@@ -23,6 +23,8 @@ pub(super) struct View {
     pub(super) controller: Arc<ClusterController>,
     /// The slots that each group owns, according to its member on this node or else its leader.
     pub(super) owned: BTreeMap<GroupId, SlotSet>,
+    /// The slots that each group has released and not begun to delete, according to its member on this node.
+    pub(super) released: BTreeMap<GroupId, Vec<Slots>>,
     /// The open groups that had no leader when the surveyor last looked.
     pub(super) leaderless: Vec<GroupId>,
     /// Computed at its first use after a change of the view.

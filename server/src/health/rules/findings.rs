@@ -47,6 +47,7 @@ pub(super) fn all(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
     if findings.iter().all(|finding| finding.kind != Kind::StuckChange) {
         findings.extend(placement::stuck_replicas(picture, groups));
     }
+    findings.extend(placement::ownerless_slots(picture));
     findings.extend(placement::stuck_move(picture));
     findings.extend(placement::missing_zones(picture));
     findings.extend(maxmemory::findings(picture, groups));

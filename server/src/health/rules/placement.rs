@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use crate::admin::messages::{COPY_TIME_MAX, is_copying};
 use crate::health::assessment::{Group, State};
-use crate::health::finding::{Finding, Kind};
+use crate::health::finding::{Finding, Kind, Severity, listed};
 use crate::health::picture::{FIRST, Picture, Reconciliation};
 
 /// A change of members or a move of slots is stuck after this long. `oarlock member` gives up then.
 pub(super) const STUCK_AFTER: Duration = Duration::from_secs(60);
+
+/// Requests for slots without an owner fail after this long. A change of leader takes less.
+const OWNERLESS_AFTER: Duration = Duration::from_secs(3);
 
 /// Whether the groups are on some of the nodes only.
 pub(super) fn is_placed(picture: &Picture) -> bool {
@@ -24,6 +27,27 @@ pub(super) fn under_way(picture: &Picture) -> Vec<String> {
         .as_ref()
         .map(|reconciliation| reconciliation.overview.waits.clone())
         .unwrap_or_default()
+}
+
+/// The finding for slots whose move has stopped between their release and their arrival.
+pub(super) fn ownerless_slots(picture: &Picture) -> Option<Finding> {
+    let lasting = || picture.ownerless_for.iter().filter(|(_, time)| *time >= OWNERLESS_AFTER);
+    let seconds = lasting().map(|(_, time)| time.as_secs()).min()?;
+    let ranges: Vec<String> =
+        lasting().map(|(it, _)| format!("{}-{}", it.slots.start, it.slots.end - 1)).collect();
+    let mut groups: Vec<u64> = lasting().map(|(release, _)| release.by).collect();
+    groups.dedup();
+
+    let sentence = format!(
+        "The slots {} have left {}, and no group has taken them over for {seconds} s: their keys \
+         are not served.",
+        ranges.join(" "),
+        listed("group", &groups)
+    );
+    let cure = "No key is lost. The move goes on by itself once group 1, the old group and the new \
+                group have leaders that reach each other. To see the leaders:";
+    let finding = Finding::new(Kind::OwnerlessSlots, sentence, cure).typing("oarlock group list");
+    Some(Finding { severity: Severity::Critical, groups, ..finding })
 }
 
 pub(super) fn stuck_move(picture: &Picture) -> Option<Finding> {

@@ -1,15 +1,18 @@
 //! Pictures of clusters, and what the rules make of them.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use oarlock_kvserver::{MemberStatus, NodeRole};
 use oarlock_shards::GroupId;
+use oarlock_shards::node::Tenure;
 
 use super::*;
 use crate::health::finding::{Finding, Kind};
 use crate::health::picture::{
     Contact, Integrity, Listing, MemberReport, NodeReport, Reconciliation,
 };
+use crate::health::trends::Trends;
 
 const LONG: Duration = Duration::from_secs(100);
 
@@ -52,7 +55,10 @@ fn cluster(groups: &[&[u64]]) -> Picture {
             picture.trends.entry(group).or_default().due_index = 90;
             if members.contains(&node) {
                 let status = status(node, members);
-                report.members.insert(group, MemberReport::of_status(status));
+                let tenure = Some(Tenure::default());
+                report
+                    .members
+                    .insert(group, MemberReport { tenure, ..MemberReport::of_status(status) });
             }
         }
         picture.nodes.insert(node, Contact::Answers(Arc::new(report)));
@@ -455,4 +461,66 @@ fn the_only_replica_is_not_replaced_for_a_damaged_file() {
         assert_eq!(ready_nodes(&picture), members);
         assert!(assess(&picture).findings[0].command.as_ref().unwrap().starts_with(command));
     }
+}
+
+fn tenure(picture: &mut Picture, node: u64, group: u64) -> &mut Option<Tenure> {
+    &mut report(picture, node).members.get_mut(&group).unwrap().tenure
+}
+
+/// Group 1 has released the slots 256 to 511, and group 2, which is on node 3 alone, lacks them.
+fn cluster_amid_a_move() -> Picture {
+    let mut picture = cluster(&[&[1, 2, 3], &[3]]);
+    for node in 1..=3 {
+        tenure(&mut picture, node, 1).as_mut().unwrap().released.push(256..512);
+    }
+    picture
+}
+
+/// The sentence on slots without an owner, after a round with each of the `pictures`, a second apart.
+fn ownerless_after(pictures: &[&Picture]) -> Option<String> {
+    let mut trends = Trends::default();
+    let mut now = Instant::now();
+    for picture in pictures {
+        now += Duration::from_secs(1);
+        trends.observe(picture, true, now);
+    }
+
+    let mut last = pictures[pictures.len() - 1].clone();
+    trends.add_to(&mut last, now);
+    let health = assess(&last);
+    let finding = health.findings.iter().find(|finding| finding.kind == Kind::OwnerlessSlots)?;
+    assert_eq!(health.summary, "Not all keys are served.");
+    Some(finding.sentence.clone())
+}
+
+#[test]
+fn slots_that_stay_between_two_owners_are_a_critical_finding() {
+    let amid = &cluster_amid_a_move();
+    assert_eq!(
+        ownerless_after(&[amid; 4]).unwrap(),
+        "The slots 256-511 have left group 1, and no group has taken them over for 3 s: their keys \
+         are not served."
+    );
+    assert_eq!(ownerless_after(&[amid; 3]), None, "every move has such slots for a moment");
+
+    let mut arrived = amid.clone();
+    tenure(&mut arrived, 3, 2).as_mut().unwrap().owned.push(0..512);
+    assert_eq!(ownerless_after(&[amid, amid, amid, &arrived]), None);
+    assert_eq!(ownerless_after(&[amid, amid, &arrived, amid]), None);
+
+    let mut without_new_group = amid.clone();
+    without_new_group.nodes.insert(3, Contact::Silent(LONG));
+    assert!(ownerless_after(&[&without_new_group; 4]).is_some());
+}
+
+#[test]
+fn neither_a_member_that_lags_nor_an_earlier_version_makes_slots_look_ownerless() {
+    let mut lagging = cluster_amid_a_move();
+    member(&mut lagging, 2, 1).last_applied += 1;
+    *tenure(&mut lagging, 2, 1) = Some(Tenure::default());
+    assert_eq!(ownerless_after(&[&lagging; 4]), None);
+
+    let mut mixed = cluster_amid_a_move();
+    *tenure(&mut mixed, 3, 2) = None;
+    assert_eq!(ownerless_after(&[&mixed; 4]), None);
 }
