@@ -11,6 +11,7 @@ use std::thread;
 
 use redis::{Commands as _, Connection, FromRedisValue, RedisResult, Value};
 
+use crate::links::Links;
 use crate::processes::{Nodes, Start, oarlock, run, run_err, run_ok, wait_for};
 
 /// The number of keys that [`filled_cluster`] writes.
@@ -450,4 +451,31 @@ fn a_group_is_refused_if_the_node_lacks_the_memory_for_it() {
     wait_for("node 1 answers", || nodes.status(1));
     run_at(&nodes, 1, "group add");
     assert_fails_at(&nodes, 1, "group add", "enough for 2 groups but not for 3");
+}
+
+/// The leaders of the first two groups, according to node `id`.
+fn two_leaders(nodes: &Nodes, id: usize) -> Option<[usize; 2]> {
+    let list = run_at(nodes, id, "group list");
+    let mut leaders = list.lines().skip(1).map(|row| row.split_whitespace().nth(1)?.parse().ok());
+    Some([leaders.next()??, leaders.next()??])
+}
+
+#[test]
+fn slots_move_both_ways_while_the_link_between_the_two_leaders_is_cut() {
+    let (nodes, links) = Links::start();
+    execute(&mut nodes.redis(nodes.leader()), "MSET a 1 b 2");
+    run_at(&nodes, 1, "group add");
+    let leaders =
+        wait_for("two leaders", || two_leaders(&nodes, 1).filter(|[one, other]| one != other));
+    let third = (1..=3).find(|id| !leaders.contains(id)).expect("a third node");
+
+    links.cut(leaders[0], leaders[1]);
+    let mut redis = nodes.redis(third);
+    for (key, group) in [("a", 1), ("b", 2)] {
+        let slot: u16 = query(&mut redis, &format!("CLUSTER KEYSLOT {key}")).unwrap();
+        run_at(&nodes, third, &format!("group move {slot} {group}"));
+    }
+
+    let values = ["a", "b"].map(|key| wait_for("a read", || redis.get::<_, String>(key).ok()));
+    assert_eq!(values, ["1", "2"]);
 }

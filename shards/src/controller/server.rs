@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::controller::machine::{Controller, ControllerCommand};
 use crate::migrator::Migrator;
-use crate::remote::{Connect, Retries};
+use crate::remote::{Connect, Remote, Retries};
 use crate::service::{Handler, Served};
 
 /// A handle on a running member of the controller. Dropping the last handle kills the member.
@@ -114,7 +114,7 @@ fn migrate_while_leading(
             || replicated.read(Controller::placement).is_ok_and(|current| current != placement);
         let migrator = Migrator {
             placement: &placement,
-            connect,
+            remote_of: &|group| Remote::of_group(connect, group, placement.servers(group)),
             retries: retries.for_next_request(),
             is_outdated: &is_outdated,
             is_withdrawn: &|| false,

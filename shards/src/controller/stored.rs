@@ -16,7 +16,7 @@ use crate::config::{Config, GroupId, set_servers};
 use crate::error::Error;
 use crate::migrator::Migrator;
 use crate::placement::Placement;
-use crate::remote::{Connect, Retries};
+use crate::remote::{Connect, Remote, Retries};
 
 /// The key under which the store holds the placement.
 const KEY: &[u8] = b"placement";
@@ -147,9 +147,10 @@ impl StoredController {
             let current = Clerk::standalone(ends.clone()).get_versioned(KEY, deadline);
             matches!(current, Ok(Some((_, version))) if version != stored.version)
         };
+        let connect = &self.connect;
         let migrator = Migrator {
             placement: &stored.placement,
-            connect: &self.connect,
+            remote_of: &|group| Remote::of_group(connect, group, stored.placement.servers(group)),
             retries: Retries::until(deadline),
             is_outdated: &is_outdated,
             is_withdrawn: &|| false,

@@ -18,7 +18,7 @@ use crate::group::machine::Group;
 use crate::group::messages::{Command, Output};
 use crate::migrator::migration::{Goal, Migration};
 use crate::placement::{Move, Placement};
-use crate::remote::{Connect, Remote, Retries};
+use crate::remote::{Remote, Retries};
 
 /// The size of a page. Clients wait while any page is applied, and while the last page travels.
 /// With pages of 256 KiB a move takes a quarter of the time, but clients wait three times as long
@@ -34,7 +34,8 @@ const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(1);
 /// Carries out the moves from `placement.settled` to `placement.next`.
 pub(crate) struct Migrator<'a> {
     pub(crate) placement: &'a Placement,
-    pub(crate) connect: &'a Connect,
+    /// Opens the ways to a group.
+    pub(crate) remote_of: &'a (dyn Fn(GroupId) -> Remote + Sync),
     /// The deadline or stop signal at which the migrator gives up.
     pub(crate) retries: Retries,
     /// Tells whether the controller has a newer placement. The migrator asks whenever a step
@@ -84,9 +85,7 @@ impl Migrator<'_> {
         Thread::checkpoint();
         let mut remotes = BTreeMap::new();
         while let Some((group, command)) = migration.call() {
-            let remote = remotes.entry(group).or_insert_with(|| {
-                Remote::of_group(self.connect, group, self.placement.servers(group))
-            });
+            let remote = remotes.entry(group).or_insert_with(|| (self.remote_of)(group));
             self.send_step(&mut migration, group, remote, &command)?;
 
             // A change may be withdrawn at any step, and its migrator then makes room for the next.

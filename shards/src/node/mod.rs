@@ -18,6 +18,7 @@
 //! | `router` | sends each operation of a client or a clerk to its group, and combines the groups' answers |
 //! | `settings` | carries the settings to all groups |
 //! | `supervisor` | creates and deletes replicas, changes members and leaders, and runs the migrator |
+//! | `steps` | carries the migrator's steps to their groups, through another node if need be |
 //! | `node_changes` | adds nodes, and drains those that are removed |
 //! | `level_one` | what a node does differently while the cluster is at level 1 |
 //! | `links` | lets all groups share one connection between two nodes |
@@ -41,6 +42,7 @@ mod server;
 mod settings;
 mod shard_state;
 pub(crate) mod stepped;
+mod steps;
 mod supervisor;
 mod surveyor;
 #[cfg(test)]

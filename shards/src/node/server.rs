@@ -22,6 +22,7 @@ use super::operator_service::{OperatorService, overview};
 use super::router::Router;
 use super::router::clerk_service::ClerkService;
 use super::shard_state::GroupShardState;
+use super::steps::RelayService;
 use super::supervisor;
 use super::supervisor::directories::group_dirs;
 use super::supervisor::hosting::{Alarm, Hosting, ReplicaFactory};
@@ -196,7 +197,12 @@ impl ShardedNode {
     pub fn to_peers(&self) -> oarlock_rpc::Router {
         let members = MemberService { groups: Arc::clone(&self.groups) };
         let reports = ReportService { groups: Arc::clone(&self.groups) };
-        self.first().services().with("Member", Arc::new(members)).with("Census", Arc::new(reports))
+        let relays = RelayService { groups: Arc::clone(&self.groups) };
+        self.first()
+            .services()
+            .with("Member", Arc::new(members))
+            .with("Census", Arc::new(reports))
+            .with("Moves", Arc::new(relays))
     }
 
     /// Whether any group but the first may hold keys. This also looks at the node's directory,

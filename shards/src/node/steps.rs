@@ -1,0 +1,181 @@
+//! Carries the steps of a move from the migrator to their groups.
+//!
+//! A step goes to this node's client of the group. If that does not reach the group's leader, another
+//! node *relays* the step through its own client. So one cut link stops no move. A step may then arrive
+//! twice or late, which does no harm.
+//!
+//! Wherever a completion is dropped unused, the migrator sees a call without a reply, and tries the next
+//! way. That also covers a node of an earlier version, which relays nothing.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
+
+use oarlock_kvserver::Level;
+use oarlock_raft::PeerId;
+use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc::{Completion, End, Method, ReplySlot, Service, UnknownMethod};
+use serde::{Deserialize, Serialize};
+
+use super::local_groups::LocalGroups;
+use super::messages::{ShardCommand, ShardOutput};
+use crate::config::GroupId;
+use crate::group::messages::{Command, Output, Step};
+use crate::placement::Move;
+use crate::remote::Remote;
+use crate::service::Reply;
+
+/// Asks a node to relay a [`StepCall`].
+const RELAY: Method = Method::bulk("Moves.Relay");
+
+/// The migrator tries this many other nodes. One cut link leaves at least one of two in touch with the
+/// migrator and with the leader.
+const RELAYS: usize = 2;
+
+/// A step for `group`, and what the move's new group must have before any step is taken.
+#[derive(Serialize, Deserialize)]
+struct StepCall {
+    group: GroupId,
+    slot_move: Move,
+    step: Step,
+    /// The level of the first group at the migrator's node. A relay's own may lag.
+    level: Level,
+    /// Likewise, how often the settings have been changed.
+    settings_changes: u64,
+}
+
+impl Wire for StepCall {
+    const MAX_BYTES: usize = codec::MAX_BYTES;
+}
+
+impl StepCall {
+    /// The call for the encoded [`Command`] that the migrator sends to `group`.
+    fn new(groups: &LocalGroups, group: GroupId, command: &[u8]) -> Self {
+        let Ok(Command::Step(slot_move, step)) = codec::decode(command) else {
+            unreachable!("a migrator sends only steps, and has just encoded this one");
+        };
+        let settings_changes = groups.first_client.settings_changes();
+        Self { group, slot_move, step, level: groups.first.level(), settings_changes }
+    }
+
+    /// Whether the new group can take the keys of any group. Its bootstrap must be over, and this node's
+    /// client must be of that bootstrap. No group is above the level of the first, and the others rise
+    /// to that level by themselves.
+    fn is_new_group_ready(&self, groups: &LocalGroups) -> bool {
+        let Move { num, to, .. } = self.slot_move;
+        let view = groups.view.get();
+        let is_known = view.controller.placement.configs().any(|config| config.num() >= num);
+        let generation = groups.clients.read().get(&to).map(|client| client.first_generation);
+        let is_reached =
+            view.replica_set(to).is_none_or(|it| Some(it.first_generation) == generation);
+
+        is_known
+            && view.is_open(to)
+            && is_reached
+            && groups.figures(to).is_some_and(|figures| {
+                figures.level >= self.level && figures.settings_changes >= self.settings_changes
+            })
+    }
+
+    /// Passes the step to this node's client of its group. `done` gets the reply of a `GroupServer`.
+    fn submit(self, groups: &LocalGroups, done: Completion) {
+        if !matches!(self.step, Step::Withdraw) && !self.is_new_group_ready(groups) {
+            return;
+        }
+
+        groups.call(self.group, &ShardCommand::Step(self.slot_move, self.step), |result| {
+            if let Ok(ShardOutput::Progress(progress)) = result {
+                let reply = Reply::Done(Output::Progress(progress));
+                done.complete(codec::encode(&reply).ok());
+            }
+        });
+    }
+}
+
+/// The migrator's ways to `group`: the direct one, and then the relays.
+pub(super) fn remote_of(groups: &Arc<LocalGroups>, group: GroupId) -> Remote {
+    let direct =
+        Arc::new(DirectEnd { groups: Arc::clone(groups), group, in_flight: Arc::default() });
+    let relay = |nth| Arc::new(RelayEnd { direct: Arc::clone(&direct), nth }) as Arc<dyn End>;
+
+    let mut ends: Vec<Arc<dyn End>> = vec![Arc::clone(&direct) as _];
+    ends.extend((0..RELAYS).map(relay));
+    Remote::new(ends)
+}
+
+/// The way through this node's client of `group`.
+struct DirectEnd {
+    groups: Arc<LocalGroups>,
+    group: GroupId,
+    /// How many of its calls have no outcome yet.
+    in_flight: Arc<AtomicUsize>,
+}
+
+impl DirectEnd {
+    fn hears(&self, node: PeerId) -> bool {
+        node == self.groups.me || self.groups.observed.lock().report(node, Instant::now()).is_some()
+    }
+
+    /// Whether no relay would do better with `call`: no step hangs, and this node hears the leaders.
+    fn is_sound_for(&self, call: &StepCall) -> bool {
+        let hears_leader = |group| self.groups.leader(group).is_some_and(|node| self.hears(node));
+        self.in_flight.load(Ordering::SeqCst) == 0
+            && hears_leader(call.group)
+            && hears_leader(call.slot_move.to)
+    }
+}
+
+impl End for DirectEnd {
+    fn start(&self, _: Method, args: Vec<u8>, done: Completion) {
+        let in_flight = Arc::clone(&self.in_flight);
+        in_flight.fetch_add(1, Ordering::SeqCst);
+        let done = Completion::new(move |reply| {
+            in_flight.fetch_sub(1, Ordering::SeqCst);
+            done.complete(reply);
+        });
+        StepCall::new(&self.groups, self.group, &args).submit(&self.groups, done);
+    }
+}
+
+/// The way through the `nth` of the other nodes that answer. It fails while the direct way is sound, so
+/// the migrator returns to that.
+struct RelayEnd {
+    direct: Arc<DirectEnd>,
+    nth: usize,
+}
+
+impl End for RelayEnd {
+    fn start(&self, _: Method, args: Vec<u8>, done: Completion) {
+        let DirectEnd { groups, group, .. } = &*self.direct;
+        let call = StepCall::new(groups, *group, &args);
+        if self.direct.is_sound_for(&call) {
+            return;
+        }
+
+        let others = groups.first.replicated().raft().ends().into_iter();
+        let mut answering = others.filter(|(node, _)| self.direct.hears(*node));
+        if let Some((_, end)) = answering.nth(self.nth) {
+            let call =
+                codec::encode(&call).expect("a step that fits into an entry fits into a call");
+            end.start(RELAY, call, done);
+        }
+    }
+}
+
+/// Relays the steps of other nodes' migrators.
+pub(super) struct RelayService {
+    pub(super) groups: Arc<LocalGroups>,
+}
+
+impl Service for RelayService {
+    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+        if method != RELAY.name {
+            return Err(UnknownMethod(method.to_owned()));
+        }
+        match codec::decode::<StepCall>(args) {
+            Ok(call) => call.submit(&self.groups, reply),
+            Err(error) => log::warn!(target: "MOVE", "ignored a step that cannot be read: {error}"),
+        }
+        Ok(())
+    }
+}
