@@ -40,7 +40,7 @@ fn wrong_clock(random: &mut fastrand::Rng) -> Vec<String> {
 
 /// Preloads libfaketime through `env`. The program `faketime` would start the node as a child, which
 /// a kill would not reach.
-fn clock_ahead_by(seconds: i32) -> Vec<String> {
+pub(crate) fn clock_ahead_by(seconds: i32) -> Vec<String> {
     // A killed node leaves these files behind, and `faketime` fails if it gets that node's process id.
     let script = "rm -f /dev/shm/sem.faketime_sem_$$ /dev/shm/faketime_shm_$$ && \
                   exec faketime -m now printenv LD_PRELOAD";

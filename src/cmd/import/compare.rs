@@ -11,7 +11,7 @@ use oarlock_keyspace::key::Kind;
 use oarlock_keyspace::rdb_file::{FileError, KeyRecord, Part, RdbReader, Record};
 
 use super::batches::{self, Item};
-use super::files::{Files, Reader, is_small, unix_millis};
+use super::files::{Files, Reader, is_small};
 use super::pieces::{self, Element, Piece, commands_for};
 use super::report::{Report, name_of};
 use super::target::{Session, Target};
@@ -72,7 +72,8 @@ fn compare_small(
 fn judge(record: &KeyRecord, is_value_same: bool, expiry: &Reply, report: &Report<'_>) {
     const NO_KEY: Reply = Reply::Integer(-2);
 
-    let is_due = record.expiry_millis.is_some_and(|at| at <= unix_millis() + CLOCK_ERROR_MILLIS);
+    let is_due =
+        record.expiry_millis.is_some_and(|at| at <= report.clock.millis() + CLOCK_ERROR_MILLIS);
     let is_expiry_same = match (record.expiry_millis, expiry.count()) {
         (Some(ours), Some(theirs)) => ours.abs_diff(theirs) <= CLOCK_ERROR_MILLIS,
         (ours, theirs) => ours == theirs,

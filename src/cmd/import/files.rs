@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
 use oarlock_cli::progress::{ProgressReporter, clock};
@@ -108,8 +107,4 @@ impl Files {
 pub(super) fn is_small(record: &KeyRecord) -> bool {
     record.kind() == Some(Kind::String)
         || (record.fits_restore() && record.unpacked_bytes <= RESTORE_BYTES_MAX)
-}
-
-pub(super) fn unix_millis() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }

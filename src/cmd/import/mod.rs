@@ -6,7 +6,8 @@
 //!    `state` lets an interrupted import go on.
 //! 4. `compare` reads all keys back.
 //!
-//! `target` talks to the cluster, and `report` to the user. `room` serves `--check`.
+//! `target` talks to the cluster, and `report` to the user. `room` serves `--check`, and `time` says
+//! which keys have expired.
 
 mod batches;
 mod compare;
@@ -19,6 +20,7 @@ mod server;
 mod source;
 mod state;
 mod target;
+mod time;
 mod transfer;
 mod url;
 
@@ -38,6 +40,7 @@ use self::room::Demand;
 use self::source::{Source, SourceArgs, WriteCounts};
 use self::state::{Bookmark, StateDir};
 use self::target::Target;
+use self::time::UnixClock;
 use crate::cmd::shared::servers::Servers;
 
 /// Copy the keys of an RDB file, or of a running Redis or Valkey, into the cluster, and compare them.
@@ -80,7 +83,9 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     } else {
         "this import has not begun"
     })?;
-    let (files, write_counts) = read(&source, (&state, earlier.as_ref()), &target, progress)?;
+    let unix_clock = target.clock()?;
+    let (files, write_counts) =
+        read(&source, (&state, earlier.as_ref()), &target, unix_clock, progress)?;
 
     if let Some(db) = source.only_db() {
         ensure!(
@@ -90,7 +95,7 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     }
 
     let Databases { missing, with_keys } = look_at_databases(&files, &target)?;
-    let report = Report::new(progress, missing);
+    let report = Report::new(progress, unix_clock, missing);
     if let Some((db, count)) = with_keys.filter(|_| !args.replace && earlier.is_none()) {
         let cure = "With --replace, the source's keys overwrite those of the same names, and the others stay";
         ensure!(
@@ -148,7 +153,7 @@ fn check(source: &Source, files: &Files, report: &Report<'_>) -> anyhow::Result<
     files.for_each(("checking", report.progress), |reader, record, _| match transfer::takable(
         reader, record, report,
     )? {
-        Some(record) if !transfer::has_expired(&record) => Ok(demand.add(reader, &record)?),
+        Some(record) if !report.clock.has_expired(&record) => Ok(demand.add(reader, &record)?),
         _ => Ok(()),
     })?;
     report.print(format_args!("{} is whole, and has {} keys", source.name(), files.key_count()));
@@ -160,10 +165,11 @@ fn read(
     source: &Source,
     (state, earlier): (&StateDir, Option<&Bookmark>),
     target: &Target,
+    unix_clock: UnixClock,
     progress: &ProgressReporter,
 ) -> anyhow::Result<(Files, WriteCounts)> {
     let Some(earlier) = earlier else {
-        let (paths, write_counts) = source.fetch(state, progress)?;
+        let (paths, write_counts) = source.fetch(state, unix_clock, progress)?;
         return Ok((Files::check(paths, source.only_db(), progress)?, write_counts));
     };
 

@@ -10,6 +10,7 @@ use oarlock_keyspace::rdb_file::{FileError, KeyRecord};
 use parking_lot::Mutex;
 
 use super::files::Reader;
+use super::time::UnixClock;
 
 /// A longer key is shown by its beginning.
 const KEY_BYTES_SHOWN: usize = 200;
@@ -17,6 +18,8 @@ const KEY_BYTES_SHOWN: usize = 200;
 /// Any thread may add to it.
 pub(super) struct Report<'a> {
     pub(super) progress: &'a ProgressReporter,
+    /// Tells which keys count as expired.
+    pub(super) clock: UnixClock,
     /// The databases that the cluster does not have, with its reason.
     missing_databases: BTreeMap<u64, String>,
     counts: Mutex<Counts>,
@@ -36,9 +39,16 @@ pub(super) struct Counts {
 impl<'a> Report<'a> {
     pub(super) fn new(
         progress: &'a ProgressReporter,
+        clock: UnixClock,
         missing_databases: BTreeMap<u64, String>,
     ) -> Self {
-        Self { progress, missing_databases, counts: Mutex::default(), refused: Mutex::default() }
+        Self {
+            progress,
+            clock,
+            missing_databases,
+            counts: Mutex::default(),
+            refused: Mutex::default(),
+        }
     }
 
     pub(super) fn counts(&self) -> Counts {

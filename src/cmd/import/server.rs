@@ -14,7 +14,7 @@ use oarlock_cli::resp::{self, Command, Connection, Header, Reply};
 use oarlock_keyspace::SLOTS;
 use oarlock_keyspace::rdb_file::RdbWriter;
 
-use super::files::unix_millis;
+use super::time::UnixClock;
 
 /// A server that prepares a snapshot sends a line break every second.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -101,6 +101,7 @@ impl<'a> Server<'a> {
         &self,
         file: &File,
         (tries_sync, only_db): (bool, Option<u64>),
+        unix_clock: UnixClock,
         progress: &ProgressReporter,
     ) -> anyhow::Result<()> {
         let addr = &self.addr;
@@ -125,7 +126,7 @@ impl<'a> Server<'a> {
 
         let mut count = 0;
         for db in info.databases().into_iter().filter(|db| only_db.is_none_or(|only| only == *db)) {
-            scan(&mut connection, db, &mut writer, &mut |more| {
+            scan(&mut connection, db, unix_clock, &mut writer, &mut |more| {
                 count += more;
                 progress.update(|| {
                     format!("{count} keys read from {addr}, {}", clock(progress.elapsed()))
@@ -212,6 +213,7 @@ fn begin_sync(connection: &mut Connection, info: &Info) -> io::Result<String> {
 fn scan(
     connection: &mut Connection,
     db: u64,
+    unix_clock: UnixClock,
     writer: &mut RdbWriter<&File>,
     on_page: &mut dyn FnMut(usize),
 ) -> anyhow::Result<()> {
@@ -231,7 +233,7 @@ fn scan(
         let of_key = |key: &&[u8]| [Command::new(&[b"PTTL", key]), Command::new(&[b"DUMP", key])];
         connection.send(&keys.iter().flat_map(of_key).collect::<Vec<_>>())?;
         for key in &keys {
-            copy_key(connection, (db, key), writer)
+            copy_key(connection, (db, key), unix_clock, writer)
                 .with_context(|| format!("at the key \"{}\"", key.escape_ascii()))?;
         }
 
@@ -247,13 +249,14 @@ fn scan(
 fn copy_key(
     connection: &mut Connection,
     key: (u64, &[u8]),
+    unix_clock: UnixClock,
     writer: &mut RdbWriter<&File>,
 ) -> anyhow::Result<()> {
     let time_left = connection.reply()?;
     if let Some(error) = time_left.error() {
         bail!("it refuses PTTL: {error}");
     }
-    let expiry_millis = time_left.count().map(|left| unix_millis().saturating_add(left));
+    let expiry_millis = time_left.count().map(|left| unix_clock.millis().saturating_add(left));
 
     let line = connection.line()?;
     let len = match Header::parse(&line) {

@@ -13,6 +13,7 @@ use oarlock_rpc::tcp::{Credentials, TlsFiles};
 
 use super::server::Server;
 use super::state::StateDir;
+use super::time::UnixClock;
 use super::url::Url;
 
 const HEADING: &str = "A running source";
@@ -156,6 +157,7 @@ impl Source {
     pub(super) fn fetch(
         &self,
         state: &StateDir,
+        unix_clock: UnixClock,
         progress: &ProgressReporter,
     ) -> anyhow::Result<(Vec<PathBuf>, WriteCounts)> {
         let Self::Running { url, connector, tries_sync, hint } = self else {
@@ -169,7 +171,7 @@ impl Source {
         for (master, path) in masters.iter().zip(&paths) {
             let copy = || -> anyhow::Result<()> {
                 let file = File::create(path)?;
-                master.copy(&file, (*tries_sync, url.db), progress)?;
+                master.copy(&file, (*tries_sync, url.db), unix_clock, progress)?;
                 Ok(file.sync_all()?)
             };
             copy().with_context(|| format!("cannot copy {} to {}", master.addr, path.display()))?;

@@ -11,6 +11,7 @@ use oarlock_server::admin::messages::{self, ClusterStatus, MemberReport};
 use oarlock_server::admin::retry::Retry;
 use oarlock_shards::node::{GROUPS_CALL, GroupsCall, GroupsReply, Report};
 
+use super::time::UnixClock;
 use crate::cmd::shared::no_answer::no_answer;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
@@ -61,7 +62,7 @@ impl Target {
     }
 
     pub(super) fn session(&self) -> Session<'_> {
-        Session { target: self, connection: None, addr: 0, db: 0, retry: None }
+        Session { target: self, connection: None, addr: 0, db: 0, retry: None, needs_rights: true }
     }
 
     /// Fails if the user lacks a right that every import needs. No command here changes anything: the
@@ -77,6 +78,16 @@ impl Target {
         let commands = lines.map(Command::of_text);
         let checked = self.session().execute(0, &commands);
         checked.map(drop)
+    }
+
+    /// The cluster's time; that of this machine if the user may not ask, which an import does not need.
+    pub(super) fn clock(&self) -> anyhow::Result<UnixClock> {
+        let reply = Session { needs_rights: false, ..self.session() }.execute_one(0, &[b"TIME"])?;
+        match reply.error() {
+            Some(error) if error.starts_with("NOPERM") => Ok(UnixClock::of_this_machine()),
+            Some(error) => bail!("the cluster has replied: {error}"),
+            None => UnixClock::of_reply(&reply).context("the cluster's reply to TIME is no time"),
+        }
     }
 
     /// The reply to `INFO memory`; `None` if the user lacks the right, which an import does not need.
@@ -135,6 +146,8 @@ pub(super) struct Session<'t> {
     db: u64,
     /// The time for further attempts, if the last command has failed.
     retry: Option<Retry>,
+    /// Whether `NOPERM` ends the import. Otherwise it is a reply like any other.
+    needs_rights: bool,
 }
 
 impl Session<'_> {
@@ -178,7 +191,9 @@ impl Session<'_> {
                 let lasting = replies.iter().filter(|reply| passing_error(reply).is_none());
                 let mut causes =
                     lasting.filter_map(Reply::error).map(|it| it.trim_start_matches(DISCARDED));
-                if let Some(error) = causes.find(is_final) {
+                if let Some(error) = causes.find(is_final)
+                    && (self.needs_rights || !error.starts_with("NOPERM"))
+                {
                     bail!("the cluster has replied: {error}{}", cure_of(error));
                 }
                 Ok(Some(replies))

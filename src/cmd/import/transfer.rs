@@ -9,7 +9,7 @@ use oarlock_cli::resp::Command;
 use oarlock_keyspace::rdb_file::{KeyRecord, Record};
 
 use super::batches::{self, Item};
-use super::files::{Files, Reader, is_small, unix_millis};
+use super::files::{Files, Reader, is_small};
 use super::large::{LargeKey, Refused};
 use super::report::Report;
 use super::state::{Bookmark, StateDir};
@@ -45,7 +45,7 @@ pub(super) fn run(
                 batches.flush()?;
                 return write_large(&mut session, reader, (number, &record), report);
             }
-            if has_expired(&record) {
+            if report.clock.has_expired(&record) {
                 return Ok(());
             }
             let expiry = record.expiry_millis.unwrap_or(0).to_string();
@@ -67,7 +67,7 @@ pub(super) fn takable(
 ) -> anyhow::Result<Option<KeyRecord>> {
     match record {
         Record::Key(record) => match report.obstacle(reader, &record)? {
-            Some(why) if !has_expired(&record) => report.leave_out(&record, why),
+            Some(why) if !report.clock.has_expired(&record) => report.leave_out(&record, why),
             Some(_) => report.count_expired(),
             None => return Ok(Some(record)),
         },
@@ -81,10 +81,6 @@ pub(super) fn takable(
         _ => {}
     }
     Ok(None)
-}
-
-pub(super) fn has_expired(record: &KeyRecord) -> bool {
-    record.expiry_millis.is_some_and(|millis| millis <= unix_millis())
 }
 
 fn restore(
@@ -111,8 +107,11 @@ fn write_large(
 ) -> anyhow::Result<()> {
     let mut key = LargeKey { session, record };
     // An interrupted import may have left a part of the key, which has no expiry yet.
-    let written =
-        if has_expired(record) { key.delete() } else { key.write(reader, report.progress) };
+    let written = if report.clock.has_expired(record) {
+        key.delete()
+    } else {
+        key.write(reader, report.progress)
+    };
     match written.map_err(anyhow::Error::downcast) {
         Ok(()) => Ok(()),
         Err(Ok(Refused(error))) => {

@@ -12,7 +12,8 @@ use std::process::{Command, Output};
 
 use redis::Commands as _;
 
-use crate::processes::{Nodes, oarlock, run_ok};
+use crate::expiry::clock_ahead_by;
+use crate::processes::{Nodes, oarlock, program, run_ok};
 
 const LEFT_OUT: i32 = 10;
 
@@ -134,4 +135,21 @@ fn a_damaged_file_changes_nothing_and_several_groups_are_imported_into_and_expor
     query::<()>(&mut redis, "FLUSHALL");
     assert_eq!(outcome(&mut import_at(&nodes, 3, &export)).0, 0);
     check_common_keys(&mut redis);
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn an_import_on_a_machine_whose_clock_is_ahead_leaves_out_no_living_key() {
+    let nodes = Nodes::start();
+    let mut redis = nodes.redis(nodes.leader());
+    query::<()>(&mut redis, "SET session v EX 3600");
+    let export = nodes.path().join("export.rdb").display().to_string();
+    run_ok(&["export", &export, "--addr", &nodes.client_addr(1)]);
+    query::<()>(&mut redis, "FLUSHALL");
+
+    let mut import = program().through(clock_ahead_by(2 * 3600)).command();
+    import.args(["import", &export, "--addr", &nodes.client_addr(1)]).current_dir(nodes.path());
+    let (code, said) = outcome(&mut import);
+    assert_eq!(code, 0, "{said}");
+    assert!(query::<i64>(&mut redis, "TTL session") > 3000, "{said}");
 }
