@@ -67,7 +67,9 @@ impl Links {
 
     /// Holds back the bytes that node `from` sends to node `to`: its requests and its replies.
     pub(crate) fn hold(&self, from: usize, to: usize) {
-        LANES.into_iter().for_each(|lane| self.hold_lane(from, to, lane));
+        for lane in LANES {
+            self.hold_lane(from, to, lane);
+        }
     }
 
     /// Like [`hold`](Self::hold), for the connections of one lane.
