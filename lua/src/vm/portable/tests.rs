@@ -2,7 +2,6 @@
 //! that `glibc` follows, so the tests exist only there.
 
 use std::ffi::{CStr, CString, c_char};
-use std::hint::black_box;
 use std::ptr;
 
 use fastrand::Rng;

@@ -176,7 +176,9 @@ fn a_group_that_fails_takes_no_answer_from_the_commands_for_another() {
             vec![length.clone()],
         ];
         let mut batch = Batch::default();
-        clients.iter().for_each(|ops| batch.push(ops.len(), false));
+        for ops in &clients {
+            batch.push(ops.len(), false);
+        }
         let (sender, result) = mpsc::channel();
         let done = OnResult::ByClient(Box::new(move |result| sender.send(result).unwrap()));
         let origin = Origin { id: None, callers: None, done };
