@@ -46,11 +46,18 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
     let connector = args.access.connector()?;
     let addr = args.addr.choose(&connector);
-    let groups = health::ask(addr, &args.access.anonymous_connector()?)?.groups;
+    let anonymous = args.access.anonymous_connector()?;
+    let mut groups = health::ask(addr, &anonymous)?.groups;
     let end = connector.end_to(addr, CALL_TIMEOUT)?;
 
-    let mut pursuits: Vec<Pursuit> = groups.iter().map(|it| Pursuit::new(GroupId(it.id))).collect();
-    pursue_all(&end, &mut pursuits)?;
+    // The node may lag, and not know every group. Once its replica of the first group has agreed, it does.
+    let mut pursuits: Vec<Pursuit> = Vec::new();
+    while !groups.is_empty() {
+        pursuits.extend(groups.iter().map(|it| Pursuit::new(GroupId(it.id))));
+        pursue_all(&end, &mut pursuits)?;
+        groups = health::ask(addr, &anonymous)?.groups;
+        groups.retain(|group| pursuits.iter().all(|it| it.request.group.0 != group.id));
+    }
 
     let report = Report::of(pursuits.into_iter().filter_map(|it| it.result).collect());
     if args.json {
