@@ -11,7 +11,7 @@ use crate::transcript::Transcript;
 
 const LEVEL_ONE_DIGEST: u32 = 0xf4e2_1991;
 const LEVEL_TWO_DIGEST: u32 = 0xb5f2_e4d0;
-const LEVEL_THREE_DIGEST: u32 = 0;
+const LEVEL_THREE_DIGEST: u32 = 0xaa2c_dd70;
 
 const PRELUDE: &str = include_str!("prelude.lua");
 

@@ -5,8 +5,8 @@ use oarlock_kvserver::{Answer, Batch, ClientId, Level, Op, OpError, Request};
 /// The client of these requests, the *probes*. Each is submitted once.
 pub(crate) const PROBE_CLIENT: ClientId = ClientId { born: 0, nonce: 2 };
 
-/// Returns the level, and leaves a trace of it in the state: from level 2 on, the error for an
-/// unknown command names that command.
+/// Returns 1 at level 1 and 2 above, and leaves a trace of that in the state: from level 2 on, the
+/// error for an unknown command names that command.
 const TELL_LEVEL: &str = "local said = redis.pcall('nosuchcommand').err \
                           redis.call('SET', 'said', said) \
                           return string.find(said, 'nosuchcommand') and 2 or 1";
@@ -33,7 +33,7 @@ pub(crate) fn batch_probe(seq: u64) -> Request {
 
 /// The answers to `probe` at `level`.
 pub(crate) fn expected_answers(probe: &Request, level: Level) -> Vec<Answer> {
-    let told = Answer::Reply(format!(":{level}\r\n").as_str().into());
+    let told = Answer::Reply(format!(":{}\r\n", level.min(Level::TWO)).as_str().into());
     if !is_batch(probe) {
         return vec![told];
     }
