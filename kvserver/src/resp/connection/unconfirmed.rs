@@ -63,8 +63,8 @@ pub(in crate::resp) struct Unconfirmed {
     prolong_at: Option<Instant>,
     /// Whether the other end has reset the connection without closing it first.
     is_reset: bool,
-    /// The checksum of the latest delivery's reply, by which the same job is known on another connection.
-    pub(in crate::resp) last_reply: u32,
+    /// Of all replies since there was no delivery. By it the same jobs are known on another connection.
+    pub(in crate::resp) checksum: u32,
     /// Whether the bytes that TCP acknowledges are others than those of the replies.
     pub(in crate::resp) is_encrypted: bool,
     /// How many bytes were acknowledged at the last look.
@@ -86,7 +86,11 @@ impl Unconfirmed {
     pub(in crate::resp) fn add(&mut self, answers: &[Answer], now: Instant) {
         for answer in answers {
             let Answer::Delivered(delivered) = answer else { continue };
-            self.last_reply = crc32fast::hash(&delivered.reply);
+            let earlier = if self.is_empty() { 0 } else { self.checksum };
+            let mut checksum = crc32fast::Hasher::new_with_initial(earlier);
+            checksum.update(&delivered.reply);
+            self.checksum = checksum.finalize();
+
             let awaited = match self.confirmation {
                 Confirmation::NextCommand { timeout } => {
                     Some(AwaitedCommand { beyond: UNPLACED, deadline: timeout.map(|it| now + it) })

@@ -76,6 +76,9 @@ impl Deliveries {
         self.settlements.add(socket.unconfirmed.take_overdue(now), HandBack, now);
         self.settlements.add(socket.unconfirmed.take_arrived(acknowledged, now), Confirm, now);
         self.settlements.add(socket.unconfirmed.due_for_prolongation(now), Prolong, now);
+        if socket.unconfirmed.is_empty() {
+            self.forget_reset(socket.unconfirmed.checksum);
+        }
 
         if socket.unconfirmed.awaits_only_command() {
             self.awaiting.insert(token);
@@ -114,7 +117,10 @@ impl Deliveries {
         let ClientSocket { phase, stream, written_bytes, wire_bytes, mut unconfirmed, .. } = socket;
         drop(phase);
         // After a reset the hold stays, so that no reply counts as read which the client has not followed up.
-        if !unconfirmed.is_reset() || self.is_second_reset(unconfirmed.last_reply) {
+        let has_come_back = self.forget_reset(unconfirmed.checksum);
+        if unconfirmed.is_reset() && !has_come_back {
+            self.note_reset(unconfirmed.checksum);
+        } else {
             unconfirmed.end_hold();
         }
         self.settlements.add(unconfirmed.take_awaiting(), HandBack, now);
@@ -129,17 +135,17 @@ impl Deliveries {
         }
     }
 
-    /// Notes a reset after the reply with this `checksum`. Returns whether that reply has come back from one.
-    fn is_second_reset(&mut self, checksum: u32) -> bool {
-        if let Some(position) = self.reset_replies.iter().position(|it| *it == checksum) {
-            self.reset_replies.remove(position);
-            return true;
-        }
+    fn note_reset(&mut self, checksum: u32) {
         if self.reset_replies.len() == RESET_REPLIES_MAX {
             self.reset_replies.pop_front();
         }
         self.reset_replies.push_back(checksum);
-        false
+    }
+
+    /// Returns whether the replies with this `checksum` have come back from a reset.
+    fn forget_reset(&mut self, checksum: u32) -> bool {
+        let position = self.reset_replies.iter().position(|it| *it == checksum);
+        position.and_then(|it| self.reset_replies.remove(it)).is_some()
     }
 
     /// If a look at all connections is due, looks at the closed ones and returns the tokens of the others.

@@ -279,6 +279,19 @@ fn a_job_does_not_go_round_for_ever_if_its_workers_always_close_by_a_reset() {
 }
 
 #[test]
+fn a_job_returns_at_a_reset_although_an_equal_one_has_returned_and_was_done() {
+    let port = port_with(&["job", "job"]);
+    for (is_reset, left) in [(true, 2), (false, 1), (true, 1)] {
+        let mut worker = port.connect();
+        exchange(&mut worker, "LPOP q\r\n", "$3\r\njob\r\n");
+        SockRef::from(&worker).set_tcp_quickack(true).unwrap();
+        SockRef::from(&worker).set_linger(is_reset.then_some(Duration::ZERO)).unwrap();
+        drop(worker);
+        assert_eq!(len_when_settled(&port), left);
+    }
+}
+
+#[test]
 fn a_reset_after_a_further_command_hands_nothing_back() {
     for port in [port_with(&["job"]), port_awaiting_commands(&["job"], 0)] {
         let mut worker = port.connect();
