@@ -233,6 +233,7 @@ impl KvServer {
             timekeeper,
             turns,
             group: extras.group_number,
+            caught_up_in: 0.into(),
             client_addrs: Mutex::new(options.client_addrs),
         };
         let first_group = first.map(|first| first.replicated.raft().clone());

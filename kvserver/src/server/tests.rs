@@ -23,6 +23,7 @@ pub(crate) struct Cluster {
     pub(crate) servers: Vec<KvServer>,
     persisters: Vec<MemoryPersister>,
     options: KvOptions,
+    hold_level: Option<Level>,
     /// Counts how often a node has been opened, so that the ends of each start have unique names.
     generation: usize,
 }
@@ -37,9 +38,15 @@ impl Cluster {
 
     /// Starts `n` nodes, without waiting for a leader.
     pub(crate) fn start(n: usize, options: KvOptions) -> Self {
+        Self::start_holding(None, n, options)
+    }
+
+    /// Like [`start`](Self::start), with nodes that agree to no level above `hold_level`.
+    pub(crate) fn start_holding(hold_level: Option<Level>, n: usize, options: KvOptions) -> Self {
         let network = Network::new(7);
         let persisters = (0..n).map(|_| MemoryPersister::new()).collect();
-        let mut cluster = Self { network, servers: vec![], persisters, options, generation: 0 };
+        let mut cluster =
+            Self { network, servers: vec![], persisters, options, hold_level, generation: 0 };
         for me in 0..n {
             let server = cluster.open(me);
             cluster.servers.push(server);
@@ -57,8 +64,11 @@ impl Cluster {
         let peers: BTreeMap<_, _> = peers.collect();
         self.persisters[me] = self.persisters[me].copy();
         let persister = Box::new(self.persisters[me].clone());
-        let options = self.options.clone();
-        let server = KvServer::open(PeerId(me as u64), peers, persister, options).unwrap();
+        let id = PeerId(me as u64);
+        let members = oarlock_raft::Cluster::of(id, peers);
+        let extras = KvExtras { hold_level: self.hold_level, ..KvExtras::default() };
+        let server =
+            KvServer::open_with(id, members, persister, self.options.clone(), extras).unwrap();
         self.network.add_server(me, Arc::new(server.services()));
         server
     }
@@ -297,6 +307,7 @@ pub(crate) fn client_with_ends(
         is_in_step: true.into(),
         on_new_leader: std::sync::OnceLock::new(),
         timekeeper: Arc::clone(&node.timekeeper),
+        caught_up_in: 0.into(),
         client_addrs: Mutex::default(),
     });
     let client = LocalClient::start(node, Duration::from_secs(5)).unwrap();

@@ -2,12 +2,12 @@
 //! here blocks or retries.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::{Answer, Batch, Level, OpError};
-use oarlock_raft::{PeerId, Raft, ReadError, Replicated, SubmitError};
+use oarlock_raft::{PeerId, Raft, ReadError, Replicated, SubmitError, Term};
 use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, End};
 use parking_lot::Mutex;
@@ -51,6 +51,8 @@ pub(crate) struct Node {
     pub(crate) settings: Arc<PublishedSettings>,
     pub(crate) level: Arc<PublishedLevel>,
     pub(crate) level_keeper: Arc<LevelKeeper>,
+    /// The last term in which this peer, as the leader, was seen to have applied all earlier entries.
+    pub(crate) caught_up_in: AtomicU64,
     pub(crate) check_shard_command: CommandCheck,
     pub(crate) listeners: Arc<Listeners>,
     /// Present in every group but the first.
@@ -122,9 +124,14 @@ impl Node {
         done: impl FnOnce(KvReply) + Send + 'static,
     ) {
         // A member of a lower level could not read an entry that has a later note. A new leader may not
-        // have applied the last raise yet.
+        // have applied the last raise yet, and must not take out notes that the entry's level needs.
+        let caught_up_in = self.caught_up_in.load(Ordering::Acquire);
         let level = self.level_keeper.known.get();
         if !request.fits(level) && !request.is_read() {
+            let (term, _) = self.replicated.leader();
+            if term != caught_up_in {
+                return self.catch_up_first(term, (request, Box::new(done)));
+            }
             Arc::make_mut(&mut request).cut_down_for(level);
         }
         // Nor could it read a prolongation. Those travel alone, and the next one follows in seconds.
@@ -146,6 +153,19 @@ impl Node {
             Admission::Trial => self.try_first((request, Box::new(done))),
             Admission::Turn => self.ask_for_turn((request, Box::new(done))),
         }
+    }
+
+    /// Executes a request once this peer, as the leader of `term`, has applied all that is committed.
+    fn catch_up_first(self: &Arc<Self>, term: Term, (request, done): QueuedCall) {
+        let node = Arc::downgrade(self);
+        self.replicated.read_with(move |machine| match (machine, node.upgrade()) {
+            (Ok(_), Some(node)) => {
+                node.caught_up_in.store(term, Ordering::Release);
+                node.execute_now(request, done);
+            }
+            (Ok(_), None) => done(KvReply::Stopped { may_have_taken_effect: false }),
+            (Err(error), _) => done(error.into()),
+        });
     }
 
     /// Executes a request as a trial. If that is postponed, the request itself asks for a turn.

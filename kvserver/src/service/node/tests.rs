@@ -3,14 +3,15 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use oarlock_keyspace::{Answer, Answers, Batch, Level, Op, Protocol};
+use oarlock_keyspace::users::User;
+use oarlock_keyspace::{Answer, Answers, Batch, Callers, Level, LoginCheck, Op, OpError, Protocol};
 use oarlock_raft::PeerId;
 use oarlock_rpc::{Completion, codec};
 
 use crate::KvServer;
 use crate::server::tests::{Cluster, append, disturbed_client, get, steady, text};
 use crate::service::messages::{KV_REQUEST, KvCall, KvReply, Request};
-use crate::service::request::{Action, Admission, ServiceRequest};
+use crate::service::request::{Action, Admission, RequestOutcome, ServiceRequest};
 use crate::service::turns::keeper::TurnKeeper;
 
 const LONG: Duration = Duration::from_secs(10);
@@ -58,6 +59,39 @@ fn read_at_any_node_sees_each_write_that_any_node_has_answered() {
             assert_eq!(text(&client.execute(get("k")).unwrap()[0]), expected);
         }
     }
+}
+
+#[test]
+fn a_leader_that_has_yet_to_apply_a_raise_leaves_the_callers_in_a_write() {
+    let cluster = Cluster::start_holding(Some(Level::TWO), 3, steady());
+    let leader = &cluster.servers[cluster.leader()];
+    let client = leader.client();
+    client.execute(append("k", "v")).unwrap();
+    let words = ["config", "set", "maxmemory", "1gb"].map(Into::into).into();
+    let set = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
+    client.execute(vec![set]).unwrap();
+
+    // The applier stands still, as it seems to while a long log is replayed.
+    let (release, released) = mpsc::channel::<()>();
+    let (stopping, stopped) = mpsc::channel();
+    leader.replicated().read_with(move |_| {
+        stopping.send(()).unwrap();
+        _ = released.recv();
+    });
+    stopped.recv_timeout(LONG).unwrap();
+    leader.replicated().submit_with(&Request::raise_level(Level::THREE), drop);
+    while leader.replicated().status().commit_index < leader.replicated().status().last_index {
+        std::thread::yield_now();
+    }
+
+    let deleted = User::with_all_rights("app").as_caller(0, LoginCheck::None);
+    let write = ServiceRequest::new(Action::Execute(append("k", "w")), None);
+    let (sender, outcome) = mpsc::channel();
+    client.submit(write.on_behalf_of(Some(Callers::of(1, deleted))), move |it| _ = sender.send(it));
+    drop(release);
+
+    let denied = RequestOutcome::Answered(vec![Answer::Error(OpError::LoginIsGone)].into());
+    assert_eq!(outcome.recv_timeout(LONG).unwrap().unwrap(), denied);
 }
 
 #[test]
