@@ -52,14 +52,20 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
 
     // The node may lag, and not know every group. Once its replica of the first group has agreed, it does.
     let mut pursuits: Vec<Pursuit> = Vec::new();
+    let mut knows_all_groups = true;
     while !groups.is_empty() {
         pursuits.extend(groups.iter().map(|it| Pursuit::new(GroupId(it.id))));
         pursue_all(&end, &mut pursuits)?;
-        groups = health::ask(addr, &anonymous)?.groups;
+        let health = health::ask(addr, &anonymous);
+        knows_all_groups = health.is_ok();
+        groups = health.map(|it| it.groups).unwrap_or_default();
         groups.retain(|group| pursuits.iter().all(|it| it.request.group.0 != group.id));
     }
 
-    let report = Report::of(pursuits.into_iter().filter_map(|it| it.result).collect());
+    let mut report = Report::of(pursuits.into_iter().filter_map(|it| it.result).collect());
+    if !knows_all_groups {
+        report.result = report.result.min(Conclusion::Incomplete);
+    }
     if args.json {
         say(format_args!("{:#}", json(&report)?))?;
     } else {
