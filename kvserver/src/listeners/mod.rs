@@ -20,6 +20,9 @@ use parking_lot::Mutex;
 use self::feeds::{Broadcast, Feeds};
 use self::waiters::{WaiterId, Waiters};
 
+/// Why a node in quarantine keeps no subscriber.
+pub(crate) const MISLED: &str = "this node's data differs from that of the other replicas";
+
 /// The clients of one node that wait for changes. The state machines of all its groups share it.
 #[derive(Default)]
 pub struct Listeners {
@@ -29,6 +32,8 @@ pub struct Listeners {
     has_waiters: AtomicBool,
     /// Whether the node's own state misses writes, because the node is out of step.
     is_blind: AtomicBool,
+    /// Whether the node's state of the first group computes wrong messages, because it has diverged.
+    is_misled: AtomicBool,
     /// How many waits have begun.
     waits: AtomicU64,
     pub(crate) feeds: Arc<Feeds>,
@@ -58,7 +63,12 @@ impl Listeners {
 
     /// Hands on the messages of an entry.
     pub(crate) fn on_messages(&self, messages: &Arc<[Message]>) {
-        if !messages.is_empty() && self.feeds.are_open() {
+        if messages.is_empty() || !self.feeds.are_open() {
+            return;
+        }
+        if self.is_misled.load(Ordering::SeqCst) {
+            self.on_gap(MISLED);
+        } else {
             self.feeds.send(&Broadcast::Messages(Arc::clone(messages)));
         }
     }
@@ -97,6 +107,10 @@ impl Listeners {
 
     pub(crate) fn set_blind(&self, is_blind: bool) {
         self.is_blind.store(is_blind, Ordering::SeqCst);
+    }
+
+    pub(crate) fn set_misled(&self, is_misled: bool) {
+        self.is_misled.store(is_misled, Ordering::SeqCst);
     }
 
     /// Lets the first waiter of each key ask the leader, which has writes that this node does not get.

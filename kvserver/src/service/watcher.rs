@@ -1,9 +1,10 @@
 //! The leader watcher: the thread that notices a new leader, a lost leader, and a peer that is out of step.
 //!
 //! A peer is *out of step* while it hears a leader whose committed entries it does not get: its disk is
-//! full, or it receives a snapshot. Its requests still go to the leader, but its own state wakes no waiter
-//! and brings no message. So the waiters ask the leader, and the subscribers are cut off. The groups other
-//! than the first need neither, because their [relay](super::group::relay) reads the leader's journal.
+//! full, or it receives a snapshot. So is a peer in quarantine. Its requests still go to the leader, but its
+//! own state cannot be trusted to wake a waiter or to bring a message. So the waiters ask the leader, and the
+//! subscribers are cut off. The groups other than the first need neither, because their
+//! [relay](super::group::relay) reads the leader's journal.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -11,6 +12,7 @@ use std::time::{Duration, Instant};
 use oarlock_raft::{Index, Stall};
 use oarlock_sync::threads::Thread;
 
+use crate::listeners::MISLED;
 use crate::service::node::Node;
 use crate::service::pending::{Leader, PendingRequests};
 
@@ -41,7 +43,8 @@ pub(super) fn run(node: &Node, requests: &PendingRequests, request_timeout: Dura
             None => watcher.on_no_leader(had_leader),
         }
         let stall = seen.1.and_then(|_| node.replicated.raft().stall());
-        watcher.on_stall(stall.filter(|stall| stall.duration >= STALL_MAX));
+        let stall = stall.filter(|stall| stall.duration >= STALL_MAX);
+        watcher.judge_step(stall, node.replicated.is_quarantined());
     }
 }
 
@@ -84,20 +87,29 @@ impl Watcher<'_> {
         }
     }
 
-    /// Takes the stall that puts the peer out of step, or `None` if the peer is in step.
-    fn on_stall(&mut self, stall: Option<Stall>) {
-        let Node { is_in_step, listeners, journal, .. } = self.node;
-        is_in_step.store(stall.is_none(), Ordering::Release);
+    /// Takes the two things that put the peer out of step.
+    fn judge_step(&mut self, stall: Option<Stall>, is_quarantined: bool) {
+        let Node { is_in_step, listeners, journal, replicated, .. } = self.node;
+        let is_out_of_step = stall.is_some() || is_quarantined;
+        is_in_step.store(!is_out_of_step, Ordering::Release);
         if journal.is_some() {
             return;
         }
 
-        listeners.set_blind(stall.is_some());
-        let Some(stall) = stall else { return };
-        if std::mem::replace(&mut self.polled_for, stall.leader_commit) != stall.leader_commit {
+        listeners.set_blind(is_out_of_step);
+        listeners.set_misled(is_quarantined);
+        if !is_out_of_step {
+            return;
+        }
+
+        let committed =
+            stall.map_or_else(|| replicated.status().commit_index, |it| it.leader_commit);
+        if std::mem::replace(&mut self.polled_for, committed) != committed {
             listeners.on_unseen_writes();
         }
-        if stall.duration >= self.request_timeout {
+        if is_quarantined {
+            listeners.on_gap(MISLED);
+        } else if stall.is_some_and(|stall| stall.duration >= self.request_timeout) {
             listeners.on_gap("this node does not get the entries that its leader has committed");
         }
     }

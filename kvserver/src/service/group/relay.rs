@@ -45,10 +45,11 @@ impl Question {
         self.ask_here(node, move |it| reply.complete(it.and_then(|it| codec::encode(&it).ok())));
     }
 
-    /// A member without a leader gives no bulletin, because it may be missing news. If the member
-    /// stops, `done` may be dropped.
+    /// A member without a leader gives no bulletin, because it may be missing news. Nor does one in
+    /// quarantine. If the member stops, `done` may be dropped.
     fn ask_here(self, node: &Node, done: impl FnOnce(Option<Bulletin>) + Send + 'static) {
-        let journal = node.journal.clone().filter(|_| node.replicated.raft().hears_leader());
+        let is_sound = node.replicated.raft().hears_leader() && !node.replicated.is_quarantined();
+        let journal = node.journal.clone().filter(|_| is_sound);
         match (journal, self.through) {
             (None, _) => done(None),
             (Some(journal), None) => journal.follow(self.after, Box::new(|it| done(Some(it)))),
