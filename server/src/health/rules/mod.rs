@@ -38,7 +38,7 @@ pub(crate) fn assess(picture: &Picture) -> Health {
     Health {
         node: picture.me,
         summary: summary(&findings, &nodes, &groups),
-        verdict: verdict(&nodes, &groups),
+        verdict: verdict(picture, &nodes, &groups),
         readiness: readiness(picture, &groups),
         findings,
         under_way: placement::under_way(picture),
@@ -208,9 +208,16 @@ fn summary(findings: &[Finding], nodes: &[Node], groups: &[Group]) -> String {
     }
 }
 
-fn verdict(nodes: &[Node], groups: &[Group]) -> Verdict {
+fn verdict(picture: &Picture, nodes: &[Node], groups: &[Group]) -> Verdict {
+    // A node with a damaged file may stop when it needs that file, and not start again.
+    let is_damaged = |node: u64| {
+        let mut reports = groups.iter().filter_map(|group| picture.integrity(node, group.id));
+        reports.any(|it| !it.damaged_files.is_empty())
+    };
     let does_without = |group: &Group, node: u64| {
-        let stays = |member: &Member| member.state == State::Sound && member.node != node;
+        let stays = |member: &Member| {
+            member.state == State::Sound && member.node != node && !is_damaged(member.node)
+        };
         group.member(node).is_none() || (group.leader.is_some() && group.has_majority(stays))
     };
     let (spare, needed): (Vec<&Node>, Vec<&Node>) =
@@ -221,7 +228,8 @@ fn verdict(nodes: &[Node], groups: &[Group]) -> Verdict {
     };
 
     let may_stop_one_more = needed.is_empty() && !nodes.is_empty();
-    let unsound = unsound_among(nodes);
+    let is_unsound = |node: &&Node| node.state != State::Sound || is_damaged(node.id);
+    let unsound: Vec<u64> = nodes.iter().filter(is_unsound).map(|node| node.id).collect();
     let why = if groups.iter().any(|group| group.leader.is_none()) {
         "a group has no leader".to_owned()
     } else if unsound.is_empty() {
