@@ -45,6 +45,14 @@ fn cure(nodes: &mut Nodes, sound: usize, finding: &Value) -> usize {
     new
 }
 
+/// What a backup of node `id` says when it fails, as it must.
+fn failed_backup(nodes: &Nodes, id: usize) -> String {
+    let mut backup = oarlock(["backup", "copy", "--addr", &nodes.client_addr(id)]);
+    let backup = backup.current_dir(nodes.path()).output().unwrap();
+    assert!(!backup.status.success());
+    String::from_utf8_lossy(&backup.stderr).into_owned()
+}
+
 /// Changes the text `right` to `wrong` in the log of a stopped node, under valid checksums.
 fn falsify(dir: &Path, right: &[u8], wrong: &[u8]) {
     let node_id = DiskPersister::read_identity(dir).unwrap().unwrap().node_id;
@@ -82,10 +90,22 @@ fn a_replica_with_one_wrong_value_is_named_in_the_background_and_replaced() {
     assert_eq!((code, &report["groups"][0]["replicas"][2]["verdict"]), (11, &"diverged".into()));
     assert_eq!(ask(&nodes, 3, "health").1["readiness"]["is_ready"], false);
 
-    let mut backup = oarlock(["backup", "copy", "--addr", &nodes.client_addr(3)]);
-    let backup = backup.current_dir(nodes.path()).output().unwrap();
-    let said = String::from_utf8_lossy(&backup.stderr);
-    assert!(!backup.status.success() && said.contains("differs"), "{said}");
+    assert!(failed_backup(&nodes, 3).contains("differs"));
+
+    // A script's message is computed from the replica's state.
+    let master = ["GET-MASTER-ADDR-BY-NAME", "mymaster"];
+    wait_for("the node names no master", || {
+        let named = redis::cmd("SENTINEL").arg(&master).query(&mut nodes.redis(3));
+        named.unwrap_or(None::<Vec<String>>).is_none().then_some(())
+    });
+    let mut subscriber = nodes.redis(3);
+    let mut subscriber = subscriber.as_pubsub();
+    let publish = "redis.call('PUBLISH', 'news', redis.call('GET', 'key'))";
+    let message = subscriber.subscribe("news").and_then(|()| {
+        redis::cmd("EVAL").arg(publish).arg(0).exec(&mut nodes.redis(1)).unwrap();
+        subscriber.get_message()?.get_payload::<String>()
+    });
+    assert!(message.as_ref().is_err_and(|error| !error.is_timeout()), "{message:?}");
 
     let new = cure(&mut nodes, 1, &finding);
     assert_eq!(verify_all(&nodes, new).0, 0);
@@ -111,7 +131,36 @@ fn a_log_that_rots_in_a_further_group_is_named_and_its_node_is_replaced() {
     let finding = critical_finding(&nodes, 1, "damaged_file");
     assert_eq!((&finding["node"], &finding["groups"][0]), (&2.into(), &2.into()));
     assert!(finding["sentence"].as_str().unwrap().contains(segment.to_str().unwrap()), "{finding}");
+    assert_eq!(ask(&nodes, 1, "health").1["verdict"]["may_stop_one_more"], false);
 
     let new = cure(&mut nodes, 1, &finding);
     assert_eq!(verify_all(&nodes, new).0, 0);
+}
+
+#[test]
+fn a_snapshot_in_which_a_backup_meets_damage_is_named_at_once() {
+    for is_at_leader in [true, false] {
+        let args =
+            ["--verify-every", "off", "--snapshot-log-bytes", "65536"].map(String::from).into();
+        let nodes =
+            Nodes::start_in(tempfile::tempdir().unwrap(), Start { args, ..Start::default() });
+        let leader = nodes.leader();
+        let odd = if is_at_leader { leader } else { leader % 3 + 1 };
+        let () = nodes.redis(leader).set("key", vec![b'x'; 256 << 10]).unwrap();
+
+        wait_for("a backup has a snapshot", || {
+            let dir = tempfile::tempdir().unwrap();
+            let copy = dir.path().join("copy");
+            let said =
+                run_ok(&["backup", copy.to_str().unwrap(), "--addr", &nodes.client_addr(odd)]);
+            (!said.contains("a snapshot of 0 bytes")).then_some(())
+        });
+        let mut files = std::fs::read_dir(nodes.dir_of(odd)).unwrap().map(|it| it.unwrap().path());
+        let snapshot = files.find(|it| it.extension().is_some_and(|it| it == "snap")).unwrap();
+        let file = std::fs::File::options().write(true).open(snapshot).unwrap();
+        file.write_all_at(b"rot", 128 << 10).unwrap();
+
+        assert!(failed_backup(&nodes, odd).contains("damaged"));
+        assert_eq!(critical_finding(&nodes, leader, "damaged_file")["node"], odd);
+    }
 }

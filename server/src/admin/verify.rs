@@ -1,8 +1,9 @@
 //! The call by which `oarlock verify` has the replicas of one group compared.
 
-use oarlock_raft::{RoundId, VerifyState};
+use oarlock_kvserver::KvMachine;
+use oarlock_raft::{Replicated, RoundId, VerifyState};
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{Method, ReplySlot};
+use oarlock_rpc::{Completion, Method, ReplySlot};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::ShardedNode;
 use serde::{Deserialize, Serialize};
@@ -37,4 +38,24 @@ pub(super) fn answer(node: &ShardedNode, request: VerifyRequest, reply: ReplySlo
         return end.start(VERIFY, args, reply);
     }
     reply.complete(codec::encode(&state).ok());
+}
+
+/// A function that asks for a comparison of `group`, of which this node has the `member`, and waits for nothing.
+///
+/// A replica that has met damage may be answering from it, so it does not wait for the next round.
+pub(crate) fn comparison_of(
+    node: &ShardedNode,
+    group: GroupId,
+    member: &Replicated<KvMachine>,
+) -> impl Fn() + Send + use<> {
+    let (first, member) = (node.first().replicated().raft().clone(), member.clone());
+    move || {
+        if member.pursue_verification(None) == VerifyState::NotLeader
+            && let Some(end) = member.leader().1.and_then(|leader| first.end_to(leader.node()))
+        {
+            let request = VerifyRequest { group, ticket: None, forwarded: true };
+            let args = codec::encode(&request).expect("a request is a few numbers");
+            end.start(VERIFY, args, Completion::new(drop));
+        }
+    }
 }

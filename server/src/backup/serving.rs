@@ -21,6 +21,7 @@ use super::message::{
     BeginReply, CommitIndex, CommitsCall, CommitsStep, Contents, DonorCall, HOLD_MAX, Piece,
     PieceRequest, Position, Relay, SnapshotHead,
 };
+use crate::admin::verify::comparison_of;
 
 /// The size of a piece. A piece of the log is larger if a single entry is.
 const PIECE_BYTES: usize = 1 << 20;
@@ -98,7 +99,8 @@ impl Backups {
         let contents = contents(&committed, number, cluster_id);
         let (piece_requests, requests) = unbounded();
         let is_diverged = member.replicated().consistency().is_diverged;
-        let send = move || send_pieces((!is_diverged).then_some(&committed), &requests);
+        let on_damage = comparison_of(node, group.unwrap_or(FIRST), member.replicated());
+        let send = move || send_pieces((!is_diverged).then_some(&committed), &requests, on_damage);
         match Thread::optional("backup").spawn(send) {
             Ok(sender_thread) => {
                 let sender_thread = sender_thread.detached_on_drop();
@@ -172,10 +174,22 @@ pub(crate) fn relay(node: &ShardedNode, Relay { donor, call }: &Relay, reply: Re
 
 /// The thread of a pinned state: sends pieces until the state is released, or its maker falls silent.
 /// A replica that has diverged gives no state, and refuses each piece: no reply to the first call can say why.
-fn send_pieces(committed: Option<&CommittedState>, requests: &Receiver<(Position, ReplySlot)>) {
+fn send_pieces(
+    committed: Option<&CommittedState>,
+    requests: &Receiver<(Position, ReplySlot)>,
+    on_damage: impl Fn(),
+) {
     while let Ok((position, reply)) = requests.recv_timeout(IDLE_MAX) {
-        let refused = || Piece::Refused(DIVERGED.to_owned());
-        answer(reply, &committed.map_or_else(refused, |committed| piece(committed, position)));
+        let piece = match committed.map(|committed| piece(committed, position)) {
+            Some(Ok(piece)) => piece,
+            Some(Err(error)) => {
+                log::error!("no backup of this node: {error}");
+                on_damage();
+                Piece::Refused(error)
+            }
+            None => Piece::Refused(DIVERGED.to_owned()),
+        };
+        answer(reply, &piece);
         if position == Position::End {
             return;
         }
@@ -202,16 +216,12 @@ fn contents(committed: &CommittedState, number: u64, cluster_id: u64) -> Content
     Contents { number, cluster_id, current_term, snapshot, last_index }
 }
 
-fn piece(committed: &CommittedState, position: Position) -> Piece {
-    let piece = match position {
+fn piece(committed: &CommittedState, position: Position) -> Result<Piece, String> {
+    match position {
         Position::Snapshot(at) => content(committed, at),
         Position::Log(index) => verified(entries(&committed.entries, index)),
         Position::End => Ok(Piece::Entries(Vec::new())),
-    };
-    piece.unwrap_or_else(|error| {
-        log::error!("no backup of this node: {error}");
-        Piece::Refused(error)
-    })
+    }
 }
 
 fn content(committed: &CommittedState, at: u64) -> Result<Piece, String> {
