@@ -76,28 +76,22 @@ impl Service for KvService {
 impl KvService {
     /// Forwards `call` to the leader if that is allowed, and otherwise executes it at this peer.
     fn serve(&self, call: KvCall, reply: ReplySlot) {
-        let level = self.node.level_keeper.known.get();
-        if call.cut_down_for().is_some_and(|assumed| assumed < level) {
-            return answer(reply, KvReply::Answers(RequestOutcome::LevelIsHigher(level).into()));
-        }
-
-        let request = ServiceRequest::from(call.request);
         if self.forward
             && call.forwarded.is_none()
             && let (_, leader) = self.node.replicated.leader()
             && let Route::Peer(leader) = self.node.route_to(leader)
         {
-            return self.forward(&request, &*leader, reply);
+            return self.forward(&ServiceRequest::from(call.request), &*leader, reply);
         }
 
-        // A read is cancelled if it is dropped, so the callback keeps it alive. A write is encoded at
-        // once, and can be freed before the applier gets to it.
-        let request = Arc::new(request);
-        let pending_read = request.is_read().then(|| Arc::clone(&request));
-        self.node.execute_here(request, move |result| {
-            answer(reply, result);
-            drop(pending_read);
-        });
+        // A new leader cannot tell yet whether the sender has gone by too low a level.
+        if call.cut_down_for().is_some() && !self.node.has_caught_up() {
+            return self.node.catch_up(move |node| match node {
+                Ok(node) => execute(&node, call, reply),
+                Err(refusal) => answer(reply, refusal),
+            });
+        }
+        execute(&self.node, call, reply);
     }
 
     /// Sends a clerk's `request` on to the `leader`, whose reply goes back byte for byte.
@@ -114,6 +108,23 @@ impl KvService {
             Err(error) => log::warn!(target: "CLNT", "a call cannot be forwarded: {error}"),
         }
     }
+}
+
+/// Executes `call` at this peer, unless it lacks a note that the store's level has.
+fn execute(node: &Arc<Node>, call: KvCall, reply: ReplySlot) {
+    let level = node.level_keeper.known.get();
+    if call.cut_down_for().is_some_and(|assumed| assumed < level) {
+        return answer(reply, KvReply::Answers(RequestOutcome::LevelIsHigher(level).into()));
+    }
+
+    // A read is cancelled if it is dropped, so the callback keeps it alive. A write is encoded at
+    // once, and can be freed before the applier gets to it.
+    let request = Arc::new(ServiceRequest::from(call.request));
+    let pending_read = request.is_read().then(|| Arc::clone(&request));
+    node.execute_here(request, move |result| {
+        answer(reply, result);
+        drop(pending_read);
+    });
 }
 
 /// Takes the leader's reply to a request that was cut down. If the leader's level is higher, this node

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::{Answer, Batch, Level, OpError};
-use oarlock_raft::{PeerId, Raft, ReadError, Replicated, SubmitError, Term};
+use oarlock_raft::{PeerId, Raft, ReadError, Replicated, SubmitError};
 use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, End};
 use parking_lot::Mutex;
@@ -51,7 +51,7 @@ pub(crate) struct Node {
     pub(crate) settings: Arc<PublishedSettings>,
     pub(crate) level: Arc<PublishedLevel>,
     pub(crate) level_keeper: Arc<LevelKeeper>,
-    /// The last term in which this peer, as the leader, was seen to have applied all earlier entries.
+    /// The last term in which this peer [had caught up](Self::has_caught_up).
     pub(crate) caught_up_in: AtomicU64,
     pub(crate) check_shard_command: CommandCheck,
     pub(crate) listeners: Arc<Listeners>,
@@ -125,13 +125,16 @@ impl Node {
     ) {
         // A member of a lower level could not read an entry that has a later note. A new leader may not
         // have applied the last raise yet, and must not take out notes that the entry's level needs.
-        let caught_up_in = self.caught_up_in.load(Ordering::Acquire);
+        let is_cut_at = |level| !request.fits(level) && !request.is_read();
+        if is_cut_at(self.level_keeper.known.get()) && !self.has_caught_up() {
+            let done: Box<dyn FnOnce(KvReply) + Send> = Box::new(done);
+            return self.catch_up(move |node| match node {
+                Ok(node) => node.execute_now(request, done),
+                Err(reply) => done(reply),
+            });
+        }
         let level = self.level_keeper.known.get();
-        if !request.fits(level) && !request.is_read() {
-            let (term, _) = self.replicated.leader();
-            if term != caught_up_in {
-                return self.catch_up_first(term, (request, Box::new(done)));
-            }
+        if is_cut_at(level) {
             Arc::make_mut(&mut request).cut_down_for(level);
         }
         // Nor could it read a prolongation. Those travel alone, and the next one follows in seconds.
@@ -155,16 +158,26 @@ impl Node {
         }
     }
 
-    /// Executes a request once this peer, as the leader of `term`, has applied all that is committed.
-    fn catch_up_first(self: &Arc<Self>, term: Term, (request, done): QueuedCall) {
+    /// Whether this peer leads, and was seen to have applied the entries of all earlier terms.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.replicated.leader() == (self.caught_up_in.load(Ordering::Acquire), Some(self.me))
+    }
+
+    /// Calls `then` once this peer [has caught up](Self::has_caught_up), or with the reply that says why it
+    /// cannot. `then` may run on the applier, and must not block.
+    pub(crate) fn catch_up(
+        self: &Arc<Self>,
+        then: impl FnOnce(Result<Arc<Self>, KvReply>) + Send + 'static,
+    ) {
+        let (term, _) = self.replicated.leader();
         let node = Arc::downgrade(self);
         self.replicated.read_with(move |machine| match (machine, node.upgrade()) {
             (Ok(_), Some(node)) => {
                 node.caught_up_in.store(term, Ordering::Release);
-                node.execute_now(request, done);
+                then(Ok(node));
             }
-            (Ok(_), None) => done(KvReply::Stopped { may_have_taken_effect: false }),
-            (Err(error), _) => done(error.into()),
+            (Ok(_), None) => then(Err(KvReply::Stopped { may_have_taken_effect: false })),
+            (Err(error), _) => then(Err(error.into())),
         });
     }
 

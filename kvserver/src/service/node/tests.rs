@@ -6,7 +6,7 @@ use std::time::Duration;
 use oarlock_keyspace::users::User;
 use oarlock_keyspace::{Answer, Answers, Batch, Callers, Level, LoginCheck, Op, OpError, Protocol};
 use oarlock_raft::PeerId;
-use oarlock_rpc::{Completion, codec};
+use oarlock_rpc::{Completion, ReplySlot, Service as _, codec};
 
 use crate::KvServer;
 use crate::server::tests::{Cluster, append, disturbed_client, get, steady, text};
@@ -61,37 +61,59 @@ fn read_at_any_node_sees_each_write_that_any_node_has_answered() {
     }
 }
 
-#[test]
-fn a_leader_that_has_yet_to_apply_a_raise_leaves_the_callers_in_a_write() {
+/// A cluster with changed settings, whose leader has committed the raise to level 3. Its applier stands still
+/// before that entry, as while a long log is replayed, until the sender is dropped.
+fn cluster_before_its_raise() -> (Cluster, mpsc::Sender<()>) {
     let cluster = Cluster::start_holding(Some(Level::TWO), 3, steady());
     let leader = &cluster.servers[cluster.leader()];
-    let client = leader.client();
-    client.execute(append("k", "v")).unwrap();
+    leader.client().execute(append("k", "v")).unwrap();
     let words = ["config", "set", "maxmemory", "1gb"].map(Into::into).into();
     let set = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
-    client.execute(vec![set]).unwrap();
+    leader.client().execute(vec![set]).unwrap();
 
-    // The applier stands still, as it seems to while a long log is replayed.
     let (release, released) = mpsc::channel::<()>();
     let (stopping, stopped) = mpsc::channel();
-    leader.replicated().read_with(move |_| {
+    let replicated = leader.replicated();
+    replicated.read_with(move |_| {
         stopping.send(()).unwrap();
         _ = released.recv();
     });
     stopped.recv_timeout(LONG).unwrap();
-    leader.replicated().submit_with(&Request::raise_level(Level::THREE), drop);
-    while leader.replicated().status().commit_index < leader.replicated().status().last_index {
+    replicated.submit_with(&Request::raise_level(Level::THREE), drop);
+    while replicated.status().commit_index < replicated.status().last_index {
         std::thread::yield_now();
     }
+    (cluster, release)
+}
 
+fn of_deleted_user(ops: Vec<Op>) -> ServiceRequest {
     let deleted = User::with_all_rights("app").as_caller(0, LoginCheck::None);
-    let write = ServiceRequest::new(Action::Execute(append("k", "w")), None);
+    ServiceRequest::new(Action::Execute(ops), None).on_behalf_of(Some(Callers::of(1, deleted)))
+}
+
+#[test]
+fn a_leader_that_has_yet_to_apply_a_raise_leaves_the_callers_in_a_write() {
+    let (cluster, release) = cluster_before_its_raise();
     let (sender, outcome) = mpsc::channel();
-    client.submit(write.on_behalf_of(Some(Callers::of(1, deleted))), move |it| _ = sender.send(it));
+    let client = cluster.servers[cluster.leader()].client();
+    client.submit(of_deleted_user(append("k", "w")), move |it| _ = sender.send(it));
     drop(release);
 
     let denied = RequestOutcome::Answered(vec![Answer::Error(OpError::LoginIsGone)].into());
     assert_eq!(outcome.recv_timeout(LONG).unwrap().unwrap(), denied);
+}
+
+#[test]
+fn a_leader_that_has_yet_to_apply_a_raise_serves_no_call_that_was_cut_down() {
+    let (cluster, release) = cluster_before_its_raise();
+    let call = of_deleted_user(get("k")).encode_forwarded(Level::TWO).unwrap();
+    let (sender, replies) = mpsc::channel();
+    let reply = ReplySlot::new(move |reply: Option<Vec<u8>>| sender.send(reply).unwrap());
+    cluster.servers[cluster.leader()].services().handle(KV_REQUEST.name, &call, reply).unwrap();
+    drop(release);
+
+    let reply: KvReply = codec::decode(&replies.recv_timeout(LONG).unwrap().unwrap()).unwrap();
+    assert_eq!(reply.higher_level(), Some(Level::THREE), "{reply:?}");
 }
 
 #[test]
