@@ -160,6 +160,10 @@ impl Unconfirmed {
         }
     }
 
+    pub(in crate::resp) fn is_held(&self, now: Instant) -> bool {
+        self.held_until.is_some_and(|until| now < until)
+    }
+
     pub(in crate::resp) fn end_hold(&mut self) {
         self.held_until = None;
     }

@@ -118,7 +118,7 @@ impl Deliveries {
         drop(phase);
         // After a reset the hold stays, so that no reply counts as read which the client has not followed up.
         let has_come_back = self.forget_reset(unconfirmed.checksum);
-        if unconfirmed.is_reset() && !has_come_back {
+        if unconfirmed.is_reset() && unconfirmed.is_held(now) && !has_come_back {
             self.note_reset(unconfirmed.checksum);
         } else {
             unconfirmed.end_hold();
