@@ -53,7 +53,7 @@ raft_2a::flaky_2a)
   ;;
 raft_2b::hang_2b)
   : >"$TMPDIR/left-behind"
-  echo $$ >"$FAKE_SUITE/hanging"
+  echo $$ >>"$FAKE_SUITE/hanging"
   exec sleep 1000
   ;;
 raft_2b::crash_2b)

@@ -52,11 +52,12 @@ impl Playground {
         names
     }
 
-    /// Checks that the process of the hanging test is gone, and its temporary files too.
+    /// Checks that the processes of the hanging test are gone, and their temporary files too.
     #[track_caller]
     fn check_nothing_is_left(&self) {
-        let pid = fs::read_to_string(self.path("fake/hanging")).unwrap();
-        assert!(!Path::new("/proc").join(pid.trim()).exists(), "{pid} lives on");
+        for pid in fs::read_to_string(self.path("fake/hanging")).unwrap().lines() {
+            assert!(!Path::new("/proc").join(pid).exists(), "{pid} lives on");
+        }
         assert_eq!(fs::read_dir(self.path("tmp")).unwrap().count(), 0, "temporary files");
     }
 }
