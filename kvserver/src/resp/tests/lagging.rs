@@ -135,6 +135,14 @@ impl Scene {
         let mut admin = leader.connect();
         assert_eq!(admin.ask("ACL SETUSER admin on >a ~* &* +@all; AUTH admin a"), "+OK");
         assert_eq!(admin.ask("ACL SETUSER app on >a ~* &* +@all"), "+OK");
+
+        // No node lags at first. One that has not applied the raise would tell a clerk to send again.
+        let applied = cluster.servers[cluster.leader()].status().last_applied;
+        let deadline = Instant::now() + PATIENCE;
+        while cluster.servers.iter().any(|it| it.status().last_applied < applied) {
+            assert!(Instant::now() < deadline, "a node does not catch up");
+            std::thread::yield_now();
+        }
         Self { admin, _leader: leader, cluster }
     }
 
