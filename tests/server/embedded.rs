@@ -178,8 +178,11 @@ fn a_node_that_fails_to_start_says_why_and_keeps_nothing() {
     let error = Server::start(config.clone()).unwrap_err();
     assert!(matches!(error, Error::Start(StartError::Listen { .. })), "{error}");
     assert!(!error.is_restart_useless());
-    drop(taken);
-    Server::start(config).unwrap().shutdown().unwrap();
+
+    // The taken port is not used again: a child that another test is starting may share the listener.
+    let mut again = Config::new(dir.path(), FixedMembers::new(1, "127.0.0.1:0", "127.0.0.1:0"));
+    again.http_addr = config.http_addr;
+    Server::start(again).unwrap().shutdown().unwrap();
 
     let as_other_node = Config::new(dir.path(), FixedMembers::new(2, "127.0.0.1:0", "127.0.0.1:0"));
     let error = Server::start(as_other_node).unwrap_err();
