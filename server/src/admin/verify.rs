@@ -48,7 +48,8 @@ pub(crate) fn comparison_of(
     group: GroupId,
     member: &Replicated<KvMachine>,
 ) -> impl Fn() + Send + use<> {
-    let (first, member) = (node.first().replicated().raft().clone(), member.clone());
+    let first = node.first().replicated().raft().clone();
+    let member = member.clone();
     move || {
         if member.pursue_verification(None) == VerifyState::NotLeader
             && let Some(end) = member.leader().1.and_then(|leader| first.end_to(leader.node()))

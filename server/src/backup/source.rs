@@ -83,7 +83,8 @@ impl<'a> Source<'a> {
     pub fn new(end: Arc<dyn End>, time_limit: Duration, tell: &'a dyn Fn(&str)) -> Self {
         let doing = RefCell::new("waiting for the node's answer".to_owned());
         let deadline = oarlock_sync::deadline_in(time_limit);
-        let (kept, kept_at) = (RefCell::default(), Cell::new(Instant::now()));
+        let kept = RefCell::default();
+        let kept_at = Cell::new(Instant::now());
         Self { end, time_limit, deadline, stopped: never(), tell, doing, kept, kept_at }
     }
 

@@ -43,7 +43,8 @@ impl ClientLimits {
 
     /// Lets the limits of `front` and `rpc` follow the node's memory, until the result is dropped.
     pub(super) fn follow_memory(self, front: &Arc<FrontEnd>, rpc: &Arc<TcpServer>) -> Watch {
-        let (front, rpc) = (Arc::clone(front), Arc::clone(rpc));
+        let front = Arc::clone(front);
+        let rpc = Arc::clone(rpc);
         watch(move || {
             front.resize(&self.resp_options(None));
             rpc.set_connections_max(self.rpc_connections_max());

@@ -37,7 +37,8 @@ fn numbers_are_printed_as_by_the_c_library() {
     for _ in 0..ROUNDS {
         let flag = random.choice(["", "", "+", "-", " ", "0"]).unwrap();
         let precision_max = random.choice([5, 20, 99]).unwrap();
-        let (width, precision) = (random.u8(1..30), random.u8(..=precision_max));
+        let width = random.u8(1..30);
+        let precision = random.u8(..=precision_max);
         let letter = random.choice(['e', 'f', 'g', 'G']).unwrap();
         let form = CString::new(format!("%{flag}{width}.{precision}{letter}")).unwrap();
         let number = any_number(&mut random);
