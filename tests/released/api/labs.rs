@@ -39,9 +39,14 @@ fn next(
     }
 }
 
-pub(crate) fn run(_: &Path) -> Outcome {
-    let ends: Vec<Direct> = (0..3).map(|_| Direct::default()).collect();
-    let mut peers: Vec<(Raft, Receiver<ApplyMsg>)> = Vec::new();
+type Peer = (Raft, Receiver<ApplyMsg>);
+
+/// Makes three peers, and starts a command at their first leader. Returns the command's term once all have
+/// applied it, or `None` if a later term has begun first: in the labs, the command may then never commit.
+fn agree_on_one(
+    ends: &[Direct],
+    peers: &mut Vec<Peer>,
+) -> Result<Option<Term>, Box<dyn std::error::Error>> {
     for me in 0..3 {
         let (apply_ch, applied) = unbounded();
         let to = ends.iter().map(|end| Arc::new(end.clone()) as Arc<dyn End>).collect();
@@ -63,6 +68,29 @@ pub(crate) fn run(_: &Path) -> Outcome {
         }
     };
     assert!(is_leader && index == 1 && term > 0);
+
+    while peers.iter().any(|(_, applied)| applied.is_empty()) {
+        if peers.iter().any(|(raft, _)| raft.get_state().0 > term) {
+            return Ok(None);
+        }
+        assert!(Instant::now() < deadline, "term {term} lasts, and its command is not applied");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    Ok(Some(term))
+}
+
+pub(crate) fn run(_: &Path) -> Outcome {
+    let deadline = soon();
+    let (ends, mut peers, term) = loop {
+        let ends: Vec<Direct> = (0..3).map(|_| Direct::default()).collect();
+        let mut peers = Vec::new();
+        if let Some(term) = agree_on_one(&ends, &mut peers)? {
+            break (ends, peers, term);
+        }
+        println!("the first leader was deposed before its command was applied");
+        assert!(Instant::now() < deadline, "no first leader lasts");
+        peers.iter().for_each(|(raft, _)| raft.kill());
+    };
     for (raft, applied) in &peers {
         assert_eq!(next(applied)?, (1, term, b"one".to_vec()));
         raft.snapshot(1, b"all")?;
