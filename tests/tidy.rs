@@ -99,6 +99,7 @@ fn few_files_are_unsafe() {
         "lua/src/vm",
         "kvserver/src/resp/connection/unconfirmed.rs",
         "src/cmd/shared/process/allocator.rs",
+        "testing/kernel/src/c_library",
     ];
     let block = ["unsafe", " {"].concat();
     check("only these have it", |path, text| {

@@ -1,0 +1,163 @@
+//! The calls on files, and those that take any descriptor. A sync only takes time: no power is cut here.
+
+use std::ffi::{CStr, OsStr, c_char, c_int};
+use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
+
+use super::replace;
+use super::sockets::send_bytes;
+use crate::descriptors::is_simulated;
+use crate::disk::{BLOCK_BYTES, OpenFile};
+use crate::tcp::Errno;
+use crate::turn::Call;
+
+/// Closes a real file of a host that was killed, and so frees its locks.
+pub(crate) fn close_for_the_dead(descriptor: c_int) {
+    // SAFETY: the threads that own the descriptor never run again.
+    unsafe { close(descriptor) };
+}
+
+fn last_errno() -> Errno {
+    std::io::Error::last_os_error().raw_os_error().unwrap_or(libc::EIO)
+}
+
+/// Turns what a real function has returned into a `Result`.
+fn checked<T: Default + PartialOrd>(returned: T) -> Result<T, Errno> {
+    if returned < T::default() { Err(last_errno()) } else { Ok(returned) }
+}
+
+/// Waits as long as the disk takes, and takes the room for `len` bytes at `offset`, or at the file's position.
+/// Does nothing for a descriptor that no simulated thread has opened, such as standard output.
+fn prepare_write(
+    call: &Call,
+    descriptor: c_int,
+    offset: Option<i64>,
+    len: usize,
+) -> Result<(), Errno> {
+    let Some(delay) = delay_of(call, descriptor) else { return Ok(()) };
+    if !delay.is_zero() {
+        call.sleep(delay);
+    }
+
+    // SAFETY: a `stat` of zeros is valid, and both calls only ask about the descriptor.
+    let (position, old_len) = unsafe {
+        let mut status: libc::stat = std::mem::zeroed();
+        checked(libc::fstat(descriptor, &raw mut status))?;
+        (checked(libc::lseek(descriptor, 0, libc::SEEK_CUR))?, status.st_size.unsigned_abs())
+    };
+    let end = offset.unwrap_or(position).unsigned_abs() + len as u64;
+    if call.kernel().disk(call.host).grow(old_len, end) { Ok(()) } else { Err(libc::ENOSPC) }
+}
+
+fn delay_of(call: &Call, descriptor: c_int) -> Option<Duration> {
+    let kernel = &mut *call.kernel();
+    let file = kernel.files.get(&descriptor)?;
+    Some(kernel.disks.entry(call.host).or_default().delay_of(file))
+}
+
+fn sync(call: &Call, descriptor: c_int) -> c_int {
+    let delay = delay_of(call, descriptor).unwrap_or_default();
+    let sync_time = call.kernel().disk(call.host).sync_time.clone();
+    let sync_time = call.kernel().scheduler.draw(&sync_time);
+    call.sleep(sync_time + delay);
+    0
+}
+
+fn write_to_object(call: &Call, descriptor: c_int, bytes: &[u8]) -> Result<isize, Errno> {
+    let mut kernel = call.kernel();
+    let object = kernel.descriptors.object(descriptor)?;
+    if kernel.network.get(object).is_some() {
+        drop(kernel);
+        return send_bytes(call, descriptor, bytes, 0);
+    }
+
+    kernel.descriptors.signalled.insert(object);
+    kernel.announce(object);
+    drop(kernel);
+    call.maybe_preempt();
+    Ok(bytes.len().cast_signed())
+}
+
+replace! {
+    fn open64(path: *const c_char, flags: c_int, mode: libc::mode_t) -> c_int,
+    |call, _| {
+        // Not every file system has direct I/O, and a run must not depend on the one that is used.
+        // SAFETY: see the parent module. Within a call this is the real function.
+        let descriptor = checked(unsafe { open64(path, flags & !libc::O_DIRECT, mode) })?;
+        // SAFETY: see the parent module.
+        let path = unsafe { CStr::from_ptr(path) }.to_string_lossy().into_owned();
+        call.kernel().files.insert(descriptor, OpenFile { host: call.host, path });
+        Ok(descriptor)
+    }
+
+    fn close(descriptor: c_int) -> c_int,
+    |call, real| {
+        if is_simulated(descriptor) {
+            return call.kernel().close(descriptor).map(|()| 0);
+        }
+        call.kernel().files.remove(&descriptor);
+        checked(real())
+    }
+
+    fn write(descriptor: c_int, bytes: *const u8, len: usize) -> isize,
+    |call, real| {
+        if is_simulated(descriptor) {
+            // SAFETY: see the parent module.
+            return write_to_object(call, descriptor, unsafe { std::slice::from_raw_parts(bytes, len) });
+        }
+        prepare_write(call, descriptor, None, len)?;
+        checked(real())
+    }
+
+    fn writev(descriptor: c_int, pieces: *const libc::iovec, count: c_int) -> isize,
+    |call, real| {
+        let mut bytes = Vec::new();
+        for position in 0..count.unsigned_abs() as usize {
+            // SAFETY: see the parent module.
+            bytes.extend_from_slice(unsafe {
+                let piece = *pieces.add(position);
+                std::slice::from_raw_parts(piece.iov_base.cast::<u8>(), piece.iov_len)
+            });
+        }
+        if is_simulated(descriptor) {
+            return write_to_object(call, descriptor, &bytes);
+        }
+        prepare_write(call, descriptor, None, bytes.len())?;
+        checked(real())
+    }
+
+    fn pwrite64(descriptor: c_int, bytes: *const u8, len: usize, offset: i64) -> isize,
+    |call, real| {
+        prepare_write(call, descriptor, Some(offset), len)?;
+        checked(real())
+    }
+
+    fn fsync(descriptor: c_int) -> c_int,
+    |call, _| Ok(sync(call, descriptor))
+
+    fn fdatasync(descriptor: c_int) -> c_int,
+    |call, _| Ok(sync(call, descriptor))
+
+    fn unlink(path: *const c_char) -> c_int,
+    |call, real| {
+        // SAFETY: see the parent module.
+        let metadata = std::fs::metadata(OsStr::from_bytes(unsafe { CStr::from_ptr(path) }.to_bytes()));
+        checked(real())?;
+        call.kernel().disk(call.host).delete(metadata.map_or(0, |metadata| metadata.len()));
+        Ok(0)
+    }
+
+    fn statvfs64(path: *const c_char, result: *mut libc::statvfs64) -> c_int,
+    |call, real| {
+        checked(real())?;
+        let free_blocks = call.kernel().disk(call.host).free_bytes / BLOCK_BYTES;
+        // SAFETY: the real function has filled it.
+        let result = unsafe { &mut *result };
+        result.f_bsize = BLOCK_BYTES;
+        result.f_frsize = BLOCK_BYTES;
+        result.f_blocks = (2 << 40) / BLOCK_BYTES;
+        result.f_bfree = free_blocks;
+        result.f_bavail = free_blocks;
+        Ok(0)
+    }
+}

@@ -1,0 +1,133 @@
+//! The functions of the C library that this crate replaces.
+//!
+//! The linker prefers a program's own definition of a symbol to that of a shared library. Calls within the
+//! C library stay there, so `malloc` and its locks are never simulated. A function that is missing here
+//! fails with `EBADF` on a simulated descriptor.
+//!
+//! `syscall`, `ioctl`, `fcntl` and `open64` are variadic in C, and have a fixed number of arguments here. On
+//! Linux for x86-64 and aarch64, both kinds of function get integers and pointers in the same registers.
+//!
+//! # Safety
+//! Each function has the contract of the one that it replaces, and relies on that for its pointers.
+
+#![expect(unsafe_code, reason = "the functions of a C library take raw pointers")]
+
+mod files;
+mod polling;
+mod sockets;
+mod threads;
+mod time;
+
+use std::ffi::{CStr, c_int, c_long, c_void};
+use std::os::fd::AsRawFd;
+use std::sync::atomic::{AtomicPtr, Ordering};
+
+pub(crate) use self::files::close_for_the_dead;
+pub(crate) use self::threads::stay_on_this_processor;
+use crate::descriptors::is_simulated;
+use crate::tcp::Errno;
+use crate::turn::Call;
+
+/// Defines a function of the C library. The body runs on simulated threads for which the condition holds,
+/// and returns a `Result`. In the body, `real()` calls the C library's own function with the same arguments.
+macro_rules! replace {
+    ($(
+        fn $name:ident($($argument:ident: $kind:ty),*) -> $result:ty $(where $condition:expr)?,
+        |$call:pat_param, $real:pat_param| $body:expr
+    )*) => {$(
+        #[unsafe(no_mangle)]
+        unsafe extern "C" fn $name($($argument: $kind),*) -> $result {
+            static REAL: $crate::c_library::Symbol =
+                $crate::c_library::Symbol::named(concat!(stringify!($name), "\0"));
+            type Function = unsafe extern "C" fn($($kind),*) -> $result;
+
+            // SAFETY: the symbol is the function of this name and type, whose contract our caller keeps.
+            let real = || unsafe {
+                std::mem::transmute::<*mut std::ffi::c_void, Function>(REAL.address())($($argument),*)
+            };
+            let call = if true $(&& $condition)? { $crate::turn::Call::begin() } else { None };
+            let Some(call) = call else { return real() };
+
+            let simulate = |$call: &$crate::turn::Call, $real: &dyn Fn() -> $result| $body;
+            let result: Result<$result, $crate::tcp::Errno> = simulate(&call, &real);
+            result.unwrap_or_else(|error| {
+                $crate::c_library::set_errno(error);
+                -1
+            })
+        }
+    )*};
+}
+
+use replace;
+
+/// The C library's own definition of a function.
+struct Symbol {
+    name: &'static CStr,
+    address: AtomicPtr<c_void>,
+}
+
+impl Symbol {
+    const fn named(name: &'static str) -> Self {
+        let Ok(name) = CStr::from_bytes_with_nul(name.as_bytes()) else { panic!("no final zero") };
+        Self { name, address: AtomicPtr::new(std::ptr::null_mut()) }
+    }
+
+    /// It takes no lock of Rust's, because those wait through a function that is replaced.
+    fn address(&self) -> *mut c_void {
+        let mut address = self.address.load(Ordering::Relaxed);
+        if address.is_null() {
+            // SAFETY: the name ends with a zero.
+            address = unsafe { libc::dlsym(libc::RTLD_NEXT, self.name.as_ptr()) };
+            assert!(!address.is_null(), "the C library has no {:?}", self.name);
+            self.address.store(address, Ordering::Relaxed);
+        }
+        address
+    }
+}
+
+fn set_errno(error: Errno) {
+    // SAFETY: each thread has this variable for all its life.
+    unsafe { *libc::__errno_location() = error };
+}
+
+/// Whether the standard library calls our functions. Otherwise a test would use the real network.
+pub(crate) fn is_replaced() -> bool {
+    let socket = std::net::UdpSocket::bind("127.0.0.1:0");
+    socket.is_ok_and(|socket| is_simulated(socket.as_raw_fd()))
+}
+
+/// Fills `len` bytes at `buffer` from the seed.
+unsafe fn fill_at_random(call: &Call, buffer: *mut u8, len: usize) {
+    let entropy = &mut call.kernel().entropy;
+    for position in 0..len {
+        // SAFETY: the caller has `len` bytes there.
+        unsafe { buffer.add(position).write(entropy.next_u64() as u8) };
+    }
+}
+
+replace! {
+    fn syscall(number: c_long, a: usize, b: usize, c: usize, d: usize, e: usize, f: usize) -> c_long
+        where matches!(number, libc::SYS_futex | libc::SYS_eventfd2 | libc::SYS_getrandom),
+    |call, _| match number {
+        // SAFETY: these are the arguments of `futex`.
+        libc::SYS_futex => unsafe {
+            threads::futex(call, a as *const u32, b as c_int, c as u32, d as *const libc::timespec)
+        },
+        libc::SYS_eventfd2 => Ok(polling::open_eventfd(call).into()),
+        _ => {
+            // SAFETY: these are the arguments of `getrandom`.
+            unsafe { fill_at_random(call, a as *mut u8, b) };
+            Ok(b.cast_signed() as c_long)
+        }
+    }
+
+    fn getrandom(buffer: *mut u8, len: usize, flags: u32) -> isize,
+    |call, _| {
+        // SAFETY: see the module.
+        unsafe { fill_at_random(call, buffer, len) };
+        Ok(len.cast_signed())
+    }
+
+    fn getpid() -> libc::pid_t,
+    |call, _| Ok(1000 + libc::pid_t::from(call.host.number()))
+}

@@ -1,0 +1,67 @@
+//! The speed and the room of each host's disk. The files themselves are real.
+
+use std::collections::BTreeMap;
+use std::ffi::c_int;
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::host::Host;
+
+/// A file takes a whole number of blocks.
+pub(crate) const BLOCK_BYTES: u64 = 4096;
+
+/// The disk of one host.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Disk {
+    /// How long a sync takes.
+    pub sync_time: Range<Duration>,
+    /// A part of a path, and how much longer each write and each sync of such a file takes.
+    pub slow_files: Option<(&'static str, Duration)>,
+    /// By how much the files may still grow. A file that is deleted makes room.
+    pub free_bytes: u64,
+}
+
+impl Default for Disk {
+    fn default() -> Self {
+        Self {
+            sync_time: Duration::from_micros(100)..Duration::from_millis(1),
+            slow_files: None,
+            free_bytes: 1 << 40,
+        }
+    }
+}
+
+impl Disk {
+    /// Takes the room for a file that grows from `old_len` to `new_len`. Returns whether there is enough.
+    pub(crate) fn grow(&mut self, old_len: u64, new_len: u64) -> bool {
+        let bytes = whole_blocks(new_len).saturating_sub(whole_blocks(old_len));
+        let Some(left) = self.free_bytes.checked_sub(bytes) else { return false };
+        self.free_bytes = left;
+        true
+    }
+
+    pub(crate) fn delete(&mut self, len: u64) {
+        self.free_bytes += whole_blocks(len);
+    }
+
+    pub(crate) fn delay_of(&self, file: &OpenFile) -> Duration {
+        match self.slow_files {
+            Some((part, delay)) if file.path.contains(part) => delay,
+            _ => Duration::ZERO,
+        }
+    }
+}
+
+fn whole_blocks(len: u64) -> u64 {
+    len.next_multiple_of(BLOCK_BYTES)
+}
+
+/// A real file that a simulated thread has opened.
+pub(crate) struct OpenFile {
+    pub(crate) host: Host,
+    pub(crate) path: String,
+}
+
+/// The open files, by their real descriptors.
+pub(crate) type OpenFiles = BTreeMap<c_int, OpenFile>;

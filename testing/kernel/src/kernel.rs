@@ -1,0 +1,117 @@
+//! [`Kernel`]: the state of one run, and the steps that involve several of its parts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::c_int;
+use std::time::Duration;
+
+use oarlock_sync::random::SplitMix64;
+
+use crate::descriptors::Descriptors;
+use crate::disk::{Disk, OpenFiles};
+use crate::host::Host;
+use crate::scheduler::{ObjectId, Scheduler, Signal, ThreadId, Timer};
+use crate::tcp::{Errno, Network};
+
+/// What the monotonic clock of every host shows at the start. Programs subtract from that clock.
+pub(crate) const MONOTONIC_START: Duration = Duration::from_secs(1_000_000);
+
+/// The true Unix time at the start.
+pub(crate) const WALL_START: Duration = Duration::from_secs(1_800_000_000);
+
+pub(crate) struct Kernel {
+    pub(crate) scheduler: Scheduler,
+    pub(crate) network: Network,
+    pub(crate) descriptors: Descriptors,
+    pub(crate) files: OpenFiles,
+    pub(crate) disks: BTreeMap<Host, Disk>,
+    /// By how many milliseconds each wrong wall clock is ahead.
+    pub(crate) wall_errors: BTreeMap<Host, i64>,
+    /// The hosts whose threads lose their processor for milliseconds now and then.
+    pub(crate) overloaded: BTreeSet<Host>,
+    /// The threads by the C library's names for them.
+    pub(crate) pthreads: BTreeMap<libc::pthread_t, ThreadId>,
+    /// The source of `getrandom`.
+    pub(crate) entropy: SplitMix64,
+}
+
+impl Kernel {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self {
+            scheduler: Scheduler::new(seed),
+            network: Network::default(),
+            descriptors: Descriptors::default(),
+            files: OpenFiles::new(),
+            disks: BTreeMap::new(),
+            wall_errors: BTreeMap::new(),
+            overloaded: BTreeSet::new(),
+            pthreads: BTreeMap::new(),
+            entropy: SplitMix64::new(!seed),
+        }
+    }
+
+    pub(crate) fn wall_time(&self, host: Host) -> Duration {
+        let error_millis = self.wall_errors.get(&host).copied().unwrap_or(0);
+        let error = Duration::from_millis(error_millis.unsigned_abs());
+        let time = WALL_START + self.scheduler.now;
+        if error_millis < 0 { time.saturating_sub(error) } else { time + error }
+    }
+
+    pub(crate) fn disk(&mut self, host: Host) -> &mut Disk {
+        self.disks.entry(host).or_default()
+    }
+
+    pub(crate) fn socket_id(&self, descriptor: c_int) -> Result<ObjectId, Errno> {
+        let object = self.descriptors.object(descriptor)?;
+        self.network.get(object).map(|_| object).ok_or(libc::ENOTSOCK)
+    }
+
+    pub(crate) fn close(&mut self, descriptor: c_int) -> Result<(), Errno> {
+        if let Some(object) = self.descriptors.remove(descriptor)?
+            && self.network.get(object).is_some()
+        {
+            self.network.close(object, &mut self.scheduler);
+        }
+        Ok(())
+    }
+
+    /// Wakes the threads that wait for `object`, directly or through `epoll`.
+    pub(crate) fn announce(&mut self, object: ObjectId) {
+        self.scheduler.wake(Signal::Object(object), usize::MAX);
+        for (&epoll, watched) in &self.descriptors.epolls {
+            if let Some(watch) = watched.get(&object)
+                && self.descriptors.ready_flags(object, watch.flags, &self.network) != 0
+            {
+                self.scheduler.wake(Signal::Object(epoll), usize::MAX);
+            }
+        }
+    }
+
+    /// Lets time pass and timers fire, until a thread can run. Returns that thread.
+    pub(crate) fn next_thread(&mut self) -> ThreadId {
+        self.scheduler.end_step();
+        loop {
+            while let Some(timer) = self.scheduler.take_due_timer() {
+                self.fire(timer);
+            }
+            while let Some(object) = self.network.changed.pop() {
+                self.announce(object);
+            }
+
+            if let Some(thread) = self.scheduler.take_runnable() {
+                return thread;
+            }
+            self.scheduler.jump_to_next_timer();
+        }
+    }
+
+    fn fire(&mut self, timer: Timer) {
+        match timer {
+            Timer::Deadline(thread) => {
+                self.scheduler.make_runnable(thread);
+                self.scheduler.thread(thread).has_timed_out = true;
+            }
+            Timer::Transmit(socket) => self.network.transmit(socket, &mut self.scheduler),
+            Timer::Probe(socket) => self.network.probe(socket, &mut self.scheduler),
+        }
+    }
+}

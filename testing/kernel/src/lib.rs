@@ -1,0 +1,60 @@
+//! A simulated operating system, under code that does not know of it.
+//!
+//! A program that links this crate gets its own versions of some fifty functions of the C library. On a
+//! thread that was started within [`run`] they are simulated, and on all other threads they call the real
+//! ones. So the standard library, `parking_lot`, `crossbeam` and Oarlock run unchanged.
+//!
+//! - **Threads** are real, but only one runs at a time. It runs until it waits, or is preempted at a
+//!   system call. The seed chooses the next one.
+//! - **Time** is virtual. It jumps to the next deadline when all threads wait.
+//! - **TCP** connects simulated [`Host`]s, and no byte reaches the real network.
+//! - **Files** are real, but a [`Disk`] decides how long a sync takes, and whether there is room.
+//! - **Random bytes** come from the seed.
+//!
+//! All hosts share the process, and so its static variables. A seed gives the same run in each new process.
+//!
+//! ```
+//! use std::io::{Read, Write};
+//! use std::net::{TcpListener, TcpStream};
+//! use std::time::Duration;
+//!
+//! use oarlock_kernel::Host;
+//!
+//! let greeting = oarlock_kernel::run(7, || {
+//!     let server = Host::new(1);
+//!     server.spawn("server", move || {
+//!         let (mut stream, _) = TcpListener::bind((server.address(), 80))?.accept()?;
+//!         std::thread::sleep(Duration::from_secs(3600));
+//!         stream.write_all(b"hello")
+//!     });
+//!     std::thread::sleep(Duration::from_secs(1));
+//!
+//!     let mut greeting = String::new();
+//!     TcpStream::connect((server.address(), 80))?.read_to_string(&mut greeting)?;
+//!     std::io::Result::Ok(greeting)
+//! })?;
+//! assert_eq!(greeting, "hello");
+//! # std::io::Result::Ok(())
+//! ```
+//!
+//! Imports run downwards:
+//! - `control`: what a test calls.
+//! - `c_library`: the replaced functions. They turn pointers into values, and have all `unsafe` code.
+//! - `turn`: passes the turn from thread to thread.
+//! - `kernel`: the whole state, made of `descriptors`, `tcp`, `disk` and `scheduler`.
+
+mod c_library;
+mod control;
+mod descriptors;
+mod disk;
+mod host;
+mod kernel;
+mod scheduler;
+mod tcp;
+#[cfg(test)]
+mod tests;
+mod turn;
+
+pub use control::{cut, elapsed, fingerprint, mend, run, set_latency, switches, true_wall_time};
+pub use disk::Disk;
+pub use host::Host;

@@ -1,0 +1,221 @@
+//! Which threads can run, what the others wait for, and the virtual clock with its timers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::Duration;
+
+use oarlock_sync::random::{SplitMix64, mix};
+
+use crate::host::Host;
+
+pub(crate) type ThreadId = u64;
+
+/// The number of a socket, an `epoll` instance or an `eventfd`.
+pub(crate) type ObjectId = u64;
+
+/// How long a thread runs between two switches.
+const STEP: Range<Duration> = Duration::from_micros(1)..Duration::from_micros(8);
+
+/// What a thread can wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Signal {
+    /// A wake-up of the futex at this address.
+    Futex(usize),
+    /// Any change of an object.
+    Object(ObjectId),
+    /// The end of a thread.
+    Exit(ThreadId),
+    /// Nothing but the deadline.
+    Never,
+}
+
+/// What happens when a timer is due.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Timer {
+    Deadline(ThreadId),
+    /// A socket sends what it has queued.
+    Transmit(ObjectId),
+    /// A socket sends a keep-alive probe.
+    Probe(ObjectId),
+}
+
+/// When a timer is due. The number keeps timers of one moment in the order of their making.
+type TimerKey = (Duration, u64);
+
+/// Lets one real thread sleep until its turn.
+#[derive(Default)]
+pub(crate) struct Gate {
+    is_open: Mutex<bool>,
+    opened: Condvar,
+}
+
+impl Gate {
+    pub(crate) fn open(&self) {
+        *self.is_open.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        self.opened.notify_one();
+    }
+
+    /// Waits until the gate is open, and closes it.
+    pub(crate) fn pass(&self) {
+        let is_open = self.is_open.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_open = self.opened.wait_while(is_open, |is_open| !*is_open);
+        *is_open.unwrap_or_else(PoisonError::into_inner) = false;
+    }
+}
+
+pub(crate) struct Thread {
+    pub(crate) host: Host,
+    pub(crate) gate: Arc<Gate>,
+    /// Whether the deadline has ended its last wait.
+    pub(crate) has_timed_out: bool,
+    signal: Option<Signal>,
+    deadline: Option<TimerKey>,
+}
+
+pub(crate) struct Scheduler {
+    pub(crate) now: Duration,
+    pub(crate) random: SplitMix64,
+    /// A hash of which thread ran when.
+    pub(crate) fingerprint: u64,
+    pub(crate) switches: u64,
+    /// The hosts whose threads get no turn.
+    pub(crate) paused: BTreeSet<Host>,
+    threads: BTreeMap<ThreadId, Thread>,
+    runnable: Vec<ThreadId>,
+    waiting: BTreeMap<Signal, Vec<ThreadId>>,
+    timers: BTreeMap<TimerKey, Timer>,
+    last_number: u64,
+}
+
+impl Scheduler {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self {
+            now: Duration::ZERO,
+            random: SplitMix64::new(seed),
+            fingerprint: 0,
+            switches: 0,
+            paused: BTreeSet::new(),
+            threads: BTreeMap::new(),
+            runnable: Vec::new(),
+            waiting: BTreeMap::new(),
+            timers: BTreeMap::new(),
+            last_number: 0,
+        }
+    }
+
+    /// A number that no thread, object or timer has had.
+    pub(crate) fn new_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    pub(crate) fn draw(&mut self, range: &Range<Duration>) -> Duration {
+        let width = range.end.saturating_sub(range.start).as_nanos() as u64;
+        range.start + Duration::from_nanos(self.random.below(width.max(1)))
+    }
+
+    pub(crate) fn thread(&mut self, id: ThreadId) -> &mut Thread {
+        self.threads.get_mut(&id).expect("the thread lives")
+    }
+
+    pub(crate) fn lives(&self, id: ThreadId) -> bool {
+        self.threads.contains_key(&id)
+    }
+
+    /// Adds a thread that is neither runnable nor waiting, as the one that runs is.
+    pub(crate) fn add_thread(&mut self, host: Host) -> ThreadId {
+        let id = self.new_number();
+        let gate = Arc::default();
+        let thread = Thread { host, gate, has_timed_out: false, signal: None, deadline: None };
+        self.threads.insert(id, thread);
+        id
+    }
+
+    /// Takes a thread out of the run. It gets no further turn.
+    pub(crate) fn remove_thread(&mut self, id: ThreadId) {
+        self.end_wait(id);
+        self.runnable.retain(|&other| other != id);
+        self.threads.remove(&id);
+        self.wake(Signal::Exit(id), usize::MAX);
+    }
+
+    pub(crate) fn threads_of(&self, host: Host) -> Vec<ThreadId> {
+        self.threads.iter().filter(|(_, thread)| thread.host == host).map(|(&id, _)| id).collect()
+    }
+
+    pub(crate) fn make_runnable(&mut self, id: ThreadId) {
+        self.end_wait(id);
+        self.runnable.push(id);
+    }
+
+    pub(crate) fn begin_wait(&mut self, id: ThreadId, signal: Signal, deadline: Option<Duration>) {
+        let deadline = deadline.map(|at| self.set_timer(at, Timer::Deadline(id)));
+        self.waiting.entry(signal).or_default().push(id);
+
+        let thread = self.thread(id);
+        thread.has_timed_out = false;
+        thread.signal = Some(signal);
+        thread.deadline = deadline;
+    }
+
+    fn end_wait(&mut self, id: ThreadId) {
+        if let Some(key) = self.thread(id).deadline.take() {
+            self.timers.remove(&key);
+        }
+        if let Some(signal) = self.thread(id).signal.take()
+            && let Some(waiters) = self.waiting.get_mut(&signal)
+        {
+            waiters.retain(|&other| other != id);
+            if waiters.is_empty() {
+                self.waiting.remove(&signal);
+            }
+        }
+    }
+
+    /// Wakes at most `count` of the threads that wait for `signal`, the oldest first. Returns how many.
+    pub(crate) fn wake(&mut self, signal: Signal, count: usize) -> usize {
+        let Some(waiters) = self.waiting.get(&signal) else { return 0 };
+        let woken: Vec<ThreadId> = waiters.iter().copied().take(count).collect();
+        for &id in &woken {
+            self.make_runnable(id);
+        }
+        woken.len()
+    }
+
+    pub(crate) fn set_timer(&mut self, at: Duration, timer: Timer) -> TimerKey {
+        let key = (at, self.new_number());
+        self.timers.insert(key, timer);
+        key
+    }
+
+    pub(crate) fn take_due_timer(&mut self) -> Option<Timer> {
+        let first = self.timers.first_entry()?;
+        (first.key().0 <= self.now).then(|| first.remove())
+    }
+
+    /// Lets the time pass that the running thread has used.
+    pub(crate) fn end_step(&mut self) {
+        let step = self.draw(&STEP);
+        self.now += step;
+    }
+
+    pub(crate) fn jump_to_next_timer(&mut self) {
+        let first = self.timers.first_key_value();
+        let (&(at, _), _) = first.expect("deadlock: every thread waits, and none has a deadline");
+        self.now = self.now.max(at);
+    }
+
+    /// Chooses the thread that runs next, if any can.
+    pub(crate) fn take_runnable(&mut self) -> Option<ThreadId> {
+        let count = self.runnable.len();
+        let first = self.random.below(count.max(1) as u64) as usize;
+        let may_run = |&at: &usize| !self.paused.contains(&self.threads[&self.runnable[at]].host);
+        let position = (first..count).chain(0..first).find(may_run)?;
+
+        let id = self.runnable.swap_remove(position);
+        self.switches += 1;
+        self.fingerprint = mix(mix(self.fingerprint ^ id) ^ self.now.as_nanos() as u64);
+        Some(id)
+    }
+}

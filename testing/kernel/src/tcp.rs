@@ -1,0 +1,512 @@
+//! TCP between hosts, as a program on Linux sees it.
+//!
+//! A socket queues what it sends, and a timer moves that to the other socket after the network's latency.
+//! Bytes are acknowledged at the moment of their arrival. While the link is cut, the timer is set again at
+//! doubling intervals, as a retransmission is. A reset is sent only once.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ffi::c_int;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::ops::Range;
+use std::time::Duration;
+
+use libc::{EADDRINUSE, EADDRNOTAVAIL, EAGAIN, ECONNREFUSED, ECONNRESET, EINVAL};
+use libc::{ENETUNREACH, ENOTCONN, EPIPE, ETIMEDOUT};
+
+use crate::host::Host;
+use crate::scheduler::{ObjectId, Scheduler, Timer};
+
+/// The value of `errno` after a call that failed.
+pub(crate) type Errno = c_int;
+
+/// The capacity of each socket's buffer for sending, and of that for receiving.
+const BUFFER_BYTES: usize = 128 << 10;
+const FIRST_RETRANSMISSION: Duration = Duration::from_millis(200);
+/// A connection without `TCP_USER_TIMEOUT` breaks when nothing was acknowledged for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(924);
+const FIRST_EPHEMERAL_PORT: u16 = 32768;
+
+/// The options of a socket that have an effect here, with Linux's defaults.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Options {
+    pub(crate) is_nonblocking: bool,
+    pub(crate) read_timeout: Option<Duration>,
+    pub(crate) write_timeout: Option<Duration>,
+    pub(crate) user_timeout: Option<Duration>,
+    /// `SO_LINGER` with a time of zero.
+    pub(crate) resets_on_close: bool,
+    pub(crate) keeps_alive: bool,
+    pub(crate) idle_before_probe: Duration,
+    pub(crate) probe_interval: Duration,
+    pub(crate) probes_max: u32,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            is_nonblocking: false,
+            read_timeout: None,
+            write_timeout: None,
+            user_timeout: None,
+            resets_on_close: false,
+            keeps_alive: false,
+            idle_before_probe: Duration::from_secs(7200),
+            probe_interval: Duration::from_secs(75),
+            probes_max: 9,
+        }
+    }
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+enum State {
+    #[default]
+    New,
+    /// A UDP socket. It can be bound and connected, and carries nothing.
+    Datagram,
+    /// It has the connections that were not accepted yet.
+    Listening(VecDeque<ObjectId>),
+    Connecting,
+    Connected(ObjectId),
+    /// It was reset, refused or timed out, or no longer listens.
+    Broken,
+}
+
+#[derive(Default)]
+struct Sending {
+    /// The bytes that the other side has not acknowledged.
+    bytes: VecDeque<u8>,
+    is_shut: bool,
+    is_end_acknowledged: bool,
+    has_timer: bool,
+    /// Since when the link has been found cut.
+    silent_since: Option<Duration>,
+}
+
+#[derive(Default)]
+pub(crate) struct Socket {
+    pub(crate) options: Options,
+    pub(crate) local: Option<SocketAddrV4>,
+    pub(crate) error: Option<Errno>,
+    host: Host,
+    peer: Option<SocketAddrV4>,
+    state: State,
+    sending: Sending,
+    received: VecDeque<u8>,
+    /// Whether no more bytes will be received.
+    is_at_end: bool,
+    /// Whether its last descriptor is closed. It stays until its bytes are sent.
+    is_closed: bool,
+    /// How many keep-alive probes in a row were not answered; `None` if no timer for probes is set.
+    lost_probes: Option<u32>,
+}
+
+impl Socket {
+    pub(crate) fn peer(&self) -> Result<SocketAddrV4, Errno> {
+        let is_connected = matches!(self.state, State::Connected(_) | State::Datagram);
+        self.peer.filter(|_| is_connected).ok_or(ENOTCONN)
+    }
+
+    pub(crate) fn is_connecting(&self) -> bool {
+        self.state == State::Connecting
+    }
+
+    pub(crate) fn unread_bytes(&self) -> usize {
+        self.received.len()
+    }
+
+    /// What `TIOCOUTQ` gives. It counts the end of the stream as one byte.
+    pub(crate) fn unacknowledged_bytes(&self) -> usize {
+        self.sending.bytes.len() + usize::from(self.has_end_to_send())
+    }
+
+    fn has_end_to_send(&self) -> bool {
+        self.sending.is_shut && !self.sending.is_end_acknowledged
+    }
+
+    /// The flags that `poll` and `epoll` report, as `tcp_poll` in Linux computes them.
+    pub(crate) fn readiness(&self) -> c_int {
+        let flag = |is_set: bool, flags: c_int| if is_set { flags } else { 0 };
+        let ended = libc::EPOLLIN | libc::EPOLLRDHUP;
+        let error = flag(self.error.is_some(), libc::EPOLLERR);
+        match &self.state {
+            State::New | State::Datagram => libc::EPOLLOUT | libc::EPOLLHUP,
+            State::Listening(pending) => flag(!pending.is_empty(), libc::EPOLLIN),
+            State::Connecting => 0,
+            State::Connected(_) => {
+                let has_room = self.sending.bytes.len() < BUFFER_BYTES;
+                flag(!self.received.is_empty(), libc::EPOLLIN)
+                    | flag(self.is_at_end, ended)
+                    | flag(has_room || self.sending.is_shut, libc::EPOLLOUT)
+                    | flag(self.is_at_end && self.sending.is_shut, libc::EPOLLHUP)
+            }
+            State::Broken => ended | libc::EPOLLOUT | libc::EPOLLHUP | error,
+        }
+    }
+}
+
+pub(crate) struct Network {
+    pub(crate) latency: Range<Duration>,
+    /// The sockets whose readiness may have changed, until the kernel has woken their waiters.
+    pub(crate) changed: Vec<ObjectId>,
+    /// Each pair has its lower host first.
+    cut_links: BTreeSet<(Host, Host)>,
+    sockets: BTreeMap<ObjectId, Socket>,
+    listeners: BTreeMap<(Host, u16), ObjectId>,
+    ports_given: u16,
+}
+
+impl Default for Network {
+    fn default() -> Self {
+        Self {
+            latency: Duration::from_micros(50)..Duration::from_micros(400),
+            changed: Vec::new(),
+            cut_links: BTreeSet::new(),
+            sockets: BTreeMap::new(),
+            listeners: BTreeMap::new(),
+            ports_given: 0,
+        }
+    }
+}
+
+/// The calls of a program. None of them waits: where a program would, they fail with `EAGAIN`.
+impl Network {
+    pub(crate) fn set_cut(&mut self, one: Host, other: Host, is_cut: bool) {
+        let link = (one.min(other), one.max(other));
+        if is_cut {
+            self.cut_links.insert(link);
+        } else {
+            self.cut_links.remove(&link);
+        }
+    }
+
+    pub(crate) fn get(&self, id: ObjectId) -> Option<&Socket> {
+        self.sockets.get(&id)
+    }
+
+    pub(crate) fn socket(&mut self, id: ObjectId) -> &mut Socket {
+        self.sockets.get_mut(&id).expect("a descriptor names a socket that exists")
+    }
+
+    pub(crate) fn open(&mut self, id: ObjectId, host: Host, is_datagram: bool) {
+        let state = if is_datagram { State::Datagram } else { State::New };
+        self.sockets.insert(id, Socket { host, state, ..Socket::default() });
+    }
+
+    pub(crate) fn bind(&mut self, id: ObjectId, mut address: SocketAddrV4) -> Result<(), Errno> {
+        let host = self.socket(id).host;
+        if !address.ip().is_unspecified() && host_at(*address.ip(), host) != Some(host) {
+            return Err(EADDRNOTAVAIL);
+        }
+        if self.listeners.contains_key(&(host, address.port())) {
+            return Err(EADDRINUSE);
+        }
+
+        if address.port() == 0 {
+            self.ports_given = (self.ports_given + 1) % FIRST_EPHEMERAL_PORT;
+            address.set_port(FIRST_EPHEMERAL_PORT + self.ports_given);
+        }
+        self.socket(id).local = Some(address);
+        Ok(())
+    }
+
+    pub(crate) fn listen(&mut self, id: ObjectId) -> Result<(), Errno> {
+        let socket = self.socket(id);
+        let place = (socket.host, socket.local.ok_or(EINVAL)?.port());
+        if socket.state == State::New {
+            socket.state = State::Listening(VecDeque::new());
+            self.listeners.insert(place, id);
+        }
+        Ok(())
+    }
+
+    /// Returns the new socket, and the address of its peer.
+    pub(crate) fn accept(&mut self, id: ObjectId) -> Result<(ObjectId, SocketAddrV4), Errno> {
+        let State::Listening(pending) = &mut self.socket(id).state else { return Err(EINVAL) };
+        let accepted = pending.pop_front().ok_or(EAGAIN)?;
+        Ok((accepted, self.socket(accepted).peer.expect("it was connected")))
+    }
+
+    pub(crate) fn connect(
+        &mut self,
+        id: ObjectId,
+        peer: SocketAddrV4,
+        scheduler: &mut Scheduler,
+    ) -> Result<(), Errno> {
+        let host = self.socket(id).host;
+        host_at(*peer.ip(), host).ok_or(ENETUNREACH)?;
+        self.bind(id, SocketAddrV4::new(host.address(), 0))?;
+
+        let socket = self.socket(id);
+        socket.peer = Some(peer);
+        if socket.state == State::New {
+            socket.state = State::Connecting;
+            self.send_soon(id, scheduler);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn send(
+        &mut self,
+        id: ObjectId,
+        bytes: &[u8],
+        scheduler: &mut Scheduler,
+    ) -> Result<usize, Errno> {
+        let socket = self.socket(id);
+        if let Some(error) = socket.error.take() {
+            return Err(error);
+        }
+        if socket.sending.is_shut || !matches!(socket.state, State::Connected(_)) {
+            return Err(EPIPE);
+        }
+
+        let count = bytes.len().min(BUFFER_BYTES - socket.sending.bytes.len());
+        if count == 0 && !bytes.is_empty() {
+            return Err(EAGAIN);
+        }
+        socket.sending.bytes.extend(&bytes[..count]);
+        self.send_soon(id, scheduler);
+        Ok(count)
+    }
+
+    /// As in Linux, bytes that came before a reset can still be read.
+    pub(crate) fn receive(
+        &mut self,
+        id: ObjectId,
+        buffer: &mut [u8],
+        peeks: bool,
+        scheduler: &mut Scheduler,
+    ) -> Result<usize, Errno> {
+        let socket = self.socket(id);
+        if socket.received.is_empty() {
+            return match socket.state {
+                _ if socket.is_at_end => Ok(0),
+                State::Broken => socket.error.take().map_or(Ok(0), Err),
+                State::Connected(_) => Err(EAGAIN),
+                _ => Err(ENOTCONN),
+            };
+        }
+
+        let was_full = socket.received.len() >= BUFFER_BYTES;
+        let count = buffer.len().min(socket.received.len());
+        buffer[..count].copy_from_slice(&socket.received.make_contiguous()[..count]);
+        if !peeks {
+            socket.received.drain(..count);
+        }
+        if was_full && let State::Connected(remote) = socket.state {
+            self.send_soon(remote, scheduler);
+        }
+        Ok(count)
+    }
+
+    pub(crate) fn shutdown(
+        &mut self,
+        id: ObjectId,
+        how: c_int,
+        scheduler: &mut Scheduler,
+    ) -> Result<(), Errno> {
+        self.changed.push(id);
+        let socket = self.socket(id);
+        match socket.state {
+            State::Listening(_) => self.stop_listening(id, scheduler),
+            State::Connecting => self.fail(id, ECONNRESET),
+            State::Connected(_) => {
+                socket.is_at_end |= how != libc::SHUT_WR;
+                socket.sending.is_shut |= how != libc::SHUT_RD;
+                self.send_soon(id, scheduler);
+            }
+            _ => return Err(ENOTCONN),
+        }
+        Ok(())
+    }
+
+    /// As in Linux, a socket that is closed with unread bytes resets its connection.
+    pub(crate) fn close(&mut self, id: ObjectId, scheduler: &mut Scheduler) {
+        let socket = self.socket(id);
+        let resets = socket.options.resets_on_close || !socket.received.is_empty();
+        match socket.state {
+            State::Connected(remote) if resets => self.send_reset(id, remote),
+            State::Connected(_) => {
+                socket.is_closed = true;
+                socket.sending.is_shut = true;
+                return self.send_soon(id, scheduler);
+            }
+            State::Listening(_) => self.stop_listening(id, scheduler),
+            _ => {}
+        }
+        self.sockets.remove(&id);
+    }
+
+    /// Sets the timer for keep-alive probes, if the options ask for them and none is set.
+    pub(crate) fn follow_options(&mut self, id: ObjectId, scheduler: &mut Scheduler) {
+        let socket = self.socket(id);
+        if socket.options.keeps_alive && socket.lost_probes.is_none() {
+            socket.lost_probes = Some(0);
+            // The option for the idle time is set right after the one that switches probes on.
+            scheduler.set_timer(scheduler.now + Duration::from_secs(1), Timer::Probe(id));
+        }
+    }
+
+    fn stop_listening(&mut self, id: ObjectId, scheduler: &mut Scheduler) {
+        self.listeners.retain(|_, listener| *listener != id);
+        let state = std::mem::replace(&mut self.socket(id).state, State::Broken);
+        let State::Listening(pending) = state else { return };
+        for unaccepted in pending {
+            self.socket(unaccepted).options.resets_on_close = true;
+            self.close(unaccepted, scheduler);
+        }
+    }
+}
+
+/// What happens between the hosts.
+impl Network {
+    fn send_soon(&mut self, id: ObjectId, scheduler: &mut Scheduler) {
+        if let Some(socket) = self.sockets.get_mut(&id)
+            && !socket.sending.has_timer
+        {
+            socket.sending.has_timer = true;
+            let arrival = scheduler.now + scheduler.draw(&self.latency);
+            scheduler.set_timer(arrival, Timer::Transmit(id));
+        }
+    }
+
+    fn is_cut_off(&self, id: ObjectId) -> bool {
+        let Socket { host, peer, .. } = self.sockets[&id];
+        let other = peer.and_then(|peer| host_at(*peer.ip(), host)).unwrap_or(host);
+        self.cut_links.contains(&(host.min(other), host.max(other)))
+    }
+
+    /// Handles [`Timer::Transmit`].
+    pub(crate) fn transmit(&mut self, id: ObjectId, scheduler: &mut Scheduler) {
+        let Some(socket) = self.sockets.get_mut(&id) else { return };
+        socket.sending.has_timer = false;
+        let has_work = match socket.state {
+            State::Connecting => true,
+            State::Connected(_) => socket.unacknowledged_bytes() > 0,
+            _ => false,
+        };
+
+        if has_work && self.is_cut_off(id) {
+            self.retransmit_later(id, scheduler);
+        } else if has_work {
+            self.socket(id).sending.silent_since = None;
+            match self.socket(id).state {
+                State::Connected(remote) => self.deliver(id, remote),
+                _ => self.establish(id, scheduler),
+            }
+        }
+
+        let is_done = |socket: &Socket| socket.is_closed && socket.unacknowledged_bytes() == 0;
+        if self.sockets.get(&id).is_some_and(is_done) {
+            self.sockets.remove(&id);
+        }
+    }
+
+    fn retransmit_later(&mut self, id: ObjectId, scheduler: &mut Scheduler) {
+        let socket = self.socket(id);
+        let since = *socket.sending.silent_since.get_or_insert(scheduler.now);
+        let limit = since + socket.options.user_timeout.unwrap_or(SILENCE_MAX);
+        if scheduler.now >= limit {
+            return self.fail(id, ETIMEDOUT);
+        }
+
+        socket.sending.has_timer = true;
+        let pause = scheduler.now.saturating_sub(since) + FIRST_RETRANSMISSION;
+        scheduler.set_timer(limit.min(scheduler.now + pause), Timer::Transmit(id));
+    }
+
+    fn establish(&mut self, id: ObjectId, scheduler: &mut Scheduler) {
+        let Socket { host, local, peer, .. } = *self.socket(id);
+        let target = peer.expect("it is connecting");
+        let host = host_at(*target.ip(), host).expect("`connect` has checked the address");
+        let Some(&listener) = self.listeners.get(&(host, target.port())) else {
+            return self.fail(id, ECONNREFUSED);
+        };
+
+        let remote = scheduler.new_number();
+        let state = State::Connected(id);
+        let socket = Socket { host, local: peer, peer: local, state, ..Socket::default() };
+        self.sockets.insert(remote, socket);
+        self.socket(id).state = State::Connected(remote);
+        if let State::Listening(pending) = &mut self.socket(listener).state {
+            pending.push_back(remote);
+        }
+        self.changed.extend([id, listener]);
+    }
+
+    fn deliver(&mut self, id: ObjectId, remote: ObjectId) {
+        let has_bytes = !self.socket(id).sending.bytes.is_empty();
+        let room = match self.sockets.get(&remote) {
+            Some(other) if other.state != State::Broken && !other.is_closed => {
+                BUFFER_BYTES.saturating_sub(other.received.len())
+            }
+            // A socket that was closed in order still acknowledges the end of the stream.
+            _ if !has_bytes && self.sockets[&id].is_at_end => {
+                self.socket(id).sending.is_end_acknowledged = true;
+                return;
+            }
+            Some(other) if !has_bytes && other.state != State::Broken => 0,
+            _ => {
+                self.fail(remote, ECONNRESET);
+                return self.fail(id, ECONNRESET);
+            }
+        };
+
+        let sending = &mut self.socket(id).sending;
+        let bytes: Vec<u8> = sending.bytes.drain(..room.min(sending.bytes.len())).collect();
+        let is_at_end = sending.is_shut && sending.bytes.is_empty();
+        sending.is_end_acknowledged = is_at_end;
+
+        let other = self.socket(remote);
+        other.received.extend(bytes);
+        other.is_at_end |= is_at_end;
+        self.changed.extend([id, remote]);
+    }
+
+    fn send_reset(&mut self, id: ObjectId, remote: ObjectId) {
+        if !self.is_cut_off(id) {
+            self.fail(remote, ECONNRESET);
+        }
+    }
+
+    /// Handles [`Timer::Probe`].
+    pub(crate) fn probe(&mut self, id: ObjectId, scheduler: &mut Scheduler) {
+        let Some(&Socket { state: State::Connected(remote), options, lost_probes, .. }) =
+            self.sockets.get(&id)
+        else {
+            return;
+        };
+
+        let lost_probes = if self.is_cut_off(id) { lost_probes.unwrap_or(0) + 1 } else { 0 };
+        // With a user time-out, Linux does not count the probes.
+        let probes_max = if options.user_timeout.is_some() { 1 } else { options.probes_max };
+        if lost_probes > probes_max {
+            return self.fail(id, ETIMEDOUT);
+        }
+        let is_forgotten = self.get(remote).is_none_or(|other| other.state == State::Broken);
+        if lost_probes == 0 && is_forgotten && !self.socket(id).is_at_end {
+            return self.fail(id, ECONNRESET);
+        }
+
+        self.socket(id).lost_probes = Some(lost_probes);
+        let pause =
+            if lost_probes > 0 { options.probe_interval } else { options.idle_before_probe };
+        scheduler.set_timer(scheduler.now + pause, Timer::Probe(id));
+    }
+
+    fn fail(&mut self, id: ObjectId, error: Errno) {
+        let Some(socket) = self.sockets.get_mut(&id) else { return };
+        if socket.is_closed {
+            self.sockets.remove(&id);
+        } else if socket.state != State::Broken {
+            socket.state = State::Broken;
+            socket.error =
+                Some(if error == ECONNRESET && socket.is_at_end { EPIPE } else { error });
+            self.changed.push(id);
+        }
+    }
+}
+
+/// The host that a socket of `own` reaches at `address`.
+fn host_at(address: Ipv4Addr, own: Host) -> Option<Host> {
+    if address.is_loopback() { Some(own) } else { Host::at(address) }
+}

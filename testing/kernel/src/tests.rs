@@ -1,0 +1,258 @@
+//! Tests of the kernel. Those of TCP run on the real Linux too, and must see the same there.
+
+use std::collections::HashSet;
+use std::fs::{self, File};
+use std::io::{ErrorKind, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::thread::{self, sleep};
+use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::Mutex;
+use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
+use rustix::event::{EventfdFlags, Timespec, eventfd};
+use socket2::SockRef;
+
+use crate::{Host, cut, elapsed, fingerprint, mend, run};
+
+const SERVER: Host = Host::new(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Runs `test` on the real Linux and in the simulation, with the two ends of a connection.
+fn on_both(test: fn(TcpStream, TcpStream)) {
+    let connect_and_test = || {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let near = TcpStream::connect_timeout(&listener.local_addr().unwrap(), 60 * SECOND);
+        test(near.unwrap(), listener.accept().unwrap().0);
+    };
+    connect_and_test();
+    run(1, connect_and_test);
+}
+
+/// Waits until `stream` has any of `flags`, an error or a hang-up, and returns all that it has of those.
+fn wait_for(stream: &TcpStream, flags: EventFlags) -> EventFlags {
+    let epoll = epoll::create(CreateFlags::CLOEXEC).unwrap();
+    epoll::add(&epoll, stream, EventData::new_u64(0), flags).unwrap();
+    let mut events = Vec::with_capacity(1);
+    epoll::wait(&epoll, rustix::buffer::spare_capacity(&mut events), None).unwrap();
+    events[0].flags
+}
+
+/// Connects to a thread on [`SERVER`], which then does `work` with its end.
+fn connect_to(work: impl FnOnce(TcpStream) + Send + 'static) -> TcpStream {
+    SERVER.spawn("server", || work(TcpListener::bind("0.0.0.0:80").unwrap().accept().unwrap().0));
+    sleep(SECOND);
+    TcpStream::connect((SERVER.address(), 80)).unwrap()
+}
+
+fn echo(stream: TcpStream) {
+    let mut byte = [0];
+    while (&stream).read_exact(&mut byte).is_ok() {
+        (&stream).write_all(&byte).unwrap();
+    }
+}
+
+#[test]
+fn a_seed_decides_the_order_of_threads_and_of_hash_sets() {
+    let orders = |seed| {
+        run(seed, || {
+            let (sender, receiver) = crossbeam_channel::bounded(1);
+            for number in 0..8 {
+                let sender = sender.clone();
+                thread::spawn(move || sender.send(number).unwrap());
+            }
+            let arrived: Vec<u32> = receiver.iter().take(8).collect();
+            let hashed: Vec<u32> = (0..32).collect::<HashSet<u32>>().into_iter().collect();
+            (arrived, hashed, fingerprint())
+        })
+    };
+
+    let first = orders(1);
+    let other = orders(2);
+    assert_eq!(first, orders(1));
+    assert!(first.0 != other.0 && first.1 != other.1 && first.2 != other.2);
+}
+
+#[test]
+fn a_thread_that_waits_for_a_lock_gets_it_when_the_holder_wakes() {
+    let waited = run(1, || {
+        let lock = Arc::new(Mutex::new(()));
+        let guard = lock.lock();
+        let waiter = thread::spawn({
+            let lock = Arc::clone(&lock);
+            move || {
+                let began = Instant::now();
+                assert!(lock.try_lock_for(SECOND).is_none());
+                drop(lock.lock());
+                began.elapsed()
+            }
+        });
+        sleep(3600 * SECOND);
+        drop(guard);
+        waiter.join().unwrap()
+    });
+    assert_eq!(waited.as_secs_f64().round() as i64, 3600);
+}
+
+#[test]
+fn each_host_has_a_wall_clock_of_its_own() {
+    run(1, || {
+        SERVER.set_wall_error_millis(7_200_500);
+        let wrong = SERVER.spawn("clock", SystemTime::now).join().unwrap();
+        assert_eq!(wrong.duration_since(SystemTime::now()).unwrap().as_secs(), 7200);
+    });
+}
+
+#[test]
+fn a_stream_carries_more_than_its_buffers_hold() {
+    on_both(|mut near, mut far| {
+        let bytes: Vec<u8> = (0..1_000_000u32).map(|number| (number % 251) as u8).collect();
+        let reader = thread::spawn(move || {
+            let mut read = Vec::new();
+            far.read_to_end(&mut read).map(|_| read)
+        });
+        near.write_all(&bytes).unwrap();
+        near.shutdown(Shutdown::Write).unwrap();
+        assert!(reader.join().unwrap().unwrap() == bytes);
+    });
+}
+
+#[test]
+fn closing_with_unread_bytes_resets_and_earlier_bytes_are_still_read() {
+    on_both(|mut near, mut far| {
+        far.write_all(b"a").unwrap();
+        near.write_all(b"unread").unwrap();
+        wait_for(&far, EventFlags::IN);
+        wait_for(&near, EventFlags::IN);
+        drop(far);
+
+        assert_eq!(wait_for(&near, EventFlags::empty()), EventFlags::ERR | EventFlags::HUP);
+        assert_eq!(near.read(&mut [0; 8]).unwrap(), 1);
+        assert_eq!(near.read(&mut [0; 8]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+        assert_eq!(near.write(b"b").unwrap_err().kind(), ErrorKind::BrokenPipe);
+    });
+}
+
+#[test]
+fn bytes_to_a_closed_socket_are_accepted_once() {
+    on_both(|mut near, far| {
+        drop(far);
+        assert_eq!(wait_for(&near, EventFlags::RDHUP), EventFlags::RDHUP);
+        near.write_all(b"late").unwrap();
+
+        assert_eq!(wait_for(&near, EventFlags::empty()), EventFlags::ERR | EventFlags::HUP);
+        assert_eq!(near.read(&mut [0; 8]).unwrap(), 0);
+        assert_eq!(near.take_error().unwrap().unwrap().kind(), ErrorKind::BrokenPipe);
+    });
+}
+
+#[test]
+fn a_shutdown_through_another_descriptor_ends_a_read() {
+    on_both(|mut near, _far| {
+        near.set_read_timeout(Some(SECOND / 100)).unwrap();
+        assert_eq!(near.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+        near.set_read_timeout(None).unwrap();
+
+        let handle = near.try_clone().unwrap();
+        let reader = thread::spawn(move || near.read(&mut [0]).unwrap());
+        handle.shutdown(Shutdown::Both).unwrap();
+        assert_eq!(reader.join().unwrap(), 0);
+    });
+}
+
+#[test]
+fn a_write_to_an_eventfd_ends_one_wait() {
+    on_both(|_, _| {
+        let epoll = epoll::create(CreateFlags::CLOEXEC).unwrap();
+        let event = eventfd(0, EventfdFlags::NONBLOCK).unwrap();
+        epoll::add(&epoll, &event, EventData::new_u64(7), EventFlags::IN | EventFlags::ET).unwrap();
+        rustix::io::write(&event, &1u64.to_ne_bytes()).unwrap();
+
+        let wait = || {
+            let mut events = Vec::with_capacity(4);
+            let room = rustix::buffer::spare_capacity(&mut events);
+            epoll::wait(&epoll, room, Some(&Timespec::default())).unwrap()
+        };
+        assert_eq!([wait(), wait()], [1, 0]);
+    });
+}
+
+#[test]
+fn a_cut_link_delays_bytes_and_a_long_cut_breaks_the_connection() {
+    run(1, || {
+        let mut stream = connect_to(echo);
+        SockRef::from(&stream).set_tcp_user_timeout(Some(5 * SECOND)).unwrap();
+
+        cut(Host::default(), SERVER);
+        stream.write_all(b"a").unwrap();
+        sleep(2 * SECOND);
+        mend(Host::default(), SERVER);
+        stream.read_exact(&mut [0]).unwrap();
+        // The retransmissions come after 0.2, 0.6, 1.4 and 3 s.
+        assert_eq!(elapsed().as_secs(), 4);
+
+        cut(Host::default(), SERVER);
+        stream.write_all(b"b").unwrap();
+        assert_eq!(stream.read(&mut [0]).unwrap_err().kind(), ErrorKind::TimedOut);
+        assert_eq!(elapsed().as_secs(), 9);
+    });
+}
+
+#[test]
+fn a_paused_host_answers_later_and_a_killed_one_never() {
+    run(1, || {
+        let mut stream = connect_to(echo);
+        stream.set_read_timeout(Some(SECOND)).unwrap();
+
+        SERVER.set_paused(true);
+        stream.write_all(b"a").unwrap();
+        assert_eq!(stream.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+        SERVER.set_paused(false);
+        assert_eq!(stream.read(&mut [0]).unwrap(), 1);
+
+        SERVER.kill();
+        assert_eq!(stream.read(&mut [0]).unwrap(), 0);
+        let refused = TcpStream::connect((SERVER.address(), 80)).unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
+    });
+}
+
+#[test]
+fn a_killed_host_loses_the_locks_of_its_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("lock");
+    run(1, || {
+        let own = File::create(&path).unwrap();
+        let path = path.clone();
+        SERVER.spawn("holder", move || {
+            let file = File::open(path).unwrap();
+            file.try_lock().unwrap();
+            sleep(3600 * SECOND);
+        });
+        sleep(SECOND);
+
+        assert!(own.try_lock().is_err());
+        SERVER.kill();
+        own.try_lock().unwrap();
+    });
+}
+
+#[test]
+fn a_disk_has_the_room_and_the_speed_that_it_was_given() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name| dir.path().join(name);
+    run(1, || {
+        Host::default().change_disk(|disk| {
+            disk.free_bytes = 8192;
+            disk.slow_files = Some(("/slow", 10 * SECOND));
+        });
+        fs::write(path("first"), [0; 5000]).unwrap();
+        assert_eq!(fs::write(path("second"), [0]).unwrap_err().kind(), ErrorKind::StorageFull);
+        fs::remove_file(path("first")).unwrap();
+        fs::write(path("second"), [0]).unwrap();
+        assert_eq!(elapsed().as_secs(), 0);
+
+        File::create(path("slow")).unwrap().sync_all().unwrap();
+        assert_eq!(elapsed().as_secs(), 10);
+    });
+}

@@ -1,0 +1,133 @@
+//! Passes the turn from thread to thread, so that exactly one simulated thread runs.
+//!
+//! A thread takes its identity out of its thread-local variable while it makes a [`Call`]. So all that
+//! the kernel itself asks of the C library goes to the real one, the wait for the next turn included.
+
+use std::cell::Cell;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use crate::host::Host;
+use crate::kernel::Kernel;
+use crate::scheduler::{Gate, Signal, ThreadId};
+
+/// A thread is preempted at one in this many of the calls that let another thread run.
+const PREEMPTION_RARITY: u64 = 16;
+
+/// For how long a thread of an overloaded host is preempted.
+const STALL: Range<Duration> = Duration::ZERO..Duration::from_millis(20);
+
+/// A thread of a run. The kernel is never freed, because the threads that are left at the end refer to it.
+#[derive(Clone, Copy)]
+pub(crate) struct Identity {
+    pub(crate) kernel: &'static Mutex<Kernel>,
+    pub(crate) thread: ThreadId,
+}
+
+thread_local! {
+    // It has no destructor, and so can be read while the thread ends.
+    static IDENTITY: Cell<Option<Identity>> = const { Cell::new(None) };
+}
+
+impl Identity {
+    /// Makes the current thread, which must have the turn, this simulated one.
+    pub(crate) fn assume(self) {
+        IDENTITY.set(Some(self));
+    }
+
+    /// Makes the current thread a real one again.
+    pub(crate) fn give_up() -> Option<Self> {
+        IDENTITY.take()
+    }
+
+    /// Ends this thread's part in the run, and passes the turn on.
+    pub(crate) fn exit(self) {
+        let mut kernel = self.lock();
+        kernel.scheduler.remove_thread(self.thread);
+        let next = kernel.next_thread();
+        let gate = Arc::clone(&kernel.scheduler.thread(next).gate);
+        drop(kernel);
+        gate.open();
+    }
+
+    fn lock(self) -> MutexGuard<'static, Kernel> {
+        self.kernel.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A simulated thread's visit to the kernel.
+pub(crate) struct Call {
+    pub(crate) identity: Identity,
+    pub(crate) host: Host,
+}
+
+impl Call {
+    /// Returns `None` on a real thread, and within another call.
+    pub(crate) fn begin() -> Option<Self> {
+        let identity = IDENTITY.take()?;
+        let host = identity.lock().scheduler.thread(identity.thread).host;
+        Some(Self { identity, host })
+    }
+
+    pub(crate) fn kernel(&self) -> MutexGuard<'static, Kernel> {
+        self.identity.lock()
+    }
+
+    pub(crate) fn deadline_in(&self, timeout: Option<Duration>) -> Option<Duration> {
+        self.kernel().scheduler.now.checked_add(timeout?)
+    }
+
+    /// Lets other threads run until `signal` is given or `deadline` has come. Returns whether it was the signal.
+    pub(crate) fn wait(&self, signal: Signal, deadline: Option<Duration>) -> bool {
+        let thread = self.identity.thread;
+        self.kernel().scheduler.begin_wait(thread, signal, deadline);
+        self.switch();
+        !self.kernel().scheduler.thread(thread).has_timed_out
+    }
+
+    pub(crate) fn sleep(&self, time: Duration) {
+        self.wait(Signal::Never, self.deadline_in(Some(time)));
+    }
+
+    /// Lets any thread that can run have the turn, this one included.
+    pub(crate) fn yield_turn(&self) {
+        self.kernel().scheduler.make_runnable(self.identity.thread);
+        self.switch();
+    }
+
+    /// Now and then takes the processor from the thread.
+    pub(crate) fn maybe_preempt(&self) {
+        let mut kernel = self.kernel();
+        if !kernel.scheduler.random.chance(1, PREEMPTION_RARITY) {
+            return;
+        }
+        let stall = kernel.overloaded.contains(&self.host).then(|| kernel.scheduler.draw(&STALL));
+        drop(kernel);
+
+        match stall {
+            Some(stall) => self.sleep(stall),
+            None => self.yield_turn(),
+        }
+    }
+
+    fn switch(&self) {
+        let mut kernel = self.kernel();
+        let next = kernel.next_thread();
+        if next == self.identity.thread {
+            return;
+        }
+
+        let next_gate: Arc<Gate> = Arc::clone(&kernel.scheduler.thread(next).gate);
+        let own_gate = Arc::clone(&kernel.scheduler.thread(self.identity.thread).gate);
+        drop(kernel);
+        next_gate.open();
+        own_gate.pass();
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        self.identity.assume();
+    }
+}
