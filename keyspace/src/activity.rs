@@ -109,11 +109,6 @@ impl Activity {
         }
     }
 
-    /// Every node must learn soon that a user has lost a right.
-    pub(crate) fn note_change_of_users(&mut self) {
-        self.has_news = true;
-    }
-
     pub(crate) fn note_flush(&mut self) {
         self.has_flushed = true;
     }

@@ -79,6 +79,25 @@ fn a_deleted_user_gets_nothing_at_a_node_that_is_cut_off_from_the_first_group() 
 }
 
 #[test]
+fn a_deleted_user_gets_no_later_message_of_another_group_at_such_a_node() {
+    let (nodes, links) = start_with(&[]);
+    run_at(&nodes, 1, "group add");
+    let roles = Roles::of(&nodes);
+    let mut admin = nodes.redis(roles.first_leader);
+    execute(&mut admin, "ACL SETUSER app on >a &* +@all");
+    let mut app = log_in(&nodes, roles.follower);
+    app.set_read_timeout(Some(PATIENCE)).unwrap();
+    execute(&mut app, &format!("SSUBSCRIBE {OF_SECOND}"));
+    execute(&mut admin, &format!("SPUBLISH {OF_SECOND} before"));
+    app.recv_response().unwrap();
+
+    links.cut(roles.first_leader, roles.follower);
+    execute(&mut admin, "ACL DELUSER app");
+    execute(&mut admin, &format!("SPUBLISH {OF_SECOND} after"));
+    assert!(app.recv_response().unwrap_err().is_connection_dropped());
+}
+
+#[test]
 fn a_change_of_users_succeeds_only_when_every_group_has_it_however_often_it_is_sent() {
     let mut nodes = Nodes::start();
     nodes.leader();

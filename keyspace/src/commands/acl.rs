@@ -146,9 +146,7 @@ fn replace_users(context: &mut Context<'_>, users: Users) -> CommandResult<()> {
         ));
     }
 
-    let keyspace = context.data.keyspace_mut();
-    keyspace.settings.change_users(users);
-    keyspace.activity.note_change_of_users();
+    context.data.keyspace_mut().settings.change_users(users);
     Ok(())
 }
 

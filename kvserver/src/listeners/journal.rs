@@ -8,9 +8,9 @@ use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::Message;
+use oarlock_keyspace::{Level, Message};
 use oarlock_raft::Index;
-use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc::codec::{self, CodecError, Wire};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +36,9 @@ pub(crate) struct News {
     /// The positions of the written keys for which clients may wait.
     pub(crate) positions: Vec<u64>,
     pub(crate) has_flushed: bool,
+    /// How often the group's settings had been changed by then. It travels with the [`Bulletin`].
+    #[serde(skip)]
+    pub(crate) settings_changes: u64,
 }
 
 impl News {
@@ -44,10 +47,14 @@ impl News {
     }
 
     fn bytes(&self) -> usize {
-        let of_message = |it: &Message| OVERHEAD_BYTES + it.channel.len() + it.payload.len();
-        let of_messages: usize = self.messages.iter().flat_map(|it| &**it).map(of_message).sum();
+        let of_messages: usize = self.messages.iter().map(|it| bytes_of(it)).sum();
         OVERHEAD_BYTES + of_messages + size_of_val(&*self.positions)
     }
+}
+
+/// About how much memory `messages` take.
+pub(super) fn bytes_of(messages: &[Message]) -> usize {
+    messages.iter().map(|it| OVERHEAD_BYTES + it.channel.len() + it.payload.len()).sum()
 }
 
 /// All news of the entries after the index `after`, up to and including `through`.
@@ -59,10 +66,32 @@ pub(crate) struct Bulletin {
     pub(crate) news: Vec<Arc<News>>,
     /// Whether the member has applied entries after `through`.
     pub(crate) is_cut_short: bool,
+    /// How often the group's settings had been changed at the last news; 0 if another node does not tell.
+    #[serde(skip)]
+    pub(crate) settings_changes: u64,
 }
 
 impl Wire for Bulletin {
     const MAX_BYTES: usize = codec::MAX_BYTES;
+}
+
+impl Bulletin {
+    /// The reply of a member whose state has `level`. From level 3 on the changes of the settings follow
+    /// the other fields. Below that level, the node that asks may be unable to read them.
+    pub(crate) fn encode(&self, level: Level) -> Result<Vec<u8>, CodecError> {
+        if level < Level::THREE {
+            return codec::encode(self);
+        }
+        codec::encode_as::<Self>(&(self, self.settings_changes))
+    }
+
+    /// Reads the reply of a member of any level.
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        match codec::decode_as::<Self, (Self, u64)>(bytes) {
+            Ok((bulletin, settings_changes)) => Ok(Self { settings_changes, ..bulletin }),
+            Err(_) => codec::decode(bytes),
+        }
+    }
 }
 
 /// Takes a bulletin. It runs on the applier, and must not block.
@@ -186,8 +215,13 @@ impl State {
 
     fn bulletin(&self, after: Option<Index>) -> Bulletin {
         let after = after.filter(|after| *after >= self.after).unwrap_or(self.applied);
-        let mut bulletin =
-            Bulletin { after, through: self.applied, news: Vec::new(), is_cut_short: false };
+        let mut bulletin = Bulletin {
+            after,
+            through: self.applied,
+            news: Vec::new(),
+            is_cut_short: false,
+            settings_changes: 0,
+        };
 
         let begin = self.news.partition_point(|(_, news)| news.index <= after);
         let mut bytes = 0;
@@ -199,6 +233,7 @@ impl State {
             }
             bytes += news.bytes();
             bulletin.news.push(Arc::clone(news));
+            bulletin.settings_changes = news.settings_changes;
         }
         bulletin
     }
@@ -252,6 +287,23 @@ mod tests {
         let reader = follow(&journal, 4);
         journal.skip_to(9);
         assert_eq!(span(&reader.try_recv().unwrap()), (9, vec![], 9));
+    }
+
+    #[test]
+    fn a_bulletin_names_the_changes_of_the_settings_only_from_level_three_on() {
+        type NewsOfLevelTwo = (Index, Vec<Vec<Message>>, Vec<u64>, bool);
+
+        let journal = Journal::default();
+        journal.append(News { settings_changes: 5, ..written(1, 0) });
+        journal.append(News { settings_changes: 6, ..written(2, 1) });
+        let [old, new] = [Level::TWO, Level::THREE].map(|it| journal.read(Some(0)).encode(it).unwrap());
+
+        codec::decode_as::<Bulletin, (Index, Index, Vec<NewsOfLevelTwo>, bool)>(&old).unwrap();
+        for (bytes, settings_changes) in [(old, 0), (new, 6)] {
+            let bulletin = Bulletin::decode(&bytes).unwrap();
+            assert_eq!(span(&bulletin), (0, vec![2], 2));
+            assert_eq!(bulletin.settings_changes, settings_changes);
+        }
     }
 
     #[test]

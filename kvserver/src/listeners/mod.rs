@@ -7,11 +7,13 @@
 pub(crate) mod feeds;
 pub(crate) mod journal;
 pub(crate) mod waiters;
+mod withheld;
 
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
+use std::time::Duration;
 
 use oarlock_keyspace::commands::{Attempt, AwaitedKey, Finding, WaitingCall};
 use oarlock_keyspace::{Keyspace, Message};
@@ -19,9 +21,13 @@ use parking_lot::Mutex;
 
 use self::feeds::{Broadcast, Feeds};
 use self::waiters::{WaiterId, Waiters};
+use self::withheld::{Item, Withheld};
 
 /// Why a node in quarantine keeps no subscriber.
 pub(crate) const MISLED: &str = "this node's data differs from that of the other replicas";
+
+/// Why a node gives up the messages that it has withheld.
+const LACKS_USERS: &str = "this node lacks a change of users or settings that another group has";
 
 /// The clients of one node that wait for changes. The state machines of all its groups share it.
 #[derive(Default)]
@@ -37,6 +43,8 @@ pub struct Listeners {
     /// How many waits have begun.
     waits: AtomicU64,
     pub(crate) feeds: Arc<Feeds>,
+    /// Items go on under this lock, so that they keep their order.
+    withheld: Mutex<Withheld>,
 }
 
 impl fmt::Debug for Listeners {
@@ -61,7 +69,7 @@ impl Listeners {
         self.waiters.lock().count_keys(condition)
     }
 
-    /// Hands on the messages of an entry.
+    /// Hands on the messages of an entry of the first group.
     pub(crate) fn on_messages(&self, messages: &Arc<[Message]>) {
         if messages.is_empty() || !self.feeds.are_open() {
             return;
@@ -70,6 +78,52 @@ impl Listeners {
             self.on_gap(MISLED);
         } else {
             self.feeds.send(&Broadcast::Messages(Arc::clone(messages)));
+        }
+    }
+
+    /// Hands on the messages of a further group, once this node has that group's `settings_changes`.
+    pub(crate) fn on_relayed_messages(&self, messages: &Arc<[Message]>, settings_changes: u64) {
+        if !self.feeds.are_open() {
+            return;
+        }
+        let mut withheld = self.withheld.lock();
+        if withheld.is_full() {
+            return self.give_up(&mut withheld);
+        }
+        self.pass_on(withheld.admit(Item::Messages(Arc::clone(messages)), settings_changes));
+    }
+
+    /// Makes `call`, which must not block, once all messages so far were handed on or given up.
+    pub(crate) fn after_messages(&self, call: impl FnOnce() + Send + 'static) {
+        let mut withheld = self.withheld.lock();
+        self.pass_on(withheld.admit(Item::Call(Box::new(call)), 0));
+    }
+
+    /// Notes that the front end now goes by settings with this many `changes`.
+    pub(crate) fn on_settings(&self, changes: u64) {
+        let mut withheld = self.withheld.lock();
+        self.pass_on(withheld.release(changes));
+    }
+
+    /// Cuts the subscribers off if a message has been withheld for `time_max`.
+    pub(crate) fn limit_withholding(&self, time_max: Duration) {
+        let mut withheld = self.withheld.lock();
+        if withheld.since().is_some_and(|since| since.elapsed() >= time_max) {
+            self.give_up(&mut withheld);
+        }
+    }
+
+    fn give_up(&self, withheld: &mut Withheld) {
+        self.on_gap(LACKS_USERS);
+        self.pass_on(withheld.take_all().into_iter().filter(|item| matches!(item, Item::Call(_))));
+    }
+
+    fn pass_on(&self, items: impl IntoIterator<Item = Item>) {
+        for item in items {
+            match item {
+                Item::Messages(messages) => self.on_messages(&messages),
+                Item::Call(call) => call(),
+            }
         }
     }
 

@@ -24,6 +24,8 @@ pub(super) struct Audience {
     /// Whether listeners of other nodes may be waiting for one of the last entries.
     has_news: bool,
     watched_entries_left: u32,
+    /// How often the settings had been changed when they were last published.
+    settings_changes: u64,
 }
 
 impl Audience {
@@ -49,10 +51,21 @@ impl Audience {
         keyspace.activity.reset();
     }
 
+    /// Reports that the machine has published settings with this many `changes`.
+    pub(super) fn report_settings(&mut self, changes: u64) {
+        let is_new = mem::replace(&mut self.settings_changes, changes) != changes;
+        if is_new && self.journal.is_none() {
+            // Every node must learn soon that a user has lost a right, and may withhold messages until then.
+            self.has_news = true;
+            self.listeners.on_settings(changes);
+        }
+    }
+
     /// Ends the reports on the entry at `index`.
     pub(super) fn end_entry(&mut self, index: Index) {
         if let Some(journal) = &self.journal {
-            journal.append(News { index, ..mem::take(&mut self.news) });
+            let settings_changes = self.settings_changes;
+            journal.append(News { index, settings_changes, ..mem::take(&mut self.news) });
         }
     }
 

@@ -370,6 +370,7 @@ impl KvMachine {
             self.gauges.set_data(totals);
         }
         self.published_settings.set(self.keyspace.settings());
+        self.audience.report_settings(self.keyspace.settings().changes());
         self.published_level.set(self.level());
         self.gauges.set_sessions(self.sessions.len());
     }

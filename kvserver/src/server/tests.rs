@@ -80,6 +80,12 @@ impl Cluster {
         end
     }
 
+    /// Puts `server`, which is of a further group, on this cluster's network, and returns an end to it.
+    pub(crate) fn end_to_further(&self, name: &str, server: &KvServer) -> Arc<dyn End> {
+        self.network.add_server(self.servers.len(), Arc::new(server.services()));
+        self.end(name, self.servers.len())
+    }
+
     pub(crate) fn clerk(&self, name: &str) -> Clerk {
         self.clerk_of(name, 0..self.servers.len())
     }

@@ -96,6 +96,7 @@ impl Watcher<'_> {
             return;
         }
 
+        listeners.limit_withholding(self.request_timeout);
         listeners.set_blind(is_out_of_step);
         listeners.set_misled(is_quarantined);
         if !is_out_of_step {

@@ -68,10 +68,15 @@ impl Subscribing {
         let offset = parser.begun();
         self.catch_up = Some(CatchUp { deadline: now + CATCH_UP_MAX, fed: parser.fed() });
 
+        let listeners = front.listeners.clone();
         front.store.catch_up(Box::new(move |result| {
             let caught_up = CatchUpResult { token: handle.token, offset, result };
             // If the event loop has ended, so has the connection.
-            let _ = handle.events.push(|events| events.published.caught_up.push(caught_up));
+            let report = move || _ = handle.events.push(|it| it.published.caught_up.push(caught_up));
+            match listeners {
+                Some(listeners) => listeners.after_messages(report),
+                None => report(),
+            }
         }));
     }
 

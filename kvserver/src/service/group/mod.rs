@@ -108,3 +108,6 @@ impl GroupClient {
         self.relay.close();
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -42,7 +42,8 @@ impl Wire for Question {}
 impl Question {
     /// Lets `node` answer the question of another node.
     pub(crate) fn serve(self, node: &Node, reply: ReplySlot) {
-        self.ask_here(node, move |it| reply.complete(it.and_then(|it| codec::encode(&it).ok())));
+        let level = Arc::clone(&node.level);
+        self.ask_here(node, move |it| reply.complete(it.and_then(|it| it.encode(level.get()).ok())));
     }
 
     /// A member without a leader gives no bulletin, because it may be missing news. Nor does one in
@@ -64,7 +65,7 @@ impl Question {
             Route::Here(node) => self.ask_here(node, done),
             Route::Peer(end) => {
                 let args = codec::encode(&self).expect("a question is three numbers");
-                let decode = |bytes: Vec<u8>| codec::decode(&bytes).ok();
+                let decode = |bytes: Vec<u8>| Bulletin::decode(&bytes).ok();
                 end.start(KV_NEWS, args, Completion::new(move |it| done(it.and_then(decode))));
             }
             Route::Nowhere => done(None),
@@ -252,7 +253,9 @@ impl Relay {
                 // The member on this node wakes the waiters itself.
                 let wakes = is_distant || was_distant;
                 for news in bulletin.news.iter().filter(|news| news.index > cursor) {
-                    news.messages.iter().for_each(|it| self.listeners.on_messages(it));
+                    for messages in &news.messages {
+                        self.listeners.on_relayed_messages(messages, bulletin.settings_changes);
+                    }
                     if wakes && news.has_flushed {
                         self.listeners.wake_all();
                     } else if wakes {

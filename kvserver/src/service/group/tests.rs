@@ -1,0 +1,118 @@
+//! The messages of a further group, at a node that has no replica of it.
+
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
+
+use oarlock_keyspace::Protocol;
+use oarlock_raft::PeerId;
+use oarlock_storage::MemoryPersister;
+
+use super::*;
+use crate::listeners::feeds::{Broadcast, FeedUser};
+use crate::server::tests::{Cluster, steady};
+use crate::{KvExtras, KvOptions, KvServer};
+
+const LONG: Duration = Duration::from_secs(20);
+
+/// The node has a first group of its own, so it learns of a change only when the test makes it there.
+struct Scene {
+    client: GroupClient,
+    /// The payloads of the node's messages, `gap`, and `caught up`.
+    heard: Receiver<String>,
+    tell: Sender<String>,
+    _feed: FeedUser,
+    second: KvServer,
+    _holder: Cluster,
+    node: Cluster,
+}
+
+fn execute(server: &KvServer, line: &str) {
+    let words = line.split(' ').map(Into::into).collect();
+    let op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
+    let deadline = Instant::now() + LONG;
+    while server.level() < oarlock_keyspace::Level::HIGHEST {
+        assert!(Instant::now() < deadline, "the level does not rise");
+        std::thread::yield_now();
+    }
+    server.client().execute(vec![op]).unwrap();
+}
+
+impl Scene {
+    /// The node withholds messages for `request_timeout` at most.
+    fn new(request_timeout: Duration) -> Self {
+        let node = Cluster::new(1, KvOptions { request_timeout, ..KvOptions::default() });
+        let holder = Cluster::new(1, KvOptions::default());
+        let first_group = Some(holder.servers[0].clone());
+        let extras = KvExtras { first_group, group_number: 1, ..KvExtras::default() };
+        let members = oarlock_raft::Cluster::of(PeerId(0), std::collections::BTreeMap::new());
+        let persister = Box::new(MemoryPersister::new());
+        let second = KvServer::open_with(PeerId(0), members, persister, steady(), extras).unwrap();
+        execute(&second, "DEL k");
+
+        let end = holder.end_to_further("second", &second);
+        let first = node.servers[0].client();
+        let client = GroupClient::start(2, &first, Box::new(move |_| Some(Arc::clone(&end)))).unwrap();
+        client.hear(LeaderHint { replicas: vec![PeerId(0)], ..LeaderHint::default() });
+
+        let (tell, heard) = channel();
+        let sender = tell.clone();
+        let feed = first.listeners().feeds.open(0, move |broadcast| {
+            let text = match broadcast {
+                Broadcast::Messages(it) => String::from_utf8_lossy(&it[0].payload).into_owned(),
+                Broadcast::Gap(_) => "gap".to_owned(),
+            };
+            _ = sender.send(text);
+        });
+        Self { client, heard, tell, _feed: feed, second, _holder: holder, node }
+    }
+
+    /// Publishes `payload` in the further group, and waits until the node's relay has it.
+    fn publish(&self, payload: &str) {
+        execute(&self.second, &format!("PUBLISH news {payload}"));
+        let (sender, caught_up) = channel();
+        self.client.catch_up(Box::new(move |result| _ = sender.send(result)));
+        caught_up.recv_timeout(LONG).unwrap().unwrap();
+    }
+
+    fn ask_for_catching_up(&self) {
+        let tell = self.tell.clone();
+        let listeners = self.node.servers[0].client().listeners();
+        listeners.after_messages(move || _ = tell.send("caught up".to_owned()));
+    }
+
+    fn next(&self) -> String {
+        self.heard.recv_timeout(LONG).unwrap()
+    }
+}
+
+#[test]
+fn a_message_waits_until_the_node_has_the_users_that_its_group_had() {
+    let scene = Scene::new(LONG);
+    scene.publish("before");
+    assert_eq!(scene.next(), "before");
+
+    for user in ["one", "two"] {
+        execute(&scene.second, &format!("ACL SETUSER {user} off"));
+        scene.publish(user);
+    }
+    scene.ask_for_catching_up();
+    for user in ["one", "two"] {
+        assert!(scene.heard.try_recv().is_err(), "the node lacks the user {user}");
+        execute(&scene.node.servers[0], &format!("ACL SETUSER {user} off"));
+        assert_eq!(scene.next(), user);
+    }
+    assert_eq!(scene.next(), "caught up");
+}
+
+#[test]
+fn subscribers_are_cut_off_if_their_node_does_not_get_those_users() {
+    let scene = Scene::new(KvOptions::default().request_timeout);
+    execute(&scene.second, "ACL SETUSER app off");
+    scene.publish("lost");
+    scene.ask_for_catching_up();
+    assert_eq!([scene.next(), scene.next()], ["gap", "caught up"]);
+
+    execute(&scene.node.servers[0], "ACL SETUSER app off");
+    scene.publish("later");
+    assert_eq!(scene.next(), "later");
+}
