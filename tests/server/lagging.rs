@@ -98,6 +98,30 @@ fn a_deleted_user_gets_no_later_message_of_another_group_at_such_a_node() {
 }
 
 #[test]
+fn a_node_that_is_cut_off_from_the_leader_of_a_further_group_names_no_master() {
+    let (nodes, links) = start_with(&[]);
+    run_at(&nodes, 1, "group add");
+    let roles = Roles::of(&nodes);
+    let wait_until_master_is = |id, is_named: bool| {
+        let mut redis = nodes.redis(id);
+        wait_for("the node's answer as a Sentinel", || {
+            let question = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
+            let master = query::<Option<Vec<String>>>(&mut redis, question).ok()?;
+            (master.is_some() == is_named).then_some(())
+        });
+    };
+    wait_until_master_is(roles.follower, true);
+
+    links.cut(roles.second_leader, roles.follower);
+    wait_until_master_is(roles.follower, false);
+    wait_until_master_is(roles.first_leader, true);
+    wait_until_master_is(roles.second_leader, true);
+
+    links.mend(roles.second_leader, roles.follower);
+    wait_until_master_is(roles.follower, true);
+}
+
+#[test]
 fn a_change_of_users_succeeds_only_when_every_group_has_it_however_often_it_is_sent() {
     let mut nodes = Nodes::start();
     nodes.leader();

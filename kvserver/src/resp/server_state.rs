@@ -216,8 +216,8 @@ impl FrontEnd {
 
 /// Monitoring.
 impl FrontEnd {
-    /// Lets `INFO` and `CLUSTER` show the health of the whole cluster. `source` runs on an event loop
-    /// for each such command, and must not block. Only the first call has an effect.
+    /// Lets `INFO` and `CLUSTER` show the health of the whole cluster, and `SENTINEL` go by it. `source` runs
+    /// on an event loop for each such command, and must not block. Only the first call has an effect.
     pub fn show_health_of(&self, source: impl Fn() -> HealthSummary + Send + Sync + 'static) {
         _ = self.health.set(Box::new(source));
     }

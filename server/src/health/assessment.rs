@@ -42,6 +42,9 @@ pub struct Readiness {
     pub is_ready: bool,
     /// Whether the node is a sound voter in each of its groups.
     pub is_sound_voter: bool,
+    /// Whether a group has a leader that the node has not reached for longer than an election takes.
+    #[serde(skip)]
+    pub(crate) is_cut_off: bool,
     pub sentence: String,
 }
 
@@ -137,7 +140,7 @@ impl Health {
         self.findings.iter().all(|finding| finding.severity != Severity::Critical)
     }
 
-    /// The part that `INFO` and `CLUSTER` show.
+    /// The part that `INFO`, `CLUSTER` and `SENTINEL` go by.
     pub fn for_redis_clients(&self) -> HealthSummary {
         let unserved =
             self.groups.iter().filter(|group| group.is_needed() && !group.is_served_here);
@@ -156,6 +159,7 @@ impl Health {
 
         let mut summary = HealthSummary::default();
         summary.is_ready = self.readiness.is_ready;
+        summary.is_cut_off = self.readiness.is_cut_off;
         summary.may_stop_one_more = self.verdict.may_stop_one_more;
         summary.groups = self.groups.len();
         summary.groups_without_leader = unserved.clone().count();

@@ -2,8 +2,8 @@
 //!
 //! A client with one address cannot leave a dead node. A client that is given all nodes as its Sentinels
 //! asks the next one, and so connects to a node that is alive. Every node takes writes, so there is no
-//! fail-over to announce. A node that has no leader, or is out of step, names no master, and the client
-//! asks further.
+//! fail-over to announce. A node names no master if it has no leader, is out of step, or is cut off from
+//! the leader of any group. The client then asks further.
 
 use super::cluster::{Node, member_name, nodes_of};
 use super::command::help;
@@ -101,7 +101,7 @@ pub(in crate::resp) fn sends_away(front: &FrontEnd, client: &Client, error: &Exe
     }
     match error {
         ExecuteError::NoLeader { .. } | ExecuteError::Stopped => true,
-        ExecuteError::UnknownResult { .. } => front.store.status().leader.is_none(),
+        ExecuteError::UnknownResult { .. } => front.store.status().leader.is_none() || is_cut_off(front),
         _ => false,
     }
 }
@@ -159,7 +159,12 @@ fn describe_master(context: &Context<'_>, name: &[u8]) -> CommandResult {
 
 /// Whether clients should come to this node.
 fn is_fit(context: &Context<'_>, status: &NodeStatus) -> bool {
-    status.leader.is_some() && context.front.store.is_in_step()
+    status.leader.is_some() && context.front.store.is_in_step() && !is_cut_off(context.front)
+}
+
+/// Whether other nodes reach the leader of a group, and this one does not.
+fn is_cut_off(front: &FrontEnd) -> bool {
+    front.health().is_some_and(|health| health.is_cut_off)
 }
 
 /// The fields that masters and Sentinels have in common. All values are texts.

@@ -1,4 +1,4 @@
-//! The health of the whole cluster, as far as `INFO` and `CLUSTER` show it.
+//! The health of the whole cluster, as far as `INFO`, `CLUSTER` and `SENTINEL` go by it.
 //!
 //! The front end asks no other node. The program that runs it knows the cluster's health, and gives
 //! the front end a function that sums it up.
@@ -16,6 +16,9 @@ pub(in crate::resp) type HealthSource = Box<dyn Fn() -> HealthSummary + Send + S
 pub struct HealthSummary {
     /// Whether this node should get clients.
     pub is_ready: bool,
+    /// Whether a group has a leader that this node has not reached for longer than an election takes.
+    #[doc(hidden)]
+    pub is_cut_off: bool,
     /// Whether each group keeps its majority if any one node stops.
     pub may_stop_one_more: bool,
     /// The number of groups.

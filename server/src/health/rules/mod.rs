@@ -290,5 +290,16 @@ fn readiness(picture: &Picture, groups: &[Group]) -> Readiness {
         }
     };
     let sentence = format!("Node {me} {predicate}.");
-    Readiness { is_ready: obstacle.is_none(), is_sound_voter, sentence }
+    let is_cut_off =
+        needed().any(|group| cut_off.contains(&group.id) && !may_be_electing(picture, group));
+    Readiness { is_ready: obstacle.is_none(), is_sound_voter, is_cut_off, sentence }
+}
+
+/// Whether this node's member of `group` has only just lost its leader. The reports of the other nodes are
+/// older than that, and may still name the leader.
+fn may_be_electing(picture: &Picture, group: &Group) -> bool {
+    let trend = picture.trends.get(&group.id);
+    let leaderless_for = trend.and_then(|trend| trend.leaderless_for.get(&picture.me));
+    picture.status(picture.me, group.id).is_some_and(|own| own.leader.is_none())
+        && leaderless_for.is_none_or(|time| *time < CUT_OFF_AFTER)
 }

@@ -159,6 +159,26 @@ fn nodes_stay_ready_while_one_of_two_groups_has_lost_its_majority() {
 }
 
 #[test]
+fn a_node_counts_as_cut_off_neither_in_an_election_nor_while_a_group_has_no_leader() {
+    let is_cut_off = |picture: &Picture| assess(picture).for_redis_clients().is_cut_off;
+    let mut picture = cluster(&[&[1, 2, 3], &[2, 1, 3]]);
+    picture.nodes.insert(2, Contact::Silent(LONG));
+    member(&mut picture, 1, 2).leader = None;
+    assert!(!is_cut_off(&picture), "the report of node 3 may be from before the election");
+
+    picture.trends.get_mut(&2).unwrap().leaderless_for.insert(1, CUT_OFF_AFTER);
+    assert!(is_cut_off(&picture));
+    member(&mut picture, 3, 2).leader = None;
+    assert!(!is_cut_off(&picture), "no other node would do better");
+
+    let mut without_replica = cluster(&[&[1, 2, 3, 4], &[2, 3, 4]]);
+    for (silence, expected) in [(Duration::from_secs(1), false), (DEAD_AFTER, true)] {
+        without_replica.nodes.insert(2, Contact::Silent(silence));
+        assert_eq!(is_cut_off(&without_replica), expected);
+    }
+}
+
+#[test]
 fn a_node_that_is_cut_off_lags_or_stops_is_not_ready() {
     let sound = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
 
