@@ -1,7 +1,7 @@
 //! The limits on the pending deliveries of a group.
 //!
-//! A blocking pop that finds no room replies as if it had found nothing, so its client waits on. Once
-//! there is more room, the pop's keys count as written, which wakes their waiters.
+//! The client of a blocking pop that finds no room waits on. Once there is more room, the pop's keys count
+//! as written, which wakes their waiters.
 
 use crate::activity::Room;
 use crate::bytes::Bytes;

@@ -3,6 +3,7 @@
 use crate::bytes::Bytes;
 use crate::collection::tests::TestStore;
 use crate::commands::Scope;
+use crate::commands::waiting::row::Probe;
 use crate::execute::{execute, scope_of};
 use crate::key::key_slot;
 use crate::operation::Settlement::{Confirm, HandBack, Prolong};
@@ -231,7 +232,7 @@ fn pops_are_refused_while_too_much_is_pending_but_confirmations_never() {
     store.pop("BRPOP q 0");
     store.pop("BZPOPMIN z 0");
     for waits in ["BLPOP q 0", "BZPOPMIN z 0"] {
-        assert_eq!(store.try_pop(waits), Answer::Reply("*-1\r\n".into()));
+        assert_eq!(store.try_pop(waits), Probe::NoRoom.into());
     }
     let Answer::Reply(refusal) = store.try_pop("LPOP q") else { panic!() };
     assert!(refusal.starts_with(b"-TRYAGAIN too many"));

@@ -256,6 +256,9 @@ fn run_command(
         && let Some(wait) = command.wait_of(arguments)
     {
         context.data.await_room_for_delivery(&arguments[wait.keys]);
+        if context.data.rules().names_lack_of_room {
+            return Ok(Outcome::Probe(Probe::NoRoom));
+        }
         return Ok(Outcome::Reply(Reply::NullArray));
     }
     result.map(Outcome::Reply)

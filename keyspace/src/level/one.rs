@@ -19,6 +19,7 @@ pub(super) const RULES: Rules = Rules {
     scan_begin_steps_max: (1 << 20) * STEPS_PER_KEY,
     rolls_back_watches: false,
     expires_only_at_owner: false,
+    names_lack_of_room: false,
     names_exceeded_work: false,
     names_unknown_command: false,
     restores_only_strings: true,

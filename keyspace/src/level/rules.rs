@@ -37,6 +37,9 @@ pub struct Rules {
     /// Whether keys expire and deliveries return only at the group that serves their slot. Otherwise
     /// the old group goes on with both after its release, and strings expire in foreign slots too.
     pub expires_only_at_owner: bool,
+    /// Whether a blocking pop says that it has found no room for its delivery. Otherwise it replies as if it
+    /// had found no element.
+    pub(crate) names_lack_of_room: bool,
     /// Whether too much work has errors of its own. Otherwise it gets that of too large an answer.
     pub(crate) names_exceeded_work: bool,
     /// Whether the error for an unknown command within a script names the command.
@@ -62,6 +65,7 @@ pub(super) const RULES: Rules = Rules {
     scan_begin_steps_max: UNIT_WORK_STEPS_MAX,
     rolls_back_watches: true,
     expires_only_at_owner: true,
+    names_lack_of_room: true,
     names_exceeded_work: true,
     names_unknown_command: true,
     restores_only_strings: false,

@@ -11,5 +11,6 @@ pub(super) const RULES: Rules = Rules {
     #[cfg(feature = "scripts")]
     script_dialect: oarlock_lua::Dialect::Two,
     expires_only_at_owner: false,
+    names_lack_of_room: false,
     ..rules::RULES
 };

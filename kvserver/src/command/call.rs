@@ -115,17 +115,15 @@ fn wait(link: &mut dyn Link, mut call: WaitingCall) -> Result<Answer, Error> {
                 confirm(link, &answer);
                 return Ok(answer);
             }
-            Finding::Nothing if is_late => return Ok(Answer::Nil),
-            Finding::Ready if !has_waited => Attempt::Take,
+            Finding::Nothing if is_late => {
+                return Ok(call.error_at_time_out().map_or(Answer::Nil, Answer::Error));
+            }
+            Finding::Ready if is_late || !has_waited => Attempt::Take,
             Finding::Due => Attempt::Take,
             finding => {
                 has_waited = true;
-                match link.next_attempt(&call, finding, deadline)? {
-                    Some(next) => next,
-                    // The older waiters that came first may not have been woken.
-                    None if finding == Finding::Ready => Attempt::Take,
-                    None => return Ok(Answer::Nil),
-                }
+                let next = link.next_attempt(&call, finding, deadline)?;
+                next.unwrap_or_else(|| call.attempt_at_time_out(finding))
             }
         };
     }

@@ -617,7 +617,12 @@ impl Conversation {
                 let id = self.end_wait()?;
                 self.reply_to_call(id, result, out);
             }
-            Step::Closes => {
+            // Many workers exit at an error. Those that know Sentinels connect again after a hang-up.
+            Step::IsRefused(error) if !sentinel::has_served(&self.front, &self.state.client) => {
+                let id = self.end_wait()?;
+                self.reply_to_call(id, Err(error.into()), out);
+            }
+            Step::IsRefused(_) | Step::Closes => {
                 self.end_wait();
                 self.state.is_closing = true;
             }

@@ -7,9 +7,10 @@ use crate::bytes::Bytes;
 use crate::commands::context::{DataCommand, Planned};
 use crate::commands::routing::is_null;
 use crate::commands::waiting::row::{AwaitedKey, Probe, Source, Wait};
-use crate::operation::{Answer, Op, Protocol};
+use crate::operation::{Answer, Op, OpError, Protocol};
 
-/// A call of a command that waits if it finds nothing. At its time-out it replies the null array.
+/// A call of a command that waits if it finds nothing. At its time-out it replies the null array, unless
+/// it has found elements that it could not take.
 pub struct WaitingCall {
     command: &'static DataCommand,
     source: &'static Source,
@@ -17,6 +18,10 @@ pub struct WaitingCall {
     arguments: Vec<Bytes>,
     db: u8,
     protocol: Protocol,
+    /// Whether the last attempt has found no room for its delivery.
+    lacks_room: bool,
+    /// Whether the attempts are made only because the time is up.
+    is_late: bool,
 }
 
 /// The two ways to ask the store for a [`WaitingCall`].
@@ -51,7 +56,8 @@ impl WaitingCall {
     ) -> Option<Self> {
         let wait = command.wait_of(arguments)?;
         let source = &command.waiting?.source;
-        Some(Self { command, source, wait, arguments: arguments.to_vec(), db, protocol })
+        let arguments = arguments.to_vec();
+        Some(Self { command, source, wait, arguments, db, protocol, lacks_room: false, is_late: false })
     }
 
     /// The arguments, which begin with the command's name.
@@ -89,10 +95,28 @@ impl WaitingCall {
         }
     }
 
+    /// The attempt of a call that has slept until its time-out, after one with this `finding`. There may be
+    /// data that it was not woken for: its node lags, or an older call could not take that data.
+    #[doc(hidden)]
+    pub fn attempt_at_time_out(&mut self, finding: Finding) -> Attempt {
+        self.is_late = true;
+        if finding == Finding::Ready { Attempt::Take } else { Attempt::Probe }
+    }
+
+    /// The error with which the call times out, if its last attempt has left elements behind.
+    #[doc(hidden)]
+    pub fn error_at_time_out(&self) -> Option<OpError> {
+        self.lacks_room.then_some(OpError::TooManyDeliveries)
+    }
+
     /// Takes the answer to an attempt that was not postponed.
     pub fn on_answer(&mut self, answer: &Answer) -> Finding {
-        match Probe::of(answer) {
-            Some(Probe::Empty) => Finding::Nothing,
+        let probe = Probe::of(answer);
+        self.lacks_room = probe == Some(Probe::NoRoom);
+        // As in Redis, a call that sleeps ignores a key that has got another type.
+        let is_nothing = |reply: &[u8]| is_null(reply) || (self.is_late && reply.starts_with(b"-WRONGTYPE"));
+        match probe {
+            Some(Probe::Empty | Probe::NoRoom) => Finding::Nothing,
             Some(Probe::Pinned(arguments)) => {
                 if arguments.len() == self.arguments.len() {
                     self.arguments = arguments;
@@ -101,7 +125,7 @@ impl WaitingCall {
             }
             Some(Probe::Ready) => Finding::Ready,
             Some(Probe::Due) => Finding::Due,
-            None if matches!(answer, Answer::Reply(reply) if is_null(reply)) => Finding::Nothing,
+            None if matches!(answer, Answer::Reply(reply) if is_nothing(reply)) => Finding::Nothing,
             None => Finding::Reply,
         }
     }

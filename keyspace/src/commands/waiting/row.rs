@@ -48,7 +48,7 @@ pub(crate) struct Wait {
     pub(crate) group: Option<usize>,
 }
 
-/// The result of a probe.
+/// The result of a probe, or of a try that has no reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Probe {
     /// A try would find nothing.
@@ -59,6 +59,9 @@ pub(crate) enum Probe {
     Ready,
     /// A try would change the state even if it found nothing, so it must not wait for its turn.
     Due,
+    /// A try has found elements, but no room for their delivery. A clerk of release 0.2.0 takes its answer
+    /// for `Pinned` arguments that do not fit, and so waits on.
+    NoRoom,
 }
 
 impl From<Probe> for Answer {
@@ -68,6 +71,7 @@ impl From<Probe> for Answer {
             Probe::Pinned(arguments) => Self::List(arguments.into_iter().map(Some).collect()),
             Probe::Ready => Self::Integer(1),
             Probe::Due => Self::Ok,
+            Probe::NoRoom => Self::List(Vec::new()),
         }
     }
 }
@@ -77,6 +81,7 @@ impl Probe {
     pub(crate) fn of(answer: &Answer) -> Option<Self> {
         match answer {
             Answer::Nil => Some(Self::Empty),
+            Answer::List(arguments) if arguments.is_empty() => Some(Self::NoRoom),
             Answer::List(arguments) => {
                 arguments.iter().cloned().collect::<Option<_>>().map(Self::Pinned)
             }

@@ -94,9 +94,9 @@ const MASTER_NAME: &str = "mymaster";
 const HOSTS_MAX: usize = 10_000;
 
 /// Whether `error` means that `client` must look for another master, which it does only when its
-/// connection is closed. A node cannot tell a Sentinel client from the other clients of its host.
+/// connection is closed.
 pub(in crate::resp) fn sends_away(front: &FrontEnd, client: &Client, error: &ExecuteError) -> bool {
-    if !front.sentinel_hosts.lock().contains(host_of(client)) {
+    if !has_served(front, client) {
         return false;
     }
     match error {
@@ -104,6 +104,12 @@ pub(in crate::resp) fn sends_away(front: &FrontEnd, client: &Client, error: &Exe
         ExecuteError::UnknownResult { .. } => front.store.status().leader.is_none() || is_cut_off(front),
         _ => false,
     }
+}
+
+/// Whether `client` may have found this node through `SENTINEL`. A node cannot tell such a client from the
+/// other clients of its host.
+pub(in crate::resp) fn has_served(front: &FrontEnd, client: &Client) -> bool {
+    front.sentinel_hosts.lock().contains(host_of(client))
 }
 
 fn host_of(client: &Client) -> &str {

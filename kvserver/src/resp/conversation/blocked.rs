@@ -2,17 +2,17 @@
 //!
 //! The command alternates between attempts, each a request of its own, and sleep. The node's
 //! [`Listeners`] say when the next attempt is due. A time-out or `CLIENT UNBLOCK`
-//! takes effect only between attempts, so it never drops an element that was taken. A command times out only
-//! if its last attempt has found nothing, so its nil is true also at a node that lags.
+//! takes effect only between attempts, so it never drops an element that was taken. A command that has slept until
+//! its time-out makes one more attempt, so its nil is true whether or not it was woken.
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_keyspace::Answer;
 use oarlock_keyspace::commands::{
     Attempt, CommandError, CommandId, CommandResult, Finding, WaitingCall,
 };
 use oarlock_keyspace::reply::Reply;
+use oarlock_keyspace::{Answer, OpError};
 
 use crate::listeners::{Listeners, Waiter};
 use crate::resp::commands::context::ClientState;
@@ -31,6 +31,8 @@ pub(super) enum Step {
     Sleeps,
     /// It ends without data, with this reply.
     GivesUp(CommandResult),
+    /// It times out beside elements that it could not take, for this reason.
+    IsRefused(OpError),
     /// It ends without a reply, because the connection is ending.
     Closes,
 }
@@ -48,6 +50,7 @@ pub(super) enum Outcome<'a> {
 }
 
 /// The command that a conversation waits in.
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(super) struct Blocked {
     id: CommandId,
     call: WaitingCall,
@@ -61,6 +64,8 @@ pub(super) struct Blocked {
     is_next_owed: bool,
     /// What the last attempt has found.
     finding: Finding,
+    /// Whether the command has slept since that attempt.
+    is_finding_old: bool,
     deadline: Option<Instant>,
     has_slept: bool,
     /// Whether the client is evicted, so that the attempt in flight is the last.
@@ -88,6 +93,7 @@ impl Blocked {
             next: Some(attempt),
             is_next_owed: true,
             finding: Finding::Nothing,
+            is_finding_old: false,
             has_slept: false,
             is_abandoned: false,
         }
@@ -121,12 +127,15 @@ impl Blocked {
                 Step::GivesUp(Err(CommandError::with_code("UNBLOCKED", message)))
             }
             Blocking::Unblocked { is_error: false } => Step::GivesUp(Ok(Reply::NullArray)),
-            // The older waiters that came first may not have been woken.
-            _ if is_late && self.finding == Finding::Ready => {
+            _ if is_late && (self.is_finding_old || self.finding == Finding::Ready) => {
                 self.waiter.take_call();
-                Step::Attempt(self.request(Attempt::Take))
+                let attempt = self.call.attempt_at_time_out(self.finding);
+                Step::Attempt(self.request(attempt))
             }
-            _ if is_late => Step::GivesUp(Ok(Reply::NullArray)),
+            _ if is_late => {
+                let error = self.call.error_at_time_out();
+                error.map_or(Step::GivesUp(Ok(Reply::NullArray)), Step::IsRefused)
+            }
             _ => self.attempt_or_sleep(),
         }
     }
@@ -135,6 +144,7 @@ impl Blocked {
         if let Some(attempt) = self.next.take().or_else(|| self.waiter.take_call()) {
             return Step::Attempt(self.request(attempt));
         }
+        self.is_finding_old = true;
         if self.has_slept {
             return Step::Sleeps;
         }
@@ -178,6 +188,7 @@ impl Blocked {
             finding => {
                 self.next = self.waiter.next_attempt(finding);
                 self.finding = finding;
+                self.is_finding_old = false;
                 self.is_next_owed = finding != Finding::Nothing;
                 Outcome::GoesOn
             }

@@ -6,10 +6,10 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::Barrier;
 use std::time::Instant;
 
-use oarlock_keyspace::{Answer, Bytes, Confirmation, Settlement};
+use oarlock_keyspace::{Answer, Bytes, Confirmation, Receipt, Settlement};
 use socket2::{Domain, SockRef, Socket, Type};
 
-use super::port::{Port, exchange, expect_replies};
+use super::port::{Port, exchange, expect_replies, read_all};
 use super::*;
 use crate::resp::connection::unconfirmed::{HOLD_MAX, Unconfirmed};
 
@@ -134,9 +134,9 @@ fn a_reply_that_arrives_after_the_node_has_closed_its_side_is_confirmed() {
     assert_eq!(len_when_settled(&port), 0);
 }
 
-#[test]
-fn a_pop_without_room_for_its_delivery_sleeps_until_there_is_room_and_small_pops_pass() {
-    let port = port_with(&["small"]);
+/// Leaves room for small deliveries only, and a large element in the list `large`. Returns the receipt of
+/// one of the large deliveries.
+fn fill_deliveries(port: &Port) -> Receipt {
     let large = Bytes::from(vec![b'j'; 4 << 20]);
     let command = |words: Vec<Bytes>| {
         let mut batch = Batch::default();
@@ -153,6 +153,15 @@ fn a_pop_without_room_for_its_delivery_sleeps_until_there_is_room_and_small_pops
     }
     push();
 
+    let Some(Answer::Delivered(delivered)) = unconfirmed else { panic!() };
+    delivered.receipt
+}
+
+#[test]
+fn a_pop_without_room_for_its_delivery_sleeps_until_there_is_room_and_small_pops_pass() {
+    let port = port_with(&["small"]);
+    let receipt = fill_deliveries(&port);
+
     let mut worker = port.connect();
     worker.write_all(b"BLPOP large 0\r\n").unwrap();
     port.wait_for_info("blocked_clients", |count| count == 1);
@@ -162,10 +171,38 @@ fn a_pop_without_room_for_its_delivery_sleeps_until_there_is_room_and_small_pops
     assert_eq!(port.store.state.lock().index, before, "the worker writes no log");
     exchange(&mut other, "BLPOP q 0\r\n", "*2\r\n$1\r\nq\r\n$5\r\nsmall\r\n");
 
-    let Some(Answer::Delivered(delivered)) = unconfirmed else { panic!() };
-    let settle = Op::Settle { receipt: delivered.receipt, settlement: Settlement::Confirm };
-    port.store.execute(vec![settle]).unwrap();
+    port.store.execute(vec![Op::Settle { receipt, settlement: Settlement::Confirm }]).unwrap();
     expect_replies(&mut worker, "*2\r\n$5\r\nlarge\r\n$4194304\r\nj");
+}
+
+#[test]
+fn a_pop_without_room_for_its_delivery_never_times_out_with_nil() {
+    const REFUSAL: &str = "-TRYAGAIN too many popped elements";
+
+    let port = port_at(crate::Level::THREE, &["small"]);
+    let receipt = fill_deliveries(&port);
+    exchange(&mut port.connect(), "BLPOP large 0.05\r\n", REFUSAL);
+
+    // Only the older worker is woken for the job.
+    let [mut older, mut younger, mut other] = [(); 3].map(|()| port.connect());
+    older.write_all(b"BLPOP jobs 0\r\n").unwrap();
+    port.wait_for_info("blocked_clients", |count| count == 1);
+    let asked = Instant::now();
+    let bytes_in = port.listener.bytes_in();
+    younger.write_all(b"BLPOP jobs 1\r\n").unwrap();
+    port.wait_for_bytes(bytes_in + 1);
+    exchange(&mut other, "RENAME large jobs\r\n", "+OK\r\n");
+    // On a machine that stalls for the whole time-out, the younger worker may rightly have got nil.
+    if asked.elapsed() < Duration::from_secs(1) {
+        expect_replies(&mut younger, REFUSAL);
+    }
+
+    redis::cmd("SENTINEL").arg("MASTERS").exec(&mut port.redis("")).unwrap();
+    other.write_all(b"BLPOP jobs 0.05\r\n").unwrap();
+    assert_eq!(read_all(other), "", "the workers of Sentinels exit at an error");
+
+    port.store.execute(vec![Op::Settle { receipt, settlement: Settlement::Confirm }]).unwrap();
+    expect_replies(&mut older, "*2\r\n$4\r\njobs\r\n$4194304\r\nj");
 }
 
 #[test]

@@ -87,6 +87,38 @@ fn a_pop_does_not_time_out_beside_an_element_that_no_older_waiter_was_woken_for(
 }
 
 #[test]
+fn a_pop_that_was_not_woken_looks_once_more_at_its_time_out() {
+    for (write, expected) in [("RPUSH q a", popped("q", "a")), ("APPEND q a", "*-1\r\n".to_owned())] {
+        let unseen = Port::at_highest_level(1);
+        exchange(&mut unseen.connect(), &format!("{write}\r\n"), ":1\r\n");
+
+        // The first probe is answered from the empty state, and then the state is exchanged.
+        let port = Port::at_highest_level(1);
+        let release = Arc::new(std::sync::Barrier::new(2));
+        port.store.state.lock().release = Some(Arc::clone(&release));
+        let mut client = port.connect();
+        let asked = std::time::Instant::now();
+        client.write_all(b"BLPOP q 0.5\r\n").unwrap();
+        port.wait_for(|state| state.requests.len() == 1);
+        let mut state = port.store.state.lock();
+        state.machine = std::mem::take(&mut unseen.store.state.lock().machine);
+        state.index = 1;
+        drop(state);
+        release.wait();
+
+        // On a machine that stalls for the whole time-out, the first probe is the last.
+        let mut observer = port.redis("");
+        while asked.elapsed() < Duration::from_millis(500) {
+            let info: String = redis::cmd("INFO").arg("clients").query(&mut observer).unwrap();
+            if info.contains("blocked_clients:1") {
+                expect_replies(&mut client, &expected);
+                break;
+            }
+        }
+    }
+}
+
+#[test]
 fn a_waiter_that_takes_nothing_passes_its_turn_on() {
     let port = Port::at_highest_level(2);
     let mut first = port.waiter(1, "BRPOPLPUSH q text 0");
