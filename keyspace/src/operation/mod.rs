@@ -325,6 +325,13 @@ impl<B> Op<B> {
         }
     }
 
+    /// Whether this is a settlement that the builds of `level` cannot read.
+    #[doc(hidden)]
+    pub fn is_settlement_above(&self, level: Level) -> bool {
+        matches!(self, Self::Settle { settlement, .. } if settlement.needs_level_three())
+            && level < Level::THREE
+    }
+
     /// Whether this operation changes nothing, so that it need not go through the log.
     pub fn is_read(&self) -> bool {
         matches!(

@@ -44,3 +44,11 @@ pub enum Settlement {
     #[doc(hidden)]
     Prolong,
 }
+
+impl Settlement {
+    /// Whether only the logs of level 3 and above can hold it.
+    #[doc(hidden)]
+    pub fn needs_level_three(self) -> bool {
+        !matches!(self, Self::Confirm | Self::HandBack)
+    }
+}

@@ -19,8 +19,8 @@ use oarlock_rpc::codec::CodecError;
 use super::{KeyCounts, KvMachine, snapshot};
 use crate::service::request::{RequestOutcome, ShardCall, Work};
 
-/// Checks that this build can read a command for a shard state.
-pub type CommandCheck = fn(&[u8]) -> Result<(), CodecError>;
+/// Checks that this build, and each other one of this level, can read a command for a shard state.
+pub type CommandCheck = fn(&[u8], Level) -> Result<(), CodecError>;
 
 /// The part of a group's replicated state that knows which slots the group owns.
 pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
@@ -38,7 +38,7 @@ pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
 
     /// The check that a command must pass before a leader appends it. By default every command passes.
     fn command_check(&self) -> CommandCheck {
-        |_| Ok(())
+        |_, _| Ok(())
     }
 
     /// Is told the records that were written, or removed after they had expired.
@@ -157,7 +157,7 @@ impl KvMachine {
 impl KvMachine {
     /// The check of the shard state's commands. Without a shard state every command passes.
     pub(crate) fn command_check(&self) -> CommandCheck {
-        self.shard_state.as_ref().map_or(|_| Ok(()), |shard_state| shard_state.command_check())
+        self.shard_state.as_ref().map_or(|_, _| Ok(()), |shard_state| shard_state.command_check())
     }
 
     /// Executes the `work` of the entry at `index`, through the shard state if it is addressed to that.
@@ -192,7 +192,7 @@ impl KvMachine {
     /// Above level 2 every leader appends only the commands that it can read, so an unreadable one is
     /// of a later build. Up to level 2 a leader may append any bytes of a clerk, which all peers skip.
     fn check_skipped(&self, index: u64, call: ShardCall<'_>) -> Result<(), CodecError> {
-        let Err(error) = self.command_check()(call.command) else { return Ok(()) };
+        let Err(error) = self.command_check()(call.command, self.level()) else { return Ok(()) };
         if self.level() > Level::TWO {
             let reason = format!("it is of a later build ({error})");
             return Err(CodecError::Malformed { type_name: "a command for a group", reason });

@@ -24,9 +24,7 @@
 use std::sync::Arc;
 
 use oarlock_keyspace::clock::Stamp;
-use oarlock_keyspace::{
-    Answer, Answers, Batch, Bytes, Callers, Level, Op, OpError, Protocol, Settlement,
-};
+use oarlock_keyspace::{Answer, Answers, Batch, Bytes, Callers, Level, Op, OpError, Protocol};
 use oarlock_raft::{EntryId, PeerId, Vouch};
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::{self, CodecError, Wire};
@@ -361,11 +359,6 @@ impl ServiceRequest {
     pub(crate) fn has_raise(&self) -> bool {
         matches!(self.action, Action::RaiseLevel { .. })
             || self.ops().iter().any(|op| matches!(op, Op::RaiseLevel { .. }))
-    }
-
-    /// Whether the request prolongs a delivery.
-    pub(crate) fn has_prolongation(&self) -> bool {
-        self.ops().iter().any(|op| matches!(op, Op::Settle { settlement: Settlement::Prolong, .. }))
     }
 
     /// The same request on behalf of these `callers`.

@@ -137,15 +137,15 @@ impl Node {
         if is_cut_at(level) {
             Arc::make_mut(&mut request).cut_down_for(level);
         }
-        // Nor could it read a prolongation. Those travel alone, and the next one follows in seconds.
-        if level < Level::THREE && request.has_prolongation() {
+        // Nor could it read a later settlement. Those travel alone, and without them a delivery returns.
+        if request.ops().iter().any(|op| op.is_settlement_above(level)) {
             let answers = vec![Answer::Error(OpError::LeaderOnly); request.list_len()];
             return done(KvReply::Answers(answers.into()));
         }
 
         if let Action::CallShard { command, .. } = &request.action
             && !request.is_read()
-            && let Err(error) = (self.check_shard_command)(command)
+            && let Err(error) = (self.check_shard_command)(command, level)
         {
             log::warn!(target: "CLNT", "refused a command for this group: {error}");
             return done(KvReply::Answers(vec![Answer::Nil].into()));

@@ -1,43 +1,59 @@
-//! Checks that this build can read the bytes of a [`ShardCommand`].
+//! Checks that all members of a group can read the bytes of a [`ShardCommand`].
 //!
 //! A leader appends no command that fails the check. If the log has one all the same, the store's level
 //! decides whether a peer skips it or stops.
 
 use std::fmt;
-use std::marker::PhantomData;
 
-use oarlock_kvserver::Op;
+use oarlock_kvserver::{Level, Op};
 use oarlock_rpc::codec::{self, CodecError};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use super::messages::ShardCommand;
 
-/// Fails unless `bytes` decode as a command. The keys and values of its operations are not copied.
-pub(super) fn check_command(bytes: &[u8]) -> Result<(), CodecError> {
-    type Checked<'a> = ShardCommand<Discarded<(u16, Op<&'a [u8]>)>>;
-
-    codec::decode_as::<ShardCommand, Checked<'_>>(bytes).map(drop)
+/// Fails unless `bytes` decode as a command, here and in the other builds that know `level`. The keys and
+/// values of its operations are not copied.
+pub(super) fn check_command(bytes: &[u8], level: Level) -> Result<(), CodecError> {
+    let needed = match codec::decode_as::<ShardCommand, ShardCommand<NeededLevel>>(bytes)? {
+        ShardCommand::Ops { ops: NeededLevel(needed), .. } => needed,
+        ShardCommand::Broadcast(op) => level_to_read(&op),
+        _ => Level::ONE,
+    };
+    if needed > level {
+        let reason = format!("it has an operation of level {needed}");
+        return Err(CodecError::Malformed { type_name: "a command for a group", reason });
+    }
+    Ok(())
 }
 
-/// A list whose items are decoded and dropped one by one, so that it needs no memory.
-struct Discarded<T>(PhantomData<T>);
+/// The level that a group needs for `op`. A note is a stray operation here, which only a clerk makes.
+fn level_to_read<B>(op: &Op<B>) -> Level {
+    let is_late = matches!(op, Op::Callers(_)) || op.is_settlement_above(Level::TWO);
+    if is_late { Level::THREE } else { Level::ONE }
+}
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Discarded<T> {
+/// The level that a list of operations needs. They are decoded and dropped one by one, so that the list
+/// needs no memory.
+struct NeededLevel(Level);
+
+impl<'de> Deserialize<'de> for NeededLevel {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_seq(Self(PhantomData))
+        deserializer.deserialize_seq(Self(Level::ONE))
     }
 }
 
-impl<'de, T: Deserialize<'de>> Visitor<'de> for Discarded<T> {
+impl<'de> Visitor<'de> for NeededLevel {
     type Value = Self;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a list")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self, A::Error> {
-        while items.next_element::<T>()?.is_some() {}
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<Self, A::Error> {
+        while let Some((_, op)) = items.next_element::<(u16, Op<&'de [u8]>)>()? {
+            self.0 = self.0.max(level_to_read(&op));
+        }
         Ok(self)
     }
 }

@@ -11,7 +11,7 @@
 //! | `server` | [`ShardedNode`], which starts and stops everything below |
 //! | `shard_state` | the replicated state that a group has beside its store |
 //! | `messages` | the commands for that state, and the calls of `oarlock group` |
-//! | `command_check` | finds the commands that this build cannot read |
+//! | `command_check` | finds the commands that a member could not read |
 //! | `view` | this node's copy of the controller's state, and which group owns which slot |
 //! | `host`, `local_groups` | the replicas on this node, and its client of each group |
 //! | `surveyor` | learns from the other nodes where replicas and leaders are |
