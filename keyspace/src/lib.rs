@@ -100,9 +100,7 @@ pub use operation::{
     Watched,
 };
 #[doc(hidden)]
-pub use operation::{ANSWER_ITEM_BYTES, Caller, Callers, LoginCheck};
+pub use operation::{ANSWER_ITEM_BYTES, Caller, Callers, Confirmation, LoginCheck, Terms};
 #[doc(hidden)]
 pub use rdb::{DUMP_OVERHEAD_BYTES, file as rdb_file};
-#[doc(hidden)]
-pub use settings::Confirmation;
 pub use settings::Settings;

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::encoding::{Input, length, put_varint};
 use crate::events::Notifications;
 use crate::level::Level;
+use crate::operation::{CONFIRMATION_SECONDS_MAX, Confirmation};
 use crate::users::user::{USER_BYTES_MAX, Users};
 
 /// The row of one setting. Every value is kept as a number.
@@ -110,7 +111,7 @@ pub(crate) static SETTINGS: [Setting; 10] = [
     },
     Setting {
         name: "confirm-pops-timeout",
-        kind: Kind::Integer(0..=u32::MAX as u64),
+        kind: Kind::Integer(0..=CONFIRMATION_SECONDS_MAX),
         default: 0,
         level: Level::THREE,
     },
@@ -212,17 +213,6 @@ fn parse_bytes(text: &str) -> Option<u64> {
     number.checked_mul(*factor)
 }
 
-/// What makes a node confirm a delivery.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Confirmation {
-    /// The reply has arrived at the other end of the connection.
-    #[default]
-    Arrival,
-    /// The client has sent a command after that, and within `timeout` of the pop if there is one.
-    NextCommand { timeout: Option<Duration> },
-}
-
 /// The values of all settings of a store, and its users.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
@@ -277,8 +267,7 @@ impl Settings {
     }
 
     /// What makes a node confirm a delivery.
-    #[doc(hidden)]
-    pub fn confirmation(&self) -> Confirmation {
+    pub(crate) fn confirmation(&self) -> Confirmation {
         if self.value(CONFIRM_POPS) != BY_NEXT_COMMAND {
             return Confirmation::Arrival;
         }

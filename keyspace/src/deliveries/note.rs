@@ -5,7 +5,7 @@ use super::record::{Noting, Origin, Source, keys_of};
 use crate::database::Database;
 use crate::key::{DELIVERIES, Kind, Value, key_slot};
 use crate::level::prices::Work;
-use crate::operation::{Expiry, OpError, Receipt};
+use crate::operation::{Expiry, OpError, Receipt, Terms};
 
 impl Database<'_> {
     /// Whether this command is to note a delivery if it pops.
@@ -30,7 +30,11 @@ impl Database<'_> {
 
         let first = self.keyspace().last_collection_number + 1;
         let records = values.len() as u32;
-        let receipt = Receipt { db: self.db, slot: key_slot(key), first, records };
+        let mut receipt = Receipt::new(self.db, key_slot(key), first, records);
+        if self.rules().has_terms_of_delivery {
+            let confirmation = self.keyspace().settings().confirmation();
+            receipt = receipt.with_terms(Terms { confirmation });
+        }
         self.keyspace_mut().last_collection_number += u64::from(records);
 
         for (key, value) in keys_of(receipt).zip(values) {

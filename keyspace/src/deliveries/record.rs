@@ -100,7 +100,7 @@ fn take_item<'a>(value: &mut &'a [u8]) -> &'a [u8] {
 
 /// The keys of the records that `receipt` stands for.
 pub(super) fn keys_of(receipt: Receipt) -> impl Iterator<Item = Key> {
-    let numbers = (receipt.first..=u64::MAX).take(receipt.records as usize);
+    let numbers = (receipt.first..=u64::MAX).take(receipt.records() as usize);
     numbers.map(move |number| {
         let position = slot_begin(DELIVERIES, receipt.slot()) | (number & NUMBER_MASK);
         let mut bytes = [receipt.db; 9];

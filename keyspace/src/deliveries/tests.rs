@@ -1,5 +1,7 @@
 //! Deliveries, from the pop to their confirmation or return. A number in a dialogue is time that passes.
 
+use std::time::Duration;
+
 use crate::bytes::Bytes;
 use crate::collection::tests::TestStore;
 use crate::commands::Scope;
@@ -8,7 +10,7 @@ use crate::execute::{execute, scope_of};
 use crate::key::key_slot;
 use crate::operation::Settlement::{Confirm, HandBack, Prolong};
 use crate::operation::{
-    Answer, Batch, ELEMENT_BYTES_MAX, KEY_BYTES_MAX, Op, OpError, Receipt, Settlement,
+    Answer, Batch, Confirmation, ELEMENT_BYTES_MAX, KEY_BYTES_MAX, Op, OpError, Receipt, Settlement,
 };
 
 impl TestStore {
@@ -117,6 +119,29 @@ fn a_prolonged_delivery_gets_ten_more_seconds_unless_it_was_handed_back() {
     store.check("9999; LLEN q => :1");
     store.check("1; LRANGE q 0 -1 => *2 $1 a $1 b");
     assert!(!store.settle(kept, Prolong));
+}
+
+#[test]
+fn a_receipt_names_the_confirmation_and_settles_only_its_own_delivery() {
+    let mut store = store_with("RPUSH q a b c d");
+    let within = |seconds| Confirmation::NextCommand { timeout: Some(Duration::from_secs(seconds)) };
+    let receipts = [
+        ("confirm-pops-timeout 0", Confirmation::Arrival),
+        ("confirm-pops next-command", Confirmation::NextCommand { timeout: None }),
+        ("confirm-pops-timeout 1", within(1)),
+        ("confirm-pops-timeout 86400", within(86_400)),
+    ]
+    .map(|(setting, expected)| {
+        store.check(&format!("CONFIG SET {setting} => +OK"));
+        let receipt = store.pop("BLPOP q 0");
+        assert_eq!(receipt.terms().unwrap().confirmation, expected);
+        receipt
+    });
+
+    for (receipt, left) in receipts.into_iter().zip([3, 2, 1, 0]) {
+        assert!(store.settle(receipt, Confirm));
+        assert_eq!(store.pending(), left);
+    }
 }
 
 #[test]

@@ -20,6 +20,7 @@ pub(super) const RULES: Rules = Rules {
     rolls_back_watches: false,
     expires_only_at_owner: false,
     names_lack_of_room: false,
+    has_terms_of_delivery: false,
     names_exceeded_work: false,
     names_unknown_command: false,
     restores_only_strings: true,

@@ -40,6 +40,8 @@ pub struct Rules {
     /// Whether a blocking pop says that it has found no room for its delivery. Otherwise it replies as if it
     /// had found no element.
     pub(crate) names_lack_of_room: bool,
+    /// Whether a receipt has the terms of its delivery.
+    pub(crate) has_terms_of_delivery: bool,
     /// Whether too much work has errors of its own. Otherwise it gets that of too large an answer.
     pub(crate) names_exceeded_work: bool,
     /// Whether the error for an unknown command within a script names the command.
@@ -66,6 +68,7 @@ pub(super) const RULES: Rules = Rules {
     rolls_back_watches: true,
     expires_only_at_owner: true,
     names_lack_of_room: true,
+    has_terms_of_delivery: true,
     names_exceeded_work: true,
     names_unknown_command: true,
     restores_only_strings: false,

@@ -12,5 +12,6 @@ pub(super) const RULES: Rules = Rules {
     script_dialect: oarlock_lua::Dialect::Two,
     expires_only_at_owner: false,
     names_lack_of_room: false,
+    has_terms_of_delivery: false,
     ..rules::RULES
 };

@@ -28,7 +28,8 @@ pub(crate) use limits::{
     DELIVERIES_MAX, DELIVERY_BYTES_MAX, DELIVERY_BYTES_RESERVED, SMALL_POP_BYTES_MAX,
     UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX,
 };
-pub use receipt::{Delivered, Receipt, Settlement};
+pub(crate) use receipt::CONFIRMATION_SECONDS_MAX;
+pub use receipt::{Confirmation, Delivered, Receipt, Settlement, Terms};
 
 use crate::bytes::Bytes;
 use crate::clock::Stamp;

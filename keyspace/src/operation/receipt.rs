@@ -1,21 +1,100 @@
 //! How a node refers to a delivery: to the elements that a pop has taken for one of its clients.
+//!
+//! From level 3 on a receipt also has the [`Terms`] of its delivery. Clerks of earlier releases read receipts
+//! and send them back, so the terms lie in bits that those releases leave at 0:
+//!
+//! ```text
+//! slot:     1 bit whether there are terms, 1 bit unused, 14 bits the slot
+//! records:  17 bits the confirmation, 15 bits the number of records
+//! ```
+
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::bytes::Bytes;
 use crate::key::SLOTS;
+use crate::operation::limits::ANSWER_BYTES_MAX;
+
+/// The longest time-out of a [`Confirmation`].
+pub(crate) const CONFIRMATION_SECONDS_MAX: u64 = 24 * 3600;
+
+const HAS_TERMS: u16 = 1 << 15;
+const RECORDS_BITS: u32 = 15;
+
+// A pop takes no more than an answer holds, and two records in a row have more than 4 KiB.
+const _: () = assert!(ANSWER_BYTES_MAX / 2048 < 1 << RECORDS_BITS);
+const _: () = assert!(CONFIRMATION_SECONDS_MAX + 1 < 1 << (u32::BITS - RECORDS_BITS));
 
 /// Names one delivery. It stays valid when the delivery's slot moves to another group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
     pub(crate) db: u8,
-    pub(crate) slot: u16,
+    slot: u16,
     /// The number of the delivery's first record, and how many records it has.
     pub(crate) first: u64,
-    pub(crate) records: u32,
+    records: u32,
+}
+
+/// How a node is to settle a delivery. The store that executes the pop decides that, since the node's own
+/// settings may be old.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Terms {
+    pub confirmation: Confirmation,
+}
+
+/// What makes a node confirm a delivery.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Confirmation {
+    /// The reply has arrived at the other end of the connection.
+    #[default]
+    Arrival,
+    /// The client has sent a command after that, and within `timeout` of the pop if there is one.
+    NextCommand { timeout: Option<Duration> },
+}
+
+impl Confirmation {
+    fn to_bits(self) -> u32 {
+        match self {
+            Self::Arrival => 0,
+            Self::NextCommand { timeout } => 1 + timeout.unwrap_or_default().as_secs() as u32,
+        }
+    }
+
+    fn of_bits(bits: u32) -> Self {
+        bits.checked_sub(1).map_or(Self::Arrival, |seconds| Self::NextCommand {
+            timeout: (seconds > 0).then(|| Duration::from_secs(seconds.into())),
+        })
+    }
 }
 
 impl Receipt {
+    /// A receipt without terms.
+    pub(crate) fn new(db: u8, slot: u16, first: u64, records: u32) -> Self {
+        Self { db, slot, first, records }
+    }
+
+    pub(crate) fn with_terms(self, terms: Terms) -> Self {
+        assert!(self.records >> RECORDS_BITS == 0, "a delivery has {} records", self.records);
+        let records = terms.confirmation.to_bits() << RECORDS_BITS | self.records;
+        Self { slot: self.slot | HAS_TERMS, records, ..self }
+    }
+
+    /// The terms of the delivery; `None` if a store of level 2 has noted it.
+    #[doc(hidden)]
+    pub fn terms(self) -> Option<Terms> {
+        let confirmation = Confirmation::of_bits(self.records >> RECORDS_BITS);
+        (self.slot & HAS_TERMS != 0).then_some(Terms { confirmation })
+    }
+
+    /// How many records the delivery has.
+    pub(crate) fn records(self) -> u32 {
+        if self.terms().is_some() { self.records % (1 << RECORDS_BITS) } else { self.records }
+    }
+
     /// The slot of the key that the elements came from.
     pub(crate) fn slot(self) -> u16 {
         self.slot % SLOTS

@@ -24,7 +24,6 @@ use self::memory::{ClientMemory, LoopHandle};
 use self::permits::{LARGE_BYTES_MIN, Permits};
 use super::batch::Batches;
 use super::connection::permit::{Permit, Purpose};
-use super::connection::unconfirmed::receipts_in;
 use super::connection::{ClientSocket, Phase, SILENCE_MAX, addr_of, request_bytes};
 use super::conversation::Next;
 use super::event_queue::poller::Ready;
@@ -195,9 +194,6 @@ impl Driver {
         let bytes: usize = answers.iter().map(Answer::cost_bytes).sum();
         let deferred = (!self.may_keep_answers(token, socket, answers, bytes))
             .then(|| vec![Answer::Error(OpError::Deferred); answers.len()]);
-        if receipts_in(answers).next().is_some() {
-            socket.unconfirmed.confirmation = self.port.front.store.settings().confirmation();
-        }
         let mut retry = socket.answer(deferred.as_deref().map_or(result, Ok), took, self.now);
         if socket.unconfirmed.is_of_worker && !self.port.has_workers.load(Ordering::Relaxed) {
             self.port.has_workers.store(true, Ordering::Relaxed);

@@ -57,8 +57,6 @@ struct AwaitedCommand {
 pub(in crate::resp) struct Unconfirmed {
     /// Their offsets ascend. Those that await a command come last.
     deliveries: VecDeque<Delivery>,
-    /// What confirms the deliveries that are added from now on.
-    pub(in crate::resp) confirmation: Confirmation,
     /// When those that await a command are prolonged next.
     prolong_at: Option<Instant>,
     /// Whether the other end has reset the connection without closing it first.
@@ -91,7 +89,7 @@ impl Unconfirmed {
             checksum.update(&delivered.reply);
             self.checksum = checksum.finalize();
 
-            let awaited = match self.confirmation {
+            let awaited = match delivered.receipt.terms().unwrap_or_default().confirmation {
                 Confirmation::NextCommand { timeout } => {
                     Some(AwaitedCommand { beyond: UNPLACED, deadline: timeout.map(|it| now + it) })
                 }

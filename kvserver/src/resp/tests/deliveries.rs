@@ -6,7 +6,7 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::Barrier;
 use std::time::Instant;
 
-use oarlock_keyspace::{Answer, Bytes, Confirmation, Receipt, Settlement};
+use oarlock_keyspace::{Answer, Bytes, Receipt, Settlement};
 use socket2::{Domain, SockRef, Socket, Type};
 
 use super::port::{Port, exchange, expect_replies, read_all};
@@ -246,8 +246,7 @@ fn a_delivery_that_has_arrived_is_confirmed_only_after_its_hold() {
 }
 
 /// The answers to a pop that has noted a delivery.
-fn answers_with_delivery() -> Vec<Answer> {
-    let port = port_with(&["job"]);
+fn answers_with_delivery(port: &Port) -> Vec<Answer> {
     let words = vec!["LPOP".into(), "q".into()];
     let mut batch = Batch::default();
     batch.notes_deliveries = true;
@@ -258,7 +257,7 @@ fn answers_with_delivery() -> Vec<Answer> {
 
 #[test]
 fn a_connection_stalls_after_five_seconds_in_which_nothing_was_acknowledged() {
-    let answers = answers_with_delivery();
+    let answers = answers_with_delivery(&port_with(&["job"]));
     let start = Instant::now();
     let look = |unconfirmed: &mut Unconfirmed, second, acknowledged| {
         let now = start + Duration::from_secs(second);
@@ -386,11 +385,22 @@ fn a_job_returns_if_no_command_follows_within_the_timeout() {
 }
 
 #[test]
+fn a_node_that_lacks_the_settings_confirms_as_the_store_says() {
+    for timeout in [0, 1] {
+        let port = port_awaiting_commands(&["job"], timeout);
+        port.store.state.lock().is_lagging = true;
+        let mut proxy = port.connect();
+        exchange(&mut proxy, "LPOP q\r\n", "$3\r\njob\r\n");
+        let _open = (timeout > 0).then_some(proxy);
+        assert_eq!(len_when_settled(&port), 1, "{timeout}");
+    }
+}
+
+#[test]
 fn only_input_that_follows_the_reply_is_the_awaited_command() {
     let now = Instant::now();
     let mut unconfirmed = Unconfirmed::default();
-    unconfirmed.confirmation = Confirmation::NextCommand { timeout: None };
-    unconfirmed.add(&answers_with_delivery(), now);
+    unconfirmed.add(&answers_with_delivery(&port_awaiting_commands(&["job"], 0)), now);
     unconfirmed.place(100, || 50);
 
     let mut confirms = |received, acknowledged| {
