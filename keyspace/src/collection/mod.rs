@@ -16,6 +16,7 @@
 //! - `btree`: finds, inserts and removes elements, by rank or by key.
 //! - `dict`: a tree of fields and values, for hashes, sets and the members of sorted sets.
 //! - `open`: a collection of some type, as a command has it.
+//! - `reset_marks`: which jobs of a queue have returned because their client has reset its connection.
 //! - `save`: writes, copies and renames collections.
 //! - `check`: finds chunks that are missing or have leaked.
 //!
@@ -29,6 +30,7 @@ pub(crate) mod garbage;
 pub(crate) mod header;
 mod node;
 mod open;
+mod reset_marks;
 mod save;
 
 pub(crate) use btree::{BTree, Builder};
@@ -36,6 +38,7 @@ pub(crate) use chunks::Chunks;
 pub(crate) use dict::Dict;
 pub(crate) use node::Element;
 pub(crate) use open::{Body, Closed, Collection};
+pub(crate) use reset_marks::{ResetMark, ResetMarks};
 pub(crate) use save::Copied;
 
 #[cfg(test)]

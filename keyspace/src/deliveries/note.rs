@@ -14,12 +14,14 @@ impl Database<'_> {
     }
 
     /// Notes the delivery of `elements` from `key`, if this command is to note one. A pop calls this
-    /// just before it saves the key, with the elements in the order in which it has taken them.
+    /// just before it saves the key, with the elements in the order in which it has taken them. It
+    /// `follows_reset` if the key had a mark for them.
     pub(crate) fn deliver(
         &mut self,
         key: &[u8],
         origin: Origin,
         elements: impl Iterator<Item = impl AsRef<[u8]>>,
+        follows_reset: bool,
     ) {
         if !self.wants_delivery() {
             return;
@@ -33,7 +35,7 @@ impl Database<'_> {
         let mut receipt = Receipt::new(self.db, key_slot(key), first, records);
         if self.rules().has_terms_of_delivery {
             let confirmation = self.keyspace().settings().confirmation();
-            receipt = receipt.with_terms(Terms { confirmation });
+            receipt = receipt.with_terms(Terms { confirmation, follows_reset });
         }
         self.keyspace_mut().last_collection_number += u64::from(records);
 

@@ -1,6 +1,7 @@
 //! The deliveries that no node has confirmed yet.
 
-use super::record::{database_of, keys_of};
+use super::record::{Source, database_of, keys_of, with_mark};
+use crate::collection::ResetMark;
 use crate::key::{DELIVERIES, Key, Kind, Record, Value, space_begin};
 use crate::keyspace::Keyspace;
 use crate::operation::{Receipt, Settlement};
@@ -29,15 +30,27 @@ impl Keyspace {
         // The last records of a delivery return first, so no record follows a missing one.
         let is_pending = |key: &Key| self.tree.get(key).is_some();
         let keys: Vec<Key> = keys_of(receipt).take_while(is_pending).collect();
+        if settlement == Settlement::Reset {
+            self.mark_as_reset(&keys);
+        }
         for key in &keys {
             match settlement {
                 Settlement::Confirm => self.write_delivery(key, None),
                 // The sweep returns the elements, in order and within its limit of work.
-                Settlement::HandBack => self.set_delivery_deadline(key, HANDED_BACK),
+                Settlement::HandBack | Settlement::Reset => self.set_delivery_deadline(key, HANDED_BACK),
                 Settlement::Prolong => self.prolong(key),
             }
         }
         !keys.is_empty()
+    }
+
+    /// Puts the mark of a whole delivery into the first of its records, which returns last.
+    fn mark_as_reset(&mut self, keys: &[Key]) {
+        let Some(first) = keys.first() else { return };
+        let value_of = |key| self.tree.get(key).unwrap_or_default().bytes;
+        let mark = ResetMark::of(keys.iter().flat_map(|key| Source::decode(value_of(key)).1));
+        let marked = with_mark(value_of(first), mark);
+        self.write_delivery(first, Some(Value::new(Kind::String, marked, Some(HANDED_BACK))));
     }
 
     /// A prolongation that was sent again may arrive after the hand-back, and must not undo that.

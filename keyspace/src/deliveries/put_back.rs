@@ -4,7 +4,8 @@
 //! Elements return to the name that they came from, whatever has happened to that key since. Only a key
 //! of another type drops them. `maxmemory` refuses none.
 
-use super::record::{Origin, Source, database_of};
+use super::record::{Origin, Source, database_of, split_mark};
+use crate::collection::ResetMark;
 use crate::commands::list::value::{End, List};
 use crate::commands::sorted_set::value::{Scored, SortedSet};
 use crate::database::Database;
@@ -26,13 +27,14 @@ impl Keyspace {
         {
             let value = self.tree.get(&key).unwrap_or_default().bytes.to_vec();
             let (source, elements) = Source::decode(&value);
+            let (mark, _) = split_mark(&value);
             work += elements.len() + value.len() / BYTES_PER_ELEMENT;
             self.write_delivery(&key, None);
 
             // One record takes far less than a new budget, so only the key's type can fail it.
             let mut data = Database::writing(self, index, None);
             data.db = database_of(key.bytes());
-            if put_back(&mut data, source, &elements).is_ok() {
+            if put_back(&mut data, source, &elements, mark).is_ok() {
                 returned += elements.len();
             }
         }
@@ -44,13 +46,14 @@ fn put_back(
     data: &mut Database<'_>,
     source: Source<'_>,
     elements: &[&[u8]],
+    mark: Option<ResetMark>,
 ) -> Result<(), OpError> {
     let Source { key, origin, millis_to_live } = source;
     let is_new = !data.exists(key);
     match origin {
-        Origin::ListHead => push(data, key, End::Left, elements)?,
-        Origin::ListTail => push(data, key, End::Right, elements)?,
-        Origin::SortedSet => add_absent(data, key, elements)?,
+        Origin::ListHead => push(data, key, End::Left, elements, mark)?,
+        Origin::ListTail => push(data, key, End::Right, elements, mark)?,
+        Origin::SortedSet => add_absent(data, key, elements, mark)?,
     }
 
     // A key that was meant to expire must not come back for ever.
@@ -60,17 +63,20 @@ fn put_back(
     Ok(())
 }
 
-fn push(data: &mut Database<'_>, key: &[u8], end: End, elements: &[&[u8]]) -> Result<(), OpError> {
+fn push(data: &mut Database<'_>, key: &[u8], end: End, elements: &[&[u8]], mark: Option<ResetMark>) -> Result<(), OpError> {
     let mut list = List::open_or_new(data, key)?;
     for element in elements.iter().rev() {
         list.push(end, element)?;
+    }
+    if let Some(mark) = mark {
+        list.body.reset_marks.add(mark);
     }
     data.save(list.close(), end.push_event());
     Ok(())
 }
 
 /// A member that was added again since the pop keeps its new score.
-fn add_absent(data: &mut Database<'_>, key: &[u8], elements: &[&[u8]]) -> Result<(), OpError> {
+fn add_absent(data: &mut Database<'_>, key: &[u8], elements: &[&[u8]], mark: Option<ResetMark>) -> Result<(), OpError> {
     let mut set = SortedSet::open_or_new(data, key)?;
     let old_len = set.len();
     for scored in elements.iter().map(|element| Scored::from_key(element)) {
@@ -79,6 +85,9 @@ fn add_absent(data: &mut Database<'_>, key: &[u8], elements: &[&[u8]]) -> Result
         }
     }
 
+    if let Some(mark) = mark.filter(|_| set.len() == old_len + elements.len()) {
+        set.body.reset_marks.add(mark);
+    }
     if set.len() > old_len {
         data.save(set.close(), "zadd");
     }

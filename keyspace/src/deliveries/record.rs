@@ -3,7 +3,8 @@
 //! ```text
 //! position:  6 bits 18, 14 bits slot, 44 bits of the number
 //! key:       u8 database, u64 number, big-endian
-//! value:     u8   the origin
+//! value:     u8   3, and the 8 bytes of a mark: only in the first record, and only after a reset
+//!            u8   the origin
 //!            var  0, or 1 + the milliseconds that the key had to live
 //!            var  a length, and the key
 //!            for each element: var a length, and the element
@@ -15,6 +16,7 @@
 
 use std::iter;
 
+use crate::collection::ResetMark;
 use crate::encoding::{put_varint, take_varint};
 use crate::key::{DELIVERIES, Key, slot_begin};
 use crate::operation::Receipt;
@@ -24,6 +26,9 @@ const ELEMENTS_BYTES_MAX: usize = 4096;
 
 /// The bits of a number that a position has.
 const NUMBER_MASK: u64 = (1 << 44) - 1;
+
+/// Begins a value that has a mark. No origin has this number.
+const MARK_TAG: u8 = 3;
 
 /// Whether the command that is being executed notes a delivery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -78,7 +83,8 @@ impl<'a> Source<'a> {
     }
 
     /// The source and the elements in a record's value, in the order in which they were taken.
-    pub(super) fn decode(mut value: &'a [u8]) -> (Self, Vec<&'a [u8]>) {
+    pub(super) fn decode(value: &'a [u8]) -> (Self, Vec<&'a [u8]>) {
+        let (_, mut value) = split_mark(value);
         let origin = Origin::ALL[take_varint(&mut value) as usize];
         let millis_to_live = take_varint(&mut value).checked_sub(1);
         let key = take_item(&mut value);
@@ -86,6 +92,20 @@ impl<'a> Source<'a> {
         let elements = iter::from_fn(|| (!value.is_empty()).then(|| take_item(&mut value)));
         (Self { key, origin, millis_to_live }, elements.collect())
     }
+}
+
+/// The mark in a record's value, and the rest of that value.
+pub(super) fn split_mark(value: &[u8]) -> (Option<ResetMark>, &[u8]) {
+    match value.strip_prefix(&[MARK_TAG]).and_then(<[u8]>::split_first_chunk) {
+        Some((mark, rest)) => (Some(ResetMark(*mark)), rest),
+        None => (None, value),
+    }
+}
+
+/// A record's value with `mark`, in the place of any earlier one.
+pub(super) fn with_mark(value: &[u8], mark: ResetMark) -> Vec<u8> {
+    let (_, rest) = split_mark(value);
+    [&[MARK_TAG][..], &mark.0, rest].concat()
 }
 
 fn put_item(out: &mut Vec<u8>, item: &[u8]) {

@@ -8,7 +8,7 @@ use crate::commands::Scope;
 use crate::commands::waiting::row::Probe;
 use crate::execute::{execute, scope_of};
 use crate::key::key_slot;
-use crate::operation::Settlement::{Confirm, HandBack, Prolong};
+use crate::operation::Settlement::{Confirm, HandBack, Prolong, Reset};
 use crate::operation::{
     Answer, Batch, Confirmation, ELEMENT_BYTES_MAX, KEY_BYTES_MAX, Op, OpError, Receipt, Settlement,
 };
@@ -141,6 +141,51 @@ fn a_receipt_names_the_confirmation_and_settles_only_its_own_delivery() {
     for (receipt, left) in receipts.into_iter().zip([3, 2, 1, 0]) {
         assert!(store.settle(receipt, Confirm));
         assert_eq!(store.pending(), left);
+    }
+}
+
+fn follows_reset(receipt: Receipt) -> bool {
+    receipt.terms().unwrap().follows_reset
+}
+
+#[test]
+fn only_the_job_that_has_returned_from_a_reset_is_known_as_that() {
+    for (pop, between, expected) in [
+        ("BLPOP q 0", "RPUSH q later; LPUSH q x; LPOP q; LTRIM q 0 99", true),
+        ("BLMPOP 0 1 q LEFT COUNT 2", "RPUSH q later", true),
+        ("BZPOPMIN z 0", "ZADD z 9 later", true),
+        ("BLPOP q 0", "LPOP q", false),
+        ("BLPOP q 0", "LREM q 1 job", false),
+        ("BLPOP q 0", "LMOVE q other LEFT LEFT", false),
+        ("BLPOP q 0", "LSET q 0 job", false),
+        ("BLPOP q 0", "DEL q; RPUSH q job", false),
+        ("BLMPOP 0 1 q LEFT COUNT 2", "LPOP q; LPOP q", false),
+        ("BZPOPMIN z 0", "ZREM z job; ZADD z 1 job", false),
+        ("BZPOPMIN z 0", "ZPOPMIN z; ZADD z 1 job", false),
+        ("BZPOPMIN z 0", "ZREMRANGEBYRANK z 0 0; ZADD z 1 job", false),
+    ] {
+        let mut store = store_with("RPUSH q job job job job job; ZADD z 1 job 2 other");
+        let first = store.pop(pop);
+        assert!(!follows_reset(first));
+        assert!(store.settle(first, Reset) && store.settle(first, Reset));
+        store.check(&format!("1; {between}"));
+        store.restart();
+
+        assert_eq!(follows_reset(store.pop(pop)), expected, "{pop} after {between}");
+        assert!(!follows_reset(store.pop(pop)), "{pop} after {between}");
+    }
+}
+
+#[test]
+fn a_long_pop_is_known_as_a_whole_after_a_reset_but_not_after_a_hand_back() {
+    let mut store = TestStore::new();
+    store.call(["RPUSH".into(), "q".into()].into_iter().chain((0..3000).map(|it| it.to_string())));
+    let mut receipt = store.pop("BLMPOP 0 1 q LEFT COUNT 2900");
+    for (settlement, expected) in [(HandBack, false), (Reset, true)] {
+        assert!(store.settle(receipt, settlement));
+        store.check("1; 1; 1; 1; 1; LLEN q => :3000");
+        receipt = store.pop("BLMPOP 0 1 q LEFT COUNT 2900");
+        assert_eq!(follows_reset(receipt), expected);
     }
 }
 

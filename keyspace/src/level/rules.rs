@@ -40,7 +40,7 @@ pub struct Rules {
     /// Whether a blocking pop says that it has found no room for its delivery. Otherwise it replies as if it
     /// had found no element.
     pub(crate) names_lack_of_room: bool,
-    /// Whether a receipt has the terms of its delivery.
+    /// Whether a receipt has the terms of its delivery. Only then does a node report a reset.
     pub(crate) has_terms_of_delivery: bool,
     /// Whether too much work has errors of its own. Otherwise it gets that of too large an answer.
     pub(crate) names_exceeded_work: bool,

@@ -4,7 +4,7 @@
 //! and send them back, so the terms lie in bits that those releases leave at 0:
 //!
 //! ```text
-//! slot:     1 bit whether there are terms, 1 bit unused, 14 bits the slot
+//! slot:     1 bit whether there are terms, 1 bit whether it follows a reset, 14 bits the slot
 //! records:  17 bits the confirmation, 15 bits the number of records
 //! ```
 
@@ -20,6 +20,7 @@ use crate::operation::limits::ANSWER_BYTES_MAX;
 pub(crate) const CONFIRMATION_SECONDS_MAX: u64 = 24 * 3600;
 
 const HAS_TERMS: u16 = 1 << 15;
+const FOLLOWS_RESET: u16 = 1 << 14;
 const RECORDS_BITS: u32 = 15;
 
 // A pop takes no more than an answer holds, and two records in a row have more than 4 KiB.
@@ -43,6 +44,8 @@ pub struct Receipt {
 #[non_exhaustive]
 pub struct Terms {
     pub confirmation: Confirmation,
+    /// Whether these very elements have returned from a [`Settlement::Reset`].
+    pub follows_reset: bool,
 }
 
 /// What makes a node confirm a delivery.
@@ -80,14 +83,16 @@ impl Receipt {
     pub(crate) fn with_terms(self, terms: Terms) -> Self {
         assert!(self.records >> RECORDS_BITS == 0, "a delivery has {} records", self.records);
         let records = terms.confirmation.to_bits() << RECORDS_BITS | self.records;
-        Self { slot: self.slot | HAS_TERMS, records, ..self }
+        let follows_reset = if terms.follows_reset { FOLLOWS_RESET } else { 0 };
+        Self { slot: self.slot | HAS_TERMS | follows_reset, records, ..self }
     }
 
     /// The terms of the delivery; `None` if a store of level 2 has noted it.
     #[doc(hidden)]
     pub fn terms(self) -> Option<Terms> {
         let confirmation = Confirmation::of_bits(self.records >> RECORDS_BITS);
-        (self.slot & HAS_TERMS != 0).then_some(Terms { confirmation })
+        let follows_reset = self.slot & FOLLOWS_RESET != 0;
+        (self.slot & HAS_TERMS != 0).then_some(Terms { confirmation, follows_reset })
     }
 
     /// How many records the delivery has.
@@ -122,6 +127,10 @@ pub enum Settlement {
     /// The delivery does not end yet, and its ten seconds begin anew. Logs have this from level 3 on.
     #[doc(hidden)]
     Prolong,
+    /// Like `HandBack`, for a client that has reset its connection after the reply had arrived. The next
+    /// delivery of the elements says so. Logs have this from level 3 on.
+    #[doc(hidden)]
+    Reset,
 }
 
 impl Settlement {

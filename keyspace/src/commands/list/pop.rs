@@ -240,11 +240,14 @@ fn pop_first<'a>(
         // The range is opened only if the lengths matter.
         let wanted = std::iter::once_with(|| list.range(list.ranks_at(end, count))).flatten();
         data.check_room_for_delivery(wanted.map(|element| Ok(element?.len())))?;
+        let mut reset_marks = std::mem::take(&mut list.body.reset_marks);
         let elements = list.pop(end, count)?;
         if count > 0 {
+            let follows_reset = reset_marks.on_pop(elements.bulks());
+            list.body.reset_marks = reset_marks;
             let list = list.close();
             let origin = if end == End::Left { Origin::ListHead } else { Origin::ListTail };
-            data.deliver(key, origin, elements.bulks());
+            data.deliver(key, origin, elements.bulks(), follows_reset);
             data.save(list, end.pop_event());
         }
         return Ok(Some(Popped { key, elements }));

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::collection::{BTree, Body, Collection, Element};
+use crate::collection::{BTree, Body, Collection, Element, ResetMarks};
 use crate::commands::prelude::*;
 
 /// The fields that the rows of all commands on lists share.
@@ -14,21 +14,25 @@ pub(crate) type List<'a> = Collection<'a, ListBody<'a>>;
 
 /// The root of a list.
 #[derive(Default)]
-pub(crate) struct ListBody<'a>(BTree<'a>);
+pub(crate) struct ListBody<'a> {
+    elements: BTree<'a>,
+    pub(crate) reset_marks: ResetMarks,
+}
 
 impl<'a> Body<'a> for ListBody<'a> {
     const KIND: Kind = Kind::List;
 
     fn take(input: &mut &'a [u8]) -> Self {
-        Self(BTree::take(input))
+        Self { elements: BTree::take(input), reset_marks: ResetMarks::take(input) }
     }
 
     fn write(&self, out: &mut Vec<u8>) {
-        self.0.write(out);
+        self.elements.write(out);
+        self.reset_marks.write(out);
     }
 
     fn is_gone(&self) -> bool {
-        self.0.is_empty()
+        self.elements.is_empty()
     }
 }
 
@@ -63,7 +67,7 @@ impl End {
 
 impl List<'_> {
     pub(crate) fn len(&self) -> usize {
-        self.body.0.len()
+        self.body.elements.len()
     }
 
     /// The elements at `ranks`, as far as the list has them.
@@ -71,7 +75,7 @@ impl List<'_> {
         &self,
         ranks: Range<usize>,
     ) -> impl DoubleEndedIterator<Item = Result<&[u8], OpError>> + ExactSizeIterator {
-        self.body.0.range(&self.chunks, ranks).map(|element| Ok(element?.value))
+        self.body.elements.range(&self.chunks, ranks).map(|element| Ok(element?.value))
     }
 
     /// The ranks of the elements that equal `wanted`, among the first `count` from `end`.
@@ -99,15 +103,19 @@ impl List<'_> {
     }
 
     pub(crate) fn insert(&mut self, rank: usize, value: &[u8]) -> Result<(), OpError> {
-        self.body.0.insert_at(&mut self.chunks, rank, Element { key: &[], value })
+        self.body.elements.insert_at(&mut self.chunks, rank, Element { key: &[], value })
     }
 
     pub(crate) fn replace(&mut self, rank: usize, value: &[u8]) -> Result<(), OpError> {
-        self.body.0.replace_at(&mut self.chunks, rank, Element { key: &[], value })
+        self.body.reset_marks.clear();
+        self.body.elements.replace_at(&mut self.chunks, rank, Element { key: &[], value })
     }
 
     pub(crate) fn remove(&mut self, ranks: Range<usize>) -> Result<(), OpError> {
-        self.body.0.remove_range(&mut self.chunks, ranks)
+        if !ranks.is_empty() {
+            self.body.reset_marks.clear();
+        }
+        self.body.elements.remove_range(&mut self.chunks, ranks)
     }
 
     pub(crate) fn push(&mut self, end: End, value: &[u8]) -> Result<(), OpError> {

@@ -180,7 +180,7 @@ fn pop_first<'a>(
     layout: Layout,
 ) -> Result<Option<Popped<'a>>, OpError> {
     for key in keys {
-        let Some(set) = SortedSet::open(data, key)? else { continue };
+        let Some(mut set) = SortedSet::open(data, key)? else { continue };
         let ranks = end.within(0..set.len(), 0, count);
         // The range is opened only if the lengths matter.
         let wanted = std::iter::once_with(|| set.range(ranks.clone(), end)).flatten();
@@ -189,10 +189,16 @@ fn pop_first<'a>(
 
         if count > 0 {
             let event = if end == End::Min { "zpopmin" } else { "zpopmax" };
-            let taken =
-                if data.wants_delivery() { set.copy_keys(ranks.clone())? } else { Vec::new() };
-            let set = set.close_without(ranks)?;
-            data.deliver(key, Origin::SortedSet, taken.iter());
+            let mut reset_marks = std::mem::take(&mut set.body.reset_marks);
+            let taken = if data.wants_delivery() {
+                set.copy_keys(ranks.clone())?
+            } else {
+                reset_marks.clear();
+                Vec::new()
+            };
+            let follows_reset = reset_marks.on_pop(taken.iter());
+            let set = set.close_without(ranks, reset_marks)?;
+            data.deliver(key, Origin::SortedSet, taken.iter(), follows_reset);
             data.save(set, event);
         }
         return Ok(Some(Popped { key, items }));

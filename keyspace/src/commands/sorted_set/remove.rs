@@ -2,6 +2,7 @@
 
 use super::span::{By, Span};
 use super::value::{SORTED_SET, SortedSet};
+use crate::collection::ResetMarks;
 use crate::commands::prelude::*;
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
@@ -85,7 +86,7 @@ fn remove_span(data: &mut Database<'_>, mut args: Args<'_>, by: By) -> CommandRe
     let ranks = span.ranks(&set)?;
     let removed = ranks.len();
     if removed > 0 {
-        data.save(set.close_without(ranks)?, args.command());
+        data.save(set.close_without(ranks, ResetMarks::default())?, args.command());
     }
     Ok(Reply::integer(removed))
 }

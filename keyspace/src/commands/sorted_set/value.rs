@@ -14,7 +14,7 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 use super::score::{self, SCORE_BYTES};
-use crate::collection::{BTree, Body, Builder, Closed, Collection, Dict, Element};
+use crate::collection::{BTree, Body, Builder, Closed, Collection, Dict, Element, ResetMarks};
 use crate::commands::prelude::*;
 use crate::level::sizes;
 
@@ -33,18 +33,20 @@ pub(crate) type SortedSet<'a> = Collection<'a, SortedSetBody<'a>>;
 pub(crate) struct SortedSetBody<'a> {
     order: BTree<'a>,
     scores: Dict<'a>,
+    pub(crate) reset_marks: ResetMarks,
 }
 
 impl<'a> Body<'a> for SortedSetBody<'a> {
     const KIND: Kind = Kind::SortedSet;
 
     fn take(input: &mut &'a [u8]) -> Self {
-        Self { order: BTree::take(input), scores: Dict::take(input) }
+        Self { order: BTree::take(input), scores: Dict::take(input), reset_marks: ResetMarks::take(input) }
     }
 
     fn write(&self, out: &mut Vec<u8>) {
         self.order.write(out);
         self.scores.write(out);
+        self.reset_marks.write(out);
     }
 
     fn is_gone(&self) -> bool {
@@ -171,7 +173,7 @@ impl SortedSet<'_> {
     /// Adds a member that is not in the tree.
     pub(crate) fn insert_new(&mut self, new: Scored<'_>) -> Result<(), OpError> {
         let has_scores = self.scores().is_some();
-        let SortedSetBody { order, scores } = &mut self.body;
+        let SortedSetBody { order, scores, .. } = &mut self.body;
         order.insert(&mut self.chunks, Element { key: &new.key(), value: &[] })?;
 
         if has_scores {
@@ -193,6 +195,7 @@ impl SortedSet<'_> {
     /// Removes `member`. Returns whether the set had it.
     pub(super) fn remove(&mut self, member: &[u8]) -> Result<bool, OpError> {
         let Some(score) = self.score(member)? else { return Ok(false) };
+        self.body.reset_marks.clear();
         self.body.order.remove(&mut self.chunks, &Scored { member, score }.key())?;
         if self.scores().is_some() {
             self.body.scores.remove(&mut self.chunks, member)?;
@@ -200,8 +203,9 @@ impl SortedSet<'_> {
         Ok(true)
     }
 
-    /// Removes the members at `ranks`, which the set has, and closes the set.
-    pub(super) fn close_without(mut self, ranks: Range<usize>) -> Result<Closed, OpError> {
+    /// Removes the members at `ranks`, which the set has, and closes the set with these `reset_marks`.
+    pub(super) fn close_without(mut self, ranks: Range<usize>, reset_marks: ResetMarks) -> Result<Closed, OpError> {
+        self.body.reset_marks = reset_marks;
         if ranks.len() == self.len() {
             // This deletes the key, and so leaves its chunks to the garbage list.
             self.body = SortedSetBody::default();

@@ -61,7 +61,7 @@ pub(in crate::resp) struct Unconfirmed {
     prolong_at: Option<Instant>,
     /// Whether the other end has reset the connection without closing it first.
     is_reset: bool,
-    /// Of all replies since there was no delivery. By it the same jobs are known on another connection.
+    /// Of all replies since there was no delivery. At level 2, jobs are known by it after a reset.
     pub(in crate::resp) checksum: u32,
     /// Whether the bytes that TCP acknowledges are others than those of the replies.
     pub(in crate::resp) is_encrypted: bool,

@@ -6,20 +6,23 @@
 //! has any event, and every 20 ms.
 //!
 //! Some libraries end every connection with a reset, also after they have read all. A job would then go round
-//! for ever, so the second reset in a row for the same reply confirms it.
+//! for ever, so a reset confirms a job of which the store says that it has returned from a reset before.
 //!
 //! A delivery that awaits a command is handed back however its connection ends, because a proxy closes
 //! the connection of a vanished worker in the usual way. Once its reply has arrived, two looks a second
 //! are enough to prolong it.
 
-use std::collections::{BTreeSet, VecDeque};
+mod level_two;
+
+use std::collections::BTreeSet;
 use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::Answer;
-use oarlock_keyspace::Settlement::{Confirm, HandBack, Prolong};
+use oarlock_keyspace::Settlement::{Confirm, HandBack, Prolong, Reset};
+use oarlock_keyspace::{Answer, Receipt};
 use socket2::SockRef;
 
+use self::level_two::ResetReplies;
 use super::settlements::Settlements;
 use crate::error::ExecuteError;
 use crate::resp::connection::ClientSocket;
@@ -27,9 +30,6 @@ use crate::resp::connection::unconfirmed::{Unconfirmed, acknowledged_bytes, rece
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 const LOOK_INTERVAL_AWAITING: Duration = Duration::from_millis(500);
-
-/// An event loop remembers this many replies that it has handed back at a reset.
-const RESET_REPLIES_MAX: usize = 4096;
 
 /// The deliveries of one event loop.
 #[derive(Default)]
@@ -44,8 +44,7 @@ pub(in crate::resp) struct Deliveries {
     /// Like `watched` and `next_look`, for the connections that only await a command.
     awaiting: BTreeSet<u64>,
     next_look_at_awaiting: Option<Instant>,
-    /// The checksums of the replies that were handed back at a reset, the oldest first.
-    reset_replies: VecDeque<u32>,
+    reset_replies: ResetReplies,
 }
 
 /// A connection that has left the event loop. Its socket stays open while replies are under way.
@@ -77,7 +76,7 @@ impl Deliveries {
         self.settlements.add(socket.unconfirmed.take_arrived(acknowledged, now), Confirm, now);
         self.settlements.add(socket.unconfirmed.due_for_prolongation(now), Prolong, now);
         if socket.unconfirmed.is_empty() {
-            self.forget_reset(socket.unconfirmed.checksum);
+            self.reset_replies.forget(socket.unconfirmed.checksum);
         }
 
         if socket.unconfirmed.awaits_only_command() {
@@ -116,12 +115,15 @@ impl Deliveries {
 
         let ClientSocket { phase, stream, written_bytes, wire_bytes, mut unconfirmed, .. } = socket;
         drop(phase);
-        // After a reset the hold stays, so that no reply counts as read which the client has not followed up.
-        let has_come_back = self.forget_reset(unconfirmed.checksum);
-        if unconfirmed.is_reset() && unconfirmed.is_held(now) && !has_come_back {
-            self.note_reset(unconfirmed.checksum);
+        let may_be_unread = unconfirmed.is_reset() && unconfirmed.is_held(now);
+        unconfirmed.end_hold();
+        if may_be_unread {
+            let checksum = unconfirmed.checksum;
+            let arrived = unconfirmed.take_arrived(acknowledged_bytes(&stream, wire_bytes), now);
+            self.on_reset(arrived, checksum, now);
+            self.settlements.add(unconfirmed.take_beyond(0), HandBack, now);
         } else {
-            unconfirmed.end_hold();
+            self.reset_replies.forget(unconfirmed.checksum);
         }
         self.settlements.add(unconfirmed.take_awaiting(), HandBack, now);
         self.settlements.add(unconfirmed.take_beyond(written_bytes), HandBack, now);
@@ -135,17 +137,23 @@ impl Deliveries {
         }
     }
 
-    fn note_reset(&mut self, checksum: u32) {
-        if self.reset_replies.len() == RESET_REPLIES_MAX {
-            self.reset_replies.pop_front();
+    /// Settles the deliveries whose replies had `arrived` when their connection was reset.
+    fn on_reset(&mut self, arrived: impl Iterator<Item = Receipt>, checksum: u32, now: Instant) {
+        let has_come_back = self.reset_replies.forget(checksum);
+        let mut is_to_be_noted = false;
+        for receipt in arrived {
+            let settlement = match receipt.terms() {
+                Some(terms) if terms.follows_reset => Confirm,
+                Some(_) => Reset,
+                None if has_come_back => Confirm,
+                None => HandBack,
+            };
+            is_to_be_noted |= settlement == HandBack;
+            self.settlements.add(std::iter::once(receipt), settlement, now);
         }
-        self.reset_replies.push_back(checksum);
-    }
-
-    /// Returns whether the replies with this `checksum` have come back from a reset.
-    fn forget_reset(&mut self, checksum: u32) -> bool {
-        let position = self.reset_replies.iter().position(|it| *it == checksum);
-        position.and_then(|it| self.reset_replies.remove(it)).is_some()
+        if is_to_be_noted {
+            self.reset_replies.note(checksum);
+        }
     }
 
     /// If a look at all connections is due, looks at the closed ones and returns the tokens of the others.

@@ -4,8 +4,8 @@
 //! entry of the log for each job. Without such a request they go alone, after 20 ms.
 //!
 //! A settlement may be sent any number of times, so those of a failed request are sent again. They then
-//! go alone: their group may be down, and must not fail the commands for other groups. Prolongations
-//! share a request with no other settlement, since a leader may refuse the whole request for their level.
+//! go alone: their group may be down, and must not fail the commands for other groups. The settlements
+//! of level 3 share a request with no others, since a leader may refuse the whole request for their level.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -33,7 +33,7 @@ pub(in crate::resp) struct Settlements {
     new: Queue,
     /// The confirmations and hand-backs whose request has failed.
     failed: Queue,
-    prolongations: Queue,
+    of_level_three: Queue,
     /// By the tokens of their requests.
     in_flight: HashMap<u64, Vec<Pending>>,
     request_count: u64,
@@ -79,7 +79,7 @@ impl Settlements {
     ) {
         let pending = receipts.map(|receipt| Pending { receipt, settlement, since: now });
         let queue =
-            if settlement == Settlement::Prolong { &mut self.prolongations } else { &mut self.new };
+            if settlement.needs_level_three() { &mut self.of_level_three } else { &mut self.new };
         queue.extend(pending, now + WAIT_MAX);
     }
 
@@ -87,10 +87,10 @@ impl Settlements {
     pub(in crate::resp) fn send(&mut self, batches: &mut Batches, now: Instant) {
         let new = self.new.take_due(now, batches.has_waiting_writes());
         let failed = self.failed.take_due(now, false);
-        let prolongations = self.prolongations.take_due(now, false);
+        let of_level_three = self.of_level_three.take_due(now, false);
 
         for (all, sharing) in
-            [(new, Sharing::Writes), (failed, Sharing::None), (prolongations, Sharing::None)]
+            [(new, Sharing::Writes), (failed, Sharing::None), (of_level_three, Sharing::None)]
         {
             for some in all.chunks(COMMANDS_MAX) {
                 let token = FIRST_TOKEN + self.request_count;
@@ -114,16 +114,16 @@ impl Settlements {
     pub(super) fn on_result(&mut self, token: u64, is_answered: bool, now: Instant) {
         if let Some(sent) = self.in_flight.remove(&token).filter(|_| !is_answered) {
             let still_useful = sent.into_iter().filter(|pending| now < pending.since + RETRY_MAX);
-            let (prolongations, others): (Vec<Pending>, Vec<Pending>) =
-                still_useful.partition(|pending| pending.settlement == Settlement::Prolong);
-            self.prolongations.extend(prolongations.into_iter(), now + RETRY_PAUSE);
+            let (of_level_three, others): (Vec<Pending>, Vec<Pending>) =
+                still_useful.partition(|pending| pending.settlement.needs_level_three());
+            self.of_level_three.extend(of_level_three.into_iter(), now + RETRY_PAUSE);
             self.failed.extend(others.into_iter(), now + RETRY_PAUSE);
         }
     }
 
     /// When [`send`](Self::send) must be called at the latest.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        [self.new.due, self.failed.due, self.prolongations.due].into_iter().flatten().min()
+        [self.new.due, self.failed.due, self.of_level_three.due].into_iter().flatten().min()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -168,6 +168,6 @@ mod tests {
         settlements.add(std::iter::once(receipt), Settlement::Prolong, now);
 
         assert_eq!(waiting_in(&settlements.failed), [Settlement::Confirm]);
-        assert_eq!(waiting_in(&settlements.prolongations), [Settlement::Prolong; 2]);
+        assert_eq!(waiting_in(&settlements.of_level_three), [Settlement::Prolong; 2]);
     }
 }

@@ -300,18 +300,45 @@ fn a_reset_with_the_reply_unread_hands_the_job_back() {
 
 #[test]
 fn a_job_does_not_go_round_for_ever_if_its_workers_always_close_by_a_reset() {
-    let port = port_with(&["job"]);
-    let mut runs = 0;
-    while len_when_settled(&port) > 0 {
-        runs += 1;
-        assert!(runs <= 2, "the job runs for the third time");
-
-        let mut worker = port.connect();
-        exchange(&mut worker, "LPOP q\r\n", "$3\r\njob\r\n");
-        SockRef::from(&worker).set_tcp_quickack(true).unwrap();
-        SockRef::from(&worker).set_linger(Some(Duration::ZERO)).unwrap();
+    for level in [crate::Level::TWO, crate::Level::THREE] {
+        let port = port_at(level, &["job"]);
+        let mut runs = 0;
+        while len_when_settled(&port) > 0 {
+            runs += 1;
+            assert!(runs <= 2, "the job runs for the third time");
+            drop(worker_that_resets(&port));
+        }
+        assert!(runs > 0);
     }
-    assert!(runs > 0);
+}
+
+/// A client that has popped a job, and will close by a reset.
+fn worker_that_resets(port: &Port) -> TcpStream {
+    let mut worker = port.connect();
+    exchange(&mut worker, "LPOP q\r\n", "$3\r\njob\r\n");
+    SockRef::from(&worker).set_tcp_quickack(true).unwrap();
+    SockRef::from(&worker).set_linger(Some(Duration::ZERO)).unwrap();
+    worker
+}
+
+#[test]
+fn a_reset_confirms_no_job_merely_because_an_equal_one_has_returned() {
+    let port = port_at(crate::Level::THREE, &["job", "job"]);
+    // On a machine that stalls for the whole hold, the node may rightly have confirmed.
+    let returns_to = |workers: usize, expected| {
+        let asked = Instant::now();
+        drop((0..workers).map(|_| worker_that_resets(&port)).collect::<Vec<_>>());
+        port.wait_for_info("connected_clients", |clients| clients == 1);
+        let is_in_time = asked.elapsed() < HOLD_MAX;
+        assert!(len_when_settled(&port) == expected || !is_in_time, "{workers} workers");
+        is_in_time
+    };
+
+    // Two workers die at once. Their jobs are then done at another node, and an equal one follows.
+    if returns_to(2, 2) {
+        exchange(&mut port.connect(), "RPUSH q job\r\nLTRIM q 2 2\r\n", ":3\r\n+OK\r\n");
+        returns_to(1, 1);
+    }
 }
 
 #[test]

@@ -99,6 +99,7 @@ fn a_command_with_an_operation_of_level_three_passes_the_check_only_at_that_leve
     for (op, passes_at_two) in [
         (settle(Settlement::Confirm), true),
         (settle(Settlement::Prolong), false),
+        (settle(Settlement::Reset), false),
         (Op::Callers(Callers::of(1, None)), false),
     ] {
         let ops = vec![(0, op.clone()), (0, Op::Index)];

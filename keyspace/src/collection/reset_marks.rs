@@ -1,0 +1,81 @@
+//! The marks by which a list or a sorted set knows the elements that have returned from a reset.
+//!
+//! A client that resets its connection may or may not have read its job, so the job returns. Some libraries
+//! end every connection that way. So a job returns from one reset only, and its key has a *mark* for it
+//! until it is popped again.
+//!
+//! **A mark never outlives its elements,** so an equal job that comes later is not taken for the one that has
+//! returned. The marks follow the trees in the key's value, 8 bytes each, and so go wherever the key goes.
+//! A command that may have removed marked elements drops the marks: that costs another run, and no job.
+
+use std::hash::Hasher as _;
+
+use siphasher::sip::SipHasher13;
+
+/// A key keeps only this many of its latest marks.
+const MARKS_MAX: usize = 64;
+
+/// A hash of the elements of one delivery. Its lowest bit is set if they are several.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ResetMark(pub(crate) [u8; 8]);
+
+impl ResetMark {
+    pub(crate) fn of(elements: impl Iterator<Item = impl AsRef<[u8]>>) -> Self {
+        let mut hasher = SipHasher13::new();
+        let mut count = 0_usize;
+        for element in elements {
+            let element = element.as_ref();
+            hasher.write(&(element.len() as u64).to_le_bytes());
+            hasher.write(element);
+            count += 1;
+        }
+        Self((hasher.finish() << 1 | u64::from(count > 1)).to_le_bytes())
+    }
+
+    fn is_of_one_element(self) -> bool {
+        self.0[0] & 1 == 0
+    }
+}
+
+/// The marks of one key, the oldest first. Below level 3 there are none.
+#[derive(Debug, Default)]
+pub(crate) struct ResetMarks(Vec<ResetMark>);
+
+impl ResetMarks {
+    /// Takes all that is left of a key's value.
+    pub(crate) fn take(input: &mut &[u8]) -> Self {
+        let (marks, _) = std::mem::take(input).as_chunks();
+        Self(marks.iter().copied().map(ResetMark).collect())
+    }
+
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        out.extend(self.0.iter().flat_map(|mark| mark.0));
+    }
+
+    pub(crate) fn add(&mut self, mark: ResetMark) {
+        if self.0.len() == MARKS_MAX {
+            self.0.remove(0);
+        }
+        self.0.push(mark);
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    /// Notes that a pop has taken `elements`. Returns whether they had returned from a reset.
+    pub(crate) fn on_pop(&mut self, elements: impl Iterator<Item = impl AsRef<[u8]>>) -> bool {
+        if self.0.is_empty() {
+            return false;
+        }
+
+        let popped = ResetMark::of(elements);
+        if let Some(position) = self.0.iter().rposition(|mark| *mark == popped) {
+            self.0.remove(position);
+            return true;
+        }
+        // Only two single elements with different marks are sure to be different elements.
+        self.0.retain(|mark| mark.is_of_one_element() && popped.is_of_one_element());
+        false
+    }
+}

@@ -1,0 +1,27 @@
+//! Resets at level 2, whose store does not know which jobs have returned from one.
+//!
+//! An event loop knows such a job by the checksum of its reply. It may so take an equal job for the same.
+
+use std::collections::VecDeque;
+
+/// An event loop remembers this many replies.
+const REPLIES_MAX: usize = 4096;
+
+/// The checksums of the replies that were handed back at a reset, the oldest first.
+#[derive(Default)]
+pub(super) struct ResetReplies(VecDeque<u32>);
+
+impl ResetReplies {
+    pub(super) fn note(&mut self, checksum: u32) {
+        if self.0.len() == REPLIES_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(checksum);
+    }
+
+    /// Returns whether the replies with this `checksum` have come back from a reset.
+    pub(super) fn forget(&mut self, checksum: u32) -> bool {
+        let position = self.0.iter().position(|it| *it == checksum);
+        position.and_then(|it| self.0.remove(it)).is_some()
+    }
+}
