@@ -114,7 +114,10 @@ impl Situation<'_> {
             let is_fit =
                 report.standing.cluster() == Some(self.cluster) && report.level >= self.level;
             let address = report.address.clone();
-            let is_admitted = is_new && is_fit && !report.stays_out;
+            // A directory that has asked for its number was a learner, so an operator has removed it.
+            let was_removed = report.standing.place.is_some() && report.standing.wants.is_some();
+            let stays_out = report.stays_out || (was_removed && !self.is_listed_by_seat(directory));
+            let is_admitted = is_new && is_fit && !stays_out;
             is_admitted.then_some(Decision::Admit { node, directory, address })
         })
     }
@@ -189,6 +192,14 @@ impl Situation<'_> {
             };
             place != Place { cluster: self.cluster, node }
         })
+    }
+
+    /// Whether a node that has a seat lists an address at which `directory` answers.
+    fn is_listed_by_seat(&self, directory: DirectoryId) -> bool {
+        let seated = self.seats.keys().flat_map(|&node| self.reports_of(node));
+        let listed = seated.filter_map(|report| report.listed.as_ref()).flatten();
+        let mut at_listed = listed.filter_map(|address| self.answers.get(address));
+        at_listed.any(|report| report.standing.directory == directory)
     }
 
     fn is_unlisted(&self, node: u64) -> bool {

@@ -151,3 +151,30 @@ fn an_unlisted_node_takes_no_number_even_if_a_leader_has_chosen_one() {
     leader.listed.clone_from(&empty.listed);
     assert_eq!(outcome(&empty, &leader), (Step::Take(place), false));
 }
+
+#[test]
+fn a_learner_that_an_operator_has_removed_joins_again_only_if_a_member_lists_it() {
+    let seats = BTreeMap::from([(1, seat(&address(0), true))]);
+    let decide = |leader_lists: usize, wants| {
+        let [mut leader, mut learner] = [0, 1].map(|at| report(at, &[], None));
+        leader.standing.place = Some(Place { cluster: 7, node: 1 });
+        leader.listed = Some((0..leader_lists).map(address).collect());
+        learner.standing.place = Some(Place { cluster: 7, node: 2 });
+        learner.standing.wants = wants;
+        let situation = Situation {
+            cluster: 7,
+            seats: &seats,
+            retired: &BTreeSet::new(),
+            numbers: &BTreeMap::new(),
+            answers: &answers(&[leader, learner]),
+            level: 0,
+            have_all_groups_leaders: true,
+            remove_after: REMOVE_AFTER,
+        };
+        situation.decide()
+    };
+    let admit = Some(Decision::Admit { node: 2, directory: 1, address: address(1) });
+    assert_eq!(decide(1, Some(7)), None, "only its own list has it");
+    assert_eq!(decide(2, Some(7)), admit);
+    assert_eq!(decide(1, None), admit, "an operator has made the directory with --join");
+}
