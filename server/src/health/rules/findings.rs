@@ -14,8 +14,8 @@ use crate::health::picture::{FIRST, Picture};
 /// A disk is slow if its last writes took this long on average, or one write takes four times as long.
 const SLOW_WRITE: Duration = Duration::from_millis(500);
 
-/// All findings, the worst first.
-pub(super) fn all(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
+/// All findings, the worst first. Their cures stop no working node but those that `may_stop`.
+pub(super) fn all(picture: &Picture, groups: &[Group], may_stop: &[u64]) -> Vec<Finding> {
     let mut faults: BTreeMap<(Kind, Option<u64>), Vec<&Group>> = BTreeMap::new();
     for group in groups {
         for kind in faults_of_group(picture, group) {
@@ -31,7 +31,7 @@ pub(super) fn all(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut unused_id = picture.unused_id;
     for ((kind, node), affected) in faults {
-        let fault = Fault { picture, all_groups: groups, affected, unused_id };
+        let fault = Fault { picture, all_groups: groups, affected, may_stop, unused_id };
         let mut finding = node.map_or_else(|| fault.of_groups(kind), |it| fault.of_node(kind, it));
         // The only command for a fault of one node is its replacement.
         unused_id += u64::from(node.is_some() && finding.command.is_some());
@@ -129,6 +129,7 @@ struct Fault<'a> {
     picture: &'a Picture,
     all_groups: &'a [Group],
     affected: Vec<&'a Group>,
+    may_stop: &'a [u64],
     /// An id that no node has had, and that no earlier finding proposes.
     unused_id: u64,
 }
@@ -250,7 +251,14 @@ impl Fault<'_> {
     }
 
     /// Adds how to replace `node`, which still runs.
-    fn replacing(&self, finding: Finding, node: u64) -> Finding {
+    fn replacing(&self, mut finding: Finding, node: u64) -> Finding {
+        if self.picture.has_member_list && self.has_leaders() && !self.may_stop.contains(&node) {
+            finding.cure.push_str(
+                " Do not stop it yet, since no sound majority is left without it. Take a backup. Then \
+                 mend the other nodes, or list and start further ones, until it may be stopped.",
+            );
+            return finding;
+        }
         let verb = if self.picture.has_member_list { " Stop it, and start" } else { " Start" };
         self.with_replacement(finding, node, verb)
     }

@@ -34,11 +34,12 @@ pub(crate) fn assess(picture: &Picture) -> Health {
     let slots = picture.slots();
     let groups: Vec<Group> = slots.iter().map(|(&id, &slots)| group(picture, id, slots)).collect();
     let nodes = nodes(picture, &groups);
-    let findings = findings::all(picture, &groups);
+    let verdict = verdict(picture, &nodes, &groups);
+    let findings = findings::all(picture, &groups, &verdict.may_stop);
     Health {
         node: picture.me,
         summary: summary(&findings, &nodes, &groups),
-        verdict: verdict(picture, &nodes, &groups),
+        verdict,
         readiness: readiness(picture, &groups),
         findings,
         under_way: placement::under_way(picture),

@@ -483,6 +483,27 @@ fn the_only_replica_is_not_replaced_for_a_damaged_file() {
     }
 }
 
+#[test]
+fn no_cure_stops_a_node_that_the_verdict_needs() {
+    for (members, damaged, may_stop) in [
+        (&[1, 2, 3][..], &[1][..], true),
+        (&[1, 2, 3], &[1, 2], false),
+        (&[1, 2, 3, 4, 5], &[1, 2], true),
+    ] {
+        let mut picture = Picture { has_member_list: true, ..cluster(&[members]) };
+        for &node in damaged {
+            integrity(&mut picture, node, 1).damaged_files = vec!["f is damaged".to_owned()];
+        }
+
+        let health = assess(&picture);
+        assert_eq!(health.findings.len(), damaged.len());
+        for Finding { node, cure, .. } in health.findings {
+            assert_eq!(health.verdict.may_stop.contains(&node.unwrap()), may_stop);
+            assert_eq!(cure.contains("Stop it"), may_stop, "{cure}");
+        }
+    }
+}
+
 fn tenure(picture: &mut Picture, node: u64, group: u64) -> &mut Option<Tenure> {
     &mut report(picture, node).members.get_mut(&group).unwrap().tenure
 }
