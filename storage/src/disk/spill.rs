@@ -5,8 +5,11 @@
 //!
 //! The file is not synced, because the applier would wait for that. So a page may come back changed, or
 //! may never have reached the disk. Checksums, which stay in memory, find both. A state machine can copy
-//! spilled bytes anywhere, so every file that was read is verified: when it is dropped, and before a
+//! spilled bytes anywhere, so every file that was read is verified: after it is dropped, and before a
 //! snapshot is finished. After one wrong checksum the directory finishes no snapshot any more.
+//!
+//! A verification may have to read the file from the disk, and it is often the applier that drops a file. So
+//! a thread of its own verifies the dropped files, and runs only while there are any.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,6 +17,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use super::directory::TEMP_SUFFIX;
@@ -37,6 +41,10 @@ struct Ledger {
     /// How many files there have been. They are numbered from 0.
     count: u64,
     files: BTreeMap<u64, Arc<Content>>,
+    /// The numbers of the files that were dropped, and stay in `files` until they are verified.
+    dropped: Vec<u64>,
+    /// Whether a thread is going through those.
+    has_checker: bool,
     /// The offset of the first page that was found wrong, in any file.
     damaged_at: Option<usize>,
 }
@@ -53,6 +61,11 @@ struct Content {
 }
 
 impl Content {
+    /// Whether all bytes that were handed out have been verified. It does not wait for a verification.
+    fn is_verified(&self) -> bool {
+        self.verifying.try_lock().is_some_and(|_verifying| !self.was_read.load(Ordering::Acquire))
+    }
+
     /// The offset of the first page in `range` that has a wrong checksum.
     fn first_damage(&self, range: Range<usize>) -> Option<usize> {
         let bytes = self.mapped.bytes();
@@ -65,7 +78,7 @@ impl Content {
     }
 }
 
-/// A mapped file, which counts in [`FILES`].
+/// A mapped file. It counts in [`FILES`] for as long as it is in the ledger.
 struct Spilled {
     number: u64,
     content: Arc<Content>,
@@ -89,9 +102,11 @@ impl SnapshotBytes for Spilled {
 
 impl Drop for Spilled {
     fn drop(&mut self) {
-        self.spills.verify_if_read(&self.content);
-        self.spills.ledger.lock().files.remove(&self.number);
-        FILES.fetch_sub(1, Ordering::Relaxed);
+        if self.content.is_verified() {
+            self.spills.forget(self.number);
+        } else {
+            self.spills.check_later(self.number);
+        }
     }
 }
 
@@ -131,6 +146,45 @@ impl Spills {
         ledger.count += 1;
         ledger.files.insert(number, Arc::clone(&content));
         Spilled { number, content, spills: Arc::clone(self) }
+    }
+
+    fn forget(&self, number: u64) {
+        let content = self.ledger.lock().files.remove(&number);
+        // Unmapping may take long, so the lock is not held.
+        drop(content);
+        FILES.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Has the dropped file with this `number` verified, and then forgotten.
+    fn check_later(self: &Arc<Self>, number: u64) {
+        let mut ledger = self.ledger.lock();
+        ledger.dropped.push(number);
+        if std::mem::replace(&mut ledger.has_checker, true) {
+            return;
+        }
+        drop(ledger);
+
+        let spills = Arc::clone(self);
+        let checker = Thread::optional("oarlock-check");
+        if let Err(error) = checker.spawn_detached(move || spills.check_dropped()) {
+            log::debug!("spilled files are verified without a thread of their own: {error}");
+            self.check_dropped();
+        }
+    }
+
+    fn check_dropped(&self) {
+        loop {
+            let mut ledger = self.ledger.lock();
+            let Some(number) = ledger.dropped.pop() else {
+                ledger.has_checker = false;
+                return;
+            };
+            let content = Arc::clone(&ledger.files[&number]);
+            drop(ledger);
+
+            self.verify_if_read(&content);
+            self.forget(number);
+        }
     }
 
     /// How many files were spilled so far.
@@ -188,8 +242,46 @@ fn write_and_map(files: &Files, bytes: &[u8]) -> Result<Content, StorageError> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc::{Sender, channel};
+    use std::thread::ThreadId;
+    use std::time::{Duration, Instant};
+
     use super::*;
     use crate::fs::RealFs;
+
+    fn wait_until_empty(spills: &Spills) {
+        let deadline = Instant::now() + Duration::from_secs(20);
+        while !spills.ledger.lock().files.is_empty() {
+            assert!(Instant::now() < deadline, "dropped files keep their space");
+            std::thread::yield_now();
+        }
+    }
+
+    /// A page that reports each thread that reads it.
+    struct WatchedPage(Sender<ThreadId>);
+
+    impl SnapshotBytes for WatchedPage {
+        fn bytes(&self) -> &[u8] {
+            self.0.send(std::thread::current().id()).unwrap();
+            b"changed"
+        }
+    }
+
+    #[test]
+    fn the_thread_that_drops_a_file_does_not_verify_it() {
+        let spills = Spills::new(&Files::new(Arc::new(RealFs), "unused".as_ref()));
+        let (sender, readers) = channel();
+        drop(spills.register(Arc::new(Content {
+            mapped: Arc::new(WatchedPage(sender)),
+            crcs: [crc32fast::hash(b"written")].into(),
+            was_read: AtomicBool::new(true),
+            verifying: Mutex::new(()),
+        })));
+
+        wait_until_empty(&spills);
+        assert_ne!(readers.try_recv().unwrap(), std::thread::current().id());
+        spills.verify_first(spills.count()).unwrap_err();
+    }
 
     #[test]
     fn spilled_bytes_are_mapped_and_leave_no_name_behind() {
@@ -203,7 +295,7 @@ mod tests {
             assert_eq!(files.list().unwrap(), [""; 0]);
         }
         spills.verify_first(spills.count()).unwrap();
-        assert!(spills.ledger.lock().files.is_empty(), "dropped files free their space");
+        wait_until_empty(&spills);
 
         let missing = Files::new(Arc::new(RealFs), &dir.path().join("missing"));
         assert_eq!(spills.spill(&missing, &[b"one"]), None);
