@@ -1,9 +1,9 @@
 //! The call by which `oarlock verify` has the replicas of one group compared.
 
 use oarlock_kvserver::KvMachine;
-use oarlock_raft::{Replicated, RoundId, VerifyState};
+use oarlock_raft::{PeerId, Raft, Replicated, RoundId, VerifyState};
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{Completion, Method, ReplySlot};
+use oarlock_rpc::{Method, ReplySlot};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::ShardedNode;
 use serde::{Deserialize, Serialize};
@@ -27,17 +27,8 @@ pub(super) fn answer(node: &ShardedNode, request: VerifyRequest, reply: ReplySlo
     let state = node.member_of(request.group).map_or(VerifyState::NotLeader, |member| {
         member.replicated().pursue_verification(request.ticket)
     });
-
-    if state == VerifyState::NotLeader
-        && !request.forwarded
-        && let Some(leader) = node.leader_of(request.group)
-        && let Some(end) = node.first().replicated().raft().end_to(leader)
-    {
-        let request = VerifyRequest { forwarded: true, ..request };
-        let args = codec::encode(&request).expect("it came in a message, and fits one");
-        return end.start(VERIFY, args, reply);
-    }
-    reply.complete(codec::encode(&state).ok());
+    let first = node.first().replicated().raft();
+    reply_or_forward(request, &state, node.leader_of(request.group), first, reply);
 }
 
 /// A function that asks for a comparison of `group`, of which this node has the `member`, and waits for nothing.
@@ -51,12 +42,29 @@ pub(crate) fn comparison_of(
     let first = node.first().replicated().raft().clone();
     let member = member.clone();
     move || {
-        if member.pursue_verification(None) == VerifyState::NotLeader
-            && let Some(end) = member.leader().1.and_then(|leader| first.end_to(leader.node()))
-        {
-            let request = VerifyRequest { group, ticket: None, forwarded: true };
-            let args = codec::encode(&request).expect("a request is a few numbers");
-            end.start(VERIFY, args, Completion::new(drop));
-        }
+        let request = VerifyRequest { group, ticket: None, forwarded: false };
+        let state = member.pursue_verification(request.ticket);
+        let leader = member.leader().1.map(PeerId::node);
+        reply_or_forward(request, &state, leader, &first, ReplySlot::new(drop));
     }
+}
+
+/// Replies with the `state` that this node has for `request`, unless the node that is the `leader` must
+/// be asked. The peer of the `first` group has the ends to the nodes.
+fn reply_or_forward(
+    request: VerifyRequest,
+    state: &VerifyState,
+    leader: Option<PeerId>,
+    first: &Raft,
+    reply: ReplySlot,
+) {
+    if *state == VerifyState::NotLeader
+        && !request.forwarded
+        && let Some(end) = leader.and_then(|leader| first.end_to(leader))
+    {
+        let request = VerifyRequest { forwarded: true, ..request };
+        let args = codec::encode(&request).expect("a request is a few numbers");
+        return end.start(VERIFY, args, reply);
+    }
+    reply.complete(codec::encode(state).ok());
 }
