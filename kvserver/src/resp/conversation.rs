@@ -9,45 +9,58 @@
 //!
 //! Each call of `advance` is one *time slice*. It is kept short, because an event loop serves its other
 //! connections only between two slices.
+//!
+//! This file has the loop of a time slice, and takes the answers. Each of the loop's steps has a file:
+//!
+//! | module | step |
+//! |---|---|
+//! | `dispatch` | takes the next command, and decides who executes it |
+//! | `rights` | checks that the client may give it |
+//! | `pipelining` | collects the commands on data |
+//! | `local` | executes transactions, and the commands about connection and node |
+//! | `waiting` | sleeps in a command that waits for data |
+//! | `messages` | serves a subscriber |
+//! | `memory` | counts what the conversation holds, and gives it up |
 
 mod admission;
 mod blocked;
+mod dispatch;
 mod in_flight;
 mod input;
 mod level_note;
+mod local;
 mod login;
 mod lookups;
+mod memory;
+mod messages;
 mod observe;
+mod pipelining;
+mod rights;
 mod subscribing;
+mod waiting;
 
-use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::commands::{
-    Args, Arguments, CommandError, CommandId, CommandResult, Flag, Planned, WaitingCall,
-};
+use oarlock_keyspace::Answer;
+use oarlock_keyspace::commands::{CommandError, CommandId, CommandResult};
 use oarlock_keyspace::reply::{Reply, Writer};
-use oarlock_keyspace::{Answer, Bytes, Level, Message};
 
-use self::admission::{Admission, Applicant, NotAdmitted};
-use self::blocked::{Blocked, Outcome, Step};
-use self::in_flight::{InFlight, Sent, TransactionCopy, UsersRead};
+use self::admission::Admission;
+use self::blocked::Blocked;
+use self::in_flight::{InFlight, Sent, TransactionCopy};
 use self::input::Input;
-use self::login::Standing;
 use self::observe::Observer;
 use self::subscribing::Subscribing;
-use super::commands::context::{ClientState, Command, Context, Handler, Mute, Watching};
+use super::commands::context::{ClientState, Command, Context, Handler};
 use super::commands::table::COMMANDS;
-use super::commands::transactions::{self, SentTransaction, TransactionStep};
-use super::commands::{pubsub, sentinel};
-use super::parse::{ParseLimits, Parsed, Parser, memory_bytes};
-use super::pipeline::{Pipeline, Sharing, StoreRequest, Unanswered};
+use super::commands::{sentinel, transactions};
+use super::parse::{ParseLimits, Parser};
+use super::pipeline::{Pipeline, Sharing, StoreRequest};
 use super::rejection::RejectedPipeline;
-use super::server_state::clients::{Blocking, Client};
+use super::server_state::clients::Client;
 use super::server_state::drops::DropReason;
-use super::server_state::subscriptions::{COUNTING_WORK_MAX, Topic};
 use super::server_state::{FrontEnd, is_retried_by_clients};
 use crate::error::ExecuteError;
 
@@ -312,555 +325,6 @@ impl Conversation {
             };
             if let Some(request) = request {
                 return Next::Ask(request);
-            }
-        }
-    }
-
-    // Taking the next command.
-
-    /// The command that is held, or else the next one, if all of it has arrived.
-    fn next_input(&mut self) -> Option<Input> {
-        match self.held.take() {
-            Some(Input::Unchecked(command, arguments)) => {
-                return Some(self.assign(command, arguments));
-            }
-            Some(held) => return Some(held),
-            None => {}
-        }
-
-        match self.parser.next() {
-            Ok(None) => None,
-            Ok(Some(Parsed::Command(arguments))) => Some(self.classify(arguments)),
-            Ok(Some(Parsed::TooLarge(reason))) => {
-                Some(Input::too_large(reason, self.state.is_authenticated()))
-            }
-            Err(error) => {
-                let error = CommandError::new(error.to_string());
-                Some(Input::Rejected { command: None, error, closes: true })
-            }
-        }
-    }
-
-    /// Finds the command's row, and decides what becomes of the command.
-    fn classify(&mut self, arguments: Arguments) -> Input {
-        let command = match COMMANDS.resolve(&arguments) {
-            Ok(command) => command,
-            Err(error) => return Input::unknown(&arguments[0], error),
-        };
-        if !command.accepts(arguments.len()) {
-            return Input::rejected(command, CommandError::WrongArity(command.name));
-        }
-        self.assign(command, arguments)
-    }
-
-    /// Checks that the client may give `command`, and decides who executes it.
-    fn assign(&mut self, command: &'static Command, mut arguments: Arguments) -> Input {
-        let reject = |error| Input::rejected(command, error);
-        match self.admit(command, &mut arguments) {
-            Ok(()) => {}
-            Err(NotAdmitted::Yet) => return Input::NeedsUsers(command, arguments),
-            Err(NotAdmitted::Ever(error)) => return reject(error),
-        }
-        if let Err(error) = subscribing::check_subscribed_mode(&self.state, command) {
-            return reject(error);
-        }
-        if command.level > Level::ONE
-            && let Err(why) = self.front.store.check_level(command.level)
-        {
-            let name = command.name.replace('|', " ").to_uppercase();
-            return reject(CommandError::new(format!("{name} is not available: {why}")));
-        }
-        if command.has(Flag::DenyOom)
-            && let Err(error) = self.front.check_address_space()
-        {
-            return reject(error);
-        }
-
-        // A command that must wait for the pipeline's answers is admitted again after them. The login may
-        // change meanwhile, and the store trusts a request that names the present users.
-        let follows_pipeline = !self.pipeline.is_empty();
-        let (Handler::Data(data_command), None) = (command.handler, &self.state.transaction) else {
-            if follows_pipeline {
-                return Input::Unchecked(command, arguments);
-            }
-            return Input::Local(command, arguments);
-        };
-        self.unreported_command = Some(command);
-        let bytes = memory_bytes(&arguments);
-        let ClientState { db, protocol, .. } = self.state;
-        if let Some(call) = WaitingCall::of(data_command, &arguments, db, protocol) {
-            if follows_pipeline {
-                return Input::Unchecked(command, arguments);
-            }
-            return Input::Waits { command, call: Box::new(call), bytes };
-        }
-        match self.state.plan(data_command, arguments, db) {
-            Ok(planned) => Input::Data { command, planned, bytes },
-            Err(error) => Input::Failed(command, error),
-        }
-    }
-
-    // Commands on data.
-
-    /// Adds a command on data to the pipeline. If it cannot join the commands there, they are sent first.
-    fn add_to_pipeline(
-        &mut self,
-        command: &'static Command,
-        planned: Planned,
-        bytes: usize,
-        out: &mut Vec<u8>,
-    ) -> Option<StoreRequest> {
-        // A command that came after a rejected pipeline must not be rejected together with it.
-        let offset = self.parser.begun();
-        let follows_rejected = self.rejection_at(self.pipeline_offset).is_some()
-            && self.rejection_at(offset).is_none();
-        let may_join = !follows_rejected && self.pipeline.has_room_for(&planned, bytes);
-        let request = if may_join { None } else { self.send_pipeline(out) };
-
-        if self.pipeline.is_empty() {
-            self.pipeline_offset = offset;
-            self.pipeline.set_caller(self.state.caller());
-        }
-        let is_muted = self.state.mute.take();
-        let channel = pubsub::channel_of(command, &planned.op);
-        let receivers = channel.map(|channel| self.count_receivers(command, channel));
-        self.pipeline.push(command.id, planned, bytes, is_muted);
-        if let Some(receivers) = receivers {
-            self.pipeline.set_receivers(receivers);
-        }
-        request
-    }
-
-    /// Returns the request for the pipeline. A rejected pipeline is answered at once instead.
-    fn send_pipeline(&mut self, out: &mut Vec<u8>) -> Option<StoreRequest> {
-        let (request, sent) = self.pipeline.take_request()?;
-        if let Some(error) = self.rejection_at(self.pipeline_offset) {
-            let mut writer = Writer { out, protocol: self.state.protocol };
-            sent.fail(error, Duration::ZERO, &self.front.stats, &mut writer);
-            return None;
-        }
-        Some(self.send(request, Sent::Pipeline(sent)))
-    }
-
-    /// The error for the command that begins at `offset`, if it belongs to a rejected pipeline.
-    fn rejection_at(&self, offset: u64) -> Option<&CommandError> {
-        self.rejected.as_ref()?.error_at(offset, self.state.mute)
-    }
-
-    // Commands that join no pipeline: local ones, and transactions.
-
-    /// Handles a command that is not on data, or any command inside `MULTI`.
-    fn handle_locally(
-        &mut self,
-        command: &'static Command,
-        arguments: Arguments,
-        out: &mut Vec<u8>,
-    ) -> Option<StoreRequest> {
-        let step = match (command.handler, &self.state.transaction) {
-            (Handler::Exec, _) => transactions::exec(&self.front, &mut self.state),
-            (Handler::Watch, _) => transactions::watch(&mut self.state, &arguments),
-            (Handler::ConfigGet(_), None) => {
-                Ok(transactions::config_get(&self.front, &self.state, &arguments))
-            }
-            (
-                Handler::Data(_)
-                | Handler::Local(_)
-                | Handler::Select(_)
-                | Handler::ConfigGet(_)
-                | Handler::Subscription(_),
-                Some(_),
-            ) => {
-                let queued = transactions::queue(&mut self.state, command, arguments);
-                self.reply(queued, out);
-                return None;
-            }
-            _ => {
-                self.run_local(command, &arguments, out);
-                return None;
-            }
-        };
-
-        let error_code = step.as_ref().err().map(CommandError::code);
-        self.front.stats.count_call(command.id, Duration::ZERO, error_code);
-        match step {
-            Ok(step) => self.send_transaction(step, out),
-            Err(error) => {
-                self.reply(Err(error), out);
-                None
-            }
-        }
-    }
-
-    fn run_local(&mut self, command: &'static Command, arguments: &Arguments, out: &mut Vec<u8>) {
-        // The command may be `CLIENT LIST`, which must show this client as it is now.
-        if !command.has(Flag::Fast) {
-            self.unreported_command = Some(command);
-            let query_bytes = self.parser.fed() - self.parser.begun();
-            self.report_to_client_list(
-                Instant::now(),
-                query_bytes.try_into().unwrap_or(usize::MAX),
-            );
-        }
-
-        let (result, took) = self.context().run(command, Args::new(command, arguments));
-        self.slice_time += took;
-        if self.admission.has_read(&self.parser) {
-            login::confirm(&mut self.state);
-        }
-        if let (Handler::Subscription(_), Ok(confirmations)) = (command.handler, &result) {
-            self.state.mute.take();
-            return Writer { out, protocol: self.state.protocol }.reply(confirmations);
-        }
-        self.reply(result, out);
-    }
-
-    /// Returns the request for a `WATCH` or an `EXEC`. If the step needs no request, or belongs to a
-    /// rejected pipeline, it is answered at once instead.
-    fn send_transaction(
-        &mut self,
-        step: TransactionStep,
-        out: &mut Vec<u8>,
-    ) -> Option<StoreRequest> {
-        let TransactionStep { request, sent } = step;
-        let is_muted = self.state.mute.take();
-        let result = match (request, self.rejection_at(self.parser.begun())) {
-            (Some(request), None) => {
-                let copy = TransactionCopy { sent, is_muted, request: request.clone() };
-                return Some(self.send(request, Sent::Transaction(copy)));
-            }
-            (Some(_), Some(error)) => Err(error.clone()),
-            (None, _) => Ok(&[][..]),
-        };
-        self.reply_to_transaction(sent, is_muted, result, Duration::ZERO, out);
-        None
-    }
-
-    fn reply_to_transaction(
-        &mut self,
-        sent: SentTransaction,
-        is_muted: bool,
-        result: CommandResult<&[Answer]>,
-        took: Duration,
-        out: &mut Vec<u8>,
-    ) {
-        // Even a muted transaction is answered, since that executes its local commands.
-        let mut discarded = Vec::new();
-        let out = if is_muted { &mut discarded } else { out };
-        let mut writer = Writer { out, protocol: self.state.protocol };
-        sent.answer(result, took, &mut self.context(), &mut writer);
-
-        // A `CLIENT REPLY SKIP` inside the transaction has had its reply, as part of that of `EXEC`.
-        if self.state.mute == Mute::ThisAndNext {
-            self.state.mute = Mute::This;
-        }
-    }
-
-    // Commands that wait for data.
-
-    /// Whether a command is under way that may sleep.
-    pub(super) fn is_paused(&self) -> bool {
-        self.blocked.is_some() || self.subscribing.catch_up_deadline().is_some()
-    }
-
-    /// When the conversation must advance, even if it is not woken.
-    pub(super) fn wakes_at(&self) -> Option<Instant> {
-        let time_out = || self.blocked.as_ref().filter(|_| !self.is_waiting())?.deadline();
-        self.subscribing.catch_up_deadline().or_else(time_out)
-    }
-
-    /// Says that the connection is ending. The conversation then closes where it would wait for data.
-    pub(super) fn forbid_sleep(&mut self) {
-        self.may_sleep = false;
-    }
-
-    /// Blocks this thread until the conversation, which has no event loop, can advance.
-    pub(super) fn sleep(&self) {
-        self.state.client.sleep(self.wakes_at());
-    }
-
-    /// Begins a command that may wait. Its arguments take about `bytes` of memory.
-    fn block(
-        &mut self,
-        id: CommandId,
-        call: WaitingCall,
-        bytes: usize,
-        now: Instant,
-        out: &mut Vec<u8>,
-    ) {
-        if let Some(error) = self.rejection_at(self.parser.begun()).cloned() {
-            return self.reply_to_call(id, Err(error), out);
-        }
-        let Some(listeners) = self.front.listeners.clone() else {
-            let error =
-                CommandError::new("this store cannot wait; use a command that does not block");
-            return self.reply_to_call(id, Err(error), out);
-        };
-
-        self.blocked = Some(Box::new(Blocked::new(id, call, bytes, listeners, &self.state, now)));
-    }
-
-    /// Goes on with the blocked command, which has no attempt in flight. Returns the request for the
-    /// next attempt. Otherwise the command sleeps, or has ended.
-    fn continue_wait(&mut self, now: Instant, out: &mut Vec<u8>) -> Option<StoreRequest> {
-        match self.blocked.as_mut()?.step(&self.state.client, self.may_sleep, now) {
-            Step::Attempt(request) => {
-                let request = StoreRequest { caller: self.state.caller(), ..request };
-                return Some(self.send(request.clone(), Sent::Attempt(request)));
-            }
-            Step::FallsAsleep => {
-                self.report_to_client_list(now, self.parser.unread_bytes());
-                self.state.client.update(|details| details.blocking = Blocking::Yes);
-            }
-            Step::Sleeps => {}
-            Step::GivesUp(result) => {
-                self.state.expects_data = false;
-                let id = self.end_wait()?;
-                self.reply_to_call(id, result, out);
-            }
-            // Many workers exit at an error. Those that know Sentinels connect again after a hang-up.
-            Step::IsRefused(error) if !sentinel::has_served(&self.front, &self.state.client) => {
-                let id = self.end_wait()?;
-                self.reply_to_call(id, Err(error.into()), out);
-            }
-            Step::IsRefused(_) | Step::Closes => {
-                self.end_wait();
-                self.state.is_closing = true;
-            }
-        }
-        None
-    }
-
-    /// Takes the result of an attempt that was not postponed.
-    fn on_attempt(&mut self, result: CommandResult<&Answer>, took: Duration, out: &mut Vec<u8>) {
-        let blocked = self.blocked.as_mut().expect("an attempt belongs to a blocked command");
-        let id = blocked.id();
-        match blocked.on_attempt(result, &mut self.state) {
-            Outcome::Answered { answer, error_code } => {
-                self.end_wait();
-                self.front.stats.count_call(id, took, error_code);
-                if !self.state.mute.take() {
-                    Writer { out, protocol: self.state.protocol }.answer(answer);
-                }
-            }
-            Outcome::GivesUp(result) => {
-                self.end_wait();
-                self.reply_to_call(id, result, out);
-            }
-            Outcome::GoesOn => {}
-        }
-    }
-
-    /// Ends the blocked command without a reply, and returns its id.
-    fn end_wait(&mut self) -> Option<CommandId> {
-        let blocked = self.blocked.take()?;
-        blocked.end(&self.state.client);
-        Some(blocked.id())
-    }
-
-    // Publish and subscribe.
-
-    pub(super) fn is_subscriber(&self) -> bool {
-        self.state.subscriber.is_some()
-    }
-
-    /// Ends the subscriptions, and closes the conversation once its request in flight is answered.
-    pub(super) fn close_subscriber(&mut self) {
-        self.state.subscriber = None;
-        self.state.is_closing = true;
-        self.subscribing.cancel_catch_up();
-    }
-
-    /// The reply to a `command` that publishes on `channel`. That counts for the time slice.
-    fn count_receivers(&mut self, command: &Command, channel: &[u8]) -> u32 {
-        let began = Instant::now();
-        let mut work = COUNTING_WORK_MAX;
-        let receivers = pubsub::receivers(&self.front, command, channel, &mut work);
-        self.slice_time += began.elapsed();
-        receivers
-    }
-
-    /// Whether the client still subscribes to `pattern`, or else to the channel of `message`.
-    pub(super) fn subscribes_to(&self, message: &Message, pattern: Option<&Bytes>) -> bool {
-        let (topic, name) = match pattern {
-            Some(pattern) => (Topic::Pattern, pattern),
-            None => (Topic::of_channel(message.is_sharded), &message.channel),
-        };
-        self.state.subscriber.as_ref().is_some_and(|it| it.names(topic).contains(name))
-    }
-
-    /// Appends a message that has matched a subscription, by `pattern` or else by its channel. Unless
-    /// it is `with_payload`, the caller must append that.
-    pub(super) fn push_message(
-        &mut self,
-        message: &Message,
-        pattern: Option<&Bytes>,
-        with_payload: bool,
-        out: &mut Vec<u8>,
-    ) {
-        let out = if self.is_waiting() { self.subscribing.held_messages() } else { out };
-        let mut writer = Writer { out, protocol: self.state.protocol };
-        subscribing::write_envelope(&mut writer, message, pattern);
-        if with_payload {
-            writer.bulk(&message.payload);
-        }
-    }
-
-    /// The bytes of the messages that wait for the replies to a request.
-    pub(super) fn held_message_bytes(&self) -> usize {
-        self.subscribing.held_message_bytes()
-    }
-
-    /// Takes the result of catching up for the command at `offset`, unless that has failed meanwhile.
-    pub(super) fn on_caught_up(&mut self, offset: u64, result: &Result<(), ExecuteError>) {
-        if offset != self.parser.begun() || self.subscribing.catch_up_deadline().is_none() {
-            return;
-        }
-        if let Err(error) = self.subscribing.end_catch_up(result) {
-            return self.reject_held(error);
-        }
-
-        // No request will check the held command, so it is admitted again by the users that are here now.
-        self.confirm_login();
-        self.held = match self.held.take() {
-            Some(Input::Local(command, arguments)) => Some(Input::Unchecked(command, arguments)),
-            other => other,
-        };
-    }
-
-    fn reject_held(&mut self, error: CommandError) {
-        if let Some(Input::Local(command, _)) = self.held {
-            self.held = Some(Input::rejected(command, error));
-        }
-    }
-
-    // Users.
-
-    /// Fails unless the client may give `command` now.
-    fn admit(&mut self, command: &Command, arguments: &mut Arguments) -> Result<(), NotAdmitted> {
-        let are_users_current = self.front.users.are_current();
-        self.review_login();
-        let applicant = Applicant {
-            front: &self.front,
-            are_users_current,
-            state: &self.state,
-            parser: &self.parser,
-            pipeline: &self.pipeline,
-            rejected: self.rejected.as_ref(),
-        };
-        self.admission.admit(&applicant, command, arguments)
-    }
-
-    /// The request that reads the users for `command`, which waits meanwhile.
-    fn read_users(&mut self, command: &'static Command, arguments: Arguments) -> StoreRequest {
-        let sent = self.admission.begin_read(&self.front, self.parser.fed());
-        self.held = Some(Input::Unchecked(command, arguments));
-        self.send(sent.request.clone(), Sent::Users(sent))
-    }
-
-    /// Takes the result of that request. Returns it again if the store has postponed it.
-    fn on_users(
-        &mut self,
-        mut sent: UsersRead,
-        result: Result<&[Answer], &ExecuteError>,
-        out: &mut Vec<u8>,
-    ) -> Option<StoreRequest> {
-        if let Ok([answer]) = result
-            && answer.is_postponed()
-        {
-            sent.request.sharing = sent.request.sharing.after(answer);
-            return Some(self.send(sent.request.clone(), Sent::Users(sent)));
-        }
-        if let Some(error) = self.admission.end_read(&self.front, &self.state, sent.read, result) {
-            self.rejected = Some(RejectedPipeline::new(error, self.parser.fed()));
-        } else if self.admission.has_read(&self.parser) {
-            self.confirm_login();
-        }
-        self.subscribing.release_messages(out);
-        None
-    }
-
-    /// Settles a new login by users that this node has learnt after it.
-    fn confirm_login(&mut self) {
-        self.review_login();
-        login::confirm(&mut self.state);
-    }
-
-    /// Takes up the changes of the client's user, which may end the conversation.
-    pub(super) fn review_login(&mut self) {
-        // The request in flight settles a new login, and may itself be the change that would end it.
-        if self.is_waiting() && self.state.login.as_ref().is_some_and(|it| !it.is_confirmed()) {
-            return;
-        }
-
-        let blocked = self.blocked.as_deref().map(Blocked::call);
-        if login::review(&self.front, &mut self.state, blocked) == Standing::Stays {
-            return;
-        }
-        self.may_sleep = false;
-        if !self.is_waiting() {
-            self.end_wait();
-        }
-        self.close_subscriber();
-    }
-
-    // Memory and eviction.
-
-    /// About how much memory the conversation holds, in bytes, without its request to the store.
-    pub(super) fn kept_bytes(&self) -> usize {
-        let blocked_bytes = || self.blocked.as_ref().map_or(0, |blocked| blocked.kept_bytes());
-        let held_bytes =
-            self.held.as_ref().and_then(Input::kept_bytes).unwrap_or_else(blocked_bytes);
-        self.parser.kept_bytes()
-            + self.pipeline.bytes()
-            + held_bytes
-            + self.state.kept_bytes()
-            + self.subscribing.kept_bytes()
-    }
-
-    /// How many received bytes have not been parsed yet.
-    pub(super) fn unread_bytes(&self) -> usize {
-        self.parser.unread_bytes()
-    }
-
-    /// How many received bytes have been parsed.
-    pub(super) fn parsed_bytes(&self) -> u64 {
-        self.parser.fed() - self.parser.unread_bytes() as u64
-    }
-
-    /// The offset in the client's input and the length of the argument that is arriving.
-    pub(super) fn awaited_argument(&self) -> Option<(u64, usize)> {
-        self.parser.awaited_argument()
-    }
-
-    /// Whether no command is arriving or being executed, or the conversation is over.
-    pub(super) fn is_idle(&self) -> bool {
-        self.state.is_closing || !(self.is_waiting() || self.parser.is_within_command())
-    }
-
-    /// Gives up all commands that have not gone to the store. Returns the parser with the rest of
-    /// the input, and the number of parsed commands that have no reply. Afterwards the conversation
-    /// only takes the answers to its request in flight.
-    pub(super) fn abandon_input(&mut self) -> (Parser, usize) {
-        self.state.transaction = None;
-        self.subscribing.cancel_catch_up();
-        self.state.watching = Watching::default();
-        let mut commands = mem::take(&mut self.pipeline).len() + self.held.take().map_or(0, |_| 1);
-        match &mut self.blocked {
-            Some(blocked) if self.in_flight.is_some() => blocked.abandon(),
-            _ => commands += self.end_wait().map_or(0, |_| 1),
-        }
-        (mem::replace(&mut self.parser, Parser::new(ParseLimits::NORMAL)), commands)
-    }
-
-    /// Gives up the request that [`answer`](Self::answer) has returned to be sent again.
-    pub(super) fn abandon_request(&mut self) -> Unanswered {
-        match self.in_flight.take().expect("a request was to be sent again").sent {
-            Sent::Pipeline(sent) => sent.unanswered(),
-            // Its command is counted with the input.
-            Sent::Users(_) => Unanswered { commands: 0, is_any_executed: false },
-            Sent::Transaction(_) | Sent::Attempt(_) => {
-                self.end_wait();
-                Unanswered { commands: 1, is_any_executed: false }
             }
         }
     }

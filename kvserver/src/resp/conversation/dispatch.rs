@@ -1,0 +1,95 @@
+//! How a conversation takes its next command, checks it, and decides who executes it.
+
+use oarlock_keyspace::Level;
+use oarlock_keyspace::commands::{Arguments, CommandError, Flag, WaitingCall};
+
+use super::admission::NotAdmitted;
+use super::input::Input;
+use super::{Conversation, subscribing};
+use crate::resp::commands::context::{ClientState, Command, Handler};
+use crate::resp::commands::table::COMMANDS;
+use crate::resp::parse::{Parsed, memory_bytes};
+
+impl Conversation {
+    /// The command that is held, or else the next one, if all of it has arrived.
+    pub(super) fn next_input(&mut self) -> Option<Input> {
+        match self.held.take() {
+            Some(Input::Unchecked(command, arguments)) => {
+                return Some(self.assign(command, arguments));
+            }
+            Some(held) => return Some(held),
+            None => {}
+        }
+
+        match self.parser.next() {
+            Ok(None) => None,
+            Ok(Some(Parsed::Command(arguments))) => Some(self.classify(arguments)),
+            Ok(Some(Parsed::TooLarge(reason))) => {
+                Some(Input::too_large(reason, self.state.is_authenticated()))
+            }
+            Err(error) => {
+                let error = CommandError::new(error.to_string());
+                Some(Input::Rejected { command: None, error, closes: true })
+            }
+        }
+    }
+
+    /// Finds the command's row, and decides what becomes of the command.
+    fn classify(&mut self, arguments: Arguments) -> Input {
+        let command = match COMMANDS.resolve(&arguments) {
+            Ok(command) => command,
+            Err(error) => return Input::unknown(&arguments[0], error),
+        };
+        if !command.accepts(arguments.len()) {
+            return Input::rejected(command, CommandError::WrongArity(command.name));
+        }
+        self.assign(command, arguments)
+    }
+
+    /// Checks that the client may give `command`, and decides who executes it.
+    fn assign(&mut self, command: &'static Command, mut arguments: Arguments) -> Input {
+        let reject = |error| Input::rejected(command, error);
+        match self.admit(command, &mut arguments) {
+            Ok(()) => {}
+            Err(NotAdmitted::Yet) => return Input::NeedsUsers(command, arguments),
+            Err(NotAdmitted::Ever(error)) => return reject(error),
+        }
+        if let Err(error) = subscribing::check_subscribed_mode(&self.state, command) {
+            return reject(error);
+        }
+        if command.level > Level::ONE
+            && let Err(why) = self.front.store.check_level(command.level)
+        {
+            let name = command.name.replace('|', " ").to_uppercase();
+            return reject(CommandError::new(format!("{name} is not available: {why}")));
+        }
+        if command.has(Flag::DenyOom)
+            && let Err(error) = self.front.check_address_space()
+        {
+            return reject(error);
+        }
+
+        // A command that must wait for the pipeline's answers is admitted again after them. The login may
+        // change meanwhile, and the store trusts a request that names the present users.
+        let follows_pipeline = !self.pipeline.is_empty();
+        let (Handler::Data(data_command), None) = (command.handler, &self.state.transaction) else {
+            if follows_pipeline {
+                return Input::Unchecked(command, arguments);
+            }
+            return Input::Local(command, arguments);
+        };
+        self.unreported_command = Some(command);
+        let bytes = memory_bytes(&arguments);
+        let ClientState { db, protocol, .. } = self.state;
+        if let Some(call) = WaitingCall::of(data_command, &arguments, db, protocol) {
+            if follows_pipeline {
+                return Input::Unchecked(command, arguments);
+            }
+            return Input::Waits { command, call: Box::new(call), bytes };
+        }
+        match self.state.plan(data_command, arguments, db) {
+            Ok(planned) => Input::Data { command, planned, bytes },
+            Err(error) => Input::Failed(command, error),
+        }
+    }
+}

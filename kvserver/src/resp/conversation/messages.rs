@@ -1,0 +1,91 @@
+//! How a conversation passes messages to its subscriber, counts the receivers of its own messages, and
+//! goes on once its node has caught up.
+
+use std::time::Instant;
+
+use oarlock_keyspace::commands::CommandError;
+use oarlock_keyspace::reply::Writer;
+use oarlock_keyspace::{Bytes, Message};
+
+use super::input::Input;
+use super::{Conversation, subscribing};
+use crate::error::ExecuteError;
+use crate::resp::commands::context::Command;
+use crate::resp::commands::pubsub;
+use crate::resp::server_state::subscriptions::{COUNTING_WORK_MAX, Topic};
+
+impl Conversation {
+    pub(in crate::resp) fn is_subscriber(&self) -> bool {
+        self.state.subscriber.is_some()
+    }
+
+    /// Ends the subscriptions, and closes the conversation once its request in flight is answered.
+    pub(in crate::resp) fn close_subscriber(&mut self) {
+        self.state.subscriber = None;
+        self.state.is_closing = true;
+        self.subscribing.cancel_catch_up();
+    }
+
+    /// The reply to a `command` that publishes on `channel`. That counts for the time slice.
+    pub(super) fn count_receivers(&mut self, command: &Command, channel: &[u8]) -> u32 {
+        let began = Instant::now();
+        let mut work = COUNTING_WORK_MAX;
+        let receivers = pubsub::receivers(&self.front, command, channel, &mut work);
+        self.slice_time += began.elapsed();
+        receivers
+    }
+
+    /// Whether the client still subscribes to `pattern`, or else to the channel of `message`.
+    pub(in crate::resp) fn subscribes_to(&self, message: &Message, pattern: Option<&Bytes>) -> bool {
+        let (topic, name) = match pattern {
+            Some(pattern) => (Topic::Pattern, pattern),
+            None => (Topic::of_channel(message.is_sharded), &message.channel),
+        };
+        self.state.subscriber.as_ref().is_some_and(|it| it.names(topic).contains(name))
+    }
+
+    /// Appends a message that has matched a subscription, by `pattern` or else by its channel. Unless
+    /// it is `with_payload`, the caller must append that.
+    pub(in crate::resp) fn push_message(
+        &mut self,
+        message: &Message,
+        pattern: Option<&Bytes>,
+        with_payload: bool,
+        out: &mut Vec<u8>,
+    ) {
+        let out = if self.is_waiting() { self.subscribing.held_messages() } else { out };
+        let mut writer = Writer { out, protocol: self.state.protocol };
+        subscribing::write_envelope(&mut writer, message, pattern);
+        if with_payload {
+            writer.bulk(&message.payload);
+        }
+    }
+
+    /// The bytes of the messages that wait for the replies to a request.
+    pub(in crate::resp) fn held_message_bytes(&self) -> usize {
+        self.subscribing.held_message_bytes()
+    }
+
+    /// Takes the result of catching up for the command at `offset`, unless that has failed meanwhile.
+    pub(in crate::resp) fn on_caught_up(&mut self, offset: u64, result: &Result<(), ExecuteError>) {
+        if offset != self.parser.begun() || self.subscribing.catch_up_deadline().is_none() {
+            return;
+        }
+        if let Err(error) = self.subscribing.end_catch_up(result) {
+            return self.reject_held(error);
+        }
+
+        // No request will check the held command, so it is admitted again by the users that are here now.
+        self.confirm_login();
+        self.held = match self.held.take() {
+            Some(Input::Local(command, arguments)) => Some(Input::Unchecked(command, arguments)),
+            other => other,
+        };
+    }
+
+    pub(super) fn reject_held(&mut self, error: CommandError) {
+        if let Some(Input::Local(command, _)) = self.held {
+            self.held = Some(Input::rejected(command, error));
+        }
+    }
+}
