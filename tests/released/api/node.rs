@@ -23,6 +23,28 @@ fn addresses(ids: std::ops::RangeInclusive<u64>) -> BTreeMap<PeerId, String> {
     ids.map(|id| (PeerId(id), address(id as u16))).collect()
 }
 
+/// Has a follower refuse to hand the leadership over, and the leader do so. Returns the new leader. On a busy
+/// machine an election can come between, and the term then shows it.
+fn hand_over_once(nodes: &BTreeMap<PeerId, Node<Machine>>) -> Result<PeerId, HandOverError> {
+    let deadline = soon();
+    loop {
+        let leader = leader_of(nodes);
+        let before = nodes[&leader].leader();
+        let (_, follower) = nodes.iter().find(|(id, _)| **id != leader).expect("there are two");
+        let refusal = follower.hand_over(soon() - Instant::now());
+        let is_refused = matches!(refusal, Err(HandOverError::NotLeader { leader: _ }));
+
+        match nodes[&leader].hand_over(Duration::from_secs(5)) {
+            Ok(next) if is_refused => {
+                assert_ne!(next, leader);
+                return Ok(next);
+            }
+            _ if nodes[&leader].leader() != before && Instant::now() < deadline => {}
+            outcome => return outcome.inspect(|_| panic!("a follower has answered {refusal:?}")),
+        }
+    }
+}
+
 /// Who leads, as soon as all know.
 fn leader_of<M: StateMachine>(nodes: &BTreeMap<PeerId, Node<M>>) -> PeerId {
     let deadline = soon();
@@ -64,12 +86,7 @@ pub(crate) fn run(dir: &Path) -> Outcome {
     drop(number);
     assert_eq!(numbered.into_command(), Command::Add(1));
 
-    assert!(matches!(
-        node.hand_over(soon() - Instant::now()),
-        Err(HandOverError::NotLeader { leader: _ })
-    ));
-    let next = nodes[&leader].hand_over(Duration::from_secs(5))?;
-    assert_ne!(next, leader);
+    let next = hand_over_once(&nodes)?;
     assert_eq!(nodes[&next].submit_once(Command::Add(1))?, 8);
     let deadline = soon();
     let peers: Vec<PeerStatus> = loop {
