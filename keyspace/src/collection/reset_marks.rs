@@ -6,7 +6,7 @@
 //!
 //! **A mark never outlives its elements,** so an equal job that comes later is not taken for the one that has
 //! returned. The marks follow the trees in the key's value, 8 bytes each, and so go wherever the key goes.
-//! A command that may have removed marked elements drops the marks: that costs another run, and no job.
+//! A command that removes a long range drops all marks without reading it: that costs another run, and no job.
 
 use std::hash::Hasher as _;
 
@@ -63,9 +63,30 @@ impl ResetMarks {
         self.0.clear();
     }
 
+    /// Notes that a command other than a pop has removed or changed `element`.
+    pub(crate) fn on_removal(&mut self, element: &[u8]) {
+        if !self.is_empty() {
+            let removed = ResetMark::of(std::iter::once(element));
+            self.0.retain(|mark| mark.is_of_one_element() && *mark != removed);
+        }
+    }
+
+    /// Notes that `count` elements are about to be removed. Returns whether each must be given to
+    /// [`on_removal`](Self::on_removal).
+    pub(crate) fn begin_removal(&mut self, count: usize) -> bool {
+        if count > MARKS_MAX {
+            self.clear();
+        }
+        !self.is_empty()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Notes that a pop has taken `elements`. Returns whether they had returned from a reset.
     pub(crate) fn on_pop(&mut self, elements: impl Iterator<Item = impl AsRef<[u8]>>) -> bool {
-        if self.0.is_empty() {
+        if self.is_empty() {
             return false;
         }
 

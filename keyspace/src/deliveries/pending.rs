@@ -37,7 +37,9 @@ impl Keyspace {
             match settlement {
                 Settlement::Confirm => self.write_delivery(key, None),
                 // The sweep returns the elements, in order and within its limit of work.
-                Settlement::HandBack | Settlement::Reset => self.set_delivery_deadline(key, HANDED_BACK),
+                Settlement::HandBack | Settlement::Reset => {
+                    self.set_delivery_deadline(key, HANDED_BACK)
+                }
                 Settlement::Prolong => self.prolong(key),
             }
         }

@@ -63,7 +63,13 @@ fn put_back(
     Ok(())
 }
 
-fn push(data: &mut Database<'_>, key: &[u8], end: End, elements: &[&[u8]], mark: Option<ResetMark>) -> Result<(), OpError> {
+fn push(
+    data: &mut Database<'_>,
+    key: &[u8],
+    end: End,
+    elements: &[&[u8]],
+    mark: Option<ResetMark>,
+) -> Result<(), OpError> {
     let mut list = List::open_or_new(data, key)?;
     for element in elements.iter().rev() {
         list.push(end, element)?;
@@ -76,7 +82,12 @@ fn push(data: &mut Database<'_>, key: &[u8], end: End, elements: &[&[u8]], mark:
 }
 
 /// A member that was added again since the pop keeps its new score.
-fn add_absent(data: &mut Database<'_>, key: &[u8], elements: &[&[u8]], mark: Option<ResetMark>) -> Result<(), OpError> {
+fn add_absent(
+    data: &mut Database<'_>,
+    key: &[u8],
+    elements: &[&[u8]],
+    mark: Option<ResetMark>,
+) -> Result<(), OpError> {
     let mut set = SortedSet::open_or_new(data, key)?;
     let old_len = set.len();
     for scored in elements.iter().map(|element| Scored::from_key(element)) {

@@ -124,7 +124,8 @@ fn a_prolonged_delivery_gets_ten_more_seconds_unless_it_was_handed_back() {
 #[test]
 fn a_receipt_names_the_confirmation_and_settles_only_its_own_delivery() {
     let mut store = store_with("RPUSH q a b c d");
-    let within = |seconds| Confirmation::NextCommand { timeout: Some(Duration::from_secs(seconds)) };
+    let within =
+        |seconds| Confirmation::NextCommand { timeout: Some(Duration::from_secs(seconds)) };
     let receipts = [
         ("confirm-pops-timeout 0", Confirmation::Arrival),
         ("confirm-pops next-command", Confirmation::NextCommand { timeout: None }),
@@ -154,11 +155,18 @@ fn only_the_job_that_has_returned_from_a_reset_is_known_as_that() {
         ("BLPOP q 0", "RPUSH q later; LPUSH q x; LPOP q; LTRIM q 0 99", true),
         ("BLMPOP 0 1 q LEFT COUNT 2", "RPUSH q later", true),
         ("BZPOPMIN z 0", "ZADD z 9 later", true),
+        ("BLPOP q 0", "RPUSH q a b c; LREM q 0 a; LSET q -1 d; LTRIM q 0 -2; RPOPLPUSH q r", true),
+        (
+            "BZPOPMIN z 0",
+            "ZADD z 3 a 4 b; ZINCRBY z 1 other; ZREM z a; ZREMRANGEBYRANK z -1 -1",
+            true,
+        ),
+        ("BZPOPMIN z 0", "ZADD z 7 job; ZPOPMAX z; ZADD z 1 job", false),
         ("BLPOP q 0", "LPOP q", false),
         ("BLPOP q 0", "LREM q 1 job", false),
         ("BLPOP q 0", "LMOVE q other LEFT LEFT", false),
         ("BLPOP q 0", "LSET q 0 job", false),
-        ("BLPOP q 0", "DEL q; RPUSH q job", false),
+        ("BLPOP q 0", "DEL q; RPUSH q job job", false),
         ("BLMPOP 0 1 q LEFT COUNT 2", "LPOP q; LPOP q", false),
         ("BZPOPMIN z 0", "ZREM z job; ZADD z 1 job", false),
         ("BZPOPMIN z 0", "ZPOPMIN z; ZADD z 1 job", false),

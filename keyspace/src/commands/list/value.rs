@@ -107,15 +107,22 @@ impl List<'_> {
     }
 
     pub(crate) fn replace(&mut self, rank: usize, value: &[u8]) -> Result<(), OpError> {
-        self.body.reset_marks.clear();
+        self.drop_marks(rank..rank + 1)?;
         self.body.elements.replace_at(&mut self.chunks, rank, Element { key: &[], value })
     }
 
     pub(crate) fn remove(&mut self, ranks: Range<usize>) -> Result<(), OpError> {
-        if !ranks.is_empty() {
-            self.body.reset_marks.clear();
-        }
+        self.drop_marks(ranks.clone())?;
         self.body.elements.remove_range(&mut self.chunks, ranks)
+    }
+
+    fn drop_marks(&mut self, ranks: Range<usize>) -> Result<(), OpError> {
+        if self.body.reset_marks.begin_removal(ranks.len()) {
+            for element in self.body.elements.range(&self.chunks, ranks) {
+                self.body.reset_marks.on_removal(element?.value);
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn push(&mut self, end: End, value: &[u8]) -> Result<(), OpError> {

@@ -2,7 +2,6 @@
 
 use super::span::{By, Span};
 use super::value::{SORTED_SET, SortedSet};
-use crate::collection::ResetMarks;
 use crate::commands::prelude::*;
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
@@ -81,12 +80,13 @@ fn zremrangebylex(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 fn remove_span(data: &mut Database<'_>, mut args: Args<'_>, by: By) -> CommandResult {
     let key = args.take()?;
     let span = Span::parse(&data.budget, by, args.take()?, args.take()?)?;
-    let Some(set) = SortedSet::open(data, key)? else { return Ok(Reply::Integer(0)) };
+    let Some(mut set) = SortedSet::open(data, key)? else { return Ok(Reply::Integer(0)) };
 
     let ranks = span.ranks(&set)?;
     let removed = ranks.len();
     if removed > 0 {
-        data.save(set.close_without(ranks, ResetMarks::default())?, args.command());
+        let reset_marks = set.take_marks_outside(ranks.clone())?;
+        data.save(set.close_without(ranks, reset_marks)?, args.command());
     }
     Ok(Reply::integer(removed))
 }

@@ -40,7 +40,11 @@ impl<'a> Body<'a> for SortedSetBody<'a> {
     const KIND: Kind = Kind::SortedSet;
 
     fn take(input: &mut &'a [u8]) -> Self {
-        Self { order: BTree::take(input), scores: Dict::take(input), reset_marks: ResetMarks::take(input) }
+        Self {
+            order: BTree::take(input),
+            scores: Dict::take(input),
+            reset_marks: ResetMarks::take(input),
+        }
     }
 
     fn write(&self, out: &mut Vec<u8>) {
@@ -188,15 +192,18 @@ impl SortedSet<'_> {
 
     /// Gives a member of the set another score.
     pub(super) fn rescore(&mut self, old: Scored<'_>, score: f64) -> Result<(), OpError> {
-        self.body.order.remove(&mut self.chunks, &old.key())?;
+        let key = old.key();
+        self.body.reset_marks.on_removal(&key);
+        self.body.order.remove(&mut self.chunks, &key)?;
         self.insert_new(Scored { score, ..old })
     }
 
     /// Removes `member`. Returns whether the set had it.
     pub(super) fn remove(&mut self, member: &[u8]) -> Result<bool, OpError> {
         let Some(score) = self.score(member)? else { return Ok(false) };
-        self.body.reset_marks.clear();
-        self.body.order.remove(&mut self.chunks, &Scored { member, score }.key())?;
+        let key = Scored { member, score }.key();
+        self.body.reset_marks.on_removal(&key);
+        self.body.order.remove(&mut self.chunks, &key)?;
         if self.scores().is_some() {
             self.body.scores.remove(&mut self.chunks, member)?;
         }
@@ -204,7 +211,11 @@ impl SortedSet<'_> {
     }
 
     /// Removes the members at `ranks`, which the set has, and closes the set with these `reset_marks`.
-    pub(super) fn close_without(mut self, ranks: Range<usize>, reset_marks: ResetMarks) -> Result<Closed, OpError> {
+    pub(super) fn close_without(
+        mut self,
+        ranks: Range<usize>,
+        reset_marks: ResetMarks,
+    ) -> Result<Closed, OpError> {
         self.body.reset_marks = reset_marks;
         if ranks.len() == self.len() {
             // This deletes the key, and so leaves its chunks to the garbage list.
@@ -219,6 +230,20 @@ impl SortedSet<'_> {
         }
         self.body.order.remove_range(&mut self.chunks, ranks)?;
         Ok(self.close())
+    }
+
+    /// Takes the marks that remain if the members at `ranks` are removed.
+    pub(super) fn take_marks_outside(
+        &mut self,
+        ranks: Range<usize>,
+    ) -> Result<ResetMarks, OpError> {
+        let mut marks = std::mem::take(&mut self.body.reset_marks);
+        if marks.begin_removal(ranks.len()) {
+            for element in self.body.order.range(&self.chunks, ranks) {
+                marks.on_removal(element?.key);
+            }
+        }
+        Ok(marks)
     }
 
     /// The tree's keys at `ranks`, for a caller that changes chunks while it goes through them.
