@@ -20,8 +20,8 @@ pub struct WaitingCall {
     protocol: Protocol,
     /// Whether the last attempt has found no room for its delivery.
     lacks_room: bool,
-    /// Whether the attempts are made only because the time is up.
-    is_late: bool,
+    /// Whether the attempt under way is the probe at the time-out.
+    is_last_probe: bool,
 }
 
 /// The two ways to ask the store for a [`WaitingCall`].
@@ -57,7 +57,16 @@ impl WaitingCall {
         let wait = command.wait_of(arguments)?;
         let source = &command.waiting?.source;
         let arguments = arguments.to_vec();
-        Some(Self { command, source, wait, arguments, db, protocol, lacks_room: false, is_late: false })
+        Some(Self {
+            command,
+            source,
+            wait,
+            arguments,
+            db,
+            protocol,
+            lacks_room: false,
+            is_last_probe: false,
+        })
     }
 
     /// The arguments, which begin with the command's name.
@@ -99,8 +108,8 @@ impl WaitingCall {
     /// data that it was not woken for: its node lags, or an older call could not take that data.
     #[doc(hidden)]
     pub fn attempt_at_time_out(&mut self, finding: Finding) -> Attempt {
-        self.is_late = true;
-        if finding == Finding::Ready { Attempt::Take } else { Attempt::Probe }
+        self.is_last_probe = finding != Finding::Ready;
+        if self.is_last_probe { Attempt::Probe } else { Attempt::Take }
     }
 
     /// The error with which the call times out, if its last attempt has left elements behind.
@@ -114,7 +123,9 @@ impl WaitingCall {
         let probe = Probe::of(answer);
         self.lacks_room = probe == Some(Probe::NoRoom);
         // As in Redis, a call that sleeps ignores a key that has got another type.
-        let is_nothing = |reply: &[u8]| is_null(reply) || (self.is_late && reply.starts_with(b"-WRONGTYPE"));
+        let is_last_probe = std::mem::take(&mut self.is_last_probe);
+        let is_nothing =
+            |reply: &[u8]| is_null(reply) || (is_last_probe && reply.starts_with(b"-WRONGTYPE"));
         match probe {
             Some(Probe::Empty | Probe::NoRoom) => Finding::Nothing,
             Some(Probe::Pinned(arguments)) => {

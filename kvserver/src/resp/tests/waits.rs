@@ -88,7 +88,8 @@ fn a_pop_does_not_time_out_beside_an_element_that_no_older_waiter_was_woken_for(
 
 #[test]
 fn a_pop_that_was_not_woken_looks_once_more_at_its_time_out() {
-    for (write, expected) in [("RPUSH q a", popped("q", "a")), ("APPEND q a", "*-1\r\n".to_owned())] {
+    for (write, expected) in [("RPUSH q a", popped("q", "a")), ("APPEND q a", "*-1\r\n".to_owned())]
+    {
         let unseen = Port::at_highest_level(1);
         exchange(&mut unseen.connect(), &format!("{write}\r\n"), ":1\r\n");
 
