@@ -91,7 +91,8 @@ pub struct Status {
     pub raft_state_bytes: u64,
     /// Whether its disk has room for new entries.
     pub has_room: bool,
-    /// The recent average duration of a log write, including the sync.
+    /// The recent average duration of a log write, including the sync. It is zero after half a minute
+    /// without a write.
     pub write_takes: Duration,
     /// The configuration in force: the latest in the log, committed or not.
     pub configuration: Configuration,
@@ -367,7 +368,7 @@ fn status_of(rules: &Rules, now: std::time::Instant) -> Status {
         first_index: rules.log().base().index + 1,
         raft_state_bytes: rules.log().entries_bytes(),
         has_room: rules.has_room(),
-        write_takes: rules.write_takes(),
+        write_takes: rules.write_takes(now),
         configuration: rules.configuration().clone(),
         trouble: rules.health_issue(),
         peers,

@@ -231,8 +231,8 @@ impl Rules {
     }
 
     /// The recent average duration of a log write.
-    pub(crate) fn write_takes(&self) -> Duration {
-        self.group_commit.write_takes
+    pub(crate) fn write_takes(&self, now: Instant) -> Duration {
+        self.group_commit.recent_write_time(now)
     }
 
     /// How long the write to the log that is under way has taken so far.

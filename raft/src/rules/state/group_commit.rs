@@ -33,13 +33,18 @@ const GATHER_MAX: Duration = Duration::from_millis(4);
 const ENOUGH: Index = 200;
 const ENOUGH_EACH: Index = 16;
 
+/// For how long after the last write the average still says something about the disk.
+const RECENT: Duration = Duration::from_secs(30);
+
 /// The callers and entries that have arrived since the log writer last took entries.
 #[derive(Debug)]
 pub(crate) struct GroupCommit {
     /// How long every command waits for others, alone or not.
     linger: Duration,
     /// The moving average of the duration of a write.
-    pub(crate) write_takes: Duration,
+    write_takes: Duration,
+    /// When the last write ended.
+    written_at: Instant,
     last_arrival: Instant,
     /// How many callers have arrived, each with one or more commands.
     callers: u32,
@@ -60,6 +65,7 @@ impl GroupCommit {
         Self {
             linger,
             write_takes: Duration::ZERO,
+            written_at: now,
             last_arrival: now,
             callers: 0,
             expected: 0,
@@ -128,9 +134,17 @@ impl GroupCommit {
     pub(crate) fn write_ends(&mut self, now: Instant) {
         if let Some(since) = self.writing_since.take() {
             let took = now.saturating_duration_since(since);
-            self.write_takes =
-                (self.write_takes * (WRITES_REMEMBERED - 1) + took) / WRITES_REMEMBERED;
+            let earlier = self.recent_write_time(since);
+            self.written_at = now;
+            self.write_takes = (earlier * (WRITES_REMEMBERED - 1) + took) / WRITES_REMEMBERED;
         }
+    }
+
+    /// The average duration of the writes, or zero if none was recent. Otherwise a disk that was slow
+    /// once would count as slow for as long as its group is idle.
+    pub(crate) fn recent_write_time(&self, now: Instant) -> Duration {
+        let is_recent = self.writing_since.unwrap_or(now) < self.written_at + RECENT;
+        if is_recent { self.write_takes } else { Duration::ZERO }
     }
 
     /// How long the running write has taken so far.

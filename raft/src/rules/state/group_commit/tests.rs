@@ -17,6 +17,15 @@ fn a_lone_command_goes_at_once() {
     }
 }
 
+#[test]
+fn slow_writes_are_forgotten_while_the_log_is_idle() {
+    let (mut gather, start) = three_came(Duration::from_secs(1));
+    gather.write_ends(start + Duration::from_secs(1));
+    let after = |seconds| gather.recent_write_time(start + Duration::from_secs(seconds));
+    assert!(after(20) > Duration::from_millis(900));
+    assert_eq!(after(40), Duration::ZERO);
+}
+
 /// A group commit whose writes take `write_takes`, and whose last write was shared by three
 /// callers. Also returns the time at which that write began.
 fn three_came(write_takes: Duration) -> (GroupCommit, Instant) {
