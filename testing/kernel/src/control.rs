@@ -32,7 +32,8 @@ pub fn run<T: Send>(seed: u64, main: impl FnOnce() -> T + Send) -> T {
     let result = thread::scope(|scope| {
         let simulate = || {
             c_library::stay_on_this_processor();
-            identity.assume();
+            c_library::enlarge_futex_table();
+            c_library::enter(identity);
             let _leave = Leave;
             assert!(c_library::is_replaced(), "the C library's functions were not replaced");
             main()
@@ -123,6 +124,13 @@ impl Host {
             }
             file.host != self
         });
+    }
+
+    /// Like [`kill`](Self::kill), but the sockets send nothing more, as if the machine had been reset. Its files
+    /// keep all that was written.
+    pub fn kill_silently(self) {
+        call().kernel().network.forget(self);
+        self.kill();
     }
 
     /// Stops the host's threads as `SIGSTOP` does, or lets them go on. Its TCP still accepts and acknowledges.

@@ -69,6 +69,8 @@ pub(crate) struct Thread {
     pub(crate) gate: Arc<Gate>,
     /// Whether the deadline has ended its last wait.
     pub(crate) has_timed_out: bool,
+    /// The addresses of its thread-local variables.
+    locals: Range<usize>,
     signal: Option<Signal>,
     deadline: Option<TimerKey>,
 }
@@ -81,7 +83,11 @@ pub(crate) struct Scheduler {
     pub(crate) switches: u64,
     /// The hosts whose threads get no turn.
     pub(crate) paused: BTreeSet<Host>,
+    /// The thread that gets the next turn if it can run, where that is not left to chance.
+    pub(crate) next: Option<ThreadId>,
     threads: BTreeMap<ThreadId, Thread>,
+    /// The threads by the first address of their thread-local variables.
+    by_locals: BTreeMap<usize, ThreadId>,
     runnable: Vec<ThreadId>,
     waiting: BTreeMap<Signal, Vec<ThreadId>>,
     timers: BTreeMap<TimerKey, Timer>,
@@ -97,7 +103,9 @@ impl Scheduler {
             switches: 0,
             paused: BTreeSet::new(),
             threads: BTreeMap::new(),
+            by_locals: BTreeMap::new(),
             runnable: Vec::new(),
+            next: None,
             waiting: BTreeMap::new(),
             timers: BTreeMap::new(),
             last_number: 0,
@@ -127,7 +135,8 @@ impl Scheduler {
     pub(crate) fn add_thread(&mut self, host: Host) -> ThreadId {
         let id = self.new_number();
         let gate = Arc::default();
-        let thread = Thread { host, gate, has_timed_out: false, signal: None, deadline: None };
+        let thread =
+            Thread { host, gate, has_timed_out: false, locals: 0..0, signal: None, deadline: None };
         self.threads.insert(id, thread);
         id
     }
@@ -136,12 +145,25 @@ impl Scheduler {
     pub(crate) fn remove_thread(&mut self, id: ThreadId) {
         self.end_wait(id);
         self.runnable.retain(|&other| other != id);
-        self.threads.remove(&id);
+        if let Some(thread) = self.threads.remove(&id) {
+            self.by_locals.remove(&thread.locals.start);
+        }
         self.wake(Signal::Exit(id), usize::MAX);
     }
 
     pub(crate) fn threads_of(&self, host: Host) -> Vec<ThreadId> {
         self.threads.iter().filter(|(_, thread)| thread.host == host).map(|(&id, _)| id).collect()
+    }
+
+    /// The thread that has a thread-local variable at `address`.
+    pub(crate) fn owner_of(&self, address: usize) -> Option<ThreadId> {
+        let (_, &id) = self.by_locals.range(..=address).next_back()?;
+        self.threads[&id].locals.contains(&address).then_some(id)
+    }
+
+    pub(crate) fn set_locals(&mut self, id: ThreadId, locals: Range<usize>) {
+        self.by_locals.insert(locals.start, id);
+        self.thread(id).locals = locals;
     }
 
     pub(crate) fn make_runnable(&mut self, id: ThreadId) {
@@ -209,7 +231,9 @@ impl Scheduler {
     /// Chooses the thread that runs next, if any can.
     pub(crate) fn take_runnable(&mut self) -> Option<ThreadId> {
         let count = self.runnable.len();
-        let first = self.random.below(count.max(1) as u64) as usize;
+        let decided =
+            self.next.take().and_then(|next| self.runnable.iter().position(|&id| id == next));
+        let first = decided.unwrap_or_else(|| self.random.below(count.max(1) as u64) as usize);
         let may_run = |&at: &usize| !self.paused.contains(&self.threads[&self.runnable[at]].host);
         let position = (first..count).chain(0..first).find(may_run)?;
 

@@ -336,6 +336,12 @@ impl Network {
         self.sockets.remove(&id);
     }
 
+    /// Removes all sockets of `host`, and tells no peer.
+    pub(crate) fn forget(&mut self, host: Host) {
+        self.sockets.retain(|_, socket| socket.host != host);
+        self.listeners.retain(|(place, _), _| *place != host);
+    }
+
     /// Sets the timer for keep-alive probes, if the options ask for them and none is set.
     pub(crate) fn follow_options(&mut self, id: ObjectId, scheduler: &mut Scheduler) {
         let socket = self.socket(id);
@@ -452,7 +458,9 @@ impl Network {
         };
 
         let sending = &mut self.socket(id).sending;
-        let bytes: Vec<u8> = sending.bytes.drain(..room.min(sending.bytes.len())).collect();
+        let count = room.min(sending.bytes.len());
+        let bytes = sending.bytes.make_contiguous()[..count].to_vec();
+        sending.bytes.drain(..count);
         let is_at_end = sending.is_shut && sending.bytes.is_empty();
         sending.is_end_acknowledged = is_at_end;
 

@@ -74,6 +74,28 @@ fn a_seed_decides_the_order_of_threads_and_of_hash_sets() {
 }
 
 #[test]
+fn the_address_of_a_lock_makes_no_difference() {
+    let contend = |lock: &Mutex<Vec<u32>>| {
+        thread::scope(|scope| {
+            for number in 0..4 {
+                scope.spawn(move || {
+                    for _ in 0..50 {
+                        let mut order = lock.lock();
+                        order.push(number);
+                        sleep(SECOND / 5000);
+                    }
+                });
+            }
+        });
+        lock.lock().clone()
+    };
+
+    let locks = [(); 8].map(|()| Mutex::default());
+    let orders: HashSet<Vec<u32>> = locks.iter().map(|lock| run(1, || contend(lock))).collect();
+    assert_eq!(orders.len(), 1);
+}
+
+#[test]
 fn a_thread_that_waits_for_a_lock_gets_it_when_the_holder_wakes() {
     let waited = run(1, || {
         let lock = Arc::new(Mutex::new(()));
@@ -214,6 +236,19 @@ fn a_paused_host_answers_later_and_a_killed_one_never() {
         assert_eq!(stream.read(&mut [0]).unwrap(), 0);
         let refused = TcpStream::connect((SERVER.address(), 80)).unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
+    });
+}
+
+#[test]
+fn a_host_that_was_killed_silently_is_missed_only_at_the_next_byte() {
+    run(1, || {
+        let mut stream = connect_to(echo);
+        stream.set_read_timeout(Some(SECOND)).unwrap();
+
+        SERVER.kill_silently();
+        assert_eq!(stream.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+        stream.write_all(b"a").unwrap();
+        assert_eq!(stream.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
     });
 }
 

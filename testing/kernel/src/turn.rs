@@ -51,7 +51,7 @@ impl Identity {
         gate.open();
     }
 
-    fn lock(self) -> MutexGuard<'static, Kernel> {
+    pub(crate) fn lock(self) -> MutexGuard<'static, Kernel> {
         self.kernel.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

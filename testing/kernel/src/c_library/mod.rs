@@ -18,12 +18,12 @@ mod sockets;
 mod threads;
 mod time;
 
-use std::ffi::{CStr, c_int, c_long, c_void};
+use std::ffi::{CStr, c_long, c_void};
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicPtr, Ordering};
 
 pub(crate) use self::files::close_for_the_dead;
-pub(crate) use self::threads::stay_on_this_processor;
+pub(crate) use self::threads::{enlarge_futex_table, enter, stay_on_this_processor};
 use crate::descriptors::is_simulated;
 use crate::tcp::Errno;
 use crate::turn::Call;
@@ -111,7 +111,7 @@ replace! {
     |call, _| match number {
         // SAFETY: these are the arguments of `futex`.
         libc::SYS_futex => unsafe {
-            threads::futex(call, a as *const u32, b as c_int, c as u32, d as *const libc::timespec)
+            threads::futex(call, a as *const u32, (b as u32).cast_signed(), c as u32, d as *const libc::timespec)
         },
         libc::SYS_eventfd2 => Ok(polling::open_eventfd(call).into()),
         _ => {

@@ -264,10 +264,9 @@ replace! {
         let mut kernel = call.kernel();
         let object = kernel.descriptors.object(descriptor)?;
         match command {
-            libc::F_GETFD | libc::F_SETFD => Ok(0),
             libc::F_DUPFD_CLOEXEC => Ok(kernel.descriptors.add(call.host, object)),
             libc::F_GETFL if kernel.network.socket(object).options.is_nonblocking => Ok(libc::O_NONBLOCK),
-            libc::F_GETFL => Ok(0),
+            libc::F_GETFL | libc::F_GETFD | libc::F_SETFD => Ok(0),
             libc::F_SETFL => {
                 let is_nonblocking = argument as u32 & libc::O_NONBLOCK.cast_unsigned() != 0;
                 kernel.network.socket(object).options.is_nonblocking = is_nonblocking;

@@ -1,10 +1,11 @@
 //! The start and the end of threads, and the futexes on which all of Rust's locks wait.
 
-use std::ffi::{c_int, c_long, c_void};
+use std::ffi::{c_int, c_long, c_ulong, c_void};
+use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock};
 
-use libc::{cpu_set_t, pthread_attr_t, pthread_key_t, pthread_t, timespec};
+use libc::{cpu_set_t, dl_phdr_info, pthread_attr_t, pthread_key_t, pthread_t, timespec};
 
 use super::replace;
 use super::time::duration_at;
@@ -13,7 +14,8 @@ use crate::scheduler::{Gate, Signal};
 use crate::tcp::Errno;
 use crate::turn::{Call, Identity};
 
-/// How many processors every host has, whatever the real machine has.
+/// How many processors every host has, whatever the real machine has. A control group's quota of processor
+/// time can lower the count that Rust reports, and then a seed is another run.
 const PROCESSORS: usize = 2;
 
 type Routine = extern "C" fn(*mut c_void) -> *mut c_void;
@@ -49,7 +51,7 @@ extern "C" fn start_in_turn(start: *mut c_void) -> *mut c_void {
     unsafe { libc::pthread_setspecific(*EXIT_KEY, std::ptr::dangling()) };
 
     gate.pass();
-    identity.assume();
+    enter(identity);
     routine(argument)
 }
 
@@ -65,6 +67,66 @@ pub(crate) fn stay_on_this_processor() {
     }
 }
 
+/// Since 6.17, Linux sizes a process's table of futexes by its processors. Here hundreds of threads wait at
+/// once, and each wake-up would search a long chain.
+pub(crate) fn enlarge_futex_table() {
+    // From <linux/prctl.h>.
+    const PR_FUTEX_HASH: c_int = 78;
+    const PR_FUTEX_HASH_SET_SLOTS: c_ulong = 1;
+    const SLOTS: c_ulong = 4096;
+    const UNUSED: c_ulong = 0;
+
+    // SAFETY: the call takes no pointer. An earlier Linux refuses it, and has one large table anyway.
+    unsafe { libc::prctl(PR_FUTEX_HASH, PR_FUTEX_HASH_SET_SLOTS, SLOTS, UNUSED, UNUSED) };
+}
+
+/// `parking_lot` parks a thread on a futex among its thread-local variables. Now and then it hands a lock
+/// straight to the thread that it unparks, and when it does that depends on the lock's address, which differs
+/// from run to run. So that thread always runs next: it then gets the lock either way.
+fn wake(call: &Call, address: usize, count_max: usize) -> usize {
+    let mut kernel = call.kernel();
+    let woken = kernel.scheduler.wake(Signal::Futex(address), count_max);
+    let unparked = kernel.scheduler.owner_of(address);
+    kernel.scheduler.next = unparked;
+    drop(kernel);
+
+    if unparked.is_some() {
+        call.yield_turn();
+    } else {
+        call.maybe_preempt();
+    }
+    woken
+}
+
+/// Makes the current thread, which has the turn, the simulated one of `identity`.
+pub(crate) fn enter(identity: Identity) {
+    identity.lock().scheduler.set_locals(identity.thread, thread_locals());
+    identity.assume();
+}
+
+/// The addresses of this thread's copy of the program's thread-local variables.
+fn thread_locals() -> Range<usize> {
+    unsafe extern "C" fn note(object: *mut dl_phdr_info, _: usize, result: *mut c_void) -> c_int {
+        // SAFETY: the C library describes a loaded object with so many headers, and `result` is our variable.
+        unsafe {
+            let dl_phdr_info { dlpi_phdr, dlpi_phnum, dlpi_tls_data, .. } = *object;
+            let headers = std::slice::from_raw_parts(dlpi_phdr, dlpi_phnum.into());
+            let header = headers.iter().find(|header| header.p_type == libc::PT_TLS);
+            let start = dlpi_tls_data.addr();
+            result
+                .cast::<Range<usize>>()
+                .write(start..start + header.map_or(0, |it| it.p_memsz as usize));
+        }
+        // The first object is the program, so the search ends.
+        1
+    }
+
+    let mut locals = 0..0;
+    // SAFETY: see `note`.
+    unsafe { libc::dl_iterate_phdr(Some(note), (&raw mut locals).cast()) };
+    locals
+}
+
 pub(super) unsafe fn futex(
     call: &Call,
     word: *const u32,
@@ -72,11 +134,10 @@ pub(super) unsafe fn futex(
     value: u32,
     timeout: *const timespec,
 ) -> Result<c_long, Errno> {
-    let signal = Signal::Futex(word as usize);
+    let address = word.addr();
     let operation = operation & !libc::FUTEX_PRIVATE_FLAG;
     if operation == libc::FUTEX_WAKE {
-        let woken = call.kernel().scheduler.wake(signal, value as usize);
-        call.maybe_preempt();
+        let woken = wake(call, address, value as usize);
         return Ok(woken.cast_signed() as c_long);
     }
 
@@ -90,7 +151,7 @@ pub(super) unsafe fn futex(
     if word.load(Ordering::Relaxed) != value {
         return Err(libc::EAGAIN);
     }
-    if call.wait(signal, deadline) { Ok(0) } else { Err(libc::ETIMEDOUT) }
+    if call.wait(Signal::Futex(address), deadline) { Ok(0) } else { Err(libc::ETIMEDOUT) }
 }
 
 replace! {
