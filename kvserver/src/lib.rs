@@ -22,6 +22,7 @@ mod deprecated;
 mod error;
 mod listeners;
 mod machine;
+mod mistake;
 pub mod resp;
 mod server;
 mod service;
@@ -36,6 +37,8 @@ pub use listeners::Listeners;
 #[doc(hidden)]
 pub use listeners::Waiter;
 pub use machine::{ApplyResult, FrozenKv, Gauges, KeyCounts, KvMachine, Outcome};
+#[doc(hidden)]
+pub use mistake::NodeMistake;
 pub use oarlock_keyspace::clock::{Stamp, Timing};
 pub use oarlock_keyspace::{
     ANSWER_BYTES_MAX, Answer, Answers, Batch, Bytes, Condition, DATABASES, Delivered, Expiry,

@@ -38,7 +38,7 @@ impl Keyspace {
                 Settlement::Confirm => self.write_delivery(key, None),
                 // The sweep returns the elements, in order and within its limit of work.
                 Settlement::HandBack | Settlement::Reset => {
-                    self.set_delivery_deadline(key, HANDED_BACK)
+                    self.set_delivery_deadline(key, HANDED_BACK);
                 }
                 Settlement::Prolong => self.prolong(key),
             }

@@ -296,7 +296,8 @@ mod tests {
         let journal = Journal::default();
         journal.append(News { settings_changes: 5, ..written(1, 0) });
         journal.append(News { settings_changes: 6, ..written(2, 1) });
-        let [old, new] = [Level::TWO, Level::THREE].map(|it| journal.read(Some(0)).encode(it).unwrap());
+        let [old, new] =
+            [Level::TWO, Level::THREE].map(|it| journal.read(Some(0)).encode(it).unwrap());
 
         codec::decode_as::<Bulletin, (Index, Index, Vec<NewsOfLevelTwo>, bool)>(&old).unwrap();
         for (bytes, settings_changes) in [(old, 0), (new, 6)] {

@@ -32,6 +32,7 @@ pub(crate) use gauges::{PublishedLevel, PublishedSettings};
 
 use crate::listeners::Listeners;
 use crate::listeners::journal::Journal;
+use crate::mistake::NodeMistake;
 use crate::service::messages::Request;
 use crate::service::request::{Action, ServiceRequest, Work};
 use crate::sessions::table::{Admission, Limits, Refused, SessionTable};
@@ -250,6 +251,9 @@ impl KvMachine {
         // The stamp of an earlier leader cannot move the clock. A time to live that began at the old
         // time would end too early, so the request is refused, and comes again with a new stamp.
         self.keyspace.clock = self.keyspace.clock.after(stamp).ok_or(Refused::TooEarly)?;
+        if NodeMistake::DependsOnTheMachine.is_made() {
+            self.keyspace.clock.micros += i64::from(std::process::id() % 2);
+        }
 
         let swept = self.keyspace.sweep(SWEPT_KEYS_PER_ENTRY + op_count);
         let returned = self.keyspace.return_deliveries(index, SWEPT_KEYS_PER_ENTRY);

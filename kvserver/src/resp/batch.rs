@@ -30,6 +30,7 @@ use super::Store;
 use super::event_queue::{AnsweredBatch, BatchPart, EventQueue, RequestKind};
 use super::pipeline::{BYTES_MAX, COMMANDS_MAX, Sharing, StoreRequest};
 use crate::error::{BatchResult, ExecuteError};
+use crate::mistake::NodeMistake;
 
 /// While this many requests of one kind are in flight, further commands are held back to fill the
 /// next request.
@@ -297,7 +298,8 @@ impl CommandQueue {
                 ops: waiting.request.ops.len(),
                 next_is_expected: waiting.next_is_expected,
             });
-            callers.push(waiting.request.ops.len(), waiting.request.caller);
+            let caller = waiting.request.caller.filter(|_| !NodeMistake::TrustsOwnUsers.is_made());
+            callers.push(waiting.request.ops.len(), caller);
             ops.extend(waiting.request.ops);
         }
 

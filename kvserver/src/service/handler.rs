@@ -7,6 +7,7 @@ use std::sync::Arc;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{End, ReplySlot, Service, UnknownMethod};
 
+use crate::mistake::NodeMistake;
 use crate::service::group::relay::{KV_NEWS, Question};
 use crate::service::level::known::KnownLevel;
 use crate::service::level::report::KV_LEVEL;
@@ -113,7 +114,8 @@ impl KvService {
 /// Executes `call` at this peer, unless it lacks a note that the store's level has.
 fn execute(node: &Arc<Node>, call: KvCall, reply: ReplySlot) {
     let level = node.level_keeper.known.get();
-    if call.cut_down_for().is_some_and(|assumed| assumed < level) {
+    let is_cut_too_far = call.cut_down_for().is_some_and(|assumed| assumed < level);
+    if is_cut_too_far && !NodeMistake::GoesByOwnLevel.is_made() {
         return answer(reply, KvReply::Answers(RequestOutcome::LevelIsHigher(level).into()));
     }
 

@@ -20,6 +20,7 @@ use oarlock_sync::threads::Thread;
 use parking_lot::{Condvar, Mutex};
 
 use crate::machine::KvMachine;
+use crate::mistake::NodeMistake;
 use crate::service::clock::{ClockReport, NodeClock, Now};
 use crate::service::messages::{KV_CLOCK, KvReply, QueuedCall, Request};
 
@@ -117,7 +118,8 @@ impl State {
 
     fn may_stamp(&self, now: Now) -> bool {
         let is_alone = self.is_first_group && self.polls.are_in_vain();
-        self.polls.is_wait_over && (is_alone || self.clock.may_stamp(now))
+        NodeMistake::TrustsFoundersClock.is_made()
+            || (self.polls.is_wait_over && (is_alone || self.clock.may_stamp(now)))
     }
 
     /// When the next tick is due; `None` if none is needed.
@@ -283,7 +285,8 @@ impl Timekeeper {
     /// its replicated clock. Does not wait for the replies.
     fn poll(self: &Arc<Self>, me: PeerId, term: Term, group: &Raft, first_group: Option<&Raft>) {
         let is_first = first_group.is_none();
-        let nodes = first_group.unwrap_or(group);
+        let nodes =
+            first_group.filter(|_| !NodeMistake::TrustsFoundersClock.is_made()).unwrap_or(group);
         let other_nodes = other_voters(nodes, if is_first { me } else { me.node() });
         self.update(|state, _| state.begin_poll(term, other_nodes.iter().copied()));
 

@@ -13,6 +13,7 @@ use oarlock_raft::{Index, Stall};
 use oarlock_sync::threads::Thread;
 
 use crate::listeners::MISLED;
+use crate::mistake::NodeMistake;
 use crate::service::node::Node;
 use crate::service::pending::{Leader, PendingRequests};
 
@@ -91,7 +92,10 @@ impl Watcher<'_> {
     fn judge_step(&mut self, stall: Option<Stall>, is_quarantined: bool) {
         let Node { is_in_step, listeners, journal, replicated, .. } = self.node;
         let is_out_of_step = stall.is_some() || is_quarantined;
-        is_in_step.store(!is_out_of_step, Ordering::Release);
+        is_in_step.store(
+            !is_out_of_step || NodeMistake::InvitesWhileStalled.is_made(),
+            Ordering::Release,
+        );
         if journal.is_some() {
             return;
         }
@@ -105,12 +109,16 @@ impl Watcher<'_> {
 
         let committed =
             stall.map_or_else(|| replicated.status().commit_index, |it| it.leader_commit);
-        if std::mem::replace(&mut self.polled_for, committed) != committed {
+        if std::mem::replace(&mut self.polled_for, committed) != committed
+            && !NodeMistake::WaitersStayBlind.is_made()
+        {
             listeners.on_unseen_writes();
         }
         if is_quarantined {
             listeners.on_gap(MISLED);
-        } else if stall.is_some_and(|stall| stall.duration >= self.request_timeout) {
+        } else if stall.is_some_and(|stall| stall.duration >= self.request_timeout)
+            && !NodeMistake::KeepsBlindSubscribers.is_made()
+        {
             listeners.on_gap("this node does not get the entries that its leader has committed");
         }
     }

@@ -17,7 +17,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use oarlock_kvserver::Level;
+use oarlock_kvserver::{Level, NodeMistake};
 use oarlock_shards::GroupId;
 
 use super::error::Error;
@@ -100,7 +100,7 @@ impl<'a> Cut<'a> {
         incomplete: &Incomplete,
         failed: &mut Vec<Option<u64>>,
     ) -> Result<Result<Self, NoCut>, Error> {
-        if source.level()? < Level::THREE {
+        if source.level()? < Level::THREE || NodeMistake::BacksUpGroupByGroup.is_made() {
             return Ok(Err(NoCut::OlderNodes));
         }
 

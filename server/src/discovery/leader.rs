@@ -29,6 +29,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use oarlock_kvserver::NodeMistake;
+
 use super::report::{Answers, DirectoryId, Place, Report, peer_of};
 
 /// A member that has not replied to Raft for this long, nor to the round, is silent. It is as long as
@@ -181,7 +183,8 @@ impl Situation<'_> {
 
     /// Whether `node`, if it is silent, is not expected back.
     fn is_gone(&self, node: u64) -> bool {
-        self.is_displaced(node) || self.is_unlisted(node)
+        let is_displaced = self.is_displaced(node) && !NodeMistake::KeepsDisplacedVoter.is_made();
+        is_displaced || self.is_unlisted(node)
     }
 
     /// Whether another directory answers at the address of `node`.

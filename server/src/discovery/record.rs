@@ -163,11 +163,8 @@ fn read(path: &Path) -> Result<Option<Content>, Error> {
 
 /// An id from the kernel. Clones of one image may agree in all that seeds other generators.
 fn random_id() -> Result<u64, Error> {
-    let mut bytes = [0; 8];
-    File::open("/dev/urandom")
-        .and_then(|mut source| io::Read::read_exact(&mut source, &mut bytes))
-        .map_err(|reason| Error::io("cannot read /dev/urandom", reason))?;
-    Ok(u64::from_le_bytes(bytes))
+    getrandom::u64()
+        .map_err(|reason| Error::io("the system gives no random bytes", io::Error::other(reason)))
 }
 
 /// Moves the store in `dir` into a subdirectory. After a crash, the next call moves the rest.

@@ -49,6 +49,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use oarlock_kvserver::NodeMistake;
+
 use super::report::{Answers, DirectoryId, Place, Plan, Report, Standing, peer_of};
 
 /// The next step of an empty directory.
@@ -167,7 +169,8 @@ fn list_with_self<'a>(
         report.standing.place.is_some() && report.standing.directory != me.directory
     };
     let lists_of_members = answers.values().filter(is_member).filter_map(|it| it.listed.as_ref());
-    if me.was_removed_by_hand && !lists_of_members.flatten().any(is_mine) {
+    let needs_members_list = me.was_removed_by_hand && !NodeMistake::RejoinsAfterRemoval.is_made();
+    if needs_members_list && !lists_of_members.flatten().any(is_mine) {
         return Err(Obstacle::Removed);
     }
     Ok(listed)

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+use oarlock_kvserver::NodeMistake;
 use oarlock_kvserver::resp::{CaughtUp, Store};
 use oarlock_kvserver::sharding::{Callers, GroupClient, RequestOutcome, ServiceRequest, Standing};
 use oarlock_kvserver::{Answer, Batch, ExecuteError, KvServer, LocalClient};
@@ -35,6 +36,9 @@ pub(super) struct LocalGroups {
     members: RwLock<BTreeMap<GroupId, Member>>,
     /// The clients of all other groups. Only the surveyor changes them.
     pub(super) clients: RwLock<BTreeMap<GroupId, Client>>,
+    /// The clients of groups that have left, and when they did. The surveyor moves a client here while it
+    /// holds the lock of `clients`.
+    pub(super) departed: Mutex<Vec<(Instant, Client)>>,
     pub(super) view: Arc<SharedView>,
     pub(super) observed: Mutex<ObservedPlacement>,
 }
@@ -67,6 +71,7 @@ impl LocalGroups {
             first,
             members: RwLock::default(),
             clients: RwLock::default(),
+            departed: Mutex::default(),
             view,
             observed: Mutex::default(),
         }
@@ -189,13 +194,32 @@ impl LocalGroups {
             let Some(groups) = groups.upgrade().filter(|_| result.is_ok()) else {
                 return done(result.and(Err(ExecuteError::Stopped)));
             };
-            let others = groups.view.get().open_groups().into_iter().skip(1);
+            let view = groups.view.get();
+            let others = view.open_groups().into_iter().skip(1);
             if let Some(clients) = others.map(|group| groups.client(group)).collect() {
-                return catch_up_in_turn(clients, done);
+                let leaving = groups.leaving_clients(&view.groups());
+                return drain_in_turn(leaving, Box::new(|| catch_up_in_turn(clients, done)));
             }
             let reason = "a group is starting on this node".to_owned();
             done(Err(ExecuteError::NoLeader { reason }));
         }));
+    }
+
+    /// The clients of the groups that are not among the `present` ones. A new subscriber must not get the last
+    /// messages of those, which were answered before it came. The first group's applier calls this, so no group
+    /// can join between the reading of `present` and this call.
+    fn leaving_clients(&self, present: &[GroupId]) -> Vec<Arc<GroupClient>> {
+        if NodeMistake::SubscribesBeforeDrain.is_made()
+            || NodeMistake::ClosesGroupWithoutGap.is_made()
+        {
+            return Vec::new();
+        }
+        let clients = self.clients.read();
+        let departed = self.departed.lock();
+        let unnoticed = clients.iter().filter(|(group, _)| !present.contains(group));
+        let leaving =
+            unnoticed.map(|(_, client)| client).chain(departed.iter().map(|(_, client)| client));
+        leaving.map(|client| Arc::clone(&client.calls)).collect()
     }
 
     /// Sends `command` to `group`, and returns without waiting.
@@ -255,6 +279,11 @@ pub(super) fn figures_of(server: &KvServer, view: &View, group: GroupId) -> Figu
         data_bytes: status.data_bytes,
         counts: client.key_counts(),
     }
+}
+
+fn drain_in_turn(mut clients: Vec<Arc<GroupClient>>, done: Box<dyn FnOnce() + Send>) {
+    let Some(client) = clients.pop() else { return done() };
+    client.drain(|| drain_in_turn(clients, done));
 }
 
 fn catch_up_in_turn(mut clients: Vec<Arc<GroupClient>>, done: CaughtUp) {

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use oarlock_kvserver::{Answer, Settings};
+use oarlock_kvserver::{Answer, NodeMistake, Settings};
 use parking_lot::Mutex;
 
 use super::local_groups::LocalGroups;
@@ -32,7 +32,7 @@ struct HeldAnswer {
 impl Drop for HeldAnswer {
     fn drop(&mut self) {
         let missing: Vec<_> = self.missing.get_mut().iter().map(ToString::to_string).collect();
-        let answer = if missing.is_empty() {
+        let answer = if missing.is_empty() || NodeMistake::DropsErrorsOfSettings.is_made() {
             self.answer.clone()
         } else {
             let error = format!(

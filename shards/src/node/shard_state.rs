@@ -14,7 +14,9 @@ use std::sync::Arc;
 use oarlock_kvserver::sharding::{
     CommandCheck, Key, Scope, ShardCall, ShardState, Sharding, scope_of, with_batch,
 };
-use oarlock_kvserver::{Answer, Answers, Batch, KvMachine, Level, Op, OpError, key_slot};
+use oarlock_kvserver::{
+    Answer, Answers, Batch, KvMachine, Level, NodeMistake, Op, OpError, key_slot,
+};
 use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
 
@@ -400,7 +402,8 @@ impl ShardState for GroupShardState {
     }
 
     fn released_slots(&self) -> Vec<Slots> {
-        self.state.group.ownership.released().cloned().collect()
+        let released = self.state.group.ownership.released();
+        released.filter(|_| !NodeMistake::ExpiresAtBothGroups.is_made()).cloned().collect()
     }
 
     fn snapshot_extension(&self) -> Vec<u8> {

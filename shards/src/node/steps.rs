@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use oarlock_kvserver::Level;
+use oarlock_kvserver::{Level, NodeMistake};
 use oarlock_raft::PeerId;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{Completion, End, Method, ReplySlot, Service, UnknownMethod};
@@ -148,7 +148,7 @@ impl End for RelayEnd {
     fn start(&self, _: Method, args: Vec<u8>, done: Completion) {
         let DirectEnd { groups, group, .. } = &*self.direct;
         let call = StepCall::new(groups, *group, &args);
-        if self.direct.is_sound_for(&call) {
+        if self.direct.is_sound_for(&call) || NodeMistake::RelaysNoStep.is_made() {
             return;
         }
 

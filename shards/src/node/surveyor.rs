@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, after, never, select};
+use oarlock_kvserver::NodeMistake;
 use oarlock_kvserver::resp::Store as _;
 use oarlock_kvserver::sharding::{GroupClient, LeaderHint, Standing};
 use oarlock_raft::{Change, PeerId};
@@ -34,13 +35,11 @@ pub(super) struct Surveyor {
     links: Arc<Links>,
     /// The nodes that have a question. Their answers so arrive in order.
     asked: Arc<Mutex<BTreeSet<PeerId>>>,
-    /// The clients of groups that have left, and when they did.
-    departed: Vec<(Instant, Client)>,
 }
 
 impl Surveyor {
     pub(super) fn new(groups: Arc<LocalGroups>, links: Arc<Links>) -> Self {
-        Self { groups, links, asked: Arc::default(), departed: Vec::new() }
+        Self { groups, links, asked: Arc::default() }
     }
 
     /// Works periodically and at each of the `wakeups`, until `stop` is closed.
@@ -60,7 +59,7 @@ impl Surveyor {
             }
             self.tend_groups(&view);
 
-            let has_work = is_sharded || !self.departed.is_empty();
+            let has_work = is_sharded || !self.groups.departed.lock().is_empty();
             let next = if has_work { after(interval.min(TEND_INTERVAL)) } else { never() };
             select! {
                 recv(wakeups) -> _ => {}
@@ -70,7 +69,8 @@ impl Surveyor {
         }
 
         let clients = std::mem::take(&mut *self.groups.clients.write()).into_values();
-        for client in clients.chain(self.departed.into_iter().map(|(_, client)| client)) {
+        let departed = std::mem::take(&mut *self.groups.departed.lock());
+        for client in clients.chain(departed.into_iter().map(|(_, client)| client)) {
             client.calls.close();
         }
     }
@@ -116,15 +116,24 @@ impl Surveyor {
         let is_outdated = |group: &GroupId, client: &mut Client| {
             !groups.contains(group) || client.first_generation != first_generation(view, *group)
         };
-        let departed_before = self.departed.len();
-        self.groups.clients.write().retain(|group, client| {
+        let mut clients = self.groups.clients.write();
+        let mut departed = self.groups.departed.lock();
+        let mut leaving = Vec::new();
+        clients.retain(|group, client| {
             let must_go = is_outdated(group, client);
-            self.departed.extend(must_go.then(|| (now, client.clone())));
+            leaving.extend(must_go.then(|| (now, client.clone())));
             !must_go
         });
-        self.departed[departed_before..].iter().for_each(|(_, client)| client.calls.drain());
-        for (_, client) in self.departed.extract_if(.., |(since, _)| *since + CLIENT_LINGER <= now)
+        departed.extend_from_slice(&leaving);
+        let expired: Vec<_> =
+            departed.extract_if(.., |(since, _)| *since + CLIENT_LINGER <= now).collect();
+        drop((departed, clients));
+
+        for (_, client) in leaving.iter().filter(|_| !NodeMistake::ClosesGroupWithoutGap.is_made())
         {
+            client.calls.drain(|| {});
+        }
+        for (_, client) in expired {
             client.calls.close();
         }
 

@@ -20,6 +20,8 @@ pub struct Disk {
     pub slow_files: Option<(&'static str, Duration)>,
     /// By how much the files may still grow. A file that is deleted makes room.
     pub free_bytes: u64,
+    /// Whether another program takes that room at once.
+    pub has_rival: bool,
 }
 
 impl Default for Disk {
@@ -28,6 +30,7 @@ impl Default for Disk {
             sync_time: Duration::from_micros(100)..Duration::from_millis(1),
             slow_files: None,
             free_bytes: 1 << 40,
+            has_rival: false,
         }
     }
 }
@@ -42,7 +45,9 @@ impl Disk {
     }
 
     pub(crate) fn delete(&mut self, len: u64) {
-        self.free_bytes += whole_blocks(len);
+        if !self.has_rival {
+            self.free_bytes += whole_blocks(len);
+        }
     }
 
     pub(crate) fn delay_of(&self, file: &OpenFile) -> Duration {

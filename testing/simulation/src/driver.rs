@@ -13,6 +13,7 @@ use crate::engine::Simulation;
 use crate::engine::counters::{Counter, Counters};
 use crate::engine::invariant::{Checks, Invariant};
 use crate::mutant::Mutant;
+use crate::nodes::process::{Ending, run_in_child};
 use crate::placement::world::World;
 use crate::shards::world::ShardedStore;
 
@@ -29,6 +30,8 @@ pub enum Subject {
     Moves,
     /// Nodes on which the controller places the replicas of groups, while nodes come and go.
     Placement,
+    /// Whole nodes as they ship, with Redis clients. Each run has a process of its own.
+    Nodes,
 }
 
 impl Subject {
@@ -45,6 +48,8 @@ impl Subject {
             Mutant::Shards(mutant) if mutant.needs_nodes() => Self::Placement,
             #[cfg(feature = "mistakes")]
             Mutant::Shards(_) => Self::Shards,
+            #[cfg(feature = "mistakes")]
+            Mutant::Node(_) => Self::Nodes,
         }
     }
 
@@ -56,6 +61,7 @@ impl Subject {
             Self::Shards => Invariant::OF_SHARDS,
             Self::Moves => Invariant::OF_MOVES,
             Self::Placement => Invariant::OF_PLACEMENT,
+            Self::Nodes => Invariant::OF_NODES,
         }
     }
 }
@@ -127,6 +133,18 @@ pub fn run_seed(seed: u64, options: RunOptions) -> Result<PassedRun, FailedRun> 
             run(seed, ShardedStore::random(seed, has_queues, options.show))
         }
         Subject::Placement => run(seed, World::random(seed, options.show)),
+        Subject::Nodes => run_nodes(seed, options),
+    }
+}
+
+fn run_nodes(seed: u64, options: RunOptions) -> Result<PassedRun, FailedRun> {
+    let Ending { failure, counters, checks, fingerprint } =
+        run_in_child(seed, options.mutant, options.show);
+    match failure {
+        Some(message) => {
+            Err(FailedRun { seed, message, fingerprint, events: counters.get(Counter::Events) })
+        }
+        None => Ok(PassedRun { counters, checks, fingerprint }),
     }
 }
 

@@ -1,15 +1,16 @@
-//! Deterministic simulation of Oarlock, in one thread and in virtual time.
+//! Deterministic simulation of Oarlock, in virtual time.
 //!
 //! The code that makes decisions is the shipped code. Threads, clocks, the network, disks and
 //! clients are simulated, and every random choice follows from one seed. A run that fails can
 //! therefore be replayed event by event.
 //!
-//! There are three simulations, named by [`Subject`], on one engine. Imports run downwards:
+//! [`Subject`] names the simulations. All but `nodes` run in one thread, on one engine. Imports run downwards:
 //! - `driver`: runs one seed ([`run_seed`]) or many ([`run_seeds`]).
 //! - `cluster`: one Raft cluster with its disks and the key-value service, under random faults.
 //!   A [`Scene`] is the same cluster under the control of a test.
 //! - `shards`: several groups between which slots migrate.
 //! - `placement`: nodes on which the controller places groups, each on real Raft.
+//! - `nodes`: whole nodes with their threads, on a simulated operating system.
 //! - `queues`: job queues, as a workload and a reference model for `cluster` and `shards`.
 //! - `mutant`: bugs that can be switched on, to show that the simulations find them.
 //! - `engine`: the event queue and its clock, the network, the trace, and the [`Invariant`]s.
@@ -27,6 +28,7 @@ mod cluster;
 mod driver;
 mod engine;
 mod mutant;
+mod nodes;
 mod placement;
 mod queues;
 mod shards;
@@ -36,3 +38,5 @@ pub use driver::{Campaign, FailedRun, PassedRun, RunOptions, Subject, run_seed, 
 pub use engine::counters::{Counter, Counters};
 pub use engine::invariant::{Checks, Invariant};
 pub use mutant::{Mutant, ServiceMutant};
+#[doc(hidden)]
+pub use nodes::process::run_nodes_and_exit;

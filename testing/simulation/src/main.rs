@@ -8,9 +8,11 @@ use std::time::Instant;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Parser, Subcommand};
-use oarlock_simulation::{Counter, Mutant, RunOptions, Subject, run_seed, run_seeds};
+use oarlock_simulation::{
+    Counter, Mutant, RunOptions, Subject, run_nodes_and_exit, run_seed, run_seeds,
+};
 
-/// Deterministic simulation of Oarlock, in one thread and in virtual time.
+/// Deterministic simulation of Oarlock, in virtual time.
 #[derive(Parser)]
 #[command(name = "oarlock-sim")]
 struct Arguments {
@@ -30,6 +32,17 @@ enum Command {
     Moves(RunArguments),
     /// Run many seeds of nodes that come and go, on which the controller places groups.
     Placement(RunArguments),
+    /// Run many seeds of whole nodes with Redis clients, on a simulated operating system.
+    Nodes(RunArguments),
+    /// The process in which one seed of whole nodes runs.
+    #[command(hide = true)]
+    SeedOfNodes {
+        seed: u64,
+        #[arg(long)]
+        mutant: Option<Mutant>,
+        #[arg(long)]
+        show: bool,
+    },
     /// Run one seed and print every event.
     Replay {
         /// The seed to run.
@@ -46,6 +59,9 @@ enum Command {
         /// Simulate nodes on which the controller places groups.
         #[arg(long, conflicts_with_all = ["shards", "upgrade", "moves"])]
         placement: bool,
+        /// Simulate whole nodes.
+        #[arg(long, conflicts_with_all = ["shards", "upgrade", "moves", "placement"])]
+        nodes: bool,
         /// Switch this bug on.
         #[arg(long, alias = "mistake")]
         mutant: Option<Mutant>,
@@ -85,13 +101,16 @@ fn main() -> ExitCode {
         Command::Shards(arguments) => run(Subject::Shards, &arguments),
         Command::Moves(arguments) => run(Subject::Moves, &arguments),
         Command::Placement(arguments) => run(Subject::Placement, &arguments),
-        Command::Replay { seed, shards, upgrade, moves, placement, mutant } => {
-            let subject = match (shards, upgrade, moves, placement) {
-                (true, ..) => Subject::Shards,
-                (_, true, ..) => Subject::Upgrade,
-                (.., true, _) => Subject::Moves,
-                (.., true) => Subject::Placement,
-                _ => Subject::Cluster,
+        Command::Nodes(arguments) => run(Subject::Nodes, &arguments),
+        Command::SeedOfNodes { seed, mutant, show } => run_nodes_and_exit(seed, mutant, show),
+        Command::Replay { seed, shards, upgrade, moves, placement, nodes, mutant } => {
+            let subject = match () {
+                () if shards => Subject::Shards,
+                () if upgrade => Subject::Upgrade,
+                () if moves => Subject::Moves,
+                () if placement => Subject::Placement,
+                () if nodes => Subject::Nodes,
+                () => Subject::Cluster,
             };
             with_mutant(RunOptions { subject, mutant, show: true }, |options| replay(seed, options))
         }

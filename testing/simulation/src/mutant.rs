@@ -1,7 +1,7 @@
 //! Mutants: bugs that can be switched on, to show that the simulations find them.
 //!
-//! The mutants of Raft's rules and of the shards are planted in those crates, behind their feature
-//! `mistakes`. The mutants of storage and of the key-value service are made by the simulation.
+//! The mutants of Raft's rules, of the shards and of whole nodes are planted in the product, behind the
+//! feature `mistakes`. The mutants of storage and of the key-value service are made by the simulation.
 
 use std::fmt;
 use std::str::FromStr;
@@ -20,6 +20,9 @@ pub enum Mutant {
     /// A bug in the migration of slots, or in the placing of replicas.
     #[cfg(feature = "mistakes")]
     Shards(oarlock_shards::Mistake),
+    /// A bug in what a node does around its replicas.
+    #[cfg(feature = "mistakes")]
+    Node(oarlock_kvserver::NodeMistake),
 }
 
 impl Mutant {
@@ -31,7 +34,18 @@ impl Mutant {
         all.extend(ServiceMutant::ALL.map(Self::Service));
         #[cfg(feature = "mistakes")]
         all.extend(oarlock_shards::Mistake::ALL.iter().copied().map(Self::Shards));
+        #[cfg(feature = "mistakes")]
+        all.extend(oarlock_kvserver::NodeMistake::ALL.iter().copied().map(Self::Node));
         all
+    }
+
+    /// Switches a mutant of whole nodes on, for this process.
+    pub(crate) fn switch_on_for_nodes(self) {
+        match self {
+            #[cfg(feature = "mistakes")]
+            Self::Node(mistake) => mistake.make(),
+            _ => panic!("{self} is no mutant of whole nodes"),
+        }
     }
 
     /// The name and value of the environment variable that switches the mutant on, if it needs one.
@@ -52,6 +66,8 @@ impl fmt::Display for Mutant {
             Self::Service(name) => write!(f, "{name:?}"),
             #[cfg(feature = "mistakes")]
             Self::Shards(name) => write!(f, "{name:?}"),
+            #[cfg(feature = "mistakes")]
+            Self::Node(name) => write!(f, "{name:?}"),
         }
     }
 }

@@ -19,6 +19,7 @@ fn run_clean_seeds(subject: Subject, default_count: u64) -> Counters {
         Subject::Shards => " --shards",
         Subject::Moves => " --moves",
         Subject::Placement => " --placement",
+        Subject::Nodes => " --nodes",
     };
     let campaign = run_seeds(1..count + 1, RunOptions::new(subject), THREADS, 5, |failure| {
         eprintln!("replay with `cargo run -p oarlock-simulation -- replay {}{flag}`", failure.seed);
@@ -138,12 +139,31 @@ fn every_change_ends_while_nodes_come_and_go() {
 }
 
 #[test]
+fn every_promise_holds_at_whole_nodes_under_faults() {
+    let counters = run_clean_seeds(Subject::Nodes, 14);
+    let events = [
+        Counter::LinksCut,
+        Counter::DisksFilled,
+        Counter::DirectoriesLost,
+        Counter::GroupChanges,
+        Counter::JobsReturned,
+        Counter::StalledNodesProbed,
+        Counter::SubscribersDisconnected,
+        Counter::KeysExpired,
+        Counter::RightsTaken,
+        Counter::Backups,
+    ];
+    assert_more_than(0, &counters, &events);
+}
+
+#[test]
 fn a_seed_is_the_same_run_in_every_process() {
     let seeds = [1, 2, 3, 4, 5, 60, 700];
     let subjects = [
         (Subject::Cluster, &[][..], &seeds[..]),
         (Subject::Shards, &["--shards"], &seeds),
         (Subject::Placement, &["--placement"], &seeds[..2]),
+        (Subject::Nodes, &["--nodes"], &seeds[..1]),
     ];
     for (subject, flags, seeds) in subjects {
         for &seed in seeds {

@@ -25,7 +25,9 @@ fn addresses(ids: std::ops::RangeInclusive<u64>) -> BTreeMap<PeerId, String> {
 
 /// Has a follower refuse to hand the leadership over, and the leader do so. Returns the new leader. On a busy
 /// machine an election can come between, and the term then shows it.
-fn hand_over_once(nodes: &BTreeMap<PeerId, Node<Machine>>) -> Result<PeerId, HandOverError> {
+fn hand_over_once<M: StateMachine>(
+    nodes: &BTreeMap<PeerId, Node<M>>,
+) -> Result<PeerId, HandOverError> {
     let deadline = soon();
     loop {
         let leader = leader_of(nodes);

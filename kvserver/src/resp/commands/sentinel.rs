@@ -101,7 +101,9 @@ pub(in crate::resp) fn sends_away(front: &FrontEnd, client: &Client, error: &Exe
     }
     match error {
         ExecuteError::NoLeader { .. } | ExecuteError::Stopped => true,
-        ExecuteError::UnknownResult { .. } => front.store.status().leader.is_none() || is_cut_off(front),
+        ExecuteError::UnknownResult { .. } => {
+            front.store.status().leader.is_none() || is_cut_off(front)
+        }
         _ => false,
     }
 }

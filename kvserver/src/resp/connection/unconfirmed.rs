@@ -158,8 +158,15 @@ impl Unconfirmed {
         }
     }
 
-    pub(in crate::resp) fn is_held(&self, now: Instant) -> bool {
-        self.held_until.is_some_and(|until| now < until)
+    /// A hold lasts until the first look after its time, because a node that was paused cannot tell when
+    /// a reset has come.
+    pub(in crate::resp) fn is_held(&self) -> bool {
+        self.held_until.is_some()
+    }
+
+    /// Whether the next look ends the hold.
+    pub(in crate::resp) fn has_hold_run_out(&self, now: Instant) -> bool {
+        self.held_until.is_some_and(|until| until <= now)
     }
 
     pub(in crate::resp) fn end_hold(&mut self) {

@@ -36,7 +36,11 @@ impl Conversation {
     }
 
     /// Whether the client still subscribes to `pattern`, or else to the channel of `message`.
-    pub(in crate::resp) fn subscribes_to(&self, message: &Message, pattern: Option<&Bytes>) -> bool {
+    pub(in crate::resp) fn subscribes_to(
+        &self,
+        message: &Message,
+        pattern: Option<&Bytes>,
+    ) -> bool {
         let (topic, name) = match pattern {
             Some(pattern) => (Topic::Pattern, pattern),
             None => (Topic::of_channel(message.is_sharded), &message.channel),

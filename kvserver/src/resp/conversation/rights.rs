@@ -17,7 +17,11 @@ use crate::resp::rejection::RejectedPipeline;
 
 impl Conversation {
     /// Fails unless the client may give `command` now.
-    pub(super) fn admit(&mut self, command: &Command, arguments: &mut Arguments) -> Result<(), NotAdmitted> {
+    pub(super) fn admit(
+        &mut self,
+        command: &Command,
+        arguments: &mut Arguments,
+    ) -> Result<(), NotAdmitted> {
         let are_users_current = self.front.users.are_current();
         self.review_login();
         let applicant = Applicant {
@@ -32,7 +36,11 @@ impl Conversation {
     }
 
     /// The request that reads the users for `command`, which waits meanwhile.
-    pub(super) fn read_users(&mut self, command: &'static Command, arguments: Arguments) -> StoreRequest {
+    pub(super) fn read_users(
+        &mut self,
+        command: &'static Command,
+        arguments: Arguments,
+    ) -> StoreRequest {
         let sent = self.admission.begin_read(&self.front, self.parser.fed());
         self.held = Some(Input::Unchecked(command, arguments));
         self.send(sent.request.clone(), Sent::Users(sent))

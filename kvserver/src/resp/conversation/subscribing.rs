@@ -72,7 +72,8 @@ impl Subscribing {
         front.store.catch_up(Box::new(move |result| {
             let caught_up = CatchUpResult { token: handle.token, offset, result };
             // If the event loop has ended, so has the connection.
-            let report = move || _ = handle.events.push(|it| it.published.caught_up.push(caught_up));
+            let report =
+                move || _ = handle.events.push(|it| it.published.caught_up.push(caught_up));
             match listeners {
                 Some(listeners) => listeners.after_messages(report),
                 None => report(),

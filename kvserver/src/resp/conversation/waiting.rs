@@ -58,7 +58,11 @@ impl Conversation {
 
     /// Goes on with the blocked command, which has no attempt in flight. Returns the request for the
     /// next attempt. Otherwise the command sleeps, or has ended.
-    pub(super) fn continue_wait(&mut self, now: Instant, out: &mut Vec<u8>) -> Option<StoreRequest> {
+    pub(super) fn continue_wait(
+        &mut self,
+        now: Instant,
+        out: &mut Vec<u8>,
+    ) -> Option<StoreRequest> {
         match self.blocked.as_mut()?.step(&self.state.client, self.may_sleep, now) {
             Step::Attempt(request) => {
                 let request = StoreRequest { caller: self.state.caller(), ..request };
@@ -88,7 +92,12 @@ impl Conversation {
     }
 
     /// Takes the result of an attempt that was not postponed.
-    pub(super) fn on_attempt(&mut self, result: CommandResult<&Answer>, took: Duration, out: &mut Vec<u8>) {
+    pub(super) fn on_attempt(
+        &mut self,
+        result: CommandResult<&Answer>,
+        took: Duration,
+        out: &mut Vec<u8>,
+    ) {
         let blocked = self.blocked.as_mut().expect("an attempt belongs to a blocked command");
         let id = blocked.id();
         match blocked.on_attempt(result, &mut self.state) {

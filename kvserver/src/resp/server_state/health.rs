@@ -13,6 +13,7 @@ pub(in crate::resp) type HealthSource = Box<dyn Fn() -> HealthSummary + Send + S
 /// The health of all members of all groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "each answers a question of its own")]
 pub struct HealthSummary {
     /// Whether this node should get clients.
     pub is_ready: bool,

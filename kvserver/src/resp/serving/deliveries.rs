@@ -25,6 +25,7 @@ use socket2::SockRef;
 use self::level_two::ResetReplies;
 use super::settlements::Settlements;
 use crate::error::ExecuteError;
+use crate::mistake::NodeMistake;
 use crate::resp::connection::ClientSocket;
 use crate::resp::connection::unconfirmed::{Unconfirmed, acknowledged_bytes, receipts_in};
 
@@ -55,7 +56,7 @@ struct ClosedConnection {
 }
 
 impl Deliveries {
-    /// Settles what it can of a connection's deliveries. Returns false if the connection has stalled.
+    /// Settles what it can of a connection's deliveries. Returns false if the connection has stalled or failed.
     pub(in crate::resp) fn look_at(
         &mut self,
         token: u64,
@@ -64,6 +65,14 @@ impl Deliveries {
     ) -> bool {
         if socket.unconfirmed.is_empty() {
             return true;
+        }
+
+        // The event loop may not have seen a reset yet that has come in time.
+        if socket.unconfirmed.has_hold_run_out(now)
+            && let Ok(Some(error)) = socket.stream.take_error()
+        {
+            socket.unconfirmed.on_error(&error);
+            return false;
         }
 
         // Errors may take the place of an evicted client's replies.
@@ -115,9 +124,9 @@ impl Deliveries {
 
         let ClientSocket { phase, stream, written_bytes, wire_bytes, mut unconfirmed, .. } = socket;
         drop(phase);
-        let may_be_unread = unconfirmed.is_reset() && unconfirmed.is_held(now);
+        let may_be_unread = unconfirmed.is_reset() && unconfirmed.is_held();
         unconfirmed.end_hold();
-        if may_be_unread {
+        if may_be_unread && !NodeMistake::ConfirmsAtReset.is_made() {
             let checksum = unconfirmed.checksum;
             let arrived = unconfirmed.take_arrived(acknowledged_bytes(&stream, wire_bytes), now);
             self.on_reset(arrived, checksum, now);

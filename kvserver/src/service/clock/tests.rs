@@ -223,9 +223,24 @@ fn first_stamp_needs_a_second_wall_clock_if_there_is_one() {
 }
 
 #[test]
+fn slow_report_does_not_second_a_leader_whose_clock_is_ahead() {
+    for (own, clock) in [(400, led_until(0)), (1500, led_until(0)), (HOUR, Clock::default())] {
+        let mut leader = leader_among(2, clock, own, &[0]);
+        // The other node was paused between the question and its reading.
+        let now = at(4000, own);
+        let report = NodeClock::default().report(at(4000, 0));
+        leader.hear_wall(PeerId(1), report, at(1000, own).monotonic, now);
+        assert_eq!(
+            unix_millis(clock.after(&leader.stamp(1, now)).unwrap()),
+            4000,
+            "{own} ms ahead"
+        );
+    }
+}
+
+#[test]
 fn slow_reports_do_not_move_unix_time() {
-    for (round_trip, clock) in [(300, Clock::default()), (300, led_until(0)), (9000, led_until(0))]
-    {
+    for (round_trip, clock) in [(90, Clock::default()), (300, led_until(0)), (9000, led_until(0))] {
         let mut leader = leader_among(2, clock, 0, &[]);
         let report = NodeClock::default().report(at(1000, 0));
         let now = at(1000 + round_trip, 0);

@@ -14,6 +14,8 @@ use std::ops::RangeInclusive;
 
 use oarlock_raft::PeerId;
 
+use crate::mistake::NodeMistake;
+
 /// Wall clocks agree if they differ by at most this much.
 const AGREED_MICROS: i64 = 1_000_000;
 
@@ -24,9 +26,6 @@ const SLACK_MICROS: i64 = 100_000;
 /// A sample counts for this long. Otherwise two clocks that were wrong on different days could form a
 /// majority.
 const SAMPLE_LIFETIME_MICROS: i64 = 15_000_000;
-
-/// At most this much of a round trip is taken for the age of a sample that seems to be behind.
-const TRANSIT_MICROS_MAX: i64 = 500_000;
 
 /// One reading of another node's wall clock.
 #[derive(Clone, Copy, Debug)]
@@ -51,10 +50,11 @@ impl Sample {
         let at_least = self.wall.saturating_add(monotonic - self.heard_at);
         let round_trip = self.heard_at - self.asked_at;
 
-        // A difference that the round trip explains is none. So a slow reply does not move Unix time.
-        let explained = at_least.saturating_add(round_trip.min(TRANSIT_MICROS_MAX));
+        // A small difference that the round trip explains is none. A large one may be an error of our own
+        // clock, which must not make the other one seem ahead too.
+        let explained = at_least..=at_least.saturating_add(round_trip.min(SLACK_MICROS));
         Shown {
-            likely: own.clamp(at_least, explained),
+            likely: if explained.contains(&own) { own } else { at_least },
             at_most: at_least.saturating_add(round_trip),
         }
     }
@@ -125,7 +125,8 @@ impl Walls {
             return Estimate { reached: earliest, plausible: i64::MIN..=i64::MAX, evidence };
         }
 
-        let reached = heard[heard.len() - majority].likely;
+        let reached_by = if NodeMistake::LaterClockWins.is_made() { 1 } else { majority };
+        let reached = heard[heard.len() - reached_by].likely;
         let spread =
             |clocks: &[Shown]| clocks[majority - 1].likely.saturating_sub(clocks[0].likely);
         let is_agreed = heard.windows(majority).any(|clocks| spread(clocks) <= AGREED_MICROS);

@@ -95,10 +95,13 @@ impl GroupClient {
     }
 
     /// Tells the client that its group has left the cluster. The listeners get the group's last news, or
-    /// else are told that they have missed some.
-    pub fn drain(&self) {
-        let Some(gap) = self.relay.gap_unless_drained() else { return };
-        self.catch_up(Box::new(move |result| gap.end(result.is_ok())));
+    /// else are told that they have missed some. They get none after `done` was called, which must not block.
+    pub fn drain(&self, done: impl FnOnce() + Send + 'static) {
+        let Some(drain) = self.relay.begin_drain() else { return done() };
+        self.catch_up(Box::new(move |result| {
+            drain.end(result.is_ok());
+            done();
+        }));
     }
 
     /// Fails all pending requests, and rejects further ones. A second call does nothing.

@@ -43,7 +43,9 @@ impl Question {
     /// Lets `node` answer the question of another node.
     pub(crate) fn serve(self, node: &Node, reply: ReplySlot) {
         let level = Arc::clone(&node.level);
-        self.ask_here(node, move |it| reply.complete(it.and_then(|it| it.encode(level.get()).ok())));
+        self.ask_here(node, move |it| {
+            reply.complete(it.and_then(|it| it.encode(level.get()).ok()));
+        });
     }
 
     /// A member without a leader gives no bulletin, because it may be missing news. Nor does one in
@@ -83,18 +85,23 @@ enum Source {
     Other(Option<PeerId>),
 }
 
-/// Tells the listeners of a gap when it is dropped, unless they have got all news of a group that has left.
-pub(super) struct PossibleGap(Option<Arc<Listeners>>);
+/// An attempt to get the last news of a group that has left. Its end closes the relay. If it is dropped
+/// before its end, it has failed.
+pub(super) struct Drain(Arc<Relay>);
 
-impl PossibleGap {
-    pub(super) fn end(mut self, has_all_news: bool) {
-        self.0.take_if(|_| has_all_news);
+impl Drain {
+    pub(super) fn end(self, has_all_news: bool) {
+        if has_all_news {
+            self.0.close();
+        }
     }
 }
 
-impl Drop for PossibleGap {
+impl Drop for Drain {
     fn drop(&mut self) {
-        if let Some(listeners) = &self.0 {
+        let Relay { state, listeners, .. } = &*self.0;
+        let mut state = state.lock();
+        if !std::mem::replace(&mut state.is_closed, true) {
             listeners.wake_all();
             listeners.on_gap("this node has not got the last news of a group that has left");
         }
@@ -160,11 +167,14 @@ impl Relay {
         self.follow(now);
     }
 
-    /// The gap that the end of the group may leave; `None` if no listener has followed the group.
-    pub(super) fn gap_unless_drained(&self) -> Option<PossibleGap> {
-        self.state.lock().used_at.map(|_| PossibleGap(Some(Arc::clone(&self.listeners))))
+    /// Returns `None` if the relay is closed, or closes it at once because no listener has followed the group.
+    pub(super) fn begin_drain(self: &Arc<Self>) -> Option<Drain> {
+        let mut state = self.state.lock();
+        state.is_closed |= state.used_at.is_none();
+        (!state.is_closed).then(|| Drain(Arc::clone(self)))
     }
 
+    /// The listeners get no more news.
     pub(super) fn close(&self) {
         self.state.lock().is_closed = true;
     }
@@ -181,7 +191,8 @@ impl Relay {
                 return done(Err(ExecuteError::NoLeader { reason }));
             };
             let is_whole = relay.accept(source, after, &bulletin) && !bulletin.is_cut_short;
-            if !is_whole {
+            // A closed relay's cursor stands still, so it would get the same part again.
+            if !is_whole && !relay.state.lock().is_closed {
                 return relay.catch_up(entry, done);
             }
             relay.follow(Instant::now());
@@ -244,6 +255,9 @@ impl Relay {
     /// false if the bulletin is of no use, and the question must be asked again.
     fn accept(&self, source: Source, after: Option<Index>, bulletin: &Bulletin) -> bool {
         let mut state = self.state.lock();
+        if state.is_closed {
+            return true;
+        }
         let is_distant = matches!(source, Source::Other(_));
         let was_distant = std::mem::replace(&mut state.is_distant, is_distant);
         state.heard_at = Some(Instant::now());

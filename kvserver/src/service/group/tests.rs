@@ -51,7 +51,8 @@ impl Scene {
 
         let end = holder.end_to_further("second", &second);
         let first = node.servers[0].client();
-        let client = GroupClient::start(2, &first, Box::new(move |_| Some(Arc::clone(&end)))).unwrap();
+        let client =
+            GroupClient::start(2, &first, Box::new(move |_| Some(Arc::clone(&end)))).unwrap();
         client.hear(LeaderHint { replicas: vec![PeerId(0)], ..LeaderHint::default() });
 
         let (tell, heard) = channel();
@@ -115,4 +116,20 @@ fn subscribers_are_cut_off_if_their_node_does_not_get_those_users() {
     execute(&scene.node.servers[0], "ACL SETUSER app off");
     scene.publish("later");
     assert_eq!(scene.next(), "later");
+}
+
+#[test]
+fn each_of_two_drains_ends_after_the_last_messages_and_none_comes_later() {
+    let scene = Scene::new(LONG);
+    scene.publish("first");
+    execute(&scene.second, "PUBLISH news last");
+    for _ in 0..2 {
+        let tell = scene.tell.clone();
+        scene.client.drain(move || _ = tell.send("drained".to_owned()));
+    }
+    assert_eq!([(); 4].map(|()| scene.next()), ["first", "last", "drained", "drained"]);
+
+    scene.publish("too late");
+    scene.ask_for_catching_up();
+    assert_eq!(scene.next(), "caught up");
 }

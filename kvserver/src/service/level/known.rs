@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use oarlock_keyspace::Level;
 
 use crate::machine::PublishedLevel;
+use crate::mistake::NodeMistake;
 
 /// The level of this node's own state, or a higher one that another member has told.
 ///
@@ -26,6 +27,9 @@ impl KnownLevel {
 
     /// Notes that the state of another member has `level`.
     pub(crate) fn hear(&self, level: Level) {
+        if NodeMistake::GoesByOwnLevel.is_made() {
+            return;
+        }
         self.heard.fetch_max(level.min(Level::HIGHEST).number(), Ordering::AcqRel);
     }
 }

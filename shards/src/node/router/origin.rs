@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use oarlock_kvserver::resp::Done;
 use oarlock_kvserver::sharding::{BatchDone, BatchResult, Callers};
-use oarlock_kvserver::{Answer, Answers, Batch, ExecuteError};
+use oarlock_kvserver::{Answer, Answers, Batch, ExecuteError, NodeMistake};
 
 use crate::node::local_groups::UNKNOWN_RESULT;
 use crate::sessions::RequestId;
@@ -62,7 +62,9 @@ impl OnResult {
     ) {
         let is_answered = ops.iter().all(|op| op.answer.is_some());
         match (self, batch) {
-            (Self::ByClient(done), Some(batch)) if !is_answered => {
+            (Self::ByClient(done), Some(batch))
+                if !is_answered && !NodeMistake::FailsWholeBatch.is_made() =>
+            {
                 let of_client = |(part, _): (Range<usize>, bool)| of_client(&mut ops[part], cause);
                 done(BatchResult::ByClient(batch.parts().map(of_client).collect()));
             }

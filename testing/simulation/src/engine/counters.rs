@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 macro_rules! counters {
     ($($name:ident $label:literal,)+) => {
         /// A quantity that a simulation counts.
@@ -103,15 +105,32 @@ counters! {
     CollectionsExpired "collections expired",
     WaitersWoken "sleeping waiters woken",
     WaitersServed "waiters that got a job",
+
+    // Whole nodes.
+    LinksCut "faults that cut links",
+    NodesHeldUp "nodes paused or overloaded",
+    NodesStopped "nodes asked to stop",
+    DisksFilled "disks filled",
+    DisksSlowed "disks slowed down",
+    GroupChanges "changes of groups begun",
+    WritesUnknown "writes answered with UNKNOWNRESULT",
+    JobsRepeated "jobs that reached their worker twice",
+    StalledNodesProbed "probes of nodes that get no entries",
+    MessagesHeard "messages that reached a subscriber",
+    SubscribersDisconnected "subscribers disconnected",
+    KeysExpired "keys expired",
+    RightsTaken "rights taken away",
+    SettingsChanged "settings changed",
+    Backups "backups made",
 }
 
 /// The value of each [`Counter`], for one run or for many.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Counters([u64; Counter::ALL.len()]);
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counters(Vec<u64>);
 
 impl Default for Counters {
     fn default() -> Self {
-        Self([0; Counter::ALL.len()])
+        Self(vec![0; Counter::ALL.len()])
     }
 }
 

@@ -1,5 +1,7 @@
 //! The table of all invariants, and the count of how often each was checked.
 
+use serde::{Deserialize, Serialize};
+
 macro_rules! invariants {
     (
         cluster { $($(#[doc = $cluster_doc:literal])+ $cluster:ident = $cluster_number:literal,)+ }
@@ -8,6 +10,7 @@ macro_rules! invariants {
         queues { $($(#[doc = $queues_doc:literal])+ $queues:ident = $queues_number:literal,)+ }
         waiters { $($(#[doc = $waiters_doc:literal])+ $waiters:ident = $waiters_number:literal,)+ }
         placement { $($(#[doc = $placement_doc:literal])+ $placement:ident = $placement_number:literal,)+ }
+        nodes { $($(#[doc = $nodes_doc:literal])+ $nodes:ident = $nodes_number:literal,)+ }
     ) => {
         /// A property that every run must have. Sections and figures are those of the Raft paper.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,6 +21,7 @@ macro_rules! invariants {
             $($(#[doc = $queues_doc])+ $queues = $queues_number,)+
             $($(#[doc = $waiters_doc])+ $waiters = $waiters_number,)+
             $($(#[doc = $placement_doc])+ $placement = $placement_number,)+
+            $($(#[doc = $nodes_doc])+ $nodes = $nodes_number,)+
         }
 
         impl Invariant {
@@ -39,6 +43,8 @@ macro_rules! invariants {
                 Self::NoErrors,
                 $(Self::$placement,)+
             ];
+            /// The invariants of the simulation of whole nodes, by number.
+            pub const OF_NODES: &[Self] = &[$(Self::$nodes,)+];
         }
     };
 }
@@ -220,6 +226,41 @@ invariants! {
         /// replicas better over the nodes. Nor does any transfer spread the leaders better.
         PlacementIsEven = 310,
     }
+    nodes {
+        /// A node ends only if it is asked to, if it is removed, or if it starts on a full disk.
+        NodesKeepRunning = 401,
+        /// Once faults end, every node gets ready and finds nothing wrong, and every change ends.
+        ClusterHeals = 402,
+        /// No comparison finds a replica that differs, or a damaged file.
+        ReplicasAgree = 403,
+        /// Each error says whether its command was executed.
+        ErrorsAreDocumented = 404,
+        /// The history of all clients at all nodes is linearizable.
+        KeysAreLinearizable = 405,
+        /// A cut link leaves no result unknown in a group whose leader the node still reaches.
+        GroupsFailAlone = 406,
+        /// Slots move while one link is cut.
+        SlotsMovePastOneCutLink = 407,
+        /// Every job whose push was acknowledged reaches a worker that reads it.
+        NoJobIsLost = 408,
+        /// A blocking pop does not time out beside a job.
+        PopsTimeOutOnlyWithoutJobs = 409,
+        /// A node that gets no entries is not ready, and names no master.
+        StalledNodesTurnClientsAway = 410,
+        /// A subscriber gets every message soon, or is disconnected.
+        SubscribersMissNothing = 411,
+        /// No subscriber gets a message twice, or one that was refused, or one that was answered before it
+        /// came. All see one order.
+        SubscribersSeeOneOrder = 412,
+        /// A right that was taken away gives no access at any node, also not by a script or a subscription.
+        TakenRightsAreGone = 413,
+        /// A setting holds in every group once its change is answered.
+        SettingsHoldEverywhere = 414,
+        /// A key expires with one event, and not before its true time, although one wall clock is wrong.
+        KeysExpireOnceAndNeverEarly = 415,
+        /// A backup has all writes that were answered before it, and no write without the earlier ones.
+        BackupsAreOfOneMoment = 416,
+    }
 }
 
 impl Invariant {
@@ -229,10 +270,10 @@ impl Invariant {
     }
 }
 
-const HIGHEST_NUMBER: usize = Invariant::OF_PLACEMENT[Invariant::OF_PLACEMENT.len() - 1].number();
+const HIGHEST_NUMBER: usize = Invariant::OF_NODES[Invariant::OF_NODES.len() - 1].number();
 
 /// How often each invariant was checked.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checks(Vec<u64>);
 
 impl Default for Checks {
@@ -289,8 +330,13 @@ mod tests {
         let own_at =
             Invariant::OF_PLACEMENT.partition_point(|it| *it < Invariant::BootstrappedOnce);
         let of_placement = &Invariant::OF_PLACEMENT[own_at..];
-        let tables =
-            [(1, of_upgrade), (101, Invariant::OF_SHARDS), (201, of_queues), (301, of_placement)];
+        let tables = [
+            (1, of_upgrade),
+            (101, Invariant::OF_SHARDS),
+            (201, of_queues),
+            (301, of_placement),
+            (401, Invariant::OF_NODES),
+        ];
         for (first, table) in tables {
             for (number, invariant) in (first..).zip(table) {
                 assert_eq!(invariant.number(), number, "{invariant:?}");

@@ -51,7 +51,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let began = Instant::now();
     if !cfg!(feature = "mistakes") {
         println!(
-            "built without the feature `mistakes`: Raft's and the shards' mutants are missing"
+            "built without the feature `mistakes`: the mutants within the product are missing"
         );
     }
     let mut mutants = Mutant::all();
@@ -127,6 +127,7 @@ fn first_failure(
         Subject::Shards => "shards",
         Subject::Moves => "moves",
         Subject::Placement => "placement",
+        Subject::Nodes => "nodes",
     };
     let seed_count = last_seed - (first_seed - 1);
     let output = Command::new(std::env::current_exe()?)

@@ -1,0 +1,163 @@
+//! A Redis client at one node, which connects again after a failure.
+
+use std::io::{BufRead as _, ErrorKind};
+use std::time::Duration;
+
+use oarlock_cli::access::Connector;
+use oarlock_cli::resp::{Command, Connection, Reply};
+use oarlock_kernel::Host;
+
+use super::world::{World, client_addr, name_of};
+use crate::engine::invariant::Invariant;
+use crate::engine::random::{millis, secs};
+
+/// A client gives its connection up after this long without a reply.
+const SILENCE_MAX: Duration = secs(15);
+
+/// The beginnings of the errors that say that a command was not executed.
+const REFUSALS: [&str; 7] =
+    ["CLUSTERDOWN", "TRYAGAIN", "MISCONF", "OOM", "NOPERM", "NOAUTH", "WRONGPASS"];
+
+/// What a client knows of its command.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Outcome {
+    Done(Reply),
+    /// It was not executed, and never will be.
+    Refused(String),
+    /// The node has said `UNKNOWNRESULT`.
+    Unknown,
+    /// The connection has ended before the reply.
+    Disconnected,
+}
+
+impl Outcome {
+    pub(super) fn is_done(&self) -> bool {
+        matches!(self, Self::Done(_))
+    }
+
+    pub(super) fn may_be_done(&self) -> bool {
+        !matches!(self, Self::Refused(_))
+    }
+}
+
+pub(super) struct Client {
+    pub(super) node: Host,
+    world: &'static World,
+    connection: Option<Connection>,
+}
+
+impl Client {
+    pub(super) fn new(world: &'static World, node: Host) -> Self {
+        Self { node, world, connection: None }
+    }
+
+    pub(super) fn is_connected(&self) -> bool {
+        self.connection.is_some()
+    }
+
+    pub(super) fn disconnect(&mut self) {
+        self.connection = None;
+    }
+
+    /// Sends the words of `text` as a command, and waits for its reply.
+    pub(super) fn ask(&mut self, text: &str) -> Outcome {
+        self.ask_words(&text.split(' ').collect::<Vec<_>>())
+    }
+
+    pub(super) fn ask_words(&mut self, words: &[&str]) -> Outcome {
+        let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+        match self.send(&[Command::new(&words)]) {
+            Ok(()) => self.receive(),
+            Err(outcome) => outcome,
+        }
+    }
+
+    pub(super) fn send(&mut self, commands: &[Command]) -> Result<(), Outcome> {
+        if self.connection.is_none() {
+            let addr = client_addr(self.node);
+            self.connection = Connector::default().redis_connection(&addr, SILENCE_MAX).ok();
+        }
+        let Some(connection) = &mut self.connection else {
+            std::thread::sleep(millis(200));
+            return Err(Outcome::Refused("no connection".to_owned()));
+        };
+
+        connection.send(commands).map_err(|_| {
+            self.connection = None;
+            Outcome::Disconnected
+        })
+    }
+
+    pub(super) fn receive(&mut self) -> Outcome {
+        match self.connection.as_mut().map(Connection::reply) {
+            Some(Ok(Reply::Error(error))) => self.outcome_of(error),
+            Some(Ok(reply)) => Outcome::Done(reply),
+            Some(Err(error)) if error.kind() == ErrorKind::InvalidData => panic!("{error}"),
+            Some(Err(_)) | None => {
+                self.connection = None;
+                Outcome::Disconnected
+            }
+        }
+    }
+
+    fn outcome_of(&self, error: String) -> Outcome {
+        if error.starts_with("UNKNOWNRESULT") {
+            return Outcome::Unknown;
+        }
+
+        let is_denial_in_script = error.starts_with("ERR ACL failure in script");
+        let is_known = is_denial_in_script || REFUSALS.iter().any(|code| error.starts_with(code));
+        self.world.require(Invariant::ErrorsAreDocumented, is_known, || {
+            format!("{} has answered {error:?}", name_of(self.node))
+        });
+        Outcome::Refused(error)
+    }
+
+    /// Waits for at most `time`, and returns whether [`receive`](Self::receive) has something to return.
+    pub(super) fn has_input_within(&mut self, time: Duration) -> bool {
+        self.waiting_at_most(time, |connection| connection.input().fill_buf().map(drop))
+            .is_none_or(|result| !result.is_err_and(|it| it.kind() == ErrorKind::WouldBlock))
+    }
+
+    /// Waits for bytes, and returns them without taking them out of the socket.
+    pub(super) fn peek(&mut self) -> Option<String> {
+        let mut bytes = [0; 256];
+        let count = self.connection.as_mut()?.input().get_ref().socket().peek(&mut bytes).ok()?;
+        Some(String::from_utf8_lossy(&bytes[..count]).into_owned())
+    }
+
+    fn waiting_at_most<T>(&mut self, time: Duration, read: fn(&mut Connection) -> T) -> Option<T> {
+        let set_timeout = |connection: &mut Connection, time| {
+            let socket = connection.input().get_ref().socket();
+            socket.set_read_timeout(Some(time)).expect("the time is not zero");
+        };
+
+        let connection = self.connection.as_mut()?;
+        set_timeout(connection, time);
+        let result = read(connection);
+        set_timeout(connection, SILENCE_MAX);
+        Some(result)
+    }
+}
+
+/// A client at each node.
+pub(super) struct Clients(pub(super) Vec<Client>);
+
+impl Clients {
+    pub(super) fn new(world: &'static World) -> Self {
+        Self(world.plan.nodes.iter().map(|&node| Client::new(world, node)).collect())
+    }
+
+    pub(super) fn any(&mut self) -> &mut Client {
+        let position = self.0[0].world.below(self.0.len() as u64);
+        &mut self.0[position as usize]
+    }
+}
+
+/// The text of a bulk string, or the empty text for any other reply.
+pub(super) fn text_of(reply: &Reply) -> String {
+    String::from_utf8_lossy(reply.bytes().unwrap_or_default()).into_owned()
+}
+
+/// Hash tags whose slots lie in all parts of the range, and so in all groups.
+pub(super) const TAGS: [&str; 6] = ["{f}", "{b}", "{c}", "{g}", "{d}", "{a}"];

@@ -1,0 +1,119 @@
+//! Starts the nodes and keeps them running, as a service manager does, and kills them.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::thread::sleep;
+
+use oarlock_kernel::Host;
+use oarlock_server::{Config, FixedMembers, Handle, ListedMembers, Member, MemberSource};
+use oarlock_server::{Error, Membership, Server};
+use parking_lot::Mutex;
+
+use super::world::{Fault, GUEST, World, client_addr, name_of, note, peer_addr};
+use crate::engine::invariant::Invariant;
+use crate::engine::random::secs;
+
+/// Small files, so that a run has many segments and snapshots.
+const SEGMENT_BYTES: u64 = 64 << 10;
+const SNAPSHOT_LOG_BYTES: u64 = 64 << 10;
+
+pub(super) struct Machines {
+    world: &'static World,
+    /// The node that runs or has run last on each host.
+    handles: Mutex<BTreeMap<Host, Handle>>,
+}
+
+impl Machines {
+    pub(super) fn new(world: &'static World) -> Self {
+        Self { world, handles: Mutex::default() }
+    }
+
+    /// Starts the node on `host`, and again a second after each end, until the host is killed.
+    pub(super) fn start(&'static self, host: Host) {
+        host.spawn("main", move || {
+            loop {
+                let handle = Handle::default();
+                self.handles.lock().insert(host, handle.clone());
+                let end = Server::start_with(self.config(host), handle).and_then(Server::wait);
+                note(format_args!("the node has ended: {end:?}"));
+
+                let now = oarlock_kernel::elapsed();
+                let faults = self.world.faults_during(now.saturating_sub(secs(2))..now);
+                let is_due = |fault: &Fault| match end {
+                    Ok(()) => *fault == Fault::Stop(host),
+                    Err(Error::MustRejoin) => *fault == Fault::RemovedGuest && host == GUEST,
+                    Err(_) => *fault == Fault::FullDisk(host),
+                };
+                self.world.require(Invariant::NodesKeepRunning, faults.iter().any(is_due), || {
+                    format!("{} has ended: {end:?}", name_of(host))
+                });
+                sleep(secs(1));
+            }
+        });
+    }
+
+    pub(super) fn ask_to_stop(&'static self, host: Host) {
+        let handle = self.handles.lock()[&host].clone();
+        host.spawn("signal", move || handle.stop());
+    }
+
+    /// The id of the node on `host`, once it has one.
+    pub(super) fn id_at(&self, host: Host) -> Option<u64> {
+        self.handles.lock().get(&host)?.node_id()
+    }
+
+    pub(super) fn host_of(&self, id: u64) -> Option<Host> {
+        self.world.plan.nodes.iter().copied().find(|&host| self.id_at(host) == Some(id))
+    }
+
+    pub(super) fn kill(&self, host: Host) {
+        host.kill();
+        // A dead thread may hold the handle's lock.
+        self.handles.lock().insert(host, Handle::default());
+    }
+
+    pub(super) fn delete_directory(&self, host: Host) {
+        std::fs::remove_dir_all(self.directory(host)).expect("the node has made its directory");
+    }
+
+    /// Gives the directory of each host to the one before it. No node may run.
+    pub(super) fn rotate_directories(&self) {
+        let mut paths: Vec<_> =
+            self.world.plan.nodes.iter().map(|&host| self.directory(host)).collect();
+        let spare = self.world.dir.join("spare");
+        paths.insert(0, spare.clone());
+        paths.push(spare);
+        for pair in paths.windows(2).filter(|pair| pair[1].exists()) {
+            std::fs::rename(&pair[1], &pair[0]).expect("the new name has just become free");
+        }
+    }
+
+    fn directory(&self, host: Host) -> PathBuf {
+        self.world.dir.join(name_of(host))
+    }
+
+    fn config(&self, host: Host) -> Config {
+        let mut config = Config::new(self.directory(host), self.membership(host));
+        config.segment_bytes = SEGMENT_BYTES;
+        config.snapshot_log_bytes = SNAPSHOT_LOG_BYTES;
+        config.verify_every = Some(secs(10));
+        config
+    }
+
+    fn membership(&self, host: Host) -> Membership {
+        let nodes = self.world.plan.nodes.iter().copied();
+        if self.world.plan.is_listed {
+            let listed = nodes.chain((host == GUEST).then_some(host));
+            let source = MemberSource::Addresses(listed.map(peer_addr).collect());
+            return ListedMembers::new(source).into();
+        }
+
+        let member = |node: Host| {
+            Member::new(node.number().into(), peer_addr(node), Some(client_addr(node)))
+        };
+        let mut members =
+            FixedMembers::new(host.number().into(), peer_addr(host), client_addr(host));
+        members.peers = nodes.filter(|&node| node != host).map(member).collect();
+        members.into()
+    }
+}

@@ -1,0 +1,214 @@
+//! A job queue for each node, with one worker that waits at that node, and a producer that pushes at any.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::thread;
+use std::time::Duration;
+
+use oarlock_cli::resp::{Command, Reply};
+use oarlock_kernel::{Host, elapsed};
+use parking_lot::Mutex;
+
+use crate::engine::counters::Counter;
+use crate::engine::invariant::Invariant;
+use crate::engine::random::{millis, secs};
+use crate::nodes::client::{Client, Clients, Outcome, TAGS, text_of};
+use crate::nodes::world::{Fault, Phase, World, name_of, note};
+
+const POP_TIMEOUT: Duration = secs(3);
+
+/// A waiter must have been served this long after a push, also at a node that is out of step.
+const WAKE_UP_MAX: Duration = secs(2);
+
+/// A job of a healed cluster returns to its queue within this time. Its delivery lasts ten seconds.
+const RETURN_MAX: Duration = secs(20);
+
+/// For how long after its reply a reset hands a job back, and a little more.
+const HOLD: Duration = millis(1500);
+
+struct Queue {
+    world: &'static World,
+    node: Host,
+    key: String,
+    jobs: Mutex<Jobs>,
+}
+
+#[derive(Default)]
+struct Jobs {
+    /// How many were sent. They are numbered from 1.
+    sent: u64,
+    /// The jobs that were acknowledged and have not arrived.
+    owed: BTreeMap<u64, Push>,
+    arrived: BTreeSet<u64>,
+    /// When the worker has died with each of these jobs unread.
+    dropped_at: BTreeMap<u64, Duration>,
+    /// Every job that was sent before this time may be in a delivery.
+    last_doubt: Duration,
+}
+
+impl Jobs {
+    /// Whether no pop of unknown result can have taken the job. Such a pop may take effect for some seconds.
+    fn was_in_queue(&self, push: &Push) -> bool {
+        self.last_doubt.is_zero() || push.sent_at > self.last_doubt + secs(10)
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Push {
+    sent_at: Duration,
+    answered_at: Duration,
+}
+
+pub(super) fn run(world: &'static World) {
+    let queue_of = |(&node, tag): (&Host, &str)| Queue {
+        world,
+        node,
+        key: format!("{tag}jobs"),
+        jobs: Mutex::default(),
+    };
+    let queues: Vec<Queue> = world.plan.nodes.iter().zip(TAGS).map(queue_of).collect();
+    thread::scope(|scope| {
+        for queue in &queues {
+            scope.spawn(|| queue.produce());
+            scope.spawn(|| queue.work());
+        }
+    });
+}
+
+impl Queue {
+    fn produce(&self) {
+        let mut clients = Clients::new(self.world);
+        for job in (1..).take_while(|_| self.world.has_faults()) {
+            self.jobs.lock().sent = job;
+            let sent_at = elapsed();
+            if clients.any().ask(&format!("LPUSH {} {job}", self.key)).is_done() {
+                let mut jobs = self.jobs.lock();
+                if !jobs.arrived.contains(&job) {
+                    jobs.owed.insert(job, Push { sent_at, answered_at: elapsed() });
+                }
+            }
+            self.world.pause(millis(20)..millis(900));
+        }
+    }
+
+    fn work(&self) {
+        let mut client = Client::new(self.world, self.node);
+        while self.world.is_before(Phase::Healed) {
+            self.pop(&mut client);
+        }
+
+        // A node that ends confirms what has arrived, or has not seen the reset.
+        let mut jobs = self.jobs.lock();
+        for (job, at) in std::mem::take(&mut jobs.dropped_at) {
+            let faults = self.world.faults_during(at.saturating_sub(HOLD)..at + HOLD);
+            if faults.into_iter().any(|fault| fault.ends(self.node)) {
+                jobs.owed.remove(&job);
+            }
+        }
+        drop(jobs);
+
+        let deadline = elapsed() + RETURN_MAX;
+        while !self.jobs.lock().owed.is_empty() && elapsed() < deadline {
+            self.pop(&mut client);
+        }
+        let lost = std::mem::take(&mut self.jobs.lock().owed);
+        self.world.require(Invariant::NoJobIsLost, lost.is_empty(), || {
+            format!("the worker at {} has never got {lost:?} of {}", name_of(self.node), self.key)
+        });
+    }
+
+    fn pop(&self, client: &mut Client) {
+        let began = elapsed();
+        let command = Command::of_text(&format!("BRPOP {} {}", self.key, POP_TIMEOUT.as_secs()));
+        let outcome = match client.send(&[command]) {
+            Ok(()) if self.dies_before_reading(client) => Outcome::Disconnected,
+            Ok(()) => client.receive(),
+            Err(outcome) => outcome,
+        };
+
+        match outcome {
+            Outcome::Done(Reply::Null) => self.check_time_out(began),
+            Outcome::Done(reply) => self.arrive(&reply, began),
+            Outcome::Refused(_) => self.world.pause(millis(50)..millis(200)),
+            Outcome::Unknown | Outcome::Disconnected => self.jobs.lock().last_doubt = elapsed(),
+        }
+    }
+
+    /// Now and then the worker is killed with a reply in its socket, which resets the connection.
+    fn dies_before_reading(&self, client: &mut Client) -> bool {
+        if !self.world.has_faults() || !self.world.permille(60) {
+            return false;
+        }
+        let reply = client.peek().filter(|reply| reply.starts_with("*2"));
+        let Some(job) = reply.and_then(|reply| reply.lines().last()?.parse().ok()) else {
+            return false;
+        };
+
+        let mut jobs = self.jobs.lock();
+        if jobs.dropped_at.contains_key(&job) {
+            return false;
+        }
+        jobs.dropped_at.insert(job, elapsed());
+        drop(jobs);
+        note(format_args!("the worker of {} dies with job {job} unread", self.key));
+        client.disconnect();
+        true
+    }
+
+    fn arrive(&self, reply: &Reply, began: Duration) {
+        let job = reply.items().get(1).and_then(|job| text_of(job).parse().ok());
+        let mut jobs = self.jobs.lock();
+        let was_sent = job.is_some_and(|job| job <= jobs.sent);
+        self.world
+            .require(Invariant::NoJobIsLost, was_sent, || format!("{reply:?} was never pushed"));
+
+        let job = job.expect("it was just checked");
+        if let Some(push) = jobs.owed.remove(&job).filter(|push| jobs.was_in_queue(push)) {
+            self.check_wake_up(began.max(push.answered_at));
+        }
+        self.world.count(if jobs.arrived.insert(job) {
+            Counter::WaitersServed
+        } else {
+            Counter::JobsRepeated
+        });
+        if jobs.dropped_at.contains_key(&job) {
+            self.world.count(Counter::JobsReturned);
+        }
+    }
+
+    /// A node whose disk is full gets no entries, but still reaches the leaders.
+    fn check_wake_up(&self, due_since: Duration) {
+        let now = elapsed();
+        let faults = self.world.faults_during(due_since.saturating_sub(WAKE_UP_MAX)..now);
+        if faults.into_iter().all(|fault| fault == Fault::FullDisk(self.node))
+            && !self.world.plan.changes_groups
+        {
+            self.world.require(
+                Invariant::PopsTimeOutOnlyWithoutJobs,
+                now < due_since + WAKE_UP_MAX,
+                || {
+                    format!(
+                        "the worker at {} has slept beside a job since {due_since:?}",
+                        name_of(self.node)
+                    )
+                },
+            );
+        }
+    }
+
+    fn check_time_out(&self, began: Duration) {
+        let now = elapsed();
+        let is_slow = self.world.is_delayed(self.node, began.saturating_sub(POP_TIMEOUT)..now);
+        let pushed_before = if is_slow { began } else { now.saturating_sub(WAKE_UP_MAX) };
+
+        let jobs = self.jobs.lock();
+        let is_in_queue = |push: &Push| jobs.was_in_queue(push) && push.answered_at < pushed_before;
+        let waiting = jobs.owed.iter().find(|(_, push)| is_in_queue(push));
+        self.world.require(Invariant::PopsTimeOutOnlyWithoutJobs, waiting.is_none(), || {
+            format!(
+                "BRPOP {} of {began:?} at {} says nil beside {waiting:?}",
+                self.key,
+                name_of(self.node)
+            )
+        });
+    }
+}

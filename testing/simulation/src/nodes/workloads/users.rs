@@ -1,0 +1,171 @@
+//! Makes a user, logs it in at every node, takes a right away, and tries that right at once everywhere.
+
+use std::thread;
+
+use oarlock_kernel::Host;
+
+use super::subscriber::{Heard, listen, subscribe};
+use crate::engine::counters::Counter;
+use crate::engine::invariant::Invariant;
+use crate::engine::random::{millis, secs};
+use crate::nodes::client::{Client, Clients, Outcome, TAGS, text_of};
+use crate::nodes::world::{World, name_of, note};
+
+const PASSWORD: &str = "secret";
+const SCRIPT: &str = "return redis.call('SET', KEYS[1], 'v')";
+
+/// How often a right is tried at each node.
+const ATTEMPTS: usize = 5;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Revocation {
+    DeleteUser,
+    ForbidCommand,
+    ForbidKeys,
+    RemovePassword,
+    SwitchOff,
+}
+
+impl Revocation {
+    const ALL: [Self; 5] = [
+        Self::DeleteUser,
+        Self::ForbidCommand,
+        Self::ForbidKeys,
+        Self::RemovePassword,
+        Self::SwitchOff,
+    ];
+
+    fn command(self, user: &str) -> String {
+        match self {
+            Self::DeleteUser => format!("ACL DELUSER {user}"),
+            Self::ForbidCommand => format!("ACL SETUSER {user} -set"),
+            Self::ForbidKeys => format!("ACL SETUSER {user} resetkeys"),
+            Self::RemovePassword => format!("ACL SETUSER {user} resetpass"),
+            Self::SwitchOff => format!("ACL SETUSER {user} off"),
+        }
+    }
+
+    /// As in Redis, a connection that has authenticated outlasts its password.
+    fn spares_connections(self) -> bool {
+        matches!(self, Self::RemovePassword | Self::SwitchOff)
+    }
+}
+
+/// One user's connections to one node.
+struct Session {
+    writer: Client,
+    subscriber: Client,
+}
+
+/// Several users have their turns side by side, because a turn waits for the slowest node.
+pub(super) fn run(world: &'static World) {
+    thread::scope(|scope| {
+        for lane in 0..3 {
+            scope.spawn(move || {
+                let mut admins = Clients::new(world);
+                for number in (0..).take_while(|_| world.has_faults()) {
+                    give_and_take(world, &mut admins, &format!("user.{lane}.{number}"));
+                }
+            });
+        }
+    });
+}
+
+fn give_and_take(world: &'static World, admins: &mut Clients, user: &str) {
+    // A creation of unknown result could take effect after the revocation.
+    let creation = format!("ACL SETUSER {user} on >{PASSWORD} ~* &* +@all");
+    if !admins.any().ask(&creation).is_done() {
+        return world.pause(millis(100)..millis(300));
+    }
+    let channel = format!("{}{user}", world.pick(&TAGS));
+    let mut sessions: Vec<Session> = thread::scope(|scope| {
+        let log_in_at = |&node| {
+            let channel = &channel;
+            scope.spawn(move || Session::open(world, node, user, channel))
+        };
+        let logins: Vec<_> = world.plan.nodes.iter().map(log_in_at).collect();
+        logins.into_iter().map(|login| login.join().expect("a panic ends the process")).collect()
+    });
+    world.pause(millis(10)..secs(4));
+
+    let revocation = world.pick(&Revocation::ALL);
+    while !admins.any().ask(&revocation.command(user)).is_done() {
+        world.pause(millis(10)..millis(100));
+    }
+    note(format_args!("{revocation:?} of {user} is answered"));
+    world.count(Counter::RightsTaken);
+
+    thread::scope(|scope| {
+        for Session { writer, subscriber } in &mut sessions {
+            scope.spawn(move || try_to_write(world, writer, user, revocation));
+            if revocation == Revocation::DeleteUser {
+                scope.spawn(move || try_to_listen(world, subscriber, user));
+            }
+        }
+        admins.any().ask(&format!("SPUBLISH {channel} secret"));
+    });
+}
+
+impl Session {
+    fn open(world: &'static World, node: Host, user: &str, channel: &str) -> Self {
+        let mut writer = Client::new(world, node);
+        log_in(&mut writer, user);
+        let mut subscriber = Client::new(world, node);
+        if log_in(&mut subscriber, user) {
+            subscribe(&mut subscriber, "SSUBSCRIBE", &[channel]);
+        }
+        Self { writer, subscriber }
+    }
+}
+
+/// A client that is not logged in is disconnected, because it would have the default user's rights.
+fn log_in(client: &mut Client, user: &str) -> bool {
+    let is_done = client.ask(&format!("AUTH {user} {PASSWORD}")).is_done();
+    if !is_done {
+        client.disconnect();
+    }
+    is_done
+}
+
+fn try_to_write(world: &'static World, client: &mut Client, user: &str, revocation: Revocation) {
+    if revocation.spares_connections() || !client.is_connected() {
+        client.disconnect();
+        log_in(client, user);
+    }
+
+    for _ in 0..ATTEMPTS {
+        if !client.is_connected() {
+            return;
+        }
+        let key = format!("{}forbidden", world.pick(&TAGS));
+        let outcome = if world.permille(500) {
+            client.ask_words(&["SET", &key, "v"])
+        } else {
+            client.ask_words(&["EVAL", SCRIPT, "1", &key])
+        };
+
+        // A login that a node has granted by old users lapses. The client then has the default user.
+        if outcome.is_done() && revocation.spares_connections() && !may_be_user(client, user) {
+            return;
+        }
+        world.require(Invariant::TakenRightsAreGone, !outcome.is_done(), || {
+            format!("{user} has written at {} after {revocation:?}", name_of(client.node))
+        });
+    }
+}
+
+fn may_be_user(client: &mut Client, user: &str) -> bool {
+    match client.ask("ACL WHOAMI") {
+        Outcome::Done(name) => text_of(&name) == user,
+        Outcome::Refused(_) | Outcome::Unknown => true,
+        // The next connection says nothing about this one.
+        Outcome::Disconnected => false,
+    }
+}
+
+fn try_to_listen(world: &World, client: &mut Client, user: &str) {
+    let heard = listen(client, secs(1));
+    world.require(Invariant::TakenRightsAreGone, !matches!(heard, Heard::Message { .. }), || {
+        format!("{user} has got a message at {} after its deletion", name_of(client.node))
+    });
+}
