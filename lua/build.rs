@@ -41,4 +41,11 @@ fn main() {
     lua_src::Build::new().build(lua_src::Lua51).print_cargo_metadata();
     println!("cargo:rerun-if-changed=src/vm/portable.h");
     println!("cargo:rerun-if-env-changed=CFLAGS");
+
+    // A stable compiler lets no source file ask for the sanitizers.
+    println!("cargo:rustc-check-cfg=cfg(address_sanitizer)");
+    if env::var("CARGO_CFG_SANITIZE").is_ok_and(|names| names.split(',').any(|it| it == "address"))
+    {
+        println!("cargo:rustc-cfg=address_sanitizer");
+    }
 }

@@ -7,6 +7,7 @@
 use std::{iter, ptr};
 
 use super::mapping::{Bounds, MAPPED_BYTES_MAX, Mapping};
+use super::sanitizer;
 
 /// The bytes of a [`Block`] that precede its content. All sizes are multiples of this, too.
 const TAG_BYTES: usize = 8;
@@ -84,6 +85,7 @@ impl Blocks<'_> {
     /// The start of a block. Each reference is dropped before the next one to that block is taken.
     #[expect(clippy::mut_from_ref, reason = "the state lies in the mapping")]
     fn block(&self, at: usize) -> &mut Block {
+        sanitizer::allow(self.0.at(at), size_of::<Block>());
         // SAFETY: a block is mapped and aligned, and has at least the size of this struct.
         unsafe { &mut *self.0.at(at) }
     }
@@ -132,6 +134,7 @@ impl Blocks<'_> {
             let Some(at) = self.allocate(block_size(len)) else { return ptr::null_mut() };
             new = self.0.at(at + TAG_BYTES);
             if old_len > 0 {
+                sanitizer::allow(new, len);
                 // SAFETY: both blocks are in use, and have room for these bytes.
                 unsafe { ptr::copy_nonoverlapping(old, new, old_len.min(len)) };
             }

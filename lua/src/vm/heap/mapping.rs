@@ -11,6 +11,7 @@ use std::{io, process, ptr};
 use oarlock_sync::large_work::{self, Scope};
 use rustix::mm::{self, MapFlags, ProtFlags};
 
+use super::sanitizer;
 use crate::vm::meter::MEMORY_BYTES_MAX;
 
 /// A mapping grows by multiples of this size, and keeps this size between runs.
@@ -142,6 +143,7 @@ impl Mapping {
 
 impl Drop for Mapping {
     fn drop(&mut self) {
+        sanitizer::allow(self.start, MAPPED_BYTES_MAX);
         // SAFETY: the range is this mapping.
         let _ = unsafe { mm::munmap(self.start.cast(), self.len.get()) };
     }

@@ -10,6 +10,7 @@
 
 mod blocks;
 pub(crate) mod mapping;
+mod sanitizer;
 mod size_classes;
 
 use std::ptr;
@@ -106,7 +107,11 @@ impl Heap {
         // SAFETY: the caller vouches for the block.
         unsafe {
             match self.blocks() {
-                Some(blocks) => blocks.resize(old, old_len, len),
+                Some(blocks) => {
+                    let new = blocks.resize(old, old_len, len);
+                    sanitizer::note_resize(old, old_len, new, len);
+                    new
+                }
                 None => size_classes::resize(&self.mapping, old, old_len, len),
             }
         }
@@ -114,6 +119,7 @@ impl Heap {
 
     /// Copies the heap up to its top.
     pub(super) fn image(&self) -> Image {
+        sanitizer::allow(self.mapping.at(0), self.len());
         // SAFETY: the bytes up to the top are mapped.
         let bytes = unsafe { std::slice::from_raw_parts(self.mapping.at(0), self.len()) };
         Image { heap: self.bounds().addr(), bytes: bytes.into() }
@@ -127,6 +133,7 @@ impl Heap {
     pub(super) unsafe fn restore(&self, image: &Image) {
         assert_eq!(image.heap, self.bounds().addr(), "an image holds addresses of its own heap");
         self.mapping.cover(image.len());
+        sanitizer::allow(self.mapping.at(0), image.len());
         // SAFETY: the mapping has room for the image.
         unsafe { ptr::copy_nonoverlapping(image.bytes.as_ptr(), self.mapping.at(0), image.len()) };
     }
