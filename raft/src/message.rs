@@ -161,8 +161,14 @@ pub(crate) struct InstallSnapshotArgs {
 }
 
 impl InstallSnapshotArgs {
-    /// Decodes the configuration in force at `last_included`. This is checked once, when a message
-    /// arrives, and the rules rely on it.
+    /// Whether the configuration can be decoded.
+    ///
+    /// Checked once, when a message arrives. The rules rely on it.
+    pub(crate) fn is_well_formed(&self) -> bool {
+        self.configuration().is_ok()
+    }
+
+    /// Decodes the configuration in force at `last_included`.
     pub(crate) fn configuration(&self) -> Result<Configuration, CodecError> {
         Configuration::decode(&self.configuration)
     }

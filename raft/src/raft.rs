@@ -404,7 +404,7 @@ impl Service for RaftService {
             }
         } else if method == INSTALL_SNAPSHOT.name {
             let args = decode::<InstallSnapshotArgs>(method, args);
-            if let Some(args) = args.filter(|args| args.configuration().is_ok()) {
+            if let Some(args) = args.filter(InstallSnapshotArgs::is_well_formed) {
                 shared
                     .answer(reply, |rules, now| rules.answer_install_snapshot((args, header), now));
             }

@@ -7,8 +7,9 @@ use oarlock_rpc::codec::{self, Wire};
 
 use super::Sent;
 use crate::message::{
-    AppendEntriesArgs, AppendEntriesReply, AppendOutcome, InstallSnapshotArgs,
-    InstallSnapshotReply, RequestVoteArgs, RequestVoteReply, TimeoutNowArgs, TimeoutNowReply,
+    APPEND_ENTRIES, AppendEntriesArgs, AppendEntriesReply, AppendOutcome, INSTALL_SNAPSHOT,
+    InstallSnapshotArgs, InstallSnapshotReply, REQUEST_VOTE, RequestVoteArgs, RequestVoteReply,
+    TIMEOUT_NOW, TimeoutNowArgs, TimeoutNowReply,
 };
 use crate::mutation::AfterDurable;
 use crate::peer_header::PeerHeader;
@@ -192,6 +193,43 @@ impl Request {
         }
     }
 
+    /// The name of the request's method.
+    pub fn method(&self) -> &'static str {
+        match self.kind {
+            Kind::Vote(_) => REQUEST_VOTE.name,
+            Kind::Append(_) => APPEND_ENTRIES.name,
+            Kind::Chunk(_) => INSTALL_SNAPSHOT.name,
+            Kind::TimeoutNow(_) => TIMEOUT_NOW.name,
+        }
+    }
+
+    /// The request as it is on the wire.
+    pub fn encode(&self) -> Vec<u8> {
+        match &self.kind {
+            Kind::Vote(args) => encode(args, &self.header),
+            Kind::Append(args) => encode(args, &self.header),
+            Kind::Chunk(args) => encode(args, &self.header),
+            Kind::TimeoutNow(args) => encode(args, &self.header),
+        }
+    }
+
+    /// The request in `bytes`, unless a peer would ignore them.
+    pub fn decode(method: &str, bytes: &[u8]) -> Option<Self> {
+        let (args, header) = PeerHeader::split(bytes)?;
+        let kind = if method == REQUEST_VOTE.name {
+            Kind::Vote(codec::decode(args).ok()?)
+        } else if method == APPEND_ENTRIES.name {
+            Kind::Append(codec::decode(args).ok().filter(AppendEntriesArgs::is_well_formed)?)
+        } else if method == INSTALL_SNAPSHOT.name {
+            Kind::Chunk(codec::decode(args).ok().filter(InstallSnapshotArgs::is_well_formed)?)
+        } else if method == TIMEOUT_NOW.name {
+            Kind::TimeoutNow(codec::decode(args).ok()?)
+        } else {
+            return None;
+        };
+        Some(Self { kind, header })
+    }
+
     /// The request after it was encoded and decoded.
     ///
     /// # Panics
@@ -210,6 +248,28 @@ impl Request {
 }
 
 impl Reply {
+    /// The reply as it is on the wire.
+    pub fn encode(&self) -> Vec<u8> {
+        match &self.kind {
+            ReplyKind::Vote(reply) => encode(reply, &self.header),
+            ReplyKind::Append(reply) => encode(reply, &self.header),
+            ReplyKind::Chunk(reply) => encode(reply, &self.header),
+            ReplyKind::TimeoutNow(reply) => encode(reply, &self.header),
+        }
+    }
+
+    /// The reply in `bytes` to the same request as this one, unless a peer would ignore them.
+    pub fn decode_alike(&self, bytes: &[u8]) -> Option<Self> {
+        let (reply, header) = PeerHeader::split(bytes)?;
+        let kind = match self.kind {
+            ReplyKind::Vote(_) => ReplyKind::Vote(codec::decode(reply).ok()?),
+            ReplyKind::Append(_) => ReplyKind::Append(codec::decode(reply).ok()?),
+            ReplyKind::Chunk(_) => ReplyKind::Chunk(codec::decode(reply).ok()?),
+            ReplyKind::TimeoutNow(_) => ReplyKind::TimeoutNow(codec::decode(reply).ok()?),
+        };
+        Some(Self { kind, header })
+    }
+
     /// The fields that checks and traces need.
     pub fn summary(&self) -> ReplySummary {
         match &self.kind {
@@ -246,6 +306,12 @@ fn map<T>(
 ) -> AfterDurable<Reply> {
     let AfterDurable { value: (value, header), until } = answer;
     AfterDurable { value: Reply { kind: kind(value), header }, until }
+}
+
+fn encode(message: &impl Wire, header: &PeerHeader) -> Vec<u8> {
+    let mut bytes = codec::encode(message).expect("a peer's messages fit their limit");
+    header.append_to(&mut bytes);
+    bytes
 }
 
 fn round_trip<T: Wire + PartialEq + std::fmt::Debug>(message: &T) -> T {

@@ -143,6 +143,8 @@ pub struct Peer<M: StateMachine> {
     change: Option<WaitingChange>,
     /// The members thread has seen that this peer was removed.
     is_removed: bool,
+    /// Whether a contradiction stops this peer, as it stops a real one. Otherwise it is a bug, and panics.
+    stops_at_contradiction: bool,
     /// Decides which of several ready threads runs first.
     order: SplitMix64,
     outputs: Vec<Output>,
@@ -168,6 +170,7 @@ impl<M: StateMachine> Peer<M> {
             threads: work::threads(rules.other_members().into_keys()),
             change: None,
             is_removed: false,
+            stops_at_contradiction: false,
             rules,
             stage: persister.snapshot_stage(),
             writer: LogWriter::new(persister),
@@ -184,6 +187,16 @@ impl<M: StateMachine> Peer<M> {
         };
         peer.settle(now);
         Ok(peer)
+    }
+
+    /// From now on this peer may hear messages that no correct peer sends.
+    pub fn stop_at_contradiction(&mut self) {
+        self.stops_at_contradiction = true;
+    }
+
+    /// Whether the peer's threads have ended, because it was removed or contradicted.
+    pub fn has_stopped(&self) -> bool {
+        self.is_removed || (self.stops_at_contradiction && self.rules.contradiction().is_some())
     }
 
     /// Handles a request. The reply will be an [`Output::Reply`] with `reply_to`.

@@ -92,7 +92,7 @@ impl<M: StateMachine> Peer<M> {
                 .filter(|(_, sleeping)| sleeping.can_run(now))
                 .map(|(thread, _)| *thread)
                 .collect();
-            if ready.is_empty() || self.is_removed {
+            if ready.is_empty() || self.has_stopped() {
                 break;
             }
             assert_eq!(self.rules.contradiction(), None, "S{}", self.rules.me());
