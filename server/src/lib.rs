@@ -52,6 +52,8 @@ pub use config::{parse_list_entry, parse_zone};
 pub use error::Error;
 pub use handle::{Handle, Serving};
 #[doc(hidden)]
+pub use http::answer_http_while_starting;
+#[doc(hidden)]
 pub use lifecycle::memory::{NODE_BYTES_MIN, check_memory};
 pub use oarlock_kvserver::Level;
 pub use oarlock_node::StartError;

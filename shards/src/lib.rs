@@ -113,7 +113,7 @@ pub mod rules {
     pub use crate::controller::cluster::{ClusterController, ControllerState, Direction};
     pub use crate::controller::machine::{ControllerCommand, ControllerOutput};
     pub use crate::group::messages::{
-        Command, MoveProgress, Output, Release, Request, Response, Step,
+        Command, Cursor, MoveProgress, Output, Release, Request, Response, Step,
     };
     pub use crate::migrator::migration::{Goal, Migration};
     pub use crate::node::stepped::{GroupView, NodeGroup, ShardRequest};

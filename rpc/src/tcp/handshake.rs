@@ -335,7 +335,7 @@ fn refuse_without_secret(
     }
 }
 
-fn read<const LEN: usize>(source: &mut impl Read) -> io::Result<[u8; LEN]> {
+pub(super) fn read<const LEN: usize>(source: &mut impl Read) -> io::Result<[u8; LEN]> {
     let mut bytes = [0; LEN];
     source.read_exact(&mut bytes)?;
     Ok(bytes)
@@ -390,7 +390,7 @@ fn read_answer(magic: [u8; 4], source: &mut impl Read) -> Result<(), HandshakeEr
 }
 
 /// Reads and checks a hello, after its `magic`. Returns it with the protocol version to use.
-fn read_hello(
+pub(super) fn read_hello(
     magic: [u8; 4],
     source: &mut impl Read,
     me: Identity,

@@ -76,6 +76,7 @@ mod address;
 mod client;
 mod connection;
 mod credentials;
+mod describe;
 mod encryption;
 mod frame;
 mod handshake;
@@ -96,6 +97,8 @@ pub use address::{Address, NotAnAddress};
 pub use client::try_connect;
 pub use client::{DialError, EndOptions, TcpEnd};
 pub use credentials::Credentials;
+#[doc(hidden)]
+pub use describe::describe_connection;
 pub use encryption::session::{TlsAcceptor, TlsConnector, TlsError, TlsSession};
 pub use encryption::{NotASecret, Secret};
 #[doc(hidden)]

@@ -20,7 +20,8 @@ mod queues;
 mod routes;
 mod startup;
 
-use std::io;
+use std::io::{self, Read, Write};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use crossbeam_channel::bounded;
@@ -63,6 +64,21 @@ fn serve(socket: &mut TimedSocket, routes: &Routes, tls: Option<&TlsServer>) -> 
     let name = stream.certificate_name();
     exchange(&mut stream, |request| routes.respond(request, client, name.as_deref()))?;
     stream.end()
+}
+
+/// Answers the request in `stream` as a node does that is starting, for the fuzzer. Returns whether the
+/// users of `front` would let that request see the console.
+pub fn answer_http_while_starting(
+    stream: &mut (impl Read + Write),
+    front: &Arc<FrontEnd>,
+) -> io::Result<bool> {
+    let client = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let mut is_admitted = false;
+    exchange(stream, |request| {
+        is_admitted = access::check(front, request.authorization.as_deref(), None, client).is_ok();
+        Routes::default().respond(request, client, None)
+    })?;
+    Ok(is_admitted)
 }
 
 impl HttpServer {

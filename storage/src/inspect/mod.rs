@@ -32,6 +32,9 @@ pub use salvage::Salvage as Remains;
 pub use salvage::{Repaired, Salvage};
 pub use scratch::Scratch;
 pub use snapshot::{SnapshotReport, inspect_snapshot};
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub use verify::verify_simulated;
 pub use verify::{Report, Summary, verify};
 
 use crate::disk::files::Files;

@@ -54,6 +54,15 @@ pub fn verify(dir: &Path) -> Result<Report, StorageError> {
     verify_in(&LockedDirectory::begin(dir)?)
 }
 
+/// [`verify`], on a simulated disk.
+#[cfg(feature = "simulation")]
+pub fn verify_simulated(disk: &crate::SimFs) -> Result<Report, StorageError> {
+    verify_in(&LockedDirectory::begin_on(
+        std::sync::Arc::new(disk.clone()),
+        Path::new("simulated"),
+    )?)
+}
+
 /// Like [`verify`], for a directory that is already locked.
 pub(super) fn verify_in(reading: &LockedDirectory) -> Result<Report, StorageError> {
     let mut report =

@@ -138,20 +138,20 @@ fn handle_batch(
 }
 
 /// The received bytes that are not handled yet.
-struct Incoming {
+pub(crate) struct Incoming {
     buffer: Vec<u8>,
     start: usize,
     end: usize,
 }
 
 impl Incoming {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { buffer: vec![0; BUFFER_LEN], start: 0, end: 0 }
     }
 
     /// Reads more bytes, after [`Incoming::next`] has found no complete frame. Returns 0 at the end
     /// of the stream.
-    fn fill(&mut self, source: &mut impl Read) -> io::Result<usize> {
+    pub(crate) fn fill(&mut self, source: &mut impl Read) -> io::Result<usize> {
         self.make_room();
         let len = source.read(&mut self.buffer[self.end..])?;
         self.end += len;
@@ -164,7 +164,7 @@ impl Incoming {
     }
 
     /// The next whole frame, if all of it is here.
-    fn next(&mut self) -> Result<Option<Frame<'_>>, FrameError> {
+    pub(crate) fn next(&mut self) -> Result<Option<Frame<'_>>, FrameError> {
         let bytes = &self.buffer[self.start..self.end];
         match frame::frame_len(bytes)? {
             Some(len) if len > bytes.len() => Ok(None),
