@@ -1,5 +1,5 @@
 //! Whatever bytes arrive on a node's two ports, the node survives, keeps its memory use bounded,
-//! and goes on serving.
+//! and goes on serving. The targets of the fuzzer run here too, on their seeds.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -153,4 +153,16 @@ fn garbage_on_both_ports_does_no_harm() {
         MAX_BYTES as u64 / 1024 * 3 < RESIDENT_KIB_MAX,
         "the bound allows a few large messages"
     );
+}
+
+/// A seed that its parser refuses would leave the fuzzer at the parser's first check.
+#[test]
+fn each_target_of_the_fuzzer_accepts_its_seeds() {
+    for oarlock_parsers::Target { name, run, seeds } in oarlock_parsers::TARGETS {
+        let seeds = seeds();
+        assert!(!seeds.is_empty(), "{name} has no seed");
+        for seed in seeds {
+            assert!(run(&seed), "{name} refuses {}", seed.escape_ascii());
+        }
+    }
 }

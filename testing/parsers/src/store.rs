@@ -1,0 +1,153 @@
+//! The state machine of the store without Raft, for the targets that execute what they have parsed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use oarlock_keyspace::Protocol;
+use oarlock_kvserver::command::{Error, Value};
+use oarlock_kvserver::resp::{Done, Store};
+use oarlock_kvserver::{
+    Answers, ApplyResult, Batch, ClientId, ExecuteError, KvMachine, Level, NodeClock, NodeRole,
+    NodeStatus, Now, Op, Request, Settings, Stamp,
+};
+use oarlock_raft::PeerId;
+use oarlock_rpc::codec::{self, CodecError};
+use parking_lot::Mutex;
+
+use crate::test_data::words_of;
+
+/// The time between two entries, so that keys expire within a short input.
+const ENTRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The Unix time of the first entry.
+const START: Duration = Duration::from_secs(2_000_000_000);
+
+/// A state machine, and the index of the last entry that it has applied.
+pub(crate) struct Replica {
+    pub(crate) machine: KvMachine,
+    pub(crate) index: u64,
+}
+
+impl Replica {
+    /// Raises the new `machine` to `level`.
+    pub(crate) fn new(mut machine: KvMachine, level: Level) -> Self {
+        if level > machine.level() {
+            machine.apply_at(1, Request::raise_level(level)).expect("a raise is not refused");
+        }
+        Self { machine, index: 1 }
+    }
+
+    /// The leader's time, which depends on the index alone.
+    fn stamp(&self) -> Stamp {
+        let passed = ENTRY_INTERVAL * self.index as u32;
+        NodeClock::default().stamp(1, Now { monotonic: passed, wall: START + passed })
+    }
+
+    /// Stamps `request`, and applies it as the next entry. Fails if a leader would not append it.
+    pub(crate) fn apply(&mut self, mut request: Request) -> Result<ApplyResult, CodecError> {
+        request.stamp(self.stamp());
+        let entry = codec::encode(&request)?;
+        self.index += 1;
+        self.machine.apply_entry_at(self.index, &entry.into())
+    }
+
+    /// Applies `ops` as the next request of one client.
+    pub(crate) fn write(&mut self, ops: Vec<Op>) -> Result<Answers, CodecError> {
+        let client = ClientId { born: 0, nonce: 1 };
+        let request = Request { client, seq: self.index, acked_below: self.index, ops };
+        Ok(self.apply(request)?.expect("the client sends its requests in order"))
+    }
+
+    pub(crate) fn read(&self, ops: &[Op]) -> Answers {
+        self.machine.read_at(ops, &self.stamp())
+    }
+
+    /// Checks the collections, and that a snapshot gives the state back. Returns the restored state.
+    pub(crate) fn check(&self) -> KvMachine {
+        assert_eq!(self.machine.keyspace().check_chunks(), Ok(()));
+
+        let snapshot = self.machine.to_bytes();
+        let mut restored = KvMachine::default();
+        assert_eq!(restored.replace_by(&snapshot), Ok(()));
+        assert!(restored.to_bytes() == snapshot, "the restored state has another snapshot");
+        restored
+    }
+}
+
+/// The operation for an inline command that may write.
+pub(crate) fn op_of(line: &str) -> Op {
+    Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words: words_of(line).to_vec() }
+}
+
+/// Whether a store executes the commands that exceed their trial of about 5 ms.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Turns {
+    Given,
+    /// It answers as a busy leader does. So no input takes long.
+    Refused,
+}
+
+/// A store of one replica. It has no listeners, so no command waits.
+pub(crate) struct LoneStore {
+    pub(crate) replica: Mutex<Replica>,
+    turns: Turns,
+}
+
+impl LoneStore {
+    pub(crate) fn new(level: Level, turns: Turns) -> Arc<Self> {
+        Arc::new(Self { replica: Mutex::new(Replica::new(KvMachine::default(), level)), turns })
+    }
+
+    /// Executes a command on data. Its reply must be RESP, but may be an error.
+    pub(crate) fn ask(&self, words: &[impl AsRef<[u8]>]) -> Result<Value, Error> {
+        let reply = <dyn Store>::command(self, words);
+        assert!(!matches!(reply, Err(Error::UnexpectedReply { .. })), "{reply:?}");
+        reply
+    }
+}
+
+impl Store for LoneStore {
+    fn execute_with(&self, ops: Vec<Op>, done: Done) {
+        let mut replica = self.replica.lock();
+        let is_read = ops.iter().all(Op::is_read);
+        let result = if is_read { Ok(replica.read(&ops)) } else { replica.write(ops) };
+        drop(replica);
+        done(result.map_err(|_| ExecuteError::TooLarge));
+    }
+
+    fn execute_shared(&self, mut ops: Vec<Op>, batch: Batch, done: Done) {
+        if batch.takes_turn && self.turns == Turns::Refused {
+            return done(Err(ExecuteError::Busy));
+        }
+        if self.replica.lock().machine.level() >= Batch::LEVEL {
+            ops.push(Op::Batch(batch));
+        }
+        self.execute_with(ops, done);
+    }
+
+    fn settings(&self) -> Settings {
+        self.replica.lock().machine.settings().clone()
+    }
+
+    fn status(&self) -> NodeStatus {
+        let index = self.replica.lock().index;
+        NodeStatus {
+            id: PeerId(1),
+            role: NodeRole::Leader,
+            term: 1,
+            leader: Some(PeerId(1)),
+            commit_index: index,
+            last_applied: index,
+            last_index: index,
+            first_index: 1,
+            raft_state_bytes: 0,
+            has_room: true,
+            trouble: None,
+            write_takes: Duration::ZERO,
+            keys: 0,
+            data_bytes: 0,
+            sessions: 1,
+            members: Vec::new(),
+        }
+    }
+}

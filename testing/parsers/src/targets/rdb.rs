@@ -1,0 +1,78 @@
+//! An RDB file is read as `oarlock import` reads it. What the store takes of it can be exported again.
+//!
+//! The input is the file. Its checksum is verified last, so a wrong one hides nothing.
+
+use std::io::Cursor;
+
+use oarlock_keyspace::key::Kind;
+use oarlock_keyspace::rdb_file::{
+    Exported, FileError, KeyRecord, RdbReader, RdbWriter, Record, StreamHead, export,
+};
+use oarlock_kvserver::{Level, SLOTS};
+
+use super::dump::restore;
+use crate::store::{LoneStore, Turns};
+use crate::test_data::bytes_of;
+
+type Reader<'a> = RdbReader<Cursor<&'a [u8]>>;
+
+pub(super) fn run(input: &[u8]) -> bool {
+    let store = LoneStore::new(Level::HIGHEST, Turns::Given);
+    let result = read_keys(input, |reader, record| import(&store, reader, record));
+    check_export(&store);
+    result.is_ok()
+}
+
+/// Calls `visit` with each key of `file`, and then verifies the checksum.
+fn read_keys(
+    file: &[u8],
+    mut visit: impl FnMut(&mut Reader<'_>, &KeyRecord),
+) -> Result<u64, FileError> {
+    let mut reader = RdbReader::open(Cursor::new(file))?;
+    while let Some(record) = reader.next_record()? {
+        if let Record::Key(record) = record {
+            visit(&mut reader, &record);
+        }
+    }
+    reader.verify_checksum()
+}
+
+/// Takes a value apart, and restores it as a whole. A value that `RESTORE` takes must have its parts too.
+fn import(store: &LoneStore, reader: &mut Reader<'_>, record: &KeyRecord) {
+    let obstacle = reader.obstacle(record);
+    let mut head = StreamHead::default();
+    let visited = reader.visit(record, |part| {
+        head.add(part);
+        Ok::<(), FileError>(())
+    });
+    if !record.fits_restore() {
+        return;
+    }
+
+    let payload = reader.payload(record).expect("the value lies within the file");
+    if restore(store, &record.key, &payload).is_ok() {
+        assert!(matches!((&obstacle, &visited), (Ok(None), Ok(None))), "{obstacle:?}, {visited:?}");
+        if record.kind() == Some(Kind::Stream) {
+            restore(store, b"head", &head.payload()).expect("the groups alone can be restored");
+        }
+    }
+}
+
+fn check_export(store: &LoneStore) {
+    let replica = store.replica.lock();
+    let mut writer = RdbWriter::begin(Vec::new(), false).expect("memory takes all bytes");
+    let mut exported = Exported::default();
+    let all_slots = 0..SLOTS;
+    let source = (replica.machine.keyspace(), std::slice::from_ref(&all_slots));
+    export(source, &mut writer, &mut exported, |_| {}).expect("all keys can be exported");
+
+    let file = writer.finish().expect("memory takes all bytes");
+    let mut keys = 0;
+    read_keys(&file, |_, _| keys += 1).expect("an exported file can be read");
+    assert_eq!(keys, exported.keys);
+}
+
+pub(super) fn seeds() -> Vec<Vec<u8>> {
+    let servers = ["redis-6.2", "redis-7.2", "redis-8.8", "valkey-9.1"];
+    servers.map(|server| bytes_of(&format!("tests/server/migration/files/{server}.rdb"))).into()
+}

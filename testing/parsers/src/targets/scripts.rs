@@ -1,0 +1,70 @@
+//! Any script stays within its steps, and gives the same result when it runs again.
+//!
+//! The input is a byte that chooses the dialect, and the source.
+
+use oarlock_lua::{Dialect, Host, Reply, Script, ScriptInput, ScriptResult};
+
+use crate::input::{choose, joined};
+use crate::test_data::text_of;
+
+pub(super) const DIALECTS: [Dialect; 3] = [Dialect::Three, Dialect::Two, Dialect::One];
+
+/// A run may take about two milliseconds.
+const STEPS: u64 = 100_000;
+
+/// A host that replies with the words of the command, in a type that depends on their number.
+struct Echo;
+
+impl Host for Echo {
+    fn call(&mut self, command: &[&[u8]]) -> (Reply, u64) {
+        let bulk = |word: &&[u8]| Reply::Bulk(word.to_vec());
+        let reply = match command {
+            [name] => Reply::Error(name.escape_ascii().to_string()),
+            [_, word] => bulk(word),
+            [_, key, value] => Reply::Map(vec![(bulk(key), bulk(value))]),
+            words => Reply::Array(words.iter().map(bulk).collect()),
+        };
+        (reply, 0)
+    }
+}
+
+pub(super) fn run(input: &[u8]) -> bool {
+    let [dialect, source @ ..] = input else { return false };
+    let Ok(script) = Script::compile(source, *choose(&DIALECTS, *dialect)) else { return false };
+    run_twice(&script, &[b"one", b"2"]);
+    true
+}
+
+pub(super) fn run_twice(script: &Script, arguments: &[&[u8]]) -> ScriptResult {
+    let keys: [&[u8]; 1] = [b"key"];
+    let [first, second] = [(); 2].map(|()| {
+        let mut input = ScriptInput::new(&keys, arguments, 7);
+        input.steps = STEPS;
+        script.run(input, &mut Echo)
+    });
+
+    assert_eq!(first, second);
+    assert!(first.reply.is_err() || first.steps <= STEPS, "{first:?}");
+    first
+}
+
+pub(super) fn seeds() -> Vec<Vec<u8>> {
+    let mut sources = vec![text_of("lua/tests/scripts/odd_arguments.lua")];
+    for file in ["answers", "corners"] {
+        let dialogue = text_of(&format!("lua/tests/scripts/{file}.txt"));
+        sources.extend(dialogue.lines().step_by(2).map(str::to_owned));
+    }
+
+    // Each indented line of the bench is the body of a loop, after the last line that is not indented.
+    let loops = text_of("lua/benches/loops.txt");
+    let mut setup = "";
+    for line in loops.lines() {
+        match line.strip_prefix("  ") {
+            Some(body) => sources.push(format!("{setup} for i = 1, 3 do {body} end")),
+            None => setup = line,
+        }
+    }
+
+    sources.retain(|source| Script::compile(source.as_bytes(), Dialect::Three).is_ok());
+    sources.iter().enumerate().map(|(nth, source)| joined(&[nth as u8], &[source])).collect()
+}

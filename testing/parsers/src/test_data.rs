@@ -1,0 +1,67 @@
+//! Reads the data of the repository's tests, from which seeds are made.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use oarlock_kvserver::resp::{ParseLimits, Parser, Words};
+
+/// A longer line of a dialogue fills a collection, and would make its seed slow.
+const LINE_BYTES_MAX: usize = 200;
+
+/// A seed has this many commands of a dialogue.
+const COMMANDS_PER_SEED: usize = 16;
+
+/// Gives the keys of the dialogues with Redis their types.
+const PRELUDE: [&str; 7] = [
+    "SET t1 10 EX 1",
+    "RPUSH l1 a b 3",
+    "SADD s1 a b 3",
+    "HSET h1 a 1 b c",
+    "ZADD z1 1 a 2.5 b",
+    "XADD x1 2 a b",
+    "XGROUP CREATE x1 g1 0",
+];
+
+/// Where `path` of the repository is.
+pub(crate) fn path_of(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+}
+
+pub(crate) fn bytes_of(path: &str) -> Vec<u8> {
+    fs::read(path_of(path)).unwrap_or_else(|error| panic!("cannot read {path}: {error}"))
+}
+
+pub(crate) fn text_of(path: &str) -> String {
+    String::from_utf8(bytes_of(path)).expect("the file has text")
+}
+
+/// Short sequences of inline commands on data, from the dialogues that were recorded from Redis.
+pub(crate) fn data_dialogues() -> Vec<Vec<String>> {
+    let recording = text_of("kvserver/testdata/redis-dialogues.txt");
+    // Each section follows once more in RESP3.
+    let lines = recording.split("\n[").filter(|it| it.starts_with("RESP2]")).flat_map(str::lines);
+    let commands = lines.filter_map(|line| Some(line.split_once(" => ")?.0));
+    let commands: Vec<&str> = commands.filter(|line| line.len() <= LINE_BYTES_MAX).collect();
+
+    let with_prelude =
+        |part: &[&str]| PRELUDE.iter().chain(part).map(ToString::to_string).collect();
+    commands.chunks(COMMANDS_PER_SEED).map(with_prelude).collect()
+}
+
+/// Short sequences of inline commands of all kinds, from the dialogues with the releases.
+pub(crate) fn release_dialogues() -> Vec<Vec<String>> {
+    let mut commands = Vec::new();
+    for release in ["0.1.0", "0.1.0-second", "0.2.0"] {
+        let recording = text_of(&format!("tests/released/{release}/answers.txt"));
+        commands
+            .extend(recording.lines().filter_map(|it| it.strip_prefix("> ")).map(str::to_owned));
+    }
+    commands.chunks(COMMANDS_PER_SEED).map(<[String]>::to_vec).collect()
+}
+
+/// The words of an inline command.
+pub(crate) fn words_of(line: &str) -> Words {
+    let mut parser = Parser::new(ParseLimits::NORMAL);
+    parser.feed(format!("{line}\r\n").as_bytes());
+    parser.next_command().ok().flatten().unwrap_or_else(|| panic!("`{line}` is no command"))
+}
