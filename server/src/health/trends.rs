@@ -109,7 +109,9 @@ impl GroupPast {
             leader.is_some_and(|it| it.members.iter().any(|it| it.role != MemberRole::Voter));
         self.changing_since = is_changing.then(|| self.changing_since.unwrap_or(began));
 
-        let leaderless = statuses().filter(|status| leader.is_some() && status.leader.is_none());
+        // Behind a cut link, a node learns of the leader only from the other followers.
+        let has_leader = statuses().any(|status| status.leader.is_some());
+        let leaderless = statuses().filter(|status| has_leader && status.leader.is_none());
         let since = |node| (node, self.leaderless_since.get(&node).copied().unwrap_or(began));
         self.leaderless_since = leaderless.map(|status| since(status.id.0)).collect();
     }
