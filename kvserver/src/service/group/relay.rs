@@ -91,20 +91,13 @@ pub(super) struct Drain(Arc<Relay>);
 
 impl Drain {
     pub(super) fn end(self, has_all_news: bool) {
-        if has_all_news {
-            self.0.close();
-        }
+        self.0.state.lock().is_closed |= has_all_news;
     }
 }
 
 impl Drop for Drain {
     fn drop(&mut self) {
-        let Relay { state, listeners, .. } = &*self.0;
-        let mut state = state.lock();
-        if !std::mem::replace(&mut state.is_closed, true) {
-            listeners.wake_all();
-            listeners.on_gap("this node has not got the last news of a group that has left");
-        }
+        self.0.close();
     }
 }
 
@@ -130,6 +123,8 @@ struct State {
     heard_at: Option<Instant>,
     /// Whether the last bulletin came from another node.
     is_distant: bool,
+    /// Whether the group has left.
+    is_draining: bool,
     is_closed: bool,
 }
 
@@ -171,12 +166,17 @@ impl Relay {
     pub(super) fn begin_drain(self: &Arc<Self>) -> Option<Drain> {
         let mut state = self.state.lock();
         state.is_closed |= state.used_at.is_none();
+        state.is_draining = true;
         (!state.is_closed).then(|| Drain(Arc::clone(self)))
     }
 
-    /// The listeners get no more news.
+    /// The listeners get no more news. If a drain has not ended well, they are told that they have missed some.
     pub(super) fn close(&self) {
-        self.state.lock().is_closed = true;
+        let mut state = self.state.lock();
+        if !std::mem::replace(&mut state.is_closed, true) && state.is_draining {
+            self.listeners.wake_all();
+            self.listeners.on_gap("this node has not got the last news of a group that has left");
+        }
     }
 
     /// Calls `done` once the listeners have the news up to `entry`.

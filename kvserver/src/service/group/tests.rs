@@ -133,3 +133,12 @@ fn each_of_two_drains_ends_after_the_last_messages_and_none_comes_later() {
     scene.ask_for_catching_up();
     assert_eq!(scene.next(), "caught up");
 }
+
+#[test]
+fn subscribers_are_cut_off_if_the_client_is_closed_before_its_drain_has_ended() {
+    let scene = Scene::new(LONG);
+    scene.publish("first");
+    let _unanswered = scene.client.relay.begin_drain().unwrap();
+    scene.client.close();
+    assert_eq!([scene.next(), scene.next()], ["first", "gap"]);
+}
