@@ -6,7 +6,8 @@
 //!
 //! **A mark never outlives its elements,** so an equal job that comes later is not taken for the one that has
 //! returned. The marks follow the trees in the key's value, 8 bytes each, and so go wherever the key goes.
-//! A command that removes a long range drops all marks without reading it: that costs another run, and no job.
+//! Any removal drops the marks of several elements, and that of a long range drops all: that costs another run,
+//! and no job.
 
 use std::hash::Hasher as _;
 

@@ -154,7 +154,7 @@ fn only_the_job_that_has_returned_from_a_reset_is_known_as_that() {
     for (pop, between, expected) in [
         ("BLPOP q 0", "RPUSH q later; LPUSH q x; LPOP q; LTRIM q 0 99", true),
         ("BLMPOP 0 1 q LEFT COUNT 2", "RPUSH q later", true),
-        ("BZPOPMIN z 0", "ZADD z 9 later", true),
+        ("BZPOPMIN z 0", "ZADD z 9 later; ZPOPMAX z", true),
         ("BLPOP q 0", "RPUSH q a b c; LREM q 0 a; LSET q -1 d; LTRIM q 0 -2; RPOPLPUSH q r", true),
         (
             "BZPOPMIN z 0",

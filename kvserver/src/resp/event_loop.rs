@@ -341,8 +341,12 @@ impl EventLoop {
             return self.remove(token, disposition);
         }
         if !self.deliveries.look_at(token, socket, self.driver.now) {
-            let why = "it has not received a popped element in time, which returns to its key";
-            self.driver.port.front.stats.drops.record(DropReason::Timeout, &socket.addr, why);
+            if socket.unconfirmed.is_reset() {
+                self.driver.on_lost(socket, &io::ErrorKind::ConnectionReset.into());
+            } else {
+                let why = "it has not received a popped element in time, which returns to its key";
+                self.driver.port.front.stats.drops.record(DropReason::Timeout, &socket.addr, why);
+            }
             return self.remove(token, Disposition::Close);
         }
 

@@ -189,14 +189,12 @@ fn pop_first<'a>(
 
         if count > 0 {
             let event = if end == End::Min { "zpopmin" } else { "zpopmax" };
-            let mut reset_marks = std::mem::take(&mut set.body.reset_marks);
-            let taken = if data.wants_delivery() {
-                set.copy_keys(ranks.clone())?
+            let (taken, mut reset_marks) = if data.wants_delivery() {
+                (set.copy_keys(ranks.clone())?, std::mem::take(&mut set.body.reset_marks))
             } else {
-                reset_marks.clear();
-                Vec::new()
+                (Vec::new(), set.take_marks_outside(ranks.clone())?)
             };
-            let follows_reset = reset_marks.on_pop(taken.iter());
+            let follows_reset = !taken.is_empty() && reset_marks.on_pop(taken.iter());
             let set = set.close_without(ranks, reset_marks)?;
             data.deliver(key, Origin::SortedSet, taken.iter(), follows_reset);
             data.save(set, event);

@@ -56,7 +56,7 @@ struct ClosedConnection {
 }
 
 impl Deliveries {
-    /// Settles what it can of a connection's deliveries. Returns false if the connection has stalled or failed.
+    /// Settles what it can of a connection's deliveries. Returns false if the connection has stalled, or is reset.
     pub(in crate::resp) fn look_at(
         &mut self,
         token: u64,
@@ -72,7 +72,9 @@ impl Deliveries {
             && let Ok(Some(error)) = socket.stream.take_error()
         {
             socket.unconfirmed.on_error(&error);
-            return false;
+            if socket.unconfirmed.is_reset() {
+                return false;
+            }
         }
 
         // Errors may take the place of an evicted client's replies.
