@@ -134,7 +134,9 @@ impl GroupCommit {
     pub(crate) fn write_ends(&mut self, now: Instant) {
         if let Some(since) = self.writing_since.take() {
             let took = now.saturating_duration_since(since);
-            let earlier = self.recent_write_time(since);
+            // After a pause, one quick write shows that the disk is no longer slow.
+            let is_recent = since < self.written_at + RECENT;
+            let earlier = if is_recent { self.write_takes } else { self.write_takes.min(took) };
             self.written_at = now;
             self.write_takes = (earlier * (WRITES_REMEMBERED - 1) + took) / WRITES_REMEMBERED;
         }
