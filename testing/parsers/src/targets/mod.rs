@@ -19,7 +19,7 @@ mod values;
 /// One parser with its checks.
 #[derive(Clone, Copy)]
 pub struct Target {
-    /// The name of its file, and of its program in `testing/fuzz`.
+    /// The name of its file. `.ci/fuzz` takes it.
     pub name: &'static str,
     /// Parses an input, and panics at a fault. Returns whether the parser has accepted the input.
     pub run: fn(&[u8]) -> bool,
