@@ -21,10 +21,16 @@ use crate::engine::random::{millis, secs};
 
 /// No fault begins later than this after the cluster has formed.
 const FAULTS_TIME: Duration = secs(25);
+/// More than all waits of a run together.
+const RUN_TIME_MAX: Duration = secs(400);
 const GROUPS_MAX: usize = 4;
 
 pub(super) fn run(world: &'static World) {
     note(format_args!("{:?}", world.plan));
+    CLIENTS.spawn("watchdog", || {
+        thread::sleep(RUN_TIME_MAX);
+        panic!("the run has not ended after {RUN_TIME_MAX:?}");
+    });
     let machines: &'static Machines = Box::leak(Box::new(Machines::new(world)));
     form_cluster(world, machines);
 

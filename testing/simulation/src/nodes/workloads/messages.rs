@@ -20,6 +20,9 @@ const NEWS: &str = "news";
 /// A subscriber has a message, or is disconnected, this long after the reply to its `PUBLISH`.
 const DELAY_MAX: Duration = secs(6);
 
+/// Longer than any fault, and the retransmissions after it.
+const PONG_MAX: Duration = secs(40);
+
 struct Messages {
     world: &'static World,
     /// All that were sent, by their numbers.
@@ -144,6 +147,15 @@ impl Messages {
             if !self.world.is_delayed(node, since..now) {
                 self.check_gaps(&subscription, now.saturating_sub(DELAY_MAX));
             }
+            if let Some(at) = pinged_at.filter(|&at| now > at + PONG_MAX) {
+                let has_vanished =
+                    self.world.faults_during(at..now).into_iter().any(|it| it.ends(node));
+                self.world.require(Invariant::SubscribersMissNothing, has_vanished, || {
+                    format!("{} has not answered the PING of {at:?}", name_of(node))
+                });
+                break;
+            }
+
             let is_over = is_brief || !self.world.is_before(Phase::Healed);
             if pinged_at.is_none()
                 && (is_over || (pings && self.world.permille(50)))
