@@ -143,8 +143,8 @@ pub(super) struct ClientSocket {
     pub(super) write_deadline: Option<Instant>,
     pub(super) request: RequestState,
     pub(super) permit: Permit,
-    /// Whether the connection yielded to others while it still had commands to execute.
-    pub(super) has_yielded: bool,
+    /// If the connection has yielded to others while it still had commands to execute: when it goes on at the latest.
+    pub(super) resumes_at: Option<Instant>,
     pub(super) input: InputState,
     out: Replies,
     /// How many bytes of replies the socket has accepted in all; with TLS, in whole records.
@@ -198,7 +198,7 @@ impl ClientSocket {
             write_deadline: None,
             request: RequestState::default(),
             permit: Permit::None,
-            has_yielded: false,
+            resumes_at: None,
             input: InputState::default(),
             out: Replies::default(),
             written_bytes: 0,
@@ -393,7 +393,7 @@ impl ClientSocket {
     /// The earliest time at which the connection needs attention.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let wakes_at = self.conversation().and_then(Conversation::wakes_at);
-        [self.deadline, self.write_deadline, self.arrival.login_deadline, wakes_at]
+        [self.deadline, self.write_deadline, self.arrival.login_deadline, self.resumes_at, wakes_at]
             .into_iter()
             .flatten()
             .min()
@@ -463,7 +463,7 @@ impl ClientSocket {
     pub(super) fn wanted_interest(&self) -> Interest {
         // A connection that has yielded asks for writability, which gives it its next time
         // slice at once.
-        let write = self.has_replies() || self.has_yielded;
+        let write = self.has_replies() || self.resumes_at.is_some();
 
         let is_paused = self.is_paused();
         let may_read = match &self.phase {

@@ -158,6 +158,11 @@ impl RespListener {
         self.acceptors.dispatcher.port.front.stats.bytes_in.load(Ordering::Relaxed)
     }
 
+    #[cfg(test)]
+    pub(in crate::resp) fn bytes_out(&self) -> u64 {
+        self.acceptors.dispatcher.port.front.stats.bytes_out.load(Ordering::Relaxed)
+    }
+
     /// Serves a connection that was accepted elsewhere.
     pub fn serve_stream(&self, stream: TcpStream) {
         let dispatcher = &self.acceptors.dispatcher;

@@ -50,6 +50,10 @@ const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 /// other connections. Commands that need no store may be many, and slow.
 const FURTHER_SLICES_MAX: usize = 4;
 
+/// A connection that has yielded goes on after this time, even if its socket is not writable. Linux stops
+/// reporting that before the socket is full, and a client may read only after it has sent all.
+const YIELD_MAX: Duration = Duration::from_millis(1);
+
 /// A protocol that shares the port with Redis clients.
 #[derive(Clone)]
 pub struct OtherProtocol {
@@ -305,7 +309,7 @@ impl Driver {
     /// more input, for room in the socket, or for its next time slice.
     fn make_progress(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<Disposition> {
         let mut further_slices = 0;
-        socket.has_yielded = false;
+        socket.resumes_at = None;
         if socket.is_evicted() {
             return self.serve_evicted(socket);
         }
@@ -400,7 +404,7 @@ impl Driver {
     /// Lets other connections run. This one continues when its socket is writable, which is usually
     /// in the event loop's next round.
     fn yield_to_others(&self, socket: &mut ClientSocket) {
-        socket.has_yielded = true;
+        socket.resumes_at = Some(self.now + YIELD_MAX);
         socket.start_write_timeout(&self.port.front, self.now);
     }
 

@@ -62,6 +62,33 @@ fn long_pipeline_is_served_within_the_clients_memory() {
 }
 
 #[test]
+fn pipeline_goes_on_when_its_last_reply_has_nearly_filled_the_socket() {
+    const PIECE: usize = 64 << 10;
+    let port = port_with(128 * MIB);
+    let mut stream = connect(&port);
+    exchange(&mut stream, &set('v', 3 * MIB), "+OK\r\n");
+    stream.write_all(b"MGET v v\r\n").unwrap();
+    expect_replies(&mut stream, "*2\r\n");
+
+    // The reply blocks the start of the next command. Each further byte makes the node write again.
+    let next = set('w', 3 * MIB + 1000);
+    let mut rest = next.as_bytes();
+    stream.write_all(rest.split_off(..3 * MIB).unwrap()).unwrap();
+    let mut unread = 2 * bulk(3 * MIB).len();
+    while unread > PIECE && port.listener.bytes_out() < 6 * MIB as u64 {
+        stream.read_exact(&mut vec![0; PIECE]).unwrap();
+        unread -= PIECE;
+        stream.write_all(rest.split_off(..1).unwrap()).unwrap();
+        thread::sleep(Duration::from_millis(2));
+    }
+
+    stream.write_all(rest).unwrap();
+    (0..12).for_each(|_| stream.write_all(next.as_bytes()).unwrap());
+    stream.read_exact(&mut vec![0; unread]).unwrap();
+    assert_eq!(first_words(&stream, 13), ["+OK"; 13]);
+}
+
+#[test]
 fn longer_pipeline_gets_one_error_for_each_command_that_did_not_run() {
     let port = port_with(32 * MIB);
     let replies = first_words(&send_long_pipeline(&port), usize::MAX);
