@@ -125,6 +125,7 @@ impl Driver {
                 break;
             }
         }
+        socket.start_write_timeout(&self.port.front, self.now);
 
         socket.deadline = has_backlog.then(|| self.now + NEXT_ROUND);
         if !has_backlog && !socket.has_replies() && !socket.is_waiting_for_store() {
