@@ -109,8 +109,13 @@ impl GroupPast {
             leader.is_some_and(|it| it.members.iter().any(|it| it.role != MemberRole::Voter));
         self.changing_since = is_changing.then(|| self.changing_since.unwrap_or(began));
 
-        // Behind a cut link, a node learns of the leader only from the other followers.
-        let has_leader = statuses().any(|status| status.leader.is_some());
+        // Behind a cut link, a node learns of the leader only from the other voters. A learner may go on
+        // naming one that is gone.
+        let has_leader = leader.is_some()
+            || statuses().any(|status| {
+                let own = status.members.iter().find(|member| member.id == status.id);
+                status.leader.is_some() && own.is_some_and(|own| own.role != MemberRole::Learner)
+            });
         let leaderless = statuses().filter(|status| has_leader && status.leader.is_none());
         let since = |node| (node, self.leaderless_since.get(&node).copied().unwrap_or(began));
         self.leaderless_since = leaderless.map(|status| since(status.id.0)).collect();
