@@ -122,12 +122,8 @@ fn wait(link: &mut dyn Link, mut call: WaitingCall) -> Result<Answer, Error> {
             Finding::Due => Attempt::Take,
             finding => {
                 has_waited = true;
-                let has_seen_data = finding == Finding::Ready || call.error_at_time_out().is_some();
-                match link.next_attempt(&call, finding, deadline)? {
-                    Some(next) => next,
-                    None if has_seen_data => call.attempt_at_time_out(finding),
-                    None => return Ok(Answer::Nil),
-                }
+                let next = link.next_attempt(&call, finding, deadline)?;
+                next.unwrap_or_else(|| call.attempt_at_time_out(finding))
             }
         };
     }

@@ -16,7 +16,7 @@ use oarlock_storage::MemoryPersister;
 use super::parse::value_of;
 use super::{Error, Value};
 use crate::server::tests::{Cluster, steady};
-use crate::service::waits::messages::{KV_WAIT, Step, WaitCall};
+use crate::service::waits::messages::{HOLD, KV_WAIT, Step, WaitCall};
 use crate::{Clerk, KV_REQUEST, KvCall, KvExtras, KvOptions, KvServer};
 
 const LONG: Duration = Duration::from_secs(30);
@@ -209,7 +209,7 @@ fn a_store_at_level_one_names_the_level_and_is_sent_nothing_new() {
 }
 
 #[test]
-fn a_wait_in_vain_costs_two_reads_and_no_entry() {
+fn a_wait_in_vain_costs_three_reads_and_no_entry() {
     let cluster = Cluster::new(1, steady());
     let client = cluster.servers[0].client();
     client.command(["RPUSH", "other", "a"]).unwrap();
@@ -220,11 +220,34 @@ fn a_wait_in_vain_costs_two_reads_and_no_entry() {
     let began = Instant::now();
     assert_eq!(worker.clerk.pop("jobs", timeout), Ok(None));
     assert!(began.elapsed() >= timeout);
-    assert!(worker.requests.load(Ordering::SeqCst) <= 2);
+    let reads = worker.requests.load(Ordering::SeqCst);
+    assert!(reads <= 3, "{reads} are more than two at the beginning and one at the end");
 
     assert_eq!(client.pop("jobs", Duration::ZERO), Ok(None));
     assert_eq!(client.command(["BZPOPMIN", "z", "0.02"]), Ok(Value::Null));
     assert_eq!(cluster.servers[0].replicated().status().last_index, last_index);
+}
+
+#[test]
+fn a_clerk_that_its_node_never_wakes_takes_the_job_at_its_time_out() {
+    let cluster = Cluster::new(1, steady());
+    let client = cluster.servers[0].client();
+    client.command(["RPUSH", "other", "a"]).unwrap();
+
+    // The job comes while the clerk waits at a node that is silent for longer than the pop lasts.
+    let end = cluster.end("w", 0);
+    let (hold, held_calls) = unbounded();
+    let silent = tap(move |method, args, done| match codec::decode(&args) {
+        Ok(WaitCall { step: Step::Report { .. }, .. }) if method == KV_WAIT => {
+            client.command(["RPUSH", "jobs", "a"]).unwrap();
+            hold.send(done).unwrap();
+        }
+        _ => end.start(method, args, done),
+    });
+
+    let mut clerk = Clerk::new(vec![silent]).with_command_timeout(LONG);
+    assert_eq!(clerk.pop("jobs", HOLD), Ok(Some(b"a".into())));
+    assert_eq!(held_calls.len(), 1);
 }
 
 #[test]
