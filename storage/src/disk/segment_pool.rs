@@ -210,6 +210,8 @@ impl Shared {
     fn run(&self) {
         let _exit = ThreadExit(self);
         let mut filling = None;
+        // A loan sets `retry_at` too, and a snapshot that does not fit borrows at each attempt.
+        let mut has_warned = false;
         while let Some(number) = self.wait_until_wanted(&mut filling) {
             let made = self.fill(&mut filling, number);
             let is_full = made.as_ref().is_err_and(StorageError::is_out_of_space);
@@ -221,14 +223,17 @@ impl Shared {
                 Ok(Some(made)) => {
                     state.ready.push_back(made);
                     state.is_filling = false;
-                    if state.missing() == 0 && state.retry_at.take().is_some() {
-                        log::info!("there is room for the next segments again");
+                    if state.missing() == 0 {
+                        state.retry_at = None;
+                        if mem::take(&mut has_warned) {
+                            log::info!("there is room for the next segments again");
+                        }
                     }
                 }
                 // The pool is stopping, or the space is lent. `wait_until_wanted` handles both.
                 Ok(None) => {}
                 Err(error) if is_full => {
-                    if state.retry_at.is_none() {
+                    if !mem::replace(&mut has_warned, true) {
                         log::warn!("no room for the next segments: {}", error.into_retryable());
                     }
                     state.retry_at = Some(now() + RETRY_AFTER);
