@@ -10,8 +10,10 @@ use oarlock_keyspace::{Answer, Bytes, Receipt, Settlement};
 use socket2::{Domain, SockRef, Socket, Type};
 
 use super::port::{Port, exchange, expect_replies, read_all};
+use super::stepped::{socket_pair, wait_until};
 use super::*;
 use crate::resp::connection::unconfirmed::{HOLD_MAX, Unconfirmed};
+use crate::resp::serving::deliveries::Deliveries;
 
 /// A reply of this length does not fit into a client's receive buffer of [`RECEIVE_BYTES`].
 const LONG_BYTES: usize = 24 << 10;
@@ -236,6 +238,21 @@ fn a_port_that_shuts_down_lets_a_worker_note_its_job_on_another_connection() {
 }
 
 #[test]
+fn a_port_that_shuts_down_keeps_the_other_connections_of_a_worker_for_a_whole_hold() {
+    let port = port_with(&["job"]);
+    let mut second = port.connect();
+    exchange(&mut second, "PING\r\n", "+PONG\r\n");
+    let asked = Instant::now();
+    exchange(&mut port.connect(), "LPOP q\r\n", "$3\r\njob\r\n");
+
+    std::thread::scope(|scope| {
+        scope.spawn(|| port.listener.shutdown());
+        assert_eq!(read_all(second), "");
+        assert!(asked.elapsed() >= HOLD_MAX);
+    });
+}
+
+#[test]
 fn a_delivery_that_has_arrived_is_confirmed_only_after_its_hold() {
     let port = port_with(&["job"]);
     let mut worker = port.connect();
@@ -437,4 +454,41 @@ fn only_input_that_follows_the_reply_is_the_awaited_command() {
     assert_eq!(confirms(50, 100), 0, "it was in the socket when the reply was made");
     assert_eq!(confirms(60, 99), 0, "it has crossed the reply");
     assert_eq!(confirms(70, 100), 1);
+}
+
+#[test]
+fn an_encrypted_reply_has_arrived_once_its_whole_record_is_acknowledged() {
+    let answers = answers_with_delivery(&port_with(&["job"]));
+    let now = Instant::now();
+    let mut unconfirmed = Unconfirmed::default();
+    unconfirmed.is_encrypted = true;
+    for end in [100, 200] {
+        unconfirmed.add(&answers, now);
+        unconfirmed.place(end, || 0);
+    }
+
+    unconfirmed.locate(150, 180);
+    unconfirmed.locate(200, 260);
+    let arrived = [179, 180, 259, 260].map(|bytes| unconfirmed.take_arrived(bytes, now).count());
+    assert_eq!(arrived, [0, 1, 0, 1]);
+}
+
+#[test]
+fn the_end_of_a_hold_confirms_nothing_after_a_reset_that_the_event_loop_has_not_seen() {
+    let answers = answers_with_delivery(&port_with(&["job"]));
+    let now = Instant::now();
+    let (worker, mut socket) = socket_pair();
+    socket.unconfirmed.add(&answers, now);
+    socket.unconfirmed.hold(now);
+    // A reply that ends at offset 0 counts as acknowledged.
+    socket.unconfirmed.place(0, || 0);
+
+    SockRef::from(&worker).set_linger(Some(Duration::ZERO)).unwrap();
+    drop(worker);
+    wait_until(|| socket.stream.peer_addr().is_err());
+
+    let mut deliveries = Deliveries::default();
+    let stays_open = deliveries.look_at(0, &mut socket, now + HOLD_MAX);
+    assert!(deliveries.are_settled(), "the job is not confirmed");
+    assert!(!stays_open && socket.unconfirmed.is_reset() && socket.unconfirmed.is_held());
 }

@@ -6,8 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
+use oarlock_sync::threads::Thread;
+
 use super::port::{Port, exchange, read_all};
 use super::*;
+use crate::server::tests::{Cluster, steady};
 
 /// Sends `INCR` without a pause until the node closes the connection. Returns the number of
 /// replies.
@@ -214,4 +217,20 @@ fn a_client_that_has_left_a_busy_store_takes_no_turn() {
 
     postpone_slowly();
     exchange(&mut port.connect(), "INCR n\r\n", ":1\r\n");
+}
+
+#[test]
+fn a_port_disconnects_its_clients_when_its_node_loses_a_thread() {
+    let cluster = Cluster::new(1, steady());
+    let node = &cluster.servers[0];
+    let front = FrontEnd::new(node.client(), RespOptions::default());
+    let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = RespListener::start(socket, front, None).unwrap();
+    let mut client = TcpStream::connect(listener.local_addr()).unwrap();
+    client.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    exchange(&mut client, "PING\r\n", "+PONG\r\n");
+
+    let _entered = node.replicated().raft().thread_supervisor().enter();
+    let _lost = Thread::needed("lost").spawn_fallible(|| Err("the test ends it")).unwrap();
+    assert_eq!(read_all(client), "");
 }

@@ -15,6 +15,7 @@ mod port;
 mod recorded;
 mod settings;
 mod sockets;
+mod stepped;
 mod subscribers;
 mod users;
 mod waits;

@@ -273,3 +273,20 @@ mod scripts {
         client.check_dialogue("DBSIZE => :1");
     }
 }
+
+#[test]
+fn config_get_tells_how_many_databases_can_be_selected() {
+    client().check_dialogue(
+        "CONFIG GET databases => *2 $9 databases $2 16
+         SELECT 15; SELECT 16 => +OK -ERR DB index is out of range",
+    );
+}
+
+#[test]
+fn slowlog_len_counts_the_entries_up_to_their_limit() {
+    client().check_dialogue(
+        "CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 3 => +OK
+         INCR n; INCR n; INCR n; INCR n; SLOWLOG LEN => :1 :2 :3 :4 :3
+         CONFIG SET slowlog-log-slower-than -1; SLOWLOG RESET; SLOWLOG LEN => +OK +OK :0",
+    );
+}

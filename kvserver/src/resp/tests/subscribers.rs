@@ -232,3 +232,23 @@ fn a_publisher_waits_for_an_event_loop_that_is_behind() {
     }
     exchange(&mut subscriber, "PING x\r\n", &array("pong x"));
 }
+
+#[test]
+fn shardnumsub_counts_only_the_subscribers_of_shard_channels() {
+    let port = Port::at_highest_level(1);
+    let _subscribers = [port.subscriber("ssubscribe", "a"), port.subscriber("subscribe", "b")];
+    exchange(&mut port.connect(), "PUBSUB SHARDNUMSUB a b\r\n", &array("a :1 b :0"));
+}
+
+#[test]
+fn client_list_tells_subscribers_from_normal_clients() {
+    let port = Port::at_highest_level(1);
+    let _subscriber = port.subscriber("subscribe", "news");
+    let mut client = port.redis("");
+
+    for (client_type, field) in [("pubsub", " sub=1 "), ("normal", " sub=0 ")] {
+        let list: String =
+            redis::cmd("CLIENT").arg(&["LIST", "TYPE", client_type]).query(&mut client).unwrap();
+        assert!(list.lines().count() == 1 && list.contains(field), "{client_type}: {list}");
+    }
+}

@@ -1,0 +1,106 @@
+//! Connections on real sockets. The test takes the place of the event loop, and so fixes the order of
+//! their events.
+
+use std::io::Write;
+use std::net::{TcpListener, TcpStream};
+use std::time::Instant;
+
+use super::*;
+use crate::resp::connection::permit::{Permit, Purpose};
+use crate::resp::connection::{ClientSocket, Phase, unread_bytes};
+use crate::resp::conversation::{Conversation, Next};
+use crate::resp::event_queue::poller::{Poller, Ready};
+use crate::resp::event_queue::{Entrance, EventQueue};
+use crate::resp::serving::memory::LoopHandle;
+use crate::resp::serving::{Driver, PortState};
+
+/// The client's end and the node's end of a new connection.
+pub(super) fn socket_pair() -> (TcpStream, ClientSocket) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    let (stream, _) = listener.accept().unwrap();
+    (client, ClientSocket::new(stream, false, Entrance::Open, Instant::now()).unwrap())
+}
+
+/// Waits for the kernel to pass a packet from one end to the other.
+#[track_caller]
+pub(super) fn wait_until(has_arrived: impl Fn() -> bool) {
+    let started = Instant::now();
+    while !has_arrived() {
+        assert!(started.elapsed() < Duration::from_secs(30), "the packet never came");
+        std::thread::yield_now();
+    }
+}
+
+/// Like [`socket_pair`], for a Redis client of `front`.
+fn connect(front: &Arc<FrontEnd>) -> (TcpStream, ClientSocket) {
+    let (client, mut socket) = socket_pair();
+    let conversation = Conversation::new(Arc::clone(front), front.add_client(None, None).unwrap());
+    socket.phase = Phase::Active(Box::new(conversation));
+    (client, socket)
+}
+
+fn driver_of(front: &Arc<FrontEnd>) -> Driver {
+    let port = PortState {
+        front: Arc::clone(front),
+        other: None,
+        tls: None,
+        connections: 0.into(),
+        has_workers: false.into(),
+        loops: [LoopHandle::new(EventQueue::new(Poller::new().unwrap()))].into(),
+    };
+    Driver::new(Arc::new(port), 0)
+}
+
+/// Executes commands until the connection has to wait.
+fn advance(socket: &mut ClientSocket, now: Instant) -> Next {
+    std::iter::from_fn(|| socket.advance(now)).find(|next| !matches!(next, Next::More)).unwrap()
+}
+
+/// A pipeline of `count` writes, each a little longer than 1 KiB.
+fn writes(count: usize) -> Vec<u8> {
+    format!("APPEND k {}\r\n", "x".repeat(1 << 10)).repeat(count).into_bytes()
+}
+
+#[test]
+fn a_long_pipeline_stays_in_its_socket_while_memory_is_scarce() {
+    let options = RespOptions { clients_bytes_max: 1 << 20, ..RespOptions::default() };
+    let front = TestClient::with(options).front;
+    let mut driver = driver_of(&front);
+    let pipeline = writes(16);
+    let len = pipeline.len() as u64;
+    let mut send_pipeline = |token| {
+        let (mut client, mut socket) = connect(&front);
+        client.write_all(&pipeline).unwrap();
+        wait_until(|| unread_bytes(&socket.stream) == len);
+
+        let ready = Ready { token, is_readable: true, has_ended: false, is_gone: false };
+        driver.on_ready(&mut socket, ready).unwrap();
+        (socket.permit, unread_bytes(&socket.stream))
+    };
+    assert_eq!(send_pipeline(0), (Permit::None, 0));
+
+    // Other clients leave room for the permit of one such pipeline.
+    front.memory.connections.replace(0, 800 << 10);
+    assert_eq!(send_pipeline(1), (Permit::Granted(Purpose::Pipeline), 0));
+    assert_eq!(send_pipeline(2), (Permit::Awaited(Purpose::Pipeline), len));
+}
+
+#[test]
+fn an_error_that_clients_retry_rejects_the_commands_in_the_backlog_too() {
+    let front = TestClient::new().front;
+    let (_client, mut socket) = connect(&front);
+    let now = Instant::now();
+    socket.feed(b"PING\r\nINCR n\r\n", &front, now);
+    assert!(matches!(advance(&mut socket, now), Next::Ask(_)));
+
+    // The client is far ahead of its first reply, which is unsent.
+    socket.feed(&writes(64), &front, now);
+    let unparsed = socket.conversation().unwrap().unread_bytes();
+    socket.feed(&writes(2), &front, now);
+    assert_eq!(socket.conversation().unwrap().unread_bytes(), unparsed, "there is a backlog");
+
+    assert!(socket.answer(Err(&ExecuteError::Busy), Duration::ZERO, now).is_none());
+    let next = advance(&mut socket, now);
+    assert!(matches!(next, Next::NeedsInput), "no further command goes to the store");
+}
