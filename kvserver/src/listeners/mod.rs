@@ -235,3 +235,6 @@ impl Drop for Waiter {
         self.listeners.has_waiters.store(!waiters.is_empty(), Ordering::SeqCst);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -239,3 +239,6 @@ impl Places {
 fn reply(slot: ReplySlot, reply: WaitReply) {
     slot.complete(codec::encode(&reply).ok());
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,35 @@
+//! The places of clerks. The test takes the place of their thread, and states the time.
+
+use super::*;
+
+fn call(places: &mut Places, step: Step) -> Receiver<WaitReply> {
+    let (sender, reply) = unbounded();
+    let slot = ReplySlot::new(move |bytes: Option<Vec<u8>>| {
+        if let Some(bytes) = bytes {
+            sender.send(codec::decode(&bytes).unwrap()).unwrap();
+        }
+    });
+    places.on_call(WaitCall { ticket: 7, step }, slot);
+    reply
+}
+
+#[test]
+fn the_call_of_a_sleeping_clerk_is_held_for_the_whole_hold() {
+    let mut places = Places {
+        listeners: Arc::default(),
+        events: unbounded().0,
+        by_ticket: HashMap::new(),
+        deadlines: BTreeSet::new(),
+        bytes: 0,
+    };
+    let join = Step::Join(vec!["BLPOP".into(), "q".into(), "0".into()]);
+    assert_eq!(call(&mut places, join).try_recv(), Ok(WaitReply::Probe));
+
+    let asked = Instant::now();
+    let reply = call(&mut places, Step::Report { is_ready: false });
+    places.pass_deadlines(asked + HOLD * 9 / 10);
+    assert_eq!(reply.try_recv().ok(), None);
+
+    places.pass_deadlines(Instant::now() + HOLD);
+    assert_eq!(reply.try_recv(), Ok(WaitReply::Sleep));
+}
