@@ -5,7 +5,10 @@ use crossbeam_channel::{bounded, unbounded};
 use oarlock_kvserver::resp::Done;
 use oarlock_kvserver::resp::{Protocol, Store};
 use oarlock_kvserver::sharding::Action;
-use oarlock_kvserver::{Answer, Batch, ClientId, KV_REQUEST, KvCall, KvReply, Request, key_slot};
+use oarlock_kvserver::{
+    Answer, Batch, ClientId, KV_REQUEST, KvCall, KvReply, Level, Request, key_slot,
+};
+use oarlock_raft::PeerId;
 use oarlock_rpc::{ReplySlot, Service, codec};
 
 use super::clerk_service::ClerkService;
@@ -139,4 +142,39 @@ fn a_script_is_brought_to_another_group_in_a_round_of_its_own_and_only_once() {
         assert!(matches!(&answers[..], [Answer::Reply(it)] if it.starts_with(b"-NOSCRIPT")));
         assert_eq!(rounds, expected_rounds);
     }
+}
+
+#[test]
+fn the_slots_of_each_group_are_listed_with_its_leader() {
+    let test = TestRouter::new();
+    let halves = vec![(0..8192, PeerId(1)), (8192..16384, PeerId(1))];
+    assert_eq!(test.router.slot_leaders(), Some(halves));
+}
+
+#[test]
+fn the_counts_of_keys_and_the_peak_of_memory_are_sums_over_the_groups() {
+    let test = TestRouter::new();
+    for key in [OF_FIRST, OF_SECOND] {
+        test.command(&["SET", key, "value", "EX", "100000"]);
+    }
+    let peak_of =
+        |group| test.single.node.member_of(group).unwrap().client().key_counts().data_bytes_peak;
+
+    let counts = test.router.key_counts();
+    assert_eq!((counts.keys[0], counts.expiring[0]), (2, 2));
+    assert_eq!(counts.data_bytes_peak, peak_of(FIRST) + peak_of(SECOND));
+}
+
+#[test]
+fn a_level_above_the_one_that_the_node_holds_is_refused() {
+    let single = SingleNode::holding(Some(Level::TWO));
+    let router = single.node.store();
+
+    // The level thread notes the members' reports only after it has raised the level.
+    let deadline = Instant::now() + PATIENCE;
+    while router.check_level(Level::THREE).is_ok() {
+        assert!(Instant::now() < deadline, "level 3 is still accepted");
+        std::thread::yield_now();
+    }
+    assert_eq!(router.check_level(Level::TWO), Ok(()));
 }

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::after;
-use oarlock_kvserver::{KvOptions, Op};
+use oarlock_kvserver::{KvExtras, KvOptions, Level, Op};
 use oarlock_raft::{Cluster, PeerId};
 use oarlock_storage::{DiskOptions, MemoryPersister};
 use tempfile::TempDir;
 
 use crate::controller::cluster::GroupChange;
+use crate::node::host::PlacementOptions;
 use crate::node::local_groups::LocalGroups;
 use crate::node::messages::{ShardCommand, ShardOutput};
 use crate::node::server::ShardedNode;
@@ -27,11 +28,28 @@ pub(in crate::node) struct SingleNode {
 impl SingleNode {
     /// A node whose only group has a leader, and is at the highest level.
     pub(in crate::node) fn with_one_group() -> Self {
+        Self::holding(None)
+    }
+
+    /// A node whose only group has a leader, and rises to no level above `hold_level`.
+    pub(in crate::node) fn holding(hold_level: Option<Level>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let cluster = Cluster::of(PeerId(1), BTreeMap::new());
         let persister = Box::new(MemoryPersister::new());
         let options = KvOptions { request_timeout: PATIENCE, ..KvOptions::default() };
-        let node = ShardedNode::open(cluster, persister, options, dir.path(), DiskOptions::new(1));
+        let disk = DiskOptions::new(1);
+        let mut extras = KvExtras::default();
+        extras.hold_level = hold_level;
+        let placement = PlacementOptions::default();
+        let node = ShardedNode::open_with(
+            cluster,
+            persister,
+            options,
+            dir.path(),
+            disk,
+            extras,
+            placement,
+        );
 
         let node = node.unwrap();
         node.store().execute(vec![Op::Index]).unwrap();
