@@ -24,6 +24,14 @@ impl User {
     }
 }
 
+impl Caller {
+    /// A caller that is no user. Every store that has users refuses it.
+    #[doc(hidden)]
+    pub fn without_login() -> Self {
+        Self { name: "".into(), made_at: u64::MAX, settings_changes: 0, login: LoginCheck::None }
+    }
+}
+
 impl Keyspace {
     /// Replaces each of `ops` that its caller may not send any more by an [`Op::Denied`], and a transaction
     /// as a whole. `batch` says which operations are transactions; those that it does not describe are one.

@@ -132,9 +132,10 @@ impl ClientState {
         self.login.is_some()
     }
 
-    /// The client's user, for a request of the commands that are admitted now.
+    /// The client's user, for a request of the commands that are admitted now. The store checks no right
+    /// for `None`, so a client without a login must never get that.
     pub(in crate::resp) fn caller(&self) -> Option<Caller> {
-        self.login.as_ref()?.caller()
+        self.login.as_ref().map_or_else(|| Some(Caller::without_login()), Login::caller)
     }
 
     /// Changes the client's user, also in the client list.

@@ -76,8 +76,10 @@ impl Conversation {
 
     /// Takes up the changes of the client's user, which may end the conversation.
     pub(in crate::resp) fn review_login(&mut self) {
-        // The request in flight settles a new login, and may itself be the change that would end it.
-        if self.is_waiting() && self.state.login.as_ref().is_some_and(|it| !it.is_confirmed()) {
+        // The request in flight settles a new login, and may itself be the change that would end it. But no
+        // request checks a subscriber's messages.
+        let is_new = self.state.login.as_ref().is_some_and(|it| !it.is_confirmed());
+        if is_new && self.is_waiting() && !self.is_subscriber() {
             return;
         }
 

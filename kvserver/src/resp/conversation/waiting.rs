@@ -63,6 +63,10 @@ impl Conversation {
         now: Instant,
         out: &mut Vec<u8>,
     ) -> Option<StoreRequest> {
+        // A client that was told to leave during an attempt may have lost the right to the next one.
+        if self.state.is_closing {
+            self.end_wait();
+        }
         match self.blocked.as_mut()?.step(&self.state.client, self.may_sleep, now) {
             Step::Attempt(request) => {
                 let request = StoreRequest { caller: self.state.caller(), ..request };

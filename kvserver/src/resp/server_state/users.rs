@@ -73,6 +73,9 @@ pub(in crate::resp) struct Login {
     changes: u64,
     /// Present until the proof has been checked against current users.
     unconfirmed: Option<Proof>,
+    /// Whether the node was in step at the last review. A node in quarantine is not: it may have wrong
+    /// users under the right number of changes.
+    is_in_step: bool,
 }
 
 impl Login {
@@ -102,7 +105,7 @@ impl Login {
             Some(Proof::Certificate) => LoginCheck::Certificate,
             Some(Proof::Password(_)) | None => LoginCheck::None,
         };
-        self.user.as_caller(self.changes, check)
+        self.user.as_caller(if self.is_in_step { self.changes } else { 0 }, check)
     }
 }
 
@@ -173,7 +176,7 @@ impl KnownUsers {
         let unconfirmed = (!self.can_confirm()).then_some(proof);
         let changes = self.changes();
         let user = self.get(name).filter(|user| proof.is_good_for(user))?;
-        Some(Login { user, changes, unconfirmed })
+        Some(Login { user, changes, unconfirmed, is_in_step: self.store.is_in_step() })
     }
 
     /// The login of a connection that has not named a user, if it gets one.
@@ -194,6 +197,7 @@ impl KnownUsers {
 
     /// Brings `login` up to date. As in Redis, it outlasts the password that it was granted for.
     pub(in crate::resp) fn review(&self, login: &mut Login) -> Review {
+        login.is_in_step = self.store.is_in_step();
         let proof = login.unconfirmed;
         let is_confirmed_now = login.unconfirmed.take_if(|_| self.can_confirm()).is_some();
         let changes = self.changes();

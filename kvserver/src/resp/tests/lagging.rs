@@ -2,6 +2,7 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use oarlock_keyspace::{Callers, OpError};
@@ -24,6 +25,7 @@ struct Frozen {
     late_settings: Mutex<Option<Settings>>,
     /// The error with which its next request fails.
     failure: Mutex<Option<ExecuteError>>,
+    is_in_step: AtomicBool,
 }
 
 impl Store for Frozen {
@@ -44,6 +46,10 @@ impl Store for Frozen {
 
     fn may_lag(&self) -> bool {
         true
+    }
+
+    fn is_in_step(&self) -> bool {
+        self.is_in_step.load(Ordering::SeqCst)
     }
 
     fn settings(&self) -> Settings {
@@ -160,6 +166,7 @@ impl Scene {
             settings,
             late_settings: Mutex::default(),
             failure: Mutex::default(),
+            is_in_step: AtomicBool::new(true),
         })
     }
 
@@ -207,6 +214,20 @@ fn a_right_that_was_taken_away_is_gone_at_a_node_that_does_not_know_it() {
         assert!(reply.contains(expected), "after {rules}, {command} gives {reply}");
         assert_eq!(scene.admin.ask("EXISTS k q"), ":0", "after {rules}, {command} has written");
     }
+}
+
+#[test]
+fn a_node_that_is_out_of_step_grants_no_right_by_wrong_users_of_the_present_version() {
+    let [mut scene, mut diverged] = [(); 2].map(|()| Scene::new());
+    scene.admin.ask("ACL SETUSER app -set");
+    diverged.admin.ask("ACL SETUSER app -del");
+    assert_eq!(scene.settings().changes(), diverged.settings().changes());
+
+    let store = scene.frozen_store();
+    *store.settings.lock() = diverged.settings();
+    store.is_in_step.store(false, Ordering::SeqCst);
+    let node = Node::on(store);
+    assert_eq!(node.connect().ask("AUTH app a; SET k v"), RIGHT_IS_GONE);
 }
 
 #[test]

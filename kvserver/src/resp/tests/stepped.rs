@@ -104,3 +104,22 @@ fn an_error_that_clients_retry_rejects_the_commands_in_the_backlog_too() {
     let next = advance(&mut socket, now);
     assert!(matches!(next, Next::NeedsInput), "no further command goes to the store");
 }
+
+#[test]
+fn a_pop_makes_no_further_attempt_if_its_user_loses_the_right_during_one() {
+    for change in ["ACL DELUSER eve", "ACL SETUSER eve resetkeys"] {
+        let mut admin = TestClient::at_highest_level();
+        admin.check_dialogue("ACL SETUSER eve on >e ~* +@all; RPUSH q job => +OK :1");
+        let (_client, mut socket) = connect(&admin.front);
+        let now = Instant::now();
+        socket.feed(b"AUTH eve e\r\nBLPOP q 0\r\n", &admin.front, now);
+        let Next::Ask(probe) = advance(&mut socket, now) else { panic!("there is no probe") };
+        let answers = admin.store.execute_now(probe.ops.into_vec()).unwrap();
+
+        admin.send_lines(change);
+        assert!(matches!(advance(&mut socket, now), Next::NeedsAnswers));
+        assert!(socket.answer(Ok(&answers), Duration::ZERO, now).is_none());
+        let next = advance(&mut socket, now);
+        assert!(matches!(next, Next::Close), "{change}: {next:?}");
+    }
+}
