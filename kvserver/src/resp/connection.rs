@@ -277,7 +277,6 @@ impl ClientSocket {
         now: Instant,
     ) -> Option<StoreRequest> {
         self.unconfirmed.add(result.unwrap_or_default(), now);
-        self.unconfirmed.hold(now);
         let Phase::Active(conversation) = &mut self.phase else { return None };
         if let Some(eviction) = &mut self.eviction {
             let mut dropped = Vec::new();
@@ -322,8 +321,7 @@ impl ClientSocket {
 
     /// Passes received bytes to the conversation, if the connection is active.
     pub(super) fn feed(&mut self, bytes: &[u8], front: &FrontEnd, now: Instant) {
-        self.unconfirmed.end_hold();
-        if self.unconfirmed.awaits_command() {
+        if !self.unconfirmed.is_empty() {
             let acknowledged = acknowledged_bytes(&self.stream, self.wire_bytes);
             self.unconfirmed.on_input(self.input.received_bytes, acknowledged);
         }

@@ -4,11 +4,12 @@
 //! record in which the reply ends, since the client can read no part of a record before it is whole.
 //!
 //! Celery notes a job that has arrived on a second connection, and drops it if the node has died by
-//! then. So a delivery is *held* until its client sends more, or has had the time for such a note.
+//! then. So a delivery is *held* until its client sends more, or has had the time for such a note. Input
+//! that had arrived when the reply was made is no reaction to it, and does not count.
 //!
 //! A proxy acknowledges a reply in its worker's place. So with [`Confirmation::NextCommand`] a delivery
-//! also *awaits* a command: input that had not arrived when the reply was made, and is read after the
-//! reply's acknowledgement. A worker may take hours for that, so the delivery is prolonged meanwhile.
+//! also *awaits* a command: such input, read after the reply's acknowledgement. A worker may take hours
+//! for that, so the delivery is prolonged meanwhile.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -40,14 +41,16 @@ struct Delivery {
     end: u64,
     /// In the bytes that TCP acknowledges. With TLS it is [`UNPLACED`] until the reply is written.
     wire_end: u64,
+    /// How many bytes of input had arrived when the reply was made. [`UNPLACED`] until then.
+    earlier_input: u64,
+    /// It is not confirmed before this time.
+    held_until: Option<Instant>,
     awaited: Option<AwaitedCommand>,
 }
 
 /// The command that must follow the reply of a delivery.
 #[derive(Debug)]
 struct AwaitedCommand {
-    /// It ends beyond this many bytes of input. [`UNPLACED`] until the reply has its place.
-    beyond: u64,
     /// The delivery is handed back at this time.
     deadline: Option<Instant>,
 }
@@ -55,7 +58,7 @@ struct AwaitedCommand {
 /// The unconfirmed deliveries of one connection.
 #[derive(Debug, Default)]
 pub(in crate::resp) struct Unconfirmed {
-    /// Their offsets ascend. Those that await a command come last.
+    /// Their offsets ascend. Those that are held come last, and so do those that await a command.
     deliveries: VecDeque<Delivery>,
     /// When those that await a command are prolonged next.
     prolong_at: Option<Instant>,
@@ -65,12 +68,10 @@ pub(in crate::resp) struct Unconfirmed {
     pub(in crate::resp) checksum: u32,
     /// Whether the bytes that TCP acknowledges are others than those of the replies.
     pub(in crate::resp) is_encrypted: bool,
-    /// How many bytes were acknowledged at the last look.
+    /// The most bytes that any look has found acknowledged. A later look can find one less, behind a FIN.
     acknowledged: u64,
     /// Since when the oldest reply has been under way without any byte being acknowledged.
     stalled_since: Option<Instant>,
-    /// No delivery is confirmed before this time.
-    held_until: Option<Instant>,
     /// Whether the connection has ever had a delivery.
     pub(in crate::resp) is_of_worker: bool,
 }
@@ -80,7 +81,7 @@ impl Unconfirmed {
         self.deliveries.is_empty()
     }
 
-    /// Adds the deliveries among `answers`.
+    /// Adds the deliveries among `answers`, and holds them.
     pub(in crate::resp) fn add(&mut self, answers: &[Answer], now: Instant) {
         for answer in answers {
             let Answer::Delivered(delivered) = answer else { continue };
@@ -91,12 +92,12 @@ impl Unconfirmed {
 
             let awaited = match delivered.receipt.terms().unwrap_or_default().confirmation {
                 Confirmation::NextCommand { timeout } => {
-                    Some(AwaitedCommand { beyond: UNPLACED, deadline: timeout.map(|it| now + it) })
+                    Some(AwaitedCommand { deadline: timeout.map(|it| now + it) })
                 }
                 // The setting may have changed, and deliveries are confirmed in their order.
-                Confirmation::Arrival => self
-                    .awaits_command()
-                    .then_some(AwaitedCommand { beyond: UNPLACED, deadline: None }),
+                Confirmation::Arrival => {
+                    self.awaits_command().then_some(AwaitedCommand { deadline: None })
+                }
             };
             if !self.awaits_command() {
                 self.prolong_at = awaited.as_ref().map(|_| now + PROLONG_AFTER);
@@ -105,13 +106,16 @@ impl Unconfirmed {
                 receipt: delivered.receipt,
                 end: UNPLACED,
                 wire_end: UNPLACED,
+                earlier_input: UNPLACED,
+                held_until: Some(now + HOLD_MAX),
                 awaited,
             });
+            self.is_of_worker = true;
         }
     }
 
     /// Whether any delivery awaits a command.
-    pub(in crate::resp) fn awaits_command(&self) -> bool {
+    fn awaits_command(&self) -> bool {
         self.deliveries.back().is_some_and(|it| it.awaited.is_some())
     }
 
@@ -130,13 +134,14 @@ impl Unconfirmed {
     /// Records that the replies of all deliveries so far lie before `offset`. `arrived_input` tells how
     /// many bytes of input have arrived by now, read or not.
     pub(in crate::resp) fn place(&mut self, offset: u64, arrived_input: impl FnOnce() -> u64) {
-        let input = self.awaits_command().then(arrived_input);
+        if self.deliveries.back().is_none_or(|it| it.end != UNPLACED) {
+            return;
+        }
+        let earlier_input = arrived_input();
         for delivery in self.deliveries.iter_mut().rev().take_while(|it| it.end == UNPLACED) {
             delivery.end = offset;
             delivery.wire_end = if self.is_encrypted { UNPLACED } else { offset };
-            if let Some((awaited, input)) = delivery.awaited.as_mut().zip(input) {
-                awaited.beyond = input;
-            }
+            delivery.earlier_input = earlier_input;
         }
     }
 
@@ -150,38 +155,51 @@ impl Unconfirmed {
         }
     }
 
-    /// Holds the deliveries, if there are any. A hold that has begun is not prolonged.
-    pub(in crate::resp) fn hold(&mut self, now: Instant) {
-        if !self.is_empty() {
-            self.is_of_worker = true;
-            self.held_until.get_or_insert(now + HOLD_MAX);
-        }
-    }
-
     /// A hold lasts until the first look after its time, because a node that was paused cannot tell when
     /// a reset has come.
     pub(in crate::resp) fn is_held(&self) -> bool {
-        self.held_until.is_some()
+        self.first_held() < self.deliveries.len()
     }
 
-    /// Whether the next look ends the hold.
+    /// The position of the first delivery that is held.
+    fn first_held(&self) -> usize {
+        self.deliveries.partition_point(|it| it.held_until.is_none())
+    }
+
+    /// Whether the next look ends a hold.
     pub(in crate::resp) fn has_hold_run_out(&self, now: Instant) -> bool {
-        self.held_until.is_some_and(|until| until <= now)
+        self.deliveries.get(self.first_held()).is_some_and(|it| it.held_until <= Some(now))
     }
 
-    pub(in crate::resp) fn end_hold(&mut self) {
-        self.held_until = None;
+    pub(in crate::resp) fn end_holds(&mut self) {
+        self.end_holds_while(|_| true);
+    }
+
+    fn end_holds_while(&mut self, is_over: impl Fn(&Delivery) -> bool) {
+        let first = self.first_held();
+        for delivery in self.deliveries.range_mut(first..).take_while(|it| is_over(it)) {
+            delivery.held_until = None;
+        }
+    }
+
+    fn on_acknowledged(&mut self, acknowledged: u64) {
+        if acknowledged > self.acknowledged {
+            self.acknowledged = acknowledged;
+            self.stalled_since = None;
+        }
     }
 
     /// Records that `received` bytes of input have been read, and `acknowledged` bytes of replies have
     /// arrived.
     pub(in crate::resp) fn on_input(&mut self, received: u64, acknowledged: u64) {
+        self.on_acknowledged(acknowledged);
+        self.end_holds_while(|it| it.earlier_input < received);
+
         let first = self.first_awaiting();
-        for delivery in self.deliveries.range_mut(first..) {
-            let has_arrived = delivery.wire_end <= acknowledged;
-            if delivery.awaited.take_if(|it| has_arrived && it.beyond < received).is_none() {
-                break;
-            }
+        let is_followed =
+            |it: &Delivery| it.wire_end <= acknowledged && it.earlier_input < received;
+        for delivery in self.deliveries.range_mut(first..).take_while(|it| is_followed(it)) {
+            delivery.awaited = None;
         }
     }
 
@@ -237,18 +255,13 @@ impl Unconfirmed {
         acknowledged: u64,
         now: Instant,
     ) -> impl Iterator<Item = Receipt> {
-        if acknowledged > self.acknowledged {
-            self.acknowledged = acknowledged;
-            self.stalled_since = None;
-        }
-
-        let arrived = self.deliveries.partition_point(|it| it.wire_end <= acknowledged);
+        self.on_acknowledged(acknowledged);
+        let arrived = self.deliveries.partition_point(|it| it.wire_end <= self.acknowledged);
         let is_under_way = self.deliveries.get(arrived).is_some_and(|it| it.end != UNPLACED);
         self.stalled_since = is_under_way.then(|| self.stalled_since.unwrap_or(now));
 
-        self.held_until.take_if(|until| *until <= now);
-        let confirmed =
-            if self.held_until.is_some() { 0 } else { arrived.min(self.first_awaiting()) };
+        self.end_holds_while(|it| it.held_until <= Some(now));
+        let confirmed = arrived.min(self.first_held()).min(self.first_awaiting());
         self.deliveries.drain(..confirmed).map(|it| it.receipt)
     }
 

@@ -127,7 +127,7 @@ impl Deliveries {
         let ClientSocket { phase, stream, written_bytes, wire_bytes, mut unconfirmed, .. } = socket;
         drop(phase);
         let may_be_unread = unconfirmed.is_reset() && unconfirmed.is_held();
-        unconfirmed.end_hold();
+        unconfirmed.end_holds();
         if may_be_unread && !NodeMistake::ConfirmsAtReset.is_made() {
             let checksum = unconfirmed.checksum;
             let arrived = unconfirmed.take_arrived(acknowledged_bytes(&stream, wire_bytes), now);

@@ -469,7 +469,8 @@ fn an_encrypted_reply_has_arrived_once_its_whole_record_is_acknowledged() {
 
     unconfirmed.locate(150, 180);
     unconfirmed.locate(200, 260);
-    let arrived = [179, 180, 259, 260].map(|bytes| unconfirmed.take_arrived(bytes, now).count());
+    let arrived =
+        [179, 180, 259, 260].map(|bytes| unconfirmed.take_arrived(bytes, now + HOLD_MAX).count());
     assert_eq!(arrived, [0, 1, 0, 1]);
 }
 
@@ -479,7 +480,6 @@ fn the_end_of_a_hold_confirms_nothing_after_a_reset_that_the_event_loop_has_not_
     let now = Instant::now();
     let (worker, mut socket) = socket_pair();
     socket.unconfirmed.add(&answers, now);
-    socket.unconfirmed.hold(now);
     // A reply that ends at offset 0 counts as acknowledged.
     socket.unconfirmed.place(0, || 0);
 
@@ -491,4 +491,36 @@ fn the_end_of_a_hold_confirms_nothing_after_a_reset_that_the_event_loop_has_not_
     let stays_open = deliveries.look_at(0, &mut socket, now + HOLD_MAX);
     assert!(deliveries.are_settled(), "the job is not confirmed");
     assert!(!stays_open && socket.unconfirmed.is_reset() && socket.unconfirmed.is_held());
+}
+
+#[test]
+fn each_delivery_has_its_own_hold_which_no_earlier_input_ends() {
+    let answers = answers_with_delivery(&port_with(&["job"]));
+    let start = Instant::now();
+    let mut unconfirmed = Unconfirmed::default();
+    for (end, popped_at) in [(100, start), (200, start + HOLD_MAX / 2)] {
+        unconfirmed.add(&answers, popped_at);
+        unconfirmed.place(end, || 50);
+    }
+
+    unconfirmed.on_input(50, 200);
+    assert_eq!(unconfirmed.take_arrived(200, start + HOLD_MAX).count(), 1);
+    assert!(unconfirmed.is_held());
+    unconfirmed.on_input(51, 200);
+    assert_eq!(unconfirmed.take_arrived(200, start + HOLD_MAX).count(), 1);
+}
+
+#[test]
+fn quit_confirms_a_job_although_a_reset_follows() {
+    for port in [port_with(&["job"]), port_awaiting_commands(&["job"], 0)] {
+        let mut worker = port.connect();
+        exchange(&mut worker, "LPOP q\r\n", "$3\r\njob\r\n");
+
+        // The reply to `QUIT` and the node's FIN stay unacknowledged.
+        SockRef::from(&worker).set_tcp_quickack(false).unwrap();
+        SockRef::from(&worker).set_linger(Some(Duration::ZERO)).unwrap();
+        exchange(&mut worker, "QUIT\r\n", "+OK\r\n");
+        assert_eq!(read_all(worker), "");
+        assert_eq!(len_when_settled(&port), 0);
+    }
 }
