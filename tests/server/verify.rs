@@ -164,3 +164,34 @@ fn a_snapshot_in_which_a_backup_meets_damage_is_named_at_once() {
         assert_eq!(critical_finding(&nodes, leader, "damaged_file")["node"], odd);
     }
 }
+
+#[test]
+fn a_move_takes_no_rotten_value_to_the_new_group() {
+    let args = ["--verify-every", "off", "--segment-bytes", "1048576"].map(String::from).into();
+    let mut nodes =
+        Nodes::start_in(tempfile::tempdir().unwrap(), Start { args, ..Start::default() });
+    let value = vec![b'x'; 256 << 10];
+    wait_for("a write", || nodes.redis(1).set::<_, _, ()>("bar", &value).ok());
+    // The slot of `bar` is in the half that stays.
+    run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
+
+    let odd = nodes.leader();
+    run_ok(&["snapshot", "--addr", &nodes.client_addr(odd)]);
+    for path in std::fs::read_dir(nodes.dir_of(odd)).unwrap().map(|it| it.unwrap().path()) {
+        let is_large = path.metadata().is_ok_and(|it| it.len() > value.len() as u64);
+        if is_large && path.extension().is_some_and(|it| it == "snap") {
+            let file = std::fs::File::options().write(true).open(path).unwrap();
+            file.write_all_at(b"rot", 128 << 10).unwrap();
+        }
+    }
+
+    let sound = odd % 3 + 1;
+    let slot = oarlock::kvserver::key_slot(b"bar").to_string();
+    run_ok(&["group", "move", &slot, "2", "--addr", &nodes.client_addr(sound)]);
+    let moved: Vec<u8> = wait_for("a read", || nodes.redis(sound).get("bar").ok());
+    assert!(moved == value, "the rotten value has moved");
+
+    wait_for("the node stops", || nodes.ended(odd));
+    let log = std::fs::read_to_string(nodes.log_of(odd)).unwrap();
+    assert!(log.contains("slots cannot move from this replica"), "{log}");
+}

@@ -17,6 +17,7 @@
 
 use std::ops::Range;
 
+use oarlock_storage::StorageError;
 use serde::{Deserialize, Serialize};
 
 use super::{Keyspace, Sharding};
@@ -77,6 +78,23 @@ impl Keyspace {
             .flat_map(move |it| self.tree.iter_range(first_position.max(*it.start())..=*it.end()))
             .skip_while(move |record| Some(record.key) <= after.as_ref().map(Key::borrowed))
             .filter_map(|Record { key, value }| Some((key, self.as_moving(key, value?)?)))
+    }
+
+    /// Verifies the checksums of the [`moving_records`](Self::moving_records) from `after` to `through`.
+    /// `None` stands for the first and for the last.
+    #[doc(hidden)]
+    pub fn verify_moving_records(
+        &self,
+        slots: &Range<u16>,
+        after: Option<&Key>,
+        through: Option<&Key>,
+    ) -> Result<(), StorageError> {
+        let first = after.map_or(0, Key::position);
+        let last = through.map_or(u64::MAX, Key::position);
+        let mut ranges = MOVING_SPACES.into_iter().filter_map(|space| slot_positions(space, slots));
+        ranges.try_for_each(|it| {
+            self.tree.verify_range(&(first.max(*it.start())..=last.min(*it.end())))
+        })
     }
 
     /// The value of one of the [`moving_records`](Self::moving_records).

@@ -19,7 +19,7 @@ use std::mem::{replace, take};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use oarlock_storage::{Snapshot, Spill};
+use oarlock_storage::{Snapshot, Spill, StorageError};
 
 use crate::bytes::Bytes;
 use crate::key::{Key, Record, SPACES, Value, space_begin, space_last, space_of};
@@ -251,6 +251,14 @@ impl LsmTree {
         positions: RangeInclusive<u64>,
     ) -> impl Iterator<Item = Record<'_>> + Clone {
         LiveRecords::new(&self.gaps, positions, |from| self.iter_with_tombstones_from(from))
+    }
+
+    /// Verifies the checksums of what [`iter_range`](Self::iter_range) reads from the snapshot.
+    pub(crate) fn verify_range(&self, positions: &RangeInclusive<u64>) -> Result<(), StorageError> {
+        let space = space_of(*positions.start());
+        let older = self.older_unless_cleared(space).filter(|_| !positions.is_empty());
+        let mut sections = older.into_iter().flat_map(|older| older.sections(space));
+        sections.try_for_each(|section| section.verify_records(positions))
     }
 
     /// Like [`iter_from`](Self::iter_from), with tombstones. Peers differ in the tombstones that their

@@ -22,9 +22,9 @@
 use std::cell::OnceCell;
 use std::io::{self, ErrorKind, Write};
 use std::iter;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
-use oarlock_storage::Part;
+use oarlock_storage::{Part, StorageError};
 
 use crate::encoding::{Input, length, put_varint};
 use crate::key::{CHUNKS, DELIVERIES, KeyRef, Kind, Record, SCRIPTS, Value, space_of};
@@ -281,6 +281,17 @@ impl Section {
             (offset < end)
                 .then(|| RawRecord::take(&mut input).and_then(RawRecord::decode).expect(INTACT))
         })
+    }
+
+    /// Verifies the checksums of the records at `positions`, which lie in one space.
+    pub(crate) fn verify_records(
+        &self,
+        positions: &RangeInclusive<u64>,
+    ) -> Result<(), StorageError> {
+        let around = |position: &u64| self.index().range_around(*position, &self.space_starts);
+        let first = self.layout.records.start;
+        self.part
+            .check(first + around(positions.start()).start..first + around(positions.end()).end)
     }
 
     /// Verifies the checksums of the index, by which searches find their records.

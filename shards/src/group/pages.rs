@@ -79,6 +79,14 @@ impl Export<'_> {
             last_added = Some(key.clone());
             self.add(key, value, 0);
         }
+
+        // Rotten bytes would reach all replicas of the new group under a valid checksum, and the sound
+        // copies would be deleted. A panic stops this peer, and the next leader exports its own copy.
+        let after = self.to.copied_through.as_ref();
+        let through = last_added.as_ref().filter(|_| !self.to.is_copied);
+        if let Err(damage) = self.store.keyspace().verify_moving_records(slots, after, through) {
+            panic!("slots cannot move from this replica: {damage}");
+        }
         self.to.copied_through = last_added;
     }
 
