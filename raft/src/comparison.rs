@@ -58,11 +58,15 @@ pub enum Outcome {
 pub(crate) struct Examination {
     pub(crate) outcome: Outcome,
     pub(crate) damaged_files: Vec<String>,
+    /// Whether an earlier round has found that it has diverged.
+    pub(crate) was_diverged: bool,
+    /// The [`Comparison::copies`] that it knows of. Its leader may have restarted since.
+    pub(crate) copies: BTreeSet<PeerId>,
 }
 
 impl From<Outcome> for Examination {
     fn from(outcome: Outcome) -> Self {
-        Self { outcome, damaged_files: Vec::new() }
+        Self { outcome, damaged_files: Vec::new(), was_diverged: false, copies: BTreeSet::new() }
     }
 }
 
@@ -72,7 +76,7 @@ impl From<Outcome> for Examination {
 pub enum Verdict {
     /// A majority of the voters have this state.
     Agrees,
-    /// A majority of the voters have another state; or this one is damaged, and another voter's is not.
+    /// A majority of the voters have another state; or this one is damaged, and another voter can serve.
     Diverged,
     /// Another replica has another state, and no majority says which is right.
     Disputed,
@@ -104,6 +108,9 @@ pub struct Comparison {
     pub index: Index,
     /// All voters and learners, in the order of their ids.
     pub replicas: Vec<ComparedReplica>,
+    /// The members that were sent the snapshot of a [disputed](Verdict::Disputed) leader. They agree with
+    /// that leader even if it is wrong, so they cannot decide the dispute.
+    pub(crate) copies: BTreeSet<PeerId>,
 }
 
 impl Comparison {
@@ -120,12 +127,24 @@ impl Comparison {
             })
             .collect();
         let distinct: BTreeSet<Digest> = digests.values().copied().collect();
-        let is_of_majority =
-            |digest: &Digest| members.has_majority(|voter| digests.get(&voter) == Some(digest));
-        let right = distinct.iter().copied().find(is_of_majority);
-        let has_intact_voter = digests.keys().any(|id| members.is_voter(*id));
+        let mut copies: BTreeSet<PeerId> =
+            examinations.values().flat_map(|it| &it.copies).copied().collect();
+        if distinct.len() == 1 && digests.len() == examinations.len() {
+            copies.clear();
+        }
 
-        let compared = |(id, Examination { outcome, damaged_files })| {
+        let is_of_majority = |digest: &Digest| {
+            members.has_majority(|voter| {
+                digests.get(&voter) == Some(digest) && !copies.contains(&voter)
+            })
+        };
+        let right = distinct.iter().copied().find(is_of_majority);
+
+        // A voter that stays in quarantine cannot serve in the place of a damaged one.
+        let is_intact = |id: &PeerId| members.is_voter(*id) && !examinations[id].was_diverged;
+        let has_intact_voter = right.is_some() || digests.keys().any(is_intact);
+
+        let compared = |(id, Examination { outcome, damaged_files, .. })| {
             let verdict = match (&outcome, right) {
                 (Outcome::Digest(own), Some(right)) if *own == right => Verdict::Agrees,
                 (Outcome::Digest(_), Some(_)) => Verdict::Diverged,
@@ -136,7 +155,7 @@ impl Comparison {
             ComparedReplica { id, outcome, verdict, damaged_files }
         };
         let replicas = examinations.into_iter().map(compared).collect();
-        Self { round: round.id, index: round.index, replicas }
+        Self { round: round.id, index: round.index, replicas, copies }
     }
 
     /// Whether every replica has the same state, and no damaged file.

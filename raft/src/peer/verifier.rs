@@ -158,7 +158,7 @@ impl Verifier<'_> {
         if let Outcome::Failed(why) = &outcome {
             log::warn!(target: "SNAP", "cannot verify this node's state and files: {why}");
         }
-        let examination = Examination { outcome, damaged_files };
+        let examination = Examination { damaged_files, ..outcome.into() };
         drop(self.shared.step(|rules, _| rules.on_examined(round, examination)));
     }
 }

@@ -110,6 +110,7 @@ impl Rules {
 
         // All learners have caught up: change the voters.
         let voters = change.voters_after(&configuration);
+        self.check_keeps_right_state(&voters)?;
         if !self.are_reachable(&voters, now)? {
             return Ok(ChangeState::Committing(configuration));
         }

@@ -7,9 +7,11 @@
 //! committed entries, and must refuse its vote to every other voter. It then campaigns, passes its log
 //! on, and transfers the leadership, without having served anything.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::{Role, Rules};
+use crate::change::ChangeError;
 use crate::comparison::Verdict;
 use crate::message::RequestVoteArgs;
 use crate::types::PeerId;
@@ -99,6 +101,23 @@ impl Rules {
             declined_until.insert(transfer.to, now + DECLINED_FOR);
             self.wake.leader = true;
         }
+    }
+
+    /// Fails if a change to these `voters` drops one whose state is known to be right, and leaves no
+    /// majority that has not diverged. The wrong state could not be outvoted any more.
+    pub(super) fn check_keeps_right_state(
+        &self,
+        voters: &BTreeSet<PeerId>,
+    ) -> Result<(), ChangeError> {
+        let Some(latest) = &self.verification.known.latest else { return Ok(()) };
+        let mut dropped = self.configuration().voters().difference(voters);
+        let sound = voters.iter().filter(|it| latest.verdict_of(**it) != Verdict::Diverged).count();
+        if 2 * sound <= voters.len() && dropped.any(|it| latest.verdict_of(*it) == Verdict::Agrees)
+        {
+            // Like a voter that has lost its data, a diverged one counts as silent.
+            return Err(ChangeError::Unreachable { voters: voters.len(), reachable: sound });
+        }
+        Ok(())
     }
 
     /// Whether `peer` would take the leadership, as far as this peer knows.

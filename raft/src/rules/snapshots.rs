@@ -202,6 +202,7 @@ impl Rules {
         };
         crate::trace!(self, "SNAP", "→ S{peer} begins {}", snapshot.meta.last_included);
         self.progress_of(peer).begin_transfer(snapshot);
+        self.note_copy(peer);
         Due::Now(self.chunk_to(peer, view.now))
     }
 

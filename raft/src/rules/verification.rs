@@ -160,6 +160,19 @@ impl Rules {
         }
     }
 
+    /// Notes that `peer` is sent this leader's snapshot. If this leader's state is in dispute, a round begins
+    /// anew, which tells all members that `peer` is a mere copy.
+    pub(super) fn note_copy(&mut self, peer: PeerId) {
+        let Some(latest) = &mut self.verification.known.latest else { return };
+        let is_in_dispute = latest.verdict_of(self.me) == Verdict::Disputed
+            || (!latest.copies.is_empty() && latest.verdict_of(self.me) != Verdict::Agrees);
+        if is_in_dispute && latest.copies.insert(peer) {
+            self.verification.collection = None;
+            self.verification.schedule.is_asked = true;
+            self.wake.verifier = true;
+        }
+    }
+
     /// Asks for a comparison, or with the `ticket` of an earlier call, for its state.
     pub(crate) fn pursue_verification(&mut self, ticket: Option<RoundId>) -> VerifyState {
         let serves = |it: &&Comparison| {
@@ -212,10 +225,13 @@ impl Rules {
             return Outcome::Failed("its state machine makes no digests".to_owned()).into();
         }
         self.join_round(round);
-        match &self.verification.own {
+        let examination = match &self.verification.own {
             Some((own, examination)) if *own == round => examination.clone(),
             _ => Outcome::Missed.into(),
-        }
+        };
+        let latest = self.verification.known.latest.as_ref();
+        let copies = latest.map(|it| it.copies.clone()).unwrap_or_default();
+        Examination { was_diverged: self.is_diverged(), copies, ..examination }
     }
 
     /// Gives up the examination of an earlier round, and waits for the index of `round`.

@@ -337,6 +337,9 @@ fn pursue(
                 watch.pause();
                 continue;
             }
+            Some(Err(error @ ChangeError::Unreachable { .. })) => bail!(
+                "{error}. A node whose data is lost or wrong does not count either: see `oarlock health`"
+            ),
             Some(Err(error)) => bail!("{error}"),
         }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::change::{Change, ChangeError};
 use crate::digest::Digest;
 use crate::message::{RequestVoteArgs, TimeoutNowArgs, TimeoutNowReply};
 use crate::rules::elected::{answer, leader_of, send, write};
@@ -276,4 +277,49 @@ fn only_a_later_comparison_in_which_the_peer_agrees_ends_its_quarantine() {
     assert!(hear(2, [0, 0, 0]), "that result is older");
     assert!(hear(4, [0, 1, 2]));
     assert!(!hear(5, [1, 1, 2]));
+}
+
+#[test]
+fn a_copy_of_a_disputed_leader_does_not_decide_the_dispute() {
+    let verdict_after = |leader: &mut Leader, states: [Option<u8>; 2]| {
+        leader.round(|_, peer| states[peer.0 as usize - 1].map(digest_of)).verdict_of(PeerId(1))
+    };
+    let mut leader = Leader::new();
+    assert_eq!(verdict_after(&mut leader, [Some(1), None]), Verdict::Disputed);
+
+    leader.rules.note_copy(PeerId(2));
+    assert_eq!(verdict_after(&mut leader, [None, Some(0)]), Verdict::Unknown);
+    assert_eq!(verdict_after(&mut leader, [Some(1), Some(0)]), Verdict::Disputed);
+
+    // Once all have agreed, a snapshot costs no member its say.
+    assert_eq!(verdict_after(&mut leader, [Some(0), Some(0)]), Verdict::Agrees);
+    leader.rules.note_copy(PeerId(2));
+    assert_eq!(verdict_after(&mut leader, [Some(1), Some(0)]), Verdict::Diverged);
+}
+
+#[test]
+fn damage_sends_no_voter_into_quarantine_if_all_others_are_there() {
+    let Leader { mut rules, now, .. } = Leader::new();
+    rules.begin_verifying(true, now);
+    let round = Round { id: RoundId { term: 1, number: 1 }, index: 1, is_asked: false };
+    rules.handle_digest(round);
+    rules.on_examined(round, digest_of(0));
+
+    let mut examinations = BTreeMap::from(FOLLOWERS.map(|peer| (peer, Outcome::Damaged.into())));
+    examinations.insert(PeerId(0), rules.handle_digest(round));
+    let comparison = Comparison::judge(round, rules.configuration(), examinations);
+    assert_eq!(FOLLOWERS.map(|peer| comparison.verdict_of(peer)), [Verdict::Unknown; 2]);
+}
+
+#[test]
+fn a_sound_voter_cannot_leave_if_it_is_needed_to_outvote_a_diverged_one() {
+    let mut leader = Leader::new();
+    leader.round(|_, peer| Some(digest_of((peer == PeerId(1)).into())));
+    leader.replicate();
+
+    let mut remove = |peer| {
+        leader.rules.advance_membership_change(&Change::default().removing(peer), leader.now).err()
+    };
+    assert_eq!(remove(PeerId(2)), Some(ChangeError::Unreachable { voters: 2, reachable: 1 }));
+    assert_eq!(remove(PeerId(1)), None);
 }
