@@ -31,6 +31,8 @@ pub(crate) struct NeededFiles {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Needed {
+    /// `VOTE` is not needed: a start writes it anew from the log.
+    Identity,
     Segment(u64),
     Snapshot(EntryId),
 }
@@ -38,7 +40,12 @@ enum Needed {
 impl NeededFiles {
     fn all(&self) -> impl Iterator<Item = Needed> {
         let segments = (self.sealed.start..=self.sealed.end).map(Needed::Segment);
-        self.snapshots.iter().copied().map(Needed::Snapshot).chain(segments)
+        self.snapshots
+            .iter()
+            .copied()
+            .map(Needed::Snapshot)
+            .chain(segments)
+            .chain([Needed::Identity])
     }
 }
 
@@ -85,6 +92,7 @@ impl DiskScrubber {
         goes_on: &mut dyn FnMut(u64) -> bool,
     ) -> Result<(), StorageError> {
         match file {
+            Needed::Identity => directory::read_identity(&self.files).map(drop),
             Needed::Segment(number) => self.verify_segment(number, goes_on),
             Needed::Snapshot(id) => {
                 snapshot::scrub(&self.files, id, self.identity.cluster_id, goes_on)

@@ -136,3 +136,12 @@ fn the_mark_of_a_diverged_state_outlasts_a_restart() {
         was_diverged = is_diverged;
     }
 }
+
+#[test]
+fn a_changed_byte_is_found_in_the_identity() {
+    let dir = tempfile::tempdir().unwrap();
+    let directory = Directory::open(dir.path());
+    flip(&dir.path().join("IDENTITY"), 20);
+    let damage = directory.scrub();
+    assert!(matches!(&damage[..], [only] if only.contains("IDENTITY is damaged")), "{damage:?}");
+}
