@@ -210,8 +210,8 @@ impl Fault<'_> {
             listed("node", &Vec::from_iter(nodes)),
             self.in_groups()
         );
-        let first = "If a replica is down, start it and run `oarlock verify`. Otherwise take a backup \
-                     at each of those nodes, and decide which to believe.";
+        let first = "If a replica is down, start it and run `oarlock verify`. If the difference \
+                     stays undecided, take a backup at each of those nodes, and decide which to believe.";
         let (then, command) = if self.all_groups.len() == 1 {
             (
                 "Remove the others, and then add nodes with empty directories:",
@@ -245,7 +245,8 @@ impl Fault<'_> {
         }
         finding(
             "No other node has that data, and this one may not start again. Take a backup now, and \
-             restore it on a sound disk. If that fails, restore an earlier one:",
+             restore it on a sound disk. If the backup fails, restart the node, which replaces a \
+             damaged snapshot from its log if it can, and try again. An earlier backup is the last resort:",
         )
         .typing("oarlock backup DIRECTORY")
     }
@@ -255,7 +256,8 @@ impl Fault<'_> {
         if self.picture.has_member_list && self.has_leaders() && !self.may_stop.contains(&node) {
             finding.cure.push_str(
                 " Do not stop it yet, since no sound majority is left without it. Take a backup. Then \
-                 mend the other nodes, or list and start further ones, until it may be stopped.",
+                 mend the other nodes, or list and start further ones, until it may be stopped. If it \
+                 stops by itself, start it again with its directory.",
             );
             return finding;
         }
