@@ -77,12 +77,20 @@ impl<M: StateMachine<Output: Wire> + Default> Cluster<M> {
         self.nodes.insert(id, Node::start(&site, M::default(), options).unwrap());
     }
 
-    /// [`leader`](Self::leader), once every node is connected to it.
+    /// [`leader`](Self::leader), once every node is connected to it, and has acknowledged its whole log. A
+    /// node that starts after the bootstrap reads sooner, but counts in no election until then.
     fn settled(&self) -> (PeerId, Vec<PeerId>) {
         for node in self.nodes.values() {
             node.read(|_| ()).unwrap();
         }
-        self.leader()
+        oarlock_processes::wait_for("all nodes have the log", || {
+            let (leader, others) = self.leader();
+            let status = self.nodes[&leader].raft().status();
+            let has_log = |id: &PeerId| {
+                status.peers.iter().any(|it| it.id == *id && it.match_index == status.last_index)
+            };
+            others.iter().all(has_log).then_some((leader, others))
+        })
     }
 
     /// The current leader, and the other nodes.
