@@ -175,15 +175,23 @@ fn a_move_takes_no_rotten_value_to_the_new_group() {
     // The slot of `bar` is in the half that stays.
     run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
 
+    // Each node takes a snapshot soon after a change of users.
+    let new_user = redis::cmd("ACL").arg(&["SETUSER", "app"]).clone();
+    wait_for("a new user", || new_user.exec(&mut nodes.redis(1)).ok());
     let odd = nodes.leader();
-    run_ok(&["snapshot", "--addr", &nodes.client_addr(odd)]);
-    for path in std::fs::read_dir(nodes.dir_of(odd)).unwrap().map(|it| it.unwrap().path()) {
-        let is_large = path.metadata().is_ok_and(|it| it.len() > value.len() as u64);
-        if is_large && path.extension().is_some_and(|it| it == "snap") {
-            let file = std::fs::File::options().write(true).open(path).unwrap();
-            file.write_all_at(b"rot", 128 << 10).unwrap();
-        }
-    }
+    let snapshot = wait_for("a snapshot with the value", || {
+        let mut paths = std::fs::read_dir(nodes.dir_of(odd)).unwrap().map(|it| it.unwrap().path());
+        paths.find(|path| {
+            path.extension().is_some_and(|it| it == "snap")
+                && path.metadata().is_ok_and(|it| it.len() > value.len() as u64)
+        })
+    });
+    let file = std::fs::File::options().write(true).open(snapshot).unwrap();
+    file.write_all_at(b"rot", 128 << 10).unwrap();
+    wait_for("the leader reads from that snapshot", || {
+        let read: Vec<u8> = redis::cmd("GETEX").arg("bar").query(&mut nodes.redis(odd)).ok()?;
+        (read != value || nodes.leader() != odd).then_some(())
+    });
 
     let sound = odd % 3 + 1;
     let slot = oarlock::kvserver::key_slot(b"bar").to_string();
