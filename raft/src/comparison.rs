@@ -76,7 +76,8 @@ impl From<Outcome> for Examination {
 pub enum Verdict {
     /// A majority of the voters have this state.
     Agrees,
-    /// A majority of the voters have another state; or this one is damaged, and another voter can serve.
+    /// A majority of the voters have another state, or had one in an earlier round; or
+    /// this one is damaged, and another voter can serve.
     Diverged,
     /// Another replica has another state, and no majority says which is right.
     Disputed,
@@ -129,7 +130,8 @@ impl Comparison {
         let distinct: BTreeSet<Digest> = digests.values().copied().collect();
         let mut copies: BTreeSet<PeerId> =
             examinations.values().flat_map(|it| &it.copies).copied().collect();
-        if distinct.len() == 1 && digests.len() == examinations.len() {
+        let is_accounted_for = |id| digests.contains_key(id) || copies.contains(id);
+        if distinct.len() == 1 && members.voters().iter().all(is_accounted_for) {
             copies.clear();
         }
 
@@ -144,11 +146,21 @@ impl Comparison {
         let is_intact = |id: &PeerId| members.is_voter(*id) && !examinations[id].was_diverged;
         let has_intact_voter = right.is_some() || digests.keys().any(is_intact);
 
+        // A dispute that was decided stays so while a part of its majority is away.
+        let stays_diverged = |id: &PeerId| {
+            examinations[id].was_diverged
+                && digests.iter().any(|(other, digest)| is_intact(other) && *digest != digests[id])
+        };
+        let (outvoted, open): (BTreeSet<PeerId>, BTreeSet<PeerId>) =
+            digests.keys().copied().partition(stays_diverged);
+        let is_disputed = open.iter().map(|id| digests[id]).collect::<BTreeSet<_>>().len() > 1;
+
         let compared = |(id, Examination { outcome, damaged_files, .. })| {
             let verdict = match (&outcome, right) {
                 (Outcome::Digest(own), Some(right)) if *own == right => Verdict::Agrees,
                 (Outcome::Digest(_), Some(_)) => Verdict::Diverged,
-                (Outcome::Digest(_), None) if distinct.len() > 1 => Verdict::Disputed,
+                (Outcome::Digest(_), None) if outvoted.contains(&id) => Verdict::Diverged,
+                (Outcome::Digest(_), None) if is_disputed => Verdict::Disputed,
                 (Outcome::Damaged, _) if has_intact_voter => Verdict::Diverged,
                 _ => Verdict::Unknown,
             };

@@ -3,13 +3,19 @@
 use super::*;
 
 /// The signs of the verdicts for replicas 0, 1, …, of which the first `voters` vote. In `outcomes` a letter
-/// stands for a state, `-` for silence, and `!` for a damaged state.
+/// stands for a state, `-` for silence, and `!` for a damaged state. A capital has diverged before.
 fn verdicts(voters: u64, outcomes: &str) -> String {
     let members = Configuration::of_voters((0..voters).map(PeerId));
-    let examination = |letter| match letter {
+    let examination = |letter: u8| match letter {
         b'-' => Outcome::Silent.into(),
         b'!' => Outcome::Damaged.into(),
-        state => Outcome::Digest(Digest::of(Box::new(vec![state])).unwrap()).into(),
+        state => {
+            let digest = Digest::of(Box::new(vec![state.to_ascii_lowercase()])).unwrap();
+            Examination {
+                was_diverged: state.is_ascii_uppercase(),
+                ..Outcome::Digest(digest).into()
+            }
+        }
     };
     let examinations = (0..).map(PeerId).zip(outcomes.bytes().map(examination)).collect();
     let round = Round { id: RoundId { term: 1, number: 1 }, index: 9, is_asked: false };
@@ -37,6 +43,10 @@ fn only_a_majority_of_the_voters_says_which_state_is_right() {
         (2, "ab", "~~"),
         (3, "abc", "~~~"),
         (3, "ab-", "~~?"),
+        (3, "aB-", "?x?"),
+        (3, "aA-", "==?"),
+        (3, "aBc", "~x~"),
+        (3, "AB-", "~~?"),
         (4, "aabb", "~~~~"),
         (5, "ababa", "=x=x="),
         (5, "aab--", "~~~??"),

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use super::{Role, Rules};
 use crate::change::ChangeError;
-use crate::comparison::Verdict;
+use crate::comparison::{Outcome, Verdict};
 use crate::message::RequestVoteArgs;
 use crate::types::PeerId;
 
@@ -103,17 +103,21 @@ impl Rules {
         }
     }
 
-    /// Fails if a change to these `voters` drops one whose state is known to be right, and leaves no
-    /// majority that has not diverged. The wrong state could not be outvoted any more.
+    /// Fails if a change to these `voters` drops one whose state has a digest and has not diverged, and
+    /// leaves no majority without the diverged ones. The wrong state could not be outvoted any more.
     pub(super) fn check_keeps_right_state(
         &self,
         voters: &BTreeSet<PeerId>,
     ) -> Result<(), ChangeError> {
         let Some(latest) = &self.verification.known.latest else { return Ok(()) };
-        let mut dropped = self.configuration().voters().difference(voters);
+        let drops_sound_voter = latest.replicas.iter().any(|it| {
+            let is_dropped = self.configuration().is_voter(it.id) && !voters.contains(&it.id);
+            is_dropped
+                && matches!(it.outcome, Outcome::Digest(_))
+                && it.verdict != Verdict::Diverged
+        });
         let sound = voters.iter().filter(|it| latest.verdict_of(**it) != Verdict::Diverged).count();
-        if 2 * sound <= voters.len() && dropped.any(|it| latest.verdict_of(*it) == Verdict::Agrees)
-        {
+        if drops_sound_voter && 2 * sound <= voters.len() {
             // Like a voter that has lost its data, a diverged one counts as silent.
             return Err(ChangeError::Unreachable { voters: voters.len(), reachable: sound });
         }
