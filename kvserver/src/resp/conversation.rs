@@ -225,6 +225,9 @@ impl Conversation {
             (Sent::Pipeline(sent), Err(error)) => {
                 sent.fail(&error, took, &self.front.stats, &mut writer);
             }
+            (Sent::Attempt(_), Ok([answer])) if answer.is_postponed() && self.state.is_closing => {
+                self.end_wait();
+            }
             (Sent::Attempt(mut request), Ok([answer])) if answer.is_postponed() => {
                 request.sharing = request.sharing.after(answer);
                 return Some(self.send(request.clone(), Sent::Attempt(request)));
