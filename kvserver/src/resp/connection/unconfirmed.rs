@@ -26,6 +26,10 @@ const STALL_MAX: Duration = Duration::from_secs(5);
 /// The longest time for which a delivery is held.
 pub(in crate::resp) const HOLD_MAX: Duration = Duration::from_secs(1);
 
+/// Beyond this many held deliveries, earlier input ends the holds too. A long pipeline of pops would
+/// otherwise use up its group's room for deliveries.
+const HELD_MAX: usize = 256;
+
 /// How long after its pop, or its last prolongation, a delivery that awaits a command is prolonged.
 /// Two prolongations in a row may fail before the store returns the delivery.
 const PROLONG_AFTER: Duration = Duration::from_millis(2500);
@@ -193,7 +197,8 @@ impl Unconfirmed {
     /// arrived.
     pub(in crate::resp) fn on_input(&mut self, received: u64, acknowledged: u64) {
         self.on_acknowledged(acknowledged);
-        self.end_holds_while(|it| it.earlier_input < received);
+        let holds_many = self.deliveries.len() - self.first_held() > HELD_MAX;
+        self.end_holds_while(|it| holds_many || it.earlier_input < received);
 
         let first = self.first_awaiting();
         let is_followed =

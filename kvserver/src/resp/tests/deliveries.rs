@@ -524,3 +524,15 @@ fn quit_confirms_a_job_although_a_reset_follows() {
         assert_eq!(len_when_settled(&port), 0);
     }
 }
+
+#[test]
+fn a_long_pipeline_of_pops_is_confirmed_as_it_is_read() {
+    let answers = answers_with_delivery(&port_with(&["job"]));
+    let now = Instant::now();
+    let mut unconfirmed = Unconfirmed::default();
+    (0..1000).for_each(|_| unconfirmed.add(&answers, now));
+    unconfirmed.place(100, || 50);
+
+    unconfirmed.on_input(20, 100);
+    assert_eq!(unconfirmed.take_arrived(100, now).count(), 1000);
+}
