@@ -170,10 +170,12 @@ fn a_move_takes_no_rotten_value_to_the_new_group() {
     let args = ["--verify-every", "off", "--segment-bytes", "1048576"].map(String::from).into();
     let mut nodes =
         Nodes::start_in(tempfile::tempdir().unwrap(), Start { args, ..Start::default() });
+    wait_for("a write", || nodes.redis(1).set::<_, _, ()>("bar", "small").ok());
+    run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
+
+    // The slot of `bar` has stayed in group 1. No snapshot that those moves have caused has this value.
     let value = vec![b'x'; 256 << 10];
     wait_for("a write", || nodes.redis(1).set::<_, _, ()>("bar", &value).ok());
-    // The slot of `bar` is in the half that stays.
-    run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
 
     // Each node takes a snapshot soon after a change of users.
     let new_user = redis::cmd("ACL").arg(&["SETUSER", "app"]).clone();
