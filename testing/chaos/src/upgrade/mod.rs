@@ -84,24 +84,25 @@ impl Steps<'_> {
         self.restart(2, Build::New)?;
         self.restart_with_snapshot(3, Build::Old)?;
         println!("a new leader has sent its snapshot to an old node");
-        self.check(1)?;
+        self.check(self.nodes.old_level)?;
 
         self.restart(3, Build::New)?;
         println!("all nodes are new, and node 1 holds the level");
-        self.check(1)?;
+        self.check(self.nodes.old_level)?;
 
         self.restart(2, Build::Old)?;
         self.restart(3, Build::Old)?;
         self.restart_with_snapshot(1, Build::New)?;
         println!("two nodes have gone back, and one of them leads");
-        self.check(1)?;
+        self.check(self.nodes.old_level)?;
 
         self.restart(2, Build::New)?;
         self.restart(3, Build::New)?;
-        self.nodes.wait_for_level(2)?;
+        let new_level = self.nodes.highest_level()?;
+        self.nodes.wait_for_level(new_level)?;
         self.restart_with_snapshot(1, Build::New)?;
         println!("all nodes are new, and none holds the level");
-        self.check(2)
+        self.check(new_level)
     }
 
     fn restart(&mut self, id: usize, build: Build) -> anyhow::Result<()> {

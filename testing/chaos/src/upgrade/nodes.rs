@@ -28,7 +28,7 @@ const PROBE_KEYS: [&str; 2] = ["{a}probe", "{b}probe"];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Build {
     Old,
-    /// The new program with `--hold-level 1`.
+    /// The new program with `--hold-level` at the level of the old one.
     Holding,
     New,
 }
@@ -38,6 +38,8 @@ pub(super) struct Nodes {
     /// Its tools are those of the new program.
     pub(super) cluster: Cluster,
     old: Program,
+    /// The highest level of the old program. It is known after the bootstrap.
+    pub(super) old_level: u64,
     groups: u64,
 }
 
@@ -49,13 +51,14 @@ impl Nodes {
             let peer = loopback(port + IDS.len() as u16);
             cluster.place(id, Addrs { client: loopback(port), peer });
         }
-        Self { cluster, old: Program::new(old), groups: 1 }
+        Self { cluster, old: Program::new(old), old_level: 1, groups: 1 }
     }
 
     /// Makes a cluster of `groups` groups, with the old program alone.
     pub(super) fn bootstrap(&mut self, groups: u64) -> anyhow::Result<()> {
         IDS.into_iter().try_for_each(|id| self.spawn(id, Build::Old))?;
         self.wait_until_all_serve()?;
+        self.old_level = self.highest_level()?;
         while self.groups < groups {
             self.old.ask(self.cluster.client_addr(1), &["group", "add"])?;
             self.groups += 1;
@@ -63,11 +66,18 @@ impl Nodes {
         self.wait_until_all_serve()
     }
 
+    /// The highest level of the program that node 1 runs. The releases of level 1 do not tell it.
+    pub(super) fn highest_level(&self) -> anyhow::Result<u64> {
+        let mut redis = connect(self.cluster.client_addr(1))?;
+        let info: redis::InfoDict = redis::cmd("INFO").query(&mut redis)?;
+        Ok(info.get("raft_highest_level").unwrap_or(1))
+    }
+
     fn spawn(&mut self, id: usize, build: Build) -> anyhow::Result<()> {
         let mut serve = self.cluster.serve(id).peers(IDS.len(), |other| self.cluster.addrs(other));
         serve = serve.flag("--snapshot-log-bytes", SNAPSHOT_LOG_BYTES);
         if build == Build::Holding {
-            serve = serve.flag("--hold-level", 1);
+            serve = serve.flag("--hold-level", self.old_level);
         }
 
         let program = if build == Build::Old { &self.old } else { &self.cluster.program };
