@@ -11,7 +11,7 @@ mod writers;
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 
 use crate::scenario::{self, Scenario};
 use nodes::{Build, IDS, Nodes};
@@ -99,6 +99,7 @@ impl Steps<'_> {
         self.restart(2, Build::New)?;
         self.restart(3, Build::New)?;
         let new_level = self.nodes.highest_level()?;
+        ensure!(new_level > self.nodes.old_level, "the new program has no higher level to rise to");
         self.nodes.wait_for_level(new_level)?;
         self.restart_with_snapshot(1, Build::New)?;
         println!("all nodes are new, and none holds the level");
