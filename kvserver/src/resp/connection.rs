@@ -25,7 +25,7 @@ use self::permit::Permit;
 use self::plaintext::PlaintextRefusal;
 use self::replies::{Replies, SharedPayload, count_replies};
 use self::tls::Tls;
-use self::unconfirmed::{Unconfirmed, acknowledged_bytes};
+use self::unconfirmed::{LastByteApart, Unconfirmed, acknowledged_bytes};
 use super::batch::closed_loop::ClosedLoopDetector;
 use super::conversation::{Conversation, Next};
 use super::event_queue::poller::Interest;
@@ -401,9 +401,12 @@ impl ClientSocket {
     /// remain. An error means that the client is gone.
     pub(super) fn write(&mut self, front: &FrontEnd, now: Instant) -> io::Result<()> {
         while self.has_replies() {
+            let is_split = self.unconfirmed.needs_prompt_acknowledgement(self.wire_bytes);
+            let stream: &mut dyn Write =
+                if is_split { &mut LastByteApart(&self.stream) } else { &mut &self.stream };
             let written = match &mut self.tls {
-                Some(tls) => tls.write(&self.stream, &mut self.out),
-                None => (&self.stream).write(self.out.unsent()).map(|len| {
+                Some(tls) => tls.write(stream, &mut self.out),
+                None => stream.write(self.out.unsent()).map(|len| {
                     self.out.consume(len);
                     (len, len)
                 }),

@@ -169,7 +169,7 @@ impl Tls {
     /// the socket in full because of that.
     pub(super) fn write(
         &mut self,
-        mut stream: &TcpStream,
+        stream: &mut dyn io::Write,
         out: &mut Replies,
     ) -> io::Result<(usize, usize)> {
         if !self.has_unsent() {
@@ -179,7 +179,7 @@ impl Tls {
             out.consume(self.sealed_bytes);
         }
 
-        let sent = self.session.send(&mut stream)?;
+        let sent = self.session.send(stream)?;
         let replies = if self.has_unsent() { 0 } else { std::mem::take(&mut self.sealed_bytes) };
         Ok((sent, replies))
     }

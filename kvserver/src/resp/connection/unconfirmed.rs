@@ -12,7 +12,7 @@
 //! for that, so the delivery is prolonged meanwhile.
 
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
@@ -224,6 +224,13 @@ impl Unconfirmed {
         self.is_reset
     }
 
+    /// Whether a job that has returned from a reset is in a reply that the socket has not taken in full.
+    /// It has taken `wire_bytes`.
+    pub(in crate::resp) fn needs_prompt_acknowledgement(&self, wire_bytes: u64) -> bool {
+        let mut unwritten = self.deliveries.iter().rev().take_while(|it| it.wire_end > wire_bytes);
+        unwritten.any(|it| it.receipt.terms().is_some_and(|terms| terms.follows_reset))
+    }
+
     /// The deliveries that must be prolonged now.
     pub(in crate::resp) fn due_for_prolongation(
         &mut self,
@@ -279,6 +286,26 @@ impl Unconfirmed {
     /// Whether a reply has been under way for [`STALL_MAX`], in which no byte was acknowledged.
     pub(in crate::resp) fn is_stalled(&self, now: Instant) -> bool {
         !self.is_empty() && self.stalled_since.is_some_and(|since| now >= since + STALL_MAX)
+    }
+}
+
+/// Writes the last byte of each buffer by itself, so that it makes a segment of its own.
+///
+/// TCP delays the acknowledgement of a lone segment, and a reset makes up for none. But Linux acknowledges
+/// two short segments as soon as its program has read them (`tcp_cleanup_rbuf`). So a client that has read
+/// the whole buffer has acknowledged all of it, or all but that byte.
+pub(in crate::resp) struct LastByteApart<'a>(pub(in crate::resp) &'a TcpStream);
+
+impl Write for LastByteApart<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match bytes {
+            [most @ .., _] if !most.is_empty() => self.0.write(most),
+            _ => self.0.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
     }
 }
 

@@ -130,8 +130,10 @@ impl Deliveries {
         unconfirmed.end_holds();
         if may_be_unread && !NodeMistake::ConfirmsAtReset.is_made() {
             let checksum = unconfirmed.checksum;
-            let arrived = unconfirmed.take_arrived(acknowledged_bytes(&stream, wire_bytes), now);
-            self.on_reset(arrived, checksum, now);
+            // One byte may be unacknowledged although the client has read it: see `LastByteApart`.
+            let arrived_bytes = wire_bytes.min(acknowledged_bytes(&stream, wire_bytes) + 1);
+            self.on_reset(unconfirmed.take_arrived(arrived_bytes, now), checksum, now);
+            self.on_early_reset(unconfirmed.take_arrived(wire_bytes, now), now);
             self.settlements.add(unconfirmed.take_beyond(0), HandBack, now);
         } else {
             self.reset_replies.forget(unconfirmed.checksum);
@@ -164,6 +166,15 @@ impl Deliveries {
         }
         if is_to_be_noted {
             self.reset_replies.note(checksum);
+        }
+    }
+
+    /// Settles the deliveries whose replies were `sent`, but unacknowledged when their connection was reset.
+    /// Their client may have read them, or never got them. So the reset is noted, and confirms none.
+    fn on_early_reset(&mut self, sent: impl Iterator<Item = Receipt>, now: Instant) {
+        for receipt in sent {
+            let settlement = if receipt.terms().is_some() { Reset } else { HandBack };
+            self.settlements.add(std::iter::once(receipt), settlement, now);
         }
     }
 

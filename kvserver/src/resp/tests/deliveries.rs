@@ -329,6 +329,24 @@ fn a_job_does_not_go_round_for_ever_if_its_workers_always_close_by_a_reset() {
     }
 }
 
+#[test]
+fn a_job_does_not_go_round_for_ever_if_its_workers_reset_before_a_delayed_acknowledgement() {
+    for len in [3, 1000, 60_000] {
+        let job = "j".repeat(len);
+        let port = port_at(crate::Level::THREE, &[&job]);
+        let mut runs = 0;
+        while len_when_settled(&port) > 0 {
+            runs += 1;
+            assert!(runs <= 2, "a job of {len} bytes runs for the third time");
+            let mut worker = port.connect();
+            SockRef::from(&worker).set_tcp_quickack(false).unwrap();
+            SockRef::from(&worker).set_linger(Some(Duration::ZERO)).unwrap();
+            exchange(&mut worker, "LPOP q\r\n", &format!("${len}\r\n{job}\r\n"));
+        }
+        assert!(runs > 0);
+    }
+}
+
 /// A client that has popped a job, and will close by a reset.
 fn worker_that_resets(port: &Port) -> TcpStream {
     let mut worker = port.connect();
