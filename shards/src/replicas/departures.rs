@@ -23,9 +23,12 @@ impl PlannerInput<'_> {
         change.check(self.nodes)?;
 
         // A broken node is replaced in one step, so that the first group never needs more votes.
-        let are_all_led = groups.into_iter().skip(1).all(|group| self.members(group).is_some());
+        // But a node with a full disk still votes, and may have a group's only replica.
+        let stays = |voter: PeerId| !leaving.contains(&voter.node());
+        let does_without = |group| self.members(group).is_some_and(|it| it.has_majority(stays));
+        let are_spare = groups.into_iter().skip(1).all(does_without);
         let are_broken = !leaving.iter().any(|node| self.is_fit(*node));
-        if !change.add.is_empty() && are_all_led && are_broken {
+        if !change.add.is_empty() && are_spare && are_broken {
             return Ok(None);
         }
         Ok(Some(Change { remove: &change.remove - &leaving, ..change.clone() }))

@@ -26,6 +26,8 @@ struct World {
     emptied: BTreeSet<PeerId>,
     /// The nodes whose replicas know that they have lost their folders.
     lost: BTreeSet<PeerId>,
+    /// The nodes whose disks are full.
+    full: BTreeSet<PeerId>,
     /// The voters of all groups, if they do not follow the desired placement.
     voters: Option<BTreeSet<PeerId>>,
     /// How many replicas were added to groups that were open.
@@ -42,6 +44,7 @@ impl World {
             silent_for: Duration::ZERO,
             emptied: BTreeSet::new(),
             lost: BTreeSet::new(),
+            full: BTreeSet::new(),
             voters: None,
             copies: 0,
         };
@@ -84,7 +87,8 @@ impl World {
             replicas.insert(group, ReplicaReport { is_lost: self.lost.contains(&node), ..report });
         }
         let zone = self.nodes[&node].clone();
-        NodeReport { process: 1, zone, is_fit: true, roster_version: desired.version, replicas }
+        let is_fit = !self.full.contains(&node);
+        NodeReport { process: 1, zone, is_fit, roster_version: desired.version, replicas }
     }
 
     fn look<T>(&self, judge: impl FnOnce(PlannerInput<'_>) -> T) -> T {
@@ -340,4 +344,17 @@ fn the_first_group_discards_what_the_withdrawn_removal_of_the_last_other_has_bro
     let moves = placement.moves();
     assert!(!moves.is_empty() && moves.iter().all(|it| it.to == FIRST));
     assert_eq!(placement.to_discard(&moves), moves);
+}
+
+#[test]
+fn a_full_node_is_drained_before_its_replacement_if_a_group_needs_its_vote() {
+    for (replicas, is_drained) in [(1, true), (3, false)] {
+        let mut world = World::new("---", 2, replicas);
+        let node = *world.nodes_of_groups()[0].first().unwrap();
+        world.full.insert(node);
+
+        let addition = Change::default().adding(PeerId(4), "d:4");
+        let before = world.look(|input| input.before_drain(&addition.clone().removing(node)));
+        assert_eq!(before, Ok(is_drained.then_some(addition)), "{replicas} replicas");
+    }
 }
