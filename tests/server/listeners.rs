@@ -85,6 +85,31 @@ fn a_restarted_node_replays_no_message() {
     assert_eq!(subscriber.get_message().unwrap().get_payload_bytes(), b"new");
 }
 
+#[test]
+fn subscribers_count_at_a_restarted_node_and_no_longer_when_their_own_has_died() {
+    let (mut nodes, leader, follower) = cluster();
+    let third = follower % 3 + 1;
+    let wait_for_count = |nodes: &Nodes, id, expected: usize| {
+        wait_for(&format!("{expected} receivers at node {id}"), || {
+            nodes.redis(id).publish("news", "hello").ok().filter(|it: &usize| *it == expected)
+        });
+    };
+    let mut connection = patient(&nodes, follower);
+    let mut subscriber = connection.as_pubsub();
+    subscriber.subscribe("news").unwrap();
+    wait_for_count(&nodes, leader, 1);
+
+    nodes.kill(third);
+    nodes.start_node(third);
+    wait_for_count(&nodes, third, 1);
+    let channels =
+        redis::cmd("PUBSUB").arg("CHANNELS").query::<Vec<String>>(&mut nodes.redis(third));
+    assert_eq!(channels.unwrap(), ["news"]);
+
+    nodes.kill(follower);
+    wait_for_count(&nodes, third, 0);
+}
+
 /// With two groups, the key `a` is in the second.
 #[test]
 fn listeners_follow_their_slot_to_another_group() {

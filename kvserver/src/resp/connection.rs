@@ -579,7 +579,7 @@ impl ClientSocket {
         let Phase::Active(conversation) = &mut self.phase else { return EvictionStep::MustClose };
         match &mut self.eviction {
             None => {
-                let (parser, refused) = conversation.abandon_input();
+                let (parser, refused) = conversation.abandon_input(&mut self.out.open);
                 let mut eviction = Eviction::new(parser, refused, now);
                 if self.request.retry.take().is_some() {
                     eviction.add_unanswered(conversation.abandon_request());
@@ -653,7 +653,7 @@ impl ClientSocket {
         }
 
         // A message that must wait for a reply is kept in one piece.
-        let shared = shared.filter(|_| !conversation.is_waiting());
+        let shared = shared.filter(|_| !conversation.holds_messages());
         conversation.push_message(message, pattern, shared.is_none(), &mut self.out.open);
         match shared {
             Some(payload) => self.out.push_shared(Arc::clone(payload)),

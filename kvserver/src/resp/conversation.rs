@@ -20,6 +20,7 @@
 //! | `local` | executes transactions, and the commands about connection and node |
 //! | `waiting` | sleeps in a command that waits for data |
 //! | `messages` | serves a subscriber |
+//! | `other_nodes` | waits for a survey of the other nodes, or for an announcement to them |
 //! | `memory` | counts what the conversation holds, and gives it up |
 
 mod admission;
@@ -34,6 +35,7 @@ mod lookups;
 mod memory;
 mod messages;
 mod observe;
+mod other_nodes;
 mod pipelining;
 mod rights;
 mod subscribing;
@@ -52,6 +54,7 @@ use self::blocked::Blocked;
 use self::in_flight::{InFlight, Sent, TransactionCopy};
 use self::input::Input;
 use self::observe::Observer;
+use self::other_nodes::NodeWait;
 use self::subscribing::Subscribing;
 use super::commands::context::{ClientState, Command, Context, Handler};
 use super::commands::table::COMMANDS;
@@ -105,6 +108,7 @@ pub(super) struct Conversation {
     /// False once the connection is ending.
     may_sleep: bool,
     subscribing: Subscribing,
+    node_wait: Option<NodeWait>,
     admission: Admission,
     /// The last pipeline that failed with an error which clients retry.
     rejected: Option<RejectedPipeline>,
@@ -130,6 +134,7 @@ impl Conversation {
             blocked: None,
             may_sleep: true,
             subscribing: Subscribing::default(),
+            node_wait: None,
             admission: Admission::default(),
             rejected: None,
             slice_time: Duration::ZERO,
@@ -272,6 +277,7 @@ impl Conversation {
             if let Err(error) = self.subscribing.check_catch_up(now) {
                 self.reject_held(error);
             }
+            self.continue_node_wait(now, out);
             if self.is_paused() {
                 return Next::Sleeps;
             }
@@ -284,6 +290,10 @@ impl Conversation {
             }
 
             let request = match self.next_input() {
+                input if self.must_announce_before(input.as_ref()) => {
+                    self.await_announcement(input, now);
+                    None
+                }
                 Some(Input::Data { command, planned, bytes }) => {
                     self.add_to_pipeline(command, planned, bytes, out)
                 }
@@ -295,18 +305,8 @@ impl Conversation {
                 Some(
                     Input::NeedsUsers(command, arguments) | Input::Unchecked(command, arguments),
                 ) => Some(self.read_users(command, arguments)),
-                Some(Input::Local(command, arguments))
-                    if self.subscribing.must_catch_up(command, &self.state, &self.parser) =>
-                {
-                    self.held = Some(Input::Local(command, arguments));
-                    self.subscribing.begin_catch_up(&self.front, &self.state, &self.parser, now);
-                    None
-                }
                 Some(Input::Local(command, arguments)) => {
-                    let request = self.handle_locally(command, arguments, out);
-                    self.parser.set_limits(parse_limits(&self.state));
-                    self.unreported_command = Some(command);
-                    request
+                    self.begin_local(command, arguments, now, out)
                 }
                 Some(Input::Failed(command, error)) => {
                     self.reply_to_call(command.id, Err(error), out);

@@ -18,6 +18,7 @@
 //! | `event_queue` | the sockets and events that an event loop waits for |
 //! | `server_state` | the options, users, client list, counters and memory that all connections share |
 //! | `visitor` | applies the users to programs that are no Redis clients |
+//! | `exchange` | the calls between the front ends of a cluster |
 //! | `pipeline` | turns one client's pipelined commands into one request to the store |
 //! | `commands` | the command table, transactions, and the commands about connection and node |
 //! | `rejection` | rejects the rest of a pipeline after an error that clients retry |
@@ -38,6 +39,7 @@ mod connection;
 mod conversation;
 mod event_loop;
 mod event_queue;
+mod exchange;
 mod listener;
 mod parse;
 mod pipeline;
@@ -53,6 +55,8 @@ mod visitor;
 pub use crate::deprecated::Line;
 pub use blocking::{Connection, Flow};
 pub(crate) use commands::table::front_end_command_of;
+#[doc(hidden)]
+pub use exchange::Exchange;
 pub use listener::{RespListener, RespTls};
 pub use oarlock_keyspace::Protocol;
 pub use oarlock_keyspace::commands::Arguments as Words;

@@ -123,7 +123,7 @@ impl Pipeline {
         self.commands.push(AwaitedCommand { id, is_muted, receivers: 0 });
     }
 
-    /// Notes that the last command publishes a message, which has so many receivers at this node.
+    /// Notes that the last command publishes a message, which has so many receivers.
     pub(super) fn set_receivers(&mut self, receivers: u32) {
         if let Some(command) = self.commands.last_mut() {
             command.receivers = receivers;

@@ -3,13 +3,18 @@
 
 pub(super) mod account;
 pub(super) mod admin_right;
+pub(super) mod announcer;
+mod channel_pattern;
 pub(super) mod clients;
 pub(super) mod denials;
 pub(super) mod drops;
 pub(super) mod figures;
 pub(super) mod health;
+pub(super) mod question;
 pub(super) mod slow_log;
 pub(super) mod subscriptions;
+pub(super) mod survey;
+pub(super) mod tallies;
 mod tls_addrs;
 pub(super) mod users;
 
@@ -25,13 +30,15 @@ use oarlock_raft::{PeerId, memory};
 use parking_lot::Mutex;
 
 use self::account::{MemoryAccount, UNIT_BYTES};
-use self::clients::{Client, Clients};
+use self::clients::{Client, ClientDetails, Clients};
 use self::denials::Denials;
 use self::drops::{DropReason, Drops};
 use self::figures::{FrontEndFigures, RequestStats};
 use self::health::{HealthSource, HealthSummary};
+use self::question::{Findings, Question};
 use self::slow_log::{SlowCommand, SlowLog, Word};
 use self::subscriptions::{Subscriber, Subscriptions};
+use self::survey::Surveys;
 use self::tls_addrs::TlsAddrs;
 use self::users::KnownUsers;
 use super::Store;
@@ -98,6 +105,7 @@ pub struct FrontEnd {
     pub(super) users: Arc<KnownUsers>,
     pub(super) denials: Denials,
     pub(super) subscriptions: Arc<Subscriptions>,
+    pub(super) surveys: Surveys,
     pub(super) stats: Stats,
     pub(super) memory: Arc<MemoryAccount>,
     pub(super) started: Instant,
@@ -120,6 +128,7 @@ impl FrontEnd {
             options,
             clients: Clients::default(),
             subscriptions: Arc::default(),
+            surveys: Surveys::default(),
             stats: Stats::default(),
             started: Instant::now(),
             sentinel_hosts: Mutex::default(),
@@ -177,7 +186,29 @@ impl FrontEnd {
                 )
             })?;
         let subscriptions = Arc::clone(&self.subscriptions);
-        Ok(Subscriber::new(subscriptions, listeners, Arc::clone(&self.memory), handle))
+        let is_announced = !self.adds_up_counts(client);
+        Ok(Subscriber::new(
+            subscriptions,
+            listeners,
+            Arc::clone(&self.memory),
+            handle,
+            is_announced,
+        ))
+    }
+
+    /// Whether `client` may be of a program that asks each node for its subscribers, and adds them up. GLIDE
+    /// does so, and Socket.IO with a cluster client. With node-redis it asks only the masters.
+    fn adds_up_counts(&self, client: &Client) -> bool {
+        let ClientDetails { name, lib_name, .. } = client.details();
+        let may_add_up = name.starts_with("ioredis-cluster(")
+            || lib_name.starts_with("Glide")
+            || (lib_name.starts_with("node-redis") && self.store.slot_leaders().is_some());
+        may_add_up && self.store.settings().is_cluster_enabled()
+    }
+
+    /// This node's answer to `question`.
+    pub(super) fn answer(&self, question: &Question) -> Findings {
+        question.answer(&self.clients, &self.subscriptions, &self.stats.drops)
     }
 
     /// Records that the unauthenticated client at `addr` loses its place to a new one.

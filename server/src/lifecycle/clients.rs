@@ -3,14 +3,17 @@
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use oarlock_kvserver::resp::{FrontEnd, OtherProtocol, RespOptions};
+use oarlock_kvserver::resp::{Exchange, FrontEnd, OtherProtocol, RespOptions};
 use oarlock_raft::memory::{Watch, watch};
 use oarlock_rpc::tcp::{Caller, FIRST_BYTE, Identity, ServerOptions, TcpServer};
 use oarlock_rpc::{Router, Service};
+use oarlock_shards::node::ShardedNode;
+use oarlock_sync::threads::Thread;
 
 use super::memory;
 use crate::admin::gate;
 use crate::config::Config;
+use crate::error::Error;
 
 /// Each event loop has its own requests in flight, whose answers need room.
 const CLIENTS_BYTES_PER_EVENT_LOOP: usize = 64 << 20;
@@ -68,6 +71,15 @@ pub(super) fn rpc_on_client_address(
     let serving = Arc::clone(&server);
     let serve = move |stream: TcpStream| serving.serve_stream(stream);
     (OtherProtocol { first_byte: FIRST_BYTE, serve: Arc::new(serve) }, server)
+}
+
+/// Lets the front end count the clients of all nodes, until the result is dropped.
+pub(super) fn start_exchange(
+    exchange: Arc<Exchange>,
+    groups: Arc<ShardedNode>,
+) -> Result<Thread, Error> {
+    let started = exchange.start(move || groups.first().replicated().raft().ends());
+    started.map_err(|reason| Error::io("cannot start the thread that counts clients", reason))
 }
 
 /// Lets the rescuer in, and warns of what the node's own passwords leave open. The users may not be

@@ -25,11 +25,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_kvserver::resp::{FrontEnd, RespListener, RespOptions};
+use oarlock_kvserver::resp::{Exchange, FrontEnd, RespListener, RespOptions};
 use oarlock_node::{Site, listen_on_all};
 use oarlock_shards::node::ShardedNode;
 
-use self::clients::{ClientLimits, allow_own_passwords, rpc_on_client_address};
+use self::clients::{ClientLimits, allow_own_passwords, rpc_on_client_address, start_exchange};
 use self::end::{linger_if_removed, stop_reason, wait_for_end};
 use self::groups::{Groups, site_options};
 use self::hints::hints;
@@ -98,8 +98,18 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
         Arc::new(NodeService::new(site.id, Arc::clone(&groups), prober, Arc::clone(&reporter)));
     schedule_backups(config, &groups, &node, &reporter, &rounds)?;
 
+    let room = open_files::connection_limits(RespOptions::default().clients_max);
+    let limits = ClientLimits {
+        clients: room.clients,
+        rpc_connections: room.rpc_connections,
+        bytes_per_client: tls.bytes_per_client(),
+    };
+    let front = FrontEnd::new(groups.store(), limits.resp_options(config.password.clone()));
+    let exchange = Exchange::new(site.id, Arc::clone(&front));
+
     let to_clients = groups.to_clients().with("Node", Arc::clone(&node) as _);
     let to_peers = groups.to_peers().with("Node", Arc::clone(&node) as _);
+    let to_peers = to_peers.with("Clients", Arc::clone(&exchange) as _);
     let to_peers = to_peers.with("Tls", Arc::clone(&reporter) as _);
     let to_peers = Arc::new(to_peers.with("Backups", Arc::clone(&reporter) as _));
     let (peer_server, mut dismissals) = match discovery {
@@ -110,13 +120,6 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
         None => (peer_listener.serve(to_peers)?, None),
     };
 
-    let room = open_files::connection_limits(RespOptions::default().clients_max);
-    let limits = ClientLimits {
-        clients: room.clients,
-        rpc_connections: room.rpc_connections,
-        bytes_per_client: tls.bytes_per_client(),
-    };
-    let front = FrontEnd::new(groups.store(), limits.resp_options(config.password.clone()));
     allow_own_passwords(config, &front);
     let (other, rpc_server) =
         rpc_on_client_address(identity, to_clients, limits, Arc::clone(&front));
@@ -125,6 +128,7 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     monitoring.start(&monitor, &front, config)?;
     let reports = reports::thread::start(&reporter, rounds, Arc::clone(&front))
         .map_err(|reason| Error::io("cannot start the thread for reports", reason))?;
+    let exchange = start_exchange(exchange, Arc::clone(&groups))?;
     let unguarded = tls.without_client_certificates(&serving.client_addrs).map_err(unreadable)?;
     let resp_tls = tls.start(&front, &rpc_server, groups.first())?;
     let resp = RespListener::start_with_tls(client_listener, front.clone(), Some(other), resp_tls);
@@ -146,7 +150,7 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     rpc_server.shutdown();
     peer_server.shutdown();
     groups.kill();
-    drop(reports);
+    drop((reports, exchange));
     reporter.schedule.wait_until_idle();
 
     if let Some(reason) = reason {

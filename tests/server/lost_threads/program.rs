@@ -62,6 +62,7 @@ const NEEDED_THREADS: &[(&str, Cue)] = &[
     ("reports", Cue::Time),
     ("resp-0", Cue::Write),
     ("resp-accept", Cue::ClientConnection),
+    ("resp-exchange", Cue::Time),
     ("rpc-look-up", Cue::StartWithPeer),
     ("rpc1-accept", Cue::PeerConnection),
     ("rpc1-b-in", Cue::StartWithPeer),

@@ -1,18 +1,17 @@
-//! `CLIENT`: how clients describe themselves, and how an operator lists and disconnects them.
+//! `CLIENT`: how clients describe themselves, and how an operator lists and disconnects those of all nodes.
 
 use std::collections::BTreeSet;
-use std::task::Wake;
-use std::time::Duration;
 
 use oarlock_keyspace::commands::integer;
-use oarlock_keyspace::{Bytes, parse_integer};
+use oarlock_keyspace::parse_integer;
 
 use super::command::help;
+use super::context::Handler::Survey;
 use super::context::Mute;
 use super::prelude::*;
 use crate::resp::server_state::FrontEnd;
-use crate::resp::server_state::clients::{Blocking, Client};
-use crate::resp::server_state::drops::DropReason;
+use crate::resp::server_state::clients::Client;
+use crate::resp::server_state::question::{Action, Condition, Question, meets_all};
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
@@ -100,7 +99,7 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Connection,
         arity: AtLeast(2),
         flags: &[Admin, NoScript, Loading, Stale],
-        handler: Local(list),
+        handler: Survey(list_question, list),
         ..DEFAULTS
     },
     Command {
@@ -110,17 +109,17 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Connection,
         arity: AtLeast(3),
         flags: &[Admin, NoScript, Loading, Stale],
-        handler: Local(kill),
+        handler: Survey(kill_question, kill),
         ..DEFAULTS
     },
     Command {
         name: "client|unblock",
-        summary: "Ends the wait of a client of this node, with TIMEOUT or ERROR",
+        summary: "Ends the wait of a client, with TIMEOUT or ERROR",
         since: "5.0.0",
         group: Group::Connection,
         arity: AtLeast(3),
         flags: &[Admin, NoScript, Loading, Stale],
-        handler: Local(unblock),
+        handler: Survey(unblock_question, unblock),
         ..DEFAULTS
     },
     Command {
@@ -242,53 +241,48 @@ fn info(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
 }
 
 /// `CLIENT LIST [TYPE type | ID id [id …]]`
-fn list(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    let mut clients = context.front.clients.all();
-    match (args.take_keyword().as_deref(), args.rest()) {
-        (None, _) => {}
-        (Some(b"TYPE"), [client_type]) => {
-            let client_type = ClientType::parse(client_type)?;
-            clients.retain(|client| ClientType::of(client) == client_type);
-        }
+fn list(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    let lines = context.ask_all(list_question, args)?.items;
+    Ok(Reply::text(lines.iter().map(|line| String::from_utf8_lossy(line) + "\n").collect()))
+}
+
+fn list_question(_: &FrontEnd, _: &Client, mut args: Args<'_>) -> CommandResult<Question> {
+    let conditions = match (args.take_keyword().as_deref(), args.rest()) {
+        (None, _) => Vec::new(),
+        (Some(b"TYPE"), [client_type]) => vec![of_type(client_type)?],
         (Some(b"ID"), ids @ [_, ..]) => {
-            let ids: Option<BTreeSet<i64>> = ids.iter().map(|id| parse_integer(id)).collect();
-            let ids = ids.ok_or_else(|| CommandError::new("Invalid client ID"))?;
-            clients.retain(|client| i64::try_from(client.id).is_ok_and(|id| ids.contains(&id)));
+            let ids: Option<Vec<i64>> = ids.iter().map(|id| parse_integer(id)).collect();
+            vec![with_ids(&ids.ok_or_else(|| CommandError::new("Invalid client ID"))?)]
         }
         _ => return Err(CommandError::Syntax),
-    }
-    Ok(Reply::text(clients.iter().map(|client| client.line() + "\n").collect()))
+    };
+    Ok(Question::Clients(conditions, Action::Describe))
 }
 
-/// The types of clients that Redis has.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ClientType {
-    Normal,
-    Subscriber,
-    /// Another server, which is never a client here.
-    Peer,
+fn with_ids(ids: &[i64]) -> Condition {
+    Condition::IdIn(ids.iter().filter_map(|id| u64::try_from(*id).ok()).collect())
 }
 
-impl ClientType {
-    fn of(client: &Client) -> Self {
-        if client.details().is_subscriber() { Self::Subscriber } else { Self::Normal }
-    }
-
-    fn parse(name: &[u8]) -> CommandResult<Self> {
-        match name.to_ascii_lowercase().as_slice() {
-            b"normal" => Ok(Self::Normal),
-            b"pubsub" => Ok(Self::Subscriber),
-            b"master" | b"slave" | b"replica" => Ok(Self::Peer),
-            _ => {
-                let name = String::from_utf8_lossy(name);
-                Err(CommandError::new(format!("Unknown client type '{name}'")))
-            }
+/// The condition for one of the types of clients that Redis has.
+fn of_type(name: &[u8]) -> CommandResult<Condition> {
+    match name.to_ascii_lowercase().as_slice() {
+        b"normal" => Ok(Condition::IsSubscriber(false)),
+        b"pubsub" => Ok(Condition::IsSubscriber(true)),
+        // Another server is never a client here.
+        b"master" | b"slave" | b"replica" => Ok(Condition::IdIn(BTreeSet::new())),
+        _ => {
+            let name = String::from_utf8_lossy(name);
+            Err(CommandError::new(format!("Unknown client type '{name}'")))
         }
     }
 }
 
 /// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`
-fn unblock(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+fn unblock(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    Ok(Reply::integer(context.ask_all(unblock_question, args)?.count > 0))
+}
+
+fn unblock_question(_: &FrontEnd, _: &Client, mut args: Args<'_>) -> CommandResult<Question> {
     let id = args.take()?;
     let is_error = match args.take_keyword().as_deref() {
         None | Some(b"TIMEOUT") => false,
@@ -298,87 +292,62 @@ fn unblock(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         }
     };
     args.finish()?;
-    let id = u64::try_from(integer(id)?).ok();
-    let Some(client) = id.and_then(|id| context.front.clients.get(id)) else {
-        return Ok(Reply::integer(false));
-    };
-
-    let mut was_blocked = false;
-    client.update(|details| {
-        was_blocked = details.blocking == Blocking::Yes;
-        if was_blocked {
-            details.blocking = Blocking::Unblocked { is_error };
-        }
-    });
-    client.wake();
-    Ok(Reply::integer(was_blocked))
+    let conditions = vec![with_ids(&[integer(id)?]), Condition::IsBlocked];
+    Ok(Question::Clients(conditions, Action::Unblock { is_error }))
 }
 
 /// `CLIENT KILL address`, or `CLIENT KILL option value [option value …]`
 fn kill(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
-    let mut clients = context.front.clients.all();
-    if let [address] = args.rest() {
-        let client = clients.iter().find(|client| client.addr.as_bytes() == &**address);
-        disconnect(context, client.ok_or_else(|| CommandError::new("No such client"))?);
-        return Ok(Reply::ok());
-    }
+    let filter = KillFilter::parse(context.front, args.clone())?;
+    let kills_caller = !filter.skips_caller && meets_all(&context.state.client, &filter.conditions);
+    let count = context.ask_all(kill_question, args.clone())?.count + usize::from(kills_caller);
+    context.state.is_closing |= kills_caller;
 
-    let filter = KillFilter::parse(context.front, args)?;
-    let own_id = context.state.client.id;
-    clients
-        .retain(|client| filter.matches(client) && !(filter.skips_caller && client.id == own_id));
-    for client in &clients {
-        disconnect(context, client);
-    }
-    Ok(Reply::integer(clients.len()))
-}
-
-fn disconnect(context: &mut Context<'_>, client: &Client) {
-    if client.id == context.state.client.id {
-        context.state.is_closing = true;
-    } else {
-        let why = format_args!("the client {} gave CLIENT KILL", context.state.client.addr);
-        context.front.stats.drops.record(DropReason::Killed, &client.addr, why);
-        client.disconnect();
+    match (args.rest(), count) {
+        ([_], 0) => Err(CommandError::new("No such client")),
+        ([_], _) => Ok(Reply::ok()),
+        _ => Ok(Reply::integer(count)),
     }
 }
 
-/// The options of `CLIENT KILL`.
-struct KillFilter<'a> {
+/// The question leaves out the caller, whose conversation ends by itself.
+fn kill_question(front: &FrontEnd, caller: &Client, args: Args<'_>) -> CommandResult<Question> {
+    let mut conditions = KillFilter::parse(front, args)?.conditions;
+    conditions.push(Condition::IdIsNot(caller.id));
+    Ok(Question::Clients(conditions, Action::Kill { by: caller.addr.clone() }))
+}
+
+/// The arguments of `CLIENT KILL`.
+struct KillFilter {
     /// A client is disconnected if it meets all of these.
-    conditions: Vec<KillCondition<'a>>,
+    conditions: Vec<Condition>,
     skips_caller: bool,
 }
 
-enum KillCondition<'a> {
-    Id(u64),
-    Address(&'a Bytes),
-    LocalAddress(&'a Bytes),
-    Type(ClientType),
-    AgeAtLeast(Duration),
-    User(&'a Bytes),
-}
+impl KillFilter {
+    fn parse(front: &FrontEnd, mut args: Args<'_>) -> CommandResult<Self> {
+        if let [address] = args.rest() {
+            let conditions = vec![Condition::Address(address.clone())];
+            return Ok(Self { conditions, skips_caller: false });
+        }
 
-impl<'a> KillFilter<'a> {
-    fn parse(front: &FrontEnd, mut args: Args<'a>) -> CommandResult<Self> {
         let mut conditions = Vec::new();
         let mut skips_caller = true;
         while let Some(option) = args.take_keyword() {
             let value = args.take()?;
             match option.as_slice() {
-                b"ID" => conditions.push(KillCondition::Id(positive(value, "client-id")?)),
-                b"ADDR" => conditions.push(KillCondition::Address(value)),
-                b"LADDR" => conditions.push(KillCondition::LocalAddress(value)),
-                b"TYPE" => conditions.push(KillCondition::Type(ClientType::parse(value)?)),
+                b"ID" => conditions.push(Condition::IdIn([positive(value, "client-id")?].into())),
+                b"ADDR" => conditions.push(Condition::Address(value.clone())),
+                b"LADDR" => conditions.push(Condition::LocalAddress(value.clone())),
+                b"TYPE" => conditions.push(of_type(value)?),
                 b"MAXAGE" if parse_integer(value).is_none() => {
                     return Err(CommandError::new("maxage is not an integer or out of range"));
                 }
                 b"MAXAGE" => {
-                    let age = Duration::from_secs(positive(value, "maxage")?);
-                    conditions.push(KillCondition::AgeAtLeast(age));
+                    conditions.push(Condition::AgeAtLeast { seconds: positive(value, "maxage")? });
                 }
                 b"USER" if front.users.get(value).is_some() => {
-                    conditions.push(KillCondition::User(value));
+                    conditions.push(Condition::User(value.clone()));
                 }
                 b"USER" => {
                     let user = String::from_utf8_lossy(value);
@@ -390,17 +359,6 @@ impl<'a> KillFilter<'a> {
             }
         }
         Ok(Self { conditions, skips_caller })
-    }
-
-    fn matches(&self, client: &Client) -> bool {
-        self.conditions.iter().all(|condition| match *condition {
-            KillCondition::Id(id) => client.id == id,
-            KillCondition::Address(address) => client.addr.as_bytes() == &**address,
-            KillCondition::LocalAddress(address) => client.local_addr.as_bytes() == &**address,
-            KillCondition::Type(client_type) => ClientType::of(client) == client_type,
-            KillCondition::AgeAtLeast(age) => client.connected.elapsed() >= age,
-            KillCondition::User(name) => client.details().user.as_bytes() == &**name,
-        })
     }
 }
 

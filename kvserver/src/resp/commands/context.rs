@@ -1,6 +1,7 @@
 //! The state of one client that commands see and change, and the kinds of handlers that a row can have.
 
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::commands::{
@@ -13,8 +14,10 @@ use oarlock_keyspace::{Bytes, Caller, Protocol, Watched};
 use crate::resp::pipeline::Ops;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::clients::Client;
+use crate::resp::server_state::question::{Findings, Question};
 use crate::resp::server_state::slow_log::Word;
 use crate::resp::server_state::subscriptions::Subscriber;
+use crate::resp::server_state::survey::Survey;
 use crate::resp::server_state::users::Login;
 
 /// The row of a command in the front end's table.
@@ -22,6 +25,9 @@ pub(crate) type Command = Spec<Handler>;
 
 /// The function of a command that the front end answers itself.
 pub(crate) type LocalHandler = fn(&mut Context<'_>, Args<'_>) -> CommandResult;
+
+/// The function that makes a client's command into a question for each node.
+pub(crate) type QuestionOf = fn(&FrontEnd, &Client, Args<'_>) -> CommandResult<Question>;
 
 /// How the front end executes a command.
 #[derive(Clone, Copy)]
@@ -42,6 +48,8 @@ pub(crate) enum Handler {
     ConfigGet(LocalHandler),
     /// Like `Local`, once the node has caught up with the leader. The reply cannot be turned off.
     Subscription(LocalHandler),
+    /// Like `Local`, once the other nodes have answered the question.
+    Survey(QuestionOf, LocalHandler),
 }
 
 /// The values of the fields that a row leaves out. A row without a handler only holds subcommands, so a
@@ -63,6 +71,7 @@ impl Context<'_> {
         | Handler::Select(function)
         | Handler::Unqueued(function)
         | Handler::Subscription(function)
+        | Handler::Survey(_, function)
         | Handler::ConfigGet(function)) = command.handler
         else {
             unreachable!("{} needs the store", command.name)
@@ -86,6 +95,33 @@ impl Context<'_> {
         }
         (result, took)
     }
+
+    /// The answers of all nodes to the question of a [`Handler::Survey`], beginning with this node's.
+    pub(in crate::resp) fn ask_all(
+        &self,
+        ask: QuestionOf,
+        args: Args<'_>,
+    ) -> CommandResult<Findings> {
+        let question = ask(self.front, &self.state.client, args)?;
+        let of_others = self.findings_of_others(&question)?;
+        let mut findings = self.front.answer(&question);
+        findings.add(of_others);
+        Ok(findings)
+    }
+
+    fn findings_of_others(&self, question: &Question) -> CommandResult<Findings> {
+        let Some(survey) = &self.state.survey else { return Ok(Findings::default()) };
+        if let Some(findings) = survey.findings(question)? {
+            return Ok(findings);
+        }
+
+        // The survey of a transaction has only counted. The effect follows now, and is not waited for.
+        let rehearsed = survey.findings(&question.clone().rehearsal())?.unwrap_or_default();
+        if rehearsed.count > 0 {
+            self.front.surveys.begin([question.clone()].into(), Waker::noop().clone());
+        }
+        Ok(rehearsed)
+    }
 }
 
 /// The settings of one connection, and its transaction.
@@ -103,6 +139,8 @@ pub(crate) struct ClientState {
     pub(crate) watching: Watching,
     /// Present while the client subscribes to anything.
     pub(in crate::resp) subscriber: Option<Box<Subscriber>>,
+    /// The survey for the present command.
+    pub(in crate::resp) survey: Option<Arc<Survey>>,
     /// Whether the last command that may wait found data at once.
     pub(crate) expects_data: bool,
     /// Whether the connection is closed once the replies so far are sent.
@@ -121,6 +159,7 @@ impl ClientState {
             transaction: None,
             watching: Watching::default(),
             subscriber: None,
+            survey: None,
             expects_data: false,
             is_closing: false,
         };

@@ -1,16 +1,19 @@
-//! The commands of subscribers, and `PUBSUB`, which tells of the subscribers of this node.
+//! The commands of subscribers, and `PUBSUB`, which tells of the subscribers of all nodes.
+
+use std::collections::BTreeSet;
 
 use oarlock_keyspace::commands::KeyFlag::NotKey;
 use oarlock_keyspace::commands::Keys;
-use oarlock_keyspace::glob::Pattern;
 use oarlock_keyspace::reply::Writer;
 use oarlock_keyspace::{Bytes, KEY_BYTES_MAX, Level, Op, OpError, PATTERN_BYTES_MAX};
 
 use super::command::help;
 use super::context::ClientState;
-use super::context::Handler::Subscription;
+use super::context::Handler::{Subscription, Survey};
 use super::prelude::*;
 use crate::resp::server_state::FrontEnd;
+use crate::resp::server_state::clients::Client;
+use crate::resp::server_state::question::Question;
 use crate::resp::server_state::subscriptions::Topic;
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -68,7 +71,7 @@ pub(super) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "pubsub",
-        summary: "Commands about the subscribers of this node",
+        summary: "Commands about subscribers",
         since: "2.8.0",
         arity: AtLeast(2),
         flags: &[],
@@ -88,7 +91,7 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Lists the channels that have subscribers, all or by a pattern",
         since: "2.8.0",
         arity: AtLeast(2),
-        handler: Local(|context, args| channels(context, args, Topic::Channel)),
+        handler: Survey(channels_question, channels),
         ..PUBSUB
     },
     Command {
@@ -96,7 +99,7 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Lists the shard channels that have subscribers, all or by a pattern",
         since: "7.0.0",
         arity: AtLeast(2),
-        handler: Local(|context, args| channels(context, args, Topic::ShardChannel)),
+        handler: Survey(channels_question, channels),
         ..PUBSUB
     },
     Command {
@@ -205,20 +208,18 @@ fn confirm(
 }
 
 /// `PUBSUB CHANNELS | SHARDCHANNELS [pattern]`
-fn channels(context: &mut Context<'_>, args: Args<'_>, topic: Topic) -> CommandResult {
-    let mut names = context.front.subscriptions.names(topic);
-    match args.rest() {
-        [] => {}
-        [pattern] if pattern.len() > PATTERN_BYTES_MAX => {
-            return Err(OpError::PatternTooLong.into());
-        }
-        [pattern] => {
-            let pattern = Pattern::new(pattern);
-            names.retain(|name| pattern.matches(name));
-        }
-        _ => return Err(CommandError::WrongArity(args.command())),
-    }
+fn channels(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    let names = BTreeSet::from_iter(context.ask_all(channels_question, args)?.items);
     Ok(Reply::Array(names.into_iter().map(Reply::bulk).collect()))
+}
+
+fn channels_question(_: &FrontEnd, _: &Client, args: Args<'_>) -> CommandResult<Question> {
+    let is_sharded = args.command() == "pubsub|shardchannels";
+    match args.rest() {
+        [pattern] if pattern.len() > PATTERN_BYTES_MAX => Err(OpError::PatternTooLong.into()),
+        [] | [_] => Ok(Question::Channels { is_sharded, pattern: args.rest().first().cloned() }),
+        _ => Err(CommandError::WrongArity(args.command())),
+    }
 }
 
 /// `PUBSUB NUMSUB | SHARDNUMSUB [channel …]`
@@ -232,7 +233,10 @@ fn numsub(context: &mut Context<'_>, args: Args<'_>, topic: Topic) -> CommandRes
 
 /// `PUBSUB NUMPAT`
 fn numpat(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
-    Ok(Reply::integer(context.front.subscriptions.name_count(Topic::Pattern)))
+    let subscriptions = &context.front.subscriptions;
+    let mut patterns = subscriptions.tallies.patterns();
+    patterns.extend(subscriptions.names(Topic::Pattern));
+    Ok(Reply::integer(patterns.len()))
 }
 
 /// The channel of `op`, if its `command` on data publishes a message.

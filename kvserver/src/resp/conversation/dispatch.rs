@@ -43,6 +43,10 @@ impl Conversation {
         if !command.accepts(arguments.len()) {
             return Input::rejected(command, CommandError::WrongArity(command.name));
         }
+        // The login may change while the command waits behind the withheld replies.
+        if self.subscribing.withholds_replies && !subscribing::is_subscription(command) {
+            return Input::Unchecked(command, arguments);
+        }
         self.assign(command, arguments)
     }
 

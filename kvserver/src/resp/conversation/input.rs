@@ -17,7 +17,7 @@ pub(super) enum Input {
     Local(&'static Command, Arguments),
     /// A command that cannot be judged before the users have been read from the leader.
     NeedsUsers(&'static Command, Arguments),
-    /// A command that is judged when the read, the pipeline or the catching up before it has ended.
+    /// A command that is judged when the read, the pipeline or the wait before it has ended.
     Unchecked(&'static Command, Arguments),
     /// A command on data that fails without reaching the store.
     Failed(&'static Command, CommandError),
@@ -47,6 +47,14 @@ impl Input {
     /// A known command that is not executed.
     pub(super) fn rejected(command: &'static Command, error: CommandError) -> Self {
         Self::Rejected { command: Some(command), error, closes: false }
+    }
+
+    /// No request checks a local command, so after a wait it is admitted again by the users of that time.
+    pub(super) fn unchecked(self) -> Self {
+        match self {
+            Self::Local(command, arguments) => Self::Unchecked(command, arguments),
+            other => other,
+        }
     }
 
     /// About how much memory the arguments take, if they are kept for later.

@@ -8,14 +8,39 @@ use oarlock_keyspace::commands::{Args, Arguments, CommandError, CommandResult, F
 use oarlock_keyspace::reply::Writer;
 
 use super::in_flight::{Sent, TransactionCopy};
-use super::{Conversation, login};
+use super::input::Input;
+use super::{Conversation, login, parse_limits};
 use crate::resp::commands::context::{Command, Handler, Mute};
 use crate::resp::commands::transactions::{self, SentTransaction, TransactionStep};
 use crate::resp::pipeline::StoreRequest;
 
 impl Conversation {
-    /// Handles a command that is not on data, or any command inside `MULTI`.
-    pub(super) fn handle_locally(
+    /// Handles a command that is not on data, or any command inside `MULTI`. If the command must first wait
+    /// for the leader or the other nodes, it is held.
+    pub(super) fn begin_local(
+        &mut self,
+        command: &'static Command,
+        arguments: Arguments,
+        now: Instant,
+        out: &mut Vec<u8>,
+    ) -> Option<StoreRequest> {
+        if self.subscribing.must_catch_up(command, &self.state, &self.parser) {
+            self.held = Some(Input::Local(command, arguments));
+            self.subscribing.begin_catch_up(&self.front, &self.state, &self.parser, now);
+            return None;
+        }
+        if self.begin_survey(command, &arguments) {
+            self.held = Some(Input::Unchecked(command, arguments));
+            return None;
+        }
+
+        let request = self.handle_locally(command, arguments, out);
+        self.parser.set_limits(parse_limits(&self.state));
+        self.unreported_command = Some(command);
+        request
+    }
+
+    fn handle_locally(
         &mut self,
         command: &'static Command,
         arguments: Arguments,
@@ -27,8 +52,13 @@ impl Conversation {
             (Handler::ConfigGet(_), None) => {
                 Ok(transactions::config_get(&self.front, &self.state, &arguments))
             }
+            (Handler::Subscription(_), None) => {
+                self.change_subscriptions(command, &arguments);
+                return None;
+            }
             (
                 Handler::Data(_)
+                | Handler::Survey(..)
                 | Handler::Local(_)
                 | Handler::Select(_)
                 | Handler::ConfigGet(_)
@@ -56,7 +86,12 @@ impl Conversation {
         }
     }
 
-    fn run_local(&mut self, command: &'static Command, arguments: &Arguments, out: &mut Vec<u8>) {
+    pub(super) fn run_local(
+        &mut self,
+        command: &'static Command,
+        arguments: &Arguments,
+        out: &mut Vec<u8>,
+    ) {
         // The command may be `CLIENT LIST`, which must show this client as it is now.
         if !command.has(Flag::Fast) {
             self.unreported_command = Some(command);

@@ -45,7 +45,8 @@ impl Conversation {
     /// Gives up all commands that have not gone to the store. Returns the parser with the rest of
     /// the input, and the number of parsed commands that have no reply. Afterwards the conversation
     /// only takes the answers to its request in flight.
-    pub(in crate::resp) fn abandon_input(&mut self) -> (Parser, usize) {
+    pub(in crate::resp) fn abandon_input(&mut self, out: &mut Vec<u8>) -> (Parser, usize) {
+        self.end_node_wait(out);
         self.state.transaction = None;
         self.subscribing.cancel_catch_up();
         self.state.watching = Watching::default();

@@ -57,7 +57,7 @@ impl Conversation {
         with_payload: bool,
         out: &mut Vec<u8>,
     ) {
-        let out = if self.is_waiting() { self.subscribing.held_messages() } else { out };
+        let out = if self.holds_messages() { self.subscribing.held_messages() } else { out };
         let mut writer = Writer { out, protocol: self.state.protocol };
         subscribing::write_envelope(&mut writer, message, pattern);
         if with_payload {
@@ -65,7 +65,12 @@ impl Conversation {
         }
     }
 
-    /// The bytes of the messages that wait for the replies to a request.
+    /// Whether messages must wait for replies that go first.
+    pub(in crate::resp) fn holds_messages(&self) -> bool {
+        self.is_waiting() || self.subscribing.withholds_replies
+    }
+
+    /// The bytes of the messages that wait for replies.
     pub(in crate::resp) fn held_message_bytes(&self) -> usize {
         self.subscribing.held_message_bytes()
     }
@@ -79,12 +84,8 @@ impl Conversation {
             return self.reject_held(error);
         }
 
-        // No request will check the held command, so it is admitted again by the users that are here now.
         self.confirm_login();
-        self.held = match self.held.take() {
-            Some(Input::Local(command, arguments)) => Some(Input::Unchecked(command, arguments)),
-            other => other,
-        };
+        self.held = self.held.take().map(Input::unchecked);
     }
 
     pub(super) fn reject_held(&mut self, error: CommandError) {

@@ -30,6 +30,8 @@ pub(super) struct Subscribing {
     caught_up_to: u64,
     /// Messages that came while a request was in flight. Its replies go first, as in Redis.
     held_messages: Vec<u8>,
+    /// Whether `held_messages` begins with replies that wait for an announcement. No request is in flight then.
+    pub(super) withholds_replies: bool,
 }
 
 struct CatchUp {
@@ -172,6 +174,6 @@ pub(super) fn check_subscribed_mode(
     )))
 }
 
-fn is_subscription(command: &Command) -> bool {
+pub(super) fn is_subscription(command: &Command) -> bool {
     matches!(command.handler, Handler::Subscription(_))
 }

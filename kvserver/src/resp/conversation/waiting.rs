@@ -16,13 +16,16 @@ use crate::resp::server_state::clients::Blocking;
 impl Conversation {
     /// Whether a command is under way that may sleep.
     pub(in crate::resp) fn is_paused(&self) -> bool {
-        self.blocked.is_some() || self.subscribing.catch_up_deadline().is_some()
+        self.blocked.is_some()
+            || self.node_wait.is_some()
+            || self.subscribing.catch_up_deadline().is_some()
     }
 
     /// When the conversation must advance, even if it is not woken.
     pub(in crate::resp) fn wakes_at(&self) -> Option<Instant> {
         let time_out = || self.blocked.as_ref().filter(|_| !self.is_waiting())?.deadline();
-        self.subscribing.catch_up_deadline().or_else(time_out)
+        let of_node_wait = self.node_wait.map(|wait| wait.deadline);
+        self.subscribing.catch_up_deadline().or(of_node_wait).or_else(time_out)
     }
 
     /// Says that the connection is ending. The conversation then closes where it would wait for data.

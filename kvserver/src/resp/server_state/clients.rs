@@ -8,12 +8,19 @@ use std::time::Instant;
 
 use oarlock_keyspace::Protocol;
 use oarlock_keyspace::users::DEFAULT_USER;
+use oarlock_raft::PeerId;
 use parking_lot::{Condvar, Mutex};
 
 use crate::resp::event_queue::ClientHandle;
 
+/// Each node has a range of this many client ids.
+const IDS_PER_NODE: u64 = 100_000_000_000;
+
+/// This many ranges stay below 2⁵³, up to which JavaScript's numbers are exact.
+const ID_RANGES: u64 = 90_001;
+
 /// One client's entry in the client list.
-pub(in crate::resp) struct Client {
+pub(crate) struct Client {
     pub(in crate::resp) id: u64,
     pub(in crate::resp) addr: String,
     pub(in crate::resp) local_addr: String,
@@ -201,6 +208,11 @@ impl ClientList {
 }
 
 impl Clients {
+    /// Gives all further clients their ids from the range of `node`.
+    pub(in crate::resp) fn take_ids_of(&self, node: PeerId) {
+        self.state.lock().last_id = node.0.wrapping_sub(1) % ID_RANGES * IDS_PER_NODE;
+    }
+
     /// Adds a client with its remote and local address.
     ///
     /// If the list is full, an unauthenticated client is removed to make room, and is returned too.

@@ -1,15 +1,18 @@
-//! Which clients of this node subscribe to which channels and patterns.
+//! Which clients of this node subscribe to which channels and patterns, and how many do so in the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
 use oarlock_keyspace::commands::CommandError;
-use oarlock_keyspace::glob::Pattern;
 use oarlock_keyspace::{Bytes, Message};
 use parking_lot::{Mutex, MutexGuard, RwLock};
+use siphasher::sip::SipHasher13;
 
 use super::account::{MemoryAccount, SharedBytes};
+use super::announcer::Announcer;
+use super::channel_pattern::{ChannelPattern, PATTERN_BYTE_BYTES, count_matches};
+use super::tallies::{Subject, Tallies};
 use crate::listeners::Listeners;
 use crate::listeners::feeds::{Broadcast, FeedUser};
 use crate::resp::event_queue::{ClientHandle, Published};
@@ -20,9 +23,8 @@ pub(in crate::resp) const BACKLOG_BYTES_MAX: usize = 32 << 20;
 /// The messages that wait for one event loop may take this fraction of the clients' memory at most.
 const QUEUE_SHARE_DIVISOR: usize = 8;
 
-/// About how much memory a subscription takes besides its name, and a pattern for each of its bytes.
+/// About how much memory a subscription takes besides its name.
 const SUBSCRIPTION_BYTES: usize = 384;
-const PATTERN_BYTE_BYTES: usize = 32;
 
 /// The most different patterns of a node, and the most bytes in them. Each message is compared with all.
 const PATTERNS_MAX: usize = 16 << 10;
@@ -54,13 +56,13 @@ pub(in crate::resp) struct Subscriptions {
     pattern_bytes: SharedBytes,
     /// Held from the check of the limits on patterns until the patterns are added.
     admission: Mutex<()>,
+    pub(in crate::resp) announcer: Announcer,
+    pub(in crate::resp) tallies: Tallies,
 }
 
 /// The subscribers of one channel or pattern.
 struct Audience {
-    pattern: Option<Pattern>,
-    /// Every channel that matches the pattern ends with these bytes. Testing them first saves a search.
-    suffix: Bytes,
+    pattern: Option<ChannelPattern>,
     /// The id of each one's event queue, and its token there.
     members: BTreeSet<(usize, u64)>,
 }
@@ -68,14 +70,7 @@ struct Audience {
 impl Audience {
     /// Whether the pattern matches `channel`. Takes the comparisons from `work`.
     fn matches(&self, channel: &[u8], work: &mut usize) -> bool {
-        *work = work.saturating_sub(1);
-        if !channel.ends_with(&self.suffix) {
-            return false;
-        }
-        let (is_match, comparisons) =
-            self.pattern.as_ref().map_or((false, 0), |pattern| pattern.compare(channel));
-        *work = work.saturating_sub(comparisons);
-        is_match
+        self.pattern.as_ref().is_some_and(|pattern| pattern.matches(channel, work))
     }
 
     /// The tokens of the members in the event loop with this `queue_id`.
@@ -89,10 +84,22 @@ impl Topic {
     pub(in crate::resp) fn of_channel(is_sharded: bool) -> Self {
         if is_sharded { Self::ShardChannel } else { Self::Channel }
     }
+
+    /// How the nodes name a channel of this kind to each other.
+    fn hash_of(self, name: &[u8]) -> u64 {
+        SipHasher13::new_with_keys(self as u64, 0).hash(name)
+    }
+
+    fn subject(self, name: &[u8]) -> Subject {
+        match self {
+            Self::Pattern => Subject::Pattern(name.into()),
+            Self::Channel | Self::ShardChannel => Subject::Channel(self.hash_of(name)),
+        }
+    }
 }
 
 impl Subscriptions {
-    /// How many times a message on `channel` would be sent to clients of this node. Once `work` is
+    /// How many times a message on `channel` would be sent to clients of any node. Once `work` is
     /// used up, further patterns are left out.
     pub(in crate::resp) fn receivers(
         &self,
@@ -100,19 +107,17 @@ impl Subscriptions {
         is_sharded: bool,
         work: &mut usize,
     ) -> usize {
-        let mut count = self.subscribers(Topic::of_channel(is_sharded), channel);
+        let count = self.subscribers(Topic::of_channel(is_sharded), channel);
         if is_sharded {
             return count;
         }
-        for audience in self.by_name.read()[Topic::Pattern as usize].values() {
-            if *work == 0 {
-                break;
-            }
-            if audience.matches(channel, work) {
-                count += audience.members.len();
-            }
-        }
-        count
+
+        let by_name = self.by_name.read();
+        let audiences = by_name[Topic::Pattern as usize].values();
+        let patterns = audiences.filter_map(|it| Some((it.pattern.as_ref()?, it.members.len())));
+        let own_matches = count_matches(patterns, channel, work);
+        drop(by_name);
+        count + own_matches + self.tallies.matches(channel, work)
     }
 
     /// Calls `receive` for each subscription to `message` in the event loop with this `queue_id`: with
@@ -185,17 +190,18 @@ impl Subscriptions {
         Ok(guard)
     }
 
-    /// The number of clients that subscribe to `name`.
+    /// The number of clients that subscribe to the channel `name`, at any node.
     pub(in crate::resp) fn subscribers(&self, topic: Topic, name: &[u8]) -> usize {
-        self.by_name.read()[topic as usize].get(name).map_or(0, |audience| audience.members.len())
+        let own = self.by_name.read()[topic as usize].get(name).map_or(0, |it| it.members.len());
+        own + self.tallies.subscribers(topic.hash_of(name))
     }
 
-    /// The names that have subscribers.
+    /// The names that have subscribers at this node.
     pub(in crate::resp) fn names(&self, topic: Topic) -> Vec<Bytes> {
         self.by_name.read()[topic as usize].keys().cloned().collect()
     }
 
-    /// The number of names that have subscribers.
+    /// The number of those names.
     pub(in crate::resp) fn name_count(&self, topic: Topic) -> usize {
         self.by_name.read()[topic as usize].len()
     }
@@ -204,9 +210,8 @@ impl Subscriptions {
         let mut by_name = self.by_name.write();
         let audience = by_name[topic as usize].entry(name.clone()).or_insert_with(|| {
             self.pattern_bytes.replace(0, pattern_bytes(topic, name));
-            let pattern = (topic == Topic::Pattern).then(|| Pattern::new(name));
-            let suffix = if pattern.is_some() { literal_suffix(name) } else { &[] };
-            Audience { pattern, suffix: suffix.into(), members: BTreeSet::new() }
+            let pattern = (topic == Topic::Pattern).then(|| ChannelPattern::new(name));
+            Audience { pattern, members: BTreeSet::new() }
         });
         audience.members.insert(member);
     }
@@ -233,6 +238,8 @@ pub(in crate::resp) struct Subscriber {
     pub(in crate::resp) bytes: usize,
     /// The length of all its patterns.
     pattern_bytes: usize,
+    /// Whether the other nodes count this subscriber too.
+    is_announced: bool,
     _feed: FeedUser,
 }
 
@@ -243,6 +250,7 @@ impl Subscriber {
         listeners: &Listeners,
         account: Arc<MemoryAccount>,
         handle: &ClientHandle,
+        is_announced: bool,
     ) -> Self {
         let queue = Arc::clone(&handle.events);
         let queue_id = queue.id();
@@ -251,7 +259,15 @@ impl Subscriber {
             let _ = queue.push(|events| enqueue(&mut events.published, broadcast, &account));
         });
         let member = (queue_id, handle.token);
-        Self { all, member, names: Default::default(), bytes: 0, pattern_bytes: 0, _feed: feed }
+        Self {
+            all,
+            member,
+            names: Default::default(),
+            bytes: 0,
+            pattern_bytes: 0,
+            is_announced,
+            _feed: feed,
+        }
     }
 
     pub(in crate::resp) fn names(&self, topic: Topic) -> &BTreeSet<Bytes> {
@@ -265,6 +281,7 @@ impl Subscriber {
     pub(in crate::resp) fn subscribe(&mut self, topic: Topic, name: &Bytes) {
         if self.names[topic as usize].insert(name.clone()) {
             self.all.add(topic, name, self.member);
+            self.announce(topic, name, 1);
             self.bytes += subscription_bytes(topic, name);
             self.pattern_bytes += pattern_bytes(topic, name);
         }
@@ -273,8 +290,15 @@ impl Subscriber {
     pub(in crate::resp) fn unsubscribe(&mut self, topic: Topic, name: &[u8]) {
         if self.names[topic as usize].remove(name) {
             self.all.remove(topic, name, self.member);
+            self.announce(topic, name, -1);
             self.bytes -= subscription_bytes(topic, name);
             self.pattern_bytes -= pattern_bytes(topic, name);
+        }
+    }
+
+    fn announce(&self, topic: Topic, name: &[u8], change: i32) {
+        if self.is_announced {
+            self.all.announcer.count(topic.subject(name), change);
         }
     }
 }
@@ -284,6 +308,7 @@ impl Drop for Subscriber {
         for topic in [Topic::Channel, Topic::Pattern, Topic::ShardChannel] {
             for name in self.names(topic) {
                 self.all.remove(topic, name, self.member);
+                self.announce(topic, name, -1);
             }
         }
     }
@@ -306,15 +331,6 @@ fn check_patterns(
         "too many patterns: {owner} may have {count_max} different ones, of {bytes_max} bytes in \
          all; nothing was subscribed. Use wider patterns, or SUBSCRIBE"
     )))
-}
-
-/// The plain bytes with which `pattern` ends.
-fn literal_suffix(pattern: &[u8]) -> &[u8] {
-    // A class without its `]` reaches to the end.
-    if pattern.contains(&b'[') {
-        return &[];
-    }
-    pattern.rsplit(|byte| b"*?\\".contains(byte)).next().unwrap_or_default()
 }
 
 fn pattern_bytes(topic: Topic, name: &[u8]) -> usize {

@@ -8,6 +8,7 @@ mod disconnects;
 mod handshakes;
 mod lagging;
 mod memory;
+mod other_nodes;
 mod own_store;
 mod pipelines;
 mod port;

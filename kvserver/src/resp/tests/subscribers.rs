@@ -10,7 +10,7 @@ use super::port::{Port, exchange, expect_replies, read_all};
 use super::*;
 
 /// An array in RESP2, of the words in `line`. A word that begins with a colon is an integer.
-fn array(line: &str) -> String {
+pub(super) fn array(line: &str) -> String {
     let mut encoded = format!("*{}\r\n", line.split(' ').count());
     for word in line.split(' ') {
         if !word.starts_with(':') {
@@ -27,7 +27,7 @@ fn push(line: &str) -> String {
 
 impl Port {
     /// A new client that has given `command` for one `name`.
-    fn subscriber(&self, command: &str, name: &str) -> TcpStream {
+    pub(super) fn subscriber(&self, command: &str, name: &str) -> TcpStream {
         let mut client = self.connect();
         let confirmation = array(&format!("{command} {name} :1"));
         exchange(&mut client, &format!("{command} {name}\r\n"), &confirmation);

@@ -1,0 +1,192 @@
+//! The calls between the front ends of a cluster, which make its counts and lists those of one server.
+//!
+//! The thread `resp-exchange` sends this node's announcements and surveys, and answers the surveys of the
+//! others. None of that goes through a log: clients belong to a process, and end with it. A node that does
+//! not answer is left out, and so is one of a version that lacks these calls.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, Sender, bounded, select, unbounded};
+use oarlock_raft::{PeerId, Peers};
+use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod, codec};
+use oarlock_sync::threads::Thread;
+
+use super::server_state::FrontEnd;
+use super::server_state::announcer::{HEARTBEAT, Outcome, PATIENCE};
+use super::server_state::question::Question;
+use super::server_state::survey::{Survey, SurveyReply};
+use super::server_state::tallies::Announcement;
+
+const ANNOUNCE: Method = Method::urgent("Clients.Announce");
+const SURVEY: Method = Method::bulk("Clients.Survey");
+
+/// The tallies may take this fraction of the clients' memory in addition, and so may the findings.
+const SHARE_DIVISOR: usize = 4;
+
+/// The most bytes of findings in one reply, which must fit in a frame.
+const REPLY_BYTES_MAX: usize = codec::MAX_BYTES / 2;
+
+/// A node begins no further question of a survey after this time.
+const ANSWERING_MAX: Duration = Duration::from_millis(250);
+
+/// The service `Clients` of one front end.
+pub struct Exchange {
+    me: PeerId,
+    front: Arc<FrontEnd>,
+    queue: Sender<Asked>,
+    unanswered: Receiver<Asked>,
+}
+
+/// A survey of another node.
+struct Asked {
+    questions: Vec<Question>,
+    reply: ReplySlot,
+    at: Instant,
+}
+
+impl Exchange {
+    /// The exchange of the node `me`, whose `front` has no client yet.
+    pub fn new(me: PeerId, front: Arc<FrontEnd>) -> Arc<Self> {
+        front.clients.take_ids_of(me);
+        let (queue, unanswered) = unbounded();
+        Arc::new(Self { me, front, queue, unanswered })
+    }
+
+    /// Starts the thread, which ends when the result is dropped. `others` gives the ends to the other nodes.
+    pub fn start(
+        self: Arc<Self>,
+        others: impl Fn() -> Peers + Send + 'static,
+    ) -> io::Result<Thread> {
+        self.announce(&others());
+        let (stop, stopped) = bounded(0);
+        let thread = Thread::needed("resp-exchange").spawn(move || self.run(others, &stopped))?;
+        Ok(thread.stopped_by(move || drop(stop)))
+    }
+
+    fn run(&self, others: impl Fn() -> Peers, stopped: &Receiver<()>) {
+        loop {
+            Thread::checkpoint();
+            select! {
+                recv(self.front.surveys.unsent) -> survey => {
+                    self.ask(&others(), &survey.expect("the surveys have a sender"));
+                }
+                recv(self.unanswered) -> asked => self.answer(asked.expect("the exchange has a sender")),
+                recv(self.front.subscriptions.announcer.wakeups) -> _ => {}
+                recv(stopped) -> _ => return,
+                default(HEARTBEAT) => {}
+            }
+            self.announce(&others());
+        }
+    }
+
+    fn announce(&self, others: &Peers) {
+        let now = Instant::now();
+        let subscriptions = &self.front.subscriptions;
+        subscriptions.tallies.expire(now);
+        subscriptions.announcer.set_nodes(&others.keys().copied().collect());
+        subscriptions.announcer.wake_waiters(now);
+
+        for (node, announcement) in subscriptions.announcer.take_due(self.me, now) {
+            let subscriptions = Arc::clone(subscriptions);
+            let done = Completion::new(move |reply| {
+                let outcome = match reply.and_then(|reply| codec::decode(&reply).ok()) {
+                    Some(true) => Outcome::Taken,
+                    Some(false) => Outcome::Refused,
+                    None => Outcome::Unanswered,
+                };
+                if subscriptions.announcer.on_outcome(node, outcome) {
+                    subscriptions.tallies.forget(node);
+                }
+            });
+            let args = codec::encode(&announcement).expect("an announcement has few subjects");
+            others[&node].start_inquiry(ANNOUNCE, args, done);
+        }
+    }
+
+    fn ask(&self, others: &Peers, survey: &Arc<Survey>) {
+        let bytes_max = self.share_bytes();
+        let Ok(args) = codec::encode(&survey.questions) else {
+            survey.on_sent(1);
+            return survey.on_reply(Some(SurveyReply::TooMuch), bytes_max);
+        };
+
+        survey.on_sent(others.len());
+        for end in others.values() {
+            let asker = Arc::downgrade(survey);
+            let done = Completion::new(move |reply| {
+                if let Some(survey) = asker.upgrade() {
+                    survey.on_reply(reply.and_then(|it| codec::decode(&it).ok()), bytes_max);
+                }
+            });
+            // An inquiry may arrive twice.
+            if survey.questions.iter().any(Question::has_effect) {
+                end.start(SURVEY, args.clone(), done);
+            } else {
+                end.start_inquiry(SURVEY, args.clone(), done);
+            }
+        }
+    }
+
+    fn answer(&self, Asked { questions, reply, at }: Asked) {
+        // An error in time is better than findings that come too late, and are left out in silence.
+        let is_overloaded = at.elapsed() > PATIENCE / 2 && !self.unanswered.is_empty();
+        let answer = if is_overloaded && !questions.iter().any(Question::has_effect) {
+            SurveyReply::TooMuch
+        } else {
+            self.find(&questions)
+        };
+        reply.complete(codec::encode(&answer).ok());
+    }
+
+    fn find(&self, questions: &[Question]) -> SurveyReply {
+        let began = Instant::now();
+        let bytes_max = self.share_bytes().min(REPLY_BYTES_MAX);
+        let mut bytes = 0;
+        let mut all = Vec::new();
+        for question in questions {
+            if !all.is_empty() && began.elapsed() > ANSWERING_MAX {
+                return SurveyReply::TooMuch;
+            }
+            let findings = self.front.answer(question);
+            bytes += findings.bytes();
+            if bytes > bytes_max {
+                return SurveyReply::TooMuch;
+            }
+            all.push(findings);
+        }
+        SurveyReply::Findings(all)
+    }
+
+    fn take_announcement(&self, announcement: Announcement) -> bool {
+        let subscriptions = &self.front.subscriptions;
+        if announcement.is_first {
+            subscriptions.announcer.on_first_announcement(announcement.node);
+        }
+        subscriptions.tallies.take(announcement, self.share_bytes(), Instant::now())
+    }
+
+    fn share_bytes(&self) -> usize {
+        self.front.memory.bytes_max() / SHARE_DIVISOR
+    }
+}
+
+impl Service for Exchange {
+    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+        if method == ANNOUNCE.name {
+            let is_taken = codec::decode(args).map(|it| self.take_announcement(it));
+            reply.complete(is_taken.ok().and_then(|is_taken| codec::encode(&is_taken).ok()));
+        } else if method != SURVEY.name {
+            return Err(UnknownMethod(method.to_owned()));
+        } else if let Ok(questions) = codec::decode(args) {
+            let asked = Asked { questions, reply, at: Instant::now() };
+            self.queue.send(asked).expect("the exchange has a receiver");
+        }
+        Ok(())
+    }
+
+    fn hung_up(&self, peer: u64) {
+        self.front.subscriptions.announcer.on_hang_up(PeerId(peer).node());
+    }
+}

@@ -1,0 +1,244 @@
+//! Decides what this node announces of its subscribers to each other node, and when.
+//!
+//! Each node has at most one announcement in flight, and the changes that come meanwhile share the next.
+//! After a failure or a refusal the announcer begins anew: with an empty first announcement, which costs
+//! little while that node is down, and then with all numbers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::task::Waker;
+use std::time::{Duration, Instant};
+use std::{iter, mem};
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+use oarlock_raft::PeerId;
+use parking_lot::Mutex;
+
+use super::tallies::{Announcement, Subject};
+
+/// A client waits at most this long for another node.
+pub(in crate::resp) const PATIENCE: Duration = Duration::from_secs(1);
+
+/// How often a node with subscribers says that it lives, and how often a node that is down is tried.
+pub(in crate::resp) const HEARTBEAT: Duration = Duration::from_millis(500);
+
+/// The most subjects in one announcement.
+const SUBJECTS_MAX: usize = 1024;
+
+/// Counts the changes of this node's subscriptions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::resp) struct Version(u64);
+
+/// How an announcement has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::resp) enum Outcome {
+    Taken,
+    /// The node lacks an earlier announcement.
+    Refused,
+    Unanswered,
+}
+
+pub(in crate::resp) struct Announcer {
+    state: Mutex<State>,
+    wake: Sender<()>,
+    /// Has a message while an announcement may be due.
+    pub(in crate::resp) wakeups: Receiver<()>,
+}
+
+#[derive(Default)]
+struct State {
+    counts: BTreeMap<Subject, u32>,
+    version: Version,
+    links: BTreeMap<PeerId, Link>,
+    /// The clients that wait until the other nodes know a version, by their ids.
+    waiters: BTreeMap<u64, (Version, Waker)>,
+}
+
+/// What one other node has been told.
+#[derive(Default)]
+struct Link {
+    serial: u64,
+    /// The subjects whose numbers the node lacks; `None` until it has taken a first announcement.
+    untold: Option<BTreeSet<Subject>>,
+    known: Version,
+    in_flight: Option<InFlight>,
+    /// `None` if an announcement is due at once.
+    next_heartbeat: Option<Instant>,
+    is_down: bool,
+    /// Whether the node has closed a connection since the last announcement was sent.
+    has_hung_up: bool,
+}
+
+struct InFlight {
+    sent_at: Instant,
+    /// The version that the node knows once it has taken this announcement.
+    brings: Version,
+    follows_hang_up: bool,
+}
+
+impl Default for Announcer {
+    fn default() -> Self {
+        let (wake, wakeups) = bounded(1);
+        Self { state: Mutex::default(), wake, wakeups }
+    }
+}
+
+impl Announcer {
+    /// Changes the number of subscribers of `subject`.
+    pub(in crate::resp) fn count(&self, subject: Subject, change: i32) {
+        self.change(|state| {
+            state.version.0 += 1;
+            for untold in state.links.values_mut().filter_map(|link| link.untold.as_mut()) {
+                untold.insert(subject.clone());
+            }
+            let count = state.counts.remove(&subject).unwrap_or(0).saturating_add_signed(change);
+            if count > 0 {
+                state.counts.insert(subject, count);
+            }
+        });
+    }
+
+    pub(in crate::resp) fn version(&self) -> Version {
+        self.state.lock().version
+    }
+
+    pub(in crate::resp) fn has_other_nodes(&self) -> bool {
+        !self.state.lock().links.is_empty()
+    }
+
+    /// Whether all nodes that answer know `version`. If not, the client is woken when they do.
+    pub(in crate::resp) fn is_known(
+        &self,
+        version: Version,
+        (client, waker): (u64, Waker),
+        now: Instant,
+    ) -> bool {
+        let mut state = self.state.lock();
+        let is_known = version <= state.known_everywhere(now);
+        if !is_known {
+            state.waiters.insert(client, (version, waker));
+        }
+        is_known
+    }
+
+    /// Sets the other nodes.
+    pub(in crate::resp) fn set_nodes(&self, nodes: &BTreeSet<PeerId>) {
+        // A late announcement of an earlier process must not pass for the next of this one.
+        let new_link = || Link { serial: getrandom::u64().unwrap_or(0), ..Link::default() };
+        let links = &mut self.state.lock().links;
+        links.retain(|node, _| nodes.contains(node));
+        for node in nodes {
+            links.entry(*node).or_insert_with(new_link);
+        }
+    }
+
+    /// The announcements of the node `me` that are due, each with its receiver. The caller must report the
+    /// [outcome](Self::on_outcome) of each.
+    pub(in crate::resp) fn take_due(
+        &self,
+        me: PeerId,
+        now: Instant,
+    ) -> Vec<(PeerId, Announcement)> {
+        let State { counts, version, links, .. } = &mut *self.state.lock();
+        let mut due = Vec::new();
+        for (&node, link) in links.iter_mut().filter(|(_, it)| it.is_due(!counts.is_empty(), now)) {
+            let subjects = iter::from_fn(|| link.untold.as_mut()?.pop_first()).take(SUBJECTS_MAX);
+            let with_count = |subject| {
+                let count = counts.get(&subject).copied().unwrap_or(0);
+                (subject, count)
+            };
+            let told = subjects.map(with_count).collect();
+
+            let is_complete = link.untold.as_ref().is_some_and(BTreeSet::is_empty);
+            link.in_flight = Some(InFlight {
+                sent_at: now,
+                brings: if is_complete { *version } else { link.known },
+                follows_hang_up: mem::take(&mut link.has_hung_up),
+            });
+            link.next_heartbeat = Some(now + HEARTBEAT);
+            link.serial = link.serial.wrapping_add(1);
+            let is_first = link.untold.is_none();
+            due.push((
+                node,
+                Announcement { node: me, serial: link.serial, is_first, counts: told },
+            ));
+        }
+        due
+    }
+
+    /// Takes the outcome of the announcement to `node`. Returns whether that node has died: it has hung up,
+    /// and does not answer.
+    pub(in crate::resp) fn on_outcome(&self, node: PeerId, outcome: Outcome) -> bool {
+        self.change(|State { counts, links, .. }| {
+            let Some(link) = links.get_mut(&node) else { return false };
+            let Some(sent) = link.in_flight.take() else { return false };
+
+            link.is_down = outcome == Outcome::Unanswered;
+            match outcome {
+                Outcome::Taken if link.untold.is_some() => link.known = sent.brings,
+                Outcome::Taken => {
+                    link.untold = Some(counts.keys().cloned().collect());
+                    link.next_heartbeat = None;
+                }
+                Outcome::Refused => *link = Link { serial: link.serial, ..Link::default() },
+                Outcome::Unanswered => link.untold = None,
+            }
+            link.is_down && sent.follows_hang_up
+        })
+    }
+
+    /// Takes the news that `node` begins anew. If it has restarted, it refuses the next announcement.
+    pub(in crate::resp) fn on_first_announcement(&self, node: PeerId) {
+        self.probe(node, |link| link.is_down = false);
+    }
+
+    /// Takes the news that `node` has closed a connection. If it has died, the next announcement fails.
+    pub(in crate::resp) fn on_hang_up(&self, node: PeerId) {
+        self.probe(node, |link| link.has_hung_up = true);
+    }
+
+    /// Wakes the clients whose waits are over.
+    pub(in crate::resp) fn wake_waiters(&self, now: Instant) {
+        let mut state = self.state.lock();
+        let known = state.known_everywhere(now);
+        let (over, waiting): (BTreeMap<_, _>, _) =
+            mem::take(&mut state.waiters).into_iter().partition(|(_, (it, _))| *it <= known);
+        state.waiters = waiting;
+        drop(state);
+        over.into_values().for_each(|(_, waker)| waker.wake());
+    }
+
+    /// Changes the link to `node`, and makes an announcement to it due.
+    fn probe(&self, node: PeerId, change: impl FnOnce(&mut Link)) {
+        self.change(|state| {
+            if let Some(link) = state.links.get_mut(&node) {
+                link.next_heartbeat = None;
+                change(link);
+            }
+        });
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let result = change(&mut self.state.lock());
+        // If the channel is full, a wake-up is pending already.
+        _ = self.wake.try_send(());
+        result
+    }
+}
+
+impl State {
+    /// The latest version that all nodes know which are worth waiting for.
+    fn known_everywhere(&self, now: Instant) -> Version {
+        let is_late = |sent: &InFlight| now >= sent.sent_at + PATIENCE;
+        let answers = |link: &&Link| !link.is_down && !link.in_flight.as_ref().is_some_and(is_late);
+        self.links.values().filter(answers).map(|link| link.known).min().unwrap_or(self.version)
+    }
+}
+
+impl Link {
+    fn is_due(&self, has_subscribers: bool, now: Instant) -> bool {
+        let has_news = self.untold.as_ref().is_some_and(|untold| !untold.is_empty());
+        let needs_heartbeats = has_subscribers || self.is_down;
+        let is_time = self.next_heartbeat.is_none_or(|at| needs_heartbeats && at <= now);
+        self.in_flight.is_none() && (has_news || is_time)
+    }
+}

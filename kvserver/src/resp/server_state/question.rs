@@ -1,0 +1,156 @@
+//! What a command asks of each node about its clients, and how a node answers.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::task::Wake;
+
+use oarlock_keyspace::Bytes;
+use oarlock_keyspace::glob::Pattern;
+use oarlock_rpc::codec::{self, Wire};
+use serde::{Deserialize, Serialize};
+
+use super::clients::{Blocking, Client, Clients};
+use super::drops::{DropReason, Drops};
+use super::subscriptions::{Subscriptions, Topic};
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Question {
+    /// Takes the action for each client that meets all conditions.
+    Clients(Vec<Condition>, Action),
+    /// Lists the channels that have subscribers.
+    Channels { is_sharded: bool, pattern: Option<Bytes> },
+}
+
+impl Wire for Question {
+    const MAX_BYTES: usize = codec::MAX_BYTES;
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Condition {
+    IdIn(BTreeSet<u64>),
+    IdIsNot(u64),
+    Address(Bytes),
+    LocalAddress(Bytes),
+    IsSubscriber(bool),
+    IsBlocked,
+    AgeAtLeast { seconds: u64 },
+    User(Bytes),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Action {
+    Count,
+    Describe,
+    /// `by` is the address of the client that has given the command.
+    Kill {
+        by: String,
+    },
+    Unblock {
+        is_error: bool,
+    },
+}
+
+/// The answer of one node or of several.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(in crate::resp) struct Findings {
+    /// The number of clients for which the action was taken.
+    pub(in crate::resp) count: usize,
+    /// The lines that describe clients, or the names of channels.
+    pub(in crate::resp) items: Vec<Bytes>,
+}
+
+impl Findings {
+    pub(in crate::resp) fn add(&mut self, other: Self) {
+        self.count += other.count;
+        self.items.extend(other.items);
+    }
+
+    /// About how much memory the items take.
+    pub(in crate::resp) fn bytes(&self) -> usize {
+        self.items.iter().map(|item| size_of::<Bytes>() + item.len()).sum()
+    }
+}
+
+impl Question {
+    pub(in crate::resp) fn has_effect(&self) -> bool {
+        matches!(self, Self::Clients(_, Action::Kill { .. } | Action::Unblock { .. }))
+    }
+
+    /// A question that has the same answer, and no effect.
+    pub(in crate::resp) fn rehearsal(self) -> Self {
+        let has_effect = self.has_effect();
+        match self {
+            Self::Clients(conditions, _) if has_effect => Self::Clients(conditions, Action::Count),
+            question => question,
+        }
+    }
+
+    /// The answer of this node.
+    pub(super) fn answer(
+        &self,
+        clients: &Clients,
+        subscriptions: &Subscriptions,
+        drops: &Drops,
+    ) -> Findings {
+        let mut findings = Findings::default();
+        match self {
+            Self::Clients(conditions, action) => {
+                let candidates = match conditions.first() {
+                    Some(Condition::IdIn(ids)) => {
+                        ids.iter().filter_map(|id| clients.get(*id)).collect()
+                    }
+                    _ => clients.all(),
+                };
+                for client in candidates.iter().filter(|client| meets_all(client, conditions)) {
+                    findings.count += usize::from(action.take(client, drops, &mut findings.items));
+                }
+            }
+            Self::Channels { is_sharded, pattern } => {
+                findings.items = subscriptions.names(Topic::of_channel(*is_sharded));
+                if let Some(pattern) = pattern.as_deref().map(Pattern::new) {
+                    findings.items.retain(|name| pattern.matches(name));
+                }
+            }
+        }
+        findings
+    }
+}
+
+pub(in crate::resp) fn meets_all(client: &Client, conditions: &[Condition]) -> bool {
+    conditions.iter().all(|condition| match condition {
+        Condition::IdIn(ids) => ids.contains(&client.id),
+        Condition::IdIsNot(id) => client.id != *id,
+        Condition::Address(address) => client.addr.as_bytes() == &**address,
+        Condition::LocalAddress(address) => client.local_addr.as_bytes() == &**address,
+        Condition::IsSubscriber(wanted) => client.details().is_subscriber() == *wanted,
+        Condition::IsBlocked => client.blocking() == Blocking::Yes,
+        Condition::AgeAtLeast { seconds } => client.connected.elapsed().as_secs() >= *seconds,
+        Condition::User(name) => client.details().user.as_bytes() == &**name,
+    })
+}
+
+impl Action {
+    /// Returns whether the action was taken.
+    fn take(&self, client: &Arc<Client>, drops: &Drops, lines: &mut Vec<Bytes>) -> bool {
+        let mut is_taken = true;
+        match self {
+            Self::Count => {}
+            Self::Describe => lines.push(client.line().as_bytes().into()),
+            Self::Kill { by } => {
+                let why = format_args!("the client {by} gave CLIENT KILL");
+                drops.record(DropReason::Killed, &client.addr, why);
+                client.disconnect();
+            }
+            Self::Unblock { is_error } => {
+                client.update(|details| {
+                    is_taken = details.blocking == Blocking::Yes;
+                    if is_taken {
+                        details.blocking = Blocking::Unblocked { is_error: *is_error };
+                    }
+                });
+                client.wake_by_ref();
+            }
+        }
+        is_taken
+    }
+}

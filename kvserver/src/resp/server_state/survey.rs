@@ -1,0 +1,141 @@
+//! A *survey* puts the questions of one command, or of one transaction, to all other nodes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Instant;
+
+use crossbeam_channel::{Receiver, Sender, unbounded};
+use oarlock_keyspace::commands::{CommandError, CommandResult};
+use oarlock_rpc::codec::{self, Wire};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::account::SharedBytes;
+use super::announcer::PATIENCE;
+use super::question::{Findings, Question};
+
+/// One node's reply to a survey.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::resp) enum SurveyReply {
+    /// In the order of the questions.
+    Findings(Vec<Findings>),
+    /// The answers would take too much memory or time.
+    TooMuch,
+}
+
+impl Wire for SurveyReply {
+    const MAX_BYTES: usize = codec::MAX_BYTES;
+}
+
+/// The surveys of all clients.
+pub(in crate::resp) struct Surveys {
+    queue: Sender<Arc<Survey>>,
+    pub(in crate::resp) unsent: Receiver<Arc<Survey>>,
+    held_bytes: Arc<SharedBytes>,
+}
+
+impl Default for Surveys {
+    fn default() -> Self {
+        let (queue, unsent) = unbounded();
+        Self { queue, unsent, held_bytes: Arc::default() }
+    }
+}
+
+impl Surveys {
+    /// Begins a survey, which wakes `waker` when all nodes have replied or failed.
+    pub(in crate::resp) fn begin(
+        &self,
+        questions: BTreeSet<Question>,
+        waker: Waker,
+    ) -> Arc<Survey> {
+        let findings = Some(vec![Findings::default(); questions.len()]);
+        let survey = Arc::new(Survey {
+            questions: questions.into_iter().collect(),
+            deadline: Instant::now() + PATIENCE,
+            waker,
+            held_by_all: Arc::clone(&self.held_bytes),
+            progress: Mutex::new(Progress { awaited: None, findings, bytes: 0 }),
+        });
+        self.queue.send(Arc::clone(&survey)).expect("the surveys have a receiver");
+        survey
+    }
+}
+
+pub(in crate::resp) struct Survey {
+    /// In ascending order.
+    pub(in crate::resp) questions: Vec<Question>,
+    /// A node that has not replied by then is left out.
+    pub(in crate::resp) deadline: Instant,
+    waker: Waker,
+    held_by_all: Arc<SharedBytes>,
+    progress: Mutex<Progress>,
+}
+
+struct Progress {
+    /// The number of calls in flight; `None` until they are sent.
+    awaited: Option<usize>,
+    /// For each question; `None` if the answers were too much for this node or another.
+    findings: Option<Vec<Findings>>,
+    bytes: usize,
+}
+
+impl Survey {
+    /// Notes that so many `nodes` are about to be asked.
+    pub(in crate::resp) fn on_sent(&self, nodes: usize) {
+        self.progress.lock().awaited = Some(nodes);
+        self.wake_if_complete();
+    }
+
+    /// Takes the outcome of one call. The findings of all surveys may take `bytes_max`.
+    pub(in crate::resp) fn on_reply(&self, reply: Option<SurveyReply>, bytes_max: usize) {
+        let mut progress = self.progress.lock();
+        progress.awaited = progress.awaited.map(|awaited| awaited - 1);
+        match reply {
+            Some(SurveyReply::Findings(found)) => self.add(&mut progress, found, bytes_max),
+            Some(SurveyReply::TooMuch) => progress.findings = None,
+            None => {}
+        }
+        drop(progress);
+        self.wake_if_complete();
+    }
+
+    pub(in crate::resp) fn is_complete(&self) -> bool {
+        self.progress.lock().awaited == Some(0)
+    }
+
+    /// What the other nodes have answered to `question`; `None` if it was not asked.
+    pub(in crate::resp) fn findings(&self, question: &Question) -> CommandResult<Option<Findings>> {
+        let progress = self.progress.lock();
+        let findings = progress.findings.as_ref().ok_or_else(|| {
+            CommandError::new(
+                "the other nodes' answers need too much memory or time; ask for less, by a pattern, \
+                 TYPE or ID, and outside MULTI",
+            )
+        })?;
+        Ok(self.questions.binary_search(question).ok().map(|nth| findings[nth].clone()))
+    }
+
+    fn add(&self, progress: &mut Progress, found: Vec<Findings>, bytes_max: usize) {
+        let bytes: usize = found.iter().map(Findings::bytes).sum();
+        if bytes > bytes_max.saturating_sub(self.held_by_all.get()) {
+            progress.findings = None;
+        }
+        let Some(findings) = &mut progress.findings else { return };
+        findings.iter_mut().zip(found).for_each(|(sum, found)| sum.add(found));
+        progress.bytes += bytes;
+        self.held_by_all.replace(0, bytes);
+    }
+
+    fn wake_if_complete(&self) {
+        if self.is_complete() {
+            self.waker.wake_by_ref();
+        }
+    }
+}
+
+impl Drop for Survey {
+    fn drop(&mut self) {
+        self.held_by_all.replace(self.progress.get_mut().bytes, 0);
+    }
+}
