@@ -111,6 +111,8 @@ pub struct FrontEnd {
     pub(super) started: Instant,
     /// The hosts from which a client has asked this node, as a Sentinel, for its master.
     pub(super) sentinel_hosts: Mutex<BTreeSet<String>>,
+    /// The leader that `CLUSTER` has named last.
+    pub(super) named_leader: Mutex<Option<PeerId>>,
     tls_addrs: TlsAddrs,
     health: OnceLock<HealthSource>,
 }
@@ -132,6 +134,7 @@ impl FrontEnd {
             stats: Stats::default(),
             started: Instant::now(),
             sentinel_hosts: Mutex::default(),
+            named_leader: Mutex::default(),
             tls_addrs: TlsAddrs::default(),
             health: OnceLock::new(),
         })

@@ -401,15 +401,12 @@ pub(super) fn member_name(id: PeerId) -> String {
     format!("{:040x}", id.0)
 }
 
-/// The shards, made of the members whose address is known. With one group, there is no shard while the
-/// leader or its address is unknown.
+/// The shards, made of the members whose address is known.
 fn shards_of<'a>(context: &Context<'_>, status: &'a NodeStatus) -> Vec<Shard<'a>> {
     let mut nodes = nodes_of(status);
     let Some(slot_leaders) = context.front.store.slot_leaders() else {
-        let Some(leader) = nodes.iter().position(|node| Some(node.id) == status.leader) else {
-            return Vec::new();
-        };
-        let master = nodes.remove(leader);
+        let Some(master) = position_of_master(context, status, &nodes) else { return Vec::new() };
+        let master = nodes.remove(master);
         return vec![Shard { master, replicas: nodes, slots: iter::once(0..SLOTS).collect() }];
     };
 
@@ -425,6 +422,19 @@ fn shards_of<'a>(context: &Context<'_>, status: &'a NodeStatus) -> Vec<Shard<'a>
         }
     }
     shards
+}
+
+/// Which of the `nodes` has all slots of the only group. Clients ask just when the leader has died, and give
+/// up at a map without slots. So the last map stays until there is a new leader, or else this node stands in.
+fn position_of_master(
+    context: &Context<'_>,
+    status: &NodeStatus,
+    nodes: &[Node<'_>],
+) -> Option<usize> {
+    let mut named = context.front.named_leader.lock();
+    *named = status.leader.or(*named);
+    let position_of = |id| nodes.iter().position(|node| node.id == id);
+    named.and_then(position_of).or_else(|| position_of(status.id))
 }
 
 pub(super) fn nodes_of(status: &NodeStatus) -> Vec<Node<'_>> {

@@ -126,12 +126,16 @@ fn master_address(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     Ok(if is_fit(context, &status) { Reply::Array(address) } else { Reply::NullArray })
 }
 
-/// `SENTINEL MASTER name`
+/// `SENTINEL MASTER name`. node-redis asks the next Sentinel only after an error.
 fn master(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    if !is_fit(context, &context.front.store.status()) {
+        let message = "this node has no leader or lags, so it names no master; ask another node";
+        return Err(CommandError::with_code("MASTERDOWN", message));
+    }
     describe_master(context, args.take()?)
 }
 
-/// `SENTINEL MASTERS`
+/// `SENTINEL MASTERS`. redis-py asks the next Sentinel after a master that is down, but not after an error.
 fn masters(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     Ok(Reply::Array(vec![describe_master(context, MASTER_NAME.as_bytes())?]))
 }
@@ -195,7 +199,9 @@ fn name_master<'a>(context: &'a Context<'_>, status: &'a NodeStatus) -> CommandR
     }
     drop(hosts);
 
-    let announced = nodes_of(status).into_iter().find(|node| node.id == status.id);
+    // A node that listens on all addresses announces no host.
+    let is_own = |node: &Node<'_>| node.id == status.id && !node.host.is_empty();
+    let announced = nodes_of(status).into_iter().find(is_own);
     let node = announced.or_else(|| Node::at(status.id, &context.state.client.local_addr));
     node.ok_or_else(|| CommandError::new("this connection has no TCP address"))
 }

@@ -200,7 +200,27 @@ fn a_node_is_a_sentinel_that_names_itself_while_it_has_a_leader() {
 
     client.store.state.lock().has_no_leader = true;
     client.check_dialogue("SENTINEL get-master-addr-by-name any => *-1");
-    assert!(client.send_lines("SENTINEL MASTER any").contains("s_down,o_down,master"));
+    assert!(client.send_lines("SENTINEL MASTERS").contains("s_down,o_down,master"));
+    assert!(client.send_lines("SENTINEL MASTER any").starts_with("-MASTERDOWN "));
+}
+
+#[test]
+fn a_sentinel_that_listens_on_all_addresses_names_the_one_that_its_client_has_reached() {
+    let port = port::Port::with_one_event_loop();
+    port.store.state.lock().listens_on_all = true;
+    let question = "SENTINEL GET-MASTER-ADDR-BY-NAME any\r\n";
+    port::exchange(&mut port.connect(), question, "*2\r\n$9\r\n127.0.0.1\r\n");
+}
+
+#[test]
+fn a_node_without_a_leader_keeps_its_last_map_of_the_slots_or_else_stands_in() {
+    let mut client = TestClient::new();
+    let mut slots = |has_leader: bool| {
+        client.store.state.lock().has_no_leader = !has_leader;
+        client.send_lines("CLUSTER SLOTS").replace("\r\n", " ")
+    };
+    assert!(slots(false).starts_with("*1 *5 :0 :16383 *4 $8 10.0.0.2"));
+    assert_eq!(slots(true), slots(false));
 }
 
 #[test]

@@ -69,6 +69,7 @@ struct TestState {
     /// If present, the calls of `catch_up` wait here for the test.
     catching_up: Option<Vec<CaughtUp>>,
     has_no_leader: bool,
+    listens_on_all: bool,
     /// Whether a request keeps its batch, as in a real store of level 2.
     keeps_batches: bool,
     /// What keeps the store at its level.
@@ -140,11 +141,12 @@ impl Store for TestStore {
     fn status(&self) -> NodeStatus {
         let state = self.state.lock();
         let gauges = state.machine.gauges();
+        let host = |id| if state.listens_on_all { String::new() } else { format!("10.0.0.{id}") };
         let member = |id: u64| MemberStatus {
             id: PeerId(id),
             role: MemberRole::Voter,
             peer_addr: None,
-            client_addr: Some(format!("10.0.0.{id}:6379")),
+            client_addr: Some(format!("{}:6379", host(id))),
             match_index: None,
             last_contact: None,
         };
