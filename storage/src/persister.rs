@@ -161,6 +161,12 @@ pub trait SnapshotStage: Send + Sync {
         let _ = pieces;
         None
     }
+
+    /// Fails if wrong bytes may have been read from a copy that [`spill`](Self::spill) has made.
+    #[doc(hidden)]
+    fn verify_spilled(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
 }
 
 /// Verifies the files of a running peer, and keeps the mark which says that its state is wrong.
@@ -184,6 +190,13 @@ pub trait Spill: Send + Sync {
     /// A mapped copy of `value`, if memory is short for a state machine that holds `held_bytes` of
     /// unsaved changes in it. With `None` the caller keeps the value in memory.
     fn spill_if_short(&self, held_bytes: u64, value: &[u8]) -> Option<Payload>;
+
+    /// Fails if wrong bytes may have been read from any copy. A state machine asks before it gives its
+    /// values away for good.
+    #[doc(hidden)]
+    fn verify_spilled(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
 }
 
 impl fmt::Debug for dyn Spill {

@@ -97,6 +97,12 @@ impl Keyspace {
         })
     }
 
+    /// Verifies the checksums of the spilled values that have been read.
+    #[doc(hidden)]
+    pub fn verify_spilled(&self) -> Result<(), StorageError> {
+        self.tree.spill().map_or(Ok(()), |spill| spill.verify_spilled())
+    }
+
     /// The value of one of the [`moving_records`](Self::moving_records).
     #[doc(hidden)]
     pub fn moving_value(&self, key: &Key) -> Option<MovingValue<&[u8]>> {

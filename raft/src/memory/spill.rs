@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use oarlock_storage::{Payload, SnapshotStage, Spill};
+use oarlock_storage::{Payload, SnapshotStage, Spill, StorageError};
 
 use super::{Share, has_address_limit};
 use crate::types::Entry;
@@ -40,6 +40,10 @@ impl Spill for Spiller {
             return None;
         }
         spill(&*self.stage, &[value])?.pop()
+    }
+
+    fn verify_spilled(&self) -> Result<(), StorageError> {
+        self.stage.verify_spilled()
     }
 }
 

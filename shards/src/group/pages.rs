@@ -80,13 +80,9 @@ impl Export<'_> {
             self.add(key, value, 0);
         }
 
-        // Rotten bytes would reach all replicas of the new group under a valid checksum, and the sound
-        // copies would be deleted. A panic stops this peer, and the next leader exports its own copy.
         let after = self.to.copied_through.as_ref();
         let through = last_added.as_ref().filter(|_| !self.to.is_copied);
-        if let Err(damage) = self.store.keyspace().verify_moving_records(slots, after, through) {
-            panic!("slots cannot move from this replica: {damage}");
-        }
+        stop_at_damage(self.store.keyspace().verify_moving_records(slots, after, through));
         self.to.copied_through = last_added;
     }
 
@@ -122,6 +118,14 @@ impl Export<'_> {
         self.budget.spend(key.bytes().len() + piece.len());
         let value = Some(MovingValue { kind, bytes: piece.into(), millis_left });
         self.records.push(MovingRecord { key, value, is_continued: offset > 0 });
+    }
+}
+
+/// Rotten bytes would reach all replicas of the new group under a valid checksum, and the sound copies would
+/// be deleted. A panic stops this peer, and the next leader exports its own copy.
+fn stop_at_damage(verified: Result<(), impl std::fmt::Display>) {
+    if let Err(damage) = verified {
+        panic!("slots cannot move from this replica: {damage}");
     }
 }
 
@@ -162,6 +166,7 @@ impl GroupData<'_> {
             backlog = dirty_keys.since(export.to.keys_stamp).count() as u64;
         }
         let Export { records, to, .. } = export;
+        stop_at_damage(self.store.keyspace().verify_spilled());
 
         // A key that has expired here may still be alive in the new group's copy. It becomes dirty
         // only when the store sweeps it, so no page is complete before the sweep is.
@@ -225,5 +230,41 @@ impl GroupData<'_> {
 
         self.store.install_at(self.index, deletions);
         continue_after
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use oarlock_raft::StateMachine as _;
+    use oarlock_storage::{Payload, Spill, StorageError};
+
+    use super::*;
+
+    struct RottenSpill;
+
+    impl Spill for RottenSpill {
+        fn spill_if_short(&self, _: u64, _: &[u8]) -> Option<Payload> {
+            None
+        }
+
+        fn verify_spilled(&self) -> Result<(), StorageError> {
+            Err(StorageError::Damaged {
+                path: "dir".into(),
+                offset: 0,
+                what: "rot".into(),
+                cure: "",
+            })
+        }
+    }
+
+    #[test]
+    #[should_panic(expected = "slots cannot move from this replica")]
+    fn a_replica_whose_spilled_bytes_have_changed_exports_no_page() {
+        let store = &mut KvMachine::default();
+        store.set_spill(Arc::new(RottenSpill));
+        let data = GroupData { index: 1, store, sessions: &mut Sessions::default() };
+        data.export(&(0..1), &DirtyKeys::default(), Cursor::default(), 1000);
     }
 }

@@ -5,8 +5,9 @@
 //!
 //! The file is not synced, because the applier would wait for that. So a page may come back changed, or
 //! may never have reached the disk. Checksums, which stay in memory, find both. A state machine can copy
-//! spilled bytes anywhere, so every file that was read is verified: after it is dropped, and before a
-//! snapshot is finished. After one wrong checksum the directory finishes no snapshot any more.
+//! spilled bytes anywhere, so every file that was read is verified: after it is dropped, before a
+//! snapshot is finished, and when the state machine asks. After one wrong checksum the directory finishes
+//! no snapshot any more.
 //!
 //! A verification may have to read the file from the disk, and it is often the applier that drops a file. So
 //! a thread of its own verifies the dropped files, and runs only while there are any.

@@ -71,6 +71,10 @@ impl SnapshotStage for DiskStage {
     fn spill(&self, pieces: &[&[u8]]) -> Option<Vec<Payload>> {
         self.map.then(|| self.spills.spill(&self.files, pieces))?
     }
+
+    fn verify_spilled(&self) -> Result<(), StorageError> {
+        self.spills.verify_first(self.spills.count())
+    }
 }
 
 /// The spare segments' space, which a snapshot borrows when the disk is full.
