@@ -135,7 +135,7 @@ fn master(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     describe_master(context, args.take()?)
 }
 
-/// `SENTINEL MASTERS`. redis-py asks the next Sentinel after a master that is down, but not after an error.
+/// `SENTINEL MASTERS`. redis-py asks the next Sentinel after a master that is down.
 fn masters(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     Ok(Reply::Array(vec![describe_master(context, MASTER_NAME.as_bytes())?]))
 }
