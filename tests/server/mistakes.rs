@@ -140,6 +140,7 @@ fn clients_without_the_password_neither_read_nor_write() {
     assert!(none("").contains("no password") && none("\nsecret").contains("no password"));
     std::fs::write(&file, "secret\n").unwrap();
     let nodes = Nodes::start_in(tempfile::tempdir().unwrap(), start());
+    nodes.leader();
     let connect = |password: &str| {
         let url = format!("redis://{password}{}/", nodes.client_addr(1));
         redis::Client::open(url).unwrap().get_connection()
@@ -168,6 +169,7 @@ fn nodes_with_a_secret_refuse_those_without_it() {
     fs::write(&file, "0123456789abcdef".repeat(4) + "\n").unwrap();
     let start = Start { args, ..Start::default() };
     let mut nodes = Nodes::start_in(tempfile::tempdir().unwrap(), start);
+    nodes.leader();
     let () = redis::Commands::set(&mut nodes.redis(1), "k", "v").unwrap();
     let read = |nodes: &Nodes| redis::Commands::get::<_, String>(&mut nodes.redis(3), "k").unwrap();
     assert_eq!(read(&nodes), "v");

@@ -89,9 +89,13 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// Starts three new nodes.
+    /// Starts three new nodes, and waits for their first leader. A command waits only 2 s for it, and in
+    /// that time the other nodes would also have to start, and to create their directories.
     pub(crate) fn start() -> Self {
-        Self::start_in(tempfile::tempdir().expect("a temporary directory"), Start::default())
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let nodes = Self::start_in(dir, Start::default());
+        nodes.leadership();
+        nodes
     }
 
     /// Starts three new nodes, with their directories in `dir`.
