@@ -9,6 +9,7 @@ use oarlock_raft::{Change, ChangeError, PeerId};
 
 use super::desired::PlacementStep;
 use super::planner::PlannerInput;
+use crate::config::GroupId;
 use crate::mistake::mistake;
 
 impl PlannerInput<'_> {
@@ -24,9 +25,7 @@ impl PlannerInput<'_> {
 
         // A broken node is replaced in one step, so that the first group never needs more votes.
         // But a node with a full disk still votes, and may have a group's only replica.
-        let stays = |voter: PeerId| !leaving.contains(&voter.node());
-        let does_without = |group| self.members(group).is_some_and(|it| it.has_majority(stays));
-        let are_spare = groups.into_iter().skip(1).all(does_without);
+        let are_spare = groups.into_iter().skip(1).all(|group| self.does_without(group, &leaving));
         let are_broken = !leaving.iter().any(|node| self.is_fit(*node));
         if !change.add.is_empty() && are_spare && are_broken {
             return Ok(None);
@@ -58,6 +57,15 @@ impl PlannerInput<'_> {
         let has_all_reports =
             self.controller.groups().len() == 1 || !self.nodes.voters().iter().any(is_unheard);
         has_all_reports && self.plan().is_at_rest()
+    }
+
+    /// Whether `group` has a leader, and a majority that answers on other nodes than these.
+    fn does_without(&self, group: GroupId, nodes: &BTreeSet<PeerId>) -> bool {
+        let counts = |voter: PeerId| {
+            let report = self.observed().replica(group, voter, self.now);
+            !nodes.contains(&voter.node()) && report.is_some_and(|report| !report.is_lost)
+        };
+        self.members(group).is_some_and(|members| members.has_majority(counts))
     }
 
     fn voters_removed_by(&self, change: &Change) -> BTreeSet<PeerId> {

@@ -348,10 +348,11 @@ fn the_first_group_discards_what_the_withdrawn_removal_of_the_last_other_has_bro
 
 #[test]
 fn a_full_node_is_drained_before_its_replacement_if_a_group_needs_its_vote() {
-    for (replicas, is_drained) in [(1, true), (3, false)] {
+    for (replicas, silent, is_drained) in [(1, None, true), (3, None, false), (3, Some(3), true)] {
         let mut world = World::new("---", 2, replicas);
         let node = *world.nodes_of_groups()[0].first().unwrap();
         world.full.insert(node);
+        world.silent.extend(silent.map(PeerId));
 
         let addition = Change::default().adding(PeerId(4), "d:4");
         let before = world.look(|input| input.before_drain(&addition.clone().removing(node)));
