@@ -166,7 +166,7 @@ pub(super) struct InputState {
     /// How many bytes were read from the socket in all.
     received_bytes: u64,
     /// When bytes last arrived or reading last resumed, whichever was later.
-    silent_since: Option<Instant>,
+    pub(super) silent_since: Option<Instant>,
     /// The bytes received towards [`PROGRESS_BYTES`] while the client read no replies.
     bytes_while_blocked: usize,
     backlog: Backlog,

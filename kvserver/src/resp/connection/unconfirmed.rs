@@ -18,6 +18,7 @@ use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::{Answer, Confirmation, Receipt};
+use socket2::SockRef;
 
 /// A connection that acknowledges nothing for this long has failed. That is half the time after
 /// which the store returns a delivery by itself.
@@ -299,7 +300,10 @@ pub(in crate::resp) struct LastByteApart<'a>(pub(in crate::resp) &'a TcpStream);
 impl Write for LastByteApart<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match bytes {
-            [most @ .., _] if !most.is_empty() => self.0.write(most),
+            // `MSG_EOR` keeps the last byte out of a segment that is still queued.
+            [most @ .., _] if !most.is_empty() => {
+                SockRef::from(self.0).send_with_flags(most, libc::MSG_EOR | libc::MSG_NOSIGNAL)
+            }
             _ => self.0.write(bytes),
         }
     }

@@ -27,7 +27,9 @@ use super::settlements::Settlements;
 use crate::error::ExecuteError;
 use crate::mistake::NodeMistake;
 use crate::resp::connection::ClientSocket;
-use crate::resp::connection::unconfirmed::{Unconfirmed, acknowledged_bytes, receipts_in};
+use crate::resp::connection::unconfirmed::{
+    HOLD_MAX, Unconfirmed, acknowledged_bytes, receipts_in,
+};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 const LOOK_INTERVAL_AWAITING: Duration = Duration::from_millis(500);
@@ -124,6 +126,7 @@ impl Deliveries {
             return;
         }
 
+        let was_active = socket.input.silent_since.is_some_and(|since| now < since + HOLD_MAX);
         let ClientSocket { phase, stream, written_bytes, wire_bytes, mut unconfirmed, .. } = socket;
         drop(phase);
         let may_be_unread = unconfirmed.is_reset() && unconfirmed.is_held();
@@ -133,7 +136,10 @@ impl Deliveries {
             // One byte may be unacknowledged although the client has read it: see `LastByteApart`.
             let arrived_bytes = wire_bytes.min(acknowledged_bytes(&stream, wire_bytes) + 1);
             self.on_reset(unconfirmed.take_arrived(arrived_bytes, now), checksum, now);
-            self.on_early_reset(unconfirmed.take_arrived(wire_bytes, now), now);
+            // An idle connection may have been dead for long, with the reply as the cause of its reset.
+            if was_active {
+                self.on_early_reset(unconfirmed.take_arrived(wire_bytes, now), now);
+            }
             self.settlements.add(unconfirmed.take_beyond(0), HandBack, now);
         } else {
             self.reset_replies.forget(unconfirmed.checksum);
