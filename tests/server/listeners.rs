@@ -102,9 +102,10 @@ fn subscribers_count_at_a_restarted_node_and_no_longer_when_their_own_has_died()
     nodes.kill(third);
     nodes.start_node(third);
     wait_for_count(&nodes, third, 1);
-    let channels =
-        redis::cmd("PUBSUB").arg("CHANNELS").query::<Vec<String>>(&mut nodes.redis(third));
-    assert_eq!(channels.unwrap(), ["news"]);
+    wait_for("the channel is listed", || {
+        let channels = redis::cmd("PUBSUB").arg("CHANNELS").query(&mut nodes.redis(third));
+        channels.ok().filter(|it: &Vec<String>| it == &["news"])
+    });
 
     nodes.kill(follower);
     wait_for_count(&nodes, third, 0);

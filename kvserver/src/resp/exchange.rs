@@ -4,8 +4,9 @@
 //! others. None of that goes through a log: clients belong to a process, and end with it. A node that does
 //! not answer is left out, and so is one of a version that lacks these calls.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded, select, unbounded};
@@ -14,9 +15,9 @@ use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod, codec};
 use oarlock_sync::threads::Thread;
 
 use super::server_state::FrontEnd;
-use super::server_state::announcer::{HEARTBEAT, Outcome, PATIENCE};
-use super::server_state::question::Question;
-use super::server_state::survey::{Survey, SurveyReply};
+use super::server_state::announcer::{Counting, HEARTBEAT, Outcome};
+use super::server_state::question::{Findings, Question};
+use super::server_state::survey::Survey;
 use super::server_state::tallies::Announcement;
 
 const ANNOUNCE: Method = Method::urgent("Clients.Announce");
@@ -28,7 +29,7 @@ const SHARE_DIVISOR: usize = 4;
 /// The most bytes of findings in one reply, which must fit in a frame.
 const REPLY_BYTES_MAX: usize = codec::MAX_BYTES / 2;
 
-/// A node begins no further question of a survey after this time.
+/// A node answers no further question of a survey after this time.
 const ANSWERING_MAX: Duration = Duration::from_millis(250);
 
 /// The service `Clients` of one front end.
@@ -43,7 +44,6 @@ pub struct Exchange {
 struct Asked {
     questions: Vec<Question>,
     reply: ReplySlot,
-    at: Instant,
 }
 
 impl Exchange {
@@ -66,8 +66,13 @@ impl Exchange {
     }
 
     fn run(&self, others: impl Fn() -> Peers, stopped: &Receiver<()>) {
+        let mut next_review = Instant::now();
         loop {
             Thread::checkpoint();
+            if next_review <= Instant::now() {
+                self.front.subscriptions.announcer.set_widest(self.widest_counting());
+                next_review = Instant::now() + HEARTBEAT;
+            }
             select! {
                 recv(self.front.surveys.unsent) -> survey => {
                     self.ask(&others(), &survey.expect("the surveys have a sender"));
@@ -78,6 +83,16 @@ impl Exchange {
                 default(HEARTBEAT) => {}
             }
             self.announce(&others());
+        }
+    }
+
+    /// The widest way of counting that still reaches only one node.
+    fn widest_counting(&self) -> Counting {
+        let store = &self.front.store;
+        match (store.settings().is_cluster_enabled(), store.slot_leaders()) {
+            (false, _) => Counting::AllNodes,
+            (true, None) => Counting::AllMasters,
+            (true, Some(_)) => Counting::OneNode,
         }
     }
 
@@ -108,16 +123,20 @@ impl Exchange {
     fn ask(&self, others: &Peers, survey: &Arc<Survey>) {
         let bytes_max = self.share_bytes();
         let Ok(args) = codec::encode(&survey.questions) else {
-            survey.on_sent(1);
-            return survey.on_reply(Some(SurveyReply::TooMuch), bytes_max);
+            warn_of_omission();
+            return survey.on_sent(0);
         };
 
-        survey.on_sent(others.len());
-        for end in others.values() {
+        let nodes = self.front.subscriptions.announcer.probe_all(Instant::now());
+        let ends: Vec<_> = nodes.iter().filter_map(|node| others.get(node)).collect();
+        survey.on_sent(ends.len());
+        for end in ends {
             let asker = Arc::downgrade(survey);
             let done = Completion::new(move |reply| {
-                if let Some(survey) = asker.upgrade() {
-                    survey.on_reply(reply.and_then(|it| codec::decode(&it).ok()), bytes_max);
+                let Some(survey) = asker.upgrade() else { return };
+                let found = reply.and_then(|reply| codec::decode(&reply).ok());
+                if !survey.on_reply(found.unwrap_or_default(), bytes_max) {
+                    warn_of_omission();
                 }
             });
             // An inquiry may arrive twice.
@@ -129,34 +148,40 @@ impl Exchange {
         }
     }
 
-    fn answer(&self, Asked { questions, reply, at }: Asked) {
-        // An error in time is better than findings that come too late, and are left out in silence.
-        let is_overloaded = at.elapsed() > PATIENCE / 2 && !self.unanswered.is_empty();
-        let answer = if is_overloaded && !questions.iter().any(Question::has_effect) {
-            SurveyReply::TooMuch
-        } else {
-            self.find(&questions)
-        };
-        reply.complete(codec::encode(&answer).ok());
+    /// Answers all surveys that wait. Workers that start together ask the same, and share one answer.
+    fn answer(&self, first: Asked) {
+        let mut waiting: BTreeMap<Vec<Question>, Vec<ReplySlot>> = BTreeMap::new();
+        for Asked { questions, reply } in std::iter::once(first).chain(self.unanswered.try_iter()) {
+            if questions.iter().any(Question::has_effect) {
+                reply.complete(codec::encode(&self.find(&questions)).ok());
+            } else {
+                waiting.entry(questions).or_default().push(reply);
+            }
+        }
+        for (questions, replies) in waiting {
+            let found = codec::encode(&self.find(&questions)).ok();
+            for reply in replies {
+                reply.complete(found.clone());
+            }
+        }
     }
 
-    fn find(&self, questions: &[Question]) -> SurveyReply {
+    /// The findings for as many of the `questions` as memory and time allow.
+    fn find(&self, questions: &[Question]) -> Vec<Findings> {
         let began = Instant::now();
         let bytes_max = self.share_bytes().min(REPLY_BYTES_MAX);
         let mut bytes = 0;
         let mut all = Vec::new();
         for question in questions {
-            if !all.is_empty() && began.elapsed() > ANSWERING_MAX {
-                return SurveyReply::TooMuch;
-            }
             let findings = self.front.answer(question);
             bytes += findings.bytes();
-            if bytes > bytes_max {
-                return SurveyReply::TooMuch;
+            if bytes > bytes_max || (!all.is_empty() && began.elapsed() > ANSWERING_MAX) {
+                warn_of_omission();
+                break;
             }
             all.push(findings);
         }
-        SurveyReply::Findings(all)
+        all
     }
 
     fn take_announcement(&self, announcement: Announcement) -> bool {
@@ -180,7 +205,7 @@ impl Service for Exchange {
         } else if method != SURVEY.name {
             return Err(UnknownMethod(method.to_owned()));
         } else if let Ok(questions) = codec::decode(args) {
-            let asked = Asked { questions, reply, at: Instant::now() };
+            let asked = Asked { questions, reply };
             self.queue.send(asked).expect("the exchange has a receiver");
         }
         Ok(())
@@ -189,4 +214,15 @@ impl Service for Exchange {
     fn hung_up(&self, peer: u64) {
         self.front.subscriptions.announcer.on_hang_up(PeerId(peer).node());
     }
+}
+
+/// An error in place of a short list would end the workers of RQ, which list the clients at their start.
+fn warn_of_omission() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        log::warn!(
+            "a reply to CLIENT or PUBSUB leaves out a node, because it needs too much memory or time; \
+             ask for less, by a pattern, TYPE or ID, or give the nodes more memory"
+        );
+    });
 }

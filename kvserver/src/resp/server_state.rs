@@ -30,7 +30,7 @@ use oarlock_raft::{PeerId, memory};
 use parking_lot::Mutex;
 
 use self::account::{MemoryAccount, UNIT_BYTES};
-use self::clients::{Client, ClientDetails, Clients};
+use self::clients::{Client, Clients};
 use self::denials::Denials;
 use self::drops::{DropReason, Drops};
 use self::figures::{FrontEndFigures, RequestStats};
@@ -111,8 +111,6 @@ pub struct FrontEnd {
     pub(super) started: Instant,
     /// The hosts from which a client has asked this node, as a Sentinel, for its master.
     pub(super) sentinel_hosts: Mutex<BTreeSet<String>>,
-    /// The leader that `CLUSTER` has named last.
-    pub(super) named_leader: Mutex<Option<PeerId>>,
     tls_addrs: TlsAddrs,
     health: OnceLock<HealthSource>,
 }
@@ -134,7 +132,6 @@ impl FrontEnd {
             stats: Stats::default(),
             started: Instant::now(),
             sentinel_hosts: Mutex::default(),
-            named_leader: Mutex::default(),
             tls_addrs: TlsAddrs::default(),
             health: OnceLock::new(),
         })
@@ -189,24 +186,8 @@ impl FrontEnd {
                 )
             })?;
         let subscriptions = Arc::clone(&self.subscriptions);
-        let is_announced = !self.adds_up_counts(client);
-        Ok(Subscriber::new(
-            subscriptions,
-            listeners,
-            Arc::clone(&self.memory),
-            handle,
-            is_announced,
-        ))
-    }
-
-    /// Whether `client` may be of a program that asks each node for its subscribers, and adds them up. GLIDE
-    /// does so, and Socket.IO with a cluster client. With node-redis it asks only the masters.
-    fn adds_up_counts(&self, client: &Client) -> bool {
-        let ClientDetails { name, lib_name, .. } = client.details();
-        let may_add_up = name.starts_with("ioredis-cluster(")
-            || lib_name.starts_with("Glide")
-            || (lib_name.starts_with("node-redis") && self.store.slot_leaders().is_some());
-        may_add_up && self.store.settings().is_cluster_enabled()
+        let memory = Arc::clone(&self.memory);
+        Ok(Subscriber::new(subscriptions, listeners, memory, handle, client.details().counting()))
     }
 
     /// This node's answer to `question`.

@@ -135,7 +135,7 @@ pub(super) static COMMANDS: &[Command] = &[
         arity: Exactly(1),
         flags: &[Loading, Stale, Fast],
         categories: &[Category::Connection],
-        handler: Local(accept),
+        handler: Local(readonly),
         ..DEFAULTS
     },
     Command {
@@ -206,8 +206,14 @@ impl<'a> Shard<'a> {
     }
 }
 
-/// `ASKING`, `READONLY` and `READWRITE`. They steer redirections, and this store never redirects.
+/// `ASKING` and `READWRITE`. They steer redirections, and this store never redirects.
 fn accept(_: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    Ok(Reply::ok())
+}
+
+/// `READONLY`
+fn readonly(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    context.state.has_sent_readonly = true;
     Ok(Reply::ok())
 }
 
@@ -424,17 +430,20 @@ fn shards_of<'a>(context: &Context<'_>, status: &'a NodeStatus) -> Vec<Shard<'a>
     shards
 }
 
-/// Which of the `nodes` has all slots of the only group. Clients ask just when the leader has died, and give
-/// up at a map without slots. So the last map stays until there is a new leader, or else this node stands in.
+/// Which of the `nodes` has all slots of the only group.
+///
+/// Clients ask just when the leader has died, and give up at a map without slots. A node without a leader may
+/// be cut off, and cannot tell which of the others work. So it names each of them in turn, for a second.
 fn position_of_master(
     context: &Context<'_>,
     status: &NodeStatus,
     nodes: &[Node<'_>],
 ) -> Option<usize> {
-    let mut named = context.front.named_leader.lock();
-    *named = status.leader.or(*named);
     let position_of = |id| nodes.iter().position(|node| node.id == id);
-    named.and_then(position_of).or_else(|| position_of(status.id))
+    let others: Vec<PeerId> = nodes.iter().map(|it| it.id).filter(|id| *id != status.id).collect();
+    let turn = (context.front.started.elapsed().as_secs() as usize).checked_rem(others.len());
+    let master = status.leader.or(turn.map(|nth| others[nth]));
+    master.and_then(position_of).or_else(|| position_of(status.id))
 }
 
 pub(super) fn nodes_of(status: &NodeStatus) -> Vec<Node<'_>> {

@@ -103,24 +103,23 @@ impl Context<'_> {
         args: Args<'_>,
     ) -> CommandResult<Findings> {
         let question = ask(self.front, &self.state.client, args)?;
-        let of_others = self.findings_of_others(&question)?;
         let mut findings = self.front.answer(&question);
-        findings.add(of_others);
+        findings.add(self.findings_of_others(question).unwrap_or_default());
         Ok(findings)
     }
 
-    fn findings_of_others(&self, question: &Question) -> CommandResult<Findings> {
-        let Some(survey) = &self.state.survey else { return Ok(Findings::default()) };
-        if let Some(findings) = survey.findings(question)? {
-            return Ok(findings);
+    fn findings_of_others(&self, question: Question) -> Option<Findings> {
+        let survey = self.state.survey.as_ref()?;
+        if let Some(findings) = survey.findings(&question) {
+            return Some(findings);
         }
 
         // The survey of a transaction has only counted. The effect follows now, and is not waited for.
-        let rehearsed = survey.findings(&question.clone().rehearsal())?.unwrap_or_default();
+        let rehearsed = survey.findings(&question.clone().rehearsal())?;
         if rehearsed.count > 0 {
-            self.front.surveys.begin([question.clone()].into(), Waker::noop().clone());
+            self.front.surveys.begin([question].into(), Waker::noop().clone());
         }
-        Ok(rehearsed)
+        Some(rehearsed)
     }
 }
 
@@ -139,6 +138,8 @@ pub(crate) struct ClientState {
     pub(crate) watching: Watching,
     /// Present while the client subscribes to anything.
     pub(in crate::resp) subscriber: Option<Box<Subscriber>>,
+    /// Only a cluster client sends `READONLY`.
+    pub(crate) has_sent_readonly: bool,
     /// The survey for the present command.
     pub(in crate::resp) survey: Option<Arc<Survey>>,
     /// Whether the last command that may wait found data at once.
@@ -159,6 +160,7 @@ impl ClientState {
             transaction: None,
             watching: Watching::default(),
             subscriber: None,
+            has_sent_readonly: false,
             survey: None,
             expects_data: false,
             is_closing: false,

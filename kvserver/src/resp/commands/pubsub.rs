@@ -14,7 +14,7 @@ use super::prelude::*;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::clients::Client;
 use crate::resp::server_state::question::Question;
-use crate::resp::server_state::subscriptions::Topic;
+use crate::resp::server_state::subscriptions::{Subscriptions, Topic};
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
@@ -224,8 +224,13 @@ fn channels_question(_: &FrontEnd, _: &Client, args: Args<'_>) -> CommandResult<
 
 /// `PUBSUB NUMSUB | SHARDNUMSUB [channel …]`
 fn numsub(context: &mut Context<'_>, args: Args<'_>, topic: Topic) -> CommandResult {
+    let count_of = if adds_up_counts(context) {
+        Subscriptions::own_subscribers
+    } else {
+        Subscriptions::subscribers
+    };
     let with_count = |name: &Bytes| {
-        let count = context.front.subscriptions.subscribers(topic, name);
+        let count = count_of(&context.front.subscriptions, topic, name);
         [Reply::bulk(name.clone()), Reply::integer(count)]
     };
     Ok(Reply::Array(args.rest().iter().flat_map(with_count).collect()))
@@ -234,9 +239,20 @@ fn numsub(context: &mut Context<'_>, args: Args<'_>, topic: Topic) -> CommandRes
 /// `PUBSUB NUMPAT`
 fn numpat(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     let subscriptions = &context.front.subscriptions;
+    if adds_up_counts(context) {
+        return Ok(Reply::integer(subscriptions.name_count(Topic::Pattern)));
+    }
     let mut patterns = subscriptions.tallies.patterns();
     patterns.extend(subscriptions.names(Topic::Pattern));
     Ok(Reply::integer(patterns.len()))
+}
+
+/// Whether the client expects the counts of one node, as in Redis Cluster. The cluster clients of GLIDE and
+/// redis-rs ask every node and add the answers up, and nothing tells them from the plain ones.
+fn adds_up_counts(Context { front, state, .. }: &Context<'_>) -> bool {
+    let library = state.client.details().lib_name;
+    let may_add_up = ["Glide", "redis-rs"].iter().any(|it| library.starts_with(it));
+    (may_add_up || state.has_sent_readonly) && front.store.settings().is_cluster_enabled()
 }
 
 /// The channel of `op`, if its `command` on data publishes a message.

@@ -19,6 +19,9 @@ use crate::resp::commands::table::COMMANDS;
 use crate::resp::server_state::announcer::{PATIENCE, Version};
 use crate::resp::server_state::question::Question;
 
+/// A wait for an announcement ends early when the replies and messages behind it exceed this length.
+const HELD_BYTES_MAX: usize = 1 << 20;
+
 /// A wait for the other nodes.
 #[derive(Clone, Copy)]
 pub(super) struct NodeWait {
@@ -67,7 +70,7 @@ impl Conversation {
         let joins = |command: &Command| {
             is_subscription(command)
                 && !self.subscribing.must_catch_up(command, &self.state, &self.parser)
-                && self.subscribing.held_message_bytes() < super::SLICE_REPLY_BYTES_MAX
+                && self.subscribing.held_message_bytes() < HELD_BYTES_MAX / 2
         };
         self.subscribing.withholds_replies
             && !matches!(input, Some(Input::Local(command, _)) if joins(command))
@@ -83,7 +86,7 @@ impl Conversation {
     /// Ends the wait for the other nodes, if it is over.
     pub(super) fn continue_node_wait(&mut self, now: Instant, out: &mut Vec<u8>) {
         let is_over = |NodeWait { awaited, deadline }| match awaited {
-            _ if deadline <= now => true,
+            _ if deadline <= now || self.subscribing.held_message_bytes() > HELD_BYTES_MAX => true,
             Awaited::Survey => self.state.survey.as_ref().is_none_or(|it| it.is_complete()),
             Awaited::Announcement(version) => {
                 let client = (self.state.client.id, self.waker());
@@ -110,7 +113,8 @@ impl Conversation {
     fn questions_of(&self, command: &Command, arguments: &Arguments) -> BTreeSet<Question> {
         let question_of = |command: &Command, arguments: &Arguments| {
             let Handler::Survey(ask, _) = command.handler else { return None };
-            ask(&self.front, &self.state.client, Args::new(command, arguments)).ok()
+            let question = ask(&self.front, &self.state.client, Args::new(command, arguments));
+            question.ok().filter(|it| !it.is_only_about(&self.front.clients))
         };
         // The transaction may yet fail, so its survey must have no effect.
         let rehearsal_of = |queued: &Queued| {

@@ -28,6 +28,16 @@ const SUBJECTS_MAX: usize = 1024;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::resp) struct Version(u64);
 
+/// Which nodes the program of a subscriber may ask for their counts, in order to add them up. If those are
+/// several, the subscriber is not announced, and counts only at its own node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::resp) enum Counting {
+    #[default]
+    OneNode,
+    AllMasters,
+    AllNodes,
+}
+
 /// How an announcement has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::resp) enum Outcome {
@@ -46,7 +56,10 @@ pub(in crate::resp) struct Announcer {
 
 #[derive(Default)]
 struct State {
-    counts: BTreeMap<Subject, u32>,
+    /// The numbers of each subject are indexed by [`Counting`].
+    counts: BTreeMap<Subject, [u32; 3]>,
+    /// Subscribers with a wider counting are not announced.
+    widest: Counting,
     version: Version,
     links: BTreeMap<PeerId, Link>,
     /// The clients that wait until the other nodes know a version, by their ids.
@@ -84,15 +97,27 @@ impl Default for Announcer {
 
 impl Announcer {
     /// Changes the number of subscribers of `subject`.
-    pub(in crate::resp) fn count(&self, subject: Subject, change: i32) {
+    pub(in crate::resp) fn count(&self, subject: Subject, counting: Counting, change: i32) {
         self.change(|state| {
             state.version.0 += 1;
             for untold in state.links.values_mut().filter_map(|link| link.untold.as_mut()) {
                 untold.insert(subject.clone());
             }
-            let count = state.counts.remove(&subject).unwrap_or(0).saturating_add_signed(change);
-            if count > 0 {
-                state.counts.insert(subject, count);
+            let mut counts = state.counts.remove(&subject).unwrap_or_default();
+            counts[counting as usize] = counts[counting as usize].saturating_add_signed(change);
+            if counts != [0; 3] {
+                state.counts.insert(subject, counts);
+            }
+        });
+    }
+
+    /// From now on announces only the subscribers whose counting is at most as wide as `counting`.
+    pub(in crate::resp) fn set_widest(&self, counting: Counting) {
+        self.change(|State { counts, widest, links, .. }| {
+            if mem::replace(widest, counting) != counting {
+                for untold in links.values_mut().filter_map(|link| link.untold.as_mut()) {
+                    untold.extend(counts.keys().cloned());
+                }
             }
         });
     }
@@ -138,12 +163,13 @@ impl Announcer {
         me: PeerId,
         now: Instant,
     ) -> Vec<(PeerId, Announcement)> {
-        let State { counts, version, links, .. } = &mut *self.state.lock();
+        let State { counts, widest, version, links, .. } = &mut *self.state.lock();
         let mut due = Vec::new();
         for (&node, link) in links.iter_mut().filter(|(_, it)| it.is_due(!counts.is_empty(), now)) {
             let subjects = iter::from_fn(|| link.untold.as_mut()?.pop_first()).take(SUBJECTS_MAX);
             let with_count = |subject| {
-                let count = counts.get(&subject).copied().unwrap_or(0);
+                let count =
+                    counts.get(&subject).map_or(0, |it| it[..=*widest as usize].iter().sum());
                 (subject, count)
             };
             let told = subjects.map(with_count).collect();
@@ -196,6 +222,18 @@ impl Announcer {
         self.probe(node, |link| link.has_hung_up = true);
     }
 
+    /// The nodes that are worth waiting for. An announcement to each finds out whether they still are.
+    pub(in crate::resp) fn probe_all(&self, now: Instant) -> Vec<PeerId> {
+        self.change(|state| {
+            let mut nodes = Vec::new();
+            for (node, link) in state.links.iter_mut().filter(|(_, link)| link.answers(now)) {
+                link.next_heartbeat = None;
+                nodes.push(*node);
+            }
+            nodes
+        })
+    }
+
     /// Wakes the clients whose waits are over.
     pub(in crate::resp) fn wake_waiters(&self, now: Instant) {
         let mut state = self.state.lock();
@@ -228,13 +266,16 @@ impl Announcer {
 impl State {
     /// The latest version that all nodes know which are worth waiting for.
     fn known_everywhere(&self, now: Instant) -> Version {
-        let is_late = |sent: &InFlight| now >= sent.sent_at + PATIENCE;
-        let answers = |link: &&Link| !link.is_down && !link.in_flight.as_ref().is_some_and(is_late);
-        self.links.values().filter(answers).map(|link| link.known).min().unwrap_or(self.version)
+        let answering = self.links.values().filter(|link| link.answers(now));
+        answering.map(|link| link.known).min().unwrap_or(self.version)
     }
 }
 
 impl Link {
+    fn answers(&self, now: Instant) -> bool {
+        !self.is_down && self.in_flight.as_ref().is_none_or(|it| now < it.sent_at + PATIENCE)
+    }
+
     fn is_due(&self, has_subscribers: bool, now: Instant) -> bool {
         let has_news = self.untold.as_ref().is_some_and(|untold| !untold.is_empty());
         let needs_heartbeats = has_subscribers || self.is_down;

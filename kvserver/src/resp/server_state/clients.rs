@@ -11,6 +11,7 @@ use oarlock_keyspace::users::DEFAULT_USER;
 use oarlock_raft::PeerId;
 use parking_lot::{Condvar, Mutex};
 
+use super::announcer::Counting;
 use crate::resp::event_queue::ClientHandle;
 
 /// Each node has a range of this many client ids.
@@ -168,6 +169,17 @@ impl Client {
 impl ClientDetails {
     pub(in crate::resp) fn is_subscriber(&self) -> bool {
         self.subscriptions != [0; 3]
+    }
+
+    /// How Socket.IO counts with this subscriber's library. The connections that ask look like any others.
+    pub(super) fn counting(&self) -> Counting {
+        if self.name.starts_with("ioredis-cluster(") {
+            Counting::AllNodes
+        } else if self.lib_name.starts_with("node-redis") {
+            Counting::AllMasters
+        } else {
+            Counting::OneNode
+        }
     }
 
     /// The letters of the field `flags`.

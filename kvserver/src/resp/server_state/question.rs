@@ -59,6 +59,10 @@ pub(in crate::resp) struct Findings {
     pub(in crate::resp) items: Vec<Bytes>,
 }
 
+impl Wire for Findings {
+    const MAX_BYTES: usize = codec::MAX_BYTES;
+}
+
 impl Findings {
     pub(in crate::resp) fn add(&mut self, other: Self) {
         self.count += other.count;
@@ -83,6 +87,19 @@ impl Question {
             Self::Clients(conditions, _) if has_effect => Self::Clients(conditions, Action::Count),
             question => question,
         }
+    }
+
+    /// Whether the question names some of these `clients`, and so means none of another node. An address
+    /// such as `127.0.0.1:50000` can be in use at several.
+    pub(in crate::resp) fn is_only_about(&self, clients: &Clients) -> bool {
+        let Self::Clients(conditions, _) = self else { return false };
+        conditions.iter().any(|condition| match condition {
+            Condition::IdIn(ids) => ids.iter().all(|id| clients.get(*id).is_some()),
+            Condition::Address(_) | Condition::LocalAddress(_) => {
+                clients.all().iter().any(|it| meets_all(it, std::slice::from_ref(condition)))
+            }
+            _ => false,
+        })
     }
 
     /// The answer of this node.

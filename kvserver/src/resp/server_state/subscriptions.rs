@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use siphasher::sip::SipHasher13;
 
 use super::account::{MemoryAccount, SharedBytes};
-use super::announcer::Announcer;
+use super::announcer::{Announcer, Counting};
 use super::channel_pattern::{ChannelPattern, PATTERN_BYTE_BYTES, count_matches};
 use super::tallies::{Subject, Tallies};
 use crate::listeners::Listeners;
@@ -192,8 +192,12 @@ impl Subscriptions {
 
     /// The number of clients that subscribe to the channel `name`, at any node.
     pub(in crate::resp) fn subscribers(&self, topic: Topic, name: &[u8]) -> usize {
-        let own = self.by_name.read()[topic as usize].get(name).map_or(0, |it| it.members.len());
-        own + self.tallies.subscribers(topic.hash_of(name))
+        self.own_subscribers(topic, name) + self.tallies.subscribers(topic.hash_of(name))
+    }
+
+    /// The number of those at this node.
+    pub(in crate::resp) fn own_subscribers(&self, topic: Topic, name: &[u8]) -> usize {
+        self.by_name.read()[topic as usize].get(name).map_or(0, |audience| audience.members.len())
     }
 
     /// The names that have subscribers at this node.
@@ -238,8 +242,7 @@ pub(in crate::resp) struct Subscriber {
     pub(in crate::resp) bytes: usize,
     /// The length of all its patterns.
     pattern_bytes: usize,
-    /// Whether the other nodes count this subscriber too.
-    is_announced: bool,
+    counting: Counting,
     _feed: FeedUser,
 }
 
@@ -250,7 +253,7 @@ impl Subscriber {
         listeners: &Listeners,
         account: Arc<MemoryAccount>,
         handle: &ClientHandle,
-        is_announced: bool,
+        counting: Counting,
     ) -> Self {
         let queue = Arc::clone(&handle.events);
         let queue_id = queue.id();
@@ -265,7 +268,7 @@ impl Subscriber {
             names: Default::default(),
             bytes: 0,
             pattern_bytes: 0,
-            is_announced,
+            counting,
             _feed: feed,
         }
     }
@@ -297,9 +300,7 @@ impl Subscriber {
     }
 
     fn announce(&self, topic: Topic, name: &[u8], change: i32) {
-        if self.is_announced {
-            self.all.announcer.count(topic.subject(name), change);
-        }
+        self.all.announcer.count(topic.subject(name), self.counting, change);
     }
 }
 

@@ -6,27 +6,11 @@ use std::task::Waker;
 use std::time::Instant;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
-use oarlock_keyspace::commands::{CommandError, CommandResult};
-use oarlock_rpc::codec::{self, Wire};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
 use super::account::SharedBytes;
 use super::announcer::PATIENCE;
 use super::question::{Findings, Question};
-
-/// One node's reply to a survey.
-#[derive(Debug, Serialize, Deserialize)]
-pub(in crate::resp) enum SurveyReply {
-    /// In the order of the questions.
-    Findings(Vec<Findings>),
-    /// The answers would take too much memory or time.
-    TooMuch,
-}
-
-impl Wire for SurveyReply {
-    const MAX_BYTES: usize = codec::MAX_BYTES;
-}
 
 /// The surveys of all clients.
 pub(in crate::resp) struct Surveys {
@@ -49,7 +33,7 @@ impl Surveys {
         questions: BTreeSet<Question>,
         waker: Waker,
     ) -> Arc<Survey> {
-        let findings = Some(vec![Findings::default(); questions.len()]);
+        let findings = vec![Findings::default(); questions.len()];
         let survey = Arc::new(Survey {
             questions: questions.into_iter().collect(),
             deadline: Instant::now() + PATIENCE,
@@ -75,8 +59,8 @@ pub(in crate::resp) struct Survey {
 struct Progress {
     /// The number of calls in flight; `None` until they are sent.
     awaited: Option<usize>,
-    /// For each question; `None` if the answers were too much for this node or another.
-    findings: Option<Vec<Findings>>,
+    /// For each question.
+    findings: Vec<Findings>,
     bytes: usize,
 }
 
@@ -87,17 +71,22 @@ impl Survey {
         self.wake_if_complete();
     }
 
-    /// Takes the outcome of one call. The findings of all surveys may take `bytes_max`.
-    pub(in crate::resp) fn on_reply(&self, reply: Option<SurveyReply>, bytes_max: usize) {
+    /// Takes what one node has `found`, unless the findings of all surveys would then exceed `bytes_max`.
+    /// Returns whether it did.
+    pub(in crate::resp) fn on_reply(&self, found: Vec<Findings>, bytes_max: usize) -> bool {
+        let bytes: usize = found.iter().map(Findings::bytes).sum();
+        let fits = bytes <= bytes_max.saturating_sub(self.held_by_all.get());
+
         let mut progress = self.progress.lock();
         progress.awaited = progress.awaited.map(|awaited| awaited - 1);
-        match reply {
-            Some(SurveyReply::Findings(found)) => self.add(&mut progress, found, bytes_max),
-            Some(SurveyReply::TooMuch) => progress.findings = None,
-            None => {}
+        if fits {
+            progress.findings.iter_mut().zip(found).for_each(|(sum, found)| sum.add(found));
+            progress.bytes += bytes;
+            self.held_by_all.replace(0, bytes);
         }
         drop(progress);
         self.wake_if_complete();
+        fits
     }
 
     pub(in crate::resp) fn is_complete(&self) -> bool {
@@ -105,26 +94,9 @@ impl Survey {
     }
 
     /// What the other nodes have answered to `question`; `None` if it was not asked.
-    pub(in crate::resp) fn findings(&self, question: &Question) -> CommandResult<Option<Findings>> {
-        let progress = self.progress.lock();
-        let findings = progress.findings.as_ref().ok_or_else(|| {
-            CommandError::new(
-                "the other nodes' answers need too much memory or time; ask for less, by a pattern, \
-                 TYPE or ID, and outside MULTI",
-            )
-        })?;
-        Ok(self.questions.binary_search(question).ok().map(|nth| findings[nth].clone()))
-    }
-
-    fn add(&self, progress: &mut Progress, found: Vec<Findings>, bytes_max: usize) {
-        let bytes: usize = found.iter().map(Findings::bytes).sum();
-        if bytes > bytes_max.saturating_sub(self.held_by_all.get()) {
-            progress.findings = None;
-        }
-        let Some(findings) = &mut progress.findings else { return };
-        findings.iter_mut().zip(found).for_each(|(sum, found)| sum.add(found));
-        progress.bytes += bytes;
-        self.held_by_all.replace(0, bytes);
+    pub(in crate::resp) fn findings(&self, question: &Question) -> Option<Findings> {
+        let nth = self.questions.binary_search(question).ok()?;
+        Some(self.progress.lock().findings[nth].clone())
     }
 
     fn wake_if_complete(&self) {

@@ -59,7 +59,7 @@ struct Tally {
 }
 
 impl Tallies {
-    /// Takes an announcement, within `bytes_max` for all tallies. Returns false if an earlier one is missing.
+    /// Takes an announcement, within `bytes_max` for all tallies. Returns false if its node must begin anew.
     pub(in crate::resp) fn take(&self, news: Announcement, bytes_max: usize, now: Instant) -> bool {
         let Announcement { node, serial, is_first, counts } = news;
         let mut tallies = self.0.write();
@@ -72,6 +72,11 @@ impl Tallies {
         // An announcement may come twice.
         let follows = |tally: &&mut Tally| serial.wrapping_sub(tally.serial) <= 1;
         let Some(tally) = tallies.get_mut(&node).filter(follows) else { return false };
+
+        // With room to spare, the node is made to tell again what was left out.
+        if tally.is_partial && tally.bytes < room / 2 {
+            return false;
+        }
 
         let was_partial = tally.is_partial;
         tally.serial = serial;

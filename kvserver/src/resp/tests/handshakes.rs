@@ -213,14 +213,12 @@ fn a_sentinel_that_listens_on_all_addresses_names_the_one_that_its_client_has_re
 }
 
 #[test]
-fn a_node_without_a_leader_keeps_its_last_map_of_the_slots_or_else_stands_in() {
+fn a_node_without_a_leader_gives_all_slots_to_another_node() {
     let mut client = TestClient::new();
-    let mut slots = |has_leader: bool| {
-        client.store.state.lock().has_no_leader = !has_leader;
-        client.send_lines("CLUSTER SLOTS").replace("\r\n", " ")
-    };
-    assert!(slots(false).starts_with("*1 *5 :0 :16383 *4 $8 10.0.0.2"));
-    assert_eq!(slots(true), slots(false));
+    client.store.state.lock().has_no_leader = true;
+    let slots = client.send_lines("CLUSTER SLOTS").replace("\r\n", " ");
+    let master = slots.strip_prefix("*1 *5 :0 :16383 *4 $8 10.0.0.");
+    assert!(master.is_some_and(|it| it.starts_with(['1', '3'])), "{slots}");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use oarlock_sync::threads::Thread;
 use super::port::{Port, exchange, expect_replies, read_all};
 use super::subscribers::array;
 use super::*;
-use crate::resp::server_state::announcer::{Announcer, HEARTBEAT, Outcome, PATIENCE};
+use crate::resp::server_state::announcer::{Announcer, Counting, HEARTBEAT, Outcome, PATIENCE};
 use crate::resp::server_state::tallies::{Announcement, LIFETIME, Subject, Tallies};
 
 type Call = (Method, Vec<u8>, Completion);
@@ -157,6 +157,11 @@ fn the_counts_of_all_nodes_add_up_for_a_cluster_client_that_asks_each() {
     exchange(&mut subscriber, "SUBSCRIBE a\r\n", &array("subscribe a :1"));
     exchange(&mut first.connect(), "PUBSUB NUMSUB a\r\n", &array("a :0"));
     exchange(&mut second.connect(), "PUBSUB NUMSUB a\r\n", &array("a :1"));
+
+    let _plain = second.subscriber("subscribe", "b");
+    let asker = &mut first.connect();
+    exchange(asker, "PUBSUB NUMSUB b\r\nREADONLY\r\n", &(array("b :1") + "+OK\r\n"));
+    exchange(asker, "PUBSUB NUMSUB b\r\n", &array("b :0"));
 }
 
 #[test]
@@ -217,7 +222,7 @@ fn tallies_are_right_again_one_heartbeat_after_any_loss_or_restart() {
                 let channel = rng.usize(..CHANNELS);
                 let change = if counts[channel] > 0 && rng.bool() { -1 } else { 1 };
                 counts[channel] += change;
-                announcer.count(Subject::Channel(channel as u64), change);
+                announcer.count(Subject::Channel(channel as u64), Counting::OneNode, change);
             }
 
             let (node, late) = announcer.take_due(PeerId(1), now).pop().unwrap();
@@ -250,4 +255,28 @@ fn a_tally_stays_within_its_memory_and_ends_when_its_node_is_silent() {
     assert_eq!([0, 999].map(|it| tallies.subscribers(it)), [1, 0]);
     tallies.expire(now + LIFETIME);
     assert_eq!(tallies.subscribers(0), 0);
+}
+
+#[test]
+fn a_tally_that_has_left_something_out_asks_for_all_again_once_it_has_room() {
+    let tallies = Tallies::default();
+    let take = |serial, channels, count| {
+        let counts = (0..channels).map(|it| (Subject::Channel(it), count)).collect();
+        let news = Announcement { node: PeerId(1), serial, is_first: serial == 0, counts };
+        tallies.take(news, 1000, Instant::now())
+    };
+    assert_eq!([take(0, 1000, 1), take(1, 999, 0), take(2, 0, 0)], [true, true, false]);
+}
+
+#[test]
+fn a_subscriber_is_withdrawn_when_its_program_comes_to_ask_several_masters() {
+    let announcer = Announcer::default();
+    let tallies = Tallies::default();
+    announcer.set_nodes(&[PeerId(2)].into());
+    announcer.count(Subject::Channel(7), Counting::AllMasters, 1);
+    for (widest, expected) in [(Counting::AllMasters, 1), (Counting::OneNode, 0)] {
+        announcer.set_widest(widest);
+        announce_all(&announcer, &tallies, Instant::now());
+        assert_eq!(tallies.subscribers(7), expected);
+    }
 }
