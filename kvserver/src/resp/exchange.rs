@@ -15,7 +15,7 @@ use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod, codec};
 use oarlock_sync::threads::Thread;
 
 use super::server_state::FrontEnd;
-use super::server_state::announcer::{Counting, HEARTBEAT, Outcome};
+use super::server_state::announcer::{Counting, HEARTBEAT, Outcome, PATIENCE};
 use super::server_state::question::{Findings, Question};
 use super::server_state::survey::Survey;
 use super::server_state::tallies::Announcement;
@@ -44,6 +44,8 @@ pub struct Exchange {
 struct Asked {
     questions: Vec<Question>,
     reply: ReplySlot,
+    /// The other node waits no longer.
+    deadline: Instant,
 }
 
 impl Exchange {
@@ -148,19 +150,23 @@ impl Exchange {
         }
     }
 
-    /// Answers all surveys that wait. Workers that start together ask the same, and share one answer.
+    /// Answers the surveys that wait now, as far as their deadlines allow. Workers that start together ask
+    /// the same, and share one answer.
     fn answer(&self, first: Asked) {
-        let mut waiting: BTreeMap<Vec<Question>, Vec<ReplySlot>> = BTreeMap::new();
-        for Asked { questions, reply } in std::iter::once(first).chain(self.unanswered.try_iter()) {
-            if questions.iter().any(Question::has_effect) {
-                reply.complete(codec::encode(&self.find(&questions)).ok());
-            } else {
-                waiting.entry(questions).or_default().push(reply);
-            }
+        let later = self.unanswered.try_iter().take(self.unanswered.len());
+        let mut waiting: BTreeMap<Vec<Question>, Vec<_>> = BTreeMap::new();
+        for Asked { questions, reply, deadline } in std::iter::once(first).chain(later) {
+            waiting.entry(questions).or_default().push((reply, deadline));
         }
-        for (questions, replies) in waiting {
-            let found = codec::encode(&self.find(&questions)).ok();
-            for reply in replies {
+
+        for (questions, askers) in waiting {
+            let has_effect = questions.iter().any(Question::has_effect);
+            let mut found = None;
+            for (reply, _) in askers.into_iter().filter(|(_, deadline)| Instant::now() < *deadline)
+            {
+                if has_effect || found.is_none() {
+                    found = codec::encode(&self.find(&questions)).ok();
+                }
                 reply.complete(found.clone());
             }
         }
@@ -205,7 +211,7 @@ impl Service for Exchange {
         } else if method != SURVEY.name {
             return Err(UnknownMethod(method.to_owned()));
         } else if let Ok(questions) = codec::decode(args) {
-            let asked = Asked { questions, reply };
+            let asked = Asked { questions, reply, deadline: Instant::now() + PATIENCE };
             self.queue.send(asked).expect("the exchange has a receiver");
         }
         Ok(())

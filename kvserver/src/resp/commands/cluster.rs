@@ -135,7 +135,7 @@ pub(super) static COMMANDS: &[Command] = &[
         arity: Exactly(1),
         flags: &[Loading, Stale, Fast],
         categories: &[Category::Connection],
-        handler: Local(readonly),
+        handler: Local(set_readonly),
         ..DEFAULTS
     },
     Command {
@@ -146,7 +146,7 @@ pub(super) static COMMANDS: &[Command] = &[
         arity: Exactly(1),
         flags: &[Loading, Stale, Fast],
         categories: &[Category::Connection],
-        handler: Local(accept),
+        handler: Local(set_readonly),
         ..DEFAULTS
     },
 ];
@@ -206,14 +206,14 @@ impl<'a> Shard<'a> {
     }
 }
 
-/// `ASKING` and `READWRITE`. They steer redirections, and this store never redirects.
+/// `ASKING`. It steers redirections, and this store never redirects.
 fn accept(_: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     Ok(Reply::ok())
 }
 
-/// `READONLY`
-fn readonly(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
-    context.state.has_sent_readonly = true;
+/// `READONLY` and `READWRITE`
+fn set_readonly(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    context.state.has_sent_readonly = args.command() == "readonly";
     Ok(Reply::ok())
 }
 
@@ -416,6 +416,8 @@ fn shards_of<'a>(context: &Context<'_>, status: &'a NodeStatus) -> Vec<Shard<'a>
         return vec![Shard { master, replicas: nodes, slots: iter::once(0..SLOTS).collect() }];
     };
 
+    let stand_in =
+        position_of_master(context, status, &nodes).filter(|_| !context.front.store.has_leader());
     let mut shards: Vec<Shard<'_>> = nodes
         .into_iter()
         .map(|master| Shard { master, replicas: Vec::new(), slots: Vec::new() })
@@ -423,14 +425,14 @@ fn shards_of<'a>(context: &Context<'_>, status: &'a NodeStatus) -> Vec<Shard<'a>
     for (slots, leader) in slot_leaders {
         // Clients need a node for every slot. If the leader's address is unknown, the first node stands in.
         let position = shards.iter().position(|shard| shard.master.id == leader).unwrap_or(0);
-        if let Some(shard) = shards.get_mut(position) {
+        if let Some(shard) = shards.get_mut(stand_in.unwrap_or(position)) {
             shard.slots.push(slots);
         }
     }
     shards
 }
 
-/// Which of the `nodes` has all slots of the only group.
+/// Which of the `nodes` has all slots, if there is only one group, or if no group has a leader.
 ///
 /// Clients ask just when the leader has died, and give up at a map without slots. A node without a leader may
 /// be cut off, and cannot tell which of the others work. So it names each of them in turn, for a second.

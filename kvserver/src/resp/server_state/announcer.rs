@@ -242,7 +242,9 @@ impl Announcer {
             mem::take(&mut state.waiters).into_iter().partition(|(_, (it, _))| *it <= known);
         state.waiters = waiting;
         drop(state);
-        over.into_values().for_each(|(_, waker)| waker.wake());
+        for (_, waker) in over.into_values() {
+            waker.wake();
+        }
     }
 
     /// Changes the link to `node`, and makes an announcement to it due.

@@ -54,8 +54,8 @@ struct Tally {
     patterns: BTreeMap<Bytes, (ChannelPattern, u32)>,
     /// About how much memory both maps take.
     bytes: usize,
-    /// Whether a subject was left out for lack of memory.
-    is_partial: bool,
+    /// The memory that the largest subject would take which was left out for lack of it.
+    omitted_bytes: Option<usize>,
 }
 
 impl Tallies {
@@ -74,17 +74,17 @@ impl Tallies {
         let Some(tally) = tallies.get_mut(&node).filter(follows) else { return false };
 
         // With room to spare, the node is made to tell again what was left out.
-        if tally.is_partial && tally.bytes < room / 2 {
+        if tally.omitted_bytes.is_some_and(|omitted| tally.bytes + omitted <= room / 2) {
             return false;
         }
 
-        let was_partial = tally.is_partial;
+        let was_partial = tally.omitted_bytes.is_some();
         tally.serial = serial;
         tally.heard_at = now;
         for (subject, count) in counts {
             tally.set(subject, count, room);
         }
-        if tally.is_partial && !was_partial {
+        if tally.omitted_bytes.is_some() && !was_partial {
             log::warn!(
                 "node {node} has more channels and patterns than this node can count, so PUBLISH and \
                  PUBSUB leave some subscribers out of their replies; give this node more memory"
@@ -125,7 +125,7 @@ impl Tallies {
 impl Tally {
     fn new(serial: u64, heard_at: Instant) -> Self {
         let (channels, patterns) = Default::default();
-        Self { serial, heard_at, channels, patterns, bytes: 0, is_partial: false }
+        Self { serial, heard_at, channels, patterns, bytes: 0, omitted_bytes: None }
     }
 
     fn set(&mut self, subject: Subject, count: u32, bytes_max: usize) {
@@ -143,7 +143,7 @@ impl Tally {
             return;
         }
         if self.bytes + bytes > bytes_max {
-            self.is_partial = true;
+            self.omitted_bytes = self.omitted_bytes.max(Some(bytes));
             return;
         }
 
