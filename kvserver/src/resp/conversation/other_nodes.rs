@@ -13,27 +13,15 @@ use oarlock_keyspace::commands::{Args, Arguments};
 
 use super::Conversation;
 use super::input::Input;
+use super::node_wait::{Awaited, NodeWait};
 use super::subscribing::is_subscription;
 use crate::resp::commands::context::{Command, Handler, Queued};
 use crate::resp::commands::table::COMMANDS;
-use crate::resp::server_state::announcer::{PATIENCE, Version};
+use crate::resp::server_state::announcer::PATIENCE;
 use crate::resp::server_state::question::Question;
 
 /// A wait for an announcement ends early when the replies and messages behind it exceed this length.
 const HELD_BYTES_MAX: usize = 1 << 20;
-
-/// A wait for the other nodes.
-#[derive(Clone, Copy)]
-pub(super) struct NodeWait {
-    awaited: Awaited,
-    pub(super) deadline: Instant,
-}
-
-#[derive(Clone, Copy)]
-enum Awaited {
-    Survey,
-    Announcement(Version),
-}
 
 impl Conversation {
     /// Begins the survey that `command` needs, unless it has had one. Returns whether it must wait.

@@ -1,0 +1,19 @@
+//! What a conversation keeps while it waits for the other nodes.
+
+use std::time::Instant;
+
+use crate::resp::server_state::announcer::Version;
+
+#[derive(Clone, Copy)]
+pub(super) struct NodeWait {
+    pub(super) awaited: Awaited,
+    pub(super) deadline: Instant,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Awaited {
+    /// The replies to the client's survey.
+    Survey,
+    /// That all nodes know this version of the subscriptions.
+    Announcement(Version),
+}
