@@ -141,6 +141,7 @@ fn a_node_that_hangs_or_is_down_is_left_out() {
     let Pair { ports: [first, second], routes, .. } = &Pair::start();
     let _remote = second.subscriber("subscribe", "remote");
     routes[1].pause();
+    exchange(&mut first.connect(), "PUBSUB CHANNELS\r\n", "*0\r\n");
     let _own = first.subscriber("subscribe", "own");
     exchange(&mut first.connect(), "PUBSUB CHANNELS\r\n", &array("own"));
 
