@@ -100,7 +100,6 @@ fn what_a_program_holds_can_be_shown() {
         is_shown::<Leadership>,
     ];
     let cluster = Cluster::<Account>::start();
-    cluster.settled();
     let deadline = Instant::now() + LONG;
     loop {
         let shown = format!("{:?}", cluster.nodes);

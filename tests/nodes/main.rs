@@ -68,6 +68,7 @@ impl<M: StateMachine<Output: Wire> + Default> Cluster<M> {
         let dir = tempfile::tempdir().unwrap();
         let mut nodes = Self { nodes: BTreeMap::new(), members, dir };
         (1..=3).for_each(|id| nodes.start_one(PeerId(id)));
+        nodes.settled();
         nodes
     }
 

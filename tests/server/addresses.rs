@@ -133,15 +133,6 @@ fn a_member_is_not_moved_to_where_it_does_not_answer() {
 #[test]
 fn logs_name_the_command_for_a_node_that_moved_and_for_one_that_is_no_member() {
     let mut nodes = Nodes::start();
-    // A node that is killed during the bootstrap has no recorded address to compare with.
-    wait_for("all nodes have the configuration on their disks", || {
-        let leader = nodes.leader();
-        let status = nodes.status(leader)?;
-        let progress = status["members"][leader - 1]["status"]["members"].as_array()?.clone();
-        let mut followers = progress.iter().filter(|member| member["id"] != leader);
-        let have_it = followers.all(|follower| follower["match_index"].as_u64() >= Some(2));
-        (progress.len() == 3 && have_it).then_some(())
-    });
     nodes.kill(3);
     nodes.relocate(3);
     nodes.start_node(3);

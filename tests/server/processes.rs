@@ -6,11 +6,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output};
 
-use oarlock_processes::{Addrs, Cluster, Leader, Log, Program, Serve, Signal};
+use oarlock_processes::{Addrs, Cluster, Leader, Log, Program, Serve, Signal, member_status};
 pub(crate) use oarlock_processes::{PATIENCE, free_ports, wait_for};
 
 /// How many nodes bootstrap the cluster.
 const INITIAL_NODES: usize = 3;
+
+/// The bootstrap is done with this entry of the log.
+const BOOTSTRAP_ENTRIES: u64 = 2;
 
 /// The program under test.
 pub(crate) fn program() -> Program {
@@ -89,12 +92,20 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// Starts three new nodes, and waits for their first leader. A command waits only 2 s for it, and in
-    /// that time the other nodes would also have to start, and to create their directories.
+    /// Starts three new nodes, and waits until each has the log. Before that, a command may find no leader
+    /// in time, and a node that was late for the bootstrap counts in no election.
     pub(crate) fn start() -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let nodes = Self::start_in(dir, Start::default());
-        nodes.leadership();
+        wait_for("all nodes have the log", || {
+            let leader = nodes.leader();
+            let status = nodes.status(leader)?;
+            let status = member_status(&status, leader);
+            let last_index = status["last_index"].as_u64().filter(|it| *it >= BOOTSTRAP_ENTRIES)?;
+            let mut followers =
+                status["members"].as_array()?.iter().filter(|it| it["id"] != leader);
+            followers.all(|follower| follower["match_index"] == last_index).then_some(())
+        });
         nodes
     }
 
