@@ -12,7 +12,7 @@ use std::thread;
 use redis::{Commands as _, Connection, FromRedisValue, RedisResult, Value};
 
 use crate::links::Links;
-use crate::processes::{Nodes, Start, oarlock, run, run_err, run_ok, wait_for};
+use crate::processes::{Nodes, Start, info_number, oarlock, run, run_err, run_ok, wait_for};
 
 /// The number of keys that [`filled_cluster`] writes.
 const KEYS: usize = 500;
@@ -274,17 +274,17 @@ fn the_rules_of_redis_cluster_apply_only_while_there_are_several_groups() {
     let transaction = redis::pipe().atomic().cmd("EVALSHA").arg(seven).arg(1).arg("b").query(redis);
     assert_eq!(transaction, Ok((7,)));
 
+    let index_before = info_number(redis, "raft_last_index").unwrap();
     run_at(nodes, 1, "group remove 2");
     wait_for("a command may span slots again", || query::<()>(redis, "MSET a 1 b 2").ok());
 
     // A restart must not replay a placement that still has the group.
-    let has_snapshot = || {
-        let mut files = std::fs::read_dir(nodes.dir_of(1)).unwrap().flatten();
-        files.any(|file| file.path().extension().is_some_and(|it| it == "snap"))
-    };
-    assert!(!has_snapshot());
     wait_for("the group's removal", || (!nodes.dir_of(1).join("group-2").exists()).then_some(()));
-    assert!(has_snapshot());
+    let index_of = |file: std::fs::DirEntry| {
+        file.file_name().to_str()?.strip_suffix(".snap")?.split('-').nth(1)?.parse::<u64>().ok()
+    };
+    let newest = std::fs::read_dir(nodes.dir_of(1)).unwrap().flatten().filter_map(index_of).max();
+    assert!(newest > Some(index_before), "the newest snapshot ends at {newest:?}");
 }
 
 #[test]
