@@ -1,8 +1,9 @@
 //! Reads one segment and verifies all its checksums. A segment can be verified without the others,
 //! so several are read in parallel.
 
+use std::panic::resume_unwind;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::mpsc::sync_channel;
 
 use oarlock_sync::threads::Thread;
 
@@ -76,7 +77,7 @@ impl SegmentReader<'_> {
         Thread::scope(|scope| {
             // The threads take segments round-robin, so it is known which thread has the next one.
             // Each blocks when it is two segments ahead, which bounds the memory.
-            let readers: Vec<Receiver<Result<ReadSegment, StorageError>>> = (0..threads)
+            let (readers, receivers): (Vec<_>, Vec<_>) = (0..threads)
                 .map(|first| {
                     let (sender, receiver) = sync_channel(1);
                     let read = move || {
@@ -89,17 +90,25 @@ impl SegmentReader<'_> {
                             }
                         }
                     };
-                    Thread::optional("oarlock-open").spawn_scoped(scope, read).map(|_| receiver)
+                    let reader = Thread::optional("oarlock-open").spawn_scoped(scope, read);
+                    reader.map(|reader| (reader, receiver))
                 })
                 .collect::<Result<_, _>>()
                 .map_err(|error| self.files.io("start a thread for", error))?;
-            numbers.iter().enumerate().try_for_each(|(nth, number)| {
-                // If a reader has panicked, the end of the scope raises its panic.
-                match readers[nth % threads].recv() {
+            let result = numbers.iter().enumerate().try_for_each(|(nth, number)| {
+                // If a reader has panicked, its panic is raised below.
+                match receivers[nth % threads].recv() {
                     Ok(segment) => take(*number, segment?),
                     Err(_) => Ok(()),
                 }
-            })
+            });
+
+            // The scope would not wait for the threads' own values to be freed, which a leak checker sees.
+            drop(receivers);
+            for reader in readers {
+                reader.join().unwrap_or_else(|panic| resume_unwind(panic));
+            }
+            result
         })
     }
 
