@@ -101,6 +101,9 @@ pub(super) struct Report {
     /// Whether the node has not found itself listed, so that no leader may add it.
     #[serde(default)]
     pub(super) stays_out: bool,
+    /// Whether the node has yet to find out whether it may serve.
+    #[serde(default)]
+    pub(super) is_starting: bool,
 }
 
 /// The answers of one round, by the peer address that was asked.

@@ -304,9 +304,12 @@ pub(super) fn verdict_on(own: &Report, answers: &Answers) -> Option<Verdict> {
 
     // The founder of a void plan gives up by itself.
     let is_void = |other: &Standing| other.founded().is_some_and(|plan| supersedes(me, plan));
+    // A node that serves must not give way to one that starts, which would then find no stranger and serve.
+    let counts = |other: &&Report| own.is_starting || !other.is_starting;
     let listed = own.listed.as_ref()?;
     let foreign = |address: &String| {
-        let other = answers.get(address).filter(|other| !is_void(&other.standing))?;
+        let other =
+            answers.get(address).filter(counts).filter(|other| !is_void(&other.standing))?;
         let cluster = cluster_of(other).filter(|&cluster| cluster != place.cluster)?;
         Some(Verdict::Foreign { cluster, address: address.clone() })
     };

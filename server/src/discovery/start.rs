@@ -97,6 +97,7 @@ impl Discovery {
             expect: members.expected(),
             level: config.hold_level.unwrap_or(Level::HIGHEST).number(),
             stays_out: true,
+            is_starting: true,
             ..Report::default()
         });
 
@@ -177,6 +178,7 @@ impl Discovery {
         let (stop, stopped) = bounded(0);
         let mut dismissals = Dismissals { received, place, dir, record, _stop: stop };
         reconciler.check_if_alone().map_err(|dismissal| dismissals.accept(dismissal))?;
+        reconciler.reports.update(|report| report.is_starting = false);
 
         let body = move || {
             if let Some(dismissal) = reconciler.run(&stopped) {

@@ -178,3 +178,17 @@ fn a_learner_that_an_operator_has_removed_joins_again_only_if_a_member_lists_it(
     assert_eq!(decide(2, Some(7)), admit);
     assert_eq!(decide(1, None), admit, "an operator has made the directory with --join");
 }
+
+#[test]
+fn of_three_restored_copies_the_one_that_starts_gives_way_whichever_asks_first() {
+    let stopping = |starting: &[usize]| {
+        let reports = [0, 1, 2].map(|at| {
+            let mut report = report(at, &[], None);
+            report.standing.place = Some(Place { cluster: 7 + at as u64, node: 1 });
+            Report { is_starting: starting.contains(&at), ..report }
+        });
+        reports.each_ref().map(|own| verdict_on(own, &answers(&reports)).is_some())
+    };
+    assert_eq!(stopping(&[2]), [false, false, true]);
+    assert_eq!(stopping(&[0, 1, 2]), [true; 3]);
+}
