@@ -21,9 +21,11 @@ const EXERCISES: [Exercise; 7] = [
             return pcall(cjson.decode, text) and text or -1",
         seeds: &[&[br#"{"a": [1, -2.5e3, true, null, {}], "b": "\u00e4\ud83d\ude00\n\/"}"#]],
     },
+    // As in Redis, a table below the 16th level is packed as nil, even if it is a key.
     Exercise {
         source: "local bytes = cmsgpack.pack({cmsgpack.unpack(ARGV[1])})
-            return pcall(cmsgpack.unpack, bytes) and {cmsgpack.unpack_limit(ARGV[1], 1, 1)} or -1",
+            local is_read, why = pcall(cmsgpack.unpack, bytes)
+            return (is_read or why == 'table index is nil') and {cmsgpack.unpack_limit(ARGV[1], 1, 1)} or -1",
         seeds: &[
             &[b"\x01\x93\xc3\xa1a\xcb\x3f\xf8\0\0\0\0\0\0"],
             &[b"\xc0\x81\xd9\x01k\xdc\0\x02\xd1\xff\0\xca\x3f\x80\0\0"],
