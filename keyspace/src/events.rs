@@ -27,6 +27,14 @@ pub struct Message {
     pub is_sharded: bool,
 }
 
+impl Message {
+    /// A message for `SUBSCRIBE` and `PSUBSCRIBE` that a node makes itself.
+    #[doc(hidden)]
+    pub fn new(channel: Bytes, payload: Bytes) -> Self {
+        Self { channel, payload, is_sharded: false }
+    }
+}
+
 /// The kind of a keyspace notification, by which an operator switches it on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EventClass {

@@ -45,7 +45,7 @@ enum Kind {
 }
 
 /// All settings.
-pub(crate) static SETTINGS: [Setting; 10] = [
+pub(crate) static SETTINGS: [Setting; 11] = [
     Setting { name: "maxmemory", kind: Kind::Bytes, default: 0, level: Level::TWO },
     Setting {
         name: "maxmemory-policy",
@@ -115,6 +115,15 @@ pub(crate) static SETTINGS: [Setting; 10] = [
         default: 0,
         level: Level::THREE,
     },
+    Setting {
+        name: "master-role",
+        kind: Kind::Choice {
+            words: &["all", "named"],
+            why: "It says which nodes tell their clients that they are masters",
+        },
+        default: 0,
+        level: Level::THREE,
+    },
 ];
 
 /// Positions in [`SETTINGS`].
@@ -128,6 +137,7 @@ const SLOWLOG_LOG_SLOWER_THAN: usize = 6;
 const SLOWLOG_MAX_LEN: usize = 7;
 const CONFIRM_POPS: usize = 8;
 const CONFIRM_POPS_TIMEOUT: usize = 9;
+const MASTER_ROLE: usize = 10;
 
 /// The value of a setting of microseconds that is switched off.
 const NEVER: u64 = u64::MAX;
@@ -242,6 +252,11 @@ impl Settings {
     /// Whether nodes describe themselves to clients as a Redis cluster.
     pub fn is_cluster_enabled(&self) -> bool {
         self.value(CLUSTER_ENABLED) == 0
+    }
+
+    /// Whether every node calls itself a master. Otherwise only the one does that the Sentinels name.
+    pub fn are_all_nodes_masters(&self) -> bool {
+        self.value(MASTER_ROLE) == 0
     }
 
     /// A command that takes this long or longer enters the slow log; `None` if no command does.

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -51,11 +52,15 @@ pub(crate) struct Args {
     #[arg(long, default_value = "oarlock-data")]
     dir: PathBuf,
     /// The client port of node 1. The further nodes take the following ports.
-    #[arg(long, default_value_t = 7001)]
+    #[arg(long, default_value_t = CLIENT_PORT)]
     client_port: u16,
     /// The peer port of node 1. The further nodes take the following ports.
     #[arg(long, default_value_t = 7101)]
     peer_port: u16,
+    /// The Sentinel port of node 1. The further nodes take the following ports. Without it, they take
+    /// free ports that go with --client-port: from 26379 on for 7001.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    sentinel_port: Option<u16>,
     /// The port of node 1 for the console, /metrics, /livez and /readyz. The further nodes take the
     /// following ports.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
@@ -80,6 +85,11 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The same interval until the first leader is known.
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const CLIENT_PORT: u16 = 7001;
+/// The Sentinel port that goes with that client port. Those of other client ports are among this many after
+/// it, a prime number so that round numbers do not meet.
+const SENTINEL_PORT: u16 = 26379;
+const SENTINEL_PORTS: u16 = 997;
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let stop_requests = signals::stop_requests().context("cannot listen for signals")?;
@@ -101,12 +111,21 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     ];
     let node_flags =
         node_flags.into_iter().flatten().flatten().chain(args.log.to_flags()).collect();
-    let http_addrs = http_addrs(args, &members)?;
+    let http_addrs = further_addrs(args, "--http-port", args.http_port, &members)?;
+    let free_ports = args.sentinel_port.is_none().then(|| free_sentinel_ports(args)).flatten();
+    let sentinel_port = args.sentinel_port.or(free_ports.as_ref().map(|(first, _)| *first));
+    let sentinel_addrs = further_addrs(args, "--sentinel-port", sentinel_port, &members)?;
     let own_flags =
         members.iter().zip(0..).map(|(it, nth)| Ok((it.id, args.access.node_flags(nth)?)));
     let own_flags = own_flags.collect::<anyhow::Result<_>>()?;
-    let mut cluster =
-        Cluster { node_flags, own_flags, connector, http_addrs, ..Cluster::default() };
+    let mut cluster = Cluster {
+        node_flags,
+        own_flags,
+        connector,
+        http_addrs,
+        sentinel_addrs,
+        ..Cluster::default()
+    };
     for member in members.iter().filter(|member| !file.joins(member.id)) {
         cluster.start_node(&args.dir, member, &members, &file)?;
     }
@@ -170,22 +189,54 @@ fn members(args: &Args, ids: &[u64]) -> anyhow::Result<Vec<Member>> {
     Ok(ids.iter().zip(0..).map(member).collect())
 }
 
-/// The HTTP address of each of the `members`, if the command line gives a port for them.
-fn http_addrs(args: &Args, members: &[Member]) -> anyhow::Result<BTreeMap<u64, String>> {
-    let Some(first) = args.http_port.map(u64::from) else { return Ok(BTreeMap::new()) };
+/// An address for each of the `members`, if `flag` has a `first` port for them.
+fn further_addrs(
+    args: &Args,
+    flag: &str,
+    first: Option<u16>,
+    members: &[Member],
+) -> anyhow::Result<BTreeMap<u64, String>> {
+    let Some(first) = first else { return Ok(BTreeMap::new()) };
     let nodes = args.nodes;
-    let last = first + nodes - 1;
+    let last = u64::from(first) + nodes - 1;
     ensure!(
         u16::try_from(last).is_ok(),
         "{nodes} nodes need ports up to {last}; choose lower ones"
     );
-    for (flag, other) in [("--client-port", args.client_port), ("--peer-port", args.peer_port)] {
-        ensure!(
-            first.abs_diff(other.into()) >= nodes,
-            "{nodes} nodes from --http-port {first} and from {flag} {other} overlap"
-        );
+    if let Some((other_flag, other)) = overlaps(args, first).find(|(other, _)| *other != flag) {
+        bail!("{nodes} nodes from {flag} {first} and from {other_flag} {other} overlap");
     }
-    Ok(members.iter().zip(first..).map(|(it, port)| (it.id, format!("127.0.0.1:{port}"))).collect())
+    let ports = u64::from(first)..;
+    Ok(members.iter().zip(ports).map(|(it, port)| (it.id, format!("127.0.0.1:{port}"))).collect())
+}
+
+/// The flags whose ports overlap those from `first` on, each with its first port.
+fn overlaps(args: &Args, first: u16) -> impl Iterator<Item = (&'static str, u16)> {
+    let flags = [
+        ("--client-port", Some(args.client_port)),
+        ("--peer-port", Some(args.peer_port)),
+        ("--http-port", args.http_port),
+        ("--tls-port", args.access.tls_port),
+    ];
+    let given = flags.into_iter().filter_map(|(flag, port)| Some((flag, port?)));
+    given.filter(move |(_, port)| u64::from(port.abs_diff(first)) < args.nodes)
+}
+
+/// The first of enough free ports. The UDP sockets of the same numbers keep other clusters away from them, also
+/// while a node is not running.
+fn free_sentinel_ports(args: &Args) -> Option<(u16, Vec<UdpSocket>)> {
+    let reserve = |port| {
+        let reservation = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
+        TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok().map(|_| reservation)
+    };
+    // A cluster gets the same ports in each run, or else its clients might find another cluster there.
+    let offset =
+        (i32::from(args.client_port) - i32::from(CLIENT_PORT)).rem_euclid(SENTINEL_PORTS.into());
+    let candidates = (SENTINEL_PORT + u16::try_from(offset).ok()?..).take(SENTINEL_PORTS.into());
+    candidates.filter(|first| overlaps(args, *first).next().is_none()).find_map(|first| {
+        let ports = (first..).take(args.nodes as usize);
+        Some((first, ports.map(reserve).collect::<Option<_>>()?))
+    })
 }
 
 /// The nodes' processes, and a connection to each.
@@ -201,6 +252,7 @@ struct Cluster {
     own_flags: BTreeMap<u64, Vec<String>>,
     connector: Connector,
     http_addrs: BTreeMap<u64, String>,
+    sentinel_addrs: BTreeMap<u64, String>,
 }
 
 impl Cluster {
@@ -213,8 +265,12 @@ impl Cluster {
         file: &ClusterFile,
     ) -> anyhow::Result<()> {
         let mut flags = [&self.node_flags[..], &self.own_flags[&member.id]].concat();
-        if let Some(addr) = self.http_addrs.get(&member.id) {
-            flags.extend(["--http-addr".to_owned(), addr.clone()]);
+        for (flag, addrs) in
+            [("--http-addr", &self.http_addrs), ("--sentinel-addr", &self.sentinel_addrs)]
+        {
+            if let Some(addr) = addrs.get(&member.id) {
+                flags.extend([flag.to_owned(), addr.clone()]);
+            }
         }
         let node = NodeProcess::start(dir, member, members, file, &flags)?;
         // Insist on the identity: a node of another cluster may hold the port, and ours has then
@@ -355,13 +411,18 @@ impl Cluster {
         let scheme = if access.has_certificate() { "https" } else { "http" };
         let console = console.map(|addr| format!("The console is at {scheme}://{addr}/\n"));
         let console = console.unwrap_or_default();
+        let sentinels: Vec<_> = self.sentinel_addrs.values().map(String::as_str).collect();
+        let sentinels = match sentinels.join(", ") {
+            none if none.is_empty() => none,
+            list => format!("The Sentinels of `mymaster` are at {list}\n"),
+        };
         let oarlock = output::program();
         let [for_redis, for_tools] = access.example_flags();
         format!(
             "{table}\n{lead}  redis-cli{for_redis} -p {client_port} set greeting hello\n  \
                {oarlock} get greeting --addr 127.0.0.1:{client_port}{for_tools}\n  \
                {oarlock} status --addr 127.0.0.1:{client_port}{for_tools}\n\
-             {console}Ctrl-C stops the cluster. Its data stays."
+             {sentinels}{console}Ctrl-C stops the cluster. Its data stays."
         )
     }
 

@@ -22,8 +22,9 @@ def free_addresses(count):
 class Cluster:
     def __init__(self, program, folder):
         self.program, self.folder, self.processes = program, folder, {}
-        addresses = free_addresses(6)
+        addresses = free_addresses(9)
         self.clients, self.peers = dict(zip(NODES, addresses)), dict(zip(NODES, addresses[3:]))
+        self.sentinels = dict(zip(NODES, addresses[6:]))
 
     def __enter__(self):
         for node in NODES:
@@ -39,6 +40,7 @@ class Cluster:
         words += [f"--client-addr={self.clients[node]}", f"--peer-addr={self.peers[node]}"]
         if node in NODES:
             words += [f"--peer={other}={self.peers[other]}" for other in NODES if other != node]
+            words += [f"--sentinel-addr={self.sentinels[node]}"]
         else:
             words += [f"--join={self.clients[1]}"]
         with open(f"{self.folder}/{node}.log", "a") as log:

@@ -5,6 +5,7 @@ that job, and prints `ok` or an error. A job appends its number to the file that
 """
 
 import collections
+import contextlib
 import itertools
 import os
 import signal
@@ -41,6 +42,20 @@ def commands(work):
     }
 
 
+def name_a_follower(cluster):
+    """Makes a follower the named master, so that the clients' node outlives the leader."""
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while time.monotonic() < deadline:
+        leader = cluster.leader()
+        with redis.from_url(f"redis://{cluster.clients[leader]}") as sentinel, contextlib.suppress(redis.ResponseError):
+            _, port = sentinel.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+            if not cluster.clients[leader].endswith(f":{int(port)}"):
+                return
+            sentinel.execute_command("SENTINEL", "FAILOVER", "mymaster")
+        time.sleep(0.5)
+    sys.exit("the nodes name no follower as their master")
+
+
 class Run:
     """The producers and workers of one library, and what they have done so far."""
 
@@ -51,13 +66,11 @@ class Run:
         self.numbers = itertools.count()
         self.acknowledged, self.errors, self.runs, self.restarts = set(), [], collections.Counter(), 0
 
-        # Clients connect to the first node that answers. At the start that is a follower.
-        leader = cluster.leader()
-        self.order = [node for node in NODES if node != leader] + [leader]
+        name_a_follower(cluster)
         done = Path(cluster.folder, "done")
         done.touch()
         self.done = done.open()
-        addresses = ",".join(cluster.clients[node] for node in self.order)
+        addresses = ",".join(cluster.sentinels.values())
         self.environment = os.environ | {"NODES": addresses, "DONE_FILE": str(done)}
         self.log = open(f"{cluster.folder}/clients.log", "a")
 
@@ -124,7 +137,7 @@ class Run:
             with redis.from_url(f"redis://{self.cluster.clients[node]}") as client:
                 return client.info("clients")["connected_clients"]
 
-        return max(self.order, key=client_count)
+        return max(NODES, key=client_count)
 
 
 def passes_kills(cluster, commands, job_count, kills):

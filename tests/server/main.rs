@@ -27,6 +27,7 @@
 //! - `placement`: groups that are on some nodes only, and replicas that come and go.
 //! - `health`: `oarlock health`, the HTTP address, the console, the slow log, and the alert rules.
 //! - `lagging`: a node that is cut off from one of several groups, or waits for a snapshot.
+//! - `sentinels`: the named master and its changes, and the Sentinel address.
 //! - `verify`: `oarlock verify`, replicas that differ, and files that rot.
 //! - `levels`: a node holds the level back, and the cluster rises when it lets go.
 //! - `listeners`: clients that wait for a list or subscribe, while leaders die and slots move.
@@ -71,4 +72,5 @@ mod mistakes;
 mod placement;
 mod processes;
 mod scripts;
+mod sentinels;
 mod verify;

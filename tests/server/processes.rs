@@ -97,16 +97,21 @@ impl Nodes {
     pub(crate) fn start() -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let nodes = Self::start_in(dir, Start::default());
+        nodes.wait_for_bootstrap();
+        nodes
+    }
+
+    /// Waits until each of the new nodes has the log.
+    pub(crate) fn wait_for_bootstrap(&self) {
         wait_for("all nodes have the log", || {
-            let leader = nodes.leader();
-            let status = nodes.status(leader)?;
+            let leader = self.leader();
+            let status = self.status(leader)?;
             let status = member_status(&status, leader);
             let last_index = status["last_index"].as_u64().filter(|it| *it >= BOOTSTRAP_ENTRIES)?;
             let mut followers =
                 status["members"].as_array()?.iter().filter(|it| it["id"] != leader);
             followers.all(|follower| follower["match_index"] == last_index).then_some(())
         });
-        nodes
     }
 
     /// Starts three new nodes, with their directories in `dir`.

@@ -21,11 +21,14 @@
 //! | `waiting` | sleeps in a command that waits for data |
 //! | `messages` | serves a subscriber |
 //! | `other_nodes` | waits for a survey of the other nodes, or for an announcement to them |
+//! | `failover` | follows a change of the named master |
 //! | `memory` | counts what the conversation holds, and gives it up |
 
 mod admission;
 mod blocked;
 mod dispatch;
+mod failover;
+mod habits;
 mod in_flight;
 mod input;
 mod level_note;
@@ -52,14 +55,15 @@ use oarlock_keyspace::reply::{Reply, Writer};
 
 use self::admission::Admission;
 use self::blocked::Blocked;
+use self::habits::Habits;
 use self::in_flight::{InFlight, Sent, TransactionCopy};
 use self::input::Input;
-use self::node_wait::NodeWait;
+use self::node_wait::{Awaited, NodeWait};
 use self::observe::Observer;
 use self::subscribing::Subscribing;
 use super::commands::context::{ClientState, Command, Context, Handler};
 use super::commands::table::COMMANDS;
-use super::commands::{sentinel, transactions};
+use super::commands::transactions;
 use super::parse::{ParseLimits, Parser};
 use super::pipeline::{Pipeline, Sharing, StoreRequest};
 use super::rejection::RejectedPipeline;
@@ -111,6 +115,11 @@ pub(super) struct Conversation {
     subscribing: Subscribing,
     node_wait: Option<NodeWait>,
     admission: Admission,
+    habits: Habits,
+    /// Whether the connection is closed once the present burst has its errors.
+    closes_after_burst: bool,
+    /// The offset in the client's input of the last command that has waited for a naming.
+    awaited_naming_at: Option<u64>,
     /// The last pipeline that failed with an error which clients retry.
     rejected: Option<RejectedPipeline>,
     /// How long the commands that the front end answers itself have taken in this time slice.
@@ -137,6 +146,9 @@ impl Conversation {
             subscribing: Subscribing::default(),
             node_wait: None,
             admission: Admission::default(),
+            habits: Habits::default(),
+            closes_after_burst: false,
+            awaited_naming_at: None,
             rejected: None,
             slice_time: Duration::ZERO,
             unreported_command: None,
@@ -147,6 +159,7 @@ impl Conversation {
     /// Takes bytes that the client has sent.
     pub(super) fn feed(&mut self, bytes: &[u8]) {
         self.front.stats.bytes_in.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        self.habits.on_bytes(bytes.len());
         self.parser.feed(bytes);
     }
 
@@ -199,11 +212,15 @@ impl Conversation {
             self.in_flight.take().expect("the store answers only requests in flight");
         let answers = result.unwrap_or_default();
         self.observer.on_answered(&sent, answers, took, &self.front, &self.state.client);
+        if !matches!(sent, Sent::Users(_)) {
+            self.habits.on_result(result.err());
+        }
         if result.is_err_and(|error| self.hangs_up_at(error, &sent)) {
             self.end_wait();
             self.state.is_closing = true;
             return None;
         }
+        self.closes_after_burst |= result.is_err_and(|error| self.hangs_up_after(error));
 
         let sent = match sent {
             Sent::Users(sent) => return self.on_users(sent, result, out),
@@ -252,13 +269,6 @@ impl Conversation {
         None
     }
 
-    /// Whether the connection is closed in place of the reply `error`. The workers of job queues
-    /// connect again after a closed connection, but many of them exit at an error.
-    fn hangs_up_at(&self, error: &ExecuteError, sent: &Sent) -> bool {
-        matches!((error, sent), (ExecuteError::Stopped, Sent::Attempt(_)))
-            || sentinel::sends_away(&self.front, &self.state.client, error)
-    }
-
     /// Notes that `request` is in flight for the commands that were `sent`, and returns it.
     fn send(&mut self, request: StoreRequest, sent: Sent) -> StoreRequest {
         self.subscribing.on_sent();
@@ -276,7 +286,7 @@ impl Conversation {
                 return Next::Ask(request);
             }
             if let Err(error) = self.subscribing.check_catch_up(now) {
-                self.reject_held(error);
+                self.fail_subscription(error);
             }
             self.continue_node_wait(now, out);
             if self.is_paused() {
@@ -309,6 +319,11 @@ impl Conversation {
                 Some(Input::Local(command, arguments)) => {
                     self.begin_local(command, arguments, now, out)
                 }
+                Some(Input::Withheld(command, arguments, deadline)) => {
+                    self.held = Some(Input::Unchecked(command, arguments));
+                    self.node_wait = Some(NodeWait { awaited: Awaited::Departure, deadline });
+                    None
+                }
                 Some(Input::Failed(command, error)) => {
                     self.reply_to_call(command.id, Err(error), out);
                     None
@@ -325,7 +340,7 @@ impl Conversation {
                     self.reject(command, error, out);
                     None
                 }
-                None => return Next::NeedsInput,
+                None => return self.on_idle(),
             };
             if let Some(request) = request {
                 return Next::Ask(request);

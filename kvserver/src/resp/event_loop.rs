@@ -162,6 +162,9 @@ impl EventLoop {
         for token in events.woken {
             self.drive(token, |driver, socket| driver.on_woken(token, socket));
         }
+        for (token, event) in events.announced {
+            self.drive(token, |driver, socket| driver.on_announced(token, socket, event));
+        }
         for (stream, entrance) in events.streams {
             self.accept(stream, entrance);
         }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::{Answer, Message};
+use oarlock_raft::PeerId;
 use oarlock_sync::stages;
 use parking_lot::Mutex;
 
@@ -31,6 +32,8 @@ pub(super) struct Events {
     pub(super) woken: Vec<u64>,
     /// The tokens of connections to close, once the commands received by now are answered.
     pub(super) to_disconnect: Vec<u64>,
+    /// The tokens of subscribers, each with an event that it may want to hear of.
+    pub(super) announced: Vec<(u64, SentinelEvent)>,
     /// Set when the port is closing. Connections that remain at this time are dropped.
     pub(super) shutdown_deadline: Option<Instant>,
 }
@@ -44,6 +47,27 @@ pub(super) enum Entrance {
     OnlyTls,
     /// A second address, which takes only TLS.
     SecondForTls,
+    /// The Sentinel address, which takes what the client address takes.
+    Sentinel { requires_tls: bool },
+}
+
+impl Entrance {
+    pub(super) fn requires_tls(self) -> bool {
+        !matches!(self, Self::Open | Self::Sentinel { requires_tls: false })
+    }
+
+    pub(super) fn is_sentinel(self) -> bool {
+        matches!(self, Self::Sentinel { .. })
+    }
+}
+
+/// What a node announces as a Sentinel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SentinelEvent {
+    /// Another master is named.
+    Switch { from: PeerId, to: PeerId },
+    /// This node has become fit. Lettuce then subscribes there, and asks for the master again.
+    Up(PeerId),
 }
 
 /// The messages for an event loop's subscribers.
@@ -212,6 +236,12 @@ impl ClientHandle {
     pub(super) fn wake(&self) {
         // If the event loop has ended, so has the connection.
         let _ = self.events.push(|events| events.woken.push(self.token));
+    }
+
+    /// Tells the client of `event`, if it has subscribed to such news.
+    pub(super) fn announce(&self, event: SentinelEvent) {
+        // If the event loop has ended, so has the connection.
+        let _ = self.events.push(|events| events.announced.push((self.token, event)));
     }
 
     /// Closes the connection once the commands received by now are answered.

@@ -207,7 +207,9 @@ impl Service for Exchange {
     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
         if method == ANNOUNCE.name {
             let is_taken = codec::decode(args).map(|it| self.take_announcement(it));
-            reply.complete(is_taken.ok().and_then(|is_taken| codec::encode(&is_taken).ok()));
+            reply.complete(
+                is_taken.ok().map(|it| codec::encode(&it).expect("the reply is one byte")),
+            );
         } else if method != SURVEY.name {
             return Err(UnknownMethod(method.to_owned()));
         } else if let Ok(questions) = codec::decode(args) {

@@ -135,17 +135,29 @@ impl RespListener {
             this.event_loops.lock().push(thread);
         }
 
-        let second = second.map(|second| (second, Entrance::SecondForTls));
-        for (listener, entrance) in [(listener, entrance)].into_iter().chain(second) {
-            let dispatcher = Arc::clone(&dispatcher);
-            let accept_thread = listener.accept("resp-accept", move |stream| {
-                dispatcher.wait_for_room();
-                dispatcher.dispatch(stream, entrance);
-            })?;
-            this.acceptors.threads.lock().push(accept_thread);
+        this.accept(listener, entrance)?;
+        if let Some(second) = second {
+            this.accept(second, Entrance::SecondForTls)?;
         }
         supervisor.stop_on_loss(&this.acceptors);
         Ok(this)
+    }
+
+    /// Also serves `listener`, at which this node is a Sentinel and nothing else.
+    #[doc(hidden)]
+    pub fn serve_as_sentinel(&self, listener: Listener) -> io::Result<()> {
+        let requires_tls = self.acceptors.dispatcher.entrance.requires_tls();
+        self.accept(listener, Entrance::Sentinel { requires_tls })
+    }
+
+    fn accept(&self, listener: Listener, entrance: Entrance) -> io::Result<()> {
+        let dispatcher = Arc::clone(&self.acceptors.dispatcher);
+        let accept_thread = listener.accept("resp-accept", move |stream| {
+            dispatcher.wait_for_room();
+            dispatcher.dispatch(stream, entrance);
+        })?;
+        self.acceptors.threads.lock().push(accept_thread);
+        Ok(())
     }
 
     /// The address that the port listens on.

@@ -18,7 +18,8 @@
 //! | `event_queue` | the sockets and events that an event loop waits for |
 //! | `server_state` | the options, users, client list, counters and memory that all connections share |
 //! | `visitor` | applies the users to programs that are no Redis clients |
-//! | `exchange` | the calls between the front ends of a cluster |
+//! | `exchange` | the calls by which the front ends of a cluster count their clients |
+//! | `naming` | the calls by which they name one master to Sentinel clients |
 //! | `pipeline` | turns one client's pipelined commands into one request to the store |
 //! | `commands` | the command table, transactions, and the commands about connection and node |
 //! | `rejection` | rejects the rest of a pipeline after an error that clients retry |
@@ -41,6 +42,7 @@ mod event_loop;
 mod event_queue;
 mod exchange;
 mod listener;
+mod naming;
 mod parse;
 mod pipeline;
 mod rejection;
@@ -58,6 +60,8 @@ pub(crate) use commands::table::front_end_command_of;
 #[doc(hidden)]
 pub use exchange::Exchange;
 pub use listener::{RespListener, RespTls};
+#[doc(hidden)]
+pub use naming::MasterNaming;
 pub use oarlock_keyspace::Protocol;
 pub use oarlock_keyspace::commands::Arguments as Words;
 pub use parse::{ParseLimits, Parser, ProtocolError};

@@ -10,6 +10,7 @@ pub(super) mod denials;
 pub(super) mod drops;
 pub(super) mod figures;
 pub(super) mod health;
+pub(super) mod master;
 pub(super) mod question;
 pub(super) mod slow_log;
 pub(super) mod subscriptions;
@@ -18,7 +19,7 @@ pub(super) mod tallies;
 mod tls_addrs;
 pub(super) mod users;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -35,6 +36,7 @@ use self::denials::Denials;
 use self::drops::{DropReason, Drops};
 use self::figures::{FrontEndFigures, RequestStats};
 use self::health::{HealthSource, HealthSummary};
+use self::master::NamedMaster;
 use self::question::{Findings, Question};
 use self::slow_log::{SlowCommand, SlowLog, Word};
 use self::subscriptions::{Subscriber, Subscriptions};
@@ -105,12 +107,13 @@ pub struct FrontEnd {
     pub(super) users: Arc<KnownUsers>,
     pub(super) denials: Denials,
     pub(super) subscriptions: Arc<Subscriptions>,
+    /// Those at the Sentinel address, which get no message that a client publishes.
+    sentinel_subscriptions: Arc<Subscriptions>,
     pub(super) surveys: Surveys,
     pub(super) stats: Stats,
     pub(super) memory: Arc<MemoryAccount>,
     pub(super) started: Instant,
-    /// The hosts from which a client has asked this node, as a Sentinel, for its master.
-    pub(super) sentinel_hosts: Mutex<BTreeSet<String>>,
+    pub(super) master: NamedMaster,
     tls_addrs: TlsAddrs,
     health: OnceLock<HealthSource>,
 }
@@ -128,10 +131,11 @@ impl FrontEnd {
             options,
             clients: Clients::default(),
             subscriptions: Arc::default(),
+            sentinel_subscriptions: Arc::default(),
             surveys: Surveys::default(),
             stats: Stats::default(),
             started: Instant::now(),
-            sentinel_hosts: Mutex::default(),
+            master: NamedMaster::default(),
             tls_addrs: TlsAddrs::default(),
             health: OnceLock::new(),
         })
@@ -177,6 +181,26 @@ impl FrontEnd {
         self.tls_addrs.apply(self.store.status(), client)
     }
 
+    /// Like [`status_for`](Self::status_for), also with the addresses that only their own nodes are given.
+    pub(super) fn sentinel_status_for(&self, client: &Client) -> NodeStatus {
+        let mut status = self.store.status();
+        for member in status.members.iter_mut().filter(|member| member.client_addr.is_none()) {
+            member.client_addr = self.master.addresses_of(member.id).client;
+        }
+        self.tls_addrs.apply(status, client)
+    }
+
+    /// Whether clients should come to this node: it is in step, and reaches each leader that others reach.
+    pub(super) fn is_fit(&self, status: &NodeStatus) -> bool {
+        let is_cut_off = || self.health().is_some_and(|health| health.is_cut_off);
+        status.leader.is_some() && self.store.is_in_step() && !is_cut_off()
+    }
+
+    /// The subscriptions that those of `client` belong to.
+    pub(super) fn subscriptions_for(&self, client: &Client) -> &Arc<Subscriptions> {
+        if client.is_at_sentinel() { &self.sentinel_subscriptions } else { &self.subscriptions }
+    }
+
     /// Makes `client` a subscriber, to nothing yet.
     pub(super) fn new_subscriber(&self, client: &Client) -> Result<Subscriber, CommandError> {
         let (listeners, handle) =
@@ -185,7 +209,7 @@ impl FrontEnd {
                     "the program that serves this connection cannot push messages to it",
                 )
             })?;
-        let subscriptions = Arc::clone(&self.subscriptions);
+        let subscriptions = Arc::clone(self.subscriptions_for(client));
         let memory = Arc::clone(&self.memory);
         Ok(Subscriber::new(subscriptions, listeners, memory, handle, client.details().counting()))
     }

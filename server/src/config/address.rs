@@ -28,6 +28,16 @@ pub(crate) fn address_for_others(text: &str) -> Result<String, String> {
     parse_for_others(text, log_warning)
 }
 
+/// What a node tells of an address that it listens on: `host:port`, or `:port` for a wildcard host.
+pub(crate) fn address_or_port(text: &str) -> Option<String> {
+    let address: Address = text.parse().ok()?;
+    Some(if address.is_unspecified() {
+        format!(":{}", address.port())
+    } else {
+        address.to_string()
+    })
+}
+
 pub(super) fn parse_for_others(text: &str, warn: fn(String)) -> Result<String, String> {
     let address = Address::parse_or_expand(text, warn).map_err(|error| error.to_string())?;
     address.check_for_others().map_err(|error| error.to_string())?;

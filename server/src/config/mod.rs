@@ -17,7 +17,7 @@ use oarlock_shards::node::PlacementOptions;
 
 use self::address::normalise;
 pub use self::address::parse_list_entry;
-pub(crate) use self::address::{PEER_PORT, address_for_others};
+pub(crate) use self::address::{PEER_PORT, address_for_others, address_or_port};
 pub use self::backups::BackupConfig;
 pub use self::member::Member;
 pub use self::membership::{FixedMembers, ListedMembers, MemberSource, Membership};
@@ -41,6 +41,9 @@ pub struct Config {
     pub listen_host: Option<String>,
     /// The `host:port` for the console, `/metrics`, `/livez` and `/readyz`.
     pub http_addr: Option<String>,
+    /// The `host:port` at which the node is a Redis Sentinel and nothing else. It has the users and the TLS of
+    /// the client address.
+    pub sentinel_addr: Option<String>,
     /// Whether a node with an empty directory may bootstrap a new cluster. Default: `true`.
     pub may_bootstrap: bool,
     /// Keeps the cluster from rising above this level.
@@ -86,6 +89,7 @@ impl Config {
             membership: membership.into(),
             listen_host: None,
             http_addr: None,
+            sentinel_addr: None,
             may_bootstrap: true,
             hold_level: None,
             password: None,
@@ -116,6 +120,7 @@ impl Config {
             *host = parse_lone_host(host).map_err(|why| format!("listen_host: {why}"))?;
         }
         normalise("http_addr", self.http_addr.as_mut())?;
+        normalise("sentinel_addr", self.sentinel_addr.as_mut())?;
         normalise("tls.addr", self.tls.as_mut().and_then(|tls| tls.addr.as_mut()))?;
         self.backups.as_ref().map_or(Ok(()), BackupConfig::check)?;
 

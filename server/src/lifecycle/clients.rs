@@ -3,9 +3,11 @@
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use oarlock_kvserver::resp::{Exchange, FrontEnd, OtherProtocol, RespOptions};
+use oarlock_kvserver::resp::{
+    Exchange, FrontEnd, MasterNaming, OtherProtocol, RespListener, RespOptions,
+};
 use oarlock_raft::memory::{Watch, watch};
-use oarlock_rpc::tcp::{Caller, FIRST_BYTE, Identity, ServerOptions, TcpServer};
+use oarlock_rpc::tcp::{Caller, FIRST_BYTE, Identity, Listener, ServerOptions, TcpServer};
 use oarlock_rpc::{Router, Service};
 use oarlock_shards::node::ShardedNode;
 use oarlock_sync::threads::Thread;
@@ -80,6 +82,20 @@ pub(super) fn start_exchange(
 ) -> Result<Thread, Error> {
     let started = exchange.start(move || groups.first().replicated().raft().ends());
     started.map_err(|reason| Error::io("cannot start the thread that counts clients", reason))
+}
+
+/// Opens the Sentinel address, if there is one, and follows the named master until the result is dropped.
+pub(super) fn start_naming(
+    naming: &Arc<MasterNaming>,
+    groups: Arc<ShardedNode>,
+    port: &RespListener,
+    sentinel: Option<Listener>,
+) -> Result<Thread, Error> {
+    let failed = |reason| Error::io("cannot start the threads for Sentinel clients", reason);
+    if let Some(listener) = sentinel {
+        port.serve_as_sentinel(listener).map_err(failed)?;
+    }
+    Arc::clone(naming).start(move || groups.first().replicated().raft().ends()).map_err(failed)
 }
 
 /// Lets the rescuer in, and warns of what the node's own passwords leave open. The users may not be

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, never, select, tick};
 use oarlock_kvserver::KvServer;
+use oarlock_kvserver::resp::MasterNaming;
 use oarlock_raft::{LeadershipTransferError, Stopped, memory};
 use oarlock_shards::node::ShardedNode;
 use oarlock_storage::DiskPersister;
@@ -35,6 +36,7 @@ const LINGER_LEADERLESS_MAX: Duration = Duration::from_secs(10);
 /// on. A node with `--members` outlasts its removal, until it gets one of the `dismissals`.
 pub(super) fn wait_for_end(
     groups: &ShardedNode,
+    naming: &MasterNaming,
     config: &Config,
     stop_requests: &Receiver<Stop>,
     mut dismissals: Option<&mut Dismissals>,
@@ -51,8 +53,7 @@ pub(super) fn wait_for_end(
             recv(stop_requests) -> stop => {
                 if matches!(stop, Ok(Stop::AfterHandOver)) {
                     log::info!("told to stop");
-                    transfer_leadership(kv);
-                    groups.hand_over();
+                    hand_over(groups, naming, stop_requests);
                 }
                 saved_users.update(kv);
                 return Ok(());
@@ -117,6 +118,21 @@ pub(super) fn linger_if_removed(
                 None => break,
             }
         }
+    }
+}
+
+/// Passes this node's roles on, and serves its Sentinel clients until they have left.
+fn hand_over(groups: &ShardedNode, naming: &MasterNaming, stop_requests: &Receiver<Stop>) {
+    transfer_leadership(groups.first());
+    let departure = naming.hand_over();
+    groups.hand_over();
+
+    if let Some(time) = departure {
+        log::info!("serving for {time:.1?} more, while Sentinel clients move to the new master");
+        _ = stop_requests.recv_timeout(time);
+        // The node may have won an election meanwhile.
+        transfer_leadership(groups.first());
+        groups.hand_over();
     }
 }
 

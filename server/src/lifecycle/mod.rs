@@ -25,11 +25,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_kvserver::resp::{Exchange, FrontEnd, RespListener, RespOptions};
+use oarlock_kvserver::resp::{Exchange, FrontEnd, MasterNaming, RespListener, RespOptions};
 use oarlock_node::{Site, listen_on_all};
 use oarlock_shards::node::ShardedNode;
 
-use self::clients::{ClientLimits, allow_own_passwords, rpc_on_client_address, start_exchange};
+use self::clients::{
+    ClientLimits, allow_own_passwords, rpc_on_client_address, start_exchange, start_naming,
+};
 use self::end::{linger_if_removed, stop_reason, wait_for_end};
 use self::groups::{Groups, site_options};
 use self::hints::hints;
@@ -39,7 +41,7 @@ use self::monitoring::Monitoring;
 use crate::admin::reach::Prober;
 use crate::admin::service::NodeService;
 use crate::backup::schedule::Schedule;
-use crate::config::{Config, Member};
+use crate::config::{Config, Member, address_or_port};
 use crate::error::Error;
 use crate::handle::{Handle, Serving, Stage};
 use crate::health;
@@ -69,7 +71,9 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     let site = site_options(config, &own, &list)?;
 
     // Bind all addresses first: if one is in use, nothing on disk is touched.
-    let client_listener = listen_on_all(&own.client_addr, config.listen_host.as_deref())?;
+    let listen = |addr| listen_on_all(addr, config.listen_host.as_deref());
+    let client_listener = listen(&own.client_addr)?;
+    let sentinel_listener = config.sentinel_addr.as_deref().map(listen).transpose()?;
     tls.bind(config.listen_host.as_deref())?;
     let (mut cluster, persister, peer_listener) = Site::prepare(&site)?.split();
     discovery.as_mut().map_or(Ok(()), |discovery| discovery.complete(&mut cluster))?;
@@ -106,10 +110,13 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     };
     let front = FrontEnd::new(groups.store(), limits.resp_options(config.password.clone()));
     let exchange = Exchange::new(site.id, Arc::clone(&front));
+    let sentinel_addr = config.sentinel_addr.as_deref().and_then(address_or_port);
+    let naming = MasterNaming::new(site.id, Arc::clone(&front), sentinel_addr);
 
     let to_clients = groups.to_clients().with("Node", Arc::clone(&node) as _);
     let to_peers = groups.to_peers().with("Node", Arc::clone(&node) as _);
     let to_peers = to_peers.with("Clients", Arc::clone(&exchange) as _);
+    let to_peers = to_peers.with("Master", Arc::clone(&naming) as _);
     let to_peers = to_peers.with("Tls", Arc::clone(&reporter) as _);
     let to_peers = Arc::new(to_peers.with("Backups", Arc::clone(&reporter) as _));
     let (peer_server, mut dismissals) = match discovery {
@@ -133,24 +140,26 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     let resp_tls = tls.start(&front, &rpc_server, groups.first())?;
     let resp = RespListener::start_with_tls(client_listener, front.clone(), Some(other), resp_tls);
     let resp = resp.map_err(|reason| Error::io("cannot start the threads for clients", reason))?;
+    let naming_thread = start_naming(&naming, Arc::clone(&groups), &resp, sentinel_listener)?;
 
     log_start(config, &serving);
     exposure::warn_if_open(&unguarded, &front, groups.first())?;
     warn_of_differences(config, own.id, &list, &groups);
     handle.enter(Stage::Serving(serving));
 
-    let ended = wait_for_end(&groups, config, handle.stop_requests(), dismissals.as_mut());
+    let ended = wait_for_end(&groups, &naming, config, handle.stop_requests(), dismissals.as_mut());
     handle.enter(Stage::Stopping);
     monitor.set_stopping();
     let reason = stop_reason(&groups, config);
     let began = Instant::now();
+    naming.withdraw();
     resp.shutdown();
     linger_if_removed(reason.as_ref(), &groups, handle.stop_requests());
 
     rpc_server.shutdown();
     peer_server.shutdown();
     groups.kill();
-    drop((reports, exchange));
+    drop((reports, exchange, naming_thread));
     reporter.schedule.wait_until_idle();
 
     if let Some(reason) = reason {
@@ -168,6 +177,9 @@ fn log_start(config: &Config, Serving { id, cluster_id, client_addrs, peer_addrs
         joined(peer_addrs),
         config.dir.display()
     );
+    if let Some(addr) = &config.sentinel_addr {
+        log::info!("this node is a Sentinel on {addr}");
+    }
     if config.secret.is_none() {
         exposure::warn_of_missing_secret(peer_addrs);
     }

@@ -1,8 +1,9 @@
 //! A node's `--tls-addr` as its report tells it. The cluster's configuration does not hold that address.
 
 use oarlock_rpc::codec::Wire;
-use oarlock_rpc::tcp::Address;
 use serde::{Deserialize, Serialize};
+
+use crate::config::address_or_port;
 
 /// A node's second address, if it has one. A node that listens on all addresses tells only `:port`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -12,11 +13,6 @@ impl Wire for TlsAddress {}
 
 impl TlsAddress {
     pub(super) fn of(flag: Option<&str>) -> Self {
-        let address = flag.and_then(|flag| flag.parse::<Address>().ok());
-        Self(
-            address.map(|it| {
-                if it.is_unspecified() { format!(":{}", it.port()) } else { it.to_string() }
-            }),
-        )
+        Self(flag.and_then(address_or_port))
     }
 }

@@ -43,6 +43,10 @@ pub(crate) struct Args {
     #[arg(long, value_name = "HOST:PORT", required_unless_present = "list",
           value_parser = check_address)]
     peer_addr: Option<String>,
+    /// Be a Redis Sentinel at this address, by convention with port 26379. It has the users and the TLS
+    /// of the client address.
+    #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
+    sentinel_addr: Option<String>,
     /// Serve the console, /metrics, /livez and /readyz at this address. --listen-host does not apply
     /// to it.
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
@@ -135,6 +139,7 @@ impl Args {
     pub(super) fn config(&self) -> anyhow::Result<Config> {
         let mut config = Config::new(&self.dir, self.membership());
         config.listen_host.clone_from(&self.listen_host);
+        config.sentinel_addr.clone_from(&self.sentinel_addr);
         config.http_addr.clone_from(&self.http_addr);
         config.may_bootstrap = !(self.no_bootstrap || self.founded);
         config.hold_level = self.hold_level.map(Level::new);

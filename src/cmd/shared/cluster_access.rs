@@ -19,7 +19,7 @@ pub(crate) struct ClusterAccess {
     /// A port for TLS of node 1, beside its client port, which then takes plaintext too. The further
     /// nodes take the following ports.
     #[arg(long, value_name = "PORT", requires = "tls_cert", help_heading = "TLS")]
-    tls_port: Option<u16>,
+    pub(crate) tls_port: Option<u16>,
 }
 
 impl ClusterAccess {

@@ -20,7 +20,7 @@ if EXPECTS_HANG:
     sentinel = Sentinel(NODES, sentinel_kwargs={"socket_timeout": 1})
     connection = sentinel.master_for("mymaster", retry=retry, socket_timeout=15, connection_class=MovingConnection)
 else:
-    connection = Sentinel(NODES).master_for("mymaster", retry=retry)
+    connection = Sentinel(NODES).master_for("mymaster", retry=retry, connection_class=MovingConnection)
 queue = Queue(connection=connection)
 
 

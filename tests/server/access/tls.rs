@@ -175,10 +175,11 @@ fn a_handshake_that_is_too_long_ends_its_connection() {
 fn clients_of_the_second_address_are_told_the_second_addresses_of_all_nodes() {
     let dir = tempfile::tempdir().unwrap();
     let ca = Authority::new(dir.path(), "ca");
-    let first = oarlock_processes::consecutive_ports(6);
-    let [client, peer, tls] = [0, 2, 4].map(|offset| first + offset);
+    let first = oarlock_processes::consecutive_ports(8);
+    let [client, peer, tls, sentinel] = [0, 2, 4, 6].map(|offset| first + offset);
     let line = format!(
-        "cluster --nodes 2 --groups 2 --dir {} --client-port {client} --peer-port {peer} --tls-port {tls} {}",
+        "cluster --nodes 2 --groups 2 --dir {} --client-port {client} --peer-port {peer} --tls-port {tls} \
+         --sentinel-port {sentinel} {}",
         dir.path().join("data").display(),
         ca.sign("node").flags()
     );
@@ -195,7 +196,10 @@ fn clients_of_the_second_address_are_told_the_second_addresses_of_all_nodes() {
     };
     wait_for("both addresses", || (told(tls, "CLUSTER NODES") == [tls, tls + 1]).then_some(()));
     assert_eq!(told(tls, "CLUSTER SHARDS"), [tls, tls + 1]);
-    assert_eq!(told(tls, "SENTINEL GET-MASTER-ADDR-BY-NAME any"), [tls]);
+    for port in [tls, sentinel] {
+        let master = told(port, "SENTINEL GET-MASTER-ADDR-BY-NAME any");
+        assert!(master == [tls] || master == [tls + 1], "{master:?}");
+    }
     assert_eq!(told(tls, "SENTINEL SENTINELS any"), [tls + 1]);
     assert_eq!(told(client, "CLUSTER NODES"), [client, client + 1]);
 

@@ -63,6 +63,7 @@ const NEEDED_THREADS: &[(&str, Cue)] = &[
     ("resp-0", Cue::Write),
     ("resp-accept", Cue::ClientConnection),
     ("resp-exchange", Cue::Time),
+    ("resp-naming", Cue::Time),
     ("rpc-look-up", Cue::StartWithPeer),
     ("rpc1-accept", Cue::PeerConnection),
     ("rpc1-b-in", Cue::StartWithPeer),

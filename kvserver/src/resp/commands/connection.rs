@@ -8,6 +8,7 @@ use oarlock_keyspace::{Bytes, Protocol, parse_integer};
 use super::client::set_name;
 use super::context::{ClientState, Handler};
 use super::prelude::*;
+use super::sentinel::{Role, mode};
 use crate::resp::server_state::denials::Refusal;
 use crate::resp::server_state::users::Proof;
 
@@ -191,15 +192,20 @@ fn hello(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     }
     context.state.protocol = protocol;
     context.state.client.update(|details| details.protocol = protocol);
-    Ok(Reply::map([
+    let mut fields = vec![
         ("server", Reply::bulk("redis")),
         ("version", Reply::bulk(REDIS_VERSION)),
         ("proto", Reply::Integer(protocol.number())),
         ("id", Reply::integer(context.state.client.id)),
-        ("mode", Reply::bulk("standalone")),
-        ("role", Reply::bulk("master")),
-        ("modules", Reply::Array(Vec::new())),
-    ]))
+        ("mode", Reply::bulk(mode(&context.state.client))),
+    ];
+    match Role::of(context) {
+        Role::Master => fields.push(("role", Reply::bulk("master"))),
+        Role::Replica { .. } => fields.push(("role", Reply::bulk("replica"))),
+        Role::Sentinel => {}
+    }
+    fields.push(("modules", Reply::Array(Vec::new())));
+    Ok(Reply::map(fields))
 }
 
 fn parse_protocol(version: &[u8]) -> CommandResult<Protocol> {

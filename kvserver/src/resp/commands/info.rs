@@ -10,6 +10,7 @@ use oarlock_raft::memory;
 use super::cluster;
 use super::connection::REDIS_VERSION;
 use super::prelude::*;
+use super::sentinel::{self, Role};
 use crate::machine::KeyCounts;
 use crate::resp::server_state::clients::{Blocking, ClientDetails};
 use crate::resp::server_state::drops::DropReason;
@@ -67,6 +68,15 @@ static SECTIONS: &[Section] = &[
     Section { title: "Keyspace", is_default: true, fields: keyspace_section },
 ];
 
+/// The sections at the Sentinel address.
+static SENTINEL_SECTIONS: &[Section] = &[
+    Section { title: "Server", is_default: true, fields: server_section },
+    Section { title: "Clients", is_default: true, fields: clients_section },
+    Section { title: "Stats", is_default: true, fields: stats_section },
+    Section { title: "CPU", is_default: true, fields: |_, _| cpu() },
+    Section { title: "Sentinel", is_default: true, fields: sentinel_section },
+];
+
 /// `INFO [section | DEFAULT | ALL | EVERYTHING …]`
 fn info(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let is_named =
@@ -79,7 +89,8 @@ fn info(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 
     let status = context.front.store.status();
     let mut text = String::new();
-    for section in SECTIONS.iter().filter(is_wanted) {
+    let sections = if context.state.client.is_at_sentinel() { SENTINEL_SECTIONS } else { SECTIONS };
+    for section in sections.iter().filter(is_wanted) {
         if !text.is_empty() {
             text.push_str("\r\n");
         }
@@ -98,7 +109,7 @@ fn server_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     fields! {
         "redis_version": REDIS_VERSION,
-        "redis_mode": "standalone",
+        "redis_mode": sentinel::mode(&context.state.client),
         "oarlock_version": env!("CARGO_PKG_VERSION"),
         "os": format_args!("{} {}", std::env::consts::OS, std::env::consts::ARCH),
         "arch_bits": usize::BITS,
@@ -194,11 +205,29 @@ fn stats_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
     fields
 }
 
-fn replication_section(_: &Context<'_>, status: &NodeStatus) -> Fields {
+fn replication_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
+    let mut fields = match Role::of(context) {
+        Role::Replica { master, is_linked } => fields! {
+            "role": "slave",
+            "master_host": master.host,
+            "master_port": master.port,
+            "master_link_status": if is_linked { "up" } else { "down" },
+            "slave_repl_offset": status.commit_index,
+            "slave_read_only": 0,
+        },
+        Role::Master | Role::Sentinel => fields! { "role": "master" },
+    };
+    fields.extend(fields! { "connected_slaves": 0, "master_repl_offset": status.commit_index });
+    fields
+}
+
+fn sentinel_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
     fields! {
-        "role": "master",
-        "connected_slaves": 0,
-        "master_repl_offset": status.commit_index,
+        "sentinel_masters": 1,
+        "sentinel_tilt": 0,
+        "sentinel_running_scripts": 0,
+        "sentinel_scripts_queue_length": 0,
+        "master0": sentinel::master_line(context),
     }
 }
 

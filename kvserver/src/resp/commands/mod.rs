@@ -15,6 +15,7 @@ mod info;
 mod prelude;
 pub(super) mod pubsub;
 pub(super) mod sentinel;
+mod sentinel_view;
 mod server;
 mod slowlog;
 pub(super) mod table;

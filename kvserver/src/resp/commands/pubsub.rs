@@ -148,7 +148,7 @@ fn subscribe(context: &mut Context<'_>, args: Args<'_>, topic: Topic) -> Command
     }
 
     let state = &mut *context.state;
-    let subscriptions = &context.front.subscriptions;
+    let subscriptions = context.front.subscriptions_for(&state.client);
     let admit = || subscriptions.admit_patterns(state.subscriber.as_deref(), args.rest());
     let _admission = (topic == Topic::Pattern).then(admit).transpose()?;
     if state.subscriber.is_none() {

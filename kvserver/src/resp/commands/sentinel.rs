@@ -1,17 +1,19 @@
-//! `SENTINEL`: every node answers as a Sentinel that names the node itself as the master.
+//! `SENTINEL`: every node answers as a Sentinel, and all name the same master.
 //!
-//! A client with one address cannot leave a dead node. A client that is given all nodes as its Sentinels
-//! asks the next one, and so connects to a node that is alive. Every node takes writes, so there is no
-//! fail-over to announce. A node names no master if it has no leader, is out of step, or is cut off from
-//! the leader of any group. The client then asks further.
+//! A node names no master if it has no leader, is out of step, or is cut off from the leader of any group.
+//! The client then asks the next one.
 
-use super::cluster::{Node, member_name, nodes_of};
+use oarlock_keyspace::Bytes;
+
+use super::cluster::member_name;
 use super::command::help;
 use super::prelude::*;
-use crate::error::ExecuteError;
+use super::sentinel_view::{Address, NAMES_NO_MASTER, SentinelView};
+use crate::resp::event_queue::SentinelEvent;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::clients::Client;
-use crate::status::NodeStatus;
+use crate::resp::server_state::master::MASTER_NAME;
+use crate::status::MemberStatus;
 
 /// The fields that the rows of all subcommands share.
 const SUBCOMMAND: Command = Command {
@@ -40,33 +42,33 @@ pub(super) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "sentinel|get-master-addr-by-name",
-        summary: "Returns the address of this node, for any name, if the node has a leader",
+        summary: "Returns the address of the named master, for any name",
         handler: Local(master_address),
         ..SUBCOMMAND
     },
     Command {
         name: "sentinel|master",
-        summary: "Describes this node as the master of any name",
+        summary: "Describes the named master, under any name",
         handler: Local(master),
         ..SUBCOMMAND
     },
     Command {
         name: "sentinel|masters",
-        summary: "Describes this node as the master `mymaster`",
+        summary: "Describes the named master, as `mymaster`",
         arity: Exactly(2),
         handler: Local(masters),
         ..SUBCOMMAND
     },
     Command {
         name: "sentinel|replicas",
-        summary: "Lists no replica: every node is a master to its clients",
+        summary: "Lists the nodes that call themselves replicas",
         since: "5.0.0",
         handler: Local(replicas),
         ..SUBCOMMAND
     },
     Command {
         name: "sentinel|slaves",
-        summary: "Lists no replica: every node is a master to its clients",
+        summary: "Lists the nodes that call themselves replicas",
         handler: Local(replicas),
         ..SUBCOMMAND
     },
@@ -74,6 +76,18 @@ pub(super) static COMMANDS: &[Command] = &[
         name: "sentinel|sentinels",
         summary: "Lists the other members",
         handler: Local(sentinels),
+        ..SUBCOMMAND
+    },
+    Command {
+        name: "sentinel|failover",
+        summary: "Makes another node the named master, and prefers the leader",
+        handler: Local(failover),
+        ..SUBCOMMAND
+    },
+    Command {
+        name: "sentinel|ckquorum",
+        summary: "Succeeds if this node names a master",
+        handler: Local(check_quorum),
         ..SUBCOMMAND
     },
     Command {
@@ -86,122 +100,229 @@ pub(super) static COMMANDS: &[Command] = &[
     },
 ];
 
-/// The name in `SENTINEL MASTERS`. Some clients look for their master's name in that list, and this is
-/// the name in Redis's own examples.
-const MASTER_NAME: &str = "mymaster";
+/// The commands at the Sentinel address. A name without a subcommand stands for all of them.
+const SERVED: &[&str] = &[
+    "acl|whoami",
+    "auth",
+    "client|getname",
+    "client|id",
+    "client|info",
+    "client|setinfo",
+    "client|setname",
+    "command",
+    "hello",
+    "info",
+    "ping",
+    "psubscribe",
+    "punsubscribe",
+    "quit",
+    "role",
+    "sentinel",
+    "subscribe",
+    "unsubscribe",
+];
 
-/// No more hosts of Sentinel clients are remembered.
-const HOSTS_MAX: usize = 10_000;
-
-/// Whether `error` means that `client` must look for another master, which it does only when its
-/// connection is closed.
-pub(in crate::resp) fn sends_away(front: &FrontEnd, client: &Client, error: &ExecuteError) -> bool {
-    if !has_served(front, client) {
-        return false;
+/// Fails unless the Sentinel address has `command`. Clients recognise the first words of the error.
+pub(in crate::resp) fn check_is_served(command: &Command) -> CommandResult<()> {
+    let container = command.name.split_once('|').map_or(command.name, |(container, _)| container);
+    if SERVED.contains(&command.name) || SERVED.contains(&container) {
+        return Ok(());
     }
-    match error {
-        ExecuteError::NoLeader { .. } | ExecuteError::Stopped => true,
-        ExecuteError::UnknownResult { .. } => {
-            front.store.status().leader.is_none() || is_cut_off(front)
+    Err(CommandError::new(format!(
+        "unknown command '{}' at a Sentinel address; connect to the address that SENTINEL \
+         GET-MASTER-ADDR-BY-NAME {MASTER_NAME} returns",
+        command.name.replace('|', " ")
+    )))
+}
+
+/// The channel on which `client` may hear of `event`. At the client address the channels are the applications',
+/// so only what no Sentinel client can do without is announced there.
+pub(in crate::resp) fn channel_of(event: SentinelEvent, client: &Client) -> Option<&'static [u8]> {
+    match event {
+        SentinelEvent::Switch { .. } => Some(b"+switch-master"),
+        SentinelEvent::Up(_) => client.is_at_sentinel().then_some(b"-sdown"),
+    }
+}
+
+/// The texts that tell `client` of `event`, one for each name of the master. `None` if an address is unknown.
+pub(in crate::resp) fn texts_of(
+    event: SentinelEvent,
+    front: &FrontEnd,
+    client: &Client,
+) -> Option<Vec<Bytes>> {
+    let view = SentinelView::of(front, client);
+    let words = |Address { host, port, .. }| format!("{host} {port}");
+    let (before, after) = match event {
+        SentinelEvent::Switch { from, to } => {
+            let to = words(view.client_address(to)?);
+            let from = view.client_address(from).map_or_else(|| to.clone(), words);
+            (String::new(), format!(" {from} {to}"))
         }
-        _ => false,
+        SentinelEvent::Up(node) => {
+            let sentinel = words(view.sentinel_address(node)?);
+            let master = words(view.master().ok()?);
+            (format!("sentinel {} {sentinel} @ ", member_name(node)), format!(" {master}"))
+        }
+    };
+    let text = |name: Bytes| [before.as_bytes(), &name, after.as_bytes()].concat().into();
+    Some(front.master.names().into_iter().map(text).collect())
+}
+
+/// What a node says that it is, in `ROLE`, `INFO` and `HELLO`.
+pub(super) enum Role {
+    Master,
+    /// It takes writes all the same.
+    Replica {
+        master: Address,
+        is_linked: bool,
+    },
+    Sentinel,
+}
+
+impl Role {
+    pub(super) fn of(Context { front, state, .. }: &Context<'_>) -> Self {
+        if state.client.is_at_sentinel() {
+            return Self::Sentinel;
+        }
+        if front.store.settings().are_all_nodes_masters() {
+            return Self::Master;
+        }
+
+        let view = SentinelView::of(front, &state.client);
+        let is_linked = view.is_fit();
+        match view.master() {
+            Ok(master) if master.id != view.status.id || !is_linked => {
+                // StackExchange.Redis remembers a role for a minute, unless its connection closes.
+                if state.client.details().lib_name.starts_with("SE.Redis") {
+                    front.master.disconnect_at_promotion(&state.client);
+                }
+                Self::Replica { master, is_linked }
+            }
+            _ => Self::Master,
+        }
     }
 }
 
-/// Whether `client` may have found this node through `SENTINEL`. A node cannot tell such a client from the
-/// other clients of its host.
-pub(in crate::resp) fn has_served(front: &FrontEnd, client: &Client) -> bool {
-    front.sentinel_hosts.lock().contains(host_of(client))
+/// The value of `redis_mode` in `INFO`, and of `mode` in `HELLO`.
+pub(super) fn mode(client: &Client) -> &'static str {
+    if client.is_at_sentinel() { "sentinel" } else { "standalone" }
 }
 
-fn host_of(client: &Client) -> &str {
-    client.addr.rsplit_once(':').map_or(&client.addr, |(host, _)| host)
+/// The master's line in a Sentinel's `INFO`.
+pub(super) fn master_line(context: &Context<'_>) -> String {
+    let view = SentinelView::of(context.front, &context.state.client);
+    let status = if view.is_fit() { "ok" } else { "odown" };
+    let address = view.master().map(|it| format!("{}:{}", it.host, it.port)).unwrap_or_default();
+    let replicas = view.replicas().len();
+    let sentinels = view.status.members.len();
+    format!(
+        "name={MASTER_NAME},status={status},address={address},slaves={replicas},sentinels={sentinels}"
+    )
 }
 
-/// `SENTINEL GET-MASTER-ADDR-BY-NAME name`
-fn master_address(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
-    let status = context.front.status_for(&context.state.client);
-    let node = name_master(context, &status)?;
-    let address = vec![Reply::bulk(node.host), Reply::bulk(node.port.to_string())];
-    Ok(if is_fit(context, &status) { Reply::Array(address) } else { Reply::NullArray })
+/// `SENTINEL GET-MASTER-ADDR-BY-NAME name`. redis-rb asks the next Sentinel after nil, but not after an error.
+fn master_address(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let Ok(view) = SentinelView::of_fit_node(context, args.take()?) else {
+        return Ok(Reply::NullArray);
+    };
+    let master = view.refer()?;
+    Ok(Reply::Array(vec![Reply::bulk(master.host), Reply::bulk(master.port.to_string())]))
 }
 
 /// `SENTINEL MASTER name`. node-redis asks the next Sentinel only after an error.
 fn master(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    if !is_fit(context, &context.front.store.status()) {
-        let message = "this node has no leader or lags, so it names no master; ask another node";
-        return Err(CommandError::with_code("MASTERDOWN", message));
-    }
-    describe_master(context, args.take()?)
+    let name = args.take()?;
+    let view = SentinelView::of_fit_node(context, name)?;
+    Ok(describe_master(view.refer()?, name, "master", &view))
 }
 
-/// `SENTINEL MASTERS`. redis-py asks the next Sentinel after a master that is down.
+/// `SENTINEL MASTERS`. redis-py asks the next Sentinel after a master that is down, but not after an error.
 fn masters(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
-    Ok(Reply::Array(vec![describe_master(context, MASTER_NAME.as_bytes())?]))
+    let view = SentinelView::of(context.front, &context.state.client);
+    let (master, flags) = if view.is_fit() {
+        (view.refer()?, "master")
+    } else {
+        (view.master()?, "s_down,o_down,master")
+    };
+    Ok(Reply::Array(vec![describe_master(master, MASTER_NAME.as_bytes(), flags, &view)]))
 }
 
 /// `SENTINEL REPLICAS name`
-fn replicas(_: &mut Context<'_>, _: Args<'_>) -> CommandResult {
-    Ok(Reply::Array(Vec::new()))
+fn replicas(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    let view = SentinelView::of(context.front, &context.state.client);
+    let describe = |replica: Address| {
+        let master = view.master()?;
+        let is_up = view.front.master.is_fit(replica.id);
+        let name = format!("{}:{}", replica.host, replica.port);
+        let flags = if is_up { "slave" } else { "s_down,slave,disconnected" };
+
+        let mut fields = fields_of(replica, name.as_bytes(), flags);
+        // rueidis goes by this field, and not by the flags.
+        fields.extend((!is_up).then(|| ("s-down-time", Reply::bulk("0"))));
+        fields.extend([
+            ("role-reported", Reply::bulk("slave")),
+            ("master-link-status", Reply::bulk(if is_up { "ok" } else { "err" })),
+            ("master-host", Reply::bulk(master.host)),
+            ("master-port", Reply::bulk(master.port.to_string())),
+        ]);
+        Ok(Reply::map(fields))
+    };
+    view.replicas().into_iter().map(describe).collect::<CommandResult<_>>().map(Reply::Array)
 }
 
 /// `SENTINEL SENTINELS name`
 fn sentinels(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
-    let status = context.front.status_for(&context.state.client);
-    let others = nodes_of(&status).into_iter().filter(|node| node.id != status.id);
-    let describe = |node| Reply::map(fields_of(&node, member_name(node.id).as_bytes(), "sentinel"));
-    Ok(Reply::Array(others.map(describe).collect()))
+    let view = SentinelView::of(context.front, &context.state.client);
+    let others = view.status.members.iter().filter(|member| member.id != view.status.id);
+    let describe = |member: &MemberStatus| {
+        let address = view.sentinel_address(member.id)?;
+        Some(Reply::map(fields_of(address, member_name(member.id).as_bytes(), "sentinel")))
+    };
+    Ok(Reply::Array(others.filter_map(describe).collect()))
 }
 
-fn describe_master(context: &Context<'_>, name: &[u8]) -> CommandResult {
-    let status = context.front.status_for(&context.state.client);
-    let flags = if is_fit(context, &status) { "master" } else { "s_down,o_down,master" };
+/// `SENTINEL FAILOVER name`
+fn failover(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    SentinelView::of_fit_node(context, args.take()?)?;
+    if !context.front.master.request_change() {
+        let message = "no other node is fit to be the master; see `oarlock health`";
+        return Err(CommandError::with_code("NOGOODSLAVE", message));
+    }
+    Ok(Reply::ok())
+}
+
+/// `SENTINEL CKQUORUM name`
+fn check_quorum(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    let view = SentinelView::of(context.front, &context.state.client);
+    if !view.is_fit() {
+        return Err(CommandError::with_code("NOQUORUM", NAMES_NO_MASTER));
+    }
+    let usable = view.status.members.iter().filter(|it| view.front.master.is_fit(it.id)).count();
+    Ok(Reply::Encoded(format!("+OK {usable} usable Sentinels\r\n").into()))
+}
+
+fn describe_master(master: Address, name: &[u8], flags: &str, view: &SentinelView<'_>) -> Reply {
+    let status = &view.status;
     let numbers = [
         ("config-epoch", status.term),
-        ("num-slaves", 0),
+        ("num-slaves", view.replicas().len() as u64),
         ("num-other-sentinels", status.members.len().saturating_sub(1) as u64),
         ("quorum", status.majority() as u64),
     ];
 
-    let mut fields = fields_of(&name_master(context, &status)?, name, flags);
+    let mut fields = fields_of(master, name, flags);
     fields.push(("role-reported", Reply::bulk("master")));
     fields.extend(numbers.map(|(field, number)| (field, Reply::bulk(number.to_string()))));
-    Ok(Reply::map(fields))
-}
-
-/// Whether clients should come to this node.
-fn is_fit(context: &Context<'_>, status: &NodeStatus) -> bool {
-    status.leader.is_some() && context.front.store.is_in_step() && !is_cut_off(context.front)
-}
-
-/// Whether other nodes reach the leader of a group, and this one does not.
-fn is_cut_off(front: &FrontEnd) -> bool {
-    front.health().is_some_and(|health| health.is_cut_off)
+    Reply::map(fields)
 }
 
 /// The fields that masters and Sentinels have in common. All values are texts.
-fn fields_of(node: &Node<'_>, name: &[u8], flags: &str) -> Vec<(&'static str, Reply)> {
+fn fields_of(address: Address, name: &[u8], flags: &str) -> Vec<(&'static str, Reply)> {
     vec![
         ("name", Reply::bulk(name)),
-        ("ip", Reply::bulk(node.host)),
-        ("port", Reply::bulk(node.port.to_string())),
-        ("runid", Reply::bulk(member_name(node.id))),
+        ("ip", Reply::bulk(address.host)),
+        ("port", Reply::bulk(address.port.to_string())),
+        ("runid", Reply::bulk(member_name(address.id))),
         ("flags", Reply::bulk(flags)),
     ]
-}
-
-/// The master: this node at its address for clients, or else at the address that this client has
-/// reached. It also notes the client's host.
-fn name_master<'a>(context: &'a Context<'_>, status: &'a NodeStatus) -> CommandResult<Node<'a>> {
-    let mut hosts = context.front.sentinel_hosts.lock();
-    if hosts.len() < HOSTS_MAX {
-        hosts.insert(host_of(&context.state.client).to_owned());
-    }
-    drop(hosts);
-
-    // A node that listens on all addresses announces no host.
-    let is_own = |node: &Node<'_>| node.id == status.id && !node.host.is_empty();
-    let announced = nodes_of(status).into_iter().find(is_own);
-    let node = announced.or_else(|| Node::at(status.id, &context.state.client.local_addr));
-    node.ok_or_else(|| CommandError::new("this connection has no TCP address"))
 }

@@ -4,6 +4,8 @@ use oarlock_keyspace::parse_integer;
 
 use super::command::help;
 use super::prelude::*;
+use super::sentinel::Role;
+use crate::resp::server_state::master::MASTER_NAME;
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
@@ -36,7 +38,7 @@ pub(super) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "role",
-        summary: "Replies that this node is a master: every node takes writes",
+        summary: "Tells whether this is a master, a replica or a Sentinel",
         since: "2.8.12",
         group: Group::Server,
         arity: Exactly(1),
@@ -103,11 +105,25 @@ fn raft_status(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     Ok(Reply::text(context.front.store.status().to_string()))
 }
 
-/// `ROLE`. Every node takes writes, so to its clients even a follower is a master.
+/// `ROLE`. Every node takes writes, so by default even a follower is a master.
 fn role(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     let offset = Reply::integer(context.front.store.status().commit_index);
-    let replicas = Reply::Array(Vec::new());
-    Ok(Reply::Array(vec![Reply::bulk("master"), offset, replicas]))
+    Ok(Reply::Array(match Role::of(context) {
+        Role::Master => vec![Reply::bulk("master"), offset, Reply::Array(Vec::new())],
+        Role::Replica { master, is_linked } => {
+            let link = Reply::bulk(if is_linked { "connected" } else { "connect" });
+            vec![
+                Reply::bulk("slave"),
+                Reply::bulk(master.host),
+                Reply::integer(master.port),
+                link,
+                offset,
+            ]
+        }
+        Role::Sentinel => {
+            vec![Reply::bulk("sentinel"), Reply::Array(vec![Reply::bulk(MASTER_NAME)])]
+        }
+    }))
 }
 
 /// `WAIT replicas timeout`. A write is answered only when a majority has it, so this never waits.

@@ -67,6 +67,8 @@ pub(super) struct Blocked {
     /// Whether the command has slept since that attempt.
     is_finding_old: bool,
     deadline: Option<Instant>,
+    /// Until then the command makes no attempt, unless it times out.
+    withheld_until: Option<Instant>,
     has_slept: bool,
     /// Whether the client is evicted, so that the attempt in flight is the last.
     is_abandoned: bool,
@@ -94,6 +96,7 @@ impl Blocked {
             is_next_owed: true,
             finding: Finding::Nothing,
             is_finding_old: false,
+            withheld_until: None,
             has_slept: false,
             is_abandoned: false,
         }
@@ -107,9 +110,13 @@ impl Blocked {
         &self.call
     }
 
-    /// When the command times out.
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.deadline
+    /// When the command must go on, even if it is not woken.
+    pub(super) fn wakes_at(&self) -> Option<Instant> {
+        self.deadline.into_iter().chain(self.withheld_until).min()
+    }
+
+    pub(super) fn withhold_until(&mut self, until: Option<Instant>) {
+        self.withheld_until = until;
     }
 
     /// Goes on with the command, which has no attempt in flight. Unless it `may_sleep`, it makes only
@@ -120,7 +127,8 @@ impl Blocked {
             return Step::Closes;
         }
 
-        let is_late = !is_owed && self.deadline.is_some_and(|deadline| deadline <= now);
+        let has_timed_out = self.deadline.is_some_and(|deadline| deadline <= now);
+        let is_late = !is_owed && has_timed_out;
         match client.blocking() {
             Blocking::Unblocked { is_error: true } => {
                 let message = "client unblocked via CLIENT UNBLOCK";
@@ -136,6 +144,7 @@ impl Blocked {
                 let error = self.call.error_at_time_out();
                 error.map_or(Step::GivesUp(Ok(Reply::NullArray)), Step::IsRefused)
             }
+            _ if self.withheld_until.is_some() && may_sleep && !has_timed_out => self.sleep(),
             _ => self.attempt_or_sleep(),
         }
     }
@@ -144,6 +153,10 @@ impl Blocked {
         if let Some(attempt) = self.next.take().or_else(|| self.waiter.take_call()) {
             return Step::Attempt(self.request(attempt));
         }
+        self.sleep()
+    }
+
+    fn sleep(&mut self) -> Step {
         self.is_finding_old = true;
         if self.has_slept {
             return Step::Sleeps;

@@ -7,6 +7,7 @@ use super::admission::NotAdmitted;
 use super::input::Input;
 use super::{Conversation, subscribing};
 use crate::resp::commands::context::{ClientState, Command, Handler};
+use crate::resp::commands::sentinel;
 use crate::resp::commands::table::COMMANDS;
 use crate::resp::parse::{Parsed, memory_bytes};
 
@@ -40,9 +41,20 @@ impl Conversation {
             Ok(command) => command,
             Err(error) => return Input::unknown(&arguments[0], error),
         };
+        if self.state.client.is_at_sentinel()
+            && let Err(error) = sentinel::check_is_served(command)
+        {
+            return Input::rejected(command, error);
+        }
         if !command.accepts(arguments.len()) {
             return Input::rejected(command, CommandError::WrongArity(command.name));
         }
+
+        let is_first_write = self.habits.on_command(command, &arguments);
+        if is_first_write && let Some(until) = self.writes_withheld_until() {
+            return Input::Withheld(command, arguments, until);
+        }
+
         // The login may change while the command waits behind the withheld replies.
         if self.subscribing.withholds_replies && !subscribing::is_subscription(command) {
             return Input::Unchecked(command, arguments);

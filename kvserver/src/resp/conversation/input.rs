@@ -1,5 +1,7 @@
 //! What a conversation makes of the next bytes of its client, and who then executes the command.
 
+use std::time::Instant;
+
 use oarlock_keyspace::OpError;
 use oarlock_keyspace::commands::{Arguments, CommandError, Planned, WaitingCall};
 
@@ -19,6 +21,8 @@ pub(super) enum Input {
     NeedsUsers(&'static Command, Arguments),
     /// A command that is judged when the read, the pipeline or the wait before it has ended.
     Unchecked(&'static Command, Arguments),
+    /// A write that waits until this time, because its client may leave for another master.
+    Withheld(&'static Command, Arguments, Instant),
     /// A command on data that fails without reaching the store.
     Failed(&'static Command, CommandError),
     /// Bytes that are no command, or a command that this client may not give.
@@ -62,6 +66,7 @@ impl Input {
         match self {
             Self::Local(_, arguments)
             | Self::NeedsUsers(_, arguments)
+            | Self::Withheld(_, arguments, _)
             | Self::Unchecked(_, arguments) => Some(memory_bytes(arguments)),
             Self::Waits { bytes, .. } => Some(*bytes),
             _ => None,

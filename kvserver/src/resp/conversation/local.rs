@@ -29,8 +29,12 @@ impl Conversation {
             self.subscribing.begin_catch_up(&self.front, &self.state, &self.parser, now);
             return None;
         }
-        if self.begin_survey(command, &arguments) {
+        if self.begin_survey(command, &arguments) || self.await_naming(command, now) {
             self.held = Some(Input::Unchecked(command, arguments));
+            return None;
+        }
+        if self.turns_away(command) {
+            self.state.is_closing = true;
             return None;
         }
 

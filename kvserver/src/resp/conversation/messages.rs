@@ -81,7 +81,7 @@ impl Conversation {
             return;
         }
         if let Err(error) = self.subscribing.end_catch_up(result) {
-            return self.reject_held(error);
+            return self.fail_subscription(error);
         }
 
         self.confirm_login();

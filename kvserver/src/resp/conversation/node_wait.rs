@@ -16,4 +16,8 @@ pub(super) enum Awaited {
     Survey,
     /// That all nodes know this version of the subscriptions.
     Announcement(Version),
+    /// That the present leader has named a master.
+    Naming,
+    /// That the client leaves for the new master. Its held write is then never executed.
+    Departure,
 }

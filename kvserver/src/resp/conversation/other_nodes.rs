@@ -73,9 +73,15 @@ impl Conversation {
 
     /// Ends the wait for the other nodes, if it is over.
     pub(super) fn continue_node_wait(&mut self, now: Instant, out: &mut Vec<u8>) {
+        let awaits_departure =
+            self.node_wait.is_some_and(|it| matches!(it.awaited, Awaited::Departure));
+        self.state.is_closing |= awaits_departure && !self.may_sleep;
+
         let is_over = |NodeWait { awaited, deadline }| match awaited {
             _ if deadline <= now || self.subscribing.held_message_bytes() > HELD_BYTES_MAX => true,
             Awaited::Survey => self.state.survey.as_ref().is_none_or(|it| it.is_complete()),
+            Awaited::Naming => self.is_naming_settled(now),
+            Awaited::Departure => false,
             Awaited::Announcement(version) => {
                 let client = (self.state.client.id, self.waker());
                 self.front.subscriptions.announcer.is_known(version, client, now)

@@ -9,7 +9,6 @@ use oarlock_keyspace::reply::Writer;
 use super::Conversation;
 use super::blocked::{Blocked, Outcome, Step};
 use super::in_flight::Sent;
-use crate::resp::commands::sentinel;
 use crate::resp::pipeline::StoreRequest;
 use crate::resp::server_state::clients::Blocking;
 
@@ -23,7 +22,7 @@ impl Conversation {
 
     /// When the conversation must advance, even if it is not woken.
     pub(in crate::resp) fn wakes_at(&self) -> Option<Instant> {
-        let time_out = || self.blocked.as_ref().filter(|_| !self.is_waiting())?.deadline();
+        let time_out = || self.blocked.as_ref().filter(|_| !self.is_waiting())?.wakes_at();
         let of_node_wait = self.node_wait.map(|wait| wait.deadline);
         self.subscribing.catch_up_deadline().or(of_node_wait).or_else(time_out)
     }
@@ -66,11 +65,18 @@ impl Conversation {
         now: Instant,
         out: &mut Vec<u8>,
     ) -> Option<StoreRequest> {
+        self.blocked.as_ref()?;
+        self.state.is_closing |=
+            self.front.master.has_handed_over() && self.habits.may_repeat_burst();
+
         // A client that was told to leave during an attempt may have lost the right to the next one.
         if self.state.is_closing {
             self.end_wait();
         }
-        match self.blocked.as_mut()?.step(&self.state.client, self.may_sleep, now) {
+        let withheld_until = self.jobs_withheld_until(now);
+        let blocked = self.blocked.as_mut()?;
+        blocked.withhold_until(withheld_until);
+        match blocked.step(&self.state.client, self.may_sleep, now) {
             Step::Attempt(request) => {
                 let request = StoreRequest { caller: self.state.caller(), ..request };
                 return Some(self.send(request.clone(), Sent::Attempt(request)));
@@ -86,7 +92,7 @@ impl Conversation {
                 self.reply_to_call(id, result, out);
             }
             // Many workers exit at an error. Those that know Sentinels connect again after a hang-up.
-            Step::IsRefused(error) if !sentinel::has_served(&self.front, &self.state.client) => {
+            Step::IsRefused(error) if !self.may_send_away() => {
                 let id = self.end_wait()?;
                 self.reply_to_call(id, Err(error.into()), out);
             }

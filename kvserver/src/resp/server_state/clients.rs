@@ -12,7 +12,7 @@ use oarlock_raft::PeerId;
 use parking_lot::{Condvar, Mutex};
 
 use super::announcer::Counting;
-use crate::resp::event_queue::ClientHandle;
+use crate::resp::event_queue::{ClientHandle, Entrance};
 
 /// Each node has a range of this many client ids.
 const IDS_PER_NODE: u64 = 100_000_000_000;
@@ -30,6 +30,8 @@ pub(crate) struct Client {
     pub(in crate::resp) handle: Option<ClientHandle>,
     /// Set before the conversation begins, if the connection uses TLS.
     pub(in crate::resp) tls: OnceLock<ClientTls>,
+    /// Set before the conversation begins, if the client has a handle.
+    pub(in crate::resp) entrance: OnceLock<Entrance>,
     details: Mutex<ClientDetails>,
     /// For a client without a handle: whether it has been woken since it last slept.
     is_woken: Mutex<bool>,
@@ -41,8 +43,6 @@ pub(crate) struct Client {
 pub(in crate::resp) struct ClientTls {
     /// The common name in the client's verified certificate.
     pub(in crate::resp) certificate_name: Option<String>,
-    /// Whether the client has come to the address that the node has for TLS alone.
-    pub(in crate::resp) is_at_second_address: bool,
 }
 
 /// The changing part of a client's entry: its own description, and the state of its conversation.
@@ -99,6 +99,15 @@ impl Client {
     /// See [`ClientTls::certificate_name`].
     pub(in crate::resp) fn certificate_name(&self) -> Option<&str> {
         self.tls.get()?.certificate_name.as_deref()
+    }
+
+    /// Whether the client has come to the Sentinel address.
+    pub(in crate::resp) fn is_at_sentinel(&self) -> bool {
+        self.entrance.get().is_some_and(|entrance| entrance.is_sentinel())
+    }
+
+    pub(in crate::resp) fn is_subscriber(&self) -> bool {
+        self.details.lock().is_subscriber()
     }
 
     /// A copy of the client's current details.
@@ -270,6 +279,7 @@ impl Clients {
             connected: now,
             handle,
             tls: OnceLock::new(),
+            entrance: OnceLock::new(),
             details: Mutex::new(details),
             is_woken: Mutex::new(false),
             woken: Condvar::new(),

@@ -1,7 +1,7 @@
 //! The addresses that the members have for TLS alone, beside their client addresses.
 //!
-//! A client that has come to this node's such address is told those of the other members. Every client
-//! address of a node with a certificate speaks TLS too, so it stands in for one that is not known.
+//! A client that has come to this node's such address, or with TLS to its Sentinel address, is told them.
+//! Every client address of a node with a certificate speaks TLS too, so it stands in for one that is not known.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +9,7 @@ use oarlock_raft::PeerId;
 use parking_lot::Mutex;
 
 use super::clients::Client;
+use crate::resp::event_queue::Entrance;
 use crate::status::NodeStatus;
 
 /// Each address is `host:port`, or `:port` for the host of the member's client address.
@@ -26,7 +27,8 @@ impl TlsAddrs {
 
     /// `status`, with the addresses at which `client` should reach the members.
     pub(in crate::resp) fn apply(&self, mut status: NodeStatus, client: &Client) -> NodeStatus {
-        if !client.tls.get().is_some_and(|tls| tls.is_at_second_address) {
+        let is_at_second = client.entrance.get() == Some(&Entrance::SecondForTls);
+        if client.tls.get().is_none() || !(is_at_second || client.is_at_sentinel()) {
             return status;
         }
 

@@ -11,7 +11,7 @@ use super::{Disposition, Driver, HandshakeTime, LINGER_MAX, LOGIN_TIMEOUT, TOO_M
 use crate::resp::connection::plaintext::PlaintextRefusal;
 use crate::resp::connection::{ClientSocket, Phase, SILENCE_MAX, is_transient};
 use crate::resp::conversation::Conversation;
-use crate::resp::event_queue::{ClientHandle, Entrance};
+use crate::resp::event_queue::ClientHandle;
 use crate::resp::server_state::clients::ClientTls;
 use crate::resp::server_state::drops::DropReason;
 
@@ -91,7 +91,7 @@ impl Driver {
             socket.deadline = Some(self.now + SILENCE_MAX);
             return self.refuse_plaintext(socket);
         }
-        if self.is_other_protocol(first) {
+        if self.is_other_protocol(socket, first) {
             return Ok(Disposition::OtherProtocol);
         }
 
@@ -123,8 +123,9 @@ impl Driver {
         Ok(Disposition::Keep)
     }
 
-    fn is_other_protocol(&self, first: &[u8]) -> bool {
-        self.port.other.as_ref().is_some_and(|other| first.first() == Some(&other.first_byte))
+    fn is_other_protocol(&self, socket: &ClientSocket, first: &[u8]) -> bool {
+        let other = self.port.other.as_ref().filter(|_| !socket.arrival.entrance.is_sentinel());
+        other.is_some_and(|other| first.first() == Some(&other.first_byte))
     }
 
     fn begin_tls(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<Disposition> {
@@ -175,7 +176,7 @@ impl Driver {
             return Ok(if socket.input.has_ended { Disposition::Close } else { Disposition::Keep });
         }
 
-        if self.is_other_protocol(&clear)
+        if self.is_other_protocol(socket, &clear)
             && let Some(tls) = &mut socket.tls
         {
             tls.unread = clear;
@@ -213,11 +214,9 @@ impl Driver {
             socket.write(front, self.now)?;
             return socket.linger(self.now, LINGER_MAX);
         };
+        client.entrance.get_or_init(|| socket.arrival.entrance);
         if let Some(tls) = &socket.tls {
-            client.tls.get_or_init(|| ClientTls {
-                certificate_name: tls.certificate_name(),
-                is_at_second_address: socket.arrival.entrance == Entrance::SecondForTls,
-            });
+            client.tls.get_or_init(|| ClientTls { certificate_name: tls.certificate_name() });
         }
 
         front.stats.connections.fetch_add(1, Ordering::Relaxed);

@@ -9,7 +9,7 @@ use oarlock_keyspace::{Bytes, Op};
 use super::fan_out::Inbox;
 use super::{Disposition, Driver};
 use crate::resp::connection::ClientSocket;
-use crate::resp::event_queue::CatchUpResult;
+use crate::resp::event_queue::{CatchUpResult, SentinelEvent};
 use crate::resp::pipeline::StoreRequest;
 use crate::resp::server_state::drops::DropReason;
 use crate::resp::server_state::subscriptions::{BACKLOG_BYTES_MAX, queue_bytes_max};
@@ -68,6 +68,30 @@ impl Driver {
         let has_room = inbox.iter().all(|(it, pattern)| {
             socket.push_message(it.message(), it.shared.as_ref(), pattern.as_ref())
         });
+        self.after_messages(token, socket, has_room)
+    }
+
+    /// Tells a subscriber of an event of the Sentinels.
+    pub(in crate::resp) fn on_announced(
+        &mut self,
+        token: u64,
+        socket: &mut ClientSocket,
+        event: SentinelEvent,
+    ) -> io::Result<Disposition> {
+        let Some(conversation) = socket.conversation() else { return Ok(Disposition::Keep) };
+        let messages = conversation.announcements(event);
+        let has_room =
+            messages.iter().all(|(it, pattern)| socket.push_message(it, None, pattern.as_ref()));
+        self.after_messages(token, socket, has_room)
+    }
+
+    /// Sends the messages that were appended, or closes a subscriber that had no room for all of them.
+    fn after_messages(
+        &mut self,
+        token: u64,
+        socket: &mut ClientSocket,
+        has_room: bool,
+    ) -> io::Result<Disposition> {
         if !has_room {
             let why =
                 format_args!("it has left more than {BACKLOG_BYTES_MAX} bytes of messages unread");

@@ -200,6 +200,7 @@ fn a_pop_without_room_for_its_delivery_never_times_out_with_nil() {
     }
 
     redis::cmd("SENTINEL").arg("MASTERS").exec(&mut port.redis("")).unwrap();
+    exchange(&mut other, "CLIENT SETINFO LIB-NAME redis-py\r\n", "+OK\r\n");
     other.write_all(b"BLPOP jobs 0.05\r\n").unwrap();
     assert_eq!(read_all(other), "", "the workers of Sentinels exit at an error");
 

@@ -187,7 +187,7 @@ fn members_are_shown_as_a_redis_cluster() {
 }
 
 #[test]
-fn a_node_is_a_sentinel_that_names_itself_while_it_has_a_leader() {
+fn a_front_end_without_other_nodes_names_itself_as_the_master_while_it_has_a_leader() {
     let mut client = TestClient::new();
     client.check_dialogue(
         "SENTINEL get-master-addr-by-name any => *2 $8 10.0.0.2 $4 6379
@@ -219,32 +219,6 @@ fn a_node_without_a_leader_gives_all_slots_to_another_node() {
     let slots = client.send_lines("CLUSTER SLOTS").replace("\r\n", " ");
     let master = slots.strip_prefix("*1 *5 :0 :16383 *4 $8 10.0.0.");
     assert!(master.is_some_and(|it| it.starts_with(['1', '3'])), "{slots}");
-}
-
-#[test]
-fn a_sentinel_without_a_leader_disconnects_its_clients_in_place_of_an_error() {
-    let mut client = TestClient::new();
-    let send_without_leader = |client: &mut TestClient| {
-        client.fail_next(ExecuteError::NoLeader { reason: "cut off".to_owned() });
-        client.send(b"SET k v\r\nGET k\r\n")
-    };
-    let errors = "-CLUSTERDOWN no leader: cut off\r\n".repeat(2);
-    assert_eq!(send_without_leader(&mut client), (errors, Flow::NeedsInput));
-
-    client.send_lines("SENTINEL MASTERS");
-    assert_eq!(send_without_leader(&mut client), (String::new(), Flow::Close));
-}
-
-#[test]
-fn a_sentinel_client_gets_an_unknown_result_only_from_a_node_that_has_a_leader() {
-    for (has_no_leader, flow) in [(false, Flow::NeedsInput), (true, Flow::Close)] {
-        let mut client = TestClient::new();
-        client.send_lines("SENTINEL MASTERS");
-        client.store.state.lock().has_no_leader = has_no_leader;
-        client.fail_next(ExecuteError::UnknownResult { id: None, term: 7 });
-        let (reply, actual) = client.send(b"INCR k\r\n");
-        assert_eq!((reply.is_empty(), actual), (has_no_leader, flow));
-    }
 }
 
 #[test]

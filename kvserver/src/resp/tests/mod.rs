@@ -6,6 +6,7 @@ mod data;
 mod deliveries;
 mod disconnects;
 mod handshakes;
+mod hang_ups;
 mod lagging;
 mod memory;
 mod other_nodes;

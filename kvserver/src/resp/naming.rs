@@ -1,0 +1,216 @@
+//! The calls by which the nodes of a cluster name one master to Sentinel clients.
+//!
+//! On the leader of the first group, the thread `resp-naming` sends each node a bulletin ten times a second, and
+//! gets that node's standing in reply. A new leader keeps the master that it finds, because each change
+//! disturbs clients.
+
+mod chooser;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::sync::Arc;
+use std::task::Wake;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, Sender, bounded, select, unbounded};
+use oarlock_raft::{PeerId, Peers, Term};
+use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod, codec};
+use oarlock_sync::threads::Thread;
+
+use self::chooser::Chooser;
+use super::event_queue::SentinelEvent;
+use super::server_state::FrontEnd;
+use super::server_state::clients::Client;
+use super::server_state::master::{Bulletin, Decision, Naming, Standing};
+use crate::status::NodeStatus;
+
+const BULLETIN: Method = Method::urgent("Master.Bulletin");
+
+const ROUND: Duration = Duration::from_millis(100);
+
+/// A leader that names no master within this many rounds is of a version without this service.
+const UNNAMED_ROUNDS_MAX: u32 = 8;
+
+/// How long a master that stops waits for its successor, which takes two or three rounds.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long clients take to follow a change. Redisson asks once a second, and Lettuce 5 s after an announcement.
+const DEPARTURE: Duration = Duration::from_millis(1300);
+const LETTUCE_DEPARTURE: Duration = Duration::from_millis(5500);
+
+/// The service `Master` of one front end.
+pub struct MasterNaming {
+    me: PeerId,
+    front: Arc<FrontEnd>,
+}
+
+/// The reply of `node` to a bulletin of the leader of `term`.
+struct Reply {
+    term: Term,
+    node: PeerId,
+    standing: Option<Standing>,
+}
+
+impl MasterNaming {
+    /// The service of the node `me`. Its `sentinel_addr` is `host:port`, or `:port` for the host of its
+    /// client address.
+    pub fn new(me: PeerId, front: Arc<FrontEnd>, sentinel_addr: Option<String>) -> Arc<Self> {
+        front.master.join(me, sentinel_addr);
+        Arc::new(Self { me, front })
+    }
+
+    /// Starts the thread, which ends when the result is dropped. `others` gives the ends to the other nodes.
+    pub fn start(
+        self: Arc<Self>,
+        others: impl Fn() -> Peers + Send + 'static,
+    ) -> io::Result<Thread> {
+        let (stop, stopped) = bounded(0);
+        let thread = Thread::needed("resp-naming").spawn(move || self.run(others, &stopped))?;
+        Ok(thread.stopped_by(move || drop(stop)))
+    }
+
+    /// Says that this node stops, and must not be the master.
+    pub fn withdraw(&self) {
+        self.front.master.retire(Instant::now());
+    }
+
+    /// Like [`withdraw`](Self::withdraw). If this node is the master, waits a moment until another node is.
+    ///
+    /// Returns how long Sentinel clients then need to leave this node, if there may be any.
+    pub fn hand_over(&self) -> Option<Duration> {
+        let master = &self.front.master;
+        master.retire(Instant::now() + HAND_OVER_TIMEOUT);
+        if !master.has_handed_over() || master.standing().names.is_empty() {
+            return None;
+        }
+
+        // Blocked clients are disconnected when they wake.
+        let clients = self.front.clients.all();
+        clients.iter().for_each(Wake::wake_by_ref);
+        let is_lettuce = |client: &Arc<Client>| {
+            client.is_at_sentinel()
+                && client.is_subscriber()
+                && client.details().lib_name.starts_with("Lettuce")
+        };
+        Some(if clients.iter().any(is_lettuce) { LETTUCE_DEPARTURE } else { DEPARTURE })
+    }
+
+    fn run(&self, others: impl Fn() -> Peers, stopped: &Receiver<()>) {
+        let (sender, replies) = unbounded();
+        let mut chooser: Option<Chooser> = None;
+        let mut unnamed_rounds = 0;
+        loop {
+            Thread::checkpoint();
+            let status = self.front.store.status();
+            self.front.master.review(&status, self.front.is_fit(&status), Instant::now());
+            self.name_self_under_silent_leader(&status, &mut unnamed_rounds);
+
+            let others = others();
+            chooser = (status.leader == Some(self.me)).then(|| {
+                let of_term = chooser.filter(|chooser| chooser.term == status.term);
+                let mut chooser = of_term.unwrap_or_else(|| Chooser::new(self.me, status.term));
+                let nodes = others.keys().copied().chain([self.me]).collect();
+                chooser.begin_round(&nodes, status.majority());
+                chooser
+            });
+
+            let round_end = Instant::now() + ROUND;
+            loop {
+                if let Some(chooser) = &mut chooser {
+                    self.send_bulletins(chooser, &status, &others, &sender);
+                }
+                select! {
+                    recv(replies) -> reply => {
+                        self.take_reply(chooser.as_mut(), reply.expect("this thread has a sender"));
+                    }
+                    recv(stopped) -> _ => return,
+                    default(round_end.saturating_duration_since(Instant::now())) => break,
+                }
+            }
+        }
+    }
+
+    /// Names this node, if the leader names no master. The nodes of that leader's version do the same.
+    fn name_self_under_silent_leader(&self, status: &NodeStatus, unnamed_rounds: &mut u32) {
+        let master = &self.front.master;
+        let is_named = master.standing().naming.is_some_and(|it| it.term >= status.term);
+        if is_named || status.leader.is_none() {
+            *unnamed_rounds = 0;
+            return;
+        }
+
+        *unnamed_rounds += 1;
+        if *unnamed_rounds > UNNAMED_ROUNDS_MAX {
+            let naming = Some(Naming { term: status.term, serial: 0, node: self.me });
+            let decision = Decision { naming, is_ending: false };
+            self.take_bulletin(master.bulletin(status, decision, [self.me].into()));
+        }
+    }
+
+    fn send_bulletins(
+        &self,
+        chooser: &mut Chooser,
+        status: &NodeStatus,
+        others: &Peers,
+        replies: &Sender<Reply>,
+    ) {
+        let decision = chooser.decision();
+        let term = chooser.term;
+        for node in chooser.take_due() {
+            let bulletin = self.front.master.bulletin(status, decision, chooser.fit_nodes());
+            let replies = replies.clone();
+            // A thread that has ended needs no reply.
+            let report = move |standing| _ = replies.send(Reply { term, node, standing });
+            let Some(end) = others.get(&node) else {
+                report(Some(self.take_bulletin(bulletin)));
+                continue;
+            };
+
+            let args = codec::encode(&bulletin).expect("a bulletin is short");
+            let done =
+                Completion::new(move |reply| report(reply.and_then(|it| codec::decode(&it).ok())));
+            // An inquiry fails only at a node that is down, but dials that node each time.
+            if decision.naming.is_none_or(|naming| naming.node == node) {
+                end.start_inquiry(BULLETIN, args, done);
+            } else {
+                end.start(BULLETIN, args, done);
+            }
+        }
+    }
+
+    fn take_reply(&self, chooser: Option<&mut Chooser>, Reply { term, node, standing }: Reply) {
+        let Some(chooser) = chooser.filter(|chooser| chooser.term == term) else { return };
+        chooser.on_reply(node, standing.as_ref());
+        if let Some(standing) = standing {
+            self.front.master.take_standing(node, standing);
+        }
+    }
+
+    fn take_bulletin(&self, bulletin: Bulletin) -> Standing {
+        self.front.master.take_bulletin(bulletin, Instant::now(), |event| self.announce(event));
+        self.front.master.standing()
+    }
+
+    fn announce(&self, event: SentinelEvent) {
+        if let SentinelEvent::Switch { from, to } = event {
+            log::info!("Sentinel clients are now sent to node {to}, and no longer to node {from}");
+        }
+        for client in self.front.clients.all() {
+            if let Some(handle) = client.handle.as_ref().filter(|_| client.is_subscriber()) {
+                handle.announce(event);
+            }
+        }
+    }
+}
+
+impl Service for MasterNaming {
+    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+        if method != BULLETIN.name {
+            return Err(UnknownMethod(method.to_owned()));
+        }
+        let standing = codec::decode(args).ok().map(|bulletin| self.take_bulletin(bulletin));
+        reply.complete(standing.map(|it| codec::encode(&it).expect("a standing is short")));
+        Ok(())
+    }
+}

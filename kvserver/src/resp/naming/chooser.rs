@@ -1,0 +1,159 @@
+//! The rules by which the leader of one term names the master. They have no clock and no I/O.
+//!
+//! Time is counted in *rounds*, in each of which every node is asked once. So a leader that was paused does not
+//! take its own pause for the silence of the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oarlock_raft::{PeerId, Term};
+
+use crate::resp::server_state::master::{Decision, Fitness, Naming, Standing};
+
+/// A master is replaced when it has been silent or unfit for this many rounds. A leader that is itself cut
+/// off steps down sooner.
+pub(super) const UNFIT_ROUNDS_MAX: u64 = 15;
+
+/// An answer is waited for, and then trusted, for this many rounds.
+const ANSWER_ROUNDS: u64 = 3;
+
+pub(super) struct Chooser {
+    me: PeerId,
+    pub(super) term: Term,
+    round: u64,
+    majority: usize,
+    /// All nodes, including this one.
+    nodes: BTreeMap<PeerId, Progress>,
+    /// Until this leader has decided, the latest naming that any node knows.
+    naming: Option<Naming>,
+    has_decided: bool,
+    is_unwanted: bool,
+    /// The round in which the master was told that it is replaced.
+    notice_in: Option<u64>,
+}
+
+/// The questions to one node. An answer counts for the round of its question, and 0 means never.
+#[derive(Default)]
+struct Progress {
+    is_in_flight: bool,
+    asked_in: u64,
+    told: Decision,
+    answered_in: u64,
+    fit_in: u64,
+    fitness: Fitness,
+    /// Whether the last question has failed.
+    is_down: bool,
+}
+
+impl Chooser {
+    pub(super) fn new(me: PeerId, term: Term) -> Self {
+        Self {
+            me,
+            term,
+            round: 0,
+            majority: 1,
+            nodes: BTreeMap::new(),
+            naming: None,
+            has_decided: false,
+            is_unwanted: false,
+            notice_in: None,
+        }
+    }
+
+    pub(super) fn begin_round(&mut self, nodes: &BTreeSet<PeerId>, majority: usize) {
+        self.round += 1;
+        self.majority = majority;
+        self.nodes.retain(|node, _| nodes.contains(node));
+        for node in nodes {
+            self.nodes.entry(*node).or_default();
+        }
+    }
+
+    /// The nodes that are due for a bulletin. The caller must report the [reply](Self::on_reply) of each.
+    pub(super) fn take_due(&mut self) -> Vec<PeerId> {
+        let decision = self.decision();
+        let mut due = Vec::new();
+        for (node, progress) in &mut self.nodes {
+            let has_news = progress.asked_in < self.round || progress.told != decision;
+            if has_news && !progress.is_in_flight {
+                progress.is_in_flight = true;
+                progress.asked_in = self.round;
+                progress.told = decision;
+                due.push(*node);
+            }
+        }
+        due
+    }
+
+    /// Takes the reply of `node`, which is `None` if the call has failed.
+    pub(super) fn on_reply(&mut self, node: PeerId, standing: Option<&Standing>) {
+        let Some(progress) = self.nodes.get_mut(&node) else { return };
+        progress.is_in_flight = false;
+        progress.is_down = standing.is_none();
+        if let Some(standing) = standing {
+            progress.answered_in = progress.asked_in;
+            progress.fitness = standing.fitness;
+            if standing.fitness == Fitness::Fit {
+                progress.fit_in = progress.asked_in;
+            }
+            if !self.has_decided {
+                self.naming = self.naming.max(standing.naming);
+            }
+            self.is_unwanted |= self.has_decided && standing.unwanted == self.naming;
+        }
+        self.decide();
+    }
+
+    pub(super) fn decision(&self) -> Decision {
+        let naming = self.naming.filter(|_| self.has_decided);
+        Decision { naming, is_ending: self.notice_in.is_some() }
+    }
+
+    /// The nodes that could be the master now.
+    pub(super) fn fit_nodes(&self) -> BTreeSet<PeerId> {
+        let is_fit = |it: &Progress| self.answers(it) && it.fitness == Fitness::Fit;
+        self.nodes.iter().filter(|(_, it)| is_fit(it)).map(|(node, _)| *node).collect()
+    }
+
+    fn answers(&self, progress: &Progress) -> bool {
+        let is_recent = self.round <= progress.answered_in + ANSWER_ROUNDS;
+        !progress.is_down && progress.answered_in > 0 && is_recent
+    }
+
+    fn decide(&mut self) {
+        // Another node may know a later naming than this one does.
+        let has_heard_all = self.nodes.values().all(|it| it.is_down || it.answered_in > 0);
+        if !self.has_decided && !has_heard_all && self.round <= ANSWER_ROUNDS {
+            return;
+        }
+
+        let master = self.naming.map(|naming| naming.node);
+        let progress = master.and_then(|master| self.nodes.get(&master));
+        let must_go = progress.is_none_or(|progress| self.must_go(progress));
+        let needs_notice = progress.is_some_and(|progress| self.answers(progress))
+            && self.notice_in.is_none_or(|round| round == self.round);
+
+        // The clients of a master that leads save a hop.
+        let candidates = self.fit_nodes().into_iter().filter(|node| Some(*node) != master);
+        let successor = candidates.min_by_key(|node| *node != self.me).filter(|_| must_go);
+
+        self.notice_in = (successor.is_some() && needs_notice).then_some(self.round);
+        let inherited = master.filter(|_| !self.has_decided);
+        if let Some(node) = successor.filter(|_| !needs_notice).or(inherited) {
+            let serial = self.naming.map_or(0, |naming| naming.serial) + 1;
+            self.naming = Some(Naming { term: self.term, serial, node });
+            self.has_decided = true;
+            self.is_unwanted = false;
+        }
+    }
+
+    fn must_go(&self, master: &Progress) -> bool {
+        // A leader that is cut off finds the master down too, but has no majority of witnesses.
+        let is_witness = |it: &&Progress| !it.is_down && it.answered_in > master.answered_in;
+        let is_dead =
+            master.is_down && self.nodes.values().filter(is_witness).count() >= self.majority;
+        is_dead
+            || self.is_unwanted
+            || master.fitness == Fitness::Stopping
+            || self.round > master.fit_in + UNFIT_ROUNDS_MAX
+    }
+}

@@ -1,0 +1,337 @@
+//! What this node knows of the *named master*: the one node to which all Sentinels send their clients.
+//!
+//! Every node takes every command, so no promise on data rests on that name. It is kept in memory only.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::sync::{Arc, Weak};
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::Bytes;
+use oarlock_raft::{PeerId, Term};
+use oarlock_rpc::codec::Wire;
+use parking_lot::{Condvar, Mutex};
+use serde::{Deserialize, Serialize};
+
+use super::clients::Client;
+use crate::resp::event_queue::SentinelEvent;
+use crate::status::NodeStatus;
+
+/// The name in Redis's own examples. Any other name stands for the same master.
+pub(in crate::resp) const MASTER_NAME: &str = "mymaster";
+
+/// A change of the master is announced under this many further names, of this length at most.
+const NAMES_MAX: usize = 64;
+const NAME_BYTES_MAX: usize = 128;
+
+/// A node that has had no leader for this long no longer expects an election to end.
+const ELECTION_MAX: Duration = Duration::from_millis(800);
+
+/// The other nodes may still name a master for this long after it was last fit.
+const NAMED_ELSEWHERE_MAX: Duration = Duration::from_millis(2500);
+
+/// The choice of a master by the leader of `term`. A greater naming replaces a lesser one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(in crate::resp) struct Naming {
+    pub(in crate::resp) term: Term,
+    pub(in crate::resp) serial: u64,
+    pub(in crate::resp) node: PeerId,
+}
+
+/// Whether clients should come to a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::resp) enum Fitness {
+    Fit,
+    /// It has no leader, or lags.
+    #[default]
+    Unfit,
+    Stopping,
+}
+
+/// A node's addresses as it tells them itself. Each is `host:port` or `:port`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(in crate::resp) struct Addresses {
+    pub(in crate::resp) client: Option<String>,
+    pub(in crate::resp) sentinel: Option<String>,
+}
+
+/// The leader's latest decision.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::resp) struct Decision {
+    pub(in crate::resp) naming: Option<Naming>,
+    /// Whether that master is about to be replaced.
+    pub(in crate::resp) is_ending: bool,
+}
+
+/// What the leader tells each node.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(in crate::resp) struct Bulletin {
+    pub(in crate::resp) decision: Decision,
+    fit: BTreeSet<PeerId>,
+    addresses: BTreeMap<PeerId, Addresses>,
+    names: BTreeSet<Bytes>,
+}
+
+/// A node's reply to a bulletin.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(in crate::resp) struct Standing {
+    pub(in crate::resp) fitness: Fitness,
+    pub(in crate::resp) naming: Option<Naming>,
+    /// The naming that `SENTINEL FAILOVER` has asked to replace.
+    pub(in crate::resp) unwanted: Option<Naming>,
+    pub(in crate::resp) addresses: Addresses,
+    /// The names by which clients have asked for the master.
+    pub(in crate::resp) names: BTreeSet<Bytes>,
+}
+
+impl Wire for Bulletin {}
+impl Wire for Standing {}
+
+#[derive(Default)]
+pub(in crate::resp) struct NamedMaster {
+    state: Mutex<State>,
+    /// Predicate: this node is not the master.
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    /// `None` in a front end that has no calls to other nodes. That one names itself.
+    me: Option<PeerId>,
+    own: Standing,
+    has_other_members: bool,
+    stops_as_master: bool,
+    leaderless_since: Option<Instant>,
+    fit: BTreeSet<PeerId>,
+    addresses: BTreeMap<PeerId, Addresses>,
+    /// When this node was last a fit master.
+    named_at: Option<Instant>,
+    ousted_at: Option<Instant>,
+    /// The clients that take this node for a replica until they connect again, by their ids.
+    of_replica: BTreeMap<u64, Weak<Client>>,
+    /// The clients that wait for a naming, by their ids.
+    waiters: BTreeMap<u64, Waker>,
+}
+
+/// For the clients.
+impl NamedMaster {
+    /// The master, as far as a node with this `status` knows.
+    pub(in crate::resp) fn node(&self, status: &NodeStatus) -> PeerId {
+        let state = self.state.lock();
+        let leader = status.leader.filter(|_| state.me.is_some());
+        state.master().or(leader).unwrap_or(status.id)
+    }
+
+    /// False while a node with this `status` expects a new leader's choice. The client is then woken when that
+    /// may have changed.
+    pub(in crate::resp) fn is_settled(
+        &self,
+        status: &NodeStatus,
+        (client, waker): (u64, Waker),
+        now: Instant,
+    ) -> bool {
+        let is_current = |Naming { term, node, .. }| {
+            term >= status.term && status.members.iter().any(|member| member.id == node)
+        };
+        let mut state = self.state.lock();
+        let is_settled = match status.leader {
+            _ if state.me.is_none() => true,
+            Some(_) => state.own.naming.is_some_and(is_current),
+            None => state.is_leaderless(now),
+        };
+        if !is_settled {
+            state.waiters.insert(client, waker);
+        }
+        is_settled
+    }
+
+    pub(in crate::resp) fn addresses_of(&self, node: PeerId) -> Addresses {
+        self.state.lock().addresses.get(&node).cloned().unwrap_or_default()
+    }
+
+    /// Whether the leader has found `node` fit.
+    pub(in crate::resp) fn is_fit(&self, node: PeerId) -> bool {
+        let state = self.state.lock();
+        state.me.is_none() || state.fit.contains(&node)
+    }
+
+    /// Notes that a client calls the master `name`.
+    pub(in crate::resp) fn note_name(&self, name: &Bytes) {
+        self.state.lock().add_names([name.clone()]);
+    }
+
+    /// The names under which a change is announced.
+    pub(in crate::resp) fn names(&self) -> BTreeSet<Bytes> {
+        let mut names = self.state.lock().own.names.clone();
+        names.insert(MASTER_NAME.as_bytes().into());
+        names
+    }
+
+    /// Notes that a client is sent to this node.
+    pub(in crate::resp) fn note_referral(&self, now: Instant) {
+        self.state.lock().named_at = Some(now);
+    }
+
+    /// Whether a Sentinel may have sent a client here that has `connected` at this time.
+    pub(in crate::resp) fn may_have_referred(&self, connected: Instant) -> bool {
+        self.state.lock().named_at.is_some_and(|at| connected <= at + NAMED_ELSEWHERE_MAX)
+    }
+
+    /// When this node has last heard that another replaces it as the master.
+    pub(in crate::resp) fn ousted_at(&self) -> Option<Instant> {
+        self.state.lock().ousted_at
+    }
+
+    /// Disconnects `client` once this node is the master, as Redis's Sentinels do.
+    pub(in crate::resp) fn disconnect_at_promotion(&self, client: &Arc<Client>) {
+        let mut state = self.state.lock();
+        if state.me.is_some() {
+            state.of_replica.insert(client.id, Arc::downgrade(client));
+        }
+    }
+
+    /// Asks the leader for another master. Returns false if no other node is fit.
+    pub(in crate::resp) fn request_change(&self) -> bool {
+        let mut state = self.state.lock();
+        state.own.unwanted = state.own.naming.filter(|_| state.has_successor());
+        state.own.unwanted.is_some()
+    }
+}
+
+/// For the calls between the nodes.
+impl NamedMaster {
+    /// From now on the master is the cluster's, in which this node is `me`.
+    pub(in crate::resp) fn join(&self, me: PeerId, sentinel_addr: Option<String>) {
+        let mut state = self.state.lock();
+        state.me = Some(me);
+        state.own.addresses.sentinel = sentinel_addr;
+    }
+
+    /// Notes how this node is doing.
+    pub(in crate::resp) fn review(&self, status: &NodeStatus, is_fit: bool, now: Instant) {
+        let own = status.members.iter().find(|member| member.id == status.id);
+        self.change(|state| {
+            state.leaderless_since =
+                status.leader.is_none().then(|| state.leaderless_since.unwrap_or(now));
+            state.has_other_members = status.members.len() > 1;
+            state.own.addresses.client = own.and_then(|own| own.client_addr.clone());
+            if state.own.fitness != Fitness::Stopping {
+                state.own.fitness = if is_fit { Fitness::Fit } else { Fitness::Unfit };
+            }
+            if is_fit && state.master() == state.me {
+                state.named_at = Some(now);
+                for client in mem::take(&mut state.of_replica).values().filter_map(Weak::upgrade) {
+                    client.disconnect();
+                }
+            }
+            state.of_replica.retain(|_, client| client.strong_count() > 0);
+        });
+    }
+
+    pub(in crate::resp) fn standing(&self) -> Standing {
+        self.state.lock().own.clone()
+    }
+
+    /// As the leader, keeps what the next bulletins pass on of `node`.
+    pub(in crate::resp) fn take_standing(&self, node: PeerId, standing: Standing) {
+        let mut state = self.state.lock();
+        state.addresses.insert(node, standing.addresses);
+        state.add_names(standing.names);
+    }
+
+    /// The bulletin of a leader with this `status`.
+    pub(in crate::resp) fn bulletin(
+        &self,
+        status: &NodeStatus,
+        decision: Decision,
+        fit: BTreeSet<PeerId>,
+    ) -> Bulletin {
+        let state = self.state.lock();
+        let known = |node| Some((node, state.addresses.get(&node)?.clone()));
+        let addresses = status.members.iter().filter_map(|member| known(member.id)).collect();
+        Bulletin { decision, fit, addresses, names: state.own.names.clone() }
+    }
+
+    /// Follows `bulletin`, unless it is outdated. `announce` runs under the lock, so changes keep their order.
+    pub(in crate::resp) fn take_bulletin(
+        &self,
+        bulletin: Bulletin,
+        now: Instant,
+        mut announce: impl FnMut(SentinelEvent),
+    ) {
+        let Decision { naming, is_ending } = bulletin.decision;
+        self.change(|state| {
+            let Some(naming) = naming.filter(|it| Some(*it) >= state.own.naming) else { return };
+            state.addresses.extend(bulletin.addresses);
+            state.add_names(bulletin.names);
+
+            let previous = state.own.naming.replace(naming).map(|it| it.node);
+            if Some(naming.node) == state.me && !is_ending {
+                state.ousted_at = None;
+                if previous != state.me {
+                    state.named_at = Some(now);
+                }
+            } else if previous == state.me {
+                state.ousted_at = Some(now);
+            }
+            if let Some(from) = previous.filter(|from| *from != naming.node) {
+                announce(SentinelEvent::Switch { from, to: naming.node });
+            }
+            bulletin.fit.difference(&state.fit).copied().map(SentinelEvent::Up).for_each(announce);
+            state.fit = bulletin.fit;
+        });
+    }
+
+    /// Says that this node stops. If it is the master, waits for a successor until `deadline`.
+    pub(in crate::resp) fn retire(&self, deadline: Instant) {
+        let mut state = self.state.lock();
+        state.own.fitness = Fitness::Stopping;
+        state.stops_as_master |= state.master() == state.me;
+
+        // The leadership has just moved, so it is not known which nodes are fit.
+        let may_be_replaced = state.has_other_members && !state.is_leaderless(Instant::now());
+        let waits = |state: &mut State| may_be_replaced && state.master() == state.me;
+        self.changed.wait_while_until(&mut state, waits, deadline);
+    }
+
+    /// Whether this node stops, and another has therefore replaced it as the master.
+    pub(in crate::resp) fn has_handed_over(&self) -> bool {
+        let state = self.state.lock();
+        state.stops_as_master && state.master() != state.me
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        let mut state = self.state.lock();
+        change(&mut state);
+        let waiters = mem::take(&mut state.waiters);
+        drop(state);
+
+        self.changed.notify_all();
+        waiters.into_values().for_each(Waker::wake);
+    }
+}
+
+impl State {
+    fn master(&self) -> Option<PeerId> {
+        self.own.naming.map(|naming| naming.node)
+    }
+
+    fn is_leaderless(&self, now: Instant) -> bool {
+        self.leaderless_since.is_some_and(|since| since + ELECTION_MAX <= now)
+    }
+
+    fn has_successor(&self) -> bool {
+        self.fit.iter().any(|node| Some(*node) != self.master())
+    }
+
+    fn add_names(&mut self, names: impl IntoIterator<Item = Bytes>) {
+        for name in names {
+            // The words of an announcement are separated by spaces.
+            let is_word = (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(&b' ');
+            if is_word && self.own.names.len() < NAMES_MAX {
+                self.own.names.insert(name);
+            }
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Which clients of a master that has lost its leader get a hang-up, and which get the error.
+
+use super::*;
+
+const PYTHON: &str = "CLIENT SETINFO LIB-NAME redis-py";
+const UNKNOWN: ExecuteError = ExecuteError::UnknownResult { id: None, term: 7 };
+
+fn no_leader() -> ExecuteError {
+    ExecuteError::NoLeader { reason: "cut off".to_owned() }
+}
+
+/// A client that has sent `greeting`, and whose node then loses its leader.
+fn client(greeting: &str, was_master: bool) -> TestClient {
+    let mut client = TestClient::at_highest_level();
+    if was_master {
+        client.front.master.note_referral(std::time::Instant::now());
+    }
+    client.send_lines(greeting);
+    client.store.state.lock().has_no_leader = true;
+    client
+}
+
+/// Whether the client gets a hang-up and no error.
+fn hangs_up(client: &mut TestClient, burst: &str, errors: &[ExecuteError]) -> bool {
+    client.store.state.lock().failures.extend(errors.iter().cloned());
+    let (replies, flow) = client.send(format!("{}\r\n", burst.replace("; ", "\r\n")).as_bytes());
+    assert!(client.store.state.lock().failures.is_empty(), "{burst}: {replies}");
+    assert!(replies.contains('-') || flow == Flow::Close, "{burst}: {replies}");
+    !replies.contains('-')
+}
+
+#[test]
+fn only_a_client_that_may_have_come_by_a_sentinel_is_sent_away() {
+    for (greeting, is_sent_away) in [
+        (PYTHON, true),
+        ("ROLE", true),
+        ("INFO", true),
+        ("PING", false),
+        ("GET k\nINFO", false),
+        ("CLIENT SETINFO LIB-NAME redis-rs", false),
+    ] {
+        let is_closed =
+            |was_master| hangs_up(&mut client(greeting, was_master), "INCR n", &[no_leader()]);
+        assert_eq!([is_closed(true), is_closed(false)], [is_sent_away, false], "{greeting}");
+    }
+}
+
+#[test]
+fn a_write_in_doubt_gets_its_error_unless_a_worker_can_repeat_it_without_harm() {
+    for (burst, is_closed) in [
+        ("INCR n", false),
+        ("INCR rq:count", false),
+        ("LPUSH celery job", false),
+        ("MULTI; HSET rq:job:1 data x; RPUSH rq:queue:default 1; EXEC", false),
+        ("HDEL unacked 1; INCR n", false),
+        ("BLMOVE jobs mine LEFT LEFT 1", false),
+        ("DECR rq:count", false),
+        ("EVALSHA 0 1 rq:scheduler-lock:default", true),
+        ("BRPOP jobs 1", true),
+        ("MULTI; ZADD unacked_index 1 tag; HSET unacked tag job; EXEC", true),
+        ("PUBLISH /0.celeryev/worker.heartbeat x", true),
+        ("MULTI; HSET rq:job:1 status finished; HINCRBY rq:worker:1 count 1; EXEC", true),
+    ] {
+        assert_eq!(hangs_up(&mut client(PYTHON, true), burst, &[UNKNOWN]), is_closed, "{burst}");
+    }
+}
+
+#[test]
+fn the_hang_up_waits_for_the_end_of_a_pipeline_whose_beginning_may_be_executed() {
+    let mut client = client("ROLE", true);
+    client.send_lines(&"INCR n\n".repeat(600));
+    assert!(!hangs_up(&mut client, "INCR last", &[no_leader()]));
+    assert!(!hangs_up(&mut client, "INCR n; PING; INCR m", &[UNKNOWN, no_leader()]));
+    assert!(hangs_up(&mut client, "INCR n", &[no_leader()]));
+}
+
+#[test]
+fn redis_py_that_comes_back_to_a_former_master_is_sent_away_again() {
+    let returned = || {
+        let mut client = TestClient::at_highest_level();
+        let long_ago = client.front.started.checked_sub(Duration::from_millis(2500)).unwrap();
+        client.front.master.note_referral(long_ago);
+        client.send_lines(PYTHON);
+        client
+    };
+    assert!(hangs_up(&mut returned(), "WATCH rq:job:1", &[no_leader()]));
+
+    let mut other = returned();
+    other.fail_next(no_leader());
+    let errors = "-CLUSTERDOWN no leader: cut off\r\n".repeat(2);
+    assert_eq!(other.send(b"INCR n\r\nINCR m\r\n"), (errors, Flow::Close));
+}
+
+#[test]
+fn a_worker_gets_no_error_in_doubt_even_if_its_node_has_found_a_leader_again() {
+    let mut worker = client(PYTHON, true);
+    worker.store.state.lock().has_no_leader = false;
+    assert!(hangs_up(&mut worker, "HSET rq:job:1 status started", &[UNKNOWN]));
+}
