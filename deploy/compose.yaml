@@ -1,7 +1,7 @@
 # Three nodes on one machine, to try Oarlock out: docker compose -f deploy/compose.yaml up
 #
 # Each node is a service of its own, because the replicas of one service would share a named volume.
-# The name `nodes` resolves to all of them.
+# The name `nodes` resolves to all of them. Other containers find the Sentinels at a:26379, b:26379 and c:26379.
 
 name: oarlock
 
@@ -15,6 +15,7 @@ x-node: &node
     - --members=nodes
     - --expect=3
     - --listen-host=0.0.0.0
+    - --sentinel-addr=0.0.0.0:26379
     - --http-addr=0.0.0.0:7201
   restart: on-failure
   mem_limit: 512m

@@ -13,6 +13,7 @@ spec:
   selector: {app.kubernetes.io/name: oarlock}
   ports:
     - {name: peers, port: 7101}
+    - {name: sentinel, port: 26379}
 ---
 # The address for clients, which leads only to nodes that are ready.
 apiVersion: v1
@@ -24,6 +25,7 @@ spec:
   selector: {app.kubernetes.io/name: oarlock}
   ports:
     - {name: clients, port: 7001}
+    - {name: sentinel, port: 26379}
     - {name: http, port: 7201}
 ---
 apiVersion: policy/v1
@@ -78,11 +80,13 @@ spec:
             - --members=oarlock-nodes
             - --expect=3
             - --listen-host=0.0.0.0
+            - --sentinel-addr=0.0.0.0:26379
             - --http-addr=0.0.0.0:7201
             - --secret-file=/etc/oarlock/secret
           ports:
             - {name: clients, containerPort: 7001}
             - {name: peers, containerPort: 7101}
+            - {name: sentinel, containerPort: 26379}
             - {name: http, containerPort: 7201}
           livenessProbe:
             httpGet: {path: /livez, port: http}
