@@ -48,8 +48,8 @@ def name_a_follower(cluster):
     while time.monotonic() < deadline:
         leader = cluster.leader()
         with redis.from_url(f"redis://{cluster.clients[leader]}") as sentinel, contextlib.suppress(redis.ResponseError):
-            _, port = sentinel.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
-            if not cluster.clients[leader].endswith(f":{int(port)}"):
+            master = sentinel.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+            if master and not cluster.clients[leader].endswith(f":{int(master[1])}"):
                 return
             sentinel.execute_command("SENTINEL", "FAILOVER", "mymaster")
         time.sleep(0.5)

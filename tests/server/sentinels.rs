@@ -102,7 +102,8 @@ fn all_nodes_name_one_master_announce_its_successor_and_keep_that() {
     let (mut scene, [master, second, third]) = Scene::start();
     for id in 1..=3 {
         assert_eq!(scene.master_at(id), master);
-        let named: Vec<String> = query(&mut scene.nodes.redis(id), FIND_MASTER).unwrap();
+        let named: Vec<String> =
+            wait_for("a master", || query(&mut scene.nodes.redis(id), FIND_MASTER).unwrap());
         assert_eq!(scene.node_at(&named), master);
     }
     let mut jedis = after("SUBSCRIBE +switch-master", scene.nodes.redis(second));
@@ -219,7 +220,7 @@ fn at_its_sentinel_address_a_node_is_nothing_else_and_has_the_same_users() {
 
 #[test]
 fn a_setting_lets_only_the_named_master_call_itself_one() {
-    let (mut scene, [master, second, _]) = Scene::start();
+    let (mut scene, [master, second, third]) = Scene::start();
     let replication_of =
         |id| query::<String>(&mut scene.nodes.redis(id), "INFO replication").unwrap();
     assert!(replication_of(second).contains("role:master"));
@@ -227,7 +228,9 @@ fn a_setting_lets_only_the_named_master_call_itself_one() {
     execute(&mut scene.nodes.redis(master), "CONFIG SET master-role named");
     let address = scene.nodes.client_addr(master).replace(':', "\r\nmaster_port:");
     let of_replica = format!("role:slave\r\nmaster_host:{address}\r\nmaster_link_status:up");
-    wait_for("the setting is applied", || replication_of(second).find(&of_replica));
+    for id in [second, third] {
+        wait_for("the setting is applied", || replication_of(id).find(&of_replica));
+    }
     assert!(replication_of(master).contains("role:master"));
     execute(&mut scene.nodes.redis(second), "SET k v");
 

@@ -32,8 +32,10 @@ const ROUND: Duration = Duration::from_millis(100);
 /// A leader that names no master within this many rounds is of a version without this service.
 const UNNAMED_ROUNDS_MAX: u32 = 8;
 
-/// How long a master that stops waits for its successor, which takes two or three rounds.
+/// How long a master that stops waits for its successor, which takes two or three rounds. The longer
+/// time holds once clients have asked for the master by name, since those may depend on the announcement.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(500);
+const WATCHED_HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long clients take to follow a change. Redisson asks once a second, and Lettuce 5 s after an announcement.
 const DEPARTURE: Duration = Duration::from_millis(1300);
@@ -80,8 +82,10 @@ impl MasterNaming {
     /// Returns how long Sentinel clients then need to leave this node, if there may be any.
     pub fn hand_over(&self) -> Option<Duration> {
         let master = &self.front.master;
-        master.retire(Instant::now() + HAND_OVER_TIMEOUT);
-        if !master.has_handed_over() || master.standing().names.is_empty() {
+        let is_watched = !master.standing().names.is_empty();
+        let timeout = if is_watched { WATCHED_HAND_OVER_TIMEOUT } else { HAND_OVER_TIMEOUT };
+        master.retire(Instant::now() + timeout);
+        if !master.has_handed_over() {
             return None;
         }
 
@@ -93,7 +97,8 @@ impl MasterNaming {
                 && client.is_subscriber()
                 && client.details().lib_name.starts_with("Lettuce")
         };
-        Some(if clients.iter().any(is_lettuce) { LETTUCE_DEPARTURE } else { DEPARTURE })
+        is_watched
+            .then(|| if clients.iter().any(is_lettuce) { LETTUCE_DEPARTURE } else { DEPARTURE })
     }
 
     fn run(&self, others: impl Fn() -> Peers, stopped: &Receiver<()>) {

@@ -15,6 +15,7 @@ use crate::config::Config;
 use crate::discovery::Dismissals;
 use crate::error::Error;
 use crate::handle::Stop;
+use crate::health::monitor::Monitor;
 
 /// How long a stopping leader tries to transfer its leadership. A transfer that can succeed takes
 /// far less.
@@ -37,6 +38,7 @@ const LINGER_LEADERLESS_MAX: Duration = Duration::from_secs(10);
 pub(super) fn wait_for_end(
     groups: &ShardedNode,
     naming: &MasterNaming,
+    monitor: &Monitor,
     config: &Config,
     stop_requests: &Receiver<Stop>,
     mut dismissals: Option<&mut Dismissals>,
@@ -53,7 +55,7 @@ pub(super) fn wait_for_end(
             recv(stop_requests) -> stop => {
                 if matches!(stop, Ok(Stop::AfterHandOver)) {
                     log::info!("told to stop");
-                    hand_over(groups, naming, stop_requests);
+                    hand_over(groups, naming, monitor, stop_requests);
                 }
                 saved_users.update(kv);
                 return Ok(());
@@ -122,13 +124,19 @@ pub(super) fn linger_if_removed(
 }
 
 /// Passes this node's roles on, and serves its Sentinel clients until they have left.
-fn hand_over(groups: &ShardedNode, naming: &MasterNaming, stop_requests: &Receiver<Stop>) {
+fn hand_over(
+    groups: &ShardedNode,
+    naming: &MasterNaming,
+    monitor: &Monitor,
+    stop_requests: &Receiver<Stop>,
+) {
     transfer_leadership(groups.first());
     let departure = naming.hand_over();
     groups.hand_over();
 
     if let Some(time) = departure {
         log::info!("serving for {time:.1?} more, while Sentinel clients move to the new master");
+        monitor.set_stopping();
         _ = stop_requests.recv_timeout(time);
         // The node may have won an election meanwhile.
         transfer_leadership(groups.first());

@@ -147,7 +147,14 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     warn_of_differences(config, own.id, &list, &groups);
     handle.enter(Stage::Serving(serving));
 
-    let ended = wait_for_end(&groups, &naming, config, handle.stop_requests(), dismissals.as_mut());
+    let ended = wait_for_end(
+        &groups,
+        &naming,
+        &monitor,
+        config,
+        handle.stop_requests(),
+        dismissals.as_mut(),
+    );
     handle.enter(Stage::Stopping);
     monitor.set_stopping();
     let reason = stop_reason(&groups, config);

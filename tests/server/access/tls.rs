@@ -197,7 +197,7 @@ fn clients_of_the_second_address_are_told_the_second_addresses_of_all_nodes() {
     wait_for("both addresses", || (told(tls, "CLUSTER NODES") == [tls, tls + 1]).then_some(()));
     assert_eq!(told(tls, "CLUSTER SHARDS"), [tls, tls + 1]);
     for port in [tls, sentinel] {
-        let master = told(port, "SENTINEL GET-MASTER-ADDR-BY-NAME any");
+        let master = told(port, "SENTINEL MASTERS");
         assert!(master == [tls] || master == [tls + 1], "{master:?}");
     }
     assert_eq!(told(tls, "SENTINEL SENTINELS any"), [tls + 1]);

@@ -62,6 +62,15 @@ impl Conversation {
         messages
     }
 
+    /// Whether a blocked client is disconnected, because this node stops and has a successor. One that comes back
+    /// has no other address, and stays.
+    pub(super) fn must_wait_elsewhere(&self) -> bool {
+        let master = &self.front.master;
+        master.has_handed_over()
+            && master.ousted_at().is_some_and(|at| self.state.client.connected <= at)
+            && self.habits.may_repeat_burst()
+    }
+
     /// Until when a blocked command takes nothing.
     pub(super) fn jobs_withheld_until(&self, now: Instant) -> Option<Instant> {
         Some(self.front.master.ousted_at()? + JOBS_WITHHELD).filter(|until| now < *until)
@@ -124,15 +133,18 @@ impl Conversation {
     pub(super) fn hangs_up_after(&self, error: &ExecuteError) -> bool {
         matches!(error, ExecuteError::NoLeader { .. })
             && self.front.master.may_have_referred(self.front.started)
+            && self.habits.may_repeat_burst()
             && is_of_python(&self.state.client.details().lib_name)
     }
 
     /// What follows when all commands that have arrived are answered.
-    pub(super) fn on_idle(&mut self) -> Next {
-        let is_between_commands =
-            self.state.transaction.is_none() && self.parser.next_begins() == self.parser.fed();
+    pub(super) fn on_idle(&mut self, now: Instant) -> Next {
+        let offset = self.parser.next_begins();
+        let expects_more = self.state.transaction.is_some()
+            || offset < self.parser.fed()
+            || self.rejected.as_ref().is_some_and(|rejected| rejected.covers(offset));
         self.state.is_closing |=
-            is_between_commands && self.habits.on_idle() && self.closes_after_burst;
+            !expects_more && self.habits.on_idle(now) && self.closes_after_burst;
         if self.state.is_closing { Next::Close } else { Next::NeedsInput }
     }
 

@@ -5,6 +5,8 @@
 //! reply. But after a hang-up many libraries repeat their whole *burst*: all that they have sent without
 //! waiting for a reply.
 
+use std::time::{Duration, Instant};
+
 use oarlock_keyspace::Bytes;
 use oarlock_keyspace::commands::{Flag, Group};
 
@@ -20,6 +22,9 @@ const OTHER_LIBRARIES: [&str; 7] =
 /// Libraries send a long pipeline in pieces, of which only the last is shorter than this.
 const PIECE_BYTES_MIN: usize = 4 << 10;
 
+/// No longer pause is expected between two such pieces.
+const PIECE_PAUSE_MAX: Duration = Duration::from_secs(1);
+
 #[derive(Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(super) struct Habits {
@@ -33,6 +38,8 @@ pub(super) struct Habits {
     writes: Writes,
     /// Whether the last bytes were so many that more of their burst may follow.
     may_go_on: bool,
+    /// Since when that is waited for.
+    idle_since: Option<Instant>,
 }
 
 /// How far the writes of the present burst have got that must not be repeated.
@@ -82,12 +89,18 @@ impl Habits {
     }
 
     pub(super) fn on_bytes(&mut self, len: usize) {
-        self.may_go_on = len >= PIECE_BYTES_MIN;
+        if self.idle_since.take().is_some_and(|since| since.elapsed() > PIECE_PAUSE_MAX) {
+            self.writes = Writes::None;
+        }
+        // The pieces of go-redis end where its buffer is full, which is seldom between two commands.
+        self.may_go_on = len >= PIECE_BYTES_MIN && !self.resends_at_switch;
     }
 
     /// Notes that all which has arrived is answered. Returns whether that ends the burst.
-    pub(super) fn on_idle(&mut self) -> bool {
-        if !self.may_go_on {
+    pub(super) fn on_idle(&mut self, now: Instant) -> bool {
+        if self.may_go_on {
+            self.idle_since.get_or_insert(now);
+        } else {
             self.writes = Writes::None;
         }
         !self.may_go_on
@@ -129,8 +142,9 @@ fn is_of_queue_worker(command: &Command, arguments: &[Bytes]) -> bool {
     if let Some(name) = key.strip_prefix(b"rq:") {
         return match command.name {
             "del" | "expire" | "hdel" | "hmset" | "hset" | "lrem" | "persist" | "sadd" | "set"
-            | "srem" | "zadd" | "zrem" | "zremrangebyscore" => true,
+            | "srem" | "zrem" | "zremrangebyscore" => true,
             "hincrby" | "hincrbyfloat" => name.starts_with(b"worker:"),
+            "zadd" => !name.starts_with(b"scheduled:"),
             "xadd" => name.starts_with(b"results:"),
             "evalsha" => name.starts_with(b"scheduler-lock:"),
             "blmove" | "lmove" | "lpop" => name.starts_with(b"queue:"),

@@ -66,8 +66,7 @@ impl Conversation {
         out: &mut Vec<u8>,
     ) -> Option<StoreRequest> {
         self.blocked.as_ref()?;
-        self.state.is_closing |=
-            self.front.master.has_handed_over() && self.habits.may_repeat_burst();
+        self.state.is_closing |= self.must_wait_elsewhere();
 
         // A client that was told to leave during an attempt may have lost the right to the next one.
         if self.state.is_closing {

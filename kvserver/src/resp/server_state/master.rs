@@ -91,7 +91,7 @@ impl Wire for Standing {}
 #[derive(Default)]
 pub(in crate::resp) struct NamedMaster {
     state: Mutex<State>,
-    /// Predicate: this node is not the master.
+    /// Predicate: this node is not the master, or has long had no leader.
     changed: Condvar,
 }
 
@@ -290,8 +290,11 @@ impl NamedMaster {
         state.stops_as_master |= state.master() == state.me;
 
         // The leadership has just moved, so it is not known which nodes are fit.
-        let may_be_replaced = state.has_other_members && !state.is_leaderless(Instant::now());
-        let waits = |state: &mut State| may_be_replaced && state.master() == state.me;
+        let waits = |state: &mut State| {
+            state.master() == state.me
+                && state.has_other_members
+                && !state.is_leaderless(Instant::now())
+        };
         self.changed.wait_while_until(&mut state, waits, deadline);
     }
 

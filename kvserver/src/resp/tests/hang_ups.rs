@@ -55,6 +55,7 @@ fn a_write_in_doubt_gets_its_error_unless_a_worker_can_repeat_it_without_harm() 
         ("HDEL unacked 1; INCR n", false),
         ("BLMOVE jobs mine LEFT LEFT 1", false),
         ("DECR rq:count", false),
+        ("ZADD rq:scheduled:default 1 job", false),
         ("EVALSHA 0 1 rq:scheduler-lock:default", true),
         ("BRPOP jobs 1", true),
         ("MULTI; ZADD unacked_index 1 tag; HSET unacked tag job; EXEC", true),
@@ -67,7 +68,7 @@ fn a_write_in_doubt_gets_its_error_unless_a_worker_can_repeat_it_without_harm() 
 
 #[test]
 fn the_hang_up_waits_for_the_end_of_a_pipeline_whose_beginning_may_be_executed() {
-    let mut client = client("ROLE", true);
+    let mut client = client(PYTHON, true);
     client.send_lines(&"INCR n\n".repeat(600));
     assert!(!hangs_up(&mut client, "INCR last", &[no_leader()]));
     assert!(!hangs_up(&mut client, "INCR n; PING; INCR m", &[UNKNOWN, no_leader()]));
