@@ -256,6 +256,20 @@ fn a_deleted_user_gets_nothing_at_such_a_node_even_if_its_name_is_used_again() {
 }
 
 #[test]
+fn a_deleted_user_that_has_logged_in_during_an_election_does_not_go_on_as_the_default_user() {
+    let mut scene = Scene::new();
+    let store = scene.frozen_store();
+    let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
+    let mut app = node.connect();
+    *store.failure.lock() = Some(ExecuteError::NoLeader { reason: "election".to_owned() });
+    assert_eq!(app.ask("AUTH app a"), "+OK");
+
+    scene.admin.ask("ACL DELUSER app");
+    assert_eq!(app.ask("INCR n"), "", "the connection is closed");
+    assert_eq!(scene.admin.ask("EXISTS n"), ":0");
+}
+
+#[test]
 fn such_a_node_admits_no_new_connection_by_a_removed_password_or_a_default_user_that_is_off() {
     let mut scene = Scene::new();
     let (node, mut old) = scene.frozen_client("SET k v");
@@ -307,7 +321,7 @@ fn an_answer_of_the_store_does_not_confirm_a_password_that_no_read_has_checked()
     assert_eq!(app.reply(), "+OK");
     assert!(app.reply().starts_with("maxmemory"));
 
-    assert_eq!(app.ask("ACL WHOAMI"), "default");
+    assert_eq!(app.ask("ACL WHOAMI"), "", "the connection is closed");
 }
 
 #[test]
