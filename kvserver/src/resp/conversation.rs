@@ -340,7 +340,7 @@ impl Conversation {
                     self.reject(command, error, out);
                     None
                 }
-                None => return self.on_idle(now),
+                None => return self.on_idle(),
             };
             if let Some(request) = request {
                 return Next::Ask(request);

@@ -138,13 +138,12 @@ impl Conversation {
     }
 
     /// What follows when all commands that have arrived are answered.
-    pub(super) fn on_idle(&mut self, now: Instant) -> Next {
+    pub(super) fn on_idle(&mut self) -> Next {
         let offset = self.parser.next_begins();
         let expects_more = self.state.transaction.is_some()
             || offset < self.parser.fed()
             || self.rejected.as_ref().is_some_and(|rejected| rejected.covers(offset));
-        self.state.is_closing |=
-            !expects_more && self.habits.on_idle(now) && self.closes_after_burst;
+        self.state.is_closing |= !expects_more && self.habits.on_idle() && self.closes_after_burst;
         if self.state.is_closing { Next::Close } else { Next::NeedsInput }
     }
 

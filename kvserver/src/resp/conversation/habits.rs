@@ -5,8 +5,6 @@
 //! reply. But after a hang-up many libraries repeat their whole *burst*: all that they have sent without
 //! waiting for a reply.
 
-use std::time::{Duration, Instant};
-
 use oarlock_keyspace::Bytes;
 use oarlock_keyspace::commands::{Flag, Group};
 
@@ -22,9 +20,6 @@ const OTHER_LIBRARIES: [&str; 7] =
 /// Libraries send a long pipeline in pieces, of which only the last is shorter than this.
 const PIECE_BYTES_MIN: usize = 4 << 10;
 
-/// No longer pause is expected between two such pieces.
-const PIECE_PAUSE_MAX: Duration = Duration::from_secs(1);
-
 #[derive(Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(super) struct Habits {
@@ -38,12 +33,11 @@ pub(super) struct Habits {
     writes: Writes,
     /// Whether the last bytes were so many that more of their burst may follow.
     may_go_on: bool,
-    /// Since when that is waited for.
-    idle_since: Option<Instant>,
+    has_written_since_idle: bool,
 }
 
 /// How far the writes of the present burst have got that must not be repeated.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Writes {
     #[default]
     None,
@@ -52,7 +46,7 @@ enum Writes {
 }
 
 impl Habits {
-    /// Returns whether `command` is the first write of its burst that must not be repeated.
+    /// Returns whether `command` is the first write that must not be repeated since the connection was idle.
     pub(super) fn on_command(&mut self, command: &Command, arguments: &[Bytes]) -> bool {
         self.exits_at_errors |= first_key(command, arguments).starts_with(b"rq:");
         if !matches!(command.handler, Handler::Data(_)) {
@@ -66,15 +60,16 @@ impl Habits {
         }
 
         self.has_used_data = true;
-        if self.writes != Writes::None {
+        if self.has_written_since_idle {
             return false;
         }
         if is_of_queue_worker(command, arguments) {
             self.exits_at_errors = true;
         } else if !command.has(Flag::ReadOnly) && !returns_unless_received(command.name) {
-            self.writes = Writes::Unexecuted;
+            self.writes = self.writes.max(Writes::Unexecuted);
+            self.has_written_since_idle = true;
         }
-        self.writes == Writes::Unexecuted
+        self.has_written_since_idle
     }
 
     /// Takes the result of a request with commands: its error, if it has failed.
@@ -89,18 +84,13 @@ impl Habits {
     }
 
     pub(super) fn on_bytes(&mut self, len: usize) {
-        if self.idle_since.take().is_some_and(|since| since.elapsed() > PIECE_PAUSE_MAX) {
-            self.writes = Writes::None;
-        }
-        // The pieces of go-redis end where its buffer is full, which is seldom between two commands.
-        self.may_go_on = len >= PIECE_BYTES_MIN && !self.resends_at_switch;
+        self.may_go_on = len >= PIECE_BYTES_MIN;
     }
 
     /// Notes that all which has arrived is answered. Returns whether that ends the burst.
-    pub(super) fn on_idle(&mut self, now: Instant) -> bool {
-        if self.may_go_on {
-            self.idle_since.get_or_insert(now);
-        } else {
+    pub(super) fn on_idle(&mut self) -> bool {
+        self.has_written_since_idle = false;
+        if !self.may_go_on {
             self.writes = Writes::None;
         }
         !self.may_go_on
