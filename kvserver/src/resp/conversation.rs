@@ -313,6 +313,8 @@ impl Conversation {
                     self.held = input;
                     self.send_pipeline(out)
                 }
+                // The admission of this command has found the client's user gone.
+                _ if self.state.is_closing => return Next::Close,
                 Some(
                     Input::NeedsUsers(command, arguments) | Input::Unchecked(command, arguments),
                 ) => Some(self.read_users(command, arguments)),

@@ -35,7 +35,7 @@ pub(super) fn review(
         state.set_login(front.users.log_in_without_password(state.client.certificate_name()));
         return Standing::Stays;
     };
-    let has_given_password = login.awaits_read();
+    let was_named = !login.is_provisional();
     let review = front.users.review(login);
     if review == Review::Unchanged {
         return Standing::Stays;
@@ -51,8 +51,8 @@ pub(super) fn review(
             return Standing::Stays;
         }
         // The client was told that it is this user, and must not go on as the default user in silence.
-        Review::Lapsed if has_given_password && !front.needs_password() => {
-            "is gone, or no longer takes the password that it gave"
+        Review::Lapsed if was_named && !front.needs_password() => {
+            "is gone, or no longer takes its password or certificate"
         }
         Review::Lapsed if !is_waiting => {
             if let Some(transaction) = &mut state.transaction {

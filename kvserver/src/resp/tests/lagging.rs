@@ -21,11 +21,19 @@ const RIGHT_IS_GONE: &str =
 struct Frozen {
     client: Arc<LocalClient>,
     settings: Mutex<Settings>,
-    /// The settings that the node applies after all, while its next request is in flight.
+    /// The settings that the node applies after all, during its next request or `INFO keyspace`.
     late_settings: Mutex<Option<Settings>>,
     /// The error with which its next request fails.
     failure: Mutex<Option<ExecuteError>>,
     is_in_step: AtomicBool,
+}
+
+impl Frozen {
+    fn apply_late_settings(&self) {
+        if let Some(settings) = self.late_settings.lock().take() {
+            *self.settings.lock() = settings;
+        }
+    }
 }
 
 impl Store for Frozen {
@@ -38,10 +46,13 @@ impl Store for Frozen {
         if let Some(error) = failure {
             return done(BatchResult::Whole(Err(error)));
         }
-        if let Some(settings) = self.late_settings.lock().take() {
-            *self.settings.lock() = settings;
-        }
+        self.apply_late_settings();
         self.client.execute_for(callers, ops, batch, done);
+    }
+
+    fn key_counts(&self) -> crate::machine::KeyCounts {
+        self.apply_late_settings();
+        self.client.key_counts()
     }
 
     fn may_lag(&self) -> bool {
@@ -267,6 +278,24 @@ fn a_deleted_user_that_has_logged_in_during_an_election_does_not_go_on_as_the_de
     scene.admin.ask("ACL DELUSER app");
     assert_eq!(app.ask("INCR n"), "", "the connection is closed");
     assert_eq!(scene.admin.ask("EXISTS n"), ":0");
+}
+
+#[test]
+fn a_user_that_is_deleted_between_two_commands_of_one_time_slice_is_disconnected() {
+    let mut scene = Scene::new();
+    for command in ["PING", "RESET"] {
+        scene.admin.ask("ACL SETUSER app on >a ~* +@all");
+        let store = scene.frozen_store();
+        let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
+        let mut app = node.connect();
+        assert_eq!(app.ask("AUTH app a"), "+OK");
+        scene.admin.ask("ACL DELUSER app");
+
+        *store.late_settings.lock() = Some(scene.settings());
+        app.send(&format!("INFO keyspace\r\n{command}\r\nINCR n"));
+        assert!(app.reply().starts_with("# Keyspace"));
+        assert_eq!([app.reply(), app.reply()], ["", ""], "{command}");
+    }
 }
 
 #[test]
