@@ -114,7 +114,7 @@ impl Steps<'_> {
     /// Keeps node `id` down until the other two have dropped the entries that it needs.
     fn restart_with_snapshot(&mut self, id: usize, build: Build) -> anyhow::Result<()> {
         self.load.during_failover(|| self.nodes.stop(id))?;
-        self.nodes.wait_for_snapshots()?;
+        self.nodes.outrun_stopped_node()?;
 
         let before = self.nodes.snapshots_installed(id);
         self.load.during_failover(|| self.nodes.start(id, build))?;

@@ -19,7 +19,10 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const POLLING: Polling = Polling::within(PATIENCE).every(Duration::from_millis(50));
 
 /// Snapshots come about once a second under load, and seldom from the clock's ticks alone.
-const SNAPSHOT_LOG_BYTES: &str = "262144";
+const SNAPSHOT_LOG_BYTES: usize = 256 << 10;
+
+/// Behind its snapshots, a leader may keep this much of its log for a follower that is away.
+const KEPT_LOG_BYTES_MAX: usize = 3 * SNAPSHOT_LOG_BYTES;
 
 /// With two groups, these keys are in different ones.
 const PROBE_KEYS: [&str; 2] = ["{a}probe", "{b}probe"];
@@ -113,6 +116,16 @@ impl Nodes {
             };
             Ok(nodes.cluster.running().into_iter().all(serves))
         })
+    }
+
+    /// Makes each group drop the entries that a stopped node needs.
+    pub(super) fn outrun_stopped_node(&mut self) -> anyhow::Result<()> {
+        let node = self.cluster.running().into_iter().next().context("no node runs")?;
+        let mut redis = connect(self.cluster.client_addr(node))?;
+        for key in PROBE_KEYS {
+            let () = redis.set(key, "x".repeat(KEPT_LOG_BYTES_MAX + 1))?;
+        }
+        self.wait_for_snapshots()
     }
 
     /// Waits until each group of each running node has a snapshot that was begun after this call.
