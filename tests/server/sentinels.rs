@@ -7,7 +7,9 @@ use redis::{Connection, from_redis_value};
 
 use crate::groups::{execute, query};
 use crate::links::Links;
-use crate::processes::{Nodes, PATIENCE, Start, free_ports, info_number, redis_at, wait_for};
+use crate::processes::{
+    Nodes, PATIENCE, Start, free_ports, info_number, redis_at, run_err, wait_for,
+};
 
 const FIND_MASTER: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
 
@@ -47,8 +49,12 @@ impl Scene {
         self.nodes.client_addr(1).split(':').next().unwrap().to_owned()
     }
 
+    fn sentinel_addr(&self, id: usize) -> String {
+        format!("{}:{}", self.host(), self.sentinel_ports[id - 1])
+    }
+
     fn sentinel(&self, id: usize) -> Connection {
-        redis_at(format!("{}:{}", self.host(), self.sentinel_ports[id - 1]))
+        redis_at(self.sentinel_addr(id))
     }
 
     /// The node that the Sentinel `id` names, once it names one.
@@ -216,6 +222,9 @@ fn at_its_sentinel_address_a_node_is_nothing_else_and_has_the_same_users() {
     execute(&mut admin, "ACL SETUSER default >secret");
     assert_eq!(code_of(&mut scene.sentinel(1), FIND_MASTER), "NOAUTH");
     execute(&mut after("AUTH secret", scene.sentinel(1)), FIND_MASTER);
+
+    let said = run_err(&["status", "--addr", &scene.sentinel_addr(1)]);
+    assert!(said.contains("Sentinel address, and its client address is needed"), "{said}");
 }
 
 #[test]

@@ -111,9 +111,12 @@ impl Wire for ChangeReply {}
 impl Wire for Ask {}
 
 /// A sentence on why a call to `addr` has got no answer. It asks the address once more, as a Redis
-/// client, because a node that is full says so in that protocol.
+/// client, because a node that is full, or a Sentinel, says so in that protocol.
 pub fn likely_cause(addr: &str) -> &'static str {
-    if ping(addr).is_some_and(|reply| reply.starts_with(b"-ERR max number of clients")) {
+    let reply = reply_to(b"TIME\r\n", addr).unwrap_or_default();
+    if reply.starts_with(b"-ERR unknown command 'time' at a Sentinel address") {
+        "that is a node's Sentinel address, and its client address is needed."
+    } else if reply.starts_with(b"-ERR max number of clients") {
         "the node runs, but has as many clients as it takes (maxclients), and refuses further ones."
     } else {
         "is a node running there?"
@@ -122,18 +125,18 @@ pub fn likely_cause(addr: &str) -> &'static str {
 
 /// Whether `addr` answers a Redis client, if only with an error.
 pub fn serves_clients(addr: &str) -> bool {
-    ping(addr).is_some_and(|reply| matches!(reply.first(), Some(b'+' | b'-')))
+    reply_to(b"PING\r\n", addr).is_some_and(|reply| matches!(reply.first(), Some(b'+' | b'-')))
 }
 
-/// The beginning of the reply that a Redis client gets to `PING` at `addr`.
-fn ping(addr: &str) -> Option<Vec<u8>> {
+/// The beginning of the reply that a Redis client gets to `command` at `addr`.
+fn reply_to(command: &[u8], addr: &str) -> Option<Vec<u8>> {
     const REPLY_BYTES_MAX: usize = 64;
 
     let mut addresses = addr.to_socket_addrs().ok()?;
     let mut stream = addresses.find_map(|it| TcpStream::connect_timeout(&it, PING_TIMEOUT).ok())?;
     stream.set_read_timeout(Some(PING_TIMEOUT)).ok()?;
     // A full node may have sent its error and closed the connection already.
-    let _ = stream.write_all(b"PING\r\n");
+    let _ = stream.write_all(command);
     let mut reply = [0; REPLY_BYTES_MAX];
     let len = stream.read(&mut reply).ok()?;
     Some(reply[..len].to_vec())
