@@ -6,6 +6,7 @@ use oarlock_processes::{Log, Process, cluster_args, consecutive_ports, loopback}
 use redis::Commands as _;
 
 use crate::directories::{contents, flip_bit_of};
+use crate::groups::query;
 use crate::processes::{oarlock, redis_at, run, run_err, run_ok, wait_for};
 
 /// The first of three consecutive ports, which `oarlock cluster` needs.
@@ -74,6 +75,21 @@ fn a_cluster_introduces_itself_stops_gracefully_and_goes_on_where_it_was() {
 
     let error = run_err(&["cluster", "--nodes", "5", "--dir", &data.display().to_string()]);
     assert!(error.contains("--nodes 3"), "{error}");
+}
+
+#[test]
+fn a_cluster_prints_a_sentinel_address_for_each_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let clients = three_ports();
+    let cluster = start(&dir.path().join("data"), clients, three_ports());
+
+    let text = cluster.text();
+    let list =
+        text.lines().find_map(|line| line.strip_prefix("The Sentinels of `mymaster` are at "));
+    let name = |mut redis| query::<String>(&mut redis, "SENTINEL MYID").unwrap();
+    let names: Vec<_> = list.expect(&text).split(", ").map(redis_at).map(name).collect();
+    assert_eq!(names, [1, 2, 3].map(|id| name(connect(clients, id))));
+    stop(cluster);
 }
 
 #[test]
