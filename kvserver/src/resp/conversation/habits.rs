@@ -31,6 +31,8 @@ pub(super) struct Habits {
     /// Whether the client abandons its commands when another master is announced, and sends them there.
     pub(super) resends_at_switch: bool,
     writes: Writes,
+    /// The bytes that have arrived since the connection was idle. One piece may take several reads.
+    piece_bytes: usize,
     /// Whether the last bytes were so many that more of their burst may follow.
     may_go_on: bool,
     has_written_since_idle: bool,
@@ -75,7 +77,10 @@ impl Habits {
     /// Takes the result of a request with commands: its error, if it has failed.
     pub(super) fn on_result(&mut self, error: Option<&ExecuteError>) {
         // A request fails after seconds, in which the rest of its burst has arrived.
-        self.may_go_on &= error.is_none();
+        if error.is_some() {
+            self.piece_bytes = 0;
+            self.may_go_on = false;
+        }
         if self.writes == Writes::Unexecuted
             && error.is_none_or(ExecuteError::may_have_taken_effect)
         {
@@ -84,12 +89,14 @@ impl Habits {
     }
 
     pub(super) fn on_bytes(&mut self, len: usize) {
-        self.may_go_on = len >= PIECE_BYTES_MIN;
+        self.piece_bytes = self.piece_bytes.saturating_add(len);
+        self.may_go_on = self.piece_bytes >= PIECE_BYTES_MIN;
     }
 
     /// Notes that all which has arrived is answered. Returns whether that ends the burst.
     pub(super) fn on_idle(&mut self) -> bool {
         self.has_written_since_idle = false;
+        self.piece_bytes = 0;
         if !self.may_go_on {
             self.writes = Writes::None;
         }

@@ -98,3 +98,11 @@ fn a_worker_gets_no_error_in_doubt_even_if_its_node_has_found_a_leader_again() {
     worker.store.state.lock().has_no_leader = false;
     assert!(hangs_up(&mut worker, "HSET rq:job:1 status started", &[UNKNOWN]));
 }
+
+#[test]
+fn a_long_write_whose_last_read_is_short_may_be_the_beginning_of_a_pipeline() {
+    let mut client = client(PYTHON, true);
+    client.send(format!("APPEND k {}", "x".repeat(8000)).as_bytes());
+    assert_eq!(client.send(b"\r\n").0, ":8000\r\n");
+    assert!(!hangs_up(&mut client, "INCR n", &[no_leader()]));
+}
