@@ -124,12 +124,15 @@ impl Context<'_> {
 }
 
 /// The settings of one connection, and its transaction.
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct ClientState {
     /// The connection's entry in the client list.
     pub(in crate::resp) client: Arc<Client>,
     pub(crate) protocol: Protocol,
     /// `None` until the client has authenticated, if it must.
     pub(in crate::resp) login: Option<Login>,
+    /// Whether a login by password or certificate has lapsed. The client then gets no other one unasked.
+    pub(crate) has_lost_login: bool,
     /// The selected database.
     pub(crate) db: u8,
     pub(crate) mute: Mute,
@@ -155,6 +158,7 @@ impl ClientState {
             client,
             protocol: Protocol::Resp2,
             login: None,
+            has_lost_login: false,
             db: 0,
             mute: Mute::No,
             transaction: None,

@@ -32,7 +32,11 @@ pub(super) fn review(
         && state.transaction.is_none()
         && state.subscriber.is_none();
     let Some(login) = state.login.as_mut().filter(|_| !may_be_named) else {
-        state.set_login(front.users.log_in_without_password(state.client.certificate_name()));
+        let login = front.users.log_in_without_password(state.client.certificate_name());
+        if state.has_lost_login && login.is_some() {
+            return dismiss(front, state, format_args!("its login has lapsed"));
+        }
+        state.set_login(login);
         return Standing::Stays;
     };
     let was_named = !login.is_provisional();
@@ -58,6 +62,7 @@ pub(super) fn review(
             if let Some(transaction) = &mut state.transaction {
                 transaction.is_aborted = true;
             }
+            state.has_lost_login = was_named;
             state.set_login(None);
             return Standing::Stays;
         }
@@ -65,7 +70,10 @@ pub(super) fn review(
         _ => "has lost the right to what it waits for",
     };
 
-    let why = format_args!("its user {} {why}", user.name());
+    dismiss(front, state, format_args!("its user {} {why}", user.name()))
+}
+
+fn dismiss(front: &FrontEnd, state: &mut ClientState, why: std::fmt::Arguments<'_>) -> Standing {
     front.stats.drops.record(DropReason::Killed, &state.client.addr, why);
     state.set_login(None);
     Standing::MustLeave

@@ -281,6 +281,24 @@ fn a_deleted_user_that_has_logged_in_during_an_election_does_not_go_on_as_the_de
 }
 
 #[test]
+fn a_login_that_has_lapsed_does_not_become_the_default_user_when_that_loses_its_password() {
+    let mut scene = Scene::new();
+    scene.admin.ask("ACL SETUSER default >secret");
+    let store = scene.frozen_store();
+    let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
+    let mut app = node.connect();
+    *store.failure.lock() = Some(ExecuteError::NoLeader { reason: "election".to_owned() });
+    assert_eq!(app.ask("AUTH app a"), "+OK");
+    scene.admin.ask("ACL DELUSER app");
+    assert_eq!(app.ask("INCR n"), NOAUTH);
+
+    scene.admin.ask("ACL SETUSER default nopass");
+    *store.settings.lock() = scene.settings();
+    assert_eq!(app.ask("INCR n"), "", "the connection is closed");
+    assert_eq!(scene.admin.ask("EXISTS n"), ":0");
+}
+
+#[test]
 fn a_user_that_is_deleted_between_two_commands_of_one_time_slice_is_disconnected() {
     let mut scene = Scene::new();
     for command in ["PING", "RESET"] {
