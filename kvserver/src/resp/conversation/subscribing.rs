@@ -5,6 +5,8 @@
 //! so before it answers a subscriber's `PING`, whose reply so proves that no message is missing.
 
 use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::commands::CommandError;
@@ -38,6 +40,8 @@ struct CatchUp {
     deadline: Instant,
     /// How many bytes had arrived when the wait began.
     fed: u64,
+    /// Whether the result is in the event loop's queue, where it waits behind all earlier messages.
+    is_reported: Arc<AtomicBool>,
 }
 
 impl Subscribing {
@@ -68,14 +72,22 @@ impl Subscribing {
     ) {
         let handle = state.client.handle.clone().expect("only a socket's client catches up");
         let offset = parser.begun();
-        self.catch_up = Some(CatchUp { deadline: now + CATCH_UP_MAX, fed: parser.fed() });
+        let catch_up = CatchUp {
+            deadline: now + CATCH_UP_MAX,
+            fed: parser.fed(),
+            is_reported: Arc::default(),
+        };
+        let is_reported = Arc::clone(&catch_up.is_reported);
+        self.catch_up = Some(catch_up);
 
         let listeners = front.listeners.clone();
         front.store.catch_up(Box::new(move |result| {
             let caught_up = CatchUpResult { token: handle.token, offset, result };
-            // If the event loop has ended, so has the connection.
-            let report =
-                move || _ = handle.events.push(|it| it.published.caught_up.push(caught_up));
+            let report = move || {
+                is_reported.store(true, Ordering::Release);
+                // If the event loop has ended, so has the connection.
+                let _ = handle.events.push(|it| it.published.caught_up.push(caught_up));
+            };
             match listeners {
                 Some(listeners) => listeners.after_messages(report),
                 None => report(),
@@ -101,9 +113,12 @@ impl Subscribing {
 
     /// Ends the catching up and fails, if the node has taken too long.
     pub(super) fn check_catch_up(&mut self, now: Instant) -> Result<(), CommandError> {
-        if self.catch_up.take_if(|catch_up| catch_up.deadline <= now).is_none() {
+        let Some(late) = self.catch_up.take_if(|it| it.deadline <= now) else { return Ok(()) };
+        if late.is_reported.load(Ordering::Acquire) {
+            self.catch_up = Some(CatchUp { deadline: now + CATCH_UP_MAX, ..late });
             return Ok(());
         }
+
         let message = "this node is behind the leader; nothing was done. Send it again in a \
                        second, or use another node";
         Err(CommandError::with_code("TRYAGAIN", message))

@@ -14,6 +14,11 @@ use crate::resp::server_state::FrontEnd;
 /// The work of one step of sorting, in comparisons of two bytes: about a millisecond.
 const SORTING_WORK_MAX: usize = 256 << 10;
 
+/// A step sorts only a few messages that have thousands of receivers, and a write costs far more than a short
+/// message. So the sorting goes on before the writes, up to this many steps and bytes of messages.
+const GATHERED_STEPS_MAX: usize = 12;
+const GATHERED_BYTES_MAX: usize = 8 << 10;
+
 /// Subscribers share a payload of this length. A shorter one is copied, which saves a write.
 const SHARED_BYTES_MIN: usize = 16 << 10;
 
@@ -63,6 +68,14 @@ pub(in crate::resp) struct FanOut {
     outgoing: Option<Arc<Outgoing>>,
     /// The sorted messages by the tokens of their receivers, so that each needs one write.
     inboxes: BTreeMap<u64, Inbox>,
+    gathered: Gathered,
+}
+
+/// What has been sorted since the inboxes were empty.
+#[derive(Default)]
+struct Gathered {
+    steps: usize,
+    bytes: usize,
 }
 
 impl FanOut {
@@ -84,12 +97,19 @@ impl FanOut {
     }
 
     fn step(&mut self, front: &FrontEnd, queue: &EventQueue) -> Option<Step> {
-        if let Some((token, inbox)) = self.inboxes.pop_first() {
-            return Some(Step::Send(token, inbox));
+        if self.inboxes.is_empty() {
+            self.gathered = Gathered::default();
         }
-        if !self.published.entries.is_empty() {
+        let Gathered { steps, bytes } = self.gathered;
+        if steps < GATHERED_STEPS_MAX
+            && bytes < GATHERED_BYTES_MAX
+            && !self.published.entries.is_empty()
+        {
             self.sort(front, queue.id());
             return Some(Step::Sorted);
+        }
+        if let Some((token, inbox)) = self.inboxes.pop_first() {
+            return Some(Step::Send(token, inbox));
         }
         if self.published.bytes > 0 {
             front.memory.connections.replace(mem::take(&mut self.published.bytes), 0);
@@ -100,7 +120,8 @@ impl FanOut {
 
     /// Sorts the next messages into the inboxes.
     fn sort(&mut self, front: &FrontEnd, queue_id: usize) {
-        let Self { published, position, last_pattern, outgoing, inboxes } = self;
+        let Self { published, position, last_pattern, outgoing, inboxes, gathered } = self;
+        gathered.steps += 1;
         let mut work = SORTING_WORK_MAX;
         while work > 0
             && let Some(entry) = published.entries.front()
@@ -120,6 +141,7 @@ impl FanOut {
             *last_pattern = front.subscriptions.route(message, queue_id, after, &mut work, receive);
             if last_pattern.is_none() {
                 *position += 1;
+                gathered.bytes += message.channel.len() + message.payload.len();
                 work = work.saturating_sub(outgoing.take().map_or(0, |_| message.payload.len()));
             }
         }
