@@ -1,5 +1,5 @@
 //! Notes which keys an entry of the log has written, so that a node can wake the clients that wait
-//! for them. The notes are no part of the state.
+//! for them. A write that can end no wait may be left out. The notes are no part of the state.
 
 use std::collections::BTreeSet;
 use std::mem;

@@ -42,6 +42,18 @@ impl Database<'_> {
         }
     }
 
+    /// Like [`save`](Self::save), for a change that can end no client's wait.
+    pub(crate) fn save_without_waking(
+        &mut self,
+        closed: Closed,
+        event: impl Into<Option<&'static str>>,
+    ) {
+        let was_on = self.keyspace().activity.is_on;
+        self.keyspace_mut().activity.is_on = was_on && self.rules().wakes_at_every_write;
+        self.save(closed, event);
+        self.keyspace_mut().activity.is_on = was_on;
+    }
+
     /// Like [`set`](Self::set), for a [new](super::Collection::new) collection that is not empty.
     pub(crate) fn set_collection(&mut self, closed: Closed, expiry: Expiry) -> bool {
         let Closed { key, kind, header, body, changes, .. } = closed;

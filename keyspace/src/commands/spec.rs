@@ -207,6 +207,20 @@ impl<H> Spec<H> {
         self.has(Flag::Write) || self.has(Flag::MayReplicate)
     }
 
+    /// Whether a full store of this `level` refuses the command. A worker must still be able to move a job to
+    /// its list of active ones.
+    #[doc(hidden)]
+    pub fn needs_room_at(&self, level: Level, arguments: &[impl AsRef<[u8]>]) -> bool {
+        /// Each move may make a new key, which must not add much.
+        const DESTINATION_BYTES_MAX: usize = 256;
+
+        let only_moves = || {
+            matches!(self.name, "lmove" | "blmove" | "rpoplpush" | "brpoplpush")
+                && arguments.get(2).is_some_and(|key| key.as_ref().len() <= DESTINATION_BYTES_MAX)
+        };
+        self.has(Flag::DenyOom) && !(level.rules().moves_when_full && only_moves())
+    }
+
     /// How the call with these `arguments` waits, if it does.
     pub(crate) fn wait_of(&self, arguments: &[Bytes]) -> Option<Wait> {
         (self.waiting.filter(|_| self.accepts(arguments.len()))?.parse)(arguments)

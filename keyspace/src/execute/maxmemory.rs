@@ -4,7 +4,7 @@
 //! transaction is refused or executed as a whole, and the last one may take the data beyond the limit.
 
 use crate::bytes::Bytes;
-use crate::commands::{Context, Flag, Group, scripting};
+use crate::commands::{Context, Group, scripting};
 use crate::operation::Op;
 
 /// Whether `unit`, a command or a transaction, is refused. Notes for its scripts how full the store is.
@@ -39,6 +39,6 @@ fn command_may_grow(context: &Context<'_>, words: &[impl AsRef<[u8]>]) -> bool {
 
     match command.group {
         Group::Scripting => scripting::declares_growth(&context.data, command, &first_two[1]),
-        _ => command.has(Flag::DenyOom),
+        _ => command.needs_room_at(context.data.level(), words),
     }
 }

@@ -42,6 +42,14 @@ pub struct Rules {
     pub(crate) names_lack_of_room: bool,
     /// Whether a receipt has the terms of its delivery. Only then does a node report a reset.
     pub(crate) has_terms_of_delivery: bool,
+    /// Whether a command that only moves an element is executed above `maxmemory`.
+    pub(crate) moves_when_full: bool,
+    /// Whether `XREAD` and `XREADGROUP` return fewer entries if the reply has no room for all.
+    pub(crate) reads_streams_in_portions: bool,
+    /// Whether a probe tells a consumer that its idle time should be reset.
+    pub(crate) refreshes_consumers: bool,
+    /// Whether every write to a stream wakes its waiters. Nodes of 0.2.0 wake the next consumer only so.
+    pub(crate) wakes_at_every_write: bool,
     /// Whether too much work has errors of its own. Otherwise it gets that of too large an answer.
     pub(crate) names_exceeded_work: bool,
     /// Whether the error for an unknown command within a script names the command.
@@ -69,6 +77,10 @@ pub(super) const RULES: Rules = Rules {
     expires_only_at_owner: true,
     names_lack_of_room: true,
     has_terms_of_delivery: true,
+    moves_when_full: true,
+    reads_streams_in_portions: true,
+    refreshes_consumers: true,
+    wakes_at_every_write: false,
     names_exceeded_work: true,
     names_unknown_command: true,
     restores_only_strings: false,

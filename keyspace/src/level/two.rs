@@ -13,5 +13,9 @@ pub(super) const RULES: Rules = Rules {
     expires_only_at_owner: false,
     names_lack_of_room: false,
     has_terms_of_delivery: false,
+    moves_when_full: false,
+    reads_streams_in_portions: false,
+    refreshes_consumers: false,
+    wakes_at_every_write: true,
     ..rules::RULES
 };

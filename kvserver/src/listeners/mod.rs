@@ -20,7 +20,7 @@ use oarlock_keyspace::{Keyspace, Message};
 use parking_lot::Mutex;
 
 use self::feeds::{Broadcast, Feeds};
-use self::waiters::{WaiterId, Waiters};
+use self::waiters::{Supply, WaiterId, Waiters};
 use self::withheld::{Item, Withheld};
 
 /// Why a node in quarantine keeps no subscriber.
@@ -142,9 +142,13 @@ impl Listeners {
         }
         let mut activity = std::mem::take(&mut keyspace.activity);
         let mut waiters = self.waiters.lock();
+        let supply = |key: &AwaitedKey| Supply {
+            elements: key.supply(keyspace),
+            last_id: key.last_id(keyspace),
+        };
         let all = activity.has_flushed().then(|| waiters.positions());
         for position in all.as_deref().unwrap_or_else(|| activity.positions()) {
-            waiters.on_write(*position, |key| key.supply(keyspace), Waker::wake_by_ref);
+            waiters.on_write(*position, supply, Waker::wake_by_ref);
         }
         keyspace.activity = activity;
     }

@@ -12,7 +12,7 @@
 //! - A waiter that is called during an attempt makes another one before it sleeps.
 //! - A waiter that leaves while it is awake or called passes the call on to the next.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 
 use oarlock_keyspace::commands::{Attempt, AwaitedKey, WaitingCall};
 
@@ -32,9 +32,18 @@ pub(super) struct Waiters<B> {
 #[derive(Debug)]
 struct Line {
     key: AwaitedKey,
-    waiters: BTreeSet<WaiterId>,
+    /// Each with the id of a stream's entry after which it reads, if it has named one.
+    waiters: BTreeMap<WaiterId, Option<u128>>,
     /// How many elements the key had after its last write. It only chooses a first attempt.
     supply: usize,
+}
+
+/// What a written key has for the waiters of one line.
+#[derive(Clone, Copy)]
+pub(super) struct Supply {
+    pub(super) elements: usize,
+    /// The highest id that a stream may have.
+    pub(super) last_id: Option<u128>,
 }
 
 #[derive(Debug)]
@@ -73,11 +82,13 @@ impl<B> Waiters<B> {
         let mut is_behind_sleeper = false;
         for key in call.keys() {
             let position = key.position();
+            let after_id = key.after_id();
             let line = line_of(self.lines.entry(position).or_default(), key);
-            let last = line.waiters.last().and_then(|last| self.by_id.get(last));
+            let last = line.waiters.keys().next_back().and_then(|last| self.by_id.get(last));
             is_behind_sleeper |= last.is_some_and(|last| last.is_asleep);
             has_plenty |= line.key.is_supply_exact() && line.supply > line.waiters.len();
-            line.waiters.insert(id);
+            // A call may name a key twice.
+            line.waiters.entry(id).and_modify(|it| *it = after_id.min(*it)).or_insert(after_id);
             positions.push(position);
         }
 
@@ -101,7 +112,7 @@ impl<B> Waiters<B> {
     /// The waiter's probe has found data. Returns its next attempt, or `None` if it sleeps because
     /// older waiters come first.
     pub(super) fn on_ready(&mut self, id: WaiterId) -> Option<Attempt> {
-        let is_first = self.lines_of(id).any(|line| line.waiters.first() == Some(&id));
+        let is_first = self.lines_of(id).any(|line| line.waiters.keys().next() == Some(&id));
         let waiter = self.waiter(id);
         if is_first || waiter.has_turn || waiter.call.is_some() {
             waiter.call = Some(Attempt::Take);
@@ -122,17 +133,19 @@ impl<B> Waiters<B> {
     /// Removes a waiter, which `has_taken` data or else gives up.
     pub(super) fn leave(&mut self, id: WaiterId, has_taken: bool, mut ring: impl FnMut(&B)) {
         let waiter = self.by_id.remove(&id).expect("a waiter leaves once");
-        // The waiter's own write calls the next ones, if it is sure to be a write to their key.
+        // The waiter's own write calls the next ones, if it is sure to be a pop of their key.
         let has_written_key = has_taken && waiter.positions.len() == 1;
-        let is_relied_on = waiter.call.is_some() || !(waiter.is_asleep || has_written_key);
 
         for position in waiter.positions {
             let Some(lines) = self.lines.get_mut(&position) else { continue };
             for line in lines.iter_mut() {
-                if line.waiters.remove(&id)
+                let has_popped = has_written_key && line.key.is_supply_exact();
+                let is_relied_on = waiter.call.is_some() || !(waiter.is_asleep || has_popped);
+                if line.waiters.remove(&id).is_some()
                     && is_relied_on
                     && waiter.takes > 0
-                    && let Some(next) = line.waiters.first().and_then(|id| self.by_id.get_mut(id))
+                    && let Some(next) =
+                        line.waiters.keys().next().and_then(|id| self.by_id.get_mut(id))
                 {
                     next.call(Attempt::Probe, &mut ring);
                 }
@@ -150,7 +163,7 @@ impl<B> Waiters<B> {
 
     fn lines_of(&self, id: WaiterId) -> impl Iterator<Item = &Line> {
         let lines = self.by_id[&id].positions.iter().flat_map(|position| &self.lines[position]);
-        lines.filter(move |line| line.waiters.contains(&id))
+        lines.filter(move |line| line.waiters.contains_key(&id))
     }
 }
 
@@ -175,22 +188,28 @@ impl<B> Waiters<B> {
     pub(super) fn on_write(
         &mut self,
         position: u64,
-        supply: impl Fn(&AwaitedKey) -> usize,
+        supply: impl Fn(&AwaitedKey) -> Supply,
         mut ring: impl FnMut(&B),
     ) {
         for line in self.lines.get_mut(&position).into_iter().flatten() {
-            line.supply = supply(&line.key);
+            let supply = supply(&line.key);
+            line.supply = supply.elements;
             let attempt = if line.key.is_supply_exact() { Attempt::Take } else { Attempt::Probe };
-            line.call(line.supply, attempt, &mut self.by_id, &mut ring);
+            line.call(supply, attempt, &mut self.by_id, &mut ring);
         }
     }
 
     /// The key at `position` has been written, and this node cannot see its supply. Calls the first
-    /// waiter for a probe. If that one takes data, its write calls the next.
+    /// waiter for a probe. If that one takes data, the next is called.
     pub(super) fn on_distant_write(&mut self, position: u64, mut ring: impl FnMut(&B)) {
         for line in self.lines.get_mut(&position).into_iter().flatten() {
             line.supply = 0;
-            line.call(1, Attempt::Probe, &mut self.by_id, &mut ring);
+            line.call(
+                Supply { elements: 1, last_id: None },
+                Attempt::Probe,
+                &mut self.by_id,
+                &mut ring,
+            );
         }
     }
 
@@ -208,21 +227,24 @@ impl<B> Waiters<B> {
 }
 
 impl Line {
-    /// Calls the oldest waiters, as many as it takes to use up `supply`.
+    /// Calls the oldest waiters, as many as it takes to use up the supply.
     fn call<B>(
         &self,
-        mut supply: usize,
+        Supply { mut elements, last_id }: Supply,
         attempt: Attempt,
         by_id: &mut HashMap<WaiterId, Waiter<B>>,
         ring: &mut impl FnMut(&B),
     ) {
-        for id in &self.waiters {
-            if supply == 0 {
+        for (id, after_id) in &self.waiters {
+            if elements == 0 {
                 break;
+            }
+            if after_id.zip(last_id).is_some_and(|(after, last)| last <= after) {
+                continue;
             }
             let waiter = by_id.get_mut(id).expect("a waiter leaves all its lines");
             waiter.call(attempt, ring);
-            supply = supply.saturating_sub(waiter.takes);
+            elements = elements.saturating_sub(waiter.takes);
         }
     }
 }
@@ -241,7 +263,7 @@ impl<B> Waiter<B> {
 /// The line of `key` among `lines`, which is added if it is missing.
 fn line_of(lines: &mut Vec<Line>, key: AwaitedKey) -> &mut Line {
     let at = lines.iter().position(|line| line.key == key).unwrap_or_else(|| {
-        lines.push(Line { key, waiters: BTreeSet::new(), supply: 0 });
+        lines.push(Line { key, waiters: BTreeMap::new(), supply: 0 });
         lines.len() - 1
     });
     &mut lines[at]

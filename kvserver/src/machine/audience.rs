@@ -111,6 +111,13 @@ mod tests {
             ("ZADD z 1 m", true),
             ("XADD s 1 f v", true),
             ("XADD s 2 f v", true),
+            ("XGROUP CREATE s g 0", false),
+            ("XREADGROUP GROUP g c STREAMS s >", false),
+            ("XCLAIM s g d 0 1", false),
+            ("XACK s g 1", false),
+            ("XDEL s 1", false),
+            ("XGROUP SETID s g 0", true),
+            ("XGROUP DESTROY s g", true),
             ("PUBLISH c m", true),
         ] {
             let words = line.split(' ').map(Into::into).collect();

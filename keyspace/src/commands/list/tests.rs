@@ -73,3 +73,18 @@ fn changes_are_announced_as_in_redis() {
     let events = ["k rpush", "j lpush", "k rpop", "k del"];
     assert_eq!(store.messages(), events.map(|event| format!("__keyspace@0__:{event}")));
 }
+
+#[test]
+fn a_full_store_takes_no_new_element_but_moves_those_that_it_has() {
+    let mut store = TestStore::new();
+    store.check(
+        "RPUSH k a b c d e; CONFIG SET maxmemory 1
+         RPUSH k f => -OOM command not allowed when used memory > 'maxmemory'.
+         LMOVE k j LEFT LEFT; BLMOVE k j LEFT LEFT 1; RPOPLPUSH k j; BRPOPLPUSH k j 1 => $1 a $1 b $1 e $1 d",
+    );
+    assert!(store.call(["RPOPLPUSH", "k", &"n".repeat(257)]).starts_with("-OOM"));
+    if cfg!(feature = "scripts") {
+        let fetch = "return redis.call('set', redis.call('rpoplpush', 'k', 'j') .. ':lock', 1)";
+        assert_eq!(store.call(["EVAL", fetch, "0"]), "+OK");
+    }
+}

@@ -134,7 +134,7 @@ impl Host<'_, '_> {
                 "Write commands are not allowed from read-only scripts.",
             ));
         }
-        if command.has(DenyOom) && !self.may_grow {
+        if !self.may_grow && command.needs_room_at(self.context.data.level(), arguments) {
             return Err(OpError::OutOfMemory.into());
         }
 

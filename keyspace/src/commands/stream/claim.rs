@@ -192,7 +192,7 @@ fn xclaim(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
     let Claimer { mut stream, consumer, claimed, .. } = claimer;
     stream.put_consumer(&group, &consumer)?;
-    context.data.save(stream.close(), event);
+    context.data.save_without_waking(stream.close(), event);
     Ok(claimed.into_array())
 }
 
@@ -235,7 +235,7 @@ fn xautoclaim(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
     let Claimer { mut stream, consumer, claimed, .. } = claimer;
     stream.put_consumer(&group, &consumer)?;
-    context.data.save(stream.close(), event);
+    context.data.save_without_waking(stream.close(), event);
     Ok(Reply::Array(vec![cursor.into(), claimed.into_array(), dropped.into_array()]))
 }
 

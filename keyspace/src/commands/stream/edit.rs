@@ -233,7 +233,7 @@ fn xtrim(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let Some(mut stream) = Stream::open(&context.data, key)? else { return Ok(Reply::Integer(0)) };
     let trimmed = trimming.apply(&mut stream)?;
     if trimmed > 0 {
-        context.data.save(stream.close(), "xtrim");
+        context.data.save_without_waking(stream.close(), "xtrim");
     }
     Ok(Reply::integer(trimmed))
 }
@@ -248,7 +248,7 @@ fn xdel(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         deleted += usize::from(stream.delete(StreamId::parse(id)?)?);
     }
     if deleted > 0 {
-        context.data.save(stream.close(), "xdel");
+        context.data.save_without_waking(stream.close(), "xdel");
     }
     Ok(Reply::integer(deleted))
 }
@@ -295,6 +295,6 @@ fn xsetid(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     if max_deleted_id != StreamId::MIN {
         history.max_deleted_id = max_deleted_id;
     }
-    context.data.save(stream.close(), "xsetid");
+    context.data.save_without_waking(stream.close(), "xsetid");
     Ok(Reply::ok())
 }

@@ -50,7 +50,7 @@ impl StreamId {
         self.to_number().checked_sub(1).map(Self::from_number)
     }
 
-    fn to_number(self) -> u128 {
+    pub(super) fn to_number(self) -> u128 {
         (u128::from(self.millis) << u64::BITS) | u128::from(self.sequence)
     }
 

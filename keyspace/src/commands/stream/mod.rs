@@ -7,6 +7,7 @@ pub(crate) mod id;
 pub(crate) mod info;
 pub(crate) mod lag;
 pub(crate) mod pending;
+mod portion;
 pub(crate) mod range;
 pub(crate) mod read;
 mod request;

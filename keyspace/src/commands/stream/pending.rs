@@ -41,7 +41,7 @@ fn xack(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         acknowledged += usize::from(stream.acknowledge(&group, StreamId::parse(id)?)?);
     }
     if acknowledged > 0 {
-        context.data.save(stream.close(), None);
+        context.data.save_without_waking(stream.close(), None);
     }
     Ok(Reply::integer(acknowledged))
 }

@@ -7,9 +7,11 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use super::groups::{Consumer, ConsumerGroup, Pending, no_such_key_or_group};
 use super::id::StreamId;
 use super::lag::Extent;
+use super::portion::Portion;
 use super::request::{GROUP_ERROR_SUFFIX, Request, parse_pending_start, parse_read_id};
 use super::value::{STREAM, Stream, charged_array, now_millis};
 use super::wait;
+use crate::collection::Closed;
 use crate::commands::prelude::*;
 use crate::level::sizes;
 use crate::operation::Protocol;
@@ -47,7 +49,16 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
 fn xread(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let request = Request::parse(args)?;
     let data = &context.data;
+    let found = Portion::all_or_some(data, request.keys.len(), |it| read(data, &request, it))?;
+    Ok(reply_by_key(found, context.protocol))
+}
 
+/// The keys that have entries for `XREAD`, each with a `portion` of those.
+fn read(
+    data: &Database<'_>,
+    request: &Request<'_>,
+    portion: Portion,
+) -> CommandResult<Vec<(Reply, Reply)>> {
     let mut found = Vec::new();
     for (key, id) in request.keys.iter().zip(request.ids) {
         let stream = Stream::open(data, key)?;
@@ -56,17 +67,42 @@ fn xread(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 
         let entries = stream.entries(stream.ranks_after(after)?).take(request.count);
         if entries.len() > 0 {
-            found.push((data.bulk(key)?, stream.reply_of(entries)?));
+            found.push((data.bulk(key)?, stream.reply_of(portion.of(entries, &data.budget))?));
         }
     }
-    Ok(reply_by_key(found, context.protocol))
+    Ok(found)
 }
 
 /// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK millis] [NOACK] STREAMS key [key …] id [id …]`
 fn xreadgroup(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let request = Request::parse(args)?;
-    let names = request.reader.ok_or(CommandError::Syntax)?;
     let data = &context.data;
+    let GroupRead { found, closed, events } =
+        Portion::all_or_some(data, request.keys.len(), |it| read_for_group(data, &request, it))?;
+
+    for stream in closed {
+        context.data.save_without_waking(stream, None);
+    }
+    for (event, key) in events {
+        context.data.notify(EventClass::Of(Kind::Stream), event, key);
+    }
+    Ok(reply_by_key(found, context.protocol))
+}
+
+/// What `XREADGROUP` has read, and the changes that it has not saved yet.
+struct GroupRead<'r> {
+    found: Vec<(Reply, Reply)>,
+    closed: Vec<Closed>,
+    /// The notifications, each with its key.
+    events: Vec<(&'static str, &'r Bytes)>,
+}
+
+fn read_for_group<'r>(
+    data: &Database<'_>,
+    request: &Request<'r>,
+    portion: Portion,
+) -> CommandResult<GroupRead<'r>> {
+    let names = request.reader.ok_or(CommandError::Syntax)?;
 
     // A key may be named twice, and no stream is saved before all have been read.
     let mut streams = BTreeMap::new();
@@ -83,10 +119,10 @@ fn xreadgroup(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 
         let (consumer, event) = stream.see_consumer(&group, names.consumer, now_millis(data))?;
         events.extend(event.map(|event| (event, key)));
-        let mut reader = Reader { stream, group, consumer };
+        let mut reader = Reader { stream, group, consumer, portion };
         let entries = match pending_start {
             Some(start) => Some(reader.read_pending(start, request.count)?),
-            None => reader.read_new(&request)?,
+            None => reader.read_new(request)?,
         };
         reader.stream.put_consumer(&reader.group, &reader.consumer)?;
 
@@ -95,14 +131,7 @@ fn xreadgroup(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
         }
     }
 
-    let closed: Vec<_> = streams.into_values().map(Stream::close).collect();
-    for stream in closed {
-        context.data.save(stream, None);
-    }
-    for (event, key) in events {
-        context.data.notify(EventClass::Of(Kind::Stream), event, key);
-    }
-    Ok(reply_by_key(found, context.protocol))
+    Ok(GroupRead { found, closed: streams.into_values().map(Stream::close).collect(), events })
 }
 
 /// Opens one of many streams that a command changes, and charges for the copy of its value.
@@ -118,6 +147,7 @@ struct Reader<'s, 'a> {
     stream: &'s mut Stream<'a>,
     group: ConsumerGroup<'s>,
     consumer: Consumer<'s>,
+    portion: Portion,
 }
 
 impl Reader<'_, '_> {
@@ -130,6 +160,7 @@ impl Reader<'_, '_> {
 
         let mut ids = Vec::new();
         let entries = self.stream.entries(ranks).take(request.count);
+        let entries = self.portion.of(entries, self.stream.chunks.budget());
         let entries = entries.inspect(|entry| ids.extend(entry.as_ref().map(|entry| entry.id)));
         let reply = self.stream.reply_of(entries)?;
 
@@ -157,7 +188,8 @@ impl Reader<'_, '_> {
 
         let mut replies = Items::default();
         let mut delivered = Vec::new();
-        for pending in self.stream.pending_in(&self.group, Some(&self.consumer), ids)?.take(count) {
+        let own = self.stream.pending_in(&self.group, Some(&self.consumer), ids)?.take(count);
+        for pending in self.portion.of(own, budget) {
             let pending = pending?;
             let Some(entry) = self.stream.entry(pending.id)? else {
                 replies.push(charged_array(budget, [pending.id.into(), Reply::NullArray])?);

@@ -209,3 +209,42 @@ fn a_waiting_consumer_needs_the_log_only_for_entries_and_for_its_creation() {
         assert_eq!(probe(&store, &mut call), Finding::Reply, "{change}");
     }
 }
+
+#[test]
+fn a_consumer_that_has_long_been_idle_writes_once_as_its_wait_begins() {
+    let line = "XREADGROUP BLOCK 0 GROUP g a STREAMS k >";
+    let mut store = with_group();
+    store.check(&format!("{line}; 4999"));
+    let [mut waiting, mut new] = [(); 2].map(|()| waiting_call(line).unwrap().with_refresh());
+    assert_eq!(probe(&store, &mut waiting), Finding::Nothing);
+
+    store.check("1");
+    assert_eq!(probe(&store, &mut waiting), Finding::Nothing);
+    assert_eq!(probe(&store, &mut new), Finding::Due);
+
+    store.send("XADD k 4 f v");
+    let answers = execute(store.data(), &[new.plan(Attempt::Take).op]);
+    assert_eq!(new.on_answer(&answers[0]), Finding::Nothing);
+    store.check(
+        "XINFO CONSUMERS k g => *1 *8 $4 name $1 a $7 pending :3 $4 idle :0 $8 inactive :5000",
+    );
+    assert_eq!(probe(&store, &mut new), Finding::Ready);
+}
+
+#[test]
+fn a_backlog_that_no_reply_can_hold_is_read_in_portions_of_each_stream() {
+    let mut store = TestStore::new();
+    let value = "x".repeat(1 << 20);
+    (1..=50).for_each(|id| _ = store.call(["XADD", "k", &id.to_string(), "f", &value]));
+    store.check("XADD j 1 f v; XGROUP CREATE k g 0; XGROUP CREATE j g 0");
+
+    for (line, entries) in [
+        ("XREAD STREAMS k 0", 6),
+        ("XREADGROUP GROUP g a STREAMS j k > >", 1 + 3),
+        ("XREADGROUP GROUP g a STREAMS k >", 47),
+        ("XREADGROUP GROUP g a STREAMS k j 0 0", 3 + 1),
+    ] {
+        assert_eq!(store.send(line).matches("$1 f ").count(), entries, "{line}");
+    }
+    store.check("XPENDING k g 3 4 9 => *2 *4 $3 3-0 $1 a :0 :2 *4 $3 4-0 $1 a :0 :1");
+}

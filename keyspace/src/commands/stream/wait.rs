@@ -1,19 +1,23 @@
 //! How `XREAD` and `XREADGROUP` wait with the option `BLOCK`, and the probes that they wait by.
 
 use super::groups::no_such_key_or_group;
+use super::id::StreamId;
 use super::request::{GROUP_ERROR_SUFFIX, Request, parse_read_id};
-use super::value::Stream;
+use super::value::{Stream, now_millis};
 use crate::commands::prelude::*;
 use crate::commands::waiting::row::Probe;
 
+/// A consumer that finds nothing writes to the log, to reset its idle time, only once in this time.
+const REFRESH_MILLIS: u64 = 5000;
+
 pub(super) const READ: Waiting = Waiting {
     parse: |arguments| wait_of("xread", arguments),
-    source: Source::Stream { probe: pin_ids },
+    source: Source::Stream { probe: pin_ids, parse_id, last_id },
 };
 
 pub(super) const GROUP_READ: Waiting = Waiting {
     parse: |arguments| wait_of("xreadgroup", arguments),
-    source: Source::Stream { probe: probe_group },
+    source: Source::Stream { probe: probe_group, parse_id, last_id },
 };
 
 fn wait_of(command: &'static str, arguments: &[Bytes]) -> Option<Wait> {
@@ -34,6 +38,14 @@ fn wait_of(command: &'static str, arguments: &[Bytes]) -> Option<Wait> {
     })
 }
 
+fn parse_id(argument: &[u8]) -> Option<u128> {
+    StreamId::parse(argument).ok().map(StreamId::to_number)
+}
+
+fn last_id(data: &Database<'_>, key: &[u8]) -> Option<u128> {
+    Some(Stream::open(data, key).ok()??.body.history.last_id.to_number())
+}
+
 /// After `XREAD` has found nothing: replaces each `$` by the id that it stands for now.
 fn pin_ids(data: &Database<'_>, arguments: &[Bytes]) -> CommandResult<Probe> {
     let request = Request::parse(Args::of("xread", &arguments[1..]))?;
@@ -52,20 +64,26 @@ fn pin_ids(data: &Database<'_>, arguments: &[Bytes]) -> CommandResult<Probe> {
     Ok(Probe::Pinned(pinned))
 }
 
-/// Looks whether `XREADGROUP` would deliver new entries, or create its consumer.
+/// Looks whether `XREADGROUP` would deliver new entries, create its consumer, or reset a long idle time.
 fn probe_group(data: &Database<'_>, arguments: &[Bytes]) -> CommandResult<Probe> {
     let request = Request::parse(Args::of("xreadgroup", &arguments[1..]))?;
     let names = request.reader.ok_or(CommandError::Syntax)?;
 
     let mut probe = Probe::Empty;
+    let mut is_idle = false;
     for key in request.keys {
         let missing = || no_such_key_or_group(key, names.group, GROUP_ERROR_SUFFIX);
         let (stream, group) = Stream::open_group(data, key, names.group)?.ok_or_else(missing)?;
-        if stream.consumer(&group, names.consumer)?.is_none() {
+        let Some(consumer) = stream.consumer(&group, names.consumer)? else {
             probe = Probe::Due;
-        } else if probe == Probe::Empty && !stream.ranks_after(group.last_id)?.is_empty() {
+            continue;
+        };
+        is_idle |= now_millis(data).saturating_sub(consumer.seen_millis) >= REFRESH_MILLIS;
+        if probe == Probe::Empty && !stream.ranks_after(group.last_id)?.is_empty() {
             probe = Probe::Ready;
         }
     }
-    Ok(probe)
+
+    let refreshes = probe == Probe::Empty && is_idle && data.rules().refreshes_consumers;
+    Ok(if refreshes { Probe::Idle } else { probe })
 }

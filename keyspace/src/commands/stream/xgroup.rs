@@ -143,7 +143,7 @@ fn create(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         return Err(CommandError::with_code("BUSYGROUP", "Consumer Group name already exists"));
     }
     stream.create_group(name, last_id, options.entries_read)?;
-    context.data.save(stream.close(), "xgroup-create");
+    context.data.save_without_waking(stream.close(), "xgroup-create");
     Ok(Reply::ok())
 }
 
@@ -182,7 +182,7 @@ fn createconsumer(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResul
     let (_, event) = stream.see_consumer(&group, args.take()?, now_millis(&context.data))?;
 
     if event.is_some() {
-        context.data.save(stream.close(), event);
+        context.data.save_without_waking(stream.close(), event);
     }
     Ok(Reply::integer(event.is_some()))
 }

@@ -9,6 +9,9 @@ use crate::commands::routing::is_null;
 use crate::commands::waiting::row::{AwaitedKey, Probe, Source, Wait};
 use crate::operation::{Answer, Op, OpError, Protocol};
 
+/// A read of the pending entries after this id resets its consumer's idle time, and takes no new entry.
+const ID_OF_REFRESH: &str = "18446744073709551615-18446744073709551614";
+
 /// A call of a command that waits if it finds nothing. At its time-out it replies the null array, unless
 /// it has found elements that it could not take.
 pub struct WaitingCall {
@@ -22,6 +25,15 @@ pub struct WaitingCall {
     lacks_room: bool,
     /// Whether the attempt under way is the probe at the time-out.
     is_last_probe: bool,
+    refresh: Refresh,
+}
+
+/// The write that resets a consumer's idle time. As in Redis, a call does that only as it begins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Refresh {
+    No,
+    Allowed,
+    UnderWay,
 }
 
 /// The two ways to ask the store for a [`WaitingCall`].
@@ -66,6 +78,7 @@ impl WaitingCall {
             protocol,
             lacks_room: false,
             is_last_probe: false,
+            refresh: Refresh::No,
         })
     }
 
@@ -86,9 +99,16 @@ impl WaitingCall {
 
     /// The keys that the call waits for.
     pub fn keys(&self) -> impl ExactSizeIterator<Item = AwaitedKey> {
-        self.arguments[self.wait.keys.clone()].iter().map(|key| AwaitedKey {
+        self.wait.keys.clone().map(|position| AwaitedKey {
             db: self.db,
-            key: key.clone(),
+            key: self.arguments[position].clone(),
+            after_id: match self.source {
+                // The ids follow the keys, in the same order.
+                Source::Stream { parse_id, .. } => {
+                    parse_id(&self.arguments[position + self.wait.keys.len()])
+                }
+                Source::Elements { .. } => None,
+            },
             group: self.wait.group.map(|position| self.arguments[position].clone()),
             source: self.source,
         })
@@ -98,8 +118,12 @@ impl WaitingCall {
     pub fn plan(&self, attempt: Attempt) -> Planned {
         let Self { db, protocol, .. } = *self;
         let writes = attempt == Attempt::Take && self.command.writes();
+        let mut words = self.arguments.clone();
+        if self.is_refreshing() {
+            words[self.wait.keys.end..].fill(ID_OF_REFRESH.into());
+        }
         Planned {
-            op: Op::Command { db, protocol, writes, words: self.arguments.clone() },
+            op: Op::Command { db, protocol, writes, words },
             answer_bytes_max: self.command.reply_bytes_max(&self.arguments),
         }
     }
@@ -118,16 +142,33 @@ impl WaitingCall {
         self.lacks_room.then_some(OpError::TooManyDeliveries)
     }
 
+    /// Lets the new call reset its consumer's idle time, if that is long and there is no entry.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_refresh(self) -> Self {
+        Self { refresh: Refresh::Allowed, ..self }
+    }
+
+    /// Whether the attempt under way only does that, so that its result does not matter.
+    #[doc(hidden)]
+    pub fn is_refreshing(&self) -> bool {
+        self.refresh == Refresh::UnderWay
+    }
+
     /// Takes the answer to an attempt that was not postponed.
     pub fn on_answer(&mut self, answer: &Answer) -> Finding {
-        let probe = Probe::of(answer);
+        let probe = if self.is_refreshing() { Some(Probe::Empty) } else { Probe::of(answer) };
         self.lacks_room = probe == Some(Probe::NoRoom);
         // As in Redis, a call that sleeps ignores a key that has got another type.
         let is_last_probe = std::mem::take(&mut self.is_last_probe);
         let is_nothing =
             |reply: &[u8]| is_null(reply) || (is_last_probe && reply.starts_with(b"-WRONGTYPE"));
+
+        let refreshes = self.refresh == Refresh::Allowed && probe == Some(Probe::Idle);
+        self.refresh = if refreshes { Refresh::UnderWay } else { Refresh::No };
         match probe {
-            Some(Probe::Empty | Probe::NoRoom) => Finding::Nothing,
+            Some(Probe::Idle) if refreshes => Finding::Due,
+            Some(Probe::Empty | Probe::NoRoom | Probe::Idle) => Finding::Nothing,
             Some(Probe::Pinned(arguments)) => {
                 if arguments.len() == self.arguments.len() {
                     self.arguments = arguments;

@@ -32,7 +32,13 @@ pub(crate) enum Source {
     Elements { kind: Kind, len: fn(&Database<'_>, &[u8]) -> Result<usize, OpError> },
     /// The entries of streams. `probe` gets all arguments. If the command only reads, its function
     /// runs first, and `probe` is called only if that finds nothing.
-    Stream { probe: fn(&Database<'_>, &[Bytes]) -> Result<Probe, CommandError> },
+    Stream {
+        probe: fn(&Database<'_>, &[Bytes]) -> Result<Probe, CommandError>,
+        /// The id that an argument names, if it names one.
+        parse_id: fn(&[u8]) -> Option<u128>,
+        /// The last id of the stream at a key, if there is one.
+        last_id: fn(&Database<'_>, &[u8]) -> Option<u128>,
+    },
 }
 
 /// How one call waits.
@@ -62,6 +68,8 @@ pub(crate) enum Probe {
     /// A try has found elements, but no room for their delivery. A clerk of release 0.2.0 takes its answer
     /// for `Pinned` arguments that do not fit, and so waits on.
     NoRoom,
+    /// Like `Empty`, and a try would reset the long idle time of the call's consumer. Such a clerk waits on too.
+    Idle,
 }
 
 impl From<Probe> for Answer {
@@ -72,6 +80,7 @@ impl From<Probe> for Answer {
             Probe::Ready => Self::Integer(1),
             Probe::Due => Self::Ok,
             Probe::NoRoom => Self::List(Vec::new()),
+            Probe::Idle => Self::List(vec![Some(Bytes::default())]),
         }
     }
 }
@@ -82,6 +91,7 @@ impl Probe {
         match answer {
             Answer::Nil => Some(Self::Empty),
             Answer::List(arguments) if arguments.is_empty() => Some(Self::NoRoom),
+            Answer::List(arguments) if arguments.len() == 1 => Some(Self::Idle),
             Answer::List(arguments) => {
                 arguments.iter().cloned().collect::<Option<_>>().map(Self::Pinned)
             }
@@ -101,7 +111,7 @@ impl Waiting {
         wait: Wait,
     ) -> Result<Probe, CommandError> {
         match self.source {
-            Source::Stream { probe } => probe(data, arguments),
+            Source::Stream { probe, .. } => probe(data, arguments),
             Source::Elements { len, .. } => {
                 for key in &arguments[wait.keys] {
                     if len(data, key)? > 0 {
@@ -121,6 +131,7 @@ pub struct AwaitedKey {
     pub(crate) key: Bytes,
     pub(crate) group: Option<Bytes>,
     pub(crate) source: &'static Source,
+    pub(crate) after_id: Option<u128>,
 }
 
 impl AwaitedKey {
@@ -132,8 +143,7 @@ impl AwaitedKey {
     /// How many elements the key has for the calls that wait. For a stream it is 1 if they should
     /// look again: the consumers of a group must also learn that their stream is gone.
     pub fn supply(&self, keyspace: &Keyspace) -> usize {
-        let mut data = Database::reading(keyspace, keyspace.clock);
-        data.db = self.db;
+        let data = self.database_in(keyspace);
         match self.source {
             Source::Elements { len, .. } => len(&data, &self.key).unwrap_or(0),
             Source::Stream { .. } => {
@@ -141,6 +151,19 @@ impl AwaitedKey {
                 usize::from(is_stream || self.group.is_some())
             }
         }
+    }
+
+    /// The id of a stream's entry after which this one call reads, if it has named one.
+    #[doc(hidden)]
+    pub fn after_id(&self) -> Option<u128> {
+        self.after_id
+    }
+
+    /// The highest id that the stream may have, if the calls wait for one and it exists.
+    #[doc(hidden)]
+    pub fn last_id(&self, keyspace: &Keyspace) -> Option<u128> {
+        let Source::Stream { last_id, .. } = self.source else { return None };
+        last_id(&self.database_in(keyspace), &self.key)
     }
 
     /// Whether the calls are those of a consumer group.
@@ -151,6 +174,12 @@ impl AwaitedKey {
     /// Whether [`supply`](Self::supply) counts elements that are there.
     pub fn is_supply_exact(&self) -> bool {
         self.kind() != Kind::Stream
+    }
+
+    fn database_in<'a>(&self, keyspace: &'a Keyspace) -> Database<'a> {
+        let mut data = Database::reading(keyspace, keyspace.clock);
+        data.db = self.db;
+        data
     }
 
     fn kind(&self) -> Kind {

@@ -1,6 +1,6 @@
 //! The rules of waiting on a model of a node that applies its log late.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use oarlock_keyspace::commands::DATA_COMMANDS;
 use oarlock_keyspace::{Bytes, Protocol};
@@ -15,6 +15,10 @@ fn blpop(keys: &[usize]) -> WaitingCall {
         ["blpop"].into_iter().chain(names).chain(["0"]).map(Bytes::from).collect();
     let command = DATA_COMMANDS.resolve(&arguments).unwrap();
     WaitingCall::of(command, &arguments, 0, Protocol::Resp2).unwrap()
+}
+
+fn elements(elements: usize) -> Supply {
+    Supply { elements, last_id: None }
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -53,7 +57,7 @@ impl Model {
     fn apply(&mut self) {
         let Some((key, len)) = self.unapplied.pop_front() else { return };
         let position = blpop(&[key]).keys().next().unwrap().position();
-        self.waiters.on_write(position, |_| len, |bell| _ = self.rung.insert(*bell));
+        self.waiters.on_write(position, |_| elements(len), |bell| _ = self.rung.insert(*bell));
     }
 
     fn leave(&mut self, number: usize, has_taken: bool) {
@@ -127,7 +131,7 @@ fn a_new_waiter_only_probes_after_the_node_has_missed_writes() {
     let call = blpop(&[0]);
     let mut waiters = Waiters::default();
     waiters.join(&call, false, ());
-    waiters.on_write(call.keys().next().unwrap().position(), |_| 5, |()| {});
+    waiters.on_write(call.keys().next().unwrap().position(), |_| elements(5), |()| {});
     assert_eq!(waiters.join(&call, false, ()).1, Attempt::Take);
 
     // A snapshot may have skipped the pops of all five elements.

@@ -89,7 +89,7 @@ impl Blocked {
         Self {
             id,
             deadline: call.timeout().and_then(|timeout| now.checked_add(timeout)),
-            call,
+            call: call.with_refresh(),
             bytes,
             waiter,
             next: Some(attempt),
@@ -186,6 +186,7 @@ impl Blocked {
     ) -> Outcome<'a> {
         let answer = match result {
             Ok(answer) => answer,
+            Err(_) if self.call.is_refreshing() => &Answer::Nil,
             Err(error) => return Outcome::GivesUp(Err(error)),
         };
         match self.call.on_answer(answer) {

@@ -1,7 +1,7 @@
 //! How a conversation takes its next command, checks it, and decides who executes it.
 
 use oarlock_keyspace::Level;
-use oarlock_keyspace::commands::{Arguments, CommandError, Flag, WaitingCall};
+use oarlock_keyspace::commands::{Arguments, CommandError, WaitingCall};
 
 use super::admission::NotAdmitted;
 use super::input::Input;
@@ -79,7 +79,7 @@ impl Conversation {
             let name = command.name.replace('|', " ").to_uppercase();
             return reject(CommandError::new(format!("{name} is not available: {why}")));
         }
-        if command.has(Flag::DenyOom)
+        if command.needs_room_at(Level::HIGHEST, &arguments)
             && let Err(error) = self.front.check_address_space()
         {
             return reject(error);

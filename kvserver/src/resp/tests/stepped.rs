@@ -10,7 +10,7 @@ use crate::resp::connection::permit::{Permit, Purpose};
 use crate::resp::connection::{ClientSocket, Phase, unread_bytes};
 use crate::resp::conversation::{Conversation, Next};
 use crate::resp::event_queue::poller::{Poller, Ready};
-use crate::resp::event_queue::{Entrance, EventQueue};
+use crate::resp::event_queue::{ClientHandle, Entrance, EventQueue};
 use crate::resp::serving::memory::LoopHandle;
 use crate::resp::serving::{Driver, PortState};
 
@@ -34,8 +34,13 @@ pub(super) fn wait_until(has_arrived: impl Fn() -> bool) {
 
 /// Like [`socket_pair`], for a Redis client of `front`.
 fn connect(front: &Arc<FrontEnd>) -> (TcpStream, ClientSocket) {
+    connect_with(front, None)
+}
+
+fn connect_with(front: &Arc<FrontEnd>, handle: Option<ClientHandle>) -> (TcpStream, ClientSocket) {
     let (client, mut socket) = socket_pair();
-    let conversation = Conversation::new(Arc::clone(front), front.add_client(None, None).unwrap());
+    let conversation =
+        Conversation::new(Arc::clone(front), front.add_client(None, handle).unwrap());
     socket.phase = Phase::Active(Box::new(conversation));
     (client, socket)
 }
@@ -122,4 +127,38 @@ fn a_pop_makes_no_further_attempt_if_its_user_loses_the_right_during_one() {
         let next = advance(&mut socket, now);
         assert!(matches!(next, Next::Close), "{change}: {next:?}");
     }
+}
+
+#[test]
+fn a_subscription_fails_if_its_node_lags_but_not_if_earlier_messages_take_long() {
+    for is_lagging in [false, true] {
+        let TestClient { front, store, .. } = TestClient::at_highest_level();
+        store.state.lock().catching_up = is_lagging.then(Vec::new);
+        let handle =
+            ClientHandle { events: EventQueue::new(Poller::new().unwrap()).into(), token: 0 };
+        let (_client, mut socket) = connect_with(&front, Some(handle));
+        let now = Instant::now();
+        socket.feed(b"SUBSCRIBE quiet\r\n", &front, now);
+        assert!(matches!(advance(&mut socket, now), Next::Sleeps));
+
+        let next = advance(&mut socket, now + Duration::from_secs(10));
+        assert_eq!(matches!(next, Next::Sleeps), !is_lagging, "{next:?}");
+    }
+}
+
+#[test]
+fn a_consumer_waits_on_if_the_disks_have_no_room_for_its_idle_time() {
+    let mut admin = TestClient::at_highest_level();
+    admin.check_dialogue("XGROUP CREATE s g 0 MKSTREAM; XGROUP CREATECONSUMER s g c => +OK :1");
+    admin.store.state.lock().passed = Duration::from_secs(60);
+    let (_client, mut socket) = connect(&admin.front);
+    let now = Instant::now();
+    socket.feed(b"XREADGROUP GROUP g c BLOCK 0 STREAMS s >\r\n", &admin.front, now);
+    let Next::Ask(probe) = advance(&mut socket, now) else { panic!("there is no probe") };
+    let answers = admin.store.execute_now(probe.ops.into_vec()).unwrap();
+    assert!(socket.answer(Ok(&answers), Duration::ZERO, now).is_none());
+
+    assert!(matches!(advance(&mut socket, now), Next::Ask(write) if !write.ops[0].is_read()));
+    assert!(socket.answer(Err(&ExecuteError::NoSpace), Duration::ZERO, now).is_none());
+    assert!(matches!(advance(&mut socket, now), Next::Sleeps));
 }

@@ -192,3 +192,26 @@ fn a_conversation_without_a_socket_waits_too() {
     producer.send_lines("RPUSH q a");
     assert_eq!(worker.join().unwrap(), popped("q", "a"));
 }
+
+#[test]
+fn each_consumer_that_takes_an_entry_wakes_the_next_and_a_reader_of_later_ids_sleeps() {
+    let port = Port::at_highest_level(1);
+    let mut producer = port.connect();
+    exchange(&mut producer, "XGROUP CREATE s g 0 MKSTREAM\r\n", "+OK\r\n");
+    let entry = |id| format!("*1 *2 $1 s *1 *2 $3 {id}-0 *2 $1 f $1 v ").replace(' ', "\r\n");
+
+    let consume = "XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS s >";
+    let consumers = [1, 2].map(|nth| (nth, port.waiter(nth, consume)));
+    exchange(&mut producer, "XADD s 1 f v\r\nXADD s 2 f v\r\n", "$3\r\n1-0\r\n$3\r\n2-0\r\n");
+    for (nth, mut consumer) in consumers {
+        expect_replies(&mut consumer, &entry(nth));
+    }
+
+    let mut reader = port.waiter(1, "XREAD BLOCK 0 STREAMS s 8");
+    port.store.state.lock().requests.clear();
+    for id in 3..=9 {
+        exchange(&mut producer, &format!("XADD s {id} f v\r\n"), &format!("$3\r\n{id}-0\r\n"));
+    }
+    expect_replies(&mut reader, &entry(9));
+    assert_eq!(port.store.state.lock().requests.iter().sum::<usize>(), 7 + 1, "it reads once");
+}
