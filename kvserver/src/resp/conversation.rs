@@ -220,6 +220,9 @@ impl Conversation {
             self.state.is_closing = true;
             return None;
         }
+
+        let is_refresh = self.blocked.as_ref().is_some_and(|it| it.call().is_refreshing());
+        let result = if is_refresh { Ok(result.unwrap_or(&[Answer::Nil])) } else { result };
         self.closes_after_burst |= result.is_err_and(|error| self.hangs_up_after(error));
 
         let sent = match sent {

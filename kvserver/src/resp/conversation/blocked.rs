@@ -64,7 +64,7 @@ pub(super) struct Blocked {
     is_next_owed: bool,
     /// What the last attempt has found.
     finding: Finding,
-    /// Whether the command has slept since that attempt.
+    /// Whether the command has slept or refreshed its consumer since it last looked.
     is_finding_old: bool,
     deadline: Option<Instant>,
     /// Until then the command makes no attempt, unless it times out.
@@ -186,9 +186,9 @@ impl Blocked {
     ) -> Outcome<'a> {
         let answer = match result {
             Ok(answer) => answer,
-            Err(_) if self.call.is_refreshing() => &Answer::Nil,
             Err(error) => return Outcome::GivesUp(Err(error)),
         };
+        let has_looked = !self.call.is_refreshing();
         match self.call.on_answer(answer) {
             Finding::Reply => {
                 let error_code = error_code_of(answer);
@@ -202,7 +202,7 @@ impl Blocked {
             finding => {
                 self.next = self.waiter.next_attempt(finding);
                 self.finding = finding;
-                self.is_finding_old = false;
+                self.is_finding_old = !has_looked;
                 self.is_next_owed = finding != Finding::Nothing;
                 Outcome::GoesOn
             }

@@ -147,18 +147,22 @@ fn a_subscription_fails_if_its_node_lags_but_not_if_earlier_messages_take_long()
 }
 
 #[test]
-fn a_consumer_waits_on_if_the_disks_have_no_room_for_its_idle_time() {
+fn a_consumer_waits_on_if_the_write_of_its_idle_time_is_refused() {
     let mut admin = TestClient::at_highest_level();
     admin.check_dialogue("XGROUP CREATE s g 0 MKSTREAM; XGROUP CREATECONSUMER s g c => +OK :1");
     admin.store.state.lock().passed = Duration::from_secs(60);
     let (_client, mut socket) = connect(&admin.front);
     let now = Instant::now();
-    socket.feed(b"XREADGROUP GROUP g c BLOCK 0 STREAMS s >\r\n", &admin.front, now);
+    socket.feed(b"XREADGROUP GROUP g c BLOCK 100 STREAMS s >\r\nINCR n\r\n", &admin.front, now);
     let Next::Ask(probe) = advance(&mut socket, now) else { panic!("there is no probe") };
     let answers = admin.store.execute_now(probe.ops.into_vec()).unwrap();
     assert!(socket.answer(Ok(&answers), Duration::ZERO, now).is_none());
 
     assert!(matches!(advance(&mut socket, now), Next::Ask(write) if !write.ops[0].is_read()));
-    assert!(socket.answer(Err(&ExecuteError::NoSpace), Duration::ZERO, now).is_none());
-    assert!(matches!(advance(&mut socket, now), Next::Sleeps));
+    assert!(socket.answer(Err(&ExecuteError::Busy), Duration::ZERO, now).is_none());
+
+    let late = now + Duration::from_secs(1);
+    assert!(matches!(advance(&mut socket, late), Next::Ask(probe) if probe.ops[0].is_read()));
+    assert!(socket.answer(Ok(&answers), Duration::ZERO, late).is_none());
+    assert!(matches!(advance(&mut socket, late), Next::Ask(_)), "the next command is executed");
 }
