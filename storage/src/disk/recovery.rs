@@ -212,16 +212,23 @@ fn assemble(
         Err(files.damaged(&name, 0, what))
     };
 
+    let floor = replay.state.floor();
+    if floor > base.index {
+        return contradiction(format!("{base} lies before the previous snapshot, at {floor}"));
+    }
     if base.index < start || base.index > end {
         return contradiction(format!("{base} is outside the log, {} to {end}", start + 1));
     }
 
     let mut entries = std::mem::take(&mut replay.entries);
     let covered = usize::try_from(base.index - start).expect("no more than there are entries");
-    if let Some(last) = entries.drain(..covered).next_back()
-        && last.id != base
-    {
-        return contradiction(format!("the log has {} where the snapshot has {base}", last.id));
+    let last_covered = entries.drain(..covered).next_back().map(|entry| entry.id);
+    let at_start = replay.start_term.map(|term| EntryId::new(start, term));
+    if let Some(found) = last_covered.or(at_start).filter(|found| *found != base) {
+        return contradiction(format!("the log has {found} where the snapshot has {base}"));
+    }
+    if let Some(first) = entries.first().filter(|first| first.id.term < base.term) {
+        return contradiction(format!("the log has {} after the snapshot's {base}", first.id));
     }
 
     let hard_state = replay.state.hard_state;

@@ -72,6 +72,24 @@ fn a_segments_head_must_agree_with_the_segments_before_it() {
 }
 
 #[test]
+fn a_first_head_is_refused_if_the_log_would_not_open_a_second_time() {
+    let reference = SimFs::new();
+    drop(open(&reference).unwrap());
+    let head = blocks(&reference).into_iter().find(|it| it.name.starts_with("wal-")).unwrap();
+
+    // The last term, and the highest byte of the first batch's number.
+    for (field, cause) in [(80, "has 0@255 where the snapshot has 0@0"), (63, "no log reaches")] {
+        let mut contents = reference.contents();
+        let content = contents.get_mut(&head.name).unwrap();
+        content[field] = u8::MAX;
+        head.fix_crc(content);
+
+        let text = open(&SimFs::holding(&contents)).err().expect(cause).to_string();
+        assert!(text.contains(cause), "{text}");
+    }
+}
+
+#[test]
 fn false_fields_with_true_checksums_never_panic() {
     let mut random = fastrand::Rng::with_seed(1);
     let mut tried = 0;

@@ -268,7 +268,7 @@ impl<'a> Reader<'a> {
 
     fn check_continues(&mut self, head: &SegmentHead) -> Result<(), StorageError> {
         let files = self.files;
-        let (Some(before), Some(replay)) = (self.closed.last(), &self.log) else {
+        let (Some(before), Some(replay)) = (self.closed.last(), &mut self.log) else {
             self.log = Some(Replay::new(head.state));
             return Ok(());
         };
@@ -280,8 +280,11 @@ impl<'a> Reader<'a> {
         }
 
         // The replay may not know the last entry's term, if that entry was in a purged segment.
-        let mut state = replay.state;
-        state.last_term = state.last_term.or(head.state.last_term);
+        if replay.state.last_term.is_none() {
+            replay.state.last_term = head.state.last_term;
+            replay.start_term = head.state.last_term;
+        }
+        let state = replay.state;
         if head.first_batch != next_batch || head.previous_chain != chain || head.state != state {
             let name = segment::name(head.number);
             return Err(files.damaged(&name, 0, "it does not continue the segment before it"));

@@ -18,6 +18,9 @@ use crate::format::{
 };
 use crate::{Entry, StorageError};
 
+/// A segment that begins beyond this is damaged. So the numbers of further batches cannot overflow.
+const BATCH_NUMBER_MAX: u64 = 1_000_000_000_000_000_000;
+
 /// A log of at least this size is read by [`THREADS_MAX`] threads.
 const THREADED_BYTES_MIN: u64 = 32 << 20;
 const THREADS_MAX: usize = 2;
@@ -206,6 +209,11 @@ impl SegmentReader<'_> {
 
         if head.number != number {
             let what = format!("it is segment {}, under another name", head.number);
+            return Err(files.damaged(&name, 0, what));
+        }
+
+        if head.first_batch > BATCH_NUMBER_MAX {
+            let what = format!("it begins with batch {}, which no log reaches", head.first_batch);
             return Err(files.damaged(&name, 0, what));
         }
 
