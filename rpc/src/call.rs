@@ -2,7 +2,7 @@
 //! [`Completion`] or [`Call`] handle that receives the result.
 
 use std::fmt;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::denial::Denial;
 use crate::promise::{Awaited, promise};
@@ -94,7 +94,10 @@ pub trait End: Send + Sync + 'static {
 /// The callback that receives the result of a call.
 ///
 /// It runs exactly once. If the completion is dropped unused, the callback gets `None`.
-pub struct Completion(Option<Callback>);
+pub struct Completion {
+    callback: Option<Callback>,
+    pub(crate) is_patient: bool,
+}
 
 type Callback = Box<dyn FnOnce(Verdict) + Send>;
 
@@ -113,7 +116,19 @@ impl Completion {
 
     /// A completion that runs `f` with the outcome, or with the denial.
     pub fn with_denial(f: impl FnOnce(Result<Option<Vec<u8>>, Denial>) + Send + 'static) -> Self {
-        Self(Some(Box::new(f)))
+        Self { callback: Some(Box::new(f)), is_patient: false }
+    }
+
+    /// How long a [patient](Self::patient) call waits.
+    #[doc(hidden)]
+    pub const PATIENCE: Duration = Duration::from_secs(600);
+
+    /// Lets the call outlast the time-out of its end, for a caller that has a deadline of its own.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn patient(mut self) -> Self {
+        self.is_patient = true;
+        self
     }
 
     /// Delivers the reply.
@@ -123,7 +138,7 @@ impl Completion {
 
     /// Delivers the result: a reply, or `None`.
     pub fn complete(mut self, outcome: Option<Vec<u8>>) {
-        if let Some(f) = self.0.take() {
+        if let Some(f) = self.callback.take() {
             f(Ok(outcome));
         }
     }
@@ -131,7 +146,7 @@ impl Completion {
     /// Tells the caller that the call was not executed, and why it should not try again. A caller of
     /// an earlier release gets `None`.
     pub fn deny(mut self, denial: Denial) {
-        if let Some(f) = self.0.take() {
+        if let Some(f) = self.callback.take() {
             f(Err(denial));
         }
     }
@@ -139,7 +154,7 @@ impl Completion {
 
 impl Drop for Completion {
     fn drop(&mut self) {
-        if let Some(f) = self.0.take() {
+        if let Some(f) = self.callback.take() {
             f(Ok(None));
         }
     }

@@ -28,6 +28,10 @@ use serde::{Deserialize, Serialize};
 /// The upper bound for every type's [`Wire::MAX_BYTES`].
 pub const MAX_BYTES: usize = 64 << 20;
 
+/// The size limit of the few types that [are long](Wire::IS_LONG).
+#[doc(hidden)]
+pub const LONG_BYTES_MAX: usize = 2047 << 20;
+
 /// The first size of the buffer for a value whose type gives no estimate.
 const LEN_HINT_DEFAULT: usize = 256;
 
@@ -55,6 +59,11 @@ pub trait Wire: Serialize + DeserializeOwned {
     /// The size limit of an encoded value in a message or log entry, including the schema byte. A
     /// state machine's snapshot has no limit.
     const MAX_BYTES: usize = 1 << 20;
+
+    /// Whether the limit is [`LONG_BYTES_MAX`] instead, because the type's users keep limits of their own. Only
+    /// replies and the calls of peers can be that long.
+    #[doc(hidden)]
+    const IS_LONG: bool = false;
 
     /// The estimated encoded size, used to allocate the buffer. It is not a limit.
     fn len_hint(&self) -> usize {
@@ -208,7 +217,7 @@ fn append_as<T: Wire>(
 ) -> Result<(), CodecError> {
     let type_name = std::any::type_name::<T>();
     let begin = bytes.len();
-    bytes.reserve(len_hint.min(T::MAX_BYTES));
+    bytes.reserve(len_hint.min(limit_of::<T>()));
     bytes.push(T::SCHEMA);
     bincode::serde::encode_into_std_write(value, bytes, CONFIG)
         .map_err(|e| CodecError::Malformed { type_name, reason: e.to_string() })?;
@@ -285,8 +294,12 @@ pub fn decode_as<'a, T: Wire, V: Deserialize<'a>>(bytes: &'a [u8]) -> Result<V, 
     Ok(value.0)
 }
 
+fn limit_of<T: Wire>() -> usize {
+    if T::IS_LONG { LONG_BYTES_MAX } else { T::MAX_BYTES.min(MAX_BYTES) }
+}
+
 fn check_len<T: Wire>(len: usize) -> Result<(), CodecError> {
-    let limit = T::MAX_BYTES.min(MAX_BYTES);
+    let limit = limit_of::<T>();
     if len > limit && !IS_OF_STATE.get() {
         return Err(CodecError::TooLarge { type_name: std::any::type_name::<T>(), len, limit });
     }

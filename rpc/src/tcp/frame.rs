@@ -1,6 +1,6 @@
 //! The layout of a frame. It does no I/O.
 
-use crate::codec::MAX_BYTES;
+use crate::codec::{LONG_BYTES_MAX, MAX_BYTES};
 
 /// The size of the length and the checksum, which precede every frame's body.
 pub(crate) const PREFIX_LEN: usize = 8;
@@ -9,7 +9,10 @@ const BODY_LEN_MIN: usize = 9;
 /// The longest name of a method, in bytes: its length travels in one byte.
 const METHOD_LEN_MAX: usize = u8::MAX as usize;
 /// The longest body a frame may claim, in bytes.
-pub(crate) const BODY_LEN_MAX: usize = MAX_BYTES + BODY_LEN_MIN + 1 + METHOD_LEN_MAX;
+pub(crate) const BODY_LEN_MAX: usize = LONG_BYTES_MAX + BODY_LEN_MIN + 1 + METHOD_LEN_MAX;
+/// The longest frame of a caller that is no peer.
+pub(crate) const CLIENT_FRAME_LEN_MAX: usize =
+    PREFIX_LEN + MAX_BYTES + BODY_LEN_MIN + 1 + METHOD_LEN_MAX;
 
 const REQUEST: u8 = 1;
 const REPLY: u8 = 2;
@@ -81,10 +84,10 @@ fn encode(
     method_fields: &[&[u8]],
     payload: &[u8],
 ) -> Result<Vec<u8>, FrameError> {
-    if payload.len() > MAX_BYTES {
+    if payload.len() > LONG_BYTES_MAX {
         let len = payload.len();
         return Err(FrameError(format!(
-            "a payload of {len} bytes, more than the {MAX_BYTES} allowed"
+            "a payload of {len} bytes, more than the {LONG_BYTES_MAX} allowed"
         )));
     }
 
@@ -188,7 +191,7 @@ mod tests {
         assert_eq!(frame_len(&[0xFF; 3]), Ok(None));
         assert_eq!(
             frame_len(&[0xFF; 4]),
-            Err(FrameError("a frame of 4294967295 bytes, but one has 9 to 67109129".to_owned()))
+            Err(FrameError("a frame of 4294967295 bytes, but one has 9 to 2146435337".to_owned()))
         );
         let one_too_many = u32::try_from(BODY_LEN_MAX + 1).unwrap();
         assert!(frame_len(&one_too_many.to_le_bytes()).is_err());
@@ -223,7 +226,7 @@ mod tests {
         let name = "m".repeat(256);
         assert!(request(1, &name, b"").unwrap_err().0.contains("256 bytes"));
         assert!(request(1, &name[..255], b"").is_ok());
-        assert!(reply(1, &vec![0; MAX_BYTES + 1]).unwrap_err().0.contains("67108865 bytes"));
+        assert!(reply(1, &vec![0; LONG_BYTES_MAX + 1]).unwrap_err().0.contains("2146435073 bytes"));
     }
 
     /// The result of parsing these bytes; `None` if more are needed.

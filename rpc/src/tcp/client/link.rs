@@ -33,6 +33,8 @@ struct State {
     /// The calls in flight, by id. All have the same time-out, so they expire in the order of their
     /// ids, give or take the time it takes to start a call.
     calls: BTreeMap<u64, InFlight>,
+    /// The calls up to this id have passed that time-out. Only [patient](Completion::patient) ones are left.
+    overdue_through: Option<u64>,
 }
 
 enum Phase {
@@ -80,6 +82,26 @@ impl Phase {
 }
 
 impl State {
+    /// Removes a call that has timed out, or else gives the next deadline.
+    fn take_expired(&mut self, now: Instant) -> Result<InFlight, Option<Instant>> {
+        let is_connected = matches!(self.phase, Phase::Connected(_));
+        let mut next = None;
+        for (&id, call) in self.calls.range_mut(self.overdue_through.map_or(0, |id| id + 1)..) {
+            if call.deadline > now || !call.done.is_patient || !is_connected {
+                next = Some((call.deadline, id));
+                break;
+            }
+            call.deadline += Completion::PATIENCE;
+            self.overdue_through = Some(id);
+        }
+
+        let oldest = self.calls.first_key_value().map(|(&id, call)| (call.deadline, id));
+        match next.into_iter().chain(oldest).min() {
+            Some((deadline, id)) if deadline <= now => self.calls.remove(&id).ok_or(None),
+            earliest => Err(earliest.map(|(deadline, _)| deadline)),
+        }
+    }
+
     /// Ends the pause. The new dial holds the inquiries that have waited for it.
     fn dial_again(&mut self) {
         let to_hold = |(&call_id, call): (&u64, &mut InFlight)| {
@@ -98,7 +120,7 @@ impl Link {
             Lane::Urgent => Phase::dialling(),
             Lane::Bulk => Phase::Unused,
         };
-        let state = State { phase, calls: BTreeMap::new() };
+        let state = State { phase, calls: BTreeMap::new(), overdue_through: None };
         Self { lane, options, timer, state: Mutex::new(state), changed: Condvar::new() }
     }
 
@@ -172,11 +194,10 @@ impl Link {
     pub(crate) fn expire(&self, now: Instant) -> Option<Instant> {
         loop {
             let mut state = self.state.lock();
-            let first = state.calls.first_entry()?;
-            if first.get().deadline > now {
-                return Some(first.get().deadline);
-            }
-            let call = first.remove();
+            let call = match state.take_expired(now) {
+                Ok(call) => call,
+                Err(next_deadline) => return next_deadline,
+            };
             drop(state);
             call.done.complete(None);
         }
@@ -216,7 +237,7 @@ impl Link {
         // The cork keeps `send` from writing to the socket under this lock.
         let cork = out.cork();
         let mut state = self.state.lock();
-        let State { phase, calls } = &mut *state;
+        let State { phase, calls, .. } = &mut *state;
         let Phase::Dialling { held, waits_for, .. } = phase else { return false };
         let waited_for = waits_for.take();
         let mut refused = Vec::new();

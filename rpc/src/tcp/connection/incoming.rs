@@ -28,6 +28,8 @@ const GUEST_SILENCE_MAX: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Remote {
     Server,
+    Peer,
+    /// A caller that is no member of the cluster.
     Caller,
     /// A caller that has not authenticated.
     Guest,
@@ -50,6 +52,8 @@ pub(crate) enum ReadError {
     Changed,
     #[error("it has not authenticated, and has been silent for too long or has sent too much")]
     GuestLimit,
+    #[error("a frame that is longer than that of a client may be")]
+    ClientLimit,
 }
 
 /// A connection's incoming bytes, decrypted if the connection is encrypted.
@@ -103,6 +107,9 @@ pub(crate) fn read_frames(
         loop {
             if is_guest && incoming.next_len().is_some_and(|len| len > GUEST_FRAME_LEN_MAX) {
                 return ReadError::GuestLimit;
+            }
+            if remote == Remote::Caller && incoming.next_len() > Some(frame::CLIENT_FRAME_LEN_MAX) {
+                return ReadError::ClientLimit;
             }
             match handle_batch(&mut incoming, out, &mut on_frame) {
                 Ok(true) => {}

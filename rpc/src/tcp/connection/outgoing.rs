@@ -15,6 +15,7 @@ use oarlock_sync::threads::Thread;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::write_buffer::WriteBuffer;
+use crate::codec::MAX_BYTES;
 use crate::tcp::encryption::halves::Sealer;
 use crate::tcp::socket;
 
@@ -47,6 +48,8 @@ struct State {
     buffer: Option<WriteBuffer>,
     /// How many bytes of frames are in the queue and in the buffer.
     unsent: usize,
+    /// The length of one frame that alone exceeds the limit of unsent bytes, and so does not count for it.
+    exempt: usize,
     closed: bool,
 }
 
@@ -55,7 +58,8 @@ impl Outgoing {
     /// encrypts them if there is a `sealer`.
     pub(crate) fn new(stream: TcpStream, sealer: Option<Sealer>, unsent_max: usize) -> Self {
         let buffer = Some(WriteBuffer::new(sealer));
-        let state = Mutex::new(State { queue: Vec::new(), buffer, unsent: 0, closed: false });
+        let state =
+            Mutex::new(State { queue: Vec::new(), buffer, unsent: 0, exempt: 0, closed: false });
         Self { stream, unsent_max, state, work: Condvar::new(), room: Condvar::new() }
     }
 
@@ -77,7 +81,10 @@ impl Outgoing {
 
     fn send_within(&self, frame: Vec<u8>, unsent_max: usize) -> bool {
         let mut state = self.state.lock();
-        if state.closed || state.unsent >= unsent_max {
+        if state.unsent < self.unsent_max {
+            state.exempt = if frame.len() > MAX_BYTES { frame.len() } else { 0 };
+        }
+        if state.closed || state.unsent.saturating_sub(state.exempt) >= unsent_max {
             return false;
         }
 

@@ -84,7 +84,10 @@ pub(crate) fn serve(shared: &Shared, id: u64, stream: Stream, remote: SocketAddr
     }
 
     match end {
-        ReadError::Frame(_) | ReadError::Direction | ReadError::Changed => {
+        ReadError::Frame(_)
+        | ReadError::ClientLimit
+        | ReadError::Direction
+        | ReadError::Changed => {
             log::warn!(target: "NETW", "closed the connection of {}: {end}", Dialer(remote, hello));
         }
         _ => log::debug!(target: "NETW", "{} is gone: {end}", Dialer(remote, hello)),
@@ -123,7 +126,11 @@ fn serve_requests(
     let out = Arc::new(Outgoing::new(socket, sealer, shared.options.unsent_bytes_max));
     let _writer = spawn_writer(&out, shared.thread_name("out"))?;
     let mut unknown_logged = false;
-    let caller = if *is_guest { Remote::Guest } else { Remote::Caller };
+    let caller = match hello.role {
+        _ if *is_guest => Remote::Guest,
+        Role::Peer => Remote::Peer,
+        Role::Client => Remote::Caller,
+    };
     Ok(read_frames(&out, opener, caller, |frame| {
         let Frame::Request { call_id, method, args } = frame else {
             return Err(ReadError::Direction);
