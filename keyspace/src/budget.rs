@@ -5,18 +5,24 @@
 //! script pays steps for them.
 //!
 //! In a [`Batch`](crate::Batch) each command or transaction has a budget of its own. The operations of
-//! any other request share one.
+//! any other request share one. A budget for a long command grows by its [`credit`].
 //!
 //! The budget also tells [`large_work`] how much memory the request takes. That may make the applier
 //! wait for those of other groups, and changes no result.
 
-use std::cell::Cell;
+pub(crate) mod credit;
+
+use std::cell::{Cell, RefCell};
 
 use oarlock_sync::large_work;
 
+use self::credit::{Amount, Seen};
 use crate::level::prices::{Cost, Work};
 use crate::level::{Level, Rules};
-use crate::operation::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, OpError};
+use crate::operation::{
+    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, KEY_BYTES_MAX, OpError, VALUE_BYTES_MAX,
+};
+use crate::size_limits::SizeLimits;
 
 /// The steps of a trial: 5 ms.
 const TRIAL_STEPS: u64 = 250_000;
@@ -49,6 +55,13 @@ const SHARED_SCRIPTS: u64 = 4;
 /// clients do not fail behind endless ones.
 const SHARED_STEPS_MIN: u64 = 10_000;
 
+/// Between two of its commands a script may use this fraction of its credit. So an endless loop after a long read
+/// ends well before the credit does.
+const IDLE_CREDIT_DIVISOR: u64 = 4;
+
+/// The table of the records that a command has seen may take this fraction of the command's memory in addition.
+const SEEN_DIVISOR: usize = 4;
+
 /// The size of a budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Allowance {
@@ -77,12 +90,22 @@ pub(crate) struct Budget {
     /// Whether a script has ended, or could not begin, for want of steps.
     pub(crate) is_out_of_steps: bool,
     answer_bytes_max: usize,
-    work_max: Cost,
-    rules: &'static Rules,
+    work_max: Cell<Cost>,
+    pub(crate) rules: &'static Rules,
+    pub(crate) limits: SizeLimits,
+    /// Present while the budget earns credit.
+    earning: Option<Box<Earning>>,
     /// The position of the unit in its request.
     position: usize,
     /// The memory that the earlier units of the request have taken.
     earlier_memory_bytes: usize,
+}
+
+#[derive(Clone, Debug)]
+struct Earning {
+    seen: RefCell<Seen>,
+    credit: Cell<Cost>,
+    steps_max: usize,
 }
 
 /// What the units of a batch have used so far.
@@ -112,8 +135,8 @@ impl Spent {
 
 impl Budget {
     /// The budget that all operations of a request share.
-    pub(crate) fn shared(rules: &'static Rules) -> Self {
-        Self::of_unit(Allowance::Shared, rules, 0)
+    pub(crate) fn shared(rules: &'static Rules, limits: SizeLimits) -> Self {
+        Self::of_unit(Allowance::Shared, rules, limits, 0)
     }
 
     /// A budget without limits, for work outside a request: reading or writing a file.
@@ -122,14 +145,23 @@ impl Budget {
         Self {
             answer_bytes_left: answer_bytes_max.into(),
             answer_bytes_max,
-            work_max: Cost { steps: usize::MAX, bytes: usize::MAX },
-            ..Self::shared(Level::TWO.rules())
+            work_max: Cost { steps: usize::MAX, bytes: usize::MAX }.into(),
+            ..Self::shared(Level::TWO.rules(), SizeLimits::CEILING)
         }
     }
 
     /// The budget of the unit whose first operation is at `position` in its request.
-    pub(crate) fn of_unit(allowance: Allowance, rules: &'static Rules, position: usize) -> Self {
+    pub(crate) fn of_unit(
+        allowance: Allowance,
+        rules: &'static Rules,
+        limits: SizeLimits,
+        position: usize,
+    ) -> Self {
         let (answer_bytes_max, work_max) = match allowance {
+            Allowance::Shared | Allowance::Full if rules.gives_credit => {
+                let bytes = rules.work_max.bytes.min(limits.work_bytes);
+                (limits.reply_bytes, Cost { bytes, ..rules.work_max })
+            }
             Allowance::Shared | Allowance::Full => (ANSWER_BYTES_MAX, rules.work_max),
             Allowance::Trial => (ANSWER_BYTES_MAX, TRIAL_WORK),
             Allowance::Minimal => (MINIMAL_ANSWER_BYTES, MINIMAL_WORK),
@@ -141,8 +173,10 @@ impl Budget {
             script_steps: 0,
             is_out_of_steps: false,
             answer_bytes_max,
-            work_max,
+            work_max: work_max.into(),
             rules,
+            limits,
+            earning: None,
             position,
             earlier_memory_bytes: 0,
         }
@@ -153,16 +187,82 @@ impl Budget {
         Self { earlier_memory_bytes: spent.work_bytes + ANSWER_COPIES * spent.answer_bytes, ..self }
     }
 
-    /// The most steps that the next script may take, if one script alone may take `steps_max`.
+    /// The most steps that the next script may take, if one script alone may take `steps_max`. The bound rises
+    /// with the credit, and with the steps that the script has `taken` up to its latest command.
     #[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "only scripts take steps"))]
-    pub(crate) fn steps_left(&self, steps_max: u64) -> u64 {
+    pub(crate) fn steps_left(&self, steps_max: u64, taken: u64) -> u64 {
         let (total, least) = match self.allowance {
             Allowance::Shared => (SHARED_SCRIPTS * steps_max, SHARED_STEPS_MIN),
             Allowance::Full => (steps_max, 0),
             Allowance::Trial => (TRIAL_STEPS, 0),
             Allowance::Minimal => (0, 0),
         };
-        total.saturating_sub(self.script_steps).max(least).min(steps_max)
+        let credit = self.credit().steps as u64;
+        let usable_credit = credit.min(taken.saturating_add(credit / IDLE_CREDIT_DIVISOR));
+        (total + credit).saturating_sub(self.script_steps).max(least).min(steps_max + usable_credit)
+    }
+
+    /// The most memory that the values of a script may take now.
+    #[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "only scripts have a heap"))]
+    pub(crate) fn script_bytes_max(&self) -> usize {
+        (SizeLimits::FLOOR.script_bytes + self.credit().bytes).min(self.limits.script_bytes)
+    }
+
+    /// Lets the budget earn up to `steps_max` from now on, if its level gives credit.
+    pub(crate) fn begin_earning(&mut self, steps_max: u64) {
+        let steps_max = steps_max as usize;
+        let earning = || Earning { seen: RefCell::default(), credit: Cell::default(), steps_max };
+        self.earning = self.rules.gives_credit.then(earning).map(Box::new);
+    }
+
+    /// Earns the credit for the `amount` in the record at `position`, unless the command has seen that record.
+    #[inline]
+    pub(crate) fn earn_once(&self, position: u64, amount: impl FnOnce() -> Amount) {
+        if let Some(earning) = &self.earning
+            && earning.seen.borrow_mut().insert(position, self.limits.work_bytes / SEEN_DIVISOR)
+        {
+            self.earn(amount);
+        }
+    }
+
+    /// Notes that the command has written the record at `position`, which then earns nothing.
+    pub(crate) fn note_written(&self, position: u64) {
+        self.earn_once(position, || Amount::NOTHING);
+    }
+
+    #[inline]
+    pub(crate) fn earn(&self, amount: impl FnOnce() -> Amount) {
+        let Some(earning) = &self.earning else { return };
+        let worth = amount().worth();
+        let steps = (self.credit().steps + worth.steps).min(earning.steps_max);
+        let bytes = self.credit().bytes + worth.bytes;
+        earning.credit.set(Cost { steps, bytes });
+
+        let base = self.rules.work_max;
+        let bytes = (base.bytes + bytes).min(self.limits.work_bytes);
+        self.work_max.set(Cost { steps: base.steps + steps, bytes });
+    }
+
+    fn credit(&self) -> Cost {
+        self.earning.as_ref().map_or_else(Cost::default, |earning| earning.credit.get())
+    }
+
+    /// Takes back the charge for `bytes` of memory that the command has freed.
+    pub(crate) fn release(&self, bytes: usize) {
+        if self.rules.works_in_bulk {
+            self.spent.update(|spent| Cost { bytes: spent.bytes - bytes, ..spent });
+        }
+    }
+
+    /// Fails if the key or the value is too long to be stored.
+    pub(crate) fn check_lengths(&self, key: &[u8], value_len: usize) -> Result<(), OpError> {
+        if key.len() > KEY_BYTES_MAX {
+            return Err(OpError::KeyTooLong);
+        }
+        if value_len > self.limits.value_bytes {
+            return Err(OpError::ValueTooLong);
+        }
+        Ok(())
     }
 
     /// The cost of the work so far.
@@ -197,6 +297,10 @@ impl Budget {
 
     /// Charges the room and the time for copying `len` bytes of a value into a reply.
     pub(crate) fn charge_reply(&self, len: usize) -> Result<(), OpError> {
+        // A front end keeps room for the floor of a value only, unless its request takes a turn.
+        if len > VALUE_BYTES_MAX && self.allowance == Allowance::Trial && self.rules.gives_credit {
+            return Err(OpError::AnswerTooLarge);
+        }
         self.charge_answer(len)?;
         self.charge(Work::Reply { len })
     }
@@ -230,7 +334,7 @@ impl Budget {
 
     /// Fails if the request may begin no further scan.
     pub(crate) fn check_scan_allowed(&self) -> Result<(), OpError> {
-        if self.spent().steps >= self.rules.scan_begin_steps_max {
+        if self.spent().steps >= self.rules.scan_begin_steps_max + self.credit().steps {
             return Err(self.exceeded(OpError::TooManySteps));
         }
         Ok(())
@@ -239,7 +343,8 @@ impl Budget {
     /// Charges for one key that a scan has looked at.
     pub(crate) fn charge_scanned_key(&self, work: Work) -> Result<(), OpError> {
         self.count(work);
-        if self.spent().steps > self.work_max.steps.min(self.rules.scan_steps_max) {
+        let scan_steps_max = self.rules.scan_steps_max + self.credit().steps;
+        if self.spent().steps > self.work_max.get().steps.min(scan_steps_max) {
             return Err(self.exceeded(OpError::TooManySteps));
         }
         Ok(())
@@ -264,10 +369,10 @@ impl Budget {
     }
 
     fn check(&self, spent: Cost) -> Result<(), OpError> {
-        if spent.bytes > self.work_max.bytes {
+        if spent.bytes > self.work_max.get().bytes {
             return Err(self.exceeded(OpError::TooManyBytes));
         }
-        if spent.steps > self.work_max.steps {
+        if spent.steps > self.work_max.get().steps {
             return Err(self.exceeded(OpError::TooManySteps));
         }
         Ok(())
@@ -277,3 +382,6 @@ impl Budget {
         if self.rules.names_exceeded_work { error } else { OpError::AnswerTooLarge }
     }
 }
+
+#[cfg(all(test, feature = "scripts"))]
+mod tests;

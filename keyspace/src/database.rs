@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use crate::budget::Budget;
+use crate::budget::credit::Amount;
 use crate::bytes::{Bytes, LogEntry};
 use crate::clock::Clock;
 use crate::deliveries::record::Noting;
@@ -15,11 +16,15 @@ use crate::key::{Key, KeyRef, Kind, Value, space_begin};
 use crate::keyspace::{Keyspace, Savepoint};
 use crate::level::prices::Work;
 use crate::level::{Level, Rules};
-use crate::operation::{Condition, Expiry, KEY_BYTES_MAX, OpError, VALUE_BYTES_MAX};
+use crate::long_commands::Running;
+use crate::operation::{Condition, Expiry, Op, OpError};
 use crate::reply::{Items, Reply};
 
 /// A value that grows gets this fraction of its length as spare room, for the next `APPEND`.
 pub(crate) const SPARE_ROOM_DIVISOR: usize = 8;
+
+/// A command earns credit for this much of a value by finding it, and for more only by copying it.
+const GLANCE_BYTES: usize = 4096;
 
 /// The access of one request to the keys and values.
 pub struct Database<'a> {
@@ -72,8 +77,9 @@ impl<'a> Database<'a> {
     }
 
     fn new(access: Access<'a>, index: u64, entry: LogEntry<'a>, clock: Clock) -> Self {
+        let keyspace = access.keyspace();
         Self {
-            budget: Budget::shared(access.keyspace().level().rules()),
+            budget: Budget::shared(keyspace.level().rules(), keyspace.settings().size_limits()),
             access,
             entry,
             db: 0,
@@ -85,9 +91,10 @@ impl<'a> Database<'a> {
         }
     }
 
-    /// Whether this request may not add to the data, because that is larger than `maxmemory`.
-    pub(crate) fn is_over_maxmemory(&mut self) -> bool {
-        self.writable().is_some_and(Keyspace::is_over_maxmemory)
+    /// Begins `unit` as a command that may work for long.
+    pub(crate) fn begin_long<B: AsRef<[u8]>>(&mut self, unit: &[Op<B>]) -> Running {
+        self.budget.begin_earning(self.keyspace().settings().backlog_max_steps());
+        self.keyspace().long_commands.begin(unit)
     }
 
     pub(crate) fn keyspace(&self) -> &Keyspace {
@@ -133,7 +140,21 @@ impl<'a> Database<'a> {
 impl Database<'_> {
     /// The value of `key`, of any type, with its deadline.
     pub(crate) fn value(&self, key: &[u8]) -> Option<Value<&[u8]>> {
-        self.keyspace().get(&self.key(key))
+        self.find(&self.key(key))
+    }
+
+    /// Like [`value`](Self::value), for a key that has its position.
+    pub(crate) fn find(&self, key: &Key) -> Option<Value<&[u8]>> {
+        let value = self.keyspace().get(key)?;
+        self.budget.earn_once(key.position(), || Amount::key(value.bytes.len().min(GLANCE_BYTES)));
+        Some(value)
+    }
+
+    /// Earns the credit for all `len` bytes of the value of `key`. The inverse of a key's position stands for them.
+    pub(crate) fn earn_for_copy(&self, key: &[u8], len: usize) {
+        if len > GLANCE_BYTES {
+            self.budget.earn_once(!self.key(key).position(), || Amount { elements: 0, bytes: len });
+        }
     }
 
     pub(crate) fn exists(&self, key: &[u8]) -> bool {
@@ -197,7 +218,9 @@ impl Database<'_> {
     /// A copy of the string at `key` for a reply. Fails if the request's answers have no room for it.
     pub(crate) fn get_for_reply(&self, key: &[u8]) -> Result<Option<Bytes>, OpError> {
         let value = self.get(key)?;
-        self.budget.charge_reply(value.map_or(0, <[u8]>::len))?;
+        let len = value.map_or(0, <[u8]>::len);
+        self.earn_for_copy(key, len);
+        self.budget.charge_reply(len)?;
         Ok(value.map(Bytes::from))
     }
 
@@ -243,7 +266,7 @@ impl Database<'_> {
         value: &[u8],
         deadline: Option<u64>,
     ) -> Result<(), OpError> {
-        check_lengths(key, value.len())?;
+        self.budget.check_lengths(key, value.len())?;
         let bytes = Bytes::in_entry(value, self.entry);
         self.put_value(self.key(key), Value::new(Kind::String, bytes, deadline));
         Ok(())
@@ -304,7 +327,7 @@ impl Database<'_> {
         len_min: usize,
         change: impl FnOnce(&mut [u8]) -> T,
     ) -> Result<T, OpError> {
-        check_lengths(key, len_min)?;
+        self.budget.check_lengths(key, len_min)?;
         let key = self.key(key);
         let old = only_string(self.keyspace().get(&key))?;
         let exists = old.is_some();
@@ -328,7 +351,7 @@ impl Database<'_> {
         let old_len = old.bytes.len();
         let deadline = old.deadline;
         let len = old_len + suffix.len();
-        check_lengths(key.bytes(), len)?;
+        self.budget.check_lengths(key.bytes(), len)?;
         if old_len == 0 {
             return self.put(key.bytes(), suffix, deadline).map(|()| len);
         }
@@ -352,7 +375,7 @@ impl Database<'_> {
     /// Deletes `key` without a notification. Returns whether it existed.
     pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
         let key = self.key(key);
-        let exists = self.keyspace().get(&key).is_some();
+        let exists = self.find(&key).is_some();
         if exists {
             self.budget.count(Work::Write { len: key.bytes().len() });
             self.budget.count(Work::KeepKey { len: key.bytes().len() });
@@ -428,6 +451,10 @@ impl Database<'_> {
         if value.deadline.is_some() {
             self.budget.count(Work::Deadline { key_len: key.bytes().len() });
         }
+        self.budget.note_written(key.position());
+        if value.bytes.len() > GLANCE_BYTES {
+            self.budget.note_written(!key.position());
+        }
         let changed = self.keyspace().index_to_note(self.index);
         self.budget.count(Work::KeepKey { len: key.bytes().len() });
         self.count_messages(|keyspace| keyspace.notify_if_new(&key));
@@ -480,15 +507,4 @@ fn only_string(value: Option<Value<&[u8]>>) -> Result<Option<Value<&[u8]>>, OpEr
         Some(Value { kind: Kind::String, .. }) | None => Ok(value),
         Some(_) => Err(OpError::WrongType),
     }
-}
-
-/// Fails if the key or the value is too long to be stored.
-pub(crate) fn check_lengths(key: &[u8], value_len: usize) -> Result<(), OpError> {
-    if key.len() > KEY_BYTES_MAX {
-        return Err(OpError::KeyTooLong);
-    }
-    if value_len > VALUE_BYTES_MAX {
-        return Err(OpError::ValueTooLong);
-    }
-    Ok(())
 }

@@ -41,6 +41,21 @@ pub const DELIVERIES: u8 = GARBAGE + 1;
 /// The space that lists the collections which have expired while their slot was moving.
 pub const OVERDUE: u8 = DELIVERIES + 1;
 
+/// The space with the pieces of a request that is too long for one entry of the log.
+pub(crate) const PIECES: u8 = OVERDUE + 1;
+
+/// The space with one number at most: the size of the state for which the disks have room.
+pub(crate) const DISK_LIMIT: u8 = PIECES + 1;
+
+/// Another such space: the time before which no delivery is overdue.
+pub(crate) const DELIVERY_GRACE: u8 = DISK_LIMIT + 1;
+
+/// Another one, while the store is full: the size of the state when it became so.
+pub(crate) const FULL_SINCE: u8 = DELIVERY_GRACE + 1;
+
+/// Another one, while expiry pauses: the time at which the pause began.
+pub(crate) const EXPIRY_PAUSE: u8 = FULL_SINCE + 1;
+
 /// The space with the deadlines of database 0. Those of database `db` are in space `DEADLINES + db`.
 pub const DEADLINES: u8 = 32;
 
@@ -96,7 +111,7 @@ impl Key {
         Self { position, bytes: self.bytes.clone() }
     }
 
-    pub(crate) fn position(&self) -> u64 {
+    pub fn position(&self) -> u64 {
         self.position
     }
 
@@ -155,7 +170,7 @@ impl<'a> KeyRef<'a> {
     }
 
     pub(crate) fn slot(self) -> u16 {
-        (self.position >> SLOT_SHIFT) as u16 % SLOTS
+        slot_of(self.position)
     }
 
     /// The bytes of a client's key; `None` for one of the store's own records.
@@ -278,6 +293,11 @@ pub(crate) fn space_last(space: u8) -> u64 {
 /// The lowest position of a slot.
 pub(crate) fn slot_begin(db: u8, slot: u16) -> u64 {
     space_begin(db) | (u64::from(slot) << SLOT_SHIFT)
+}
+
+/// The slot of the key at `position`.
+pub fn slot_of(position: u64) -> u16 {
+    (position >> SLOT_SHIFT) as u16 % SLOTS
 }
 
 /// The positions of `slots` in a space; `None` if there are no such slots.

@@ -8,9 +8,12 @@
 //! removed later: each entry that moves the clock [sweeps](Keyspace::sweep) some expired keys. It
 //! also frees some chunks of deleted collections.
 
+pub(crate) mod fullness;
 pub(crate) mod moves;
+mod pieces;
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use oarlock_sync::large_work;
 
@@ -21,11 +24,12 @@ use crate::collection::garbage::Garbage;
 use crate::collection::header::CollectionId;
 use crate::events::{EventClass, Message};
 use crate::key::{
-    CHUNKS, DATABASES, DEADLINES, DELIVERIES, GARBAGE, Key, KeyRef, Record, SLOTS, Value,
+    CHUNKS, DATABASES, DEADLINES, DELIVERIES, EXPIRY_PAUSE, GARBAGE, Key, KeyRef, Record, Value,
     deadline_of, space_begin,
 };
 use crate::level::Level;
-use crate::settings::Settings;
+use crate::long_commands::LongCommands;
+use crate::settings::{MEMBER_MEMORY, Settings};
 use crate::tree::lsm::{self, LsmTree};
 use crate::tree::totals::{Total, Totals};
 use crate::watches::{self, Watches};
@@ -60,6 +64,9 @@ pub struct Keyspace {
     released_slots: Vec<Range<u16>>,
     /// Which keys were written lately.
     pub activity: Activity,
+    /// Which long command is being executed.
+    #[doc(hidden)]
+    pub long_commands: Arc<LongCommands>,
     level: Level,
     pub(crate) settings: Settings,
     pub(crate) watches: Watches,
@@ -125,7 +132,7 @@ impl Keyspace {
 
     /// Whether a value has not expired.
     pub(crate) fn is_alive(&self, value: &Value<&[u8]>) -> bool {
-        value.deadline.is_none_or(|deadline| self.clock.millis() <= deadline)
+        value.deadline.is_none_or(|deadline| self.expiry_millis() <= deadline)
     }
 
     /// Sets or deletes a key. The chunks of the old value become garbage, unless the new one has them.
@@ -176,6 +183,21 @@ impl Keyspace {
         self.note_written(key);
         self.tree.set_counting(true);
         self.tree.put(key, value);
+    }
+
+    /// The number in one of the spaces that hold one at most.
+    pub(crate) fn number_in(&self, space: u8) -> Option<u64> {
+        if self.tree.counted()[space].records == 0 {
+            return None;
+        }
+        let value = self.tree.get(&Key::at(space_begin(space), Bytes::default()))?;
+        value.bytes.try_into().ok().map(u64::from_le_bytes)
+    }
+
+    pub(crate) fn set_number_in(&mut self, space: u8, number: Option<u64>) {
+        let value =
+            number.map(|it| Value { bytes: (&it.to_le_bytes()).into(), ..Value::default() });
+        self.write_own(&Key::at(space_begin(space), Bytes::default()), value);
     }
 
     /// The index that a key remembers when the entry at `index` changes it.
@@ -245,7 +267,7 @@ impl Keyspace {
             for chunk in &slice.chunks {
                 self.write_chunk(chunk, None);
             }
-            self.write_own(&garbage.key(), slice.rest.map(Garbage::value));
+            self.write_own(&garbage.key(), slice.rest.as_ref().map(Garbage::value));
             work += slice.work;
         }
     }
@@ -301,18 +323,12 @@ impl Keyspace {
         }
     }
 
-    /// Whether the keys and values take more than `maxmemory`. One of several groups has a share of
-    /// that limit for each of its slots, since the limit is for the data of all groups together.
-    pub(crate) fn is_over_maxmemory(&mut self) -> bool {
-        let limit = self.settings.maxmemory();
-        // Without a limit the tree need not count, which makes a replay faster.
-        if limit == 0 {
-            return false;
+    /// Sets the [memory of the smallest member](Settings::member_memory). The level must have that setting.
+    #[doc(hidden)]
+    pub fn set_member_memory(&mut self, bytes: u64) {
+        if bytes != self.settings.member_memory() {
+            self.settings.change(&[(MEMBER_MEMORY, bytes)]);
         }
-
-        let slots = if self.sharding.is_on { self.sharding.slots_held } else { SLOTS };
-        let share = u128::from(limit) * u128::from(slots) / u128::from(SLOTS);
-        u128::from(self.totals().data_bytes()) > share
     }
 }
 
@@ -349,6 +365,25 @@ impl Keyspace {
 
 /// Expiry.
 impl Keyspace {
+    /// Begins or ends a pause, in which no further key expires although the clock goes on. So the renewal of a lock
+    /// still finds that lock after it has waited for a long command.
+    #[doc(hidden)]
+    pub fn set_expiry_paused(&mut self, is_paused: bool) {
+        if is_paused != self.is_expiry_paused() {
+            self.set_number_in(EXPIRY_PAUSE, is_paused.then(|| self.clock.millis()));
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn is_expiry_paused(&self) -> bool {
+        self.number_in(EXPIRY_PAUSE).is_some()
+    }
+
+    /// The keys with an earlier deadline have expired.
+    fn expiry_millis(&self) -> u64 {
+        self.number_in(EXPIRY_PAUSE).unwrap_or(self.clock.millis())
+    }
+
     /// Removes the records of up to `limit` expired keys, and returns of how many keys it did. Then it
     /// frees about as many chunks of deleted collections.
     pub fn sweep(&mut self, limit: usize) -> usize {
@@ -363,7 +398,7 @@ impl Keyspace {
     }
 
     fn sweep_database(&mut self, db: u8, limit: usize) -> usize {
-        let now = self.clock.millis();
+        let now = self.expiry_millis();
         let first = self.first_deadline_position[usize::from(db)].max(space_begin(DEADLINES + db));
         if !self.has_deadlines(db) || deadline_of(first) >= now {
             return 0;

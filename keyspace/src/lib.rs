@@ -53,11 +53,13 @@ pub mod glob;
 pub mod key;
 mod keyspace;
 mod level;
+mod long_commands;
 mod operation;
 mod rdb;
 #[doc(hidden)]
 pub mod reply;
 mod settings;
+mod size_limits;
 #[doc(hidden)]
 pub mod snapshot;
 #[doc(hidden)]
@@ -94,6 +96,8 @@ pub use keyspace::moves::{MovingRecord, MovingValue};
 #[doc(hidden)]
 pub use level::Rules;
 pub use level::{Level, UnknownLevel};
+#[doc(hidden)]
+pub use long_commands::LongCommands;
 pub use operation::{
     ANSWER_BYTES_MAX, Answer, Answers, Batch, Condition, Delivered, ELEMENT_BYTES_MAX, Expiry,
     KEY_BYTES_MAX, Op, OpError, PATTERN_BYTES_MAX, Protocol, Receipt, Settlement, VALUE_BYTES_MAX,
@@ -104,3 +108,4 @@ pub use operation::{ANSWER_ITEM_BYTES, Caller, Callers, Confirmation, LoginCheck
 #[doc(hidden)]
 pub use rdb::{DUMP_OVERHEAD_BYTES, file as rdb_file};
 pub use settings::Settings;
+pub use size_limits::SizeLimits;

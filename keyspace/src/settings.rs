@@ -15,6 +15,7 @@ use crate::encoding::{Input, length, put_varint};
 use crate::events::Notifications;
 use crate::level::Level;
 use crate::operation::{CONFIRMATION_SECONDS_MAX, Confirmation};
+use crate::size_limits::{self, Scale, SizeLimits};
 use crate::users::user::{USER_BYTES_MAX, Users};
 
 /// The row of one setting. Every value is kept as a number.
@@ -34,6 +35,10 @@ pub(crate) struct Setting {
 enum Kind {
     /// A number of bytes, which may have a unit.
     Bytes,
+    /// Likewise, for a limit that follows the members' memory while it is 0.
+    Limit(Scale),
+    /// A number of bytes that only the leader sets.
+    Measured,
     /// A number within this range.
     Integer(RangeInclusive<u64>),
     /// A number of microseconds, or -1 for never, which is kept as [`NEVER`].
@@ -45,7 +50,7 @@ enum Kind {
 }
 
 /// All settings.
-pub(crate) static SETTINGS: [Setting; 11] = [
+pub(crate) static SETTINGS: [Setting; 18] = [
     Setting { name: "maxmemory", kind: Kind::Bytes, default: 0, level: Level::TWO },
     Setting {
         name: "maxmemory-policy",
@@ -56,7 +61,7 @@ pub(crate) static SETTINGS: [Setting; 11] = [
         default: 0,
         level: Level::TWO,
     },
-    // All other commands wait for a script, and they give up after two seconds.
+    // All other commands wait for an endless script.
     Setting {
         name: "script-max-steps",
         kind: Kind::Integer(1_000_000..=75_000_000),
@@ -124,6 +129,19 @@ pub(crate) static SETTINGS: [Setting; 11] = [
         default: 0,
         level: Level::THREE,
     },
+    Setting { name: "member-memory", kind: Kind::Measured, default: 0, level: Level::THREE },
+    Setting::limit("proto-max-bulk-len", size_limits::VALUE),
+    Setting::limit("client-query-buffer-limit", size_limits::REQUEST),
+    Setting::limit("reply-max-bytes", size_limits::REPLY),
+    Setting::limit("script-max-memory", size_limits::SCRIPT),
+    Setting::limit("command-max-memory", size_limits::WORK),
+    // Other commands wait for ten minutes at most.
+    Setting {
+        name: "backlog-max-steps",
+        kind: Kind::Integer(0..=20_000_000_000),
+        default: 6_000_000_000,
+        level: Level::THREE,
+    },
 ];
 
 /// Positions in [`SETTINGS`].
@@ -138,6 +156,13 @@ const SLOWLOG_MAX_LEN: usize = 7;
 const CONFIRM_POPS: usize = 8;
 const CONFIRM_POPS_TIMEOUT: usize = 9;
 const MASTER_ROLE: usize = 10;
+pub(crate) const MEMBER_MEMORY: usize = 11;
+const PROTO_MAX_BULK_LEN: usize = 12;
+const CLIENT_QUERY_BUFFER_LIMIT: usize = 13;
+const REPLY_MAX_BYTES: usize = 14;
+const SCRIPT_MAX_MEMORY: usize = 15;
+const COMMAND_MAX_MEMORY: usize = 16;
+const BACKLOG_MAX_STEPS: usize = 17;
 
 /// The value of a setting of microseconds that is switched off.
 const NEVER: u64 = u64::MAX;
@@ -162,6 +187,24 @@ const UNITS: [(&str, u64); 8] = [
 ];
 
 impl Setting {
+    const fn limit(name: &'static str, scale: Scale) -> Self {
+        Self { name, kind: Kind::Limit(scale), default: 0, level: Level::THREE }
+    }
+
+    /// Fails unless a member with `memory_bytes` can have this `value`.
+    pub(crate) fn check_memory(&self, value: u64, memory_bytes: u64) -> Result<(), String> {
+        let needed = if let Kind::Limit(scale) = self.kind { scale.memory_for(value) } else { 0 };
+        if needed <= memory_bytes {
+            return Ok(());
+        }
+        Err(format!(
+            "{} {value} needs {} MiB of memory at each member, not {} MiB",
+            self.name,
+            needed.div_ceil(1 << 20),
+            memory_bytes >> 20
+        ))
+    }
+
     /// The value that `text` stands for. An error says what the setting takes, in Redis's words.
     pub(crate) fn parse(&self, bytes: &[u8]) -> Result<u64, String> {
         let text = str::from_utf8(bytes).unwrap_or_default();
@@ -169,6 +212,15 @@ impl Setting {
             Kind::Bytes => {
                 parse_bytes(text).ok_or_else(|| "argument must be a memory value".into())
             }
+            Kind::Limit(Scale { floor, ceiling, .. }) => match parse_bytes(text) {
+                Some(bytes) if self.allows(bytes) => Ok(bytes),
+                Some(_) => Err(format!(
+                    "argument must be between {floor} and {ceiling} inclusive, or 0 to follow the \
+                     members' memory"
+                )),
+                None => Err("argument must be a memory value".into()),
+            },
+            Kind::Measured => Err("can't set immutable config".into()),
             Kind::Integer(range) => match text.parse::<i128>().map(u64::try_from) {
                 Ok(Ok(number)) if range.contains(&number) => Ok(number),
                 Ok(_) => Err(format!(
@@ -197,7 +249,8 @@ impl Setting {
 
     fn allows(&self, value: u64) -> bool {
         match &self.kind {
-            Kind::Bytes => true,
+            Kind::Bytes | Kind::Measured => true,
+            Kind::Limit(scale) => value == 0 || (scale.floor..=scale.ceiling).contains(&value),
             Kind::Integer(range) => range.contains(&value),
             Kind::MicrosOrNever => value.cast_signed() >= -1,
             Kind::Choice { words, .. } => value < words.len() as u64,
@@ -207,7 +260,7 @@ impl Setting {
 
     fn show(&self, value: u64) -> String {
         match &self.kind {
-            Kind::Bytes | Kind::Integer(_) => value.to_string(),
+            Kind::Bytes | Kind::Limit(_) | Kind::Measured | Kind::Integer(_) => value.to_string(),
             Kind::MicrosOrNever => value.cast_signed().to_string(),
             Kind::Choice { words, .. } => words[value as usize].to_owned(),
             Kind::Notifications => Notifications(value).show(),
@@ -247,6 +300,41 @@ impl Settings {
     /// The most steps that one script may take.
     pub fn script_max_steps(&self) -> u64 {
         self.value(SCRIPT_MAX_STEPS)
+    }
+
+    /// The most steps that one command may earn from the data that it finds.
+    pub(crate) fn backlog_max_steps(&self) -> u64 {
+        self.value(BACKLOG_MAX_STEPS)
+    }
+
+    /// The memory of the smallest member, in bytes; 0 until a leader has measured it.
+    pub fn member_memory(&self) -> u64 {
+        self.value(MEMBER_MEMORY)
+    }
+
+    /// The largest value, request and reply.
+    pub fn size_limits(&self) -> SizeLimits {
+        self.size_limits_at(self.member_memory())
+    }
+
+    /// The limits if the smallest member had `memory_bytes`.
+    #[doc(hidden)]
+    pub fn size_limits_at(&self, memory_bytes: u64) -> SizeLimits {
+        let limit = |position| self.in_force(position, memory_bytes) as usize;
+        SizeLimits {
+            value_bytes: limit(PROTO_MAX_BULK_LEN),
+            request_bytes: limit(CLIENT_QUERY_BUFFER_LIMIT),
+            reply_bytes: limit(REPLY_MAX_BYTES),
+            script_bytes: limit(SCRIPT_MAX_MEMORY),
+            work_bytes: limit(COMMAND_MAX_MEMORY),
+        }
+    }
+
+    /// Fails if a member with `memory_bytes` is too small for a limit that the operator has chosen.
+    #[doc(hidden)]
+    pub fn check_member(&self, memory_bytes: u64) -> Result<(), String> {
+        let mut rows = SETTINGS.iter().zip(&self.values);
+        rows.try_for_each(|(setting, value)| setting.check_memory(*value, memory_bytes))
     }
 
     /// Whether nodes describe themselves to clients as a Redis cluster.
@@ -298,7 +386,8 @@ impl Settings {
     /// Like [`pairs`](Self::pairs), without the settings that a level after `level` has added.
     pub(crate) fn pairs_at(&self, level: Level) -> impl Iterator<Item = (&'static str, String)> {
         let rows = SETTINGS.iter().enumerate().filter(move |(_, setting)| setting.level <= level);
-        rows.map(|(position, setting)| (setting.name, setting.show(self.value(position))))
+        let value_at = |position| self.in_force(position, self.member_memory());
+        rows.map(move |(position, setting)| (setting.name, setting.show(value_at(position))))
     }
 
     /// The users that `ACL SETUSER` has made or changed.
@@ -315,6 +404,14 @@ impl Settings {
     /// Whether these settings have had more changes than `other`, an earlier or later copy of them.
     pub fn is_newer_than(&self, other: &Self) -> bool {
         self.changes > other.changes
+    }
+
+    /// The value that counts, if the smallest member has `memory_bytes`.
+    fn in_force(&self, position: usize, memory_bytes: u64) -> u64 {
+        match SETTINGS[position].kind {
+            Kind::Limit(scale) => scale.limit(self.value(position), memory_bytes),
+            _ => self.value(position),
+        }
     }
 
     fn value(&self, position: usize) -> u64 {

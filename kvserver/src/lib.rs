@@ -39,6 +39,7 @@ pub use listeners::Waiter;
 pub use machine::{ApplyResult, FrozenKv, Gauges, KeyCounts, KvMachine, Outcome};
 #[doc(hidden)]
 pub use mistake::NodeMistake;
+pub use oarlock_keyspace::SizeLimits;
 pub use oarlock_keyspace::clock::{Stamp, Timing};
 pub use oarlock_keyspace::{
     ANSWER_BYTES_MAX, Answer, Answers, Batch, Bytes, Condition, DATABASES, Delivered, Expiry,
@@ -46,6 +47,9 @@ pub use oarlock_keyspace::{
     UnknownLevel, VALUE_BYTES_MAX, Watched, key_slot, keys_of,
 };
 pub use server::{KvExtras, KvOptions, KvServer};
+pub use service::capacity::Capacity;
+#[doc(hidden)]
+pub use service::capacity::KV_CAPACITY;
 pub use service::clerk::Clerk;
 pub use service::client::LocalClient;
 pub use service::clock::{ClockReport, NodeClock, Now};
@@ -66,7 +70,7 @@ pub mod sharding {
     #[doc(hidden)]
     pub use crate::service::group::LeaderHint as Sighting;
     pub use crate::service::group::{GroupClient, LeaderHint, Standing};
-    pub use crate::service::messages::with_batch;
+    pub use crate::service::messages::{KV_LONG_REQUEST, with_batch};
     pub use crate::service::request::may_have_long_answer;
     pub use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall};
     pub use crate::service::turns::hosts::NodesOfGroup;

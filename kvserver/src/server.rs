@@ -16,15 +16,19 @@ use parking_lot::Mutex;
 
 use crate::machine::KvMachine;
 use crate::machine::sharded::ShardState;
+use crate::service::capacity::{Capacity, CapacityKeeper, Host};
 use crate::service::client::LocalClient;
 use crate::service::handler::KvService;
 use crate::service::level::keeper::{LevelKeeper, LevelSource};
 use crate::service::level::report::LevelReport;
 use crate::service::node::Node;
 use crate::service::timekeeper::Timekeeper;
+use crate::service::turns::gate::Gate;
 use crate::service::turns::hosts::NodesOfGroup;
 use crate::service::turns::keeper::TurnKeeper;
+use crate::service::uploads::Uploads;
 use crate::service::waits::Waits;
+use crate::service::workload::WorkloadWatch;
 use crate::sessions::table::Limits;
 use crate::status::NodeStatus;
 
@@ -42,7 +46,7 @@ pub struct KvOptions {
     /// Whether a follower forwards a `Kv.Request` to the leader. Default: true.
     pub forward: bool,
     /// How long this node's own client waits for a leader and an answer. Default: 2 s, which is
-    /// well below the time after which Redis clients retry on their own.
+    /// well below the time after which Redis clients retry on their own. The time of long commands does not count.
     pub request_timeout: Duration,
     /// The limits of the session table. All nodes must use the same limits.
     pub limits: Limits,
@@ -91,6 +95,8 @@ pub struct KvExtras {
     /// While the node leads, it lets the replicas compare their states once in this time: see
     /// [`Replicated::verify_every`]. Default: only on request.
     pub verify_every: Option<Duration>,
+    /// What the node's machine has room for: see [`KvServer::set_capacity`]. Default: unknown.
+    pub capacity: Option<Capacity>,
     /// The state that makes the store one of several groups.
     #[doc(hidden)]
     pub shard_state: Option<Box<dyn ShardState>>,
@@ -196,6 +202,12 @@ impl KvServer {
         let key_counts = Arc::clone(&machine.key_counts);
         let settings = Arc::clone(&machine.published_settings);
         let level = Arc::clone(&machine.published_level);
+        let sightings =
+            first.map(|first| Arc::clone(&first.workload.sightings)).unwrap_or_default();
+        let workload = WorkloadWatch::new(Arc::clone(&machine.keyspace().long_commands), sightings);
+        let host =
+            first.map_or_else(|| Host::new(extras.capacity), |it| Arc::clone(&it.capacity.host));
+        let capacity = CapacityKeeper::new(host, Arc::clone(&machine.published_upkeep));
         let timekeeper = Timekeeper::new(first.is_none());
         machine.on_timing({
             let timekeeper = Arc::clone(&timekeeper);
@@ -218,6 +230,7 @@ impl KvServer {
         };
         let node = Node {
             me,
+            uploads: Uploads::new(replicated.clone()),
             replicated,
             end_to: Box::new(move |member| raft.end_to(member)),
             gauges,
@@ -232,6 +245,9 @@ impl KvServer {
             on_new_leader: OnceLock::new(),
             timekeeper,
             turns,
+            gate: Gate::default(),
+            workload,
+            capacity,
             group: extras.group_number,
             caught_up_in: 0.into(),
             client_addrs: Mutex::new(options.client_addrs),
@@ -324,6 +340,26 @@ impl KvServer {
     /// The current status of this node.
     pub fn status(&self) -> NodeStatus {
         self.inner.node.status()
+    }
+
+    /// Tells the node what its machine has room for now. Once all members know that, the store's
+    /// [`SizeLimits`](crate::SizeLimits) follow the smallest memory. The data grows only as far as the disks of a
+    /// majority allow.
+    pub fn set_capacity(&self, capacity: Capacity) {
+        *self.inner.node.capacity.host.capacity.lock() = Some(capacity);
+    }
+
+    /// The size of the state for which the disks have room, if the state is larger.
+    #[doc(hidden)]
+    pub fn exceeded_disk_limit(&self) -> Option<u64> {
+        let state = &self.inner.node.capacity.state;
+        state.disk_limit().filter(|limit| state.state_bytes() > *limit)
+    }
+
+    /// The name of the long command that this node is executing, and for how long it has done so.
+    #[doc(hidden)]
+    pub fn long_command(&self) -> Option<(&'static str, Duration)> {
+        self.inner.node.workload.long_command()
     }
 
     /// Records the `host:port` at which `member` serves clients.

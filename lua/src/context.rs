@@ -10,6 +10,12 @@ pub trait Host {
     /// the same on every node.
     fn call(&mut self, command: &[&[u8]]) -> (Reply, u64);
 
+    /// Raises the limits of the run, which has taken `steps_taken`. The run asks when it begins, and after
+    /// each command. The result must be the same on every node.
+    fn limits(&self, _steps_taken: u64) -> Option<Limits> {
+        None
+    }
+
     /// The next item of the innermost array, set or map of the last reply that has not ended; `None`
     /// ends it. These items follow those that the reply itself holds, and a map has its keys and values
     /// in turn. So a host need not build a long reply as a whole.
@@ -31,6 +37,20 @@ pub trait Host {
     /// Says whether the script wants the replies of RESP3 from now on, some of which have another
     /// shape. `redis.setresp` calls this. Each run begins with RESP2.
     fn set_resp3(&mut self, _is_resp3: bool) {}
+}
+
+/// What a [`Host`] allows one run in all. A limit never falls.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    pub(crate) steps: u64,
+    pub(crate) memory_bytes: usize,
+}
+
+impl Limits {
+    /// So many `steps`, and so much memory for live values. More than 1 GiB counts as 1 GiB.
+    pub fn new(steps: u64, memory_bytes: usize) -> Self {
+        Self { steps, memory_bytes: memory_bytes.min(1 << 30) }
+    }
 }
 
 /// The reply of a command or of a script, in the types of RESP3.

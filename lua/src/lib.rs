@@ -66,7 +66,7 @@ mod source;
 #[expect(unsafe_code, reason = "Lua is a C library")]
 mod vm;
 
-pub use context::{Host, Reply};
+pub use context::{Host, Limits, Reply};
 pub use dialect::Dialect;
 #[doc(hidden)]
 pub use library::redis::sha1_hex;

@@ -240,6 +240,7 @@ impl Script {
             image_bytes: self.0.image.len(),
             is_cached: input.is_cached,
         };
+        lua.review_limits(0);
         lua.spend((lua.rules().prices.start)(&start) as usize)?;
         lua.settings().set(Settings::new(input.seed));
         for (name, strings) in [(b"KEYS", input.keys), (b"ARGV", input.arguments)] {

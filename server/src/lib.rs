@@ -30,6 +30,7 @@
 pub mod admin;
 #[doc(hidden)]
 pub mod backup;
+mod capacity;
 mod config;
 mod discovery;
 mod error;

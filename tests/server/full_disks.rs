@@ -296,3 +296,33 @@ impl Drop for StopAtEnd<'_> {
         self.0.store(true, Ordering::SeqCst);
     }
 }
+
+#[test]
+#[ignore = "needs mount namespaces"]
+fn a_queue_that_has_filled_the_disks_is_worked_off() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let disks = SmallDisks::mount(dir.path()).expect("this machine allows mount namespaces");
+    let through = [(); 3].map(|()| disks.enter.clone());
+    let args = vec!["--segment-bytes".to_owned(), SEGMENT_BYTES.to_string()];
+    let nodes = Nodes::start_in(dir, Start { through, args });
+    let mut redis = nodes.redis(nodes.leader());
+
+    let job = vec![b'j'; 4 * VALUE_BYTES];
+    let mut pushed = 0;
+    let refusal = loop {
+        match redis.rpush("jobs", &job) {
+            Ok(len) => pushed = len,
+            Err(error) => break error,
+        }
+    };
+    assert_eq!(refusal.code(), Some("MISCONF"), "{refusal}");
+    assert!(pushed * job.len() as u64 > (DISK_MIB << 20) / 4, "only {pushed} jobs");
+    let health = disks.run(&["health", "--json", "--addr", &nodes.client_addr(1)]);
+    assert!(String::from_utf8_lossy(&health.stdout).contains("disk_limit_reached"));
+
+    for _ in 0..pushed {
+        let taken: Vec<u8> = redis.rpoplpush("jobs", "active").unwrap();
+        assert_eq!(redis.lrem("active", 1, taken).ok(), Some(1));
+    }
+    assert_eq!(redis.rpush("jobs", &job).ok(), Some(1));
+}

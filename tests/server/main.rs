@@ -39,6 +39,7 @@
 
 mod access;
 mod addresses;
+mod backlogs;
 mod backups;
 mod bench;
 mod clients;

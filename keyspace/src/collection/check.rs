@@ -25,7 +25,13 @@ impl Keyspace {
             return Err(format!("{id:?} has a number that can be given again"));
         }
         for garbage in records_of(GARBAGE).map(Garbage::of) {
-            counts.remove(&garbage.id);
+            let count = counts.remove(&garbage.id).unwrap_or(0);
+            let is_stored = |chunk: &&u64| self.tree.get(&garbage.id.key_of(**chunk)).is_some();
+            let unused =
+                garbage.listed().map_or(count, |it| it.iter().filter(is_stored).count() as u64);
+            if count > unused {
+                counts.insert(garbage.id, count - unused);
+            }
         }
 
         for Record { key, value } in (0..DATABASES).flat_map(records_of) {

@@ -6,10 +6,13 @@
 use std::collections::BTreeMap;
 
 use crate::budget::Budget;
+use crate::budget::credit::Amount;
 use crate::collection::header::{CollectionId, Header};
+use crate::collection::node::Elements;
 use crate::database::Database;
 use crate::key::Key;
 use crate::level::prices::Work;
+use crate::level::sizes;
 
 /// The new content of chunks, by their numbers; `None` for a chunk that was freed.
 pub(super) type Changes = BTreeMap<u64, Option<Vec<u8>>>;
@@ -23,11 +26,20 @@ pub(crate) struct Chunks<'a> {
     /// The chunks from this number on are not in the keyspace.
     first_new: u64,
     pub(super) changes: Changes,
+    /// The stored chunks that go on the garbage list.
+    pub(super) cut_off: Vec<u64>,
 }
 
 impl<'a> Chunks<'a> {
     pub(super) fn new(data: &'a Database<'a>, key: Key, header: Header) -> Self {
-        Self { data, key, header, first_new: header.next_chunk, changes: Changes::new() }
+        Self {
+            data,
+            key,
+            header,
+            first_new: header.next_chunk,
+            changes: Changes::new(),
+            cut_off: Vec::new(),
+        }
     }
 
     /// The budget of the command.
@@ -83,6 +95,16 @@ impl<'a> Chunks<'a> {
         }
     }
 
+    /// Like [`free`](Self::free), but a later entry of the log deletes the chunk.
+    pub(super) fn cut_off(&mut self, chunk: u64) {
+        self.header.chunk_count -= 1;
+        self.changes.remove(&chunk);
+        if chunk < self.first_new {
+            self.budget().count(Work::NewElement { len: sizes::NUMBER_BYTES });
+            self.cut_off.push(chunk);
+        }
+    }
+
     fn key_of(&self, chunk: u64) -> Key {
         CollectionId::at(&self.key, self.header.number).key_of(chunk)
     }
@@ -90,6 +112,10 @@ impl<'a> Chunks<'a> {
     fn stored(&self, key: &Key) -> &'a [u8] {
         self.budget().count(Work::FindChunk);
         let value = self.data.keyspace().tree.get(key);
-        value.unwrap_or_else(|| panic!("{:?} lacks its chunk {key:?}", self.key)).bytes
+        let node = value.unwrap_or_else(|| panic!("{:?} lacks its chunk {key:?}", self.key)).bytes;
+
+        let amount = || Amount { elements: Elements::of(node).count(), bytes: node.len() };
+        self.budget().earn_once(key.position(), amount);
+        node
     }
 }

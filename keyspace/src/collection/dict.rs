@@ -59,6 +59,11 @@ impl<'a> Dict<'a> {
         Ok(dict)
     }
 
+    /// Frees the chunks of a dictionary that its collection needs no more.
+    pub(crate) fn discard(mut self, chunks: &mut Chunks<'_>) -> Result<(), OpError> {
+        self.tree.remove_range(chunks, 0..usize::MAX)
+    }
+
     /// Like [`of`](Self::of), sorted by hash however few the fields are.
     fn hashed<'f, V: AsRef<[u8]>>(
         chunks: &mut Chunks<'_>,

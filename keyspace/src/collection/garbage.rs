@@ -1,4 +1,5 @@
-//! The garbage list: the deleted collections whose chunks have not all been freed yet.
+//! The garbage list: the deleted collections whose chunks have not all been freed yet, and the chunks that were cut
+//! off from living ones.
 //!
 //! Deleting a key must take no longer for a million elements than for one. So it only adds a record to
 //! the space [`GARBAGE`], and later entries of the log free the chunks, a few each.
@@ -8,20 +9,50 @@
 //! key:      u8 database, u16 slot, u64 the collection's number
 //! value:    u64 the position from which on it may still have chunks
 //! ```
+//!
+//! A record of chunks that were cut off has the same position. A collection never uses their numbers again.
+//!
+//! ```text
+//! key:      as above, u64 the number of the first chunk, big-endian
+//! value:    for each chunk: var, by how much its number exceeds the one before
+//! ```
 
 use crate::collection::header::CollectionId;
-use crate::encoding::Input;
+use crate::encoding::{Input, put_varint, take_varint};
 use crate::key::{GARBAGE, Key, KeyRef, Record, SLOT_SHIFT, Value, slot_begin};
 use crate::tree::lsm::LsmTree;
 
 /// Finding the chunks of a collection takes about as long as freeing this many.
 pub(super) const SEARCH_CHUNKS: usize = 4;
 
-/// One collection on the list.
-#[derive(Clone, Copy, Debug)]
+/// The most chunks that one record names. They are freed together.
+const LISTED_CHUNKS_MAX: usize = 512;
+
+/// One record of the list.
+#[derive(Clone, Debug)]
 pub(crate) struct Garbage {
     pub(super) id: CollectionId,
-    next_position: u64,
+    extent: Extent,
+}
+
+/// Which chunks of a collection are garbage.
+#[derive(Clone, Debug)]
+enum Extent {
+    /// All that lie at this position or behind it.
+    From(u64),
+    /// Those with these numbers, which ascend. There is at least one.
+    Listed(Vec<u64>),
+}
+
+/// The chunks that were cut off from the collection `id` and have not been freed, in ascending order.
+pub(super) fn cut_off_chunks(tree: &LsmTree, id: CollectionId) -> Vec<u64> {
+    let position = Garbage::new(id).key().position();
+    let mut all = Vec::new();
+    for garbage in tree.iter_range(position..=position).map(Garbage::of) {
+        all.extend(garbage.listed().filter(|_| garbage.id == id).unwrap_or_default());
+    }
+    all.sort_unstable();
+    all
 }
 
 /// The next chunks of a collection to be freed.
@@ -35,7 +66,21 @@ pub(crate) struct Slice {
 
 impl Garbage {
     pub(crate) fn new(id: CollectionId) -> Self {
-        Self { id, next_position: *id.positions().start() }
+        Self { id, extent: Extent::From(*id.positions().start()) }
+    }
+
+    /// The records for the `chunks` that were cut off from the collection `id`.
+    pub(super) fn cut_from(id: CollectionId, mut chunks: Vec<u64>) -> impl Iterator<Item = Self> {
+        chunks.sort_unstable();
+        std::iter::from_fn(move || {
+            let last = chunks.split_off(chunks.len().saturating_sub(LISTED_CHUNKS_MAX));
+            (!last.is_empty()).then_some(Self { id, extent: Extent::Listed(last) })
+        })
+    }
+
+    /// The chunks that were cut off; `None` if the whole collection was deleted.
+    pub(super) fn listed(&self) -> Option<&[u64]> {
+        if let Extent::Listed(chunks) = &self.extent { Some(chunks) } else { None }
     }
 
     /// The collection that a record of the list stands for.
@@ -54,27 +99,53 @@ impl Garbage {
         let slot = u16::from_le_bytes(key.array("slot")?);
         let id = CollectionId { db, slot, number: key.u64("number")? };
 
-        let next_position = Input(record.value.unwrap_or_default().bytes).u64("position")?;
-        Ok(Self { id, next_position })
+        let mut value = record.value.unwrap_or_default().bytes;
+        if key.0.is_empty() {
+            return Ok(Self { id, extent: Extent::From(Input(value).u64("position")?) });
+        }
+
+        let mut chunks = Vec::new();
+        while !value.is_empty() {
+            chunks.push(chunks.last().unwrap_or(&0) + take_varint(&mut value));
+        }
+        Ok(Self { id, extent: Extent::Listed(chunks) })
     }
 
-    pub(crate) fn key(self) -> Key {
+    pub(crate) fn key(&self) -> Key {
         let CollectionId { db, slot, number } = self.id;
         let position = slot_begin(GARBAGE, slot) | (number % (1 << SLOT_SHIFT));
-        Key::at(position, [&[db], &slot.to_le_bytes()[..], &number.to_le_bytes()].concat().into())
+        let mut bytes = [&[db], &slot.to_le_bytes()[..], &number.to_le_bytes()].concat();
+        bytes.extend(self.listed().into_iter().flat_map(|chunks| chunks[0].to_be_bytes()));
+        Key::at(position, bytes.into())
     }
 
-    pub(crate) fn value(self) -> Value {
-        Value { bytes: (&self.next_position.to_le_bytes()).into(), ..Value::default() }
+    pub(crate) fn value(&self) -> Value {
+        let mut bytes = Vec::new();
+        match &self.extent {
+            Extent::From(position) => bytes.extend(position.to_le_bytes()),
+            Extent::Listed(chunks) => {
+                for (before, chunk) in [0].iter().chain(chunks).zip(chunks) {
+                    put_varint(&mut bytes, chunk - before);
+                }
+            }
+        }
+        Value { bytes: bytes.into(), ..Value::default() }
     }
 
     /// Looks at about `limit` records. The records of one position always belong to one slice.
-    pub(crate) fn next_slice(self, tree: &LsmTree, limit: usize) -> Slice {
+    pub(crate) fn next_slice(&self, tree: &LsmTree, limit: usize) -> Slice {
+        let mut last_position = match &self.extent {
+            Extent::From(position) => *position,
+            Extent::Listed(chunks) => {
+                let keys = chunks.iter().map(|chunk| self.id.key_of(*chunk)).collect();
+                return Slice { chunks: keys, work: chunks.len(), rest: None };
+            }
+        };
+
         let mut slice = Slice { chunks: Vec::new(), work: SEARCH_CHUNKS, rest: None };
-        let mut last_position = self.next_position;
-        for Record { key, .. } in tree.iter_range(self.next_position..=*self.id.positions().end()) {
+        for Record { key, .. } in tree.iter_range(last_position..=*self.id.positions().end()) {
             if slice.work >= limit && key.position > last_position {
-                slice.rest = Some(Self { next_position: key.position, ..self });
+                slice.rest = Some(Self { id: self.id, extent: Extent::From(key.position) });
                 break;
             }
             last_position = key.position;

@@ -2,7 +2,7 @@
 
 use crate::collection::chunks::{Changes, Chunks};
 use crate::collection::header::Header;
-use crate::database::{Database, check_lengths};
+use crate::database::Database;
 use crate::key::{Key, Kind};
 use crate::level::prices::Work;
 use crate::operation::OpError;
@@ -53,6 +53,7 @@ pub(crate) struct Closed {
     /// `None` if the key is to be deleted.
     pub(super) body: Option<Vec<u8>>,
     pub(super) changes: Changes,
+    pub(super) cut_off: Vec<u64>,
 }
 
 impl<'a, B: Body<'a>> Collection<'a, B> {
@@ -60,7 +61,7 @@ impl<'a, B: Body<'a>> Collection<'a, B> {
     pub(crate) fn open(data: &'a Database<'a>, key: &[u8]) -> Result<Option<Self>, OpError> {
         data.budget.charge(Work::FindChunk)?;
         let key = data.key(key);
-        let Some(value) = data.keyspace().get(&key) else { return Ok(None) };
+        let Some(value) = data.find(&key) else { return Ok(None) };
         if value.kind != B::KIND {
             return Err(OpError::WrongType);
         }
@@ -73,7 +74,7 @@ impl<'a, B: Body<'a>> Collection<'a, B> {
 
     /// An empty collection, which replaces the value and the expiry of `key` when it is saved.
     pub(crate) fn new(data: &'a Database<'a>, key: &[u8]) -> Result<Self, OpError> {
-        check_lengths(key, 0)?;
+        data.budget.check_lengths(key, 0)?;
         let chunks = Chunks::new(data, data.key(key), Header::default());
         Ok(Self { chunks, body: B::default(), origin: Origin::New })
     }
@@ -90,7 +91,7 @@ impl<'a, B: Body<'a>> Collection<'a, B> {
             self.body.write(&mut body);
             body
         });
-        let Chunks { key, header, changes, .. } = self.chunks;
-        Closed { key, kind: B::KIND, origin: self.origin, header, body, changes }
+        let Chunks { key, header, changes, cut_off, .. } = self.chunks;
+        Closed { key, kind: B::KIND, origin: self.origin, header, body, changes, cut_off }
     }
 }

@@ -2,11 +2,12 @@
 
 use smallvec::SmallVec;
 
+use crate::budget::credit::Amount;
 use crate::collection::chunks::Changes;
-use crate::collection::garbage::SEARCH_CHUNKS;
+use crate::collection::garbage::{self, Garbage, SEARCH_CHUNKS};
 use crate::collection::header::{CollectionId, Header};
 use crate::collection::open::{Closed, Origin};
-use crate::database::{Database, check_lengths};
+use crate::database::Database;
 use crate::events::EventClass;
 use crate::key::{Key, Kind, Value};
 use crate::level::prices::Work;
@@ -27,10 +28,14 @@ impl Database<'_> {
     /// `event` names the keyspace notification, such as `lpush`. A collection that is gone deletes its
     /// key, which adds the notification `del`. As in Redis, a command saves only what it has changed.
     pub(crate) fn save(&mut self, closed: Closed, event: impl Into<Option<&'static str>>) {
-        let Closed { key, kind, origin, header, body, changes } = closed;
+        let Closed { key, kind, origin, header, body, changes, cut_off } = closed;
         let is_stored = matches!(origin, Origin::Stored { .. });
         if let Some(body) = &body {
             self.write_collection(&key, kind, origin, (header, body), changes);
+            for garbage in Garbage::cut_from(CollectionId::at(&key, header.number), cut_off) {
+                self.budget.count(Work::Write { len: 0 });
+                self.keyspace_mut().write_own(&garbage.key(), Some(garbage.value()));
+            }
         }
 
         if let Some(event) = event.into().filter(|_| is_stored || body.is_some()) {
@@ -100,6 +105,7 @@ impl Database<'_> {
         let id = CollectionId::at(key, header.number);
         for (chunk, content) in changes {
             let chunk_key = id.key_of(chunk);
+            self.budget.note_written(chunk_key.position());
             self.begin_rewrite(&chunk_key);
             self.keyspace_mut().write_chunk(&chunk_key, content.map(Into::into));
             self.garbage_work += 1;
@@ -110,7 +116,8 @@ impl Database<'_> {
     /// A copy of what `key` holds. It charges for the chunks, and the caller for the value.
     pub(crate) fn copy_of(&self, key: &[u8]) -> Result<Option<Copied>, OpError> {
         let key = self.key(key);
-        let Some(value) = self.keyspace().get(&key) else { return Ok(None) };
+        let Some(value) = self.find(&key) else { return Ok(None) };
+        self.earn_for_copy(key.bytes(), value.bytes.len());
 
         let mut chunks = Changes::new();
         if let Some(number) = value.collection_number() {
@@ -118,11 +125,21 @@ impl Database<'_> {
             let has_all_bytes = self.budget.spent().bytes == 0;
             self.budget.charge(Work::BeginScan { pattern_len: 0 })?;
             let id = CollectionId::at(&key, number);
+            let cut_off = garbage::cut_off_chunks(&self.keyspace().tree, id);
+            self.budget.earn_once(Garbage::new(id).key().position(), || Amount {
+                elements: cut_off.len(),
+                bytes: 0,
+            });
+            self.budget.charge(Work::Sort { count: cut_off.len(), len: 0 })?;
             for record in self.keyspace().tree.iter_range(id.positions()) {
                 self.budget.charge(Work::FindChunk)?;
                 let Some((chunk, content)) = id.chunk_of(record.key).zip(record.value) else {
                     continue;
                 };
+                if cut_off.binary_search(&chunk).is_ok() {
+                    continue;
+                }
+                self.budget.earn_once(record.key.position, || Amount::key(content.bytes.len()));
                 let copying = Work::CopyChunk { len: content.bytes.len(), is_kept: true };
                 self.budget.charge(copying).map_err(|error| match error {
                     OpError::TooManyBytes if has_all_bytes => OpError::CollectionTooLarge,
@@ -137,7 +154,8 @@ impl Database<'_> {
     /// Gives `key` the value and the deadline of a copy.
     pub(crate) fn put_copy(&mut self, key: &[u8], copied: Copied) -> Result<(), OpError> {
         let Copied { mut value, chunks } = copied;
-        check_lengths(key, value.bytes.len())?;
+        // The value may be from a time when its limit was higher.
+        self.budget.check_lengths(key, 0)?;
 
         let key = self.key(key);
         if !chunks.is_empty() {
@@ -159,7 +177,7 @@ impl Database<'_> {
             return Ok(false);
         };
         let value = value.to_owned_value();
-        check_lengths(to.bytes(), 0)?;
+        self.budget.check_lengths(to.bytes(), 0)?;
 
         self.budget.count(Work::Write { len: from.bytes().len() });
         self.keyspace_mut().write_keeping_chunks(&from, None);

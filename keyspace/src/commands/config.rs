@@ -43,7 +43,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// The parameters that a node shows besides the settings. No command changes them.
+/// The parameters that a node shows besides the settings. No command changes them, unless the level has a
+/// setting of the same name.
 pub const FIXED_PARAMETERS: [&str; 12] = [
     "appendfsync",
     "appendonly",
@@ -127,7 +128,10 @@ fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let mut new_values = Vec::new();
     for (position, [_, text]) in positions.into_iter().zip(pairs) {
         let setting = &SETTINGS[position];
-        let value = setting.parse(text).map_err(|why| failed(setting.name.as_bytes(), &why))?;
+        let refusal = |why: String| failed(setting.name.as_bytes(), &why);
+        let value = setting.parse(text).map_err(refusal)?;
+        let memory_bytes = context.data.keyspace().settings().member_memory();
+        setting.check_memory(value, memory_bytes).map_err(refusal)?;
         new_values.push((position, value));
     }
 
@@ -144,11 +148,10 @@ fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 /// The position of the setting `name` among those that `level` has.
 fn position_of(name: &[u8], level: Level) -> CommandResult<usize> {
     let is_named = |known: &str| known.as_bytes().eq_ignore_ascii_case(name);
-    if FIXED_PARAMETERS.into_iter().any(is_named) {
+    let position = SETTINGS.iter().position(|row| row.level <= level && is_named(row.name));
+    if position.is_none() && FIXED_PARAMETERS.into_iter().any(is_named) {
         return Err(failed(name, "can't set immutable config"));
     }
-
-    let position = SETTINGS.iter().position(|row| row.level <= level && is_named(row.name));
     position.ok_or_else(|| {
         let name = quoted(name);
         CommandError::new(format!(

@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use crate::bytes::Bytes;
 use crate::commands::args::{Args, Arguments};
+use crate::commands::bookkeeping::are_books;
 use crate::commands::error::CommandError;
 use crate::commands::properties::Group;
 use crate::commands::routing::Routing;
 use crate::commands::spec::{ReplySize, Spec};
 use crate::commands::table::Table;
 use crate::database::Database;
+use crate::keyspace::fullness::Full;
 use crate::operation::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Op, Protocol, VALUE_BYTES_MAX};
 use crate::reply::Reply;
 use crate::users::user::User;
@@ -47,8 +49,10 @@ pub struct Context<'a> {
     pub(crate) commands: &'static Table<Handler>,
     /// The version of the protocol that the client speaks.
     pub(crate) protocol: Protocol,
-    /// Whether the data was larger than `maxmemory` when this command or transaction began.
-    pub(crate) is_over_maxmemory: bool,
+    /// Present if the store was full when this command or transaction began.
+    pub(crate) full: Option<Full>,
+    /// Whether a node has sent the command for a Redis client.
+    pub(crate) is_of_front_end: bool,
     /// Whether the command stands outside a transaction, and its sender settles deliveries.
     pub(crate) notes_deliveries: bool,
     /// The user whose rights limit the commands of a script, if any does.
@@ -56,6 +60,17 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
+    /// Whether a store that is so `full` refuses a command.
+    pub(crate) fn lacks_room(
+        &self,
+        command: &DataCommand,
+        arguments: &[Bytes],
+        full: Full,
+    ) -> bool {
+        command.needs_room_at(self.data.level(), arguments)
+            && !(full.has_reserve && are_books(command.keys_in(arguments)))
+    }
+
     /// Runs a command. Outside the log it must be a command that does not [write](Spec::writes).
     pub(crate) fn run(&mut self, command: &DataCommand, arguments: &[Bytes]) -> CommandResult {
         if !command.accepts(arguments.len()) {

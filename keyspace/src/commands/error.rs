@@ -5,6 +5,7 @@ use std::fmt;
 
 use crate::level::Rules;
 use crate::operation::OpError;
+use crate::size_limits::SizeLimits;
 
 /// An error message quotes at most this many bytes of a client's arguments.
 pub(crate) const QUOTED_BYTES_MAX: usize = 128;
@@ -39,12 +40,18 @@ impl CommandError {
         Self::Other { code: code.into(), message: message.into() }
     }
 
-    /// The error as the state machine words it under `rules`.
-    pub(crate) fn worded_by(self, rules: &Rules) -> Self {
+    /// The error as the state machine words it under `rules` and `limits`.
+    pub(crate) fn worded_by(self, rules: &Rules, limits: &SizeLimits) -> Self {
         match (self, rules.value_too_long) {
             (Self::Store(OpError::ValueTooLong), Some(message)) => Self::new(message),
+            (Self::Store(error), _) => Self::at_limit(error, limits),
             (error, _) => error,
         }
+    }
+
+    /// The store's `error`, with the present `limits` in its message.
+    pub fn at_limit(error: OpError, limits: &SizeLimits) -> Self {
+        limits.reword(error).map_or(Self::Store(error), Self::new)
     }
 
     /// The first word of the error's line.

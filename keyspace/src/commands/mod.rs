@@ -14,6 +14,7 @@ mod acl;
 mod args;
 mod as_typed;
 mod bitmap;
+pub(crate) mod bookkeeping;
 mod config;
 pub(crate) mod context;
 mod elements;

@@ -11,7 +11,7 @@ pub(crate) use crate::commands::routing::{Merge, Routing};
 pub(crate) use crate::commands::spec::Arity::{AtLeast, Exactly};
 pub(crate) use crate::commands::spec::{Keys, ReplySize};
 pub(crate) use crate::commands::waiting::row::{Source, Wait, Waiting};
-pub(crate) use crate::database::{Database, check_lengths};
+pub(crate) use crate::database::Database;
 pub(crate) use crate::events::EventClass;
 pub(crate) use crate::key::Kind;
 pub(crate) use crate::level::Level;

@@ -218,7 +218,7 @@ impl<H> Spec<H> {
             matches!(self.name, "lmove" | "blmove" | "rpoplpush" | "brpoplpush")
                 && arguments.get(2).is_some_and(|key| key.as_ref().len() <= DESTINATION_BYTES_MAX)
         };
-        self.has(Flag::DenyOom) && !(level.rules().moves_when_full && only_moves())
+        self.has(Flag::DenyOom) && !(level.rules().can_be_emptied && only_moves())
     }
 
     /// How the call with these `arguments` waits, if it does.

@@ -2,7 +2,7 @@
 
 use super::record::{Source, database_of, keys_of, with_mark};
 use crate::collection::ResetMark;
-use crate::key::{DELIVERIES, Key, Kind, Record, Value, space_begin};
+use crate::key::{DELIVERIES, DELIVERY_GRACE, Key, Kind, Record, Value, space_begin};
 use crate::keyspace::Keyspace;
 use crate::operation::{Receipt, Settlement};
 
@@ -23,6 +23,13 @@ impl Keyspace {
             self.first_delivery_deadline = self.first_delivery_deadline.min(deadline);
         }
         self.write_own(key, value);
+    }
+
+    /// Gives all pending deliveries their full time again. No node can confirm one while the answer to its pop
+    /// waits behind a long command.
+    #[doc(hidden)]
+    pub fn prolong_deliveries(&mut self) {
+        self.set_number_in(DELIVERY_GRACE, Some(self.clock.millis() + CONFIRM_WITHIN_MILLIS));
     }
 
     /// Ends or prolongs the delivery of `receipt`. Returns whether it was still pending.
@@ -84,7 +91,11 @@ impl Keyspace {
             return Vec::new();
         }
 
-        let deadline_of = |record: &Record<'_>| record.value.and_then(|value| value.deadline);
+        let grace = self.number_in(DELIVERY_GRACE).unwrap_or(0);
+        let deadline_of = |record: &Record<'_>| match record.value?.deadline? {
+            HANDED_BACK => Some(HANDED_BACK),
+            deadline => Some(deadline.max(grace)),
+        };
         let first = self.deliveries().filter_map(|record| deadline_of(&record)).min();
         self.first_delivery_deadline = first.unwrap_or(u64::MAX);
         if self.first_delivery_deadline >= now {

@@ -5,6 +5,7 @@
 //! of another type drops them. `maxmemory` refuses none.
 
 use super::record::{Origin, Source, database_of, split_mark};
+use crate::budget::Budget;
 use crate::collection::ResetMark;
 use crate::commands::list::value::{End, List};
 use crate::commands::sorted_set::value::{Scored, SortedSet};
@@ -31,8 +32,9 @@ impl Keyspace {
             work += elements.len() + value.len() / BYTES_PER_ELEMENT;
             self.write_delivery(&key, None);
 
-            // One record takes far less than a new budget, so only the key's type can fail it.
+            // The limits may have fallen since the pop. Only the key's type may fail the return.
             let mut data = Database::writing(self, index, None);
+            data.budget = Budget::unlimited();
             data.db = database_of(key.bytes());
             if put_back(&mut data, source, &elements, mark).is_ok() {
                 returned += elements.len();

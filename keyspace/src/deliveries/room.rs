@@ -9,7 +9,8 @@ use crate::database::Database;
 use crate::key::KeyRef;
 use crate::keyspace::Keyspace;
 use crate::operation::{
-    DELIVERIES_MAX, DELIVERY_BYTES_MAX, DELIVERY_BYTES_RESERVED, OpError, SMALL_POP_BYTES_MAX,
+    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, DELIVERIES_MAX, DELIVERY_BYTES_MAX,
+    DELIVERY_BYTES_RESERVED, OpError, SMALL_POP_BYTES_MAX, VALUE_BYTES_MAX,
 };
 
 impl Keyspace {
@@ -24,9 +25,12 @@ impl Keyspace {
 
     fn room_for_deliveries(&self) -> Room {
         let pending = self.pending_deliveries();
-        if pending.records >= DELIVERIES_MAX || pending.bytes >= DELIVERY_BYTES_MAX {
+        // One long job must not take the room of all others.
+        let further_bytes = self.settings().size_limits().value_bytes - VALUE_BYTES_MAX;
+        let bytes = pending.bytes.saturating_sub(further_bytes as u64);
+        if pending.records >= DELIVERIES_MAX || bytes >= DELIVERY_BYTES_MAX {
             Room::None
-        } else if pending.bytes >= DELIVERY_BYTES_MAX - DELIVERY_BYTES_RESERVED {
+        } else if bytes >= DELIVERY_BYTES_MAX - DELIVERY_BYTES_RESERVED {
             Room::Small
         } else {
             Room::Any
@@ -47,6 +51,9 @@ impl Database<'_> {
         match self.keyspace().room_for_deliveries() {
             Room::None => Err(OpError::TooManyDeliveries),
             Room::Small => check_is_small(lens),
+            Room::Any if self.budget.answer_bytes_left.get() > ANSWER_BYTES_MAX => {
+                check_fits_receipt(lens)
+            }
             Room::Any => Ok(()),
         }
     }
@@ -58,6 +65,15 @@ impl Database<'_> {
         let positions = keys.iter().map(|key| KeyRef::of(db, key).position);
         self.keyspace_mut().activity.note_refusal(positions, room);
     }
+}
+
+/// A receipt can name the records of a reply up to that limit's floor. A long element is one record.
+fn check_fits_receipt(lens: impl Iterator<Item = Result<usize, OpError>>) -> Result<(), OpError> {
+    const RECORD_BYTES: usize = 4096;
+
+    let counted = lens.map(|len| Ok(len?.min(RECORD_BYTES) + ANSWER_ITEM_BYTES));
+    let bytes = counted.sum::<Result<usize, OpError>>()?;
+    if bytes > ANSWER_BYTES_MAX { Err(OpError::AnswerTooLarge) } else { Ok(()) }
 }
 
 fn check_is_small(lens: impl Iterator<Item = Result<usize, OpError>>) -> Result<(), OpError> {

@@ -322,3 +322,17 @@ fn pops_are_refused_while_too_much_is_pending_but_confirmations_never() {
     assert!(answers[2..] == [Answer::Error(OpError::Deferred), Answer::Integer(1)]);
     store.pop("BLPOP q 0");
 }
+
+#[test]
+fn a_stall_gives_pending_deliveries_their_time_again_and_delays_no_hand_back() {
+    let mut store = TestStore::new();
+    store.check("RPUSH q pending handed");
+    store.pop("BLPOP q 0");
+    let handed = store.pop("BLPOP q 0");
+
+    store.keyspace.clock.micros += 60_000_000;
+    store.keyspace.prolong_deliveries();
+    store.restart();
+    store.settle(handed, HandBack);
+    store.check("1; LRANGE q 0 -1 => *1 $6 handed\n9000; LLEN q => :1\n2000; LLEN q => :2");
+}

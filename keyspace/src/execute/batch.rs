@@ -12,8 +12,9 @@ use std::iter::repeat_n;
 
 use super::execute_in_order;
 use crate::budget::{Allowance, Budget, Spent};
-use crate::commands::Context;
-use crate::operation::{Answer, Batch, Op, OpError};
+use crate::commands::{CommandError, Context};
+use crate::operation::{Answer, Batch, Op, OpError, Protocol};
+use crate::reply::Reply;
 
 /// Executes `ops`, and returns one answer for each.
 pub(super) fn execute<B: AsRef<[u8]>>(
@@ -26,6 +27,7 @@ pub(super) fn execute<B: AsRef<[u8]>>(
         BatchRun { context, takes_turn: batch.takes_turn, spent: Spent::default(), answers };
 
     let mut rest = ops;
+    run.context.is_of_front_end = true;
     for (positions, is_transaction) in batch.parts() {
         let Some((part, later)) = rest.split_at_checked(positions.len()) else { break };
         run.context.notes_deliveries = batch.notes_deliveries && !is_transaction;
@@ -34,6 +36,7 @@ pub(super) fn execute<B: AsRef<[u8]>>(
     }
     // Operations that the batch does not describe must stay atomic.
     run.context.notes_deliveries = false;
+    run.context.is_of_front_end = false;
     run.execute_part(rest, true);
     run.answers
 }
@@ -59,6 +62,20 @@ impl BatchRun<'_, '_> {
                 self.answers.resize(end, Answer::Error(OpError::Deferred));
                 return;
             }
+            if !is_transaction {
+                self.name_present_limit();
+            }
+        }
+    }
+
+    /// A typed error names the floor of its limit. So if the last answer is one, it becomes a reply.
+    fn name_present_limit(&mut self) {
+        if let Some(answer) = self.answers.last_mut()
+            && let Answer::Error(error) = *answer
+            && let Some(message) = self.context.data.budget.limits.reword(error)
+        {
+            let reply = Reply::from(CommandError::new(message));
+            *answer = Answer::Reply(reply.encode(Protocol::Resp2).into());
         }
     }
 
@@ -67,7 +84,9 @@ impl BatchRun<'_, '_> {
         let allowance = self.allowance_for(unit);
         let first = self.answers.len();
         let data = &mut self.context.data;
-        data.budget = Budget::of_unit(allowance, data.rules(), first).after(&self.spent);
+        let limits = data.budget.limits;
+        data.budget = Budget::of_unit(allowance, data.rules(), limits, first).after(&self.spent);
+        let long = (self.takes_turn && allowance == Allowance::Full).then(|| data.begin_long(unit));
 
         // A single command charges its budget before it writes, and a script has its own savepoint.
         let is_transaction = unit.len() > 1;
@@ -81,6 +100,9 @@ impl BatchRun<'_, '_> {
             return Ok(());
         }
         data.roll_back(savepoint);
+        if let Some(long) = long {
+            long.end(true);
+        }
 
         // Only with the full allowance is the unit's error its final answer.
         if allowance == Allowance::Full && !is_transaction {

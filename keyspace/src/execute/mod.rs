@@ -2,11 +2,11 @@
 //!
 //! An operation is a Redis command with its arguments, or one of the library's `typed` operations.
 //! Both end in the functions of [`commands`](crate::commands). `batch` keeps apart the clients that
-//! share a request. `maxmemory` refuses growth. `scope` tells a router which keys and groups an
+//! share a request. `growth` refuses to add to a full store. `scope` tells a router which keys and groups an
 //! operation needs.
 
 mod batch;
-mod maxmemory;
+mod growth;
 mod scope;
 mod typed;
 
@@ -15,6 +15,7 @@ pub use scope::{keys_of, merge_rule_of, scope_of};
 use std::mem;
 
 use crate::budget::Budget;
+use crate::budget::credit::Amount;
 use crate::bytes::Bytes;
 use crate::commands::waiting::row::Probe;
 use crate::commands::{
@@ -95,7 +96,8 @@ pub fn execute_in_batch<B: AsRef<[u8]>>(
         data,
         commands: &DATA_COMMANDS,
         protocol: Protocol::Resp2,
-        is_over_maxmemory: false,
+        full: None,
+        is_of_front_end: false,
         notes_deliveries: false,
         user: None,
     };
@@ -108,11 +110,17 @@ pub fn execute_in_batch<B: AsRef<[u8]>>(
 }
 
 fn execute_all<B: AsRef<[u8]>>(context: &mut Context<'_>, ops: &[Op<B>]) -> Vec<Answer> {
+    let has_commands = ops.iter().any(|op| op.words().is_some());
+    let long = has_commands.then(|| context.data.begin_long(ops));
+
     let mut answers = Vec::with_capacity(ops.len());
     execute_in_order(context, ops, |answer, _| {
         answers.push(answer);
         true
     });
+    if let Some(long) = long {
+        long.end(context.data.budget.is_out_of_steps);
+    }
     answers
 }
 
@@ -122,13 +130,13 @@ fn execute_in_order<B: AsRef<[u8]>>(
     ops: &[Op<B>],
     mut take: impl FnMut(Answer, &Budget) -> bool,
 ) {
-    let is_refused = maxmemory::refuses(context, ops);
+    let refusal = growth::refusal(context, ops);
 
     // How many of the next operations belong to a transaction whose watched keys have changed.
     let mut to_skip = 0;
     for op in ops {
-        let answer = if is_refused {
-            Answer::Error(OpError::OutOfMemory)
+        let answer = if let Some(error) = refusal {
+            Answer::Error(error)
         } else if to_skip > 0 {
             to_skip -= 1;
             Answer::Nil
@@ -148,6 +156,7 @@ fn execute_in_order<B: AsRef<[u8]>>(
 }
 
 fn execute_one<B: AsRef<[u8]>>(context: &mut Context<'_>, op: &Op<B>) -> Result<Answer, OpError> {
+    context.data.budget.earn(|| amount_of(op));
     let (Op::Command { db, protocol, writes, words }
     | Op::Restricted { db, protocol, writes, words, .. }) = op
     else {
@@ -182,6 +191,29 @@ fn execute_one<B: AsRef<[u8]>>(context: &mut Context<'_>, op: &Op<B>) -> Result<
     }
 }
 
+/// The data that `op` brings with it.
+fn amount_of<B: AsRef<[u8]>>(op: &Op<B>) -> Amount {
+    /// Further arguments of a script count by their bytes alone. Otherwise it could buy steps with empty ones.
+    const SCRIPT_WORDS_MAX: usize = 32;
+
+    let len = |bytes: &B| bytes.as_ref().len();
+    match op {
+        Op::Command { words, .. } | Op::Restricted { words, .. } => {
+            let command = words.first().and_then(|name| DATA_COMMANDS.find(name.as_ref()));
+            let is_script = command.is_some_and(|command| command.group == Group::Scripting);
+            let elements = if is_script { words.len().min(SCRIPT_WORDS_MAX) } else { words.len() };
+            Amount { elements, bytes: words.iter().map(len).sum() }
+        }
+        Op::Put { value, .. } | Op::Set { value, .. } | Op::SetExpiring { value, .. } => {
+            Amount::key(len(value))
+        }
+        Op::MSet { pairs } | Op::MSetNx { pairs } => {
+            Amount { elements: pairs.len(), bytes: pairs.iter().map(|(_, value)| len(value)).sum() }
+        }
+        _ => Amount::key(0),
+    }
+}
+
 /// Runs a command, encodes its reply, and charges the reply to the request's budget.
 fn answer_command(
     context: &mut Context<'_>,
@@ -206,7 +238,7 @@ fn answer_command(
         // These errors stay typed, so that a batch can postpone the command, and the front end can
         // send a read again if the answers of other operations left no room for it.
         Err(CommandError::Store(error)) if error.is_over_budget() => return Err(error),
-        Err(error) => error.worded_by(context.data.rules()).into(),
+        Err(error) => error.worded_by(context.data.rules(), &context.data.budget.limits).into(),
     };
     let encoded = reply.encode(context.protocol);
 

@@ -24,8 +24,8 @@ use super::{Keyspace, Sharding};
 use crate::bytes::Bytes;
 use crate::collection::garbage::Garbage;
 use crate::key::{
-    CHUNKS, DATABASES, DELIVERIES, GARBAGE, Key, KeyRef, Kind, OVERDUE, Record, SLOTS, Value,
-    slot_begin, slot_positions,
+    CHUNKS, DATABASES, DELIVERIES, DELIVERY_GRACE, GARBAGE, Key, KeyRef, Kind, OVERDUE, Record,
+    SLOTS, Value, slot_begin, slot_positions,
 };
 
 /// The spaces whose records move with their slot, in ascending order.
@@ -128,6 +128,10 @@ impl Keyspace {
             _ => false,
         };
 
+        // A delivery that was handed back has the deadline 0.
+        let has_grace = key.space() == DELIVERIES && deadline != Some(0);
+        let deadline =
+            if has_grace { deadline.max(self.number_in(DELIVERY_GRACE)) } else { deadline };
         let now = self.clock.millis();
         let millis_left = deadline.map(|deadline| deadline.saturating_sub(now).saturating_add(1));
         (!stays).then_some(MovingValue { kind, bytes, millis_left })

@@ -236,6 +236,17 @@ pub(super) fn cost_of(work: Work) -> Cost {
 
 /// The steps that a script pays for a call, besides those for the call itself and its arguments.
 pub(super) fn steps_of(call: Call) -> usize {
+    /// The price of level 1, whose scripts of `MSET` must still fit.
+    const WRITTEN_BYTES_PER_STEP: usize = 4;
+
+    let steps = steps_beyond_prepaid(call);
+    match call.command {
+        "mset" | "msetnx" => steps.min(call.written_bytes / WRITTEN_BYTES_PER_STEP),
+        _ => steps,
+    }
+}
+
+pub(super) fn steps_beyond_prepaid(call: Call) -> usize {
     call.steps.saturating_sub(PREPAID_STEPS)
 }
 

@@ -26,7 +26,7 @@ pub struct Rules {
     /// The steps that a script pays for the work of one command.
     #[cfg_attr(not(feature = "scripts"), expect(dead_code, reason = "this build runs no script"))]
     pub(crate) steps_of: fn(Call) -> usize,
-    /// The most work that a request, or a unit of a batch, may do.
+    /// The most work that a request, or a unit of a batch, may do without credit. Small members lower it.
     pub(crate) work_max: Cost,
     /// A scan fails beyond this many steps of one budget.
     pub(crate) scan_steps_max: usize,
@@ -42,8 +42,12 @@ pub struct Rules {
     pub(crate) names_lack_of_room: bool,
     /// Whether a receipt has the terms of its delivery. Only then does a node report a reset.
     pub(crate) has_terms_of_delivery: bool,
-    /// Whether a command that only moves an element is executed above `maxmemory`.
-    pub(crate) moves_when_full: bool,
+    /// Whether a full store moves elements, keeps a reserve for workers, and does not count its garbage.
+    pub(crate) can_be_emptied: bool,
+    /// Whether a long command earns steps and memory from the data that it finds.
+    pub(crate) gives_credit: bool,
+    /// Whether long ranges are cut off as whole leaves, and large results are built in pieces.
+    pub(crate) works_in_bulk: bool,
     /// Whether `XREAD` and `XREADGROUP` return fewer entries if the reply has no room for all.
     pub(crate) reads_streams_in_portions: bool,
     /// Whether a probe tells a consumer that its idle time should be reset.
@@ -70,14 +74,16 @@ pub(super) const RULES: Rules = Rules {
     session_bytes_max: 16 << 20,
     cost_of: prices::cost_of,
     steps_of: prices::steps_of,
-    work_max: Cost { steps: UNIT_WORK_STEPS_MAX, bytes: UNIT_WORK_BYTES_MAX },
+    work_max: Cost { steps: UNIT_WORK_STEPS_MAX, bytes: 2 * UNIT_WORK_BYTES_MAX },
     scan_steps_max: UNIT_WORK_STEPS_MAX,
     scan_begin_steps_max: UNIT_WORK_STEPS_MAX,
     rolls_back_watches: true,
     expires_only_at_owner: true,
     names_lack_of_room: true,
     has_terms_of_delivery: true,
-    moves_when_full: true,
+    can_be_emptied: true,
+    gives_credit: true,
+    works_in_bulk: true,
     reads_streams_in_portions: true,
     refreshes_consumers: true,
     wakes_at_every_write: false,

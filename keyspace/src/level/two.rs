@@ -4,16 +4,21 @@
 //! not named here has its value at the highest level, so a change there must name the old value here.
 //! `kvserver/tests/replay` pins the answers, prices and states of this level.
 
+use super::prices::{self, Cost};
 use super::rules::{self, Rules};
 
 pub(super) const RULES: Rules = Rules {
     state_version: 6,
     #[cfg(feature = "scripts")]
     script_dialect: oarlock_lua::Dialect::Two,
+    steps_of: prices::steps_beyond_prepaid,
+    work_max: Cost { steps: 100_000_000, bytes: 128 << 20 },
     expires_only_at_owner: false,
     names_lack_of_room: false,
     has_terms_of_delivery: false,
-    moves_when_full: false,
+    can_be_emptied: false,
+    gives_credit: false,
+    works_in_bulk: false,
     reads_streams_in_portions: false,
     refreshes_consumers: false,
     wakes_at_every_write: true,

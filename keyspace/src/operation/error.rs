@@ -124,6 +124,11 @@ pub enum OpError {
     #[doc(hidden)]
     #[error("the request was made for a lower level")]
     LevelIsHigher,
+    /// Like [`OutOfMemory`](Self::OutOfMemory), for the room on the members' disks.
+    #[error(
+        "no room on the disks of a majority of the nodes for more data: reads, pops and deletions go on; delete keys, or free some space"
+    )]
+    DisksAreFull,
 }
 
 impl OpError {
@@ -166,6 +171,7 @@ impl OpError {
             Self::LoginIsGone => "NOAUTH",
             Self::RightIsGone => "NOPERM",
             Self::OutOfMemory => "OOM",
+            Self::DisksAreFull => "MISCONF",
             Self::TooManyDeliveries => "TRYAGAIN",
             Self::WrongType => "WRONGTYPE",
             _ => "ERR",

@@ -1,4 +1,5 @@
-//! The limits on keys, values and answers.
+//! The limits on keys, values and answers. Those of values, answers and work are the floors of the
+//! [`SizeLimits`](crate::SizeLimits).
 
 /// The longest key, in bytes.
 pub const KEY_BYTES_MAX: usize = 64 << 10;

@@ -14,7 +14,7 @@ use crate::commands::hash::value::Hash;
 use crate::commands::list::value::{End, List};
 use crate::commands::set::value::Set;
 use crate::commands::sorted_set::value::{Scored, SortedSet};
-use crate::database::{Database, check_lengths};
+use crate::database::Database;
 use crate::key::Kind;
 use crate::level::prices::Work;
 
@@ -179,7 +179,7 @@ fn list(
 ) -> Result<Closed, DecodeError> {
     let mut list = List::new(data, key)?;
     packing.unpack(reader, &mut |element| {
-        check_lengths(key, element.len())?;
+        data.budget.check_lengths(key, element.len())?;
         Ok(list.push(End::Right, element)?)
     })?;
     require(list.len() > 0).map(|()| list.close())
@@ -193,7 +193,7 @@ fn set(
 ) -> Result<Closed, DecodeError> {
     let mut set = Set::new(data, key)?;
     packing.unpack(reader, &mut |member| {
-        check_lengths(key, member.len())?;
+        data.budget.check_lengths(key, member.len())?;
         require(set.insert(member)?)
     })?;
     require(set.len() > 0).map(|()| set.close())
@@ -207,7 +207,7 @@ fn hash(
 ) -> Result<Closed, DecodeError> {
     let mut hash = Hash::new(data, key)?;
     packing.unpack_pairs(reader, |field, value| {
-        check_lengths(key, field.len().max(value.len()))?;
+        data.budget.check_lengths(key, field.len().max(value.len()))?;
         require(hash.insert(field, value)?)
     })?;
     require(hash.len() > 0).map(|()| hash.close())
@@ -221,7 +221,7 @@ fn sorted_set(
 ) -> Result<Closed, DecodeError> {
     let mut set = SortedSet::new(data, key)?;
     unpack_scored(value_type, reader, |member, score| {
-        check_lengths(key, member.len())?;
+        data.budget.check_lengths(key, member.len())?;
         require(!score.is_nan() && set.score(member)?.is_none())?;
         Ok(set.insert_new(Scored { member, score })?)
     })?;

@@ -116,7 +116,7 @@ impl<'a, 'b> Reader<'a, 'b> {
         let len = self.size()?;
         let compressed = self.bytes(compressed_len)?;
         require(len <= compressed_len.saturating_mul(lzf::EXPANSION_MAX))?;
-        if len > DECOMPRESSED_BYTES_MAX {
+        if len > DECOMPRESSED_BYTES_MAX.max(self.budget.limits.value_bytes) {
             return Err(OpError::ValueTooLong.into());
         }
 

@@ -25,7 +25,7 @@ use crate::commands::stream::groups::{ConsumerGroup, Pending};
 use crate::commands::stream::id::StreamId;
 use crate::commands::stream::lag::Extent;
 use crate::commands::stream::value::{History, Stream};
-use crate::database::{Database, check_lengths};
+use crate::database::Database;
 use crate::level::prices::Work;
 use crate::level::sizes;
 use crate::operation::OpError;
@@ -61,7 +61,9 @@ pub(super) fn decode(
         let master_id = take_master_id(reader)?;
         stream_node::decode(master_id, &reader.string()?, &data.budget, &mut |id, items| {
             require(id > stream.body.history.last_id)?;
-            items.iter().try_for_each(|item| check_lengths(&[], item.len()))?;
+            items
+                .iter()
+                .try_for_each(|item| stream.chunks.budget().check_lengths(&[], item.len()))?;
             Ok(stream.append(id, items)?)
         })?;
     }
@@ -86,7 +88,7 @@ fn decode_group(
 ) -> Result<(), DecodeError> {
     let mut head = take_group(reader, version)?;
     let name = std::mem::take(&mut head.name);
-    check_lengths(&[], name.len())?;
+    stream.chunks.budget().check_lengths(&[], name.len())?;
     if version == value_type::STREAM_1 {
         head.entries_read = Extent::of(stream)?.added_up_to(head.last_id);
     }
@@ -95,7 +97,7 @@ fn decode_group(
 
     for _ in 0..reader.length()? {
         let ConsumerHead { name, seen_millis, active_millis } = take_consumer(reader, version)?;
-        check_lengths(&[], name.len())?;
+        stream.chunks.budget().check_lengths(&[], name.len())?;
         require(stream.consumer(&group, &name)?.is_none())?;
         let mut consumer = stream.create_consumer(&group, &name, seen_millis)?;
         consumer.active_millis = active_millis;

@@ -28,7 +28,8 @@ use oarlock_storage::{Part, StorageError};
 
 use crate::encoding::{Input, length, put_varint};
 use crate::key::{CHUNKS, DELIVERIES, KeyRef, Kind, Record, SCRIPTS, Value, space_of};
-use crate::operation::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::operation::KEY_BYTES_MAX;
+use crate::size_limits::SizeLimits;
 use crate::tree::index::{ENTRY_BYTES, IndexBuilder, SparseIndex};
 
 /// Stands in the place of a value's kind.
@@ -44,7 +45,7 @@ const TRAILER_NUMBERS: usize = 4;
 const LENGTH_FIELD: Range<usize> = 8..12;
 
 /// No record is longer than this.
-const RECORD_BYTES_MAX: usize = 128 + KEY_BYTES_MAX + ELEMENT_BYTES_MAX;
+const RECORD_BYTES_MAX: usize = 128 + KEY_BYTES_MAX + SizeLimits::CEILING.element_bytes();
 
 /// Checksums are verified for at least this many bytes at a time. It is a multiple of the bytes that
 /// one checksum covers.
@@ -207,7 +208,8 @@ impl Section {
             let value = encode_up_to_value(record, &mut prefix);
             let space = space_of(key.position);
             let has_elements = space >= CHUNKS || space == DELIVERIES;
-            if key.bytes.len() > KEY_BYTES_MAX || (value.len() > VALUE_BYTES_MAX && !has_elements) {
+            let is_too_long = value.len() > SizeLimits::CEILING.value_bytes && !has_elements;
+            if key.bytes.len() > KEY_BYTES_MAX || is_too_long {
                 return Err("a key or a value is too long".to_owned());
             }
             if !from_record_on.starts_with(&prefix) {
@@ -268,10 +270,13 @@ impl Section {
         let Range { start: mut verified_end, end } = self.layout.records;
         let mut input = Input(self.record_bytes());
         iter::from_fn(move || {
-            // The length of the next record is not known yet, so the longest possible one is verified.
+            // The length may be damaged, but it lies within the bytes that are verified.
             let offset = end - input.0.len();
-            if verified_end < end.min(offset + RECORD_BYTES_MAX) {
-                let new_end = end.min(offset + RECORD_BYTES_MAX + VERIFIED_AT_ONCE_BYTES);
+            let claimed = input.0.get(LENGTH_FIELD).and_then(|it| it.try_into().ok());
+            let record_end =
+                offset + LENGTH_FIELD.end + claimed.map_or(0, u32::from_le_bytes) as usize;
+            if verified_end < end.min(record_end) {
+                let new_end = end.min(record_end + VERIFIED_AT_ONCE_BYTES);
                 if let Err(error) = self.part.check(verified_end..new_end) {
                     damage.get_or_init(|| io::Error::new(ErrorKind::InvalidData, error));
                     return None;

@@ -72,7 +72,7 @@ pub(crate) struct Bulletin {
 }
 
 impl Wire for Bulletin {
-    const MAX_BYTES: usize = codec::MAX_BYTES;
+    const IS_LONG: bool = true;
 }
 
 impl Bulletin {

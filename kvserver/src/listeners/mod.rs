@@ -20,7 +20,7 @@ use oarlock_keyspace::{Keyspace, Message};
 use parking_lot::Mutex;
 
 use self::feeds::{Broadcast, Feeds};
-use self::waiters::{Supply, WaiterId, Waiters};
+use self::waiters::{Hold, Supply, WaiterId, Waiters};
 use self::withheld::{Item, Withheld};
 
 /// Why a node in quarantine keeps no subscriber.
@@ -57,6 +57,25 @@ impl Listeners {
     /// Whether any client waits or subscribes.
     pub(crate) fn is_in_use(&self) -> bool {
         self.has_waiters.load(Ordering::SeqCst) || self.feeds.are_open()
+    }
+
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.has_waiters.load(Ordering::SeqCst)
+    }
+
+    /// Whether a client waits for the key at `position`.
+    pub(crate) fn is_awaited(&self, position: u64) -> bool {
+        self.has_waiters() && self.waiters.lock().has_line_at(position)
+    }
+
+    pub(crate) fn awaited_positions(&self) -> Vec<u64> {
+        self.waiters.lock().positions()
+    }
+
+    /// See `Waiters::hold`.
+    pub(crate) fn hold(&self, positions: &[u64], hold: &Hold) -> usize {
+        let mut waiters = self.waiters.lock();
+        positions.iter().map(|position| waiters.hold(*position, hold)).sum()
     }
 
     /// How many waits have begun so far.

@@ -13,8 +13,13 @@
 //! - A waiter that leaves while it is awake or called passes the call on to the next.
 
 use std::collections::{BTreeMap, HashMap};
+use std::fmt::Debug;
+use std::sync::Arc;
 
 use oarlock_keyspace::commands::{Attempt, AwaitedKey, WaitingCall};
+
+/// A value that a waiter keeps until it has made its attempt. Its drop must not block.
+pub(crate) type Hold = Arc<dyn Debug + Send + Sync>;
 
 /// Names a waiter. An older waiter has a lower number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -57,6 +62,7 @@ struct Waiter<B> {
     call: Option<Attempt>,
     /// Whether the present attempt follows a call.
     has_turn: bool,
+    holds: Vec<Hold>,
 }
 
 impl<B> Default for Waiters<B> {
@@ -93,8 +99,15 @@ impl<B> Waiters<B> {
         }
 
         let takes = call.takes();
-        let waiter =
-            Waiter { bell, positions, takes, is_asleep: false, call: None, has_turn: false };
+        let waiter = Waiter {
+            bell,
+            positions,
+            takes,
+            is_asleep: false,
+            call: None,
+            has_turn: false,
+            holds: Vec::new(),
+        };
         self.by_id.insert(id, waiter);
         let skips_probe = takes > 0 && (has_plenty || (expects_data && !is_behind_sleeper));
         (id, if skips_probe { Attempt::Take } else { Attempt::Probe })
@@ -124,7 +137,10 @@ impl<B> Waiters<B> {
     /// Wakes a sleeping waiter if it has been called, and returns the attempt that it must make.
     pub(super) fn take_call(&mut self, id: WaiterId) -> Option<Attempt> {
         let waiter = self.waiter(id);
-        let attempt = waiter.call.take()?;
+        let Some(attempt) = waiter.call.take() else {
+            waiter.holds.clear();
+            return None;
+        };
         waiter.is_asleep = false;
         waiter.has_turn = true;
         Some(attempt)
@@ -177,6 +193,28 @@ impl<B> Waiters<B> {
     /// The positions of all keys that have waiters.
     pub(super) fn positions(&self) -> Vec<u64> {
         self.lines.keys().copied().collect()
+    }
+
+    pub(super) fn has_line_at(&self, position: u64) -> bool {
+        self.lines.contains_key(&position)
+    }
+
+    /// Gives `hold` to each waiter of the key at `position` that is awake or called. Returns how many others would
+    /// take a further element.
+    pub(super) fn hold(&mut self, position: u64, hold: &Hold) -> usize {
+        /// A waiter with so many holds is stuck, and is not waited for.
+        const HOLDS_MAX: usize = 64;
+
+        let mut sleepers = 0;
+        for id in self.lines.get(&position).into_iter().flatten().flat_map(|it| it.waiters.keys()) {
+            let waiter = self.by_id.get_mut(id).expect("a waiter leaves all its lines");
+            if waiter.is_asleep && waiter.call.is_none() {
+                sleepers += usize::from(waiter.takes > 0);
+            } else if waiter.holds.len() < HOLDS_MAX {
+                waiter.holds.push(Arc::clone(hold));
+            }
+        }
+        sleepers
     }
 
     /// The number of keys for which a line meets `condition`.

@@ -1,12 +1,12 @@
 //! The numbers that the state machine publishes for `INFO` and `oarlock status`.
 
 use std::array;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use oarlock_keyspace::key::{DEADLINES, DELIVERIES, SCRIPTS};
 use oarlock_keyspace::tree::totals::Totals;
-use oarlock_keyspace::{DATABASES, Level, Settings};
+use oarlock_keyspace::{DATABASES, Keyspace, Level, Settings};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +46,48 @@ impl PublishedLevel {
 
     pub(super) fn set(&self, level: Level) {
         self.0.store(level.number(), Ordering::Release);
+    }
+}
+
+/// What a leader must know of this peer's state in order to keep it up.
+#[derive(Debug, Default)]
+pub(crate) struct PublishedUpkeep {
+    state_bytes: AtomicU64,
+    /// One more than the limit, or 0 without one.
+    disk_limit: AtomicU64,
+    has_pieces: AtomicBool,
+    is_expiry_paused: AtomicBool,
+}
+
+impl PublishedUpkeep {
+    pub(crate) fn state_bytes(&self) -> u64 {
+        self.state_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn disk_limit(&self) -> Option<u64> {
+        self.disk_limit.load(Ordering::Relaxed).checked_sub(1)
+    }
+
+    /// Whether a request of so many `bytes` would take the room that the disks keep for deleting.
+    pub(crate) fn lacks_room_for(&self, bytes: u64) -> bool {
+        self.disk_limit().is_some_and(|limit| self.state_bytes() + bytes > limit)
+    }
+
+    /// Whether the state has the pieces of a long request.
+    pub(crate) fn has_pieces(&self) -> bool {
+        self.has_pieces.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_expiry_paused(&self) -> bool {
+        self.is_expiry_paused.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set(&self, keyspace: &Keyspace) {
+        let limit = keyspace.disk_limit().map_or(0, |limit| limit.saturating_add(1));
+        self.disk_limit.store(limit, Ordering::Relaxed);
+        self.state_bytes.store(keyspace.state_bytes(), Ordering::Relaxed);
+        self.is_expiry_paused.store(keyspace.is_expiry_paused(), Ordering::Relaxed);
+        self.has_pieces.store(keyspace.has_pieces(), Ordering::Relaxed);
     }
 }
 

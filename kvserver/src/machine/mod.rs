@@ -3,8 +3,10 @@
 
 mod audience;
 mod gauges;
+mod long_answers;
 pub(crate) mod sharded;
 mod snapshot;
+mod upkeep;
 mod version_4;
 mod view;
 
@@ -28,15 +30,17 @@ use oarlock_storage::Payload;
 use parking_lot::Mutex;
 
 pub use gauges::{Gauges, KeyCounts};
-pub(crate) use gauges::{PublishedLevel, PublishedSettings};
+pub(crate) use gauges::{PublishedLevel, PublishedSettings, PublishedUpkeep};
 
 use crate::listeners::Listeners;
 use crate::listeners::journal::Journal;
 use crate::mistake::NodeMistake;
-use crate::service::messages::Request;
+use crate::service::messages::{AnyLength, REQUEST_BYTES_MAX, Request};
 use crate::service::request::{Action, ServiceRequest, Work};
-use crate::sessions::table::{Admission, Limits, Refused, SessionTable};
+use crate::service::upkeep::Upkeep;
+use crate::sessions::table::{Admission, CachedAnswer as _, Limits, Refused, SessionTable};
 use audience::Audience;
+use long_answers::LongAnswers;
 use snapshot::Head;
 use view::KvView;
 
@@ -71,6 +75,7 @@ impl fmt::Debug for TimingObserver {
 pub struct KvMachine {
     keyspace: Keyspace,
     sessions: SessionTable<Answers>,
+    long_answers: LongAnswers,
     limits: Limits,
     /// Present if the store is one of several groups that share the slots.
     shard_state: Option<Box<dyn sharded::ShardState>>,
@@ -87,6 +92,7 @@ pub struct KvMachine {
     pub(crate) published_settings: Arc<PublishedSettings>,
     /// The level, for threads that must not wait for the applier.
     pub(crate) published_level: Arc<PublishedLevel>,
+    pub(crate) published_upkeep: Arc<PublishedUpkeep>,
     timing_observer: Option<TimingObserver>,
     audience: Audience,
 }
@@ -105,6 +111,7 @@ impl KvMachine {
         Self {
             keyspace,
             sessions: SessionTable::new(limits),
+            long_answers: LongAnswers::default(),
             limits,
             shard_state: None,
             extension: Vec::new(),
@@ -114,6 +121,7 @@ impl KvMachine {
             key_counts: Arc::default(),
             published_settings: Arc::default(),
             published_level: Arc::default(),
+            published_upkeep: Arc::default(),
             timing_observer: None,
             audience: Audience::default(),
         }
@@ -182,11 +190,25 @@ impl KvMachine {
         index: u64,
         entry: &Payload,
     ) -> Result<ApplyResult, CodecError> {
-        let request = ServiceRequest::of_entry(decode_request(entry)?);
-        if request.has_outdated_callers(&self.keyspace) {
-            return self.apply_owned(index, codec::decode(entry)?);
+        if Upkeep::is_in(entry) && self.level() >= Upkeep::LEVEL {
+            return self.apply_upkeep(index, entry);
         }
-        self.apply_request(index, &request, Some(&Arc::new(entry.clone())))
+        self.apply_request_in(index, entry, Some(&Arc::new(entry.clone())))
+    }
+
+    /// Applies the request that is encoded as `bytes`. These may lie in an `entry`.
+    fn apply_request_in(
+        &mut self,
+        index: u64,
+        bytes: &[u8],
+        entry: LogEntry<'_>,
+    ) -> Result<ApplyResult, CodecError> {
+        let request = ServiceRequest::of_entry(decode_request(bytes)?);
+        if request.has_outdated_callers(&self.keyspace) {
+            drop(request);
+            return self.apply_owned(index, codec::decode_as::<AnyLength, _>(bytes)?);
+        }
+        self.apply_request(index, &request, entry)
     }
 
     /// Applies a request whose operations can be changed, as the check of their callers may do.
@@ -233,24 +255,37 @@ impl KvMachine {
         self.sessions.lower_bytes_max(self.level().rules().session_bytes_max);
         let admission =
             self.sessions.admit(index, client, number, request.predecessor(), acked_below);
+        self.long_answers.acknowledge(client, acked_below);
         Ok(match admission {
             Admission::Remembered(answers) => Ok(answers),
-            Admission::Refused(reason) => Err(reason),
+            Admission::Refused(reason) => self.long_answers.get(client, number).ok_or(reason),
             Admission::Execute => {
                 let answers = self.apply_work(index, &request.work(), entry)?;
                 if !batch.as_ref().is_some_and(|batch| batch.is_postponed_trial(&answers)) {
                     self.sessions.remember(client, number, Some(answers.clone()));
+                }
+                if request.takes_turn()
+                    && self.level() >= Upkeep::LEVEL
+                    && answers.cost_bytes() > self.limits.bytes_per_session
+                {
+                    let limits = self.settings().size_limits();
+                    self.long_answers.keep(client, number, &answers, &limits);
                 }
                 Ok(answers)
             }
         })
     }
 
+    /// The stamp of an earlier leader cannot move the clock. A time to live that began at the old
+    /// time would end too early, so its request is refused, and comes again with a new stamp.
+    fn move_clock(&mut self, stamp: &Stamp) -> Result<(), Refused> {
+        self.keyspace.clock = self.keyspace.clock.after(stamp).ok_or(Refused::TooEarly)?;
+        Ok(())
+    }
+
     /// Moves the clock to `stamp`, removes some expired keys, and returns some overdue deliveries.
     fn advance_clock(&mut self, index: u64, stamp: &Stamp, op_count: usize) -> Result<(), Refused> {
-        // The stamp of an earlier leader cannot move the clock. A time to live that began at the old
-        // time would end too early, so the request is refused, and comes again with a new stamp.
-        self.keyspace.clock = self.keyspace.clock.after(stamp).ok_or(Refused::TooEarly)?;
+        self.move_clock(stamp)?;
         if NodeMistake::DependsOnTheMachine.is_made() {
             self.keyspace.clock.micros += i64::from(std::process::id() % 2);
         }
@@ -314,6 +349,8 @@ impl KvMachine {
             sharded::inform(&mut state.keyspace, &**shard_state);
         }
         state.keyspace.tree.set_spill(self.keyspace.tree.spill());
+        state.keyspace.long_commands = Arc::clone(&self.keyspace.long_commands);
+        self.long_answers = LongAnswers::default();
         self.sessions = state.sessions;
         self.keyspace = state.keyspace;
         self.keyspace.activity.is_on = true;
@@ -372,6 +409,7 @@ impl KvMachine {
             let totals = self.keyspace.tree.counted();
             self.key_counts.lock().set_data(totals);
             self.gauges.set_data(totals);
+            self.published_upkeep.set(&self.keyspace);
         }
         self.published_settings.set(self.keyspace.settings());
         self.audience.report_settings(self.keyspace.settings().changes());
@@ -382,7 +420,11 @@ impl KvMachine {
 
 /// Decodes the request in an entry. Fails if this build cannot apply it as other builds do.
 fn decode_request(entry: &[u8]) -> Result<Request<&serde_bytes::Bytes>, CodecError> {
-    let request: Request<_> = codec::decode_as::<Request, _>(entry)?;
+    let request: Request<_> = if entry.len() > REQUEST_BYTES_MAX {
+        codec::decode_as::<AnyLength, _>(entry)?
+    } else {
+        codec::decode_as::<Request, _>(entry)?
+    };
     check_supported(&request.ops).map_err(|unsupported| CodecError::Malformed {
         type_name: "a request",
         reason: unsupported.to_string(),
@@ -403,6 +445,9 @@ impl StateMachine for KvMachine {
     }
 
     fn check_encoded(bytes: &[u8]) -> Result<(), CodecError> {
+        if Upkeep::is_in(bytes) {
+            return codec::decode_as::<Upkeep, Upkeep<&serde_bytes::Bytes>>(bytes).map(drop);
+        }
         decode_request(bytes).map(drop)
     }
 

@@ -61,6 +61,9 @@ const IN_FLIGHT_MAX: usize = 256;
 /// While the waiting commands of one kind exceed this size, further commands are rejected.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 
+/// One client's commands count at most this much, so that they alone get no other client's rejected.
+const COUNTED_BYTES_MAX: usize = 16 << 20;
+
 /// The commands that one event loop's connections have for the store.
 pub(super) struct Batches {
     store: Arc<dyn Store>,
@@ -120,7 +123,7 @@ impl Batches {
             return Err(ExecuteError::Busy);
         }
 
-        queue.bytes += request.bytes;
+        queue.bytes += request.bytes.min(COUNTED_BYTES_MAX);
         queue.ops += request.ops.len();
         let next_is_expected = forecast.next_is_expected;
         queue.waiting.push_back(Waiting { token, request, next_is_expected, since: now });
@@ -150,6 +153,10 @@ impl Batches {
     /// Sends all requests that are due to the store.
     pub(super) fn submit(&mut self, now: Instant) {
         for kind in [RequestKind::Writes, RequestKind::Reads, RequestKind::Repeats] {
+            let room = &mut self.queues[kind as usize].room;
+            if room.is_full() && self.store.is_working_long() {
+                room.excuse_silence(now);
+            }
             while let Some(due) = self.queues[kind as usize].pop_due_request(now) {
                 let DueRequest { ops, batch, callers, parts, charge } = due;
                 let completion = Completion {
@@ -290,7 +297,7 @@ impl CommandQueue {
 
             let Some(waiting) = self.waiting.pop_front() else { break };
             (bytes, answer_bytes_max) = (bytes_with_it, answers_with_it);
-            self.bytes -= waiting.request.bytes;
+            self.bytes -= waiting.request.bytes.min(COUNTED_BYTES_MAX);
             self.ops -= waiting.request.ops.len();
             batch.push(waiting.request.ops.len(), waiting.request.is_transaction);
             parts.push(BatchPart {

@@ -19,6 +19,7 @@
 //! | `pipelining` | collects the commands on data |
 //! | `local` | executes transactions, and the commands about connection and node |
 //! | `waiting` | sleeps in a command that waits for data |
+//! | `precedence` | lets the waiters of a key go before its producer's next command |
 //! | `messages` | serves a subscriber |
 //! | `other_nodes` | waits for a survey of the other nodes, or for an announcement to them |
 //! | `failover` | follows a change of the named master |
@@ -41,6 +42,7 @@ mod node_wait;
 mod observe;
 mod other_nodes;
 mod pipelining;
+mod precedence;
 mod rights;
 mod subscribing;
 mod waiting;
@@ -60,6 +62,7 @@ use self::in_flight::{InFlight, Sent, TransactionCopy};
 use self::input::Input;
 use self::node_wait::{Awaited, NodeWait};
 use self::observe::Observer;
+use self::precedence::Precedence;
 use self::subscribing::Subscribing;
 use super::commands::context::{ClientState, Command, Context, Handler};
 use super::commands::table::COMMANDS;
@@ -71,6 +74,7 @@ use super::server_state::clients::Client;
 use super::server_state::drops::DropReason;
 use super::server_state::{FrontEnd, is_retried_by_clients};
 use crate::error::ExecuteError;
+use crate::service::messages::REQUEST_BYTES_MAX;
 
 /// A time slice ends once this many bytes of replies are waiting to be sent, even if more commands
 /// have come.
@@ -78,6 +82,9 @@ const SLICE_REPLY_BYTES_MAX: usize = 1 << 20;
 
 /// A time slice also ends once the commands that the front end answers itself have taken this long.
 const SLICE_TIME_MAX: Duration = Duration::from_millis(1);
+
+/// A longer request takes a turn at once. A trial would put it into the log twice.
+const TRIED_BYTES_MAX: usize = REQUEST_BYTES_MAX - (64 << 10);
 
 /// What the owner must do after [`Conversation::advance`].
 #[derive(Debug)]
@@ -116,6 +123,7 @@ pub(super) struct Conversation {
     node_wait: Option<NodeWait>,
     admission: Admission,
     habits: Habits,
+    precedence: Precedence,
     /// Whether the connection is closed once the present burst has its errors.
     closes_after_burst: bool,
     /// The offset in the client's input of the last command that has waited for a naming.
@@ -147,6 +155,7 @@ impl Conversation {
             node_wait: None,
             admission: Admission::default(),
             habits: Habits::default(),
+            precedence: Precedence::default(),
             closes_after_burst: false,
             awaited_naming_at: None,
             rejected: None,
@@ -191,6 +200,9 @@ impl Conversation {
     /// Handles the commands that have been fed, and appends the replies to `out`.
     pub(super) fn advance(&mut self, now: Instant, out: &mut Vec<u8>) -> Next {
         self.review_login();
+        if self.state.review_limits(&self.front) {
+            self.parser.set_limits(parse_limits(&self.state));
+        }
         let next = self.run_time_slice(now, out);
         self.report_to_client_list(now, self.parser.unread_bytes());
         next
@@ -273,7 +285,10 @@ impl Conversation {
     }
 
     /// Notes that `request` is in flight for the commands that were `sent`, and returns it.
-    fn send(&mut self, request: StoreRequest, sent: Sent) -> StoreRequest {
+    fn send(&mut self, mut request: StoreRequest, sent: Sent) -> StoreRequest {
+        if request.bytes > TRIED_BYTES_MAX {
+            request.sharing = Sharing::Turn;
+        }
         self.subscribing.on_sent();
         self.observer.on_sent(&request.ops);
         self.in_flight = Some(InFlight { sent, takes_turn: request.sharing == Sharing::Turn });
@@ -288,7 +303,7 @@ impl Conversation {
             if let Some(request) = self.continue_wait(now, out) {
                 return Next::Ask(request);
             }
-            if let Err(error) = self.subscribing.check_catch_up(now) {
+            if let Err(error) = self.subscribing.check_catch_up(&self.front, now) {
                 self.fail_subscription(error);
             }
             self.continue_node_wait(now, out);
@@ -325,8 +340,11 @@ impl Conversation {
                     self.begin_local(command, arguments, now, out)
                 }
                 Some(Input::Withheld(command, arguments, deadline)) => {
-                    self.held = Some(Input::Unchecked(command, arguments));
-                    self.node_wait = Some(NodeWait { awaited: Awaited::Departure, deadline });
+                    self.hold_until(command, arguments, Awaited::Departure, deadline);
+                    None
+                }
+                Some(Input::AfterWaiters(command, arguments)) => {
+                    self.await_waiters(command, arguments, now);
                     None
                 }
                 Some(Input::Failed(command, error)) => {
@@ -416,5 +434,9 @@ impl Drop for Conversation {
 }
 
 fn parse_limits(state: &ClientState) -> ParseLimits {
-    if state.is_authenticated() { ParseLimits::NORMAL } else { ParseLimits::UNAUTHENTICATED }
+    if state.is_authenticated() {
+        ParseLimits::of(&state.limits)
+    } else {
+        ParseLimits::UNAUTHENTICATED
+    }
 }

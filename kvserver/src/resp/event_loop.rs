@@ -107,6 +107,11 @@ impl EventLoop {
 
     /// Lets the connections go on that have got the permit they waited for.
     fn grant_permits(&mut self) {
+        let driver = &mut self.driver;
+        if driver.permits.deadline().is_some() && driver.port.front.store.is_working_long() {
+            driver.permits.excuse_stall(driver.now);
+        }
+
         // A connection may end its permit at once, and so make room for the next.
         while let tokens = self.driver.permits.take_granted(self.driver.now)
             && !tokens.is_empty()

@@ -1,11 +1,12 @@
 //! The calls between the front ends of a cluster, which make its counts and lists those of one server.
 //!
-//! The thread `resp-exchange` sends this node's announcements and surveys, and answers the surveys of the
-//! others. None of that goes through a log: clients belong to a process, and end with it. A node that does
+//! The thread `resp-exchange` sends this node's announcements, surveys, awaited keys and barriers, and answers the
+//! surveys of the others. None of that goes through a log: clients belong to a process, and end with it. A node that does
 //! not answer is left out, and so is one of a version that lacks these calls.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
@@ -16,12 +17,15 @@ use oarlock_sync::threads::Thread;
 
 use super::server_state::FrontEnd;
 use super::server_state::announcer::{Counting, HEARTBEAT, Outcome, PATIENCE};
+use super::server_state::awaited::{Barrier, Errand, RETELL_INTERVAL};
 use super::server_state::question::{Findings, Question};
 use super::server_state::survey::Survey;
 use super::server_state::tallies::Announcement;
 
 const ANNOUNCE: Method = Method::urgent("Clients.Announce");
 const SURVEY: Method = Method::bulk("Clients.Survey");
+const AWAIT: Method = Method::urgent("Clients.Await");
+const BARRIER: Method = Method::urgent("Clients.Barrier");
 
 /// The tallies may take this fraction of the clients' memory in addition, and so may the findings.
 const SHARE_DIVISOR: usize = 4;
@@ -69,13 +73,25 @@ impl Exchange {
 
     fn run(&self, others: impl Fn() -> Peers, stopped: &Receiver<()>) {
         let mut next_review = Instant::now();
+        let mut next_retelling = next_review;
         loop {
             Thread::checkpoint();
             if next_review <= Instant::now() {
                 self.front.subscriptions.announcer.set_widest(self.widest_counting());
                 next_review = Instant::now() + HEARTBEAT;
             }
+            if next_retelling <= Instant::now() {
+                let FrontEnd { awaited, listeners, .. } = &*self.front;
+                awaited.begin_interval(Instant::now());
+                awaited.note_own(
+                    listeners.as_ref().map(|it| it.awaited_positions()).unwrap_or_default(),
+                );
+                next_retelling = Instant::now() + RETELL_INTERVAL;
+            }
             select! {
+                recv(self.front.awaited.unsent) -> errand => {
+                    self.run_errand(&others(), errand.expect("the errands have a sender"));
+                }
                 recv(self.front.surveys.unsent) -> survey => {
                     self.ask(&others(), &survey.expect("the surveys have a sender"));
                 }
@@ -85,6 +101,27 @@ impl Exchange {
                 default(HEARTBEAT) => {}
             }
             self.announce(&others());
+        }
+    }
+
+    fn run_errand(&self, others: &Peers, errand: Errand) {
+        match errand {
+            Errand::Tell => {
+                let keys = (self.me.0, self.front.awaited.take_untold());
+                let args = codec::encode(&keys).expect("a node tells few keys");
+                for end in others.values() {
+                    end.start(AWAIT, args.clone(), Completion::new(drop));
+                }
+            }
+            Errand::Pass(node, barrier) => {
+                let Some(end) = others.get(&node) else { return };
+                let args = codec::encode(&barrier.positions).expect("a barrier has few keys");
+                let on_passed = move |reply: Option<Vec<u8>>| {
+                    let sleepers = reply.and_then(|reply| codec::decode(&reply).ok());
+                    barrier.sleepers.fetch_add(sleepers.unwrap_or(0), Ordering::Relaxed);
+                };
+                end.start(BARRIER, args, Completion::new(on_passed));
+            }
         }
     }
 
@@ -210,6 +247,14 @@ impl Service for Exchange {
             reply.complete(
                 is_taken.ok().map(|it| codec::encode(&it).expect("the reply is one byte")),
             );
+        } else if method == AWAIT.name {
+            if let Ok((node, positions)) = codec::decode::<(u64, Vec<u64>)>(args) {
+                self.front.awaited.hear(PeerId(node), &positions, Instant::now());
+            }
+        } else if method == BARRIER.name {
+            let on_passed = move |sleepers| reply.complete(codec::encode(&sleepers).ok());
+            self.front
+                .pass_to_waiters(Barrier::new(codec::decode(args).unwrap_or_default(), on_passed));
         } else if method != SURVEY.name {
             return Err(UnknownMethod(method.to_owned()));
         } else if let Ok(questions) = codec::decode(args) {

@@ -95,7 +95,7 @@ use crate::service::level::report::LevelReport;
 use crate::service::request::{Action, ServiceRequest};
 use crate::status::NodeStatus;
 use oarlock_keyspace::commands::{ReplyForm, make_typed};
-use oarlock_keyspace::{Answer, Answers, Batch, Callers, Level, Op, Settings};
+use oarlock_keyspace::{Answer, Answers, Batch, Callers, Level, Op, Settings, SizeLimits};
 
 /// The store, as the front end uses it.
 ///
@@ -215,6 +215,17 @@ pub trait Store: Send + Sync + 'static {
         self.settings().changes()
     }
 
+    /// The limits by which the front end takes commands. It asks again when the settings change.
+    fn size_limits(&self) -> SizeLimits {
+        self.settings().size_limits()
+    }
+
+    /// Whether a long command is why answers are late. The front end then lets no wait time out. Must not block.
+    #[doc(hidden)]
+    fn is_working_long(&self) -> bool {
+        false
+    }
+
     /// The status of this node. Must not block.
     fn status(&self) -> NodeStatus;
 
@@ -260,6 +271,12 @@ pub trait Store: Send + Sync + 'static {
     fn catch_up(&self, done: CaughtUp) {
         done(Ok(()));
     }
+
+    /// Like [`catch_up`](Self::catch_up), for the writes to the keys in these `slots` at least.
+    #[doc(hidden)]
+    fn catch_up_with(&self, _slots: &[u16], done: CaughtUp) {
+        self.catch_up(done);
+    }
 }
 
 impl Store for LocalClient {
@@ -300,6 +317,14 @@ impl Store for LocalClient {
 
     fn settings_changes(&self) -> u64 {
         LocalClient::settings_changes(self)
+    }
+
+    fn size_limits(&self) -> SizeLimits {
+        LocalClient::size_limits(self)
+    }
+
+    fn is_working_long(&self) -> bool {
+        LocalClient::is_working_long(self)
     }
 
     fn status(&self) -> NodeStatus {

@@ -14,7 +14,7 @@ use oarlock_keyspace::{DUMP_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 
 use crate::service::messages::REQUEST_BYTES_MAX;
 use oarlock_keyspace::commands::Arguments;
-use oarlock_keyspace::parse_integer;
+use oarlock_keyspace::{SizeLimits, parse_integer};
 
 /// The approximate memory that an argument takes besides its content.
 const ARGUMENT_OVERHEAD_BYTES: usize = 32;
@@ -45,6 +45,17 @@ impl ParseLimits {
     /// For clients that have not given the password.
     pub const UNAUTHENTICATED: Self =
         Self { words_max: 10, word_bytes_max: 16 << 10, command_bytes_max: 64 << 10 };
+
+    /// For the authenticated clients of a store with these `limits`.
+    pub(super) fn of(limits: &SizeLimits) -> Self {
+        Self {
+            words_max: Self::NORMAL
+                .words_max
+                .max(limits.request_bytes / (2 * ARGUMENT_OVERHEAD_BYTES)),
+            word_bytes_max: limits.value_bytes,
+            command_bytes_max: limits.request_bytes,
+        }
+    }
 }
 
 /// A longer argument is a protocol error, as in Redis. An argument up to this length that exceeds

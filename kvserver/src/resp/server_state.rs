@@ -4,6 +4,7 @@
 pub(super) mod account;
 pub(super) mod admin_right;
 pub(super) mod announcer;
+pub(super) mod awaited;
 mod channel_pattern;
 pub(super) mod clients;
 pub(super) mod denials;
@@ -27,10 +28,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::commands::{CommandError, CommandId};
+use oarlock_keyspace::key::slot_of;
 use oarlock_raft::{PeerId, memory};
 use parking_lot::Mutex;
 
 use self::account::{MemoryAccount, UNIT_BYTES};
+use self::awaited::{AwaitedKeys, Barrier};
 use self::clients::{Client, Clients};
 use self::denials::Denials;
 use self::drops::{DropReason, Drops};
@@ -110,6 +113,7 @@ pub struct FrontEnd {
     /// Those at the Sentinel address, which get no message that a client publishes.
     sentinel_subscriptions: Arc<Subscriptions>,
     pub(super) surveys: Surveys,
+    pub(super) awaited: AwaitedKeys,
     pub(super) stats: Stats,
     pub(super) memory: Arc<MemoryAccount>,
     pub(super) started: Instant,
@@ -133,6 +137,7 @@ impl FrontEnd {
             subscriptions: Arc::default(),
             sentinel_subscriptions: Arc::default(),
             surveys: Surveys::default(),
+            awaited: AwaitedKeys::default(),
             stats: Stats::default(),
             started: Instant::now(),
             master: NamedMaster::default(),
@@ -250,6 +255,37 @@ impl FrontEnd {
     /// Whether a new connection must authenticate.
     pub fn needs_password(&self) -> bool {
         self.users.log_in_anonymously().is_none()
+    }
+}
+
+/// The waiters of all nodes.
+impl FrontEnd {
+    pub(super) fn has_waiters(&self) -> bool {
+        self.awaited.has_any_of_others()
+            || self.listeners.as_ref().is_some_and(|it| it.has_waiters())
+    }
+
+    /// Whether a client of any node waits for the key at `position`.
+    pub(super) fn is_awaited(&self, position: u64) -> bool {
+        self.listeners.as_ref().is_some_and(|listeners| listeners.is_awaited(position))
+            || !self.awaited.nodes_awaiting(position).is_empty()
+    }
+
+    /// Holds `barrier` until the waiters of this node have had their chance at all that was written so far.
+    pub(super) fn pass_to_waiters(&self, barrier: Arc<Barrier>) {
+        let has_waiter =
+            |it: &Arc<Listeners>| barrier.positions.iter().any(|key| it.is_awaited(*key));
+        let Some(listeners) = self.listeners.clone().filter(has_waiter) else { return };
+
+        let slots: Vec<u16> = barrier.positions.iter().copied().map(slot_of).collect();
+        // If the node cannot catch up, its waiters get the error themselves.
+        self.store.catch_up_with(
+            &slots,
+            Box::new(move |_| {
+                let sleepers = listeners.hold(&barrier.positions, &(Arc::clone(&barrier) as _));
+                barrier.sleepers.fetch_add(sleepers, Ordering::Relaxed);
+            }),
+        );
     }
 }
 

@@ -18,7 +18,7 @@ use super::server_state::FrontEnd;
 use super::server_state::admin_right::AdminRight;
 use super::server_state::denials::Refusal;
 use super::server_state::users::{Login, Proof, Review};
-use crate::service::messages::{KV_REQUEST, KvCall, REQUEST_BYTES_MAX};
+use crate::service::messages::{KV_LONG_REQUEST, KV_REQUEST, KvCall, REQUEST_BYTES_MAX};
 use crate::service::waits::messages::{KV_WAIT, Step, WaitCall};
 
 /// How long a login waits for the leader. A tool gives up a handshake after two seconds, and a leader
@@ -131,7 +131,7 @@ impl Visitor {
                     call.request.ops.push(Op::Callers(callers));
                 }
                 codec::encode(&call).map(Cow::from).map_err(|_| unknown())
-            } else if user.is_unrestricted() {
+            } else if user.is_unrestricted() && method != KV_LONG_REQUEST.name {
                 Ok(args.into())
             } else if method == KV_WAIT.name {
                 let call: WaitCall = codec::decode(args).map_err(|_| unknown())?;

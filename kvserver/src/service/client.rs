@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use oarlock_keyspace::{Answers, Batch, Level, Op, Settings};
+use oarlock_keyspace::{Answers, Batch, Level, Op, Settings, SizeLimits};
 use oarlock_rpc::promise;
 use oarlock_sync::threads::ThreadSupervisor;
 
@@ -33,8 +33,9 @@ impl LocalClient {
     pub(crate) fn start(node: Arc<Node>, request_timeout: Duration) -> io::Result<Self> {
         let name = format!("kv{}-requests", node.me);
         let level = Arc::clone(&node.level_keeper.known);
+        let sightings = Arc::clone(&node.workload.sightings);
         let requester =
-            Requester::start(name, Box::new(Arc::clone(&node)), level, request_timeout)?;
+            Requester::start(name, Box::new(Arc::clone(&node)), level, sightings, request_timeout)?;
         Ok(Self { node, requester })
     }
 
@@ -47,7 +48,7 @@ impl LocalClient {
     }
 
     /// Executes `ops` atomically, in order, and at most once. Waits for a leader and for the
-    /// answers no longer than the request time-out.
+    /// answers no longer than the request time-out, and for the long commands that the leader executes meanwhile.
     ///
     /// If all operations only read, they bypass the log.
     pub fn execute(&self, ops: Vec<Op>) -> Result<Answers, ExecuteError> {
@@ -56,8 +57,7 @@ impl LocalClient {
         awaited.wait().expect("every request gets a result, at the latest when the client closes")
     }
 
-    /// Like [`execute`](Self::execute), but does not block. `done` gets the result exactly once, at
-    /// the latest after the request time-out.
+    /// Like [`execute`](Self::execute), but does not block. `done` gets the result exactly once.
     ///
     /// `done` must not block: it runs on the caller's thread, on the applier, or on another thread
     /// that the whole node depends on.
@@ -135,7 +135,17 @@ impl LocalClient {
         self.node.settings.get()
     }
 
-    /// One of these settings, without a lock.
+    /// See [`Store::size_limits`](crate::resp::Store::size_limits).
+    pub(crate) fn size_limits(&self) -> SizeLimits {
+        self.node.size_limits()
+    }
+
+    /// See [`Store::is_working_long`](crate::resp::Store::is_working_long).
+    pub(crate) fn is_working_long(&self) -> bool {
+        self.node.workload.sightings.are_recent()
+    }
+
+    /// One of the settings, without a lock.
     pub(crate) fn slow_log_threshold(&self) -> Option<Duration> {
         self.node.settings.slow_log_threshold()
     }

@@ -8,15 +8,19 @@ use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{End, ReplySlot, Service, UnknownMethod};
 
 use crate::mistake::NodeMistake;
+use crate::service::capacity::KV_CAPACITY;
 use crate::service::group::relay::{KV_NEWS, Question};
 use crate::service::level::known::KnownLevel;
 use crate::service::level::report::KV_LEVEL;
-use crate::service::messages::{KV_CLOCK, KV_REQUEST, KV_STATUS, KvCall, KvReply};
+use crate::service::messages::{
+    AnyLength, KV_CLOCK, KV_LONG_REQUEST, KV_REQUEST, KV_STATUS, KvCall, KvReply,
+};
 use crate::service::node::{Node, Route};
 use crate::service::request::{RequestOutcome, ServiceRequest};
 use crate::service::turns::keeper::{KV_ASK_TURN, KV_GIVE_TURN};
 use crate::service::waits::Waits;
 use crate::service::waits::messages::KV_WAIT;
+use crate::service::workload::KV_WORKLOAD;
 
 /// The server side of the key-value service.
 pub(crate) struct KvService {
@@ -36,6 +40,19 @@ impl Service for KvService {
                     log::warn!(target: "CLNT", "ignored the call {method}, which cannot be read: {error}");
                 }
             }
+        } else if method == KV_LONG_REQUEST.name {
+            let call = self
+                .node
+                .takes_request_of(args.len())
+                .then(|| codec::decode_as::<AnyLength, _>(args));
+            match call {
+                Some(Ok(call)) => self.serve(call, reply),
+                _ => answer(reply, KvReply::TooLarge),
+            }
+        } else if method == KV_WORKLOAD.name {
+            answer(reply, self.node.workload());
+        } else if method == KV_CAPACITY.name {
+            reply.complete(self.node.capacity.own().and_then(|own| codec::encode(&own).ok()));
         } else if method == KV_WAIT.name {
             match codec::decode(args) {
                 Ok(call) => self.waits.serve(&self.node, call, reply),

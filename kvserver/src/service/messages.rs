@@ -34,11 +34,15 @@ use serde::{Deserialize, Serialize, Serializer};
 use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall, Work};
 use crate::sessions::table::{ClientId, Refused};
 
-/// The largest encoded request, in bytes.
+/// The largest encoded request of a clerk, and the largest entry of the log, in bytes. The requests of a node may be
+/// as long as its [`SizeLimits`](crate::SizeLimits) allow.
 pub const REQUEST_BYTES_MAX: usize = 8 << 20;
 
 /// The method that carries a [`KvCall`].
 pub const KV_REQUEST: Method = Method::urgent("Kv.Request");
+
+/// The same for a call that is longer than that of a clerk may be. Only nodes may make it.
+pub const KV_LONG_REQUEST: Method = Method::bulk("Kv.LongRequest");
 
 /// The method that asks a node for its [`crate::NodeStatus`].
 pub const KV_STATUS: Method = Method::urgent("Kv.Status");
@@ -133,6 +137,14 @@ impl Wire for Request {
     const MAX_BYTES: usize = REQUEST_BYTES_MAX;
 }
 
+/// Stands for a [`Request`] or a [`KvCall`] in the codec, if the caller checks the length.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AnyLength;
+
+impl Wire for AnyLength {
+    const IS_LONG: bool = true;
+}
+
 /// A request on its way to a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvCall {
@@ -166,8 +178,7 @@ impl ServiceRequest {
     /// The method by which to send the request. A request whose answer may be long uses the bulk
     /// connection, so that it delays no other call.
     pub(crate) fn method(&self) -> Method {
-        let takes_turn = self.batch.as_ref().is_some_and(|batch| batch.takes_turn);
-        if takes_turn || (self.is_read() && self.may_have_long_answer()) {
+        if self.takes_turn() || (self.is_read() && self.may_have_long_answer()) {
             return Method::bulk(KV_REQUEST.name);
         }
         KV_REQUEST
@@ -219,6 +230,7 @@ pub enum KvReply {
 
 impl Wire for KvReply {
     const MAX_BYTES: usize = 64 << 20;
+    const IS_LONG: bool = true;
 
     fn len_hint(&self) -> usize {
         CALL_OVERHEAD_BYTES + if let Self::Answers(answers) = self { answers.len_hint() } else { 0 }
@@ -391,18 +403,26 @@ impl ServiceRequest {
 
     /// The bytes of this request as a log entry.
     pub(crate) fn encode(&self) -> Result<Vec<u8>, CodecError> {
-        codec::encode_as::<Request>(&self.as_request(Level::HIGHEST))
+        self.encode_stamped(self.stamp)
+    }
+
+    /// The same with another `stamp`, so that a leader need not copy the request.
+    pub(crate) fn encode_stamped(&self, stamp: Option<Stamp>) -> Result<Vec<u8>, CodecError> {
+        codec::encode_as::<AnyLength>(&self.as_request(Level::HIGHEST, stamp))
     }
 
     /// The bytes of this request as a forwarded [`KvCall`], for a store that is known to have `level`.
     pub(crate) fn encode_forwarded(&self, level: Level) -> Result<Vec<u8>, CodecError> {
         let applied = if self.has_note_above(level) { level.number().into() } else { 0 };
-        codec::encode_as::<KvCall>(&(Some(Vouch { applied, ..FORWARDED }), self.as_request(level)))
+        codec::encode_as::<AnyLength>(&(
+            Some(Vouch { applied, ..FORWARDED }),
+            self.as_request(level, self.stamp),
+        ))
     }
 
     /// A value that has the encoding of a [`Request`] with the notes of `level`, and copies nothing.
-    fn as_request(&self, level: Level) -> impl Serialize {
-        (self.client, self.seq(), self.acked_below, List { request: self, level })
+    fn as_request(&self, level: Level, stamp: Option<Stamp>) -> impl Serialize {
+        (self.client, self.seq(), self.acked_below, List { request: self, level, stamp })
     }
 }
 
@@ -441,6 +461,7 @@ struct List<'a> {
     request: &'a ServiceRequest,
     /// The notes that this level does not know are left out.
     level: Level,
+    stamp: Option<Stamp>,
 }
 
 impl Serialize for List<'_> {
@@ -451,7 +472,7 @@ impl Serialize for List<'_> {
         const BATCH_VARIANT: u32 = 26;
         const CALLERS_VARIANT: u32 = 30;
 
-        let ServiceRequest { action, stamp, .. } = self.request;
+        let Self { request: ServiceRequest { action, .. }, stamp, .. } = self;
         let batch = self.request.batch_at(self.level);
         let callers = self.request.callers_at(self.level);
         let notes = [batch.is_some(), callers.is_some(), stamp.is_some()];

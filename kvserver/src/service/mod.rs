@@ -12,10 +12,15 @@
 //! | `client` | the client inside a node, which the Redis front end uses |
 //! | `group` | the same for each further group, wherever its replicas are |
 //! | `turns` | when a request may work for long |
+//! | `workload` | lets other requests wait for it |
+//! | `upkeep` | the entries that a leader appends for its store |
+//! | `uploads` | appends a long request in pieces |
+//! | `capacity` | keeps the limits in step with the members' memory and disks |
 //! | `waits` | tells the clerks that wait for data when to try again |
 //! | `handler` | serves the calls of clerks and of other nodes |
 //! | `clerk`, `lock` | the client outside the cluster, and its locks |
 
+pub(crate) mod capacity;
 pub(crate) mod clerk;
 pub(crate) mod client;
 pub(crate) mod clock;
@@ -30,5 +35,8 @@ pub(crate) mod request;
 mod requester;
 pub(crate) mod timekeeper;
 pub(crate) mod turns;
+pub(crate) mod upkeep;
+pub(crate) mod uploads;
 pub(crate) mod waits;
 mod watcher;
+pub(crate) mod workload;

@@ -2,14 +2,16 @@
 //! here blocks or retries.
 
 use std::collections::BTreeMap;
+use std::convert::identity;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
 
 use oarlock_keyspace::clock::Stamp;
-use oarlock_keyspace::{Answer, Batch, Level, OpError};
+use oarlock_keyspace::{Answer, Batch, Level, OpError, SizeLimits};
 use oarlock_raft::{PeerId, Raft, ReadError, Replicated, SubmitError};
-use oarlock_rpc::codec;
-use oarlock_rpc::{Completion, End};
+use oarlock_rpc::codec::{self, Wire as _};
+use oarlock_rpc::{Completion, End, promise};
 use parking_lot::Mutex;
 
 use crate::listeners::Listeners;
@@ -18,14 +20,28 @@ use crate::machine::sharded::CommandCheck;
 use crate::machine::{
     ApplyResult, Gauges, KeyCounts, KvMachine, PublishedLevel, PublishedSettings,
 };
+use crate::service::capacity::{CapacityKeeper, Recorded};
 use crate::service::level::keeper::LevelKeeper;
-use crate::service::messages::{KvReply, QueuedCall};
+use crate::service::messages::{KV_LONG_REQUEST, KvCall, KvReply, QueuedCall, REQUEST_BYTES_MAX};
 use crate::service::request::{Action, Admission, RequestOutcome, ServiceRequest};
 use crate::service::timekeeper::Timekeeper;
+use crate::service::turns::gate::{Gate, Held};
 use crate::service::turns::keeper::TurnKeeper;
 use crate::service::turns::lane::Turn;
+use crate::service::upkeep::Upkeep;
+use crate::service::uploads::Uploads;
+use crate::service::workload::{Workload, WorkloadWatch};
 use crate::sessions::table::Refused;
 use crate::status::NodeStatus;
+
+/// A request's encoding may be this many times as long as the commands that its client has sent.
+const ENCODING_FACTOR: usize = 2;
+
+/// A clerk that has waited this long for a turn has sent its request again.
+const CLERK_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// How long the first requests of a level wait for the limits that come with it.
+const FIRST_LIMITS_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Where a request goes.
 pub(crate) enum Route {
@@ -63,6 +79,10 @@ pub(crate) struct Node {
     pub(crate) on_new_leader: OnceLock<Box<dyn Fn() + Send + Sync>>,
     pub(crate) timekeeper: Arc<Timekeeper>,
     pub(crate) turns: Arc<TurnKeeper>,
+    pub(crate) gate: Gate,
+    pub(crate) workload: Arc<WorkloadWatch>,
+    pub(crate) uploads: Arc<Uploads>,
+    pub(crate) capacity: Arc<CapacityKeeper>,
     /// The number of the group, or 0 for the first.
     pub(crate) group: u64,
     /// The `host:port` at which each member serves clients, as far as this node has been told.
@@ -108,7 +128,63 @@ impl Node {
     /// The body of the level thread: see [`LevelKeeper::run`].
     pub(crate) fn keep_level(self: &Arc<Self>, was_empty: bool) {
         let resume = |(request, done): QueuedCall| self.execute_here(request, done);
-        self.level_keeper.run(self.me, was_empty, &self.replicated, resume);
+        self.level_keeper.run(self.me, was_empty, &self.replicated, resume, || {
+            let deadline = Instant::now() + FIRST_LIMITS_WAIT_MAX;
+            for entry in self.due_limits() {
+                let (promise, applied) = promise();
+                self.append_upkeep(&entry, move || promise.keep(()));
+                // If the entry is late or lost, the leader watcher appends it again.
+                _ = applied.wait_until(deadline);
+            }
+        });
+    }
+
+    /// The entries by which this leader would bring the limits in step with the members' capacities.
+    pub(super) fn due_limits(&self) -> Vec<Upkeep> {
+        let recorded = Recorded {
+            member_memory: self.journal.is_none().then(|| self.settings.get().member_memory()),
+            disk_limit: self.capacity.state.disk_limit(),
+            state_bytes: self.capacity.state.state_bytes(),
+            is_unused: self.level_keeper.is_unused(),
+        };
+        let (term, _) = self.replicated.leader();
+        self.capacity.due_entries(term, &self.replicated.raft().configuration(), recorded)
+    }
+
+    /// Appends `entry`, if this peer leads and its level allows. `done` runs when the entry is applied or has failed.
+    pub(super) fn append_upkeep(&self, entry: &Upkeep, done: impl FnOnce() + Send + 'static) {
+        if self.level.get() < Upkeep::LEVEL {
+            return done();
+        }
+        self.replicated.submit_encoded_with(codec::encode(entry), move |_| done());
+    }
+
+    /// The limits by which this node takes commands. Until it knows the members' memory it goes by its own, so that
+    /// it refuses nothing just after its start. The store checks again.
+    pub(crate) fn size_limits(&self) -> SizeLimits {
+        let settings = self.settings.get();
+        let is_unknown =
+            settings.member_memory() == 0 && self.level_keeper.may_reach(Upkeep::LEVEL);
+        match is_unknown.then(|| self.capacity.own()).flatten() {
+            Some(own) => settings.size_limits_at(own.memory_bytes),
+            None => settings.size_limits(),
+        }
+    }
+
+    /// Whether this peer takes a request of `len` bytes, which are too many for one entry.
+    pub(super) fn takes_request_of(&self, len: usize) -> bool {
+        let limit = self.size_limits().request_bytes;
+        limit > REQUEST_BYTES_MAX && len <= ENCODING_FACTOR * limit
+    }
+
+    /// See [`Workload`].
+    pub(crate) fn workload(&self) -> Workload {
+        let status = self.replicated.status();
+        if status.leader == Some(self.me) {
+            self.workload.of_leader(&status)
+        } else {
+            Workload::NoService
+        }
     }
 
     /// The body of the clock thread: see [`Timekeeper::run`].
@@ -152,6 +228,12 @@ impl Node {
         }
 
         match request.admission(level) {
+            // A clerk has a deadline of its own, and sends its request again and again.
+            Admission::AtOnce
+                if request.batch.is_some() && level >= Upkeep::LEVEL && !request.is_read() =>
+            {
+                self.pass_gate((request, Box::new(done)));
+            }
             Admission::AtOnce => self.submit(request, done),
             Admission::Trial => self.try_first((request, Box::new(done))),
             Admission::Turn => self.ask_for_turn((request, Box::new(done))),
@@ -178,6 +260,20 @@ impl Node {
             }
             (Ok(_), None) => then(Err(KvReply::Stopped { may_have_taken_effect: false })),
             (Err(error), _) => then(Err(error.into())),
+        });
+    }
+
+    /// Appends a write to the log as soon as no long command is in front of it.
+    fn pass_gate(self: &Arc<Self>, write: QueuedCall) {
+        let Some((request, done)) = self.gate.pass(write) else { return };
+        if self.workload.commands.running().is_none() {
+            return self.submit(request, done);
+        }
+
+        // An earlier leader has appended that command.
+        self.catch_up(move |node| match node {
+            Ok(node) => node.pass_gate((request, done)),
+            Err(reply) => done(reply),
         });
     }
 
@@ -208,8 +304,18 @@ impl Node {
             return done(KvReply::NotLeader { leader });
         }
 
+        let counted = Arc::clone(&self.workload.claims);
+        let done: Box<dyn FnOnce(KvReply) + Send> = Box::new(move |reply| {
+            done(reply);
+            drop(counted);
+        });
+
         let node = Arc::downgrade(self);
+        let asked_at = Instant::now();
         let claim = move |turn| match (turn, node.upgrade()) {
+            _ if !request.takes_turn() && asked_at.elapsed() > CLERK_WAIT_MAX => {
+                done(KvReply::Busy);
+            }
             (Some(turn), Some(node)) => node.take_turn((request, done), turn),
             (None, _) => done(KvReply::Busy),
             (_, None) => done(KvReply::Stopped { may_have_taken_effect: false }),
@@ -218,25 +324,43 @@ impl Node {
     }
 
     /// Executes a request that has the turn, and then ends the turn.
-    fn take_turn(self: &Arc<Self>, (request, done): QueuedCall, turn: Turn) {
+    fn take_turn(self: &Arc<Self>, call: QueuedCall, turn: Turn) {
+        let Some(((request, done), mut turn)) = self.gate.pass_and_close((call, turn)) else {
+            return;
+        };
         let node = Arc::downgrade(self);
+        let overruns = self.workload.commands.overruns();
         self.submit(request, move |reply| {
+            let Some(node) = node.upgrade() else { return done(reply) };
+
+            // Below that level there may be nodes that do not wait for long.
+            if node.workload.commands.overruns() != overruns || node.level.get() < Upkeep::LEVEL {
+                turn.set_wasted();
+            }
+            node.open_gate();
             done(reply);
 
             // A read is served after all entries that are committed by now, and after all earlier
             // reads. So each request that has waited for this turn is served before the next turn.
-            if let Some(node) = node.upgrade() {
-                node.replicated.read_with(move |_| drop(turn));
-            }
+            node.replicated.read_with(move |_| drop(turn));
         });
     }
 
+    fn open_gate(self: &Arc<Self>) {
+        let Held { writes, turns } = self.gate.open();
+        for (request, done) in writes {
+            self.submit(request, done);
+        }
+        if self.workload.has_noted_stall.swap(false, Ordering::Relaxed) {
+            self.append_upkeep(&Upkeep::Resume, || ());
+        }
+        for (call, turn) in turns {
+            self.take_turn(call, turn);
+        }
+    }
+
     /// Serves `request` as a read, or appends it to the log.
-    fn submit(
-        &self,
-        mut request: Arc<ServiceRequest>,
-        done: impl FnOnce(KvReply) + Send + 'static,
-    ) {
+    fn submit(&self, request: Arc<ServiceRequest>, done: impl FnOnce(KvReply) + Send + 'static) {
         if matches!(request.action, Action::AskReadIndex) {
             return self.replicated.ask_read_index(move |id| {
                 let answer = |id| KvReply::Answers(RequestOutcome::ReadIndex(id).into());
@@ -258,19 +382,36 @@ impl Node {
 
         if is_read {
             let request = Arc::downgrade(&request);
-            return self.replicated.read_with(move |machine| done(read(machine, &request, stamp)));
+            let sightings = Arc::clone(&self.workload.sightings);
+            return self.replicated.read_with(move |machine| match machine {
+                // The pause is for writes, and is about to end. The read comes again, and sees no overdue key.
+                Ok(machine) if machine.keyspace().is_expiry_paused() && sightings.are_recent() => {
+                    done(KvReply::Superseded);
+                }
+                machine => done(read(machine, &request, stamp)),
+            });
         }
 
-        if stamp.is_some() {
-            Arc::make_mut(&mut request).stamp = stamp;
-        }
         let has_predecessor = request.predecessor().is_some();
-        self.replicated.submit_encoded_with(request.encode(), move |result| match result {
+        let reply_for = move |result| match result {
             // Without a predecessor, `TooEarly` means that the stamp was of an earlier term. The
             // reply becomes `Superseded`, because every client retries after that one.
-            Ok(Err(Refused::TooEarly)) if !has_predecessor => done(KvReply::Superseded),
-            result => done(result.into()),
-        });
+            Ok(Err(Refused::TooEarly)) if !has_predecessor => KvReply::Superseded,
+            result => KvReply::from(result),
+        };
+        match request.encode_stamped(stamp.or(request.stamp)) {
+            Ok(bytes) if bytes.len() > REQUEST_BYTES_MAX => {
+                if self.level.get() < Upkeep::LEVEL || !self.takes_request_of(bytes.len()) {
+                    return done(KvReply::TooLarge);
+                }
+                if self.capacity.state.lacks_room_for(bytes.len() as u64) {
+                    return done(KvReply::NoSpace);
+                }
+                self.uploads
+                    .add(bytes, Box::new(move |it| done(it.map_or_else(identity, reply_for))));
+            }
+            encoded => self.replicated.submit_encoded_with(encoded, move |it| done(reply_for(it))),
+        }
     }
 
     /// Sends `request` to the peer behind `end`, whose store is known to have `level`. `done` runs once,
@@ -281,13 +422,13 @@ impl Node {
         level: Level,
         done: impl FnOnce(Option<KvReply>) + Send + 'static,
     ) {
-        match request.encode_forwarded(level) {
-            Err(_) => done(Some(KvReply::TooLarge)),
-            Ok(args) => {
-                let done = |reply: Option<Vec<u8>>| done(reply.and_then(|bytes| decode(&bytes)));
-                end.start(request.method(), args, Completion::new(done));
-            }
-        }
+        let (method, args) = match request.encode_forwarded(level) {
+            Ok(args) if args.len() <= KvCall::MAX_BYTES => (request.method(), args),
+            Ok(args) if level >= Upkeep::LEVEL => (KV_LONG_REQUEST, args),
+            _ => return done(Some(KvReply::TooLarge)),
+        };
+        let done = |reply: Option<Vec<u8>>| done(reply.and_then(|bytes| decode(&bytes)));
+        end.start(method, args, Completion::new(done).patient());
     }
 
     /// The current status of this node.

@@ -7,17 +7,22 @@
 //! The thread that receives a reply also delivers the answers. The retry thread only handles
 //! retries and time-outs. Requests time out in the order of their arrival, so a new request seldom
 //! has to wake that thread.
+//!
+//! While the oldest request is late, the thread asks the leader for its [`Workload`]. No request times out while the
+//! leader is working on a long command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use oarlock_raft::{EntryId, PeerId, Term};
+use oarlock_rpc::Completion;
 use parking_lot::{Condvar, Mutex};
 
 use crate::error::ExecuteError;
 use crate::service::messages::KvReply;
 use crate::service::request::{RequestOutcome, ServiceRequest};
+use crate::service::workload::Workload;
 use crate::sessions::request_ids::{RequestId, RequestIds};
 use crate::sessions::table::Refused;
 
@@ -26,6 +31,9 @@ pub(super) const REQUESTS_MAX: usize = 16 << 10;
 
 /// The time from a failed attempt to the next one, unless a new leader appears sooner.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(30);
+
+/// A request is late after this fraction of its time-out. The questions to the leader are as far apart.
+const LATE_DIVISOR: u32 = 8;
 
 /// A term, and its leader as far as this peer knows.
 pub(super) type Leader = (Term, Option<PeerId>);
@@ -61,6 +69,7 @@ pub(super) enum Attempt {
 pub(super) struct PendingRequest {
     request: Arc<ServiceRequest>,
     done: OnOutcome,
+    late_at: Instant,
     deadline: Instant,
     /// A read needs no request id, since executing it twice does no harm.
     pub(super) is_read_only: bool,
@@ -79,11 +88,13 @@ pub(super) struct PendingRequest {
 impl PendingRequest {
     /// A request that has not been sent. [`PendingRequests::add`] sets its deadline.
     pub(super) fn new(request: ServiceRequest, done: OnOutcome) -> Self {
+        let now = Instant::now();
         Self {
             is_read_only: request.is_read(),
             request: Arc::new(request),
             done,
-            deadline: Instant::now(),
+            late_at: now,
+            deadline: now,
             request_id: None,
             attempts_begun: 0,
             attempts_ended: 0,
@@ -159,7 +170,9 @@ impl PendingRequest {
                 }
             }
 
-            Some(KvReply::TooLarge) => AfterReply::End(Err(ExecuteError::TooLarge)),
+            Some(KvReply::TooLarge) if no_other_may_execute => {
+                AfterReply::End(Err(ExecuteError::TooLarge))
+            }
             Some(KvReply::Busy) if no_other_may_execute => AfterReply::End(Err(ExecuteError::Busy)),
             Some(KvReply::NoSpace) if no_other_may_execute => {
                 AfterReply::End(Err(ExecuteError::NoSpace))
@@ -215,6 +228,8 @@ impl PendingRequest {
 /// A request that the retry thread has to handle now.
 pub(super) enum DueRequest {
     Retry(PendingId),
+    /// The oldest request is late, so the leader is asked for its workload.
+    AskLeader,
     /// The request's deadline has passed. It has been removed from the pending requests.
     GiveUp(PendingRequest),
 }
@@ -238,6 +253,10 @@ struct State {
     retries: BTreeSet<(Instant, PendingId)>,
     /// When the retry thread wakes without a notification.
     wakes_at: Option<Instant>,
+    /// The leader is not asked again before this time.
+    asks_at: Option<Instant>,
+    /// No request times out before this time, unless it has waited for [`Completion::PATIENCE`].
+    excused_until: Option<Instant>,
     is_closed: bool,
 }
 
@@ -256,11 +275,13 @@ impl PendingRequests {
         state.last_id += 1;
         let id = state.last_id;
         // The clock is read under the lock, so that deadlines are in the order of the ids.
-        let deadline = Instant::now() + timeout;
-        request.deadline = deadline;
+        let now = Instant::now();
+        let late_at = now + timeout / LATE_DIVISOR;
+        request.late_at = late_at;
+        request.deadline = now + timeout;
         state.requests.insert(id, request);
 
-        let must_wake = state.wakes_at.is_none_or(|at| deadline < at);
+        let must_wake = state.wakes_at.is_none_or(|at| late_at < at);
         drop(state);
         if must_wake {
             self.changed.notify_all();
@@ -297,6 +318,29 @@ impl PendingRequests {
         }
     }
 
+    /// Takes the answer of `leader` about its workload. Returns whether the requests get their `timeout` again.
+    pub(super) fn on_workload(
+        &self,
+        leader: Leader,
+        workload: Workload,
+        timeout: Duration,
+    ) -> bool {
+        let mut state = self.state.lock();
+        // The leader knows nothing of a long request or reply that is on its way.
+        let is_in_transit = |it: &PendingRequest| {
+            it.request.takes_turn() && it.is_last_attempt_in_flight && it.last_leader == leader
+        };
+        let is_excused = match workload {
+            Workload::NoService => false,
+            Workload::Usual => state.requests.values().any(is_in_transit),
+            Workload::Working => true,
+        };
+        if is_excused {
+            state.excused_until = Some(Instant::now() + timeout);
+        }
+        is_excused
+    }
+
     /// Schedules a retry of a request after `pause`.
     pub(super) fn retry(&self, id: PendingId, pause: Duration) {
         self.state.lock().retries.insert((Instant::now() + pause, id));
@@ -320,11 +364,18 @@ impl PendingRequests {
     }
 
     /// Blocks until a retry or a deadline is due. Returns `None` after [`close`](Self::close).
-    pub(super) fn wait_for_due(&self) -> Option<DueRequest> {
+    pub(super) fn wait_for_due(&self, timeout: Duration) -> Option<DueRequest> {
         let mut state = self.state.lock();
         while !state.is_closed {
             let next_retry = state.retries.first().copied();
-            let next_deadline = state.requests.first_key_value().map(|(_, first)| first.deadline);
+            let oldest = state.requests.first_key_value().map(|(_, oldest)| oldest);
+            let next_question = oldest.and_then(|oldest| state.asks_at.max(Some(oldest.late_at)));
+            let next_deadline = oldest.map(|&PendingRequest { deadline, .. }| {
+                state
+                    .excused_until
+                    .unwrap_or(deadline)
+                    .clamp(deadline, deadline + Completion::PATIENCE)
+            });
             let now = Instant::now();
             if let Some((at, id)) = next_retry
                 && at <= now
@@ -335,10 +386,17 @@ impl PendingRequests {
             if next_deadline.is_some_and(|deadline| deadline <= now) {
                 return state.requests.pop_first().map(|(_, request)| DueRequest::GiveUp(request));
             }
+            if next_question.is_some_and(|at| at <= now) {
+                state.asks_at = Some(now + timeout / LATE_DIVISOR);
+                return Some(DueRequest::AskLeader);
+            }
 
             // The thread keeps this alarm even if the oldest request ends first. Requests that are
             // added meanwhile have later deadlines, so they need not wake the thread.
-            state.wakes_at = next_retry.map(|(at, _)| at).into_iter().chain(next_deadline).min();
+            state.wakes_at = [next_retry.map(|(at, _)| at), next_question, next_deadline]
+                .into_iter()
+                .flatten()
+                .min();
             match state.wakes_at {
                 Some(at) => drop(self.changed.wait_until(&mut state, at)),
                 None => self.changed.wait(&mut state),

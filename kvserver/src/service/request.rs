@@ -160,6 +160,11 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
         (distance > 0).then(|| self.number.saturating_sub(distance))
     }
 
+    /// Whether the request is a batch that may work for long.
+    pub(crate) fn takes_turn(&self) -> bool {
+        self.batch.as_ref().is_some_and(|batch| batch.takes_turn)
+    }
+
     /// Whether the request only advances the clock.
     pub(crate) fn is_tick(&self) -> bool {
         self.stamp.is_some() && self.number == 0 && self.work().is_empty()

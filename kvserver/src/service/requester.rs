@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use oarlock_keyspace::{Answers, Batch, Op};
 use oarlock_raft::{EntryId, Index, PeerId};
+use oarlock_rpc::{Completion, codec};
 use oarlock_sync::threads::{LossHandler, LostThread, Thread, ThreadSupervisor};
 use parking_lot::Mutex;
 
@@ -21,6 +22,7 @@ use crate::service::pending::{
     Attempt, DueRequest, Leader, OnOutcome, PendingId, PendingRequest, PendingRequests, RETRY_PAUSE,
 };
 use crate::service::request::{Action, RequestOutcome, ServiceRequest};
+use crate::service::workload::{KV_WORKLOAD, Sightings};
 use crate::sessions::request_ids::RequestIds;
 
 /// An error message calls a member silent if it has not answered the leader for this long, or for
@@ -85,6 +87,7 @@ pub(super) struct Attempts {
     ids: Arc<RequestIds>,
     /// The level of the first group, to which every other group rises by itself.
     pub(super) level: Arc<KnownLevel>,
+    sightings: Arc<Sightings>,
     pub(super) request_timeout: Duration,
 }
 
@@ -94,11 +97,13 @@ impl Requester {
         name: String,
         resolver: Box<dyn Resolver>,
         level: Arc<KnownLevel>,
+        sightings: Arc<Sightings>,
         request_timeout: Duration,
     ) -> io::Result<Self> {
         let requests = PendingRequests::default();
         let ids = Arc::new(RequestIds::new());
-        let attempts = Arc::new(Attempts { resolver, requests, ids, level, request_timeout });
+        let attempts =
+            Arc::new(Attempts { resolver, requests, ids, level, sightings, request_timeout });
         if let Some(supervisor) = ThreadSupervisor::current() {
             supervisor.stop_on_loss(&attempts);
         }
@@ -220,17 +225,47 @@ impl Attempts {
         }
     }
 
+    /// Asks the leader whether a long command is why it has not answered.
+    fn ask_leader(self: &Arc<Self>) {
+        let (leader, route) = self.resolver.route();
+        let attempts = Arc::downgrade(self);
+        let hear = move |workload| {
+            if let Some((attempts, workload)) = attempts.upgrade().zip(workload)
+                && attempts.requests.on_workload(leader, workload, attempts.request_timeout)
+            {
+                attempts.sightings.note_working_leader();
+            }
+        };
+        match route {
+            Route::Here(node) => hear(Some(node.workload())),
+            Route::Peer(end) => {
+                let decode = |bytes: Vec<u8>| codec::decode(&bytes).ok();
+                end.start(
+                    KV_WORKLOAD,
+                    Vec::new(),
+                    Completion::new(move |it| hear(it.and_then(decode))),
+                );
+            }
+            Route::Nowhere => {}
+        }
+    }
+
     /// The body of the retry thread. When the requester closes, it fails all pending requests.
     fn run_retries(self: &Arc<Self>) {
         Thread::checkpoint();
-        while let Some(due) = self.requests.wait_for_due() {
+        while let Some(due) = self.requests.wait_for_due(self.request_timeout) {
             match due {
                 DueRequest::Retry(id) => self.attempt(id),
+                DueRequest::AskLeader => self.ask_leader(),
                 DueRequest::GiveUp(request) if request.lacks_request_id() && self.ids.is_full() => {
                     request.give_up(|| ExecuteError::Busy);
                 }
                 DueRequest::GiveUp(request) => {
                     let asked = request.awaited_leader();
+                    // The call has no time-out of its own, so the next request must not wait for the same peer.
+                    if asked.is_some() {
+                        self.resolver.on_miss((0, asked), None);
+                    }
                     request.give_up(|| self.resolver.why_unanswered(asked, self.request_timeout));
                 }
             }

@@ -5,7 +5,10 @@
 //! own state cannot be trusted to wake a waiter or to bring a message. So the waiters ask the leader, and the
 //! subscribers are cut off. The groups other than the first need neither, because their
 //! [relay](super::group::relay) reads the leader's journal.
+//!
+//! The thread also watches the peer's workload, and at a leader appends the entries of its upkeep.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -16,12 +19,16 @@ use crate::listeners::MISLED;
 use crate::mistake::NodeMistake;
 use crate::service::node::Node;
 use crate::service::pending::{Leader, PendingRequests};
+use crate::service::upkeep::Upkeep;
 
 /// A peer is out of step once it has stalled for this long.
 const STALL_MAX: Duration = Duration::from_millis(500);
 
 /// How often the thread looks for a stall.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// While its applier stands still, a leader notes that in the log once in this time.
+const STALL_ENTRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The body of the thread. When the peer stops, it closes client and timekeeper.
 pub(super) fn run(node: &Node, requests: &PendingRequests, request_timeout: Duration) {
@@ -32,6 +39,8 @@ pub(super) fn run(node: &Node, requests: &PendingRequests, request_timeout: Dura
         last_leader: (0, None),
         cut_off_at: None,
         polled_for: 0,
+        stall_noted_at: None,
+        upkeep_in_flight: Arc::default(),
     };
 
     let mut seen = (0, None);
@@ -46,6 +55,7 @@ pub(super) fn run(node: &Node, requests: &PendingRequests, request_timeout: Dura
         let stall = seen.1.and_then(|_| node.replicated.raft().stall());
         let stall = stall.filter(|stall| stall.duration >= STALL_MAX);
         watcher.judge_step(stall, node.replicated.is_quarantined());
+        watcher.keep_up(Instant::now());
     }
 }
 
@@ -58,6 +68,9 @@ struct Watcher<'a> {
     cut_off_at: Option<Instant>,
     /// The leader's commit index when the waiters were last told to ask the leader.
     polled_for: Index,
+    stall_noted_at: Option<Instant>,
+    /// Each entry but those of a stall holds a reference until it is applied.
+    upkeep_in_flight: Arc<()>,
 }
 
 impl Watcher<'_> {
@@ -86,6 +99,41 @@ impl Watcher<'_> {
         } else if self.cut_off_at.take_if(|at| *at <= Instant::now()).is_some() {
             listeners.on_gap("this node has no leader");
         }
+    }
+
+    /// Looks at the workload, and at a leader appends the [`Upkeep`] that is due.
+    fn keep_up(&mut self, now: Instant) {
+        let Node { me, replicated, workload, capacity, timekeeper, level_keeper, .. } = self.node;
+        let status = replicated.status();
+        workload.observe(&status, now);
+        if status.leader != Some(*me) || !level_keeper.may_reach(Upkeep::LEVEL) {
+            return;
+        }
+
+        let noted_for = self.stall_noted_at.map_or(Duration::MAX, |at| now - at);
+        if workload.stalled_for().min(noted_for) >= STALL_ENTRY_INTERVAL
+            && let Some(stamp) = timekeeper.stamp(status.term)
+        {
+            self.stall_noted_at = Some(now);
+            workload.has_noted_stall.store(true, Ordering::Relaxed);
+            self.node.append_upkeep(&Upkeep::Stall(stamp), || ());
+        }
+
+        if Arc::strong_count(&self.upkeep_in_flight) == 1 {
+            let has_orphans = capacity.state.has_pieces() && self.node.uploads.is_idle();
+            // The end of a turn ends the pause, unless the leader has changed or that entry was refused.
+            let is_pause_over =
+                capacity.state.is_expiry_paused() && workload.stalled_for() < STALL_ENTRY_INTERVAL;
+
+            let mut entries = self.node.due_limits();
+            entries.extend(has_orphans.then_some(Upkeep::DropPieces));
+            entries.extend(is_pause_over.then_some(Upkeep::Resume));
+            for entry in entries {
+                let in_flight = Arc::clone(&self.upkeep_in_flight);
+                self.node.append_upkeep(&entry, move || drop(in_flight));
+            }
+        }
+        capacity.ask_if_due(*me, replicated.raft(), status.term, status.commit_index);
     }
 
     /// Takes the two things that put the peer out of step.

@@ -91,6 +91,7 @@ fn execute(lua: &Stack<'_>) -> Result<Reply> {
 
     let command: Vec<&[u8]> = arguments.iter().map(AsRef::as_ref).collect();
     let (reply, steps) = lua.with_host(|host| host.call(&command));
+    lua.review_limits(steps);
     lua.spend(steps as usize)?;
     Ok(reply)
 }

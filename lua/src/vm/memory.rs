@@ -20,15 +20,14 @@ use mlua_sys::{self as ffi, lua_State};
 use super::heap::Heap;
 use super::meter::{Exceeded, MEMORY_BYTES_MAX};
 use super::shared::{Pace, Shared};
+use crate::context::Limits;
 
-/// The largest heap, free blocks included.
-const HEAP_BYTES_MAX: usize = MEMORY_BYTES_MAX / 2 * 3;
+/// The heap grows into its last bytes only after a collection, and only by small blocks.
+const CROWDED_MARGIN_BYTES: usize = 8 << 20;
 
-/// The heap grows beyond this size only after a collection, and only by small blocks.
-const CROWDED_BYTES: usize = HEAP_BYTES_MAX - (8 << 20);
-
-/// The most that the heap and the buffers outside it may take together.
-pub(crate) const RUN_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
+/// The heap and the buffers outside it may together take this many times the limit of memory.
+const RUN_FACTOR: usize = 2;
+pub(crate) const RUN_BYTES_MAX: usize = RUN_FACTOR * MEMORY_BYTES_MAX;
 
 /// A collection is due when the used bytes have doubled, but not before this many more. So a short
 /// script needs none.
@@ -57,17 +56,32 @@ impl Pace {
     /// Begins a run in a heap that has just been restored.
     pub(super) fn reset(&self, heap: &Heap) {
         self.peak_bytes.set(heap.len());
-        self.schedule(heap.blocks().map_or(0, |blocks| blocks.usage().bytes));
+        self.schedule(heap.blocks().map_or(0, |blocks| blocks.usage().bytes), MEMORY_BYTES_MAX);
     }
 
-    fn schedule(&self, live_bytes: usize) {
+    fn schedule(&self, live_bytes: usize, bytes_max: usize) {
         let garbage_bytes = live_bytes.max(GARBAGE_BYTES_MIN);
-        self.used_bytes_max.set((live_bytes + garbage_bytes).min(MEMORY_BYTES_MAX));
+        self.used_bytes_max.set((live_bytes + garbage_bytes).min(bytes_max));
         self.is_due.set(false);
     }
 }
 
 impl Shared {
+    /// Takes the higher `limits` that the host allows. Size classes cannot hold more memory.
+    pub(super) fn raise_limits(&self, limits: Limits) {
+        self.meter.raise(limits.steps, self.heap.blocks().map_or(0, |_| limits.memory_bytes));
+        self.heap.allow(self.meter.memory_bytes_max());
+    }
+
+    /// The largest heap, free blocks included.
+    fn heap_bytes_max(&self) -> usize {
+        self.meter.memory_bytes_max() / 2 * 3
+    }
+
+    fn crowded_bytes(&self) -> usize {
+        self.heap_bytes_max() - CROWDED_MARGIN_BYTES
+    }
+
     /// Stops Lua's own collector, and makes each step of it a whole collection.
     ///
     /// # Safety
@@ -97,8 +111,11 @@ impl Shared {
     ) -> Result<(), Exceeded> {
         let Some(blocks) = self.heap.blocks() else { return Ok(()) };
 
-        let fits = || bytes == 0 || blocks.has_room(bytes, CROWDED_BYTES);
-        if self.pace.is_due.get() || blocks.usage().bytes + bytes > MEMORY_BYTES_MAX || !fits() {
+        let fits = || bytes == 0 || blocks.has_room(bytes, self.crowded_bytes());
+        if self.pace.is_due.get()
+            || blocks.usage().bytes + bytes > self.meter.memory_bytes_max()
+            || !fits()
+        {
             // SAFETY: the caller vouches for the state.
             unsafe { self.collect(state)? };
             self.meter.check_memory(blocks.usage().bytes + bytes)?;
@@ -134,7 +151,7 @@ impl Shared {
             ffi::lua_gc(state, ffi::LUA_GCSTEP, 0);
             ffi::lua_gc(state, ffi::LUA_GCSTOP, 0);
         }
-        self.pace.schedule(blocks.usage().bytes);
+        self.pace.schedule(blocks.usage().bytes, self.meter.memory_bytes_max());
         Ok(())
     }
 
@@ -156,7 +173,8 @@ impl Shared {
     fn check_outside(&self, bytes: usize) -> Result<(), Exceeded> {
         let total = self.pace.peak_bytes.get() + self.held_bytes.get() + bytes;
         if self.heap.blocks().is_some() {
-            self.meter.require(total <= RUN_BYTES_MAX, Exceeded::Memory)?;
+            self.meter
+                .require(total <= RUN_FACTOR * self.meter.memory_bytes_max(), Exceeded::Memory)?;
         }
         self.heap.admit(total);
         Ok(())
@@ -172,10 +190,10 @@ impl Shared {
             return 0;
         };
 
-        let is_crowded = top > old_top.max(CROWDED_BYTES);
+        let is_crowded = top > old_top.max(self.crowded_bytes());
         if is_crowded || blocks.usage().bytes > self.pace.used_bytes_max.get() {
             self.pace.is_due.set(true);
-            let _ = self.meter.require(top <= HEAP_BYTES_MAX, Exceeded::Memory);
+            let _ = self.meter.require(top <= self.heap_bytes_max(), Exceeded::Memory);
         }
 
         let old_peak = self.pace.peak_bytes.get();

@@ -7,7 +7,7 @@ use std::fmt;
 /// 20 ns.
 pub const STEPS_MAX: u64 = 30_000_000;
 
-/// The most memory that the live values of one run may take, in bytes.
+/// The most memory that the live values of one run may take, in bytes, unless its host allows more.
 pub const MEMORY_BYTES_MAX: usize = 64 << 20;
 
 /// The longest script, in bytes.
@@ -48,6 +48,8 @@ impl std::error::Error for Exceeded {}
 pub(crate) struct Meter {
     steps_max: Cell<u64>,
     steps_left: Cell<u64>,
+    /// What the host has allowed beyond [`MEMORY_BYTES_MAX`].
+    further_bytes: Cell<usize>,
     /// The first limit that the run exceeded. It stays set until the next run.
     exceeded: Cell<Option<Exceeded>>,
 }
@@ -57,7 +59,22 @@ impl Meter {
     pub(super) fn reset(&self, steps: u64) {
         self.steps_max.set(steps);
         self.steps_left.set(steps);
+        self.further_bytes.set(0);
         self.exceeded.set(None);
+    }
+
+    /// Lets the run take `steps` and `memory_bytes` in all, where that is more than before.
+    pub(super) fn raise(&self, steps: u64, memory_bytes: usize) {
+        let further_steps = steps.saturating_sub(self.steps_max.get());
+        self.steps_max.update(|it| it + further_steps);
+        self.steps_left.update(|it| it + further_steps);
+        self.further_bytes.update(|it| it.max(memory_bytes.saturating_sub(MEMORY_BYTES_MAX)));
+    }
+
+    /// The most memory for live values.
+    #[inline]
+    pub(super) fn memory_bytes_max(&self) -> usize {
+        MEMORY_BYTES_MAX + self.further_bytes.get()
     }
 
     pub(crate) fn steps_left(&self) -> u64 {
@@ -79,7 +96,7 @@ impl Meter {
     /// Ends the run if `bytes` exceeds the memory limit. Separate calls are not added up.
     #[inline]
     pub(crate) fn check_memory(&self, bytes: usize) -> Result<(), Exceeded> {
-        self.require(bytes <= MEMORY_BYTES_MAX, Exceeded::Memory)
+        self.require(bytes <= self.memory_bytes_max(), Exceeded::Memory)
     }
 
     /// Records `limit` as exceeded unless the run `is_within` it. Fails with the first limit

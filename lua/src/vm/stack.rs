@@ -131,6 +131,14 @@ impl<'a> Stack<'a> {
         result
     }
 
+    /// Asks the host for higher limits, before the run pays `steps_due`.
+    pub(crate) fn review_limits(&self, steps_due: u64) {
+        let steps_taken = self.meter().steps_taken().saturating_add(steps_due);
+        if let Some(limits) = self.with_host(|host| host.limits(steps_taken)) {
+            self.shared.raise_limits(limits);
+        }
+    }
+
     /// The number of values in the frame.
     pub(crate) fn len(&self) -> i32 {
         // SAFETY: the state is live.

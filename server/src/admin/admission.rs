@@ -1,4 +1,5 @@
-//! Admits a node to the cluster only if it offers the cluster's level.
+//! Admits a node to the cluster only if it offers the cluster's level, and has the memory for the limits that
+//! the operator has chosen.
 //!
 //! The leader asks the new node before each step of the change. So a node that cannot execute the log
 //! never receives it, and a learner that goes back to an older version never becomes a voter.
@@ -10,11 +11,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use oarlock_kvserver::{KvServer, Level, LevelQuestion, LevelReport};
+use oarlock_kvserver::{
+    Capacity, KV_CAPACITY, KvServer, Level, LevelQuestion, LevelReport, Settings,
+};
 use oarlock_raft::{CatchingUp, Change, Index, PeerId};
-use oarlock_rpc::Method;
-use oarlock_rpc::codec::Wire;
+use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::tcp::TcpEnd;
+use oarlock_rpc::{End as _, Method};
 use oarlock_sync::threads::Thread;
 use serde::{Deserialize, Serialize};
 
@@ -35,9 +38,17 @@ impl Wire for AdmitReply {}
 /// The check of the nodes that one change adds.
 pub(crate) struct Admission {
     required: Level,
+    settings: Settings,
     /// The nodes that are no voters yet, with their addresses.
     new: BTreeMap<PeerId, String>,
     last_index: Index,
+}
+
+/// What a new node has answered.
+struct Applicant {
+    levels: LevelReport,
+    /// Why its memory is too small, if it is.
+    lack_of_memory: Option<String>,
 }
 
 /// A change cannot go on for now.
@@ -59,7 +70,8 @@ impl Admission {
         let mut new = change.add.clone();
         new.retain(|id, _| !status.configuration.is_voter(*id));
         let is_needed = required > Level::ONE && !new.is_empty();
-        is_needed.then_some(Self { required, new, last_index: status.last_index })
+        let settings = server.client().settings();
+        is_needed.then_some(Self { required, settings, new, last_index: status.last_index })
     }
 
     /// Asks the nodes on a new thread, which then calls `done`. If no thread can be started, `done` is
@@ -75,19 +87,29 @@ impl Admission {
     }
 
     /// The reports of the new nodes that answer.
-    fn ask(&self, prober: &Prober) -> BTreeMap<PeerId, LevelReport> {
+    fn ask(&self, prober: &Prober) -> BTreeMap<PeerId, Applicant> {
         let deadline = Instant::now() + ANSWER_TIMEOUT;
         let report_of = |(&id, address): (&PeerId, &String)| {
             let peer_addr = address.split('/').next()?;
             let end = TcpEnd::connect(prober.options(id, peer_addr)).ok()?;
-            Some((id, LevelQuestion::ask(&end).wait_until(deadline)?))
+            let capacity = end.inquire(KV_CAPACITY, Vec::new());
+            let levels = LevelQuestion::ask(&end).wait_until(deadline)?;
+            let capacity = capacity.wait_until(deadline).ok()?;
+            let capacity: Option<Capacity> = capacity.and_then(|bytes| codec::decode(&bytes).ok());
+            let lack_of_memory =
+                capacity.and_then(|it| self.settings.check_member(it.memory_bytes).err());
+            Some((id, Applicant { levels, lack_of_memory }))
         };
         self.new.iter().filter_map(report_of).collect()
     }
 
-    fn judge(&self, reports: &BTreeMap<PeerId, LevelReport>) -> Result<(), Refusal> {
+    fn judge(&self, reports: &BTreeMap<PeerId, Applicant>) -> Result<(), Refusal> {
         let Self { required, last_index, .. } = *self;
-        let is_admitted = |id| reports.get(id).is_some_and(|report| report.offer() >= required);
+        let is_admitted = |id| {
+            reports
+                .get(id)
+                .is_some_and(|it| it.levels.offer() >= required && it.lack_of_memory.is_none())
+        };
         let refused = self.new.keys().filter(|id| !is_admitted(*id));
         let waiting: Vec<_> =
             refused.map(|&id| CatchingUp { id, match_index: 0, last_index }).collect();
@@ -95,9 +117,13 @@ impl Admission {
             return Ok(());
         }
 
-        let answered = reports.iter().map(|(id, report)| (*id, Some(report)));
+        let answered = reports.iter().map(|(id, report)| (*id, Some(&report.levels)));
+        let too_small = reports.iter().find_map(|(id, report)| {
+            let lack = report.lack_of_memory.as_ref()?;
+            Some(format!("node {id} is too small: {lack} (give it more, or lower that setting with CONFIG SET)"))
+        });
         let why = LevelReport::obstacles(required, answered)
             .map(|obstacles| format!("the cluster is at level {required}, but {obstacles}"));
-        Err(Refusal { waiting, why })
+        Err(Refusal { waiting, why: why.or(too_small) })
     }
 }

@@ -24,6 +24,7 @@ use super::peers::Peers;
 use super::picture::{Contact, Integrity, Listing, MemberReport, NodeReport, Picture, Resources};
 use super::rules::assess;
 use super::trends::Trends;
+use crate::capacity::Meter;
 use crate::reports::rounds::Rounds;
 
 /// At most this many tools wait for the next round. Further ones get the picture of the last.
@@ -103,6 +104,12 @@ impl Monitor {
 
         // A scrape before the first round must find all gauges.
         self.collect_notes();
+    }
+
+    /// Tells the store in each round what the machine has room for.
+    pub(crate) fn keep_capacity(&self, meter: Meter) {
+        let first = self.groups.first().clone();
+        self.add_source(move |_| first.set_capacity(meter.measure()));
     }
 
     /// This node's id.
@@ -265,5 +272,7 @@ fn report_of(server: &KvServer, tenure: Tenure) -> MemberReport {
         writing_for: raft.counters().writing_for,
         integrity,
         tenure: Some(tenure),
+        long_command: server.long_command().map(|(name, time)| (name.to_owned(), time)),
+        exceeded_disk_limit: server.exceeded_disk_limit(),
     }
 }

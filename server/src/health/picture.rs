@@ -62,12 +62,25 @@ pub(crate) struct MemberReport {
     pub(crate) tenure: Option<Tenure>,
     #[serde(default)]
     pub(crate) integrity: Integrity,
+    /// The name of the long command that the member is executing, and for how long it has done so.
+    #[serde(default)]
+    pub(crate) long_command: Option<(String, Duration)>,
+    /// The size of the state for which the group's disks have room, if the state is larger.
+    #[serde(default)]
+    pub(crate) exceeded_disk_limit: Option<u64>,
 }
 
 impl MemberReport {
     /// The report of a member of which only the `status` is known.
     pub(crate) fn of_status(status: NodeStatus) -> Self {
-        Self { status, writing_for: Duration::ZERO, integrity: Integrity::default(), tenure: None }
+        Self {
+            status,
+            writing_for: Duration::ZERO,
+            integrity: Integrity::default(),
+            tenure: None,
+            long_command: None,
+            exceeded_disk_limit: None,
+        }
     }
 }
 
@@ -183,6 +196,11 @@ pub(crate) struct Picture {
 }
 
 impl Picture {
+    /// What `node` says of its member of `group`.
+    pub(crate) fn member(&self, node: u64, group: u64) -> Option<&MemberReport> {
+        self.report(node)?.members.get(&group)
+    }
+
     /// Whether the controller creates and deletes the replicas of `group`.
     pub(crate) fn is_reconciled(&self, group: u64) -> bool {
         group != FIRST && self.reconciliation.is_some()

@@ -11,6 +11,7 @@ use oarlock_storage::{DiskOptions, DiskPersister};
 
 use super::member_list::MemberList;
 use crate::admin::join::{self, Caller};
+use crate::capacity::Meter;
 use crate::config::{Config, FixedMembers};
 use crate::error::Error;
 
@@ -64,6 +65,7 @@ impl Groups {
         };
         let mut extras = KvExtras::default();
         extras.hold_level = config.hold_level;
+        extras.capacity = Some(Meter::new(config).measure());
         extras.verify_every = config.verify_every;
 
         let persister = Box::new(persister);

@@ -16,8 +16,8 @@ use crate::slots::Slots;
 /// the longest answer and all sessions, and must still fit into a log entry.
 pub(crate) const PAGE_BYTES_MAX: u32 = 1 << 20;
 /// A longer value travels in pieces, because the longest element would not fit into a log entry.
-/// Every string is one piece.
-const PIECE_BYTES_MAX: usize = VALUE_BYTES_MAX;
+/// Below level 3 every string is one piece.
+pub(crate) const PIECE_BYTES_MAX: usize = VALUE_BYTES_MAX;
 /// Added to the size of each record, because even an empty record takes time to apply.
 const RECORD_OVERHEAD_BYTES: usize = 64;
 

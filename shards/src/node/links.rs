@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use oarlock_kvserver::sharding::KV_LONG_REQUEST;
 use oarlock_kvserver::{KV_REQUEST, KvReply};
 use oarlock_raft::{Connect, PeerId};
 use oarlock_rpc::{Completion, End, Method, ReplySlot, Service, UnknownMethod, codec};
@@ -178,7 +179,7 @@ impl Service for MemberService {
             Some(services) => return services.handle(original_method, args, reply),
             // The replica does not run here yet, or not any more. Without a reply, a client could not
             // know that its request was not executed.
-            None if original_method == KV_REQUEST.name => {
+            None if [KV_REQUEST.name, KV_LONG_REQUEST.name].contains(&original_method) => {
                 reply.complete(codec::encode(&KvReply::NotLeader { leader: None }).ok());
             }
             None => {}

@@ -205,6 +205,18 @@ impl LocalGroups {
         }));
     }
 
+    /// Like [`catch_up`](Self::catch_up), with one group only if that has all the `slots`.
+    pub(super) fn catch_up_with(self: &Arc<Self>, slots: &[u16], done: CaughtUp) {
+        let view = self.view.get();
+        let mut owners = slots.iter().map(|slot| view.likely_owner(*slot));
+        let only = owners.next().filter(|first| owners.all(|owner| owner == *first));
+        match only.and_then(|group| self.client(group)) {
+            _ if only == Some(FIRST) => self.first_client.catch_up(done),
+            Some(client) => client.catch_up(done),
+            None => self.catch_up(done),
+        }
+    }
+
     /// The clients of the groups that are not among the `present` ones. A new subscriber must not get the last
     /// messages of those, which were answered before it came. The first group's applier calls this, so no group
     /// can join between the reading of `present` and this call.

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use oarlock_keyspace::Keyspace;
 use oarlock_kvserver::sharding::{Kind, MovingRecord};
-use oarlock_kvserver::{KvMachine, Request};
+use oarlock_kvserver::{KvMachine, Level, Request};
 use oarlock_raft::{
     Entry, EntryKind, Frozen as _, Index, Room, Snapshot, SnapshotMeta, StateMachine as _,
 };
@@ -27,7 +27,7 @@ use super::view::SharedView;
 use crate::config::{FIRST, GroupId};
 use crate::dirty_keys::DirtyKeys;
 use crate::group::messages::Cursor;
-use crate::group::pages::{GroupData, PAGE_BYTES_MAX};
+use crate::group::pages::{GroupData, PAGE_BYTES_MAX, PIECE_BYTES_MAX};
 use crate::sessions::{SESSIONS_MAX, Sessions};
 use crate::slots::{SLOTS, SlotSet, Slots};
 
@@ -266,17 +266,24 @@ impl Replayed {
     }
 
     /// Deletes the collections in `slots`. Any of them may lack chunks, or have those of another
-    /// copy.
+    /// copy. A long string goes too, if it may lack its last pieces.
     fn keep_only_strings(
         &mut self,
         slots: &Slots,
         scratch: Option<&Scratch>,
     ) -> Result<(), String> {
+        let has_long_strings = self.store.level() >= Level::THREE;
+        let may_be_cut =
+            |len: usize| has_long_strings && len > 0 && len.is_multiple_of(PIECE_BYTES_MAX);
         let mut after = None;
         loop {
             let records = self.store.keyspace().moving_records(slots.clone(), after);
             let deletions: Vec<_> = records
-                .filter(|(key, value)| key.of_client().is_none() || value.kind != Kind::String)
+                .filter(|(key, value)| {
+                    key.of_client().is_none()
+                        || value.kind != Kind::String
+                        || may_be_cut(value.bytes.len())
+                })
                 .map(|(key, _)| MovingRecord::deletion(key.to_key()))
                 .take(DELETIONS_MAX)
                 .collect();

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oarlock_kvserver::{Answer, Answers, Bytes, Op, REQUEST_BYTES_MAX, Settings, sharding};
+use oarlock_kvserver::{Answer, Answers, Bytes, Op, Settings, sharding};
 use oarlock_raft::PeerId;
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::{self, CodecError, Wire};
@@ -92,7 +92,8 @@ impl ShardCommand {
 }
 
 impl Wire for ShardCommand {
-    const MAX_BYTES: usize = REQUEST_BYTES_MAX;
+    // The request that carries the command has a limit.
+    const IS_LONG: bool = true;
 }
 
 /// The answer to a [`ShardCommand`].
@@ -128,7 +129,7 @@ impl ShardOutput {
 }
 
 impl Wire for ShardOutput {
-    const MAX_BYTES: usize = codec::MAX_BYTES;
+    const IS_LONG: bool = true;
 
     fn len_hint(&self) -> usize {
         let other_bytes = if let Self::Answers(_) = self { 16 } else { 4096 };

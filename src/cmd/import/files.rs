@@ -19,6 +19,8 @@ pub(super) struct Files {
     paths: Vec<PathBuf>,
     /// The only database that is to be taken.
     only_db: Option<u64>,
+    /// The longest value that the cluster takes.
+    value_bytes_max: usize,
     pub(super) checksums: Vec<u64>,
     /// How many keys each database has.
     pub(super) key_counts: BTreeMap<u64, u64>,
@@ -29,9 +31,16 @@ impl Files {
     pub(super) fn check(
         paths: Vec<PathBuf>,
         only_db: Option<u64>,
+        value_bytes_max: usize,
         progress: &ProgressReporter,
     ) -> anyhow::Result<Self> {
-        let mut files = Self { paths, only_db, checksums: Vec::new(), key_counts: BTreeMap::new() };
+        let mut files = Self {
+            paths,
+            only_db,
+            value_bytes_max,
+            checksums: Vec::new(),
+            key_counts: BTreeMap::new(),
+        };
         for path in files.paths.clone() {
             let checked = files.check_file(&path, progress);
             checked.with_context(|| format!("cannot import {}", path.display()))?;
@@ -48,7 +57,7 @@ impl Files {
                 "{error}. Unpack a compressed file first. For an append-only file, let Redis load it, \
                  and import from that Redis"
             ),
-            opened => opened?,
+            opened => opened?.for_values_of(self.value_bytes_max),
         };
         while let Some(record) = reader.next_record()? {
             if let Record::Key(record) = record
@@ -85,8 +94,9 @@ impl Files {
         let mut number = 0;
         for path in &self.paths {
             let changed = || format!("{} cannot be read again", path.display());
-            let mut reader =
-                RdbReader::open(File::open(path).with_context(changed)?).with_context(changed)?;
+            let mut reader = RdbReader::open(File::open(path).with_context(changed)?)
+                .with_context(changed)?
+                .for_values_of(self.value_bytes_max);
             while let Some(record) = reader.next_record().with_context(changed)? {
                 let is_key = match &record {
                     Record::Key(key) if !self.wants(key) => continue,

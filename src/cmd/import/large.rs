@@ -17,8 +17,8 @@ use super::pieces::{self, Element, Piece, commands_for};
 use super::report::name_of;
 use super::target::{Session, passing_error};
 
-/// The limit of a command, less some room for its frame.
-const ELEMENT_BYTES_MAX: usize = (8 << 20) - 1024;
+/// An element may be twice as long as a value. Its command's frame takes some of that.
+const FRAME_BYTES: usize = 1024;
 
 /// So many pending entries are claimed at once.
 const CLAIMS_MAX: usize = 4096;
@@ -97,8 +97,12 @@ impl LargeKey<'_, '_> {
     fn append(&mut self, before: u64, elements: &[Element]) -> anyhow::Result<()> {
         let key = self.record.key.as_slice();
         // Only an element that is alone in its piece can be so long.
-        if key.len() + elements[0].iter().map(Vec::len).sum::<usize>() > ELEMENT_BYTES_MAX {
-            bail!(Refused("one of its elements is longer than a command may be, 8 MiB".to_owned()));
+        let bytes_max = 2 * self.record.value_bytes_max;
+        if FRAME_BYTES + key.len() + elements[0].iter().map(Vec::len).sum::<usize>() > bytes_max {
+            let mib = bytes_max >> 20;
+            bail!(Refused(format!(
+                "one of its elements is longer than a command may be, {mib} MiB"
+            )));
         }
 
         let (add, _) = commands_for(self.record);

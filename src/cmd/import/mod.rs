@@ -170,7 +170,10 @@ fn read(
 ) -> anyhow::Result<(Files, WriteCounts)> {
     let Some(earlier) = earlier else {
         let (paths, write_counts) = source.fetch(state, unix_clock, progress)?;
-        return Ok((Files::check(paths, source.only_db(), progress)?, write_counts));
+        return Ok((
+            Files::check(paths, source.only_db(), target.value_bytes_max()?, progress)?,
+            write_counts,
+        ));
     };
 
     let dir = state.path.display();
@@ -182,8 +185,12 @@ fn read(
         earlier.source,
         earlier.cluster_id
     );
-    let files =
-        Files::check(source.paths(state, earlier.checksums.len()), source.only_db(), progress)?;
+    let files = Files::check(
+        source.paths(state, earlier.checksums.len()),
+        source.only_db(),
+        target.value_bytes_max()?,
+        progress,
+    )?;
     ensure!(
         files.checksums == earlier.checksums,
         "{} has changed since its import was interrupted. {cure}",

@@ -90,6 +90,14 @@ impl Target {
         }
     }
 
+    /// The longest value that the cluster takes. If the user may not ask, it is one that every cluster takes.
+    pub(super) fn value_bytes_max(&self) -> anyhow::Result<usize> {
+        let reply = self.connect(&self.addrs[0])?.ask("CONFIG GET proto-max-bulk-len")?;
+        let digits = reply.items().last().and_then(Reply::bytes);
+        let bytes = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
+        Ok(bytes.unwrap_or(oarlock_keyspace::VALUE_BYTES_MAX))
+    }
+
     /// The reply to `INFO memory`; `None` if the user lacks the right, which an import does not need.
     pub(super) fn memory_info(&self) -> anyhow::Result<Option<String>> {
         let reply = self.connect(&self.addrs[0])?.ask("INFO memory")?;

@@ -16,9 +16,11 @@ use crate::collection::node::{
 };
 use crate::level::prices::Work;
 
-/// A change to neighbouring elements of one leaf.
+/// A change to neighbouring elements of one leaf, or a *cut* of neighbouring leaves from one branch.
 pub(super) struct Edit<'e> {
     path: Path,
+    /// The height of the node at the end of the path: 1 for a cut, and otherwise 0.
+    height: usize,
     /// The bytes of the leaf that are replaced, and how many elements they hold.
     span: Range<usize>,
     removed: usize,
@@ -40,6 +42,7 @@ impl<'e> Edit<'e> {
             begins_leaf: (overflows && place.is_at_edge) || place.leaf.len() > bytes_max,
             only_chunk: None,
             path: place.path,
+            height: 0,
         }
     }
 
@@ -59,12 +62,40 @@ impl<'e> Edit<'e> {
         let (last, located) = elements.enumerate().last().expect("the place has an element");
         Self {
             path: place.path,
+            height: 0,
             span: place.offset..located.span.end,
             removed: last + 1,
             inserted: None,
             begins_leaf: false,
             only_chunk: None,
         }
+    }
+
+    /// Cuts off the leaves from `place` on that hold up to `count` elements, as far as their branch has them.
+    /// Also returns their chunks. Returns `None` unless a leaf begins at `place` and goes as a whole.
+    pub(super) fn cutting(place: &Place<'_>, count: usize) -> Option<(Self, Vec<u64>)> {
+        let (&offset, path) = place.path.split_last().filter(|_| place.offset == 0)?;
+        let mut cut = Self {
+            path: path.into(),
+            height: 1,
+            span: offset..offset,
+            removed: 0,
+            inserted: None,
+            begins_leaf: false,
+            only_chunk: None,
+        };
+
+        let mut leaves = Vec::new();
+        for located in Elements::at(place.branch, offset) {
+            let Child { chunk, len } = located.child();
+            if cut.removed + len > count {
+                break;
+            }
+            cut.removed += len;
+            cut.span.end = located.span.end;
+            leaves.push(chunk);
+        }
+        (cut.removed > 0).then_some((cut, leaves))
     }
 
     /// How many elements are below a node on the path, if it had `len` before.
@@ -79,7 +110,8 @@ impl<'e> Edit<'e> {
 
     /// Applies the change to the tree with this root, and returns the tree's new height.
     pub(super) fn apply(&self, chunks: &mut Chunks<'_>, root: &mut Vec<u8>) -> usize {
-        chunks.budget().count(Work::EditTree { height: self.path.len(), removed: self.removed });
+        let removed = if self.height == 0 { self.removed } else { 0 };
+        chunks.budget().count(Work::EditTree { height: self.path.len(), removed });
         if let Some(chunk) = self.only_chunk {
             let mut leaf = chunks.take(chunk, self.added_bytes());
             self.apply_below(chunks, &mut leaf, &[]);
@@ -88,7 +120,7 @@ impl<'e> Edit<'e> {
         }
 
         self.apply_below(chunks, root, &self.path);
-        let mut height = split_root(chunks, root, self.path.len());
+        let mut height = split_root(chunks, root, self.path.len() + self.height);
         while height > 0 && replace_by_only_child(chunks, root) {
             height -= 1;
         }
@@ -104,7 +136,7 @@ impl<'e> Edit<'e> {
             return;
         };
 
-        let height = path_below.len();
+        let height = path_below.len() + self.height;
         if let Some(element) = self.inserted.filter(|_| self.begins_leaf && height == 0) {
             let is_before = self.span.start == 0;
             return begin_leaf(chunks, node, offset, element, is_before);
@@ -114,7 +146,7 @@ impl<'e> Edit<'e> {
         let child = Child { len: self.len_after(located.child().len), ..located.child() };
         let span = located.span;
         if child.len == 0 {
-            free_emptied(chunks, child.chunk, height);
+            self.free_emptied(chunks, child.chunk, height);
             return node::splice(node, span, &[]);
         }
 
@@ -135,6 +167,15 @@ impl<'e> Edit<'e> {
             join_neighbour(chunks, node, offset, height);
         }
     }
+
+    /// Frees a node that loses its last elements. Each branch above the changed node then has one child.
+    fn free_emptied(&self, chunks: &mut Chunks<'_>, chunk: u64, height: usize) {
+        if height > self.height {
+            let child = element_at(chunks.get(chunk), 0).child();
+            self.free_emptied(chunks, child.chunk, height - 1);
+        }
+        if self.height == 0 { chunks.free(chunk) } else { chunks.cut_off(chunk) }
+    }
 }
 
 /// Adds levels to a tree of this height until its root is short enough. Returns the new height.
@@ -144,15 +185,6 @@ pub(super) fn split_root(chunks: &mut Chunks<'_>, root: &mut Vec<u8>, mut height
         height += 1;
     }
     height
-}
-
-/// Frees a node that loses its last elements. They are in one leaf, so each branch has one child.
-fn free_emptied(chunks: &mut Chunks<'_>, chunk: u64, height: usize) {
-    if height > 0 {
-        let child = element_at(chunks.get(chunk), 0).child();
-        free_emptied(chunks, child.chunk, height - 1);
-    }
-    chunks.free(chunk);
 }
 
 /// Makes a leaf of `element`, before or after the child at `offset` of `branch`.
@@ -187,7 +219,7 @@ fn begin_leaf(
 
 /// Splits `node` into new chunks, and returns them as the elements of a branch. The first one gets
 /// `separator`.
-fn children_of_pieces(
+pub(super) fn children_of_pieces(
     chunks: &mut Chunks<'_>,
     node: &[u8],
     height: usize,

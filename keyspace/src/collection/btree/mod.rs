@@ -18,17 +18,24 @@ mod iter;
 mod search;
 
 use std::borrow::Cow;
+use std::mem;
 use std::ops::Range;
 
 use crate::collection::chunks::Chunks;
-use crate::collection::node::{Element, Elements};
+use crate::collection::node::{Element, Elements, element_at};
 use crate::database::SPARE_ROOM_DIVISOR;
 use crate::encoding::{put_varint, take_varint};
 use crate::level::prices::Work;
-use crate::operation::{ELEMENT_BYTES_MAX, OpError};
+use crate::operation::OpError;
 use edit::Edit;
 pub(crate) use iter::Iter;
 use search::{Root, Target};
+
+/// A removal of at least this many elements leaves whole leaves to the garbage list, and does not read them.
+const CUT_LEN_MIN: usize = 256;
+
+/// A [`Builder`] splits its elements into leaves in runs of this size, so that it never holds them twice.
+const RUN_BYTES: usize = 896 << 10;
 
 /// The root of a tree. Its other nodes are among the [`Chunks`] that each method takes.
 #[derive(Clone, Debug, Default)]
@@ -79,7 +86,11 @@ impl<'a> BTree<'a> {
 /// Makes a tree of elements that come in their order, much faster than they could be inserted.
 #[derive(Default)]
 pub(crate) struct Builder {
-    /// All elements, as one leaf.
+    /// The earlier elements, as long leaves.
+    runs: Vec<Vec<u8>>,
+    /// The memory that was charged for a second copy of `leaf`.
+    copy_bytes: usize,
+    /// The latest elements, as one leaf.
     leaf: Vec<u8>,
     len: usize,
 }
@@ -91,8 +102,17 @@ impl Builder {
         chunks: &Chunks<'_>,
         element: Element<'_>,
     ) -> Result<(), OpError> {
+        let budget = chunks.budget();
+        if self.leaf.len() >= RUN_BYTES && budget.rules.works_in_bulk {
+            self.leaf.shrink_to_fit();
+            self.runs.push(mem::take(&mut self.leaf));
+            budget.release(mem::take(&mut self.copy_bytes));
+        }
+
+        let copying = Work::BuildTree { len: element.len() };
         charge_element(chunks, element)?;
-        chunks.budget().charge(Work::BuildTree { len: element.len() })?;
+        budget.charge(copying)?;
+        self.copy_bytes += (budget.rules.cost_of)(copying).bytes;
 
         let needed = element.node_bytes();
         if self.leaf.capacity() - self.leaf.len() < needed {
@@ -104,9 +124,19 @@ impl Builder {
     }
 
     pub(crate) fn finish<'a>(mut self, chunks: &mut Chunks<'_>) -> Result<BTree<'a>, OpError> {
-        let height = edit::split_root(chunks, &mut self.leaf, 0);
+        let mut root = self.leaf;
+        let has_runs = !self.runs.is_empty();
+        if has_runs {
+            self.runs.push(mem::take(&mut root));
+        }
+        for run in self.runs {
+            let separator = element_at(&run, 0).element.key;
+            root.extend(edit::children_of_pieces(chunks, &run, 0, separator));
+        }
+
+        let height = edit::split_root(chunks, &mut root, has_runs.into());
         chunks.budget().check_spent()?;
-        Ok(BTree { root: self.leaf.into(), height, len: self.len })
+        Ok(BTree { root: root.into(), height, len: self.len })
     }
 }
 
@@ -163,16 +193,22 @@ impl BTree<'_> {
         Ok(())
     }
 
-    /// Removes the elements at `ranks`, as far as the tree has them, a leaf at a time.
+    /// Removes the elements at `ranks`, as far as the tree has them, a leaf or a branch at a time.
     pub(crate) fn remove_range(
         &mut self,
         chunks: &mut Chunks<'_>,
         ranks: Range<usize>,
     ) -> Result<(), OpError> {
         let len_after = self.len - ranks.end.min(self.len).saturating_sub(ranks.start);
+        let cuts = self.len - len_after >= CUT_LEN_MIN && chunks.budget().rules.works_in_bulk;
         while self.len > len_after {
             let place = self.root().find(chunks, Target::Rank(ranks.start))?;
-            let edit = Edit::removing(place, self.len - len_after);
+            let count = self.len - len_after;
+            let cut = cuts.then(|| Edit::cutting(&place, count)).flatten();
+            let (edit, leaves) = cut.unwrap_or_else(|| (Edit::removing(place, count), Vec::new()));
+            for leaf in leaves {
+                chunks.cut_off(leaf);
+            }
             self.apply(chunks, &edit);
         }
         Ok(())
@@ -249,7 +285,7 @@ impl BTree<'_> {
 }
 
 fn charge_element(chunks: &Chunks<'_>, element: Element<'_>) -> Result<(), OpError> {
-    if element.len() > ELEMENT_BYTES_MAX {
+    if element.len() > chunks.budget().limits.element_bytes() {
         return Err(OpError::ElementTooLong);
     }
     chunks.budget().charge(Work::NewElement { len: element.len() })

@@ -34,6 +34,8 @@ pub(super) struct Root<'s> {
 pub(super) struct Place<'s> {
     pub(super) path: Path,
     pub(super) leaf: &'s [u8],
+    /// The branch above the leaf; empty if the leaf is the root.
+    pub(super) branch: &'s [u8],
     /// The number of the leaf's chunk, unless the leaf is the root.
     pub(super) chunk: Option<u64>,
     /// Where in the leaf the target is, or belongs.
@@ -58,6 +60,7 @@ impl<'s> Root<'s> {
         let mut path = Path::new();
         let mut subtree = self;
         let mut chunk = None;
+        let mut branch = &[][..];
         let mut rank = 0;
         while subtree.height > 0 {
             let (located, passed) = match target {
@@ -67,6 +70,7 @@ impl<'s> Root<'s> {
             path.push(located.span.start);
             chunk = Some(located.child().chunk);
             rank += passed;
+            branch = subtree.node;
             subtree = subtree.below(chunks, &located);
         }
 
@@ -84,7 +88,17 @@ impl<'s> Root<'s> {
             Target::Key(key) => next.element.key == key,
         });
         let is_at_edge = rank == 0 || rank == self.len;
-        Ok(Place { path, leaf: subtree.node, chunk, offset, found, rank, rank_in_leaf, is_at_edge })
+        Ok(Place {
+            path,
+            leaf: subtree.node,
+            branch,
+            chunk,
+            offset,
+            found,
+            rank,
+            rank_in_leaf,
+            is_at_edge,
+        })
     }
 
     fn below(self, chunks: &'s Chunks<'_>, located: &Located<'_>) -> Self {

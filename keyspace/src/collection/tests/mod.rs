@@ -1,5 +1,6 @@
 //! A store for the tests of collections and their commands.
 
+mod bulk;
 mod keys;
 mod model;
 

@@ -243,10 +243,11 @@ fn count_ones(value: &[u8], bits: Range<usize>) -> usize {
     let (before, bytes, after) = split_at_bytes(bits);
     let (words, rest) = value[bytes].as_chunks();
 
-    let in_words: u32 = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones()).sum();
+    let in_words: usize =
+        words.iter().map(|word| u64::from_ne_bytes(*word).count_ones() as usize).sum();
     let in_rest: u32 = rest.iter().map(|byte| byte.count_ones()).sum();
     let at_ends = before.chain(after).filter(|offset| bit_at(value, *offset)).count();
-    (in_words + in_rest) as usize + at_ends
+    in_words + in_rest as usize + at_ends
 }
 
 /// The offset of the first of `bits` that is `wanted`.

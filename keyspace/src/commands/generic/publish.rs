@@ -37,7 +37,7 @@ const PUBLISH: DataCommand = DataCommand {
 fn publish(data: &mut Database<'_>, mut args: Args<'_>, is_sharded: bool) -> CommandResult {
     let channel = args.take()?;
     let payload = args.take()?;
-    check_lengths(channel, payload.len())?;
+    data.budget.check_lengths(channel, payload.len())?;
     data.budget.charge(Work::Write { len: channel.len() + payload.len() })?;
 
     // A copy, since a message that waits for a subscriber must not keep its whole entry in memory.

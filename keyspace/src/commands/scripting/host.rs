@@ -9,6 +9,7 @@ use crate::commands::args::RunningArguments;
 use crate::commands::error::quoted;
 use crate::commands::prelude::*;
 use crate::commands::routing::Scope;
+use crate::keyspace::fullness::Full;
 use crate::level::prices::Call;
 use crate::operation::Protocol;
 
@@ -19,8 +20,8 @@ const COMPARISONS_PER_STEP: usize = 4;
 pub(super) struct Host<'a, 'b> {
     pub(super) context: &'a mut Context<'b>,
     pub(super) may_write: bool,
-    /// Whether `maxmemory` lets the script add to the data.
-    pub(super) may_grow: bool,
+    /// Present while a full store keeps the script from adding to the data.
+    pub(super) full: Option<Full>,
     /// With several groups, the scope of the keys that the script declares. It may touch no other slot.
     pub(super) declared_scope: Option<Scope>,
     /// The limit of the budget that the last command exceeded. That ends the script and rolls it back.
@@ -30,8 +31,13 @@ pub(super) struct Host<'a, 'b> {
 
 impl lua::Host for Host<'_, '_> {
     fn call(&mut self, arguments: &[&[u8]]) -> (lua::Reply, u64) {
+        if self.are_too_long(arguments) {
+            self.exceeded = Some(OpError::TooManyBytes);
+            return (lua::Reply::Null, u64::MAX);
+        }
         let arguments: RunningArguments = arguments.iter().copied().map(Bytes::from).collect();
-        let budget_before = self.context.data.budget.clone();
+        let steps_before = self.context.data.budget.spent().steps;
+        let room_before = self.context.data.budget.answer_bytes_left.get();
         let written_before = self.written_bytes();
 
         let level = self.context.data.level();
@@ -47,24 +53,32 @@ impl lua::Host for Host<'_, '_> {
         large_work::need(self.written_bytes());
 
         let written_bytes = self.written_bytes() - written_before;
-        let budget = &mut self.context.data.budget;
+        let budget = &self.context.data.budget;
         let steps = (level.rules().steps_of)(Call {
             command,
-            steps: budget.spent().steps - budget_before.spent().steps,
+            steps: budget.spent().steps - steps_before,
             written_bytes,
-            answer_bytes: budget_before.answer_bytes_left.get() - budget.answer_bytes_left.get(),
+            answer_bytes: room_before - budget.answer_bytes_left.get(),
         });
 
         // The reply goes to the script, so it takes no room among the request's answers.
-        budget.answer_bytes_left = budget_before.answer_bytes_left;
+        budget.answer_bytes_left.set(room_before);
 
         self.exceeded = match result {
             Err(CommandError::Store(error)) if error.is_over_budget() => Some(error),
             _ => budget.check_spent().err(),
         };
         let steps = if self.exceeded.is_some() { u64::MAX } else { steps as u64 + check_steps };
-        let reply = result.unwrap_or_else(|error| error.worded_by(level.rules()).into());
+        let reply =
+            result.unwrap_or_else(|error| error.worded_by(level.rules(), &budget.limits).into());
         (self.handover.begin(reply), steps)
+    }
+
+    fn limits(&self, steps_taken: u64) -> Option<lua::Limits> {
+        let Database { budget, .. } = &self.context.data;
+        let steps_max = self.context.data.keyspace().settings().script_max_steps();
+        let steps = budget.steps_left(steps_max, steps_taken);
+        budget.rules.gives_credit.then(|| lua::Limits::new(steps, budget.script_bytes_max()))
     }
 
     fn next_item(&mut self) -> Option<lua::Reply> {
@@ -81,6 +95,9 @@ impl lua::Host for Host<'_, '_> {
         if self.context.user.is_none() {
             return (true, 0);
         }
+        if self.are_too_long(arguments) {
+            return (false, u64::MAX);
+        }
         let bytes: usize = arguments.iter().map(|argument| argument.len()).sum();
         let arguments: RunningArguments = arguments.iter().copied().map(Bytes::from).collect();
         let (allowed, steps) = self.check_rights(&arguments);
@@ -93,6 +110,14 @@ impl lua::Host for Host<'_, '_> {
 }
 
 impl Host<'_, '_> {
+    /// Whether a copy of the `arguments` would take too much memory. They may name one long string many times, and
+    /// with credit a script has the steps for that.
+    fn are_too_long(&self, arguments: &[&[u8]]) -> bool {
+        let budget = &self.context.data.budget;
+        let bytes: usize = arguments.iter().map(|argument| argument.len()).sum();
+        budget.rules.gives_credit && bytes > budget.script_bytes_max()
+    }
+
     /// Fails if the script's user may not run this command. Also returns the steps of the check.
     fn check_rights(&self, arguments: &[Bytes]) -> (CommandResult<()>, u64) {
         let Some(user) = &self.context.user else { return (Ok(()), 0) };
@@ -134,12 +159,13 @@ impl Host<'_, '_> {
                 "Write commands are not allowed from read-only scripts.",
             ));
         }
-        if !self.may_grow && command.needs_room_at(self.context.data.level(), arguments) {
-            return Err(OpError::OutOfMemory.into());
+        if let Some(full) = self.full.filter(|it| self.context.lacks_room(command, arguments, *it))
+        {
+            return Err(full.error.into());
         }
 
         // As in Redis, a script that has begun to write may finish, so that it does not stay half done.
-        self.may_grow |= command.writes();
+        self.full.take_if(|_| command.writes());
         self.context.run(command, arguments)
     }
 

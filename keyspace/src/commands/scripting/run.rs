@@ -91,7 +91,7 @@ fn steps_max(context: &Context<'_>) -> u64 {
 
 /// The most steps that the next script of the request may take.
 fn steps_left(context: &Context<'_>) -> u64 {
-    context.data.budget.steps_left(steps_max(context))
+    context.data.budget.steps_left(steps_max(context), 0)
 }
 
 fn dialect(context: &Context<'_>) -> lua::Dialect {
@@ -145,22 +145,27 @@ fn run_and_encode(
     input: lua::Call<'_, Bytes>,
     access: Access,
 ) -> CommandResult {
-    let has_all_steps = input.steps == steps_max(context);
+    let has_all_steps = input.steps >= steps_max(context);
     let may_write = script.declares_writes().unwrap_or(access == Access::ReadWrite);
     // A script with a shebang line has passed the check of `maxmemory` before it began.
-    let may_grow = !context.is_over_maxmemory || script.declares_writes().is_some();
+    let full = context.full.filter(|_| script.declares_writes().is_none());
     let is_sharded = context.data.keyspace().sharding.is_on;
     let declared_scope = is_sharded.then(|| Scope::of_keys(input.keys).unwrap_or(Scope::Any));
 
     // The commands reply to the script, which chooses its own protocol.
     let client_protocol = std::mem::replace(&mut context.protocol, Protocol::Resp2);
     let handover = Handover::default();
-    let mut host = Host { context, may_write, may_grow, declared_scope, exceeded: None, handover };
+    let mut host = Host { context, may_write, full, declared_scope, exceeded: None, handover };
     let finished = script.run(input, &mut host);
     let exceeded = host.exceeded;
     context.protocol = client_protocol;
     context.data.budget.script_steps += finished.steps;
     context.data.budget.is_out_of_steps |= finished.reply == Err(lua::Exceeded::Steps);
+
+    // With its credit the script may get the memory that it has lacked.
+    let budget = &mut context.data.budget;
+    let may_get_more = budget.allowance == Allowance::Trial && budget.rules.gives_credit;
+    budget.is_out_of_steps |= may_get_more && finished.reply == Err(lua::Exceeded::Memory);
 
     if let Some(error) = exceeded {
         return Err(error.into());
@@ -184,6 +189,14 @@ fn limit_error(context: &Context<'_>, script: &Script, limit: lua::Exceeded) -> 
     } else {
         String::new()
     };
+    let bytes_max = context.data.budget.script_bytes_max();
+    let limit = if limit == lua::Exceeded::Memory && bytes_max > lua::MEMORY_BYTES_MAX {
+        format!(
+            "the script exceeded {bytes_max} bytes of memory (script-max-memory; less if it reads little data)"
+        )
+    } else {
+        limit.to_string()
+    };
     let hash = script.hash();
     CommandError::new(format!(
         "{limit}; nothing was done. Do less in one call{hint}. script: {hash}"
@@ -205,7 +218,8 @@ fn check_room_for_reply(context: &Context<'_>, len: usize) -> CommandResult<()> 
 
     // A read needs no `TRYAGAIN`: after `AnswerTooLarge` the front end sends it again by itself.
     let is_write = context.data.index > 0;
-    if is_shared && is_write && Budget::shared(context.data.rules()).has_room_for_answer(needed) {
+    let unused = || Budget::shared(context.data.rules(), context.data.budget.limits);
+    if is_shared && is_write && unused().has_room_for_answer(needed) {
         let message = "other replies of the same batch took too much room; nothing was done";
         return Err(CommandError::with_code("TRYAGAIN", message));
     }

@@ -168,6 +168,9 @@ impl<'a> Combination<'a> {
                 members.push(scored);
             }
         }
+
+        members.shrink_to_fit();
+        self.budget.release(members.len() * (2 * SLOT_BYTES - sizes::SCORED_BYTES));
         Ok(members)
     }
 

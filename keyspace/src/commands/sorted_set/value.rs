@@ -22,7 +22,7 @@ use crate::level::sizes;
 pub(super) const SORTED_SET: DataCommand =
     DataCommand { level: Level::TWO, group: Group::SortedSet, keys: Keys::FIRST, ..DEFAULTS };
 
-/// A set of more members, or of more than one leaf, gets a dictionary. It then keeps it.
+/// A set of more members, or of more than one leaf, gets a dictionary. It keeps it when single members go.
 pub(super) const SMALL_LEN_MAX: usize = 128;
 
 /// An open sorted set.
@@ -182,7 +182,14 @@ impl SortedSet<'_> {
 
         if has_scores {
             scores.insert(&mut self.chunks, new.member, &score::to_bytes(new.score))?;
-        } else if self.needs_scores() {
+            return Ok(());
+        }
+        self.add_scores_if_needed()
+    }
+
+    /// Gives a set without a dictionary one, unless the set is small.
+    fn add_scores_if_needed(&mut self) -> Result<(), OpError> {
+        if self.needs_scores() {
             let keys = self.copy_keys(0..self.len())?;
             let scores = keys.iter().map(|key| (&key[SCORE_BYTES..], &key[..SCORE_BYTES]));
             self.body.scores = Dict::of(&mut self.chunks, scores)?;
@@ -220,6 +227,15 @@ impl SortedSet<'_> {
         if ranks.len() == self.len() {
             // This deletes the key, and so leaves its chunks to the garbage list.
             self.body = SortedSetBody::default();
+            return Ok(self.close());
+        }
+
+        // A new dictionary for the members that stay costs less than a search for each that goes.
+        let removes_most = ranks.len() > SMALL_LEN_MAX.max(self.len() / 2);
+        if removes_most && self.chunks.budget().rules.works_in_bulk {
+            std::mem::take(&mut self.body.scores).discard(&mut self.chunks)?;
+            self.body.order.remove_range(&mut self.chunks, ranks)?;
+            self.add_scores_if_needed()?;
             return Ok(self.close());
         }
 

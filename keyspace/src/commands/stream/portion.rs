@@ -29,9 +29,14 @@ impl Portion {
         let may_shorten = data.rules().reads_streams_in_portions
             && matches!(data.budget.allowance, Allowance::Full | Allowance::Shared);
 
+        let memory_bytes = data.budget.spent().bytes;
+
         match read(Self { bytes: usize::MAX }) {
-            Err(CommandError::Store(OpError::AnswerTooLarge)) if may_shorten => {
+            Err(CommandError::Store(OpError::AnswerTooLarge | OpError::TooManyBytes))
+                if may_shorten =>
+            {
                 data.budget.answer_bytes_left.set(room);
+                data.budget.release(data.budget.spent().bytes - memory_bytes);
                 read(Self { bytes: room / ROOM_DIVISOR / streams })
             }
             result => result,

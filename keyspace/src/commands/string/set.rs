@@ -279,7 +279,7 @@ fn put_all_or_none<'a>(
     data: &mut Database<'_>,
     pairs: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone,
 ) -> Result<(), OpError> {
-    pairs.clone().try_for_each(|(key, value)| check_lengths(key, value.len()))?;
+    pairs.clone().try_for_each(|(key, value)| data.budget.check_lengths(key, value.len()))?;
     for (key, value) in pairs {
         data.put(key, value, None)?;
         data.notify(EventClass::STRING, "set", key);

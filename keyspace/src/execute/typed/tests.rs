@@ -70,7 +70,7 @@ fn check(op: Op, answer: Answer, key: &str, after: Option<&str>) {
 }
 
 fn whole_budget() -> Budget {
-    Budget::shared(crate::Level::ONE.rules())
+    Budget::shared(crate::Level::ONE.rules(), crate::SizeLimits::FLOOR)
 }
 
 fn budget_with(change: impl FnOnce(&mut Budget)) -> Budget {

@@ -50,7 +50,8 @@ fn run(keyspace: &mut Keyspace, lines: &[&str]) -> (CommandResult, Cost) {
         data,
         commands: &DATA_COMMANDS,
         protocol,
-        is_over_maxmemory: false,
+        full: None,
+        is_of_front_end: false,
         notes_deliveries: false,
         user: None,
     };

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use crate::commands::stream::id::StreamId;
-use crate::operation::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::operation::KEY_BYTES_MAX;
 
 /// The id of an entry of a stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,8 +75,8 @@ pub enum Obstacle {
     #[error("the key is longer than {} KiB", KEY_BYTES_MAX >> 10)]
     KeyTooLong,
     /// A string, or a string in a collection, is over the limit.
-    #[error("its value, or an element of it, is longer than {} MiB", VALUE_BYTES_MAX >> 20)]
-    ValueTooLong,
+    #[error("its value, or an element of it, is longer than {} MiB", .0 >> 20)]
+    ValueTooLong(usize),
     /// The value belongs to a module, which calls its type so.
     #[error("it has the type {0} of a module")]
     Module(String),

@@ -103,6 +103,8 @@ pub struct KeyRecord {
     is_key_too_long: bool,
     value_type: u8,
     value: Range<u64>,
+    /// The longest value that the store takes.
+    pub value_bytes_max: usize,
 }
 
 impl KeyRecord {
@@ -117,7 +119,7 @@ impl KeyRecord {
         const LENGTH_BYTES: usize = 5;
 
         let len = self.value.end - self.value.start;
-        kind_of(self.value_type).is_some() && len <= (VALUE_BYTES_MAX + LENGTH_BYTES) as u64
+        kind_of(self.value_type).is_some() && len <= (self.value_bytes_max + LENGTH_BYTES) as u64
     }
 }
 
@@ -147,7 +149,14 @@ impl<R: Read + Seek> RdbReader<R> {
         reader.has_checksum = version.ok_or(FileError::NoRdbFile)? >= CHECKSUM_VERSION;
         reader.is_valkey = header.starts_with(b"VALKEY");
         reader.next = HEADER_BYTES as u64;
-        Ok(reader)
+        Ok(reader.for_values_of(VALUE_BYTES_MAX))
+    }
+
+    /// The same reader, for a store that takes values of up to `bytes_max`.
+    #[must_use]
+    pub fn for_values_of(mut self, bytes_max: usize) -> Self {
+        self.budget.limits.value_bytes = bytes_max;
+        self
     }
 
     fn new(file: R) -> io::Result<Self> {
@@ -246,6 +255,7 @@ impl<R: Read + Seek> RdbReader<R> {
         Ok(Record::Key(KeyRecord {
             offset,
             db: self.db,
+            value_bytes_max: self.budget.limits.value_bytes,
             is_key_too_long: key.as_ref().is_none_or(|key| key.len() > KEY_BYTES_MAX),
             key: key.unwrap_or_default(),
             expiry_millis,
@@ -296,7 +306,7 @@ impl<R: Read + Seek> RdbReader<R> {
         let mut of_caller = None;
         self.window.position = record.value.start;
         let visited = self.input().visit_value(record.value_type, &mut |part| {
-            if longest_string(part) > VALUE_BYTES_MAX {
+            if longest_string(part) > record.value_bytes_max {
                 return Err(OpError::ValueTooLong.into());
             }
             of_caller = visit(part).err();
@@ -305,7 +315,9 @@ impl<R: Read + Seek> RdbReader<R> {
         match (visited, of_caller) {
             (_, Some(error)) => Err(error),
             (Ok(obstacle), _) => Ok(obstacle),
-            (Err(DecodeError::Store(_)), _) => Ok(Some(Obstacle::ValueTooLong)),
+            (Err(DecodeError::Store(_)), _) => {
+                Ok(Some(Obstacle::ValueTooLong(record.value_bytes_max)))
+            }
             (Err(error), _) => Err(self.explain(error, record.offset).into()),
         }
     }
@@ -314,7 +326,7 @@ impl<R: Read + Seek> RdbReader<R> {
     pub fn obstacle(&mut self, record: &KeyRecord) -> Result<Option<Obstacle>, FileError> {
         let is_plain = kind_of(record.value_type).is_some()
             && record.value_type != value_type::STREAM_5
-            && record.unpacked_bytes <= VALUE_BYTES_MAX as u64;
+            && record.unpacked_bytes <= record.value_bytes_max as u64;
         if is_plain && !record.is_key_too_long {
             return Ok(None);
         }

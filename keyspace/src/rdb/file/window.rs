@@ -120,7 +120,7 @@ impl<'b, R: Read + Seek> Source<'b> for Input<'b, R> {
     /// A string that is too long is an error, and is passed over.
     fn string(&mut self) -> Result<Cow<'_, [u8]>, DecodeError> {
         let begin = self.window.position;
-        if self.skip_string()? > DECOMPRESSED_BYTES_MAX as u64 {
+        if self.skip_string()? > DECOMPRESSED_BYTES_MAX.max(self.budget.limits.value_bytes) as u64 {
             return Err(OpError::ValueTooLong.into());
         }
         let len = (self.window.position - begin) as usize;

@@ -80,6 +80,11 @@ impl AnswerRoom {
         self.answered_at.map_or(since, |at| at.max(since)) + SILENCE_MAX
     }
 
+    /// Notes that a long command is why the store has answered nothing until `now`.
+    pub(super) fn excuse_silence(&mut self, now: Instant) {
+        self.answered_at = Some(now);
+    }
+
     /// Charges a request that is sent, and returns the charge.
     pub(super) fn charge(&mut self, command_bytes: usize, size: AnswerSize) -> Charge {
         let is_trusted =

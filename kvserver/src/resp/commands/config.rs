@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use oarlock_keyspace::commands::{ENCODING_PARAMETERS, FIXED_PARAMETERS, parameter_filter};
-use oarlock_keyspace::{Answer, Bytes, DATABASES, Level, Op, Protocol, VALUE_BYTES_MAX};
+use oarlock_keyspace::{Answer, Bytes, DATABASES, Level, Op, Protocol};
 
 use super::command::help;
 use super::context::Handler;
@@ -130,7 +130,6 @@ fn fixed_value(front: &FrontEnd, name: &str) -> String {
         "databases" => DATABASES.to_string(),
         "maxclients" => front.clients_max().to_string(),
         "maxmemory-clients" => front.memory.bytes_max().to_string(),
-        "proto-max-bulk-len" => VALUE_BYTES_MAX.to_string(),
         "replica-read-only" | "slave-read-only" => "no".to_owned(),
         "timeout" => "0".to_owned(),
         _ => String::new(),

@@ -9,7 +9,7 @@ use oarlock_keyspace::commands::{
     Spec, Table,
 };
 use oarlock_keyspace::users::DEFAULT_USER;
-use oarlock_keyspace::{Bytes, Caller, Protocol, Watched};
+use oarlock_keyspace::{Bytes, Caller, Protocol, SizeLimits, Watched};
 
 use crate::resp::pipeline::Ops;
 use crate::resp::server_state::FrontEnd;
@@ -149,6 +149,9 @@ pub(crate) struct ClientState {
     pub(crate) expects_data: bool,
     /// Whether the connection is closed once the replies so far are sent.
     pub(crate) is_closing: bool,
+    /// The store's limits, and how often its settings had changed when they were read.
+    pub(crate) limits: SizeLimits,
+    settings_changes: u64,
 }
 
 impl ClientState {
@@ -168,9 +171,21 @@ impl ClientState {
             survey: None,
             expects_data: false,
             is_closing: false,
+            settings_changes: front.store.settings_changes(),
+            limits: front.store.size_limits(),
         };
         state.set_login(front.users.log_in_without_password(state.client.certificate_name()));
         state
+    }
+
+    /// Reads the limits again if the settings have changed, and returns whether they have.
+    pub(crate) fn review_limits(&mut self, front: &FrontEnd) -> bool {
+        let changes = front.store.settings_changes();
+        let has_changed = std::mem::replace(&mut self.settings_changes, changes) != changes;
+        if has_changed {
+            self.limits = front.store.size_limits();
+        }
+        has_changed
     }
 
     pub(crate) fn is_authenticated(&self) -> bool {

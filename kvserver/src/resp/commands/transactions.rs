@@ -22,7 +22,6 @@ use crate::resp::parse::memory_bytes;
 use crate::resp::pipeline::{BYTES_MAX, Sharing, StoreRequest, error_code_of, write_answer};
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::subscriptions::COUNTING_WORK_MAX;
-use crate::service::messages::REQUEST_BYTES_MAX;
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
@@ -182,9 +181,10 @@ pub(in crate::resp) fn exec(
         return Err(CommandError::new("EXEC without MULTI"));
     };
     // Some clients show only the error of `EXEC`. Level 1 keeps its released text.
-    if transaction.request_bytes > REQUEST_BYTES_MAX && front.store.check_level(Level::TWO).is_ok()
+    if transaction.request_bytes > state.limits.request_bytes
+        && front.store.check_level(Level::TWO).is_ok()
     {
-        return Err(discarded(&too_long()));
+        return Err(discarded(&too_long(state)));
     }
     if transaction.is_aborted || watching.has_failed {
         let message = "Transaction discarded because of previous errors.";
@@ -236,11 +236,11 @@ fn queue_in(
     let encoded_lens = arguments.iter().map(|argument| argument.len() + ARGUMENT_HEADER_BYTES);
     transaction.request_bytes += encoded_lens.sum::<usize>();
     transaction.argument_bytes += memory_bytes(&arguments);
-    if transaction.request_bytes > REQUEST_BYTES_MAX {
+    if transaction.request_bytes > state.limits.request_bytes {
         transaction.is_aborted = true;
         drop(mem::take(&mut transaction.ops));
         drop(mem::take(&mut transaction.commands));
-        return Err(CommandError::new(too_long()));
+        return Err(CommandError::new(too_long(state)));
     }
 
     let queued = match command.handler {
@@ -283,8 +283,8 @@ pub(crate) fn abort(state: &mut ClientState, error: CommandError, is_exec: bool)
 }
 
 /// The message for a transaction that does not fit in one request.
-fn too_long() -> String {
-    format!("the transaction exceeds {REQUEST_BYTES_MAX} bytes; split it up")
+fn too_long(state: &ClientState) -> String {
+    format!("the transaction exceeds {} bytes; split it up", state.limits.request_bytes)
 }
 
 /// The error for an `EXEC` that executes nothing.
@@ -315,9 +315,9 @@ impl SentTransaction {
             }
             Some(Answer::Error(error)) if error.is_denial() => Err((*error).into()),
             Some(Answer::Error(error)) if error.is_limit_of_transaction() => {
-                Err(discarded(&error.to_string()))
+                Err(discarded(&CommandError::at_limit(*error, &context.state.limits).message()))
             }
-            Some(Answer::Error(error @ OpError::OutOfMemory)) => {
+            Some(Answer::Error(error @ (OpError::OutOfMemory | OpError::DisksAreFull))) => {
                 Err(discarded(&String::from(*error)))
             }
             _ => Ok(answers),

@@ -25,9 +25,7 @@ impl Conversation {
         match self.parser.next() {
             Ok(None) => None,
             Ok(Some(Parsed::Command(arguments))) => Some(self.classify(arguments)),
-            Ok(Some(Parsed::TooLarge(reason))) => {
-                Some(Input::too_large(reason, self.state.is_authenticated()))
-            }
+            Ok(Some(Parsed::TooLarge(reason))) => Some(Input::too_large(reason, &self.state)),
             Err(error) => {
                 let error = CommandError::new(error.to_string());
                 Some(Input::Rejected { command: None, error, closes: true })
@@ -58,6 +56,9 @@ impl Conversation {
         // The login may change while the command waits behind the withheld replies.
         if self.subscribing.withholds_replies && !subscribing::is_subscription(command) {
             return Input::Unchecked(command, arguments);
+        }
+        if self.precedence.on_command(command, &arguments, &self.state, &self.front) {
+            return Input::AfterWaiters(command, arguments);
         }
         self.assign(command, arguments)
     }

@@ -139,6 +139,7 @@ impl Conversation {
 
     /// What follows when all commands that have arrived are answered.
     pub(super) fn on_idle(&mut self) -> Next {
+        self.precedence.on_idle();
         let offset = self.parser.next_begins();
         let expects_more = self.state.transaction.is_some()
             || offset < self.parser.fed()

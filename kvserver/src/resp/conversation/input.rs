@@ -5,9 +5,8 @@ use std::time::Instant;
 use oarlock_keyspace::OpError;
 use oarlock_keyspace::commands::{Arguments, CommandError, Planned, WaitingCall};
 
-use crate::resp::commands::context::Command;
+use crate::resp::commands::context::{ClientState, Command};
 use crate::resp::parse::{TooLarge, memory_bytes};
-use crate::service::messages::REQUEST_BYTES_MAX;
 
 /// The next thing that the client has sent.
 pub(super) enum Input {
@@ -23,6 +22,8 @@ pub(super) enum Input {
     Unchecked(&'static Command, Arguments),
     /// A write that waits until this time, because its client may leave for another master.
     Withheld(&'static Command, Arguments, Instant),
+    /// A command that lets the waiters of its keys go first.
+    AfterWaiters(&'static Command, Arguments),
     /// A command on data that fails without reaching the store.
     Failed(&'static Command, CommandError),
     /// Bytes that are no command, or a command that this client may not give.
@@ -31,13 +32,14 @@ pub(super) enum Input {
 
 impl Input {
     /// A command that is too large. Only an authenticated client may go on after it.
-    pub(super) fn too_large(reason: TooLarge, is_authenticated: bool) -> Self {
+    pub(super) fn too_large(reason: TooLarge, state: &ClientState) -> Self {
+        let is_authenticated = state.is_authenticated();
         let error = match reason {
             _ if !is_authenticated => CommandError::new(reason.protocol_error().to_string()),
-            TooLarge::Argument => OpError::ValueTooLong.into(),
+            TooLarge::Argument => CommandError::at_limit(OpError::ValueTooLong, &state.limits),
             TooLarge::Command => {
-                let message = format!("the command exceeds {REQUEST_BYTES_MAX} bytes; split it up");
-                CommandError::new(message)
+                let limit = state.limits.request_bytes;
+                CommandError::new(format!("the command exceeds {limit} bytes; split it up"))
             }
         };
         Self::Rejected { command: None, error, closes: !is_authenticated }
@@ -66,6 +68,7 @@ impl Input {
         match self {
             Self::Local(_, arguments)
             | Self::NeedsUsers(_, arguments)
+            | Self::AfterWaiters(_, arguments)
             | Self::Withheld(_, arguments, _)
             | Self::Unchecked(_, arguments) => Some(memory_bytes(arguments)),
             Self::Waits { bytes, .. } => Some(*bytes),

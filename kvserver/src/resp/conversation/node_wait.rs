@@ -20,4 +20,6 @@ pub(super) enum Awaited {
     Naming,
     /// That the client leaves for the new master. Its held write is then never executed.
     Departure,
+    /// That the waiters have taken what the client has added.
+    Waiters,
 }

@@ -14,6 +14,7 @@ use oarlock_keyspace::commands::{Args, Arguments};
 use super::Conversation;
 use super::input::Input;
 use super::node_wait::{Awaited, NodeWait};
+use super::precedence::BARRIER_MAX;
 use super::subscribing::is_subscription;
 use crate::resp::commands::context::{Command, Handler, Queued};
 use crate::resp::commands::table::COMMANDS;
@@ -71,6 +72,29 @@ impl Conversation {
         self.node_wait = Some(NodeWait { awaited, deadline: now + PATIENCE });
     }
 
+    /// Lets `command` wait. It is admitted afterwards.
+    pub(super) fn hold_until(
+        &mut self,
+        command: &'static Command,
+        arguments: Arguments,
+        awaited: Awaited,
+        deadline: Instant,
+    ) {
+        self.held = Some(Input::Unchecked(command, arguments));
+        self.node_wait = Some(NodeWait { awaited, deadline });
+    }
+
+    /// Begins to wait until the waiters of all nodes have gone before `command`.
+    pub(super) fn await_waiters(
+        &mut self,
+        command: &'static Command,
+        arguments: Arguments,
+        now: Instant,
+    ) {
+        self.hold_until(command, arguments, Awaited::Waiters, now + BARRIER_MAX);
+        self.precedence.begin_barrier(&self.front, self.waker());
+    }
+
     /// Ends the wait for the other nodes, if it is over.
     pub(super) fn continue_node_wait(&mut self, now: Instant, out: &mut Vec<u8>) {
         let awaits_departure =
@@ -82,6 +106,7 @@ impl Conversation {
             Awaited::Survey => self.state.survey.as_ref().is_none_or(|it| it.is_complete()),
             Awaited::Naming => self.is_naming_settled(now),
             Awaited::Departure => false,
+            Awaited::Waiters => self.precedence.has_passed_barrier(),
             Awaited::Announcement(version) => {
                 let client = (self.state.client.id, self.waker());
                 self.front.subscriptions.announcer.is_known(version, client, now)
@@ -97,7 +122,9 @@ impl Conversation {
 
     /// Stops waiting for the other nodes, and appends the replies that were withheld for them.
     pub(super) fn end_node_wait(&mut self, out: &mut Vec<u8>) {
-        self.node_wait = None;
+        if self.node_wait.take().is_some_and(|wait| matches!(wait.awaited, Awaited::Waiters)) {
+            self.precedence.end_barrier();
+        }
         if mem::take(&mut self.subscribing.withholds_replies) {
             self.subscribing.release_messages(out);
         }

@@ -112,9 +112,13 @@ impl Subscribing {
     }
 
     /// Ends the catching up and fails, if the node has taken too long.
-    pub(super) fn check_catch_up(&mut self, now: Instant) -> Result<(), CommandError> {
+    pub(super) fn check_catch_up(
+        &mut self,
+        front: &FrontEnd,
+        now: Instant,
+    ) -> Result<(), CommandError> {
         let Some(late) = self.catch_up.take_if(|it| it.deadline <= now) else { return Ok(()) };
-        if late.is_reported.load(Ordering::Acquire) {
+        if late.is_reported.load(Ordering::Acquire) || front.store.is_working_long() {
             self.catch_up = Some(CatchUp { deadline: now + CATCH_UP_MAX, ..late });
             return Ok(());
         }

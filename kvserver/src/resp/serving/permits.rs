@@ -79,6 +79,11 @@ impl Permits {
         tokens
     }
 
+    /// Notes that a long command is why no permit has ended until `now`.
+    pub(in crate::resp) fn excuse_stall(&mut self, now: Instant) {
+        self.changed_at = now;
+    }
+
     /// When the waiting connections go on at the latest.
     pub(in crate::resp) fn deadline(&self) -> Option<Instant> {
         (!self.waiting.is_empty()).then(|| self.changed_at + STALL_MAX)

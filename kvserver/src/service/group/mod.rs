@@ -41,8 +41,14 @@ impl GroupClient {
         let leader_cache = Arc::new(LeaderCache::new(group, end_to));
         let resolver = Box::new(Arc::clone(&leader_cache));
         let level = Arc::clone(&first.requester.attempts.level);
-        let requester =
-            Requester::start(format!("group{group}-requests"), resolver, level, timeout)?;
+        let sightings = Arc::clone(&first.node.workload.sightings);
+        let requester = Requester::start(
+            format!("group{group}-requests"),
+            resolver,
+            level,
+            sightings,
+            timeout,
+        )?;
         let relay = Relay::new(Arc::clone(&leader_cache), first.listeners(), timeout);
         Ok(Self { leader_cache, requester, relay })
     }

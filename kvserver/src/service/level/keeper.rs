@@ -116,6 +116,11 @@ impl LevelKeeper {
         self.check_by(needed, || self.obstacles(needed, self.state.lock().reports.as_ref()?))
     }
 
+    /// Whether the store has the level `needed`, or nothing is known to keep it from rising to that.
+    pub(crate) fn may_reach(&self, needed: Level) -> bool {
+        self.ceiling().max(self.known.get()) >= needed && self.check(needed).is_ok()
+    }
+
     /// Like [`check`](Self::check), but asks the members now, and waits for their answers. A member that
     /// has missed the last round may have started since.
     pub(crate) fn check_afresh(
@@ -170,19 +175,20 @@ impl LevelKeeper {
     }
 
     /// Whether the store has never executed a client's write.
-    fn is_unused(&self) -> bool {
+    pub(crate) fn is_unused(&self) -> bool {
         self.gauges.sessions.load(Ordering::Relaxed) == 0
     }
 
     /// The body of the level thread of the node `me`, whose log `was_empty` at its start. Returns
     /// when the state has reached the highest level, or the peer has stopped. `resume` executes a
-    /// request that was delayed.
+    /// request that was delayed. `before_end` runs before the last of these.
     pub(crate) fn run(
         &self,
         me: PeerId,
         was_empty: bool,
         replicated: &Replicated<KvMachine>,
         resume: impl Fn(QueuedCall),
+        before_end: impl FnOnce(),
     ) {
         let resume_all = || {
             let delayed = mem::take(&mut self.state.lock().delayed);
@@ -225,6 +231,7 @@ impl LevelKeeper {
             }
         }
 
+        before_end();
         self.state.lock().has_ended = true;
         resume_all();
     }

@@ -16,7 +16,8 @@ fn a_node_that_has_applied_no_entry_learns_the_level_from_the_leader_before_it_p
     let resolver = Box::new(Arc::clone(&follower.node));
     let timeout = Duration::from_secs(20);
     let requester =
-        Requester::start("requests".into(), resolver, Arc::clone(&level), timeout).unwrap();
+        Requester::start("requests".into(), resolver, Arc::clone(&level), Arc::default(), timeout)
+            .unwrap();
     assert_eq!(level.get(), Level::ONE);
 
     let mut batch = Batch::default();

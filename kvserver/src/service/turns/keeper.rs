@@ -18,12 +18,15 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::hosts::{Hosts, NodesOfGroup};
-use super::lane::{Claim, Lane};
+use super::lane::{Claim, HeldTurn, Lane, Turn};
 use super::queue::WAITING_MAX;
 
 /// The methods that carry a [`Ticket`].
 pub(crate) const KV_ASK_TURN: Method = Method::urgent("Kv.AskTurn");
 pub(crate) const KV_GIVE_TURN: Method = Method::urgent("Kv.GiveTurn");
+
+/// The reply to [`KV_GIVE_TURN`] after a wasted turn. It is empty after any other.
+const WASTED: &[u8] = b"wasted";
 
 /// Long commands get one of this many cores. The others are for short commands, Raft and clients.
 const CORES_PER_LANE: usize = 2;
@@ -87,10 +90,15 @@ impl TurnKeeper {
     /// Serves [`KV_ASK_TURN`].
     pub(crate) fn on_asked(&self, ticket: Ticket, refusal: ReplySlot) {
         let first = self.first.clone();
-        let claim = move |turn| {
-            let Some(turn) = turn else { return refusal.reply(Vec::new()) };
+        let claim = move |turn: Option<Turn>| {
+            let Some(mut turn) = turn else { return refusal.reply(Vec::new()) };
             if let Some(end) = first.end_to(ticket.node) {
-                let on_end = Completion::new(move |_| drop((refusal, turn)));
+                let on_end = Completion::new(move |reply| {
+                    if reply.as_deref() == Some(WASTED) {
+                        turn.set_wasted();
+                    }
+                    drop((refusal, turn));
+                });
                 end.start(KV_GIVE_TURN, encode(ticket), on_end);
             }
         };
@@ -99,7 +107,7 @@ impl TurnKeeper {
 
     /// Serves [`KV_GIVE_TURN`].
     pub(crate) fn on_given(&self, ticket: Ticket, reply: ReplySlot) {
-        let turn = RemoteTurn(Some(reply));
+        let turn = RemoteTurn { reply: Some(reply), is_wasted: false };
         if let Some(claim) = self.take(ticket) {
             claim(Some(Box::new(turn)));
         }
@@ -133,12 +141,21 @@ impl TurnKeeper {
 }
 
 /// A turn that another node has given. Its end is the reply to that node's call.
-struct RemoteTurn(Option<ReplySlot>);
+struct RemoteTurn {
+    reply: Option<ReplySlot>,
+    is_wasted: bool,
+}
+
+impl HeldTurn for RemoteTurn {
+    fn set_wasted(&mut self) {
+        self.is_wasted = true;
+    }
+}
 
 impl Drop for RemoteTurn {
     fn drop(&mut self) {
-        if let Some(reply) = self.0.take() {
-            reply.reply(Vec::new());
+        if let Some(reply) = self.reply.take() {
+            reply.reply(if self.is_wasted { WASTED.to_vec() } else { Vec::new() });
         }
     }
 }

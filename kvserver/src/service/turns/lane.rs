@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -14,7 +15,12 @@ use super::queue::{Arrival, Begun, Handover, Queue, TurnNumber};
 const TURN_MAX: Duration = Duration::from_secs(5);
 
 /// The right to execute one long request. Drop it under no lock.
-pub(crate) type Turn = Box<dyn Send>;
+pub(crate) type Turn = Box<dyn HeldTurn>;
+
+pub(crate) trait HeldTurn: Send {
+    /// Notes that a limit has ended the turn's command.
+    fn set_wasted(&mut self);
+}
 
 /// A request for a turn. It gets the turn, or `None` if it is refused, and must not block.
 pub(crate) type Claim = Box<dyn FnOnce(Option<Turn>) + Send>;
@@ -31,7 +37,7 @@ impl Lane {
     pub(super) fn ask(self: &Arc<Self>, claim: Claim, hosts: Hosts, now: Instant) {
         let overdue = self.queue.lock().longer_than(TURN_MAX, now);
         for number in overdue {
-            self.begin(self.end(number, now));
+            self.begin(self.end(number, false, now));
         }
 
         let arrival = self.queue.lock().arrive(claim, hosts, now);
@@ -43,8 +49,14 @@ impl Lane {
     }
 
     /// Ends the turn with this number, unless it was taken away. Returns the claims that are next.
-    fn end(&self, number: TurnNumber, now: Instant) -> Vec<Begun<Claim>> {
-        let Handover { begun, refused } = self.queue.lock().end(number, now);
+    fn end(&self, number: TurnNumber, is_wasted: bool, now: Instant) -> Vec<Begun<Claim>> {
+        let mut queue = self.queue.lock();
+        if !is_wasted {
+            queue.excuse(number, now);
+        }
+        let Handover { begun, refused } = queue.end(number, now);
+        drop(queue);
+
         for claim in refused {
             claim(None);
         }
@@ -56,10 +68,11 @@ impl Lane {
     fn begin(self: &Arc<Self>, begun: Vec<Begun<Claim>>) {
         let mut due = VecDeque::from(begun);
         while let Some(Begun { number, request: claim }) = due.pop_front() {
-            let running = Arc::new(Running { lane: Arc::clone(self), number });
+            let running =
+                Arc::new(Running { lane: Arc::clone(self), number, is_wasted: false.into() });
             claim(Some(Box::new(Given(Some(Arc::clone(&running))))));
-            if Arc::into_inner(running).is_some() {
-                due.extend(self.end(number, Instant::now()));
+            if let Some(Running { is_wasted, .. }) = Arc::into_inner(running) {
+                due.extend(self.end(number, is_wasted.into_inner(), Instant::now()));
             }
         }
     }
@@ -69,15 +82,24 @@ impl Lane {
 struct Running {
     lane: Arc<Lane>,
     number: TurnNumber,
+    is_wasted: AtomicBool,
 }
 
 /// The claim's share of a turn.
 struct Given(Option<Arc<Running>>);
 
+impl HeldTurn for Given {
+    fn set_wasted(&mut self) {
+        if let Some(running) = &self.0 {
+            running.is_wasted.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
 impl Drop for Given {
     fn drop(&mut self) {
-        if let Some(Running { lane, number }) = self.0.take().and_then(Arc::into_inner) {
-            lane.begin(lane.end(number, Instant::now()));
+        if let Some(Running { lane, number, is_wasted }) = self.0.take().and_then(Arc::into_inner) {
+            lane.begin(lane.end(number, is_wasted.into_inner(), Instant::now()));
         }
     }
 }
@@ -114,11 +136,25 @@ mod tests {
         let behind_stuck = ask(&lane, start);
 
         let later = start + 2 * TURN_MAX;
-        let _present = ask(&lane, later).try_recv().unwrap().unwrap();
-        assert!(behind_stuck.try_recv().unwrap().is_none());
-
         let waiting = ask(&lane, later);
+        let _present = behind_stuck.try_recv().unwrap().unwrap();
+
         drop(stuck);
         assert!(waiting.try_recv().is_err());
+    }
+
+    #[test]
+    fn a_long_wait_ends_in_a_refusal_only_behind_a_wasted_turn() {
+        for is_wasted in [false, true] {
+            let lane = Arc::default();
+            let long_ago = Instant::now().checked_sub(TURN_MAX / 2).unwrap();
+            let mut turn = ask(&lane, long_ago).try_recv().unwrap().unwrap();
+            let behind = ask(&lane, long_ago);
+            if is_wasted {
+                turn.set_wasted();
+            }
+            drop(turn);
+            assert_eq!(behind.try_recv().unwrap().is_none(), is_wasted);
+        }
     }
 }

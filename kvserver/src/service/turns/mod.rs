@@ -17,7 +17,9 @@
 //! | `queue` | the order of the requests that wait, and which are refused, without clock or lock |
 //! | `lane` | gives out one turn at a time for each node |
 //! | `keeper` | a node's lanes, and its calls to the node that gives out the turns |
+//! | `gate` | keeps other writes out of the log during a turn |
 
+pub(crate) mod gate;
 pub(crate) mod hosts;
 pub(crate) mod keeper;
 pub(crate) mod lane;

@@ -3,8 +3,9 @@
 //! A node executes one turn of a queue at a time. Requests without a common node run side by side. No
 //! request overtakes one with which it shares a node, so a group on many nodes does not starve.
 //!
-//! A request that would wait too long for its turn is refused before the log. So no backlog outlasts
-//! the clients that caused it.
+//! A request waits for as long as the turns before it do useful work. A turn is *wasted* if a limit ends its command.
+//! A request that would wait too long behind wasted turns is refused before the log. So no backlog of endless scripts
+//! outlasts the clients that caused it.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -12,14 +13,13 @@ use std::time::{Duration, Instant};
 
 use super::hosts::Hosts;
 
-/// A request does not get its turn after it has waited this long.
+/// A request does not get its turn after it has waited this long behind wasted turns.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A request stays in the queue only if the next turn is likely to end within this time of its arrival.
-/// The refusal must reach the client before its request times out, by default after 2 s.
 const REFUSAL_DEADLINE: Duration = Duration::from_millis(1500);
 
-/// No more requests than this for one node can get their turn within [`WAIT_MAX`], since each is a long one.
+/// The most requests that wait for one node.
 pub(super) const WAITING_MAX: usize = 200;
 
 /// The turns that are under way, and the requests that wait for one. This type reads no clock, and
@@ -95,7 +95,7 @@ impl<R> Queue<R> {
         let Some(ended) = self.running.extract_if(.., |it| it.number == number).next() else {
             return Handover { begun: Vec::new(), refused: Vec::new() };
         };
-        let mut refused = self.take_older_than(WAIT_MAX, &Hosts::All, now);
+        let mut refused = self.take_older_than(WAIT_MAX, &ended.hosts, now);
         let mut begun = self.begin_due(now);
 
         // The others can be refused only when the next turn ends, which may take as long as this one.
@@ -109,6 +109,14 @@ impl<R> Queue<R> {
         // A refused request may have been all that another one waited for.
         begun.extend(self.begin_due(now));
         Handover { begun, refused }
+    }
+
+    /// Notes that the turn with this `number` has done useful work until `now`. No wait so far counts any more.
+    pub(super) fn excuse(&mut self, number: TurnNumber, now: Instant) {
+        if let Some(turn) = self.running.iter_mut().find(|it| it.number == number) {
+            turn.began = now;
+            self.waiting.iter_mut().for_each(|waiting| waiting.since = now);
+        }
     }
 
     /// The turns that have taken longer than `time` so far.

@@ -6,7 +6,7 @@
 
 use std::{iter, ptr};
 
-use super::mapping::{Bounds, MAPPED_BYTES_MAX, Mapping};
+use super::mapping::{Bounds, Mapping};
 use super::sanitizer;
 
 /// The bytes of a [`Block`] that precede its content. All sizes are multiples of this, too.
@@ -188,7 +188,7 @@ impl Blocks<'_> {
 
     /// Adds `bytes` at the top, and counts them as used.
     fn raise_top(self, bytes: usize) -> Option<()> {
-        let top = Some(self.top() + bytes).filter(|top| *top <= MAPPED_BYTES_MAX)?;
+        let top = Some(self.top() + bytes).filter(|top| *top <= self.0.len_max.get())?;
         self.0.cover(top);
         self.header().bounds.top = top;
         self.header().usage.bytes += bytes;

@@ -26,9 +26,16 @@ const SMALL_RUN_BYTES_MAX: usize = 4 << 20;
 /// space.
 const START_MULTIPLES: Range<usize> = 16..1 << 15;
 
-/// No heap grows beyond this size. It is far more than a script may use, so that the operation
+/// With the usual limit of memory, no heap grows beyond this size. It is far more than a script may use, so that the operation
 /// which exceeds the limit still gets its memory.
-pub(super) const MAPPED_BYTES_MAX: usize = 8 * MEMORY_BYTES_MAX;
+pub(super) const MAPPED_BYTES_MAX: usize = mapped_bytes_max(MEMORY_BYTES_MAX);
+
+/// The same size for any limit. Offsets have 32 bits.
+pub(super) const fn mapped_bytes_max(memory_bytes_max: usize) -> usize {
+    const CEILING: usize = (4 << 30) - UNIT_BYTES;
+    let bytes = 8 * memory_bytes_max;
+    if bytes < CEILING { bytes } else { CEILING }
+}
 
 /// The first fields of an allocator's state. That state lies at the start of the heap, so that an
 /// image includes it.
@@ -45,6 +52,8 @@ pub(super) struct Bounds {
 pub(super) struct Mapping {
     start: *mut u8,
     len: Cell<usize>,
+    /// The size up to which the present run may grow.
+    pub(super) len_max: Cell<usize>,
     permit: Cell<Option<Scope>>,
 }
 
@@ -91,7 +100,12 @@ impl Mapping {
         let start = attempts.find_map(Result::transpose);
         let start = start.unwrap_or(Err(io::ErrorKind::AddrInUse.into()));
         let start = start.unwrap_or_else(|cause| stop(UNIT_BYTES, &cause));
-        Self { start, len: Cell::new(UNIT_BYTES), permit: Cell::default() }
+        Self {
+            start,
+            len: Cell::new(UNIT_BYTES),
+            len_max: MAPPED_BYTES_MAX.into(),
+            permit: Cell::default(),
+        }
     }
 
     /// The address of the byte at `offset`.
@@ -137,6 +151,7 @@ impl Mapping {
         if excess > 0 && unsafe { mm::munmap(self.at(UNIT_BYTES), excess) }.is_ok() {
             self.len.set(UNIT_BYTES);
         }
+        self.len_max.set(MAPPED_BYTES_MAX);
         self.permit.set(None);
     }
 }

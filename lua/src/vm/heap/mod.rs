@@ -16,7 +16,7 @@ mod size_classes;
 use std::ptr;
 
 use self::blocks::Blocks;
-use self::mapping::{Bounds, MAPPED_BYTES_MAX, Mapping};
+use self::mapping::{Bounds, Mapping, mapped_bytes_max};
 use crate::dialect::Memory;
 
 pub(super) struct Heap {
@@ -75,6 +75,11 @@ impl Heap {
         self.mapping.admit(bytes);
     }
 
+    /// Lets the heap of this run hold `memory_bytes_max` of live values.
+    pub(super) fn allow(&self, memory_bytes_max: usize) {
+        self.mapping.len_max.set(mapped_bytes_max(memory_bytes_max));
+    }
+
     /// Makes all objects that exist now read-only for scripts.
     pub(super) fn seal(&self) {
         match self.blocks() {
@@ -100,7 +105,7 @@ impl Heap {
     /// `old` is null and `old_len` is 0, or `old` is a live block of this heap with that length.
     #[inline]
     pub(super) unsafe fn resize(&self, old: *mut u8, old_len: usize, len: usize) -> *mut u8 {
-        if len > MAPPED_BYTES_MAX {
+        if len > self.mapping.len_max.get() {
             return ptr::null_mut();
         }
 

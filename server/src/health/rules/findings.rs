@@ -6,7 +6,7 @@ use std::time::Duration;
 use oarlock_kvserver::{MemberRole, SLOTS};
 
 use super::placement::{self, STUCK_AFTER};
-use super::{listing, maxmemory};
+use super::{listing, maxmemory, workload};
 use crate::health::assessment::{Group, Member, State};
 use crate::health::finding::{Finding, Kind, Severity, capitalized, listed};
 use crate::health::picture::{FIRST, Picture};
@@ -51,6 +51,7 @@ pub(super) fn all(picture: &Picture, groups: &[Group], may_stop: &[u64]) -> Vec<
     findings.extend(placement::stuck_move(picture));
     findings.extend(placement::missing_zones(picture));
     findings.extend(maxmemory::findings(picture, groups));
+    findings.extend(workload::findings(picture, groups));
     findings.extend(listing::findings(picture, groups));
     if groups.iter().all(|group| group.member(picture.me).is_none()) {
         findings.push(not_a_member(picture));

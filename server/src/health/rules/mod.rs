@@ -10,6 +10,7 @@ mod maxmemory;
 mod placement;
 #[cfg(test)]
 mod tests;
+mod workload;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -258,7 +259,10 @@ fn readiness(picture: &Picture, groups: &[Group]) -> Readiness {
     let cut_off = where_true(&|group| group.leader.is_some() && !group.is_served_here);
     let behind = where_true(&|group| {
         let own = picture.status(me, group.id).filter(|_| group.leader.is_some());
+        // One machine may take seconds longer than another for the same command.
+        let works_long = picture.member(me, group.id).is_some_and(|it| it.long_command.is_some());
         relies_on_own_member(picture, group.id, &group.members)
+            && !works_long
             && own.is_some_and(|own| lags(picture, group.id, own))
     });
 

@@ -73,6 +73,8 @@ struct Misses {
     count: usize,
     /// When the first of these rounds ended.
     since: Option<Instant>,
+    /// When the latest one ended.
+    latest: Option<Instant>,
 }
 
 /// The call that a round makes to one group.
@@ -291,6 +293,10 @@ impl PendingRequest {
             return Some(now);
         }
 
+        // A round that outlasts the time-out has waited behind a long command, and so has the move.
+        if self.misses.latest.replace(now).is_some_and(|latest| now - latest > SLOT_TIMEOUT) {
+            self.misses.since = None;
+        }
         self.misses.count += 1;
         let waited = now - *self.misses.since.get_or_insert(now);
         if waited > SLOT_TIMEOUT {

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use oarlock_kvserver::resp::{CaughtUp, Done, Store};
 use oarlock_kvserver::sharding::{Action, BatchDone, Callers, ServiceRequest, scope_of};
-use oarlock_kvserver::{Batch, KeyCounts, Level, LevelReport, Listeners, NodeStatus, Op, Settings};
+use oarlock_kvserver::{
+    Batch, KeyCounts, Level, LevelReport, Listeners, NodeStatus, Op, Settings, SizeLimits,
+};
 use oarlock_raft::PeerId;
 use oarlock_sync::threads::ThreadSupervisor;
 
@@ -86,6 +88,14 @@ impl Store for Router {
         Store::slow_log_threshold(&*self.groups.first_client)
     }
 
+    fn size_limits(&self) -> SizeLimits {
+        Store::size_limits(&*self.groups.first_client)
+    }
+
+    fn is_working_long(&self) -> bool {
+        Store::is_working_long(&*self.groups.first_client)
+    }
+
     /// The status of the first group, with the keys and bytes of all groups.
     fn status(&self) -> NodeStatus {
         let mut status = self.groups.first.status();
@@ -130,6 +140,10 @@ impl Store for Router {
 
     fn catch_up(&self, done: CaughtUp) {
         self.groups.catch_up(done);
+    }
+
+    fn catch_up_with(&self, slots: &[u16], done: CaughtUp) {
+        self.groups.catch_up_with(slots, done);
     }
 
     fn slot_leaders(&self) -> Option<Vec<(Slots, PeerId)>> {

@@ -1,0 +1,53 @@
+//! What a long command earns, beyond its allowance, from the data that was there before it began.
+//!
+//! A command that catches up with a backlog meets more and more old data, and one that spins does not. So each
+//! record counts once, when the command first reads it, and a record that the command has written never counts.
+//! The command's own arguments count too. The rates belong to the level.
+#![expect(clippy::disallowed_types, reason = "the hash table is only searched, never gone through")]
+
+use std::collections::HashSet;
+
+use crate::level::prices::Cost;
+
+/// An element pays for about eight commands of a script, and for four records.
+const PER_ELEMENT: Cost = Cost { steps: 2000, bytes: 1024 };
+
+/// A byte pays for being parsed, and for being passed on and stored a few times.
+const PER_BYTE: Cost = Cost { steps: 3, bytes: 4 };
+
+/// The most memory that the table takes for one record.
+const SEEN_BYTES: usize = 32;
+
+/// An amount of data.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Amount {
+    pub(crate) elements: usize,
+    pub(crate) bytes: usize,
+}
+
+impl Amount {
+    pub(crate) const NOTHING: Self = Self { elements: 0, bytes: 0 };
+
+    /// A key, of whose value `bytes` are read.
+    pub(crate) fn key(bytes: usize) -> Self {
+        Self { elements: 1, bytes }
+    }
+
+    pub(super) fn worth(self) -> Cost {
+        Cost {
+            steps: self.elements * PER_ELEMENT.steps + self.bytes * PER_BYTE.steps,
+            bytes: self.elements * PER_ELEMENT.bytes + self.bytes * PER_BYTE.bytes,
+        }
+    }
+}
+
+/// The positions of the records that a command has read or written.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Seen(HashSet<u64>);
+
+impl Seen {
+    /// Notes a record, and returns whether it is new. No record is new once the table takes `bytes_max`.
+    pub(super) fn insert(&mut self, position: u64, bytes_max: usize) -> bool {
+        self.0.len() < bytes_max / SEEN_BYTES && self.0.insert(position)
+    }
+}

@@ -1,0 +1,69 @@
+//! Long ranges that are cut off, and results that are built in runs.
+
+use fastrand::Rng;
+
+use super::TestStore;
+
+/// A leaf of a sorted tree holds only one or two of these, so a few thousand make a tree of three levels.
+fn element(number: usize) -> String {
+    format!("{number:0400}")
+}
+
+fn array_of(numbers: &[usize]) -> String {
+    let items = numbers.iter().map(|number| format!("$400 {}", element(*number)));
+    [format!("*{}", numbers.len())].into_iter().chain(items).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn cuts_leave_the_same_elements_as_a_model_and_leak_no_chunk() {
+    let seed = std::env::var("OARLOCK_SEED").map_or(fastrand::u64(..), |it| it.parse().unwrap());
+    println!("OARLOCK_SEED={seed}");
+    let mut random = Rng::with_seed(seed);
+
+    let mut store = TestStore::new();
+    let mut members: Vec<usize> = (0..6000).collect();
+    let mut items = members.clone();
+    for number in &members {
+        store.send(&format!("ZADD source {number} {}", element(*number)));
+        store.send(&format!("RPUSH list {}", element(*number)));
+    }
+    store.check("ZUNIONSTORE set 1 source; DEL source");
+
+    while members.len() > 2 {
+        let count = random.usize(1..members.len());
+        let first = random.usize(..=members.len() - count);
+        let removed: Vec<usize> = members.drain(first..first + count).collect();
+        store.send(&format!("ZREMRANGEBYRANK set {first} {}", first + count - 1));
+        assert_eq!(store.keyspace.check_chunks(), Ok(()));
+
+        store.send("COPY set copy REPLACE");
+        assert!(store.send("ZRANGE copy 0 -1") == array_of(&members), "{count} from {first}");
+        assert_eq!(store.send(&format!("ZSCORE set {}", element(removed[0]))), "$-1");
+        for (rank, number) in members.iter().enumerate() {
+            assert_eq!(store.send(&format!("ZRANK set {}", element(*number))), format!(":{rank}"));
+        }
+        store.restart();
+    }
+
+    while items.len() > 2 {
+        let first = random.usize(1..items.len());
+        let last = random.usize(first..items.len());
+        items = items[first..=last].to_vec();
+        store.send(&format!("LTRIM list {first} {last}"));
+        assert!(store.send("LRANGE list 0 -1") == array_of(&items), "{first} to {last}");
+    }
+    store.check_chunks();
+}
+
+#[test]
+fn a_long_trim_leaves_its_chunks_to_later_entries() {
+    let mut store = TestStore::new();
+    for id in 1..=6000 {
+        store.send(&format!("XADD stream {id} field {}", element(id)));
+    }
+    assert_eq!(store.send("XTRIM stream MAXLEN 30"), ":5970");
+    assert!(store.chunk_count() > 2000);
+
+    store.check("RENAME stream elsewhere; XLEN elsewhere => +OK :30");
+    assert!(store.chunk_count() < 40);
+}

@@ -1,0 +1,57 @@
+//! Refuses the commands that add to the data while the store is full.
+//!
+//! As in Redis, the size is checked before a command or a transaction, and never within one. So a
+//! transaction is refused or executed as a whole, and the last one may take the data beyond the limit.
+
+use crate::bytes::Bytes;
+use crate::commands::bookkeeping::{are_books, moves_job_on};
+use crate::commands::{Context, Group, scripting};
+use crate::keyspace::Keyspace;
+use crate::keyspace::fullness::Full;
+use crate::operation::{Op, OpError};
+
+/// The error for `unit`, a command or a transaction, if it is refused. Notes for its scripts how full the store is.
+pub(super) fn refusal<B: AsRef<[u8]>>(
+    context: &mut Context<'_>,
+    unit: &[Op<B>],
+) -> Option<OpError> {
+    context.full = context.data.writable().and_then(Keyspace::fullness);
+    let full = context.full?;
+    if full.has_reserve && unit.iter().filter_map(Op::words).any(moves_job_on) {
+        context.full = None;
+        return None;
+    }
+
+    // A clerk of an earlier release knows only one of the errors.
+    let error = if context.is_of_front_end { full.error } else { OpError::OutOfMemory };
+    unit.iter().any(|op| lacks_room(context, op, full)).then_some(error)
+}
+
+fn lacks_room<B: AsRef<[u8]>>(context: &Context<'_>, op: &Op<B>, full: Full) -> bool {
+    match op {
+        Op::Put { key, .. }
+        | Op::Set { key, .. }
+        | Op::SetExpiring { key, .. }
+        | Op::Append { key, .. }
+        | Op::IncrBy { key, .. } => !(full.has_reserve && are_books([key])),
+        Op::MSet { .. } | Op::MSetNx { .. } => true,
+        _ => op.words().is_some_and(|words| command_lacks_room(context, words, full)),
+    }
+}
+
+fn command_lacks_room(context: &Context<'_>, words: &[impl AsRef<[u8]>], full: Full) -> bool {
+    let entry = context.data.entry;
+    let arguments: Vec<Bytes> =
+        words.iter().map(|word| Bytes::in_entry(word.as_ref(), entry)).collect();
+    let Ok(command) = context.commands.resolve_at(context.data.level(), &arguments) else {
+        return false;
+    };
+    if !command.accepts(arguments.len()) {
+        return false;
+    }
+
+    match command.group {
+        Group::Scripting => scripting::declares_growth(&context.data, command, &arguments[1]),
+        _ => context.lacks_room(command, &arguments, full),
+    }
+}

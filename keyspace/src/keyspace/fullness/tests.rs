@@ -1,0 +1,55 @@
+use crate::collection::tests::TestStore;
+use crate::{Answer, Op, OpError, Protocol, execute};
+
+fn is_refused(store: &mut TestStore, transaction: &str) -> bool {
+    let op_of = |line: &str| {
+        let words = line.split_whitespace().map(Into::into).collect();
+        Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words }
+    };
+    let ops: Vec<Op> = transaction.split(';').map(op_of).collect();
+    execute(store.data(), &ops)[0] == Answer::Error(OpError::OutOfMemory)
+}
+
+#[test]
+fn a_full_store_takes_the_books_of_workers_until_its_reserve_is_spent() {
+    for is_of_disks in [false, true] {
+        let mut store = TestStore::new();
+        if is_of_disks {
+            store.keyspace.set_disk_limit(Some(1000));
+        } else {
+            store.check("CONFIG SET maxmemory 1000");
+        }
+        store.check("SETRANGE far-too-much 3000000 x");
+
+        for of_producer in ["SET a 1", "LPUSH celery job", "HSET rq:job:1 a 1; RPUSH rq:queue:q 1"]
+        {
+            assert!(is_refused(&mut store, of_producer), "{of_producer}");
+        }
+        for of_worker in [
+            "HSET rq:worker:1 a 1; SADD rq:workers 1",
+            "ZREM rq:wip:q 1; RPUSH rq:queue:q 1",
+            "ZADD unacked_index 1 tag; HSET unacked tag job",
+            "SET bull:q:1:lock token PX 30000",
+            "SETRANGE celery-task-meta-1 3100000 x",
+        ] {
+            assert!(!is_refused(&mut store, of_worker), "{of_worker}");
+        }
+
+        store.restart();
+        assert!(is_refused(&mut store, "HSET unacked tag job"));
+        store.check("DEL far-too-much celery-task-meta-1; SET a 1");
+    }
+}
+
+#[test]
+fn a_deleted_collection_stops_counting_at_once() {
+    let mut store = TestStore::new();
+    let job = "j".repeat(3000);
+    store.call(["RPUSH", "queue"].into_iter().chain(std::iter::repeat_n(&*job, 2000)));
+    store.check("CONFIG SET maxmemory 100kb");
+    assert!(is_refused(&mut store, "SET a 1"));
+
+    store.send("DEL queue");
+    assert!(!is_refused(&mut store, "SET a 1"));
+    assert!(store.keyspace.has_garbage());
+}

@@ -1,0 +1,68 @@
+//! Tells other threads which long command a keyspace is executing. This is no part of the state.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use crate::commands::DATA_COMMANDS;
+use crate::operation::Op;
+
+/// The values of [`LongCommands::running`]. Those from `FIRST_ROW` on stand for the rows of the commands.
+const NOTHING: usize = 0;
+const TRANSACTION: usize = 1;
+const OPERATION: usize = 2;
+const FIRST_ROW: usize = 3;
+
+/// What is known of the commands that had a turn.
+#[derive(Debug, Default)]
+pub struct LongCommands {
+    running: AtomicUsize,
+    begun: AtomicU64,
+    overruns: AtomicU64,
+}
+
+/// A long command that is being executed, until this value is dropped.
+pub(crate) struct Running(Arc<LongCommands>);
+
+impl LongCommands {
+    /// The command that is being executed: a number that tells it from all others, and its name.
+    pub fn running(&self) -> Option<(u64, &'static str)> {
+        let name = match self.running.load(Ordering::Acquire) {
+            NOTHING => return None,
+            TRANSACTION => "exec",
+            OPERATION => "command",
+            row => DATA_COMMANDS.rows()[row - FIRST_ROW].name,
+        };
+        Some((self.begun.load(Ordering::Relaxed), name))
+    }
+
+    /// How many long commands were ended by a limit.
+    pub fn overruns(&self) -> u64 {
+        self.overruns.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn begin<B: AsRef<[u8]>>(self: &Arc<Self>, unit: &[Op<B>]) -> Running {
+        let row_of = |op: &Op<B>| match op {
+            Op::Keys { .. } => DATA_COMMANDS.find(b"keys"),
+            _ => DATA_COMMANDS.find(op.words()?.first()?.as_ref()),
+        };
+        let running = match unit {
+            [op] => row_of(op).map_or(OPERATION, |row| FIRST_ROW + usize::from(row.id)),
+            _ => TRANSACTION,
+        };
+        self.begun.fetch_add(1, Ordering::Relaxed);
+        self.running.store(running, Ordering::Release);
+        Running(Arc::clone(self))
+    }
+}
+
+impl Running {
+    pub(crate) fn end(self, has_overrun: bool) {
+        self.0.overruns.fetch_add(has_overrun.into(), Ordering::Relaxed);
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.running.store(NOTHING, Ordering::Release);
+    }
+}

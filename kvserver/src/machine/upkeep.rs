@@ -1,0 +1,47 @@
+//! Applies the entries that a leader appends for the [`Upkeep`] of its store.
+
+use std::sync::Arc;
+
+use oarlock_rpc::codec::{self, CodecError};
+use oarlock_storage::Payload;
+
+use super::{ApplyResult, KvMachine};
+use crate::service::upkeep::Upkeep;
+use crate::sessions::table::Refused;
+
+impl KvMachine {
+    pub(super) fn apply_upkeep(
+        &mut self,
+        index: u64,
+        entry: &Payload,
+    ) -> Result<ApplyResult, CodecError> {
+        let mut result = Ok(Vec::new().into());
+        match codec::decode_as::<Upkeep, Upkeep<&serde_bytes::Bytes>>(entry)? {
+            Upkeep::MemberMemory(bytes) => self.keyspace.set_member_memory(bytes),
+            Upkeep::DiskLimit(bytes) => self.keyspace.set_disk_limit(bytes),
+            Upkeep::DropPieces => self.keyspace.drop_pieces(),
+            Upkeep::Stall(stamp) => {
+                self.keyspace.set_expiry_paused(true);
+                if self.move_clock(&stamp).is_ok() {
+                    self.keyspace.prolong_deliveries();
+                }
+            }
+            Upkeep::Resume => self.keyspace.set_expiry_paused(false),
+            Upkeep::Piece { upload, nth, is_last, bytes } => {
+                if !self.keyspace.add_piece(upload, nth, bytes, Some(&Arc::new(entry.clone()))) {
+                    result = Err(Refused::TooEarly);
+                } else if is_last {
+                    // The values are copied, so that none keeps the whole request in memory.
+                    let request = self.keyspace.take_pieces();
+                    return self.apply_request_in(index, &request, None);
+                }
+            }
+        }
+        self.publish();
+        self.audience.end_entry(index);
+        Ok(result)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,97 @@
+use oarlock_keyspace::clock::{Reading, Stamp};
+use oarlock_keyspace::{Answer, Bytes, Level, Op, Protocol};
+
+use super::*;
+use crate::{ClientId, Request};
+
+/// A store of the highest level that restarts from a snapshot after each entry, and its last index.
+struct Replica(KvMachine, u64);
+
+fn stamp_at(seconds: i64) -> Stamp {
+    let micros = seconds * 1_000_000;
+    Stamp { term: 1, monotonic: micros, wall: micros, wall_error: 0, last: Reading::default() }
+}
+
+impl Replica {
+    fn new() -> Self {
+        let mut machine = KvMachine::default();
+        machine.apply_at(1, Request::raise_level(Level::HIGHEST)).unwrap();
+        Self(machine, 1)
+    }
+
+    fn apply(&mut self, entry: Vec<u8>) -> ApplyResult {
+        self.1 += 1;
+        let result = self.0.apply_entry_at(self.1, &entry.into()).unwrap();
+        self.0.replace_by(&self.0.to_bytes()).unwrap();
+        result
+    }
+
+    fn upkeep(&mut self, entry: &Upkeep) -> ApplyResult {
+        self.apply(codec::encode(entry).unwrap())
+    }
+
+    fn request(&self, seconds: i64, line: &str) -> Vec<u8> {
+        let words = line.split(' ').map(Bytes::from).collect();
+        let ops = vec![Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words }];
+        let client = ClientId { born: 0, nonce: 1 };
+        let mut request = Request { client, seq: self.1, acked_below: 0, ops };
+        request.stamp(stamp_at(seconds));
+        codec::encode(&request).unwrap()
+    }
+
+    #[track_caller]
+    fn check(&mut self, seconds: i64, line: &str, reply: &str) {
+        assert_eq!(self.apply(self.request(seconds, line)), replied(reply), "{line}");
+    }
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "it is compared with results")]
+fn replied(reply: &str) -> ApplyResult {
+    Ok(vec![Answer::Reply(format!("{reply}\r\n").as_str().into())].into())
+}
+
+#[test]
+fn a_request_in_pieces_is_executed_once_and_only_if_all_its_pieces_are_in_order() {
+    let mut replica = Replica::new();
+    let request = replica.request(0, "INCR counter");
+    let thirds: Vec<&[u8]> = request.chunks(request.len().div_ceil(3)).collect();
+    let piece = |upload, nth: u32| Upkeep::Piece {
+        upload,
+        nth,
+        is_last: nth == 2,
+        bytes: thirds[nth as usize].into(),
+    };
+
+    replica.upkeep(&piece(7, 0)).unwrap();
+    assert_eq!(replica.upkeep(&piece(7, 2)), Err(Refused::TooEarly));
+    assert_eq!(replica.upkeep(&piece(8, 1)), Err(Refused::TooEarly));
+    for upload in [8, 9] {
+        replica.upkeep(&piece(upload, 0)).unwrap();
+        replica.check(0, "SET between 1", "+OK");
+        replica.upkeep(&piece(upload, 1)).unwrap();
+        assert_eq!(replica.upkeep(&piece(upload, 2)), replied(":1"));
+        assert!(!replica.0.keyspace.has_pieces());
+    }
+}
+
+#[test]
+fn a_renewal_that_has_waited_through_a_stall_finds_its_lock() {
+    let mut replica = Replica::new();
+    replica.check(0, "SET renewed 1 EX 30", "+OK");
+    replica.check(0, "SET abandoned 1 EX 30", "+OK");
+    replica.upkeep(&Upkeep::Stall(stamp_at(2))).unwrap();
+    replica.upkeep(&Upkeep::Stall(stamp_at(58))).unwrap();
+    replica.check(60, "EXPIRE renewed 30", ":1");
+
+    replica.upkeep(&Upkeep::Resume).unwrap();
+    replica.check(60, "TTL renewed", ":30");
+    replica.check(60, "EXISTS abandoned", ":0");
+}
+
+#[test]
+fn the_entries_keep_their_encoding() {
+    codec::assert_encoded::<Upkeep>(&Upkeep::MemberMemory(7), "55(4)07(7)");
+    codec::assert_encoded::<Upkeep>(&Upkeep::DiskLimit(None), "5501(4)");
+    codec::assert_encoded::<Upkeep>(&Upkeep::Resume, "5503(3)");
+    codec::assert_encoded::<Upkeep>(&Upkeep::DropPieces, "5505(3)");
+}

@@ -1,0 +1,189 @@
+//! Lets the waiters of a key go before their producer's next command on that key, as they do in Redis.
+//!
+//! A waiter takes its element with a request of its own, which `RPUSH` and then `DEL` would always outrun. So a
+//! connection remembers the awaited keys that it has *fed*. A command that could remove or see the new elements waits
+//! at a [`Barrier`] until the waiters of all nodes have made their attempts. Commands that only add more do not wait.
+//!
+//! Redis executes a pipeline in one go, and so serves only the clients that waited when it began. Likewise a pipeline
+//! passes no more barriers for one key than that key had waiters.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::sync::{Arc, OnceLock};
+use std::task::Waker;
+use std::time::Duration;
+
+use oarlock_keyspace::commands::Group;
+use oarlock_keyspace::key::Key;
+use oarlock_keyspace::{Bytes, parse_integer};
+
+use crate::resp::commands::context::{ClientState, Command};
+use crate::resp::server_state::FrontEnd;
+use crate::resp::server_state::awaited::{Barrier, Errand};
+
+/// A producer goes on after this time, even if a node or a waiter is slow.
+pub(super) const BARRIER_MAX: Duration = Duration::from_millis(500);
+
+/// A connection remembers no more keys than these.
+const KEYS_MAX: usize = 128;
+
+#[derive(Default)]
+pub(super) struct Precedence {
+    /// By the position of their key: the feeds since the key's last barrier.
+    fed: BTreeMap<u64, Fed>,
+    /// The same for the transaction that is being queued.
+    queued: BTreeMap<u64, Fed>,
+    /// The number of the present pipeline.
+    pipeline: u64,
+    /// How many more barriers the present pipeline passes for each key that has had one.
+    barriers_left: BTreeMap<u64, usize>,
+    /// The keys of the barrier that is due or under way, and its sleepers once it has passed.
+    barrier: Option<(Vec<u64>, Arc<OnceLock<usize>>)>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Fed {
+    count: usize,
+    /// False if only scripts have named the key, which may not have added anything.
+    is_sure: bool,
+    /// The number of the pipeline that had the last feed.
+    pipeline: u64,
+}
+
+impl Precedence {
+    /// Takes the client's next command. Returns whether that must wait for a [barrier](Self::begin_barrier).
+    pub(super) fn on_command(
+        &mut self,
+        command: &Command,
+        arguments: &[Bytes],
+        state: &ClientState,
+        front: &FrontEnd,
+    ) -> bool {
+        if !self.queued.is_empty() && state.transaction.is_none() {
+            for (position, fed) in mem::take(&mut self.queued) {
+                add_feed(&mut self.fed, position, fed);
+            }
+        }
+        let is_feed = front.has_waiters() && may_feed(command) && state.is_authenticated();
+        if self.fed.is_empty() && !is_feed {
+            return false;
+        }
+
+        let db = state.transaction.as_ref().map_or(state.db, |transaction| transaction.db);
+        let named: Vec<u64> = match command.name {
+            "flushall" | "flushdb" | "swapdb" => self.fed.keys().copied().collect(),
+            _ => command.keys_in(arguments).map(|key| Key::new(db, key, None).position()).collect(),
+        };
+        let due: Vec<u64> =
+            named.iter().copied().filter(|it| self.take_due(*it, command, arguments)).collect();
+        self.barrier = (!due.is_empty()).then(|| (due, Arc::default()));
+
+        // The first key of a move is its source.
+        let sources = usize::from(is_move(command));
+        let feed =
+            Fed { count: 1, is_sure: command.group != Group::Scripting, pipeline: self.pipeline };
+        let feeds = if state.transaction.is_some() { &mut self.queued } else { &mut self.fed };
+        for position in
+            named.into_iter().skip(sources).filter(|it| is_feed && front.is_awaited(*it))
+        {
+            add_feed(feeds, position, feed);
+        }
+        self.barrier.is_some()
+    }
+
+    /// Whether `command` needs a barrier for the key at `position`, whose feeds are then forgotten.
+    fn take_due(&mut self, position: u64, command: &Command, arguments: &[Bytes]) -> bool {
+        let Some(&fed) = self.fed.get(&position) else { return false };
+        if !overtakes(command, arguments, fed) || self.barriers_left.get(&position) == Some(&0) {
+            return false;
+        }
+
+        self.fed.remove(&position);
+        if fed.pipeline == self.pipeline && self.barriers_left.len() < KEYS_MAX {
+            self.barriers_left.entry(position).or_insert(usize::MAX);
+        }
+        true
+    }
+
+    /// Begins the barrier that is due, now that the feeds have been answered. Its end wakes the `waker`.
+    pub(super) fn begin_barrier(&self, front: &FrontEnd, waker: Waker) {
+        let Some((positions, sleepers)) = self.barrier.clone() else { return };
+        let nodes: BTreeSet<_> =
+            positions.iter().flat_map(|it| front.awaited.nodes_awaiting(*it)).collect();
+        let barrier = Barrier::new(positions, move |count| {
+            sleepers.get_or_init(|| count);
+            waker.wake();
+        });
+        for node in nodes {
+            front.awaited.send(Errand::Pass(node, Arc::clone(&barrier)));
+        }
+        front.pass_to_waiters(barrier);
+    }
+
+    pub(super) fn has_passed_barrier(&self) -> bool {
+        self.barrier.as_ref().is_none_or(|(_, sleepers)| sleepers.get().is_some())
+    }
+
+    pub(super) fn end_barrier(&mut self) {
+        let Some((positions, sleepers)) = self.barrier.take() else { return };
+        let sleepers = sleepers.get().copied().unwrap_or(0);
+        for position in positions {
+            self.barriers_left.entry(position).and_modify(|left| *left = sleepers.min(*left - 1));
+        }
+    }
+
+    /// Notes that all commands which have arrived are answered.
+    pub(super) fn on_idle(&mut self) {
+        self.pipeline += 1;
+        if !self.barriers_left.is_empty() {
+            self.barriers_left.clear();
+        }
+    }
+}
+
+fn add_feed(feeds: &mut BTreeMap<u64, Fed>, position: u64, feed: Fed) {
+    if feeds.len() >= KEYS_MAX && !feeds.contains_key(&position) {
+        feeds.pop_first();
+    }
+    let sum = feeds.entry(position).or_default();
+    *sum = Fed { count: sum.count + feed.count, is_sure: sum.is_sure || feed.is_sure, ..feed };
+}
+
+fn only_adds(command: &Command) -> bool {
+    matches!(command.name, "lpush" | "rpush" | "zadd" | "zincrby")
+}
+
+fn is_move(command: &Command) -> bool {
+    matches!(
+        command.name,
+        "lmove" | "blmove" | "rpoplpush" | "brpoplpush" | "rename" | "renamenx" | "copy"
+    )
+}
+
+/// Whether `command` may end a wait for one of its keys.
+fn may_feed(command: &Command) -> bool {
+    command.group != Group::String
+        && (only_adds(command)
+            || is_move(command)
+            || command.name.ends_with("store")
+            || matches!(command.name, "xadd" | "eval" | "evalsha" | "sort"))
+}
+
+/// Whether `command` could remove what was `fed` to one of its keys, or see an element that a waiter should have.
+fn overtakes(command: &Command, arguments: &[Bytes], fed: Fed) -> bool {
+    match (command.group, command.name) {
+        // The scripts of a job queue all name its awaited key. A barrier between any two would halve their speed.
+        (Group::Scripting, _) => fed.is_sure,
+        (_, "xadd") => length_kept(arguments).is_some_and(|kept| fed.count >= kept),
+        (Group::Stream, name) => matches!(name, "xdel" | "xtrim" | "xreadgroup" | "xgroup|destroy"),
+        (_, "expire") => parse_integer(&arguments[2]).is_some_and(|seconds| seconds <= 0),
+        _ => !only_adds(command),
+    }
+}
+
+/// How many entries an `XADD` with these `arguments` keeps, if it has the option `MAXLEN`.
+fn length_kept(arguments: &[Bytes]) -> Option<usize> {
+    let mut options = arguments[2..].iter().skip_while(|it| it.eq_ignore_ascii_case(b"nomkstream"));
+    options.next().filter(|option| option.eq_ignore_ascii_case(b"maxlen"))?;
+    options.take(2).find_map(|word| parse_integer(word))?.try_into().ok()
+}

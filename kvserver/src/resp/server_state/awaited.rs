@@ -1,0 +1,150 @@
+//! Which keys the clients of the cluster wait for, and the *barrier* by which a producer lets them go first.
+//!
+//! Each node tells the others the positions of the keys of its waiters. This knowledge only orders commands in time:
+//! if it is missing, a producer's next command may overtake a waiter, as any other client's command may.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+use std::{fmt, mem};
+
+use crossbeam_channel::{Receiver, Sender, unbounded};
+use oarlock_raft::PeerId;
+use parking_lot::{Mutex, RwLock};
+
+/// A node tells all its awaited keys again after this time. The others forget a key after several such times.
+pub(in crate::resp) const RETELL_INTERVAL: Duration = Duration::from_secs(2);
+const LIFETIME: Duration = Duration::from_secs(6);
+
+/// The most keys that a node tells in one interval, and that it knows of the others.
+const KEYS_MAX: usize = 64 << 10;
+
+/// What the thread of the exchange is to send.
+pub(in crate::resp) enum Errand {
+    /// The [untold](AwaitedKeys::take_untold) keys, to all other nodes.
+    Tell,
+    /// A barrier, to one node.
+    Pass(PeerId, Arc<Barrier>),
+}
+
+pub(in crate::resp) struct AwaitedKeys {
+    /// Until when a key counts as awaited at another node.
+    of_others: RwLock<BTreeMap<(u64, PeerId), Instant>>,
+    has_any_of_others: AtomicBool,
+    /// `None` while there is no exchange.
+    own: Mutex<Option<Own>>,
+    errands: Sender<Errand>,
+    pub(in crate::resp) unsent: Receiver<Errand>,
+}
+
+/// The keys that this node's clients have waited for in this interval.
+struct Own {
+    all: HashSet<u64>,
+    untold: Vec<u64>,
+}
+
+impl Default for AwaitedKeys {
+    fn default() -> Self {
+        let (errands, unsent) = unbounded();
+        Self {
+            of_others: RwLock::default(),
+            has_any_of_others: false.into(),
+            own: Mutex::default(),
+            errands,
+            unsent,
+        }
+    }
+}
+
+impl AwaitedKeys {
+    /// Notes that a client of this node begins to wait for the keys at `positions`.
+    pub(in crate::resp) fn note_own(&self, positions: impl IntoIterator<Item = u64>) {
+        let mut own = self.own.lock();
+        let Some(Own { all, untold }) = &mut *own else { return };
+        let was_empty = untold.is_empty();
+        untold.extend(positions.into_iter().filter(|it| all.len() < KEYS_MAX && all.insert(*it)));
+        if was_empty && !untold.is_empty() {
+            self.send(Errand::Tell);
+        }
+    }
+
+    pub(in crate::resp) fn take_untold(&self) -> Vec<u64> {
+        self.own.lock().as_mut().map(|own| mem::take(&mut own.untold)).unwrap_or_default()
+    }
+
+    /// Begins an interval. The caller then [notes](Self::note_own) the keys that clients still wait for.
+    pub(in crate::resp) fn begin_interval(&self, now: Instant) {
+        *self.own.lock() = Some(Own { all: HashSet::new(), untold: Vec::new() });
+
+        let mut of_others = self.of_others.write();
+        of_others.retain(|_, until| now < *until);
+        self.has_any_of_others.store(!of_others.is_empty(), Ordering::Release);
+    }
+
+    /// Notes that clients of `node` wait for the keys at `positions`.
+    pub(in crate::resp) fn hear(&self, node: PeerId, positions: &[u64], now: Instant) {
+        let mut of_others = self.of_others.write();
+        for key in positions.iter().map(|position| (*position, node)) {
+            if of_others.len() < KEYS_MAX || of_others.contains_key(&key) {
+                of_others.insert(key, now + LIFETIME);
+            }
+        }
+        self.has_any_of_others.store(true, Ordering::Release);
+    }
+
+    pub(in crate::resp) fn has_any_of_others(&self) -> bool {
+        self.has_any_of_others.load(Ordering::Acquire)
+    }
+
+    /// The other nodes at which clients wait for the key at `position`.
+    pub(in crate::resp) fn nodes_awaiting(&self, position: u64) -> Vec<PeerId> {
+        let of_others = self.of_others.read();
+        let of_key = of_others.range((position, PeerId(0))..=(position, PeerId(u64::MAX)));
+        of_key.map(|((_, node), _)| *node).collect()
+    }
+
+    pub(in crate::resp) fn send(&self, errand: Errand) {
+        self.errands.send(errand).expect("this value has a receiver");
+    }
+}
+
+type OnPassed = Box<dyn FnOnce(usize) + Send>;
+
+/// Ends when the last reference to it is dropped. Each node that has not answered holds one, and so does each waiter
+/// that has yet to make its attempt.
+pub(in crate::resp) struct Barrier {
+    /// Those of the keys that the producer has added to.
+    pub(in crate::resp) positions: Vec<u64>,
+    /// How many waiters sleep on, because there was nothing for them to take.
+    pub(in crate::resp) sleepers: AtomicUsize,
+    on_passed: Mutex<Option<OnPassed>>,
+}
+
+impl Barrier {
+    /// `on_passed` gets the number of sleepers, and must not block.
+    pub(in crate::resp) fn new(
+        positions: Vec<u64>,
+        on_passed: impl FnOnce(usize) + Send + 'static,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            positions,
+            sleepers: 0.into(),
+            on_passed: Mutex::new(Some(Box::new(on_passed))),
+        })
+    }
+}
+
+impl fmt::Debug for Barrier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Barrier").finish_non_exhaustive()
+    }
+}
+
+impl Drop for Barrier {
+    fn drop(&mut self) {
+        if let Some(on_passed) = self.on_passed.get_mut().take() {
+            on_passed(*self.sleepers.get_mut());
+        }
+    }
+}

@@ -1,0 +1,46 @@
+use super::*;
+
+const GIB: u64 = 1 << 30;
+
+const USED: Recorded = Recorded {
+    member_memory: Some(4 * GIB),
+    disk_limit: None,
+    state_bytes: 10 * GIB,
+    is_unused: false,
+};
+
+fn three() -> Configuration {
+    Configuration::of_voters([1, 2, 3].map(PeerId))
+}
+
+/// The answers of the first members, each with so many GiB of memory and of room.
+fn answers(sizes: &[u64]) -> BTreeMap<PeerId, Capacity> {
+    (1..).zip(sizes).map(|(id, size)| (PeerId(id), Capacity::new(size * GIB, size * GIB))).collect()
+}
+
+#[test]
+fn the_memory_falls_with_any_answer_and_rises_only_with_all() {
+    let entry = |sizes, recorded| new_memory(&answers(sizes), &three(), recorded);
+    assert_eq!(entry(&[8, 2], USED), Some(Upkeep::MemberMemory(2 * GIB)));
+    assert_eq!(entry(&[8, 8], USED), None);
+    assert_eq!(entry(&[8, 8, 6], USED), Some(Upkeep::MemberMemory(6 * GIB)));
+    assert_eq!(entry(&[8, 8, 4, 1], USED), None, "the fourth node is no member");
+
+    let upgraded = Recorded { member_memory: Some(0), ..USED };
+    assert_eq!(entry(&[8, 8], upgraded), None);
+    let new = Recorded { is_unused: true, ..upgraded };
+    assert_eq!(entry(&[8, 8], new), Some(Upkeep::MemberMemory(8 * GIB)));
+}
+
+#[test]
+fn the_disk_limit_is_that_of_a_majority_and_exists_only_near_the_state() {
+    let entry = |sizes, recorded| new_disk_limit(&answers(sizes), &three(), recorded);
+    assert_eq!(entry(&[1, 50, 50], USED), None);
+    assert_eq!(entry(&[1], USED), None);
+    assert_eq!(entry(&[1, 11, 50], USED), Some(Upkeep::DiskLimit(Some(11 * GIB))));
+
+    let limited = Recorded { disk_limit: Some(11 * GIB + 1), ..USED };
+    assert_eq!(entry(&[11, 11, 11], limited), None);
+    assert_eq!(entry(&[9, 9, 9], limited), Some(Upkeep::DiskLimit(Some(9 * GIB))));
+    assert_eq!(entry(&[1, 50, 50], limited), Some(Upkeep::DiskLimit(None)));
+}

@@ -1,0 +1,93 @@
+//! Appends a request that is too long for one entry of the log, piece by piece.
+//!
+//! One long entry would hold up the heartbeats, and so cause an election. Each piece is appended once the one before
+//! it is applied, so the entries of other clients pass in between. The state has the pieces of one request at most,
+//! so requests go one after the other. A request whose last piece is not applied has no effect.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
+
+use oarlock_raft::{Replicated, SubmitError};
+use oarlock_rpc::codec;
+use parking_lot::Mutex;
+
+use super::messages::KvReply;
+use super::upkeep::Upkeep;
+use crate::machine::{ApplyResult, KvMachine};
+use crate::sessions::table::ClientId;
+
+const PIECE_BYTES: usize = 2 << 20;
+
+/// Takes the result of the last piece, or why an earlier one has failed.
+type Done = Box<dyn FnOnce(Result<Result<ApplyResult, SubmitError>, KvReply>) + Send>;
+
+/// The long requests of one leader.
+pub(crate) struct Uploads {
+    replicated: Replicated<KvMachine>,
+    /// The requests behind the one that is under way; `None` while none is. No other lock is taken under this one.
+    waiting: Mutex<Option<VecDeque<Upload>>>,
+}
+
+struct Upload {
+    number: u64,
+    request: Vec<u8>,
+    done: Done,
+}
+
+impl Uploads {
+    pub(crate) fn new(replicated: Replicated<KvMachine>) -> Arc<Self> {
+        Arc::new(Self { replicated, waiting: Mutex::default() })
+    }
+
+    /// Appends the encoded `request`. `done` may run on the applier.
+    pub(super) fn add(self: &Arc<Self>, request: Vec<u8>, done: Done) {
+        let upload = Upload { number: ClientId::random(0).nonce, request, done };
+        let mut waiting = self.waiting.lock();
+        if let Some(waiting) = &mut *waiting {
+            return waiting.push_back(upload);
+        }
+        *waiting = Some(VecDeque::new());
+        drop(waiting);
+        self.append(upload, 0);
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting.lock().is_none()
+    }
+
+    fn append(self: &Arc<Self>, mut upload: Upload, nth: u32) {
+        let rest = &upload.request[nth as usize * PIECE_BYTES..];
+        let is_last = rest.len() <= PIECE_BYTES;
+        let bytes = serde_bytes::Bytes::new(&rest[..rest.len().min(PIECE_BYTES)]);
+        let piece = Upkeep::Piece { upload: upload.number, nth, is_last, bytes };
+        let encoded = codec::encode_as::<Upkeep>(&piece);
+        if is_last {
+            upload.request = Vec::new();
+        }
+
+        let uploads = Arc::downgrade(self);
+        self.replicated.submit_encoded_with(encoded, move |result| {
+            let outcome = match (result, uploads.upgrade()) {
+                (result, _) if is_last => Ok(result),
+                (Ok(Ok(_)), Some(uploads)) => return uploads.append(upload, nth + 1),
+                (Err(SubmitError::Busy), _) => Err(KvReply::Busy),
+                (Err(SubmitError::NoSpace), _) => Err(KvReply::NoSpace),
+                (Err(SubmitError::TooLarge { .. }), _) => Err(KvReply::TooLarge),
+                _ => Err(KvReply::Superseded),
+            };
+            (upload.done)(outcome);
+            Self::begin_next(&uploads);
+        });
+    }
+
+    fn begin_next(uploads: &Weak<Self>) {
+        let Some(uploads) = uploads.upgrade() else { return };
+        let mut waiting = uploads.waiting.lock();
+        let next = waiting.as_mut().and_then(VecDeque::pop_front);
+        waiting.take_if(|_| next.is_none());
+        drop(waiting);
+        if let Some(next) = next {
+            uploads.append(next, 0);
+        }
+    }
+}

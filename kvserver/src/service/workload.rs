@@ -1,0 +1,157 @@
+//! Whether a leader is slow to answer because of a long command.
+//!
+//! A request times out after two seconds, so that a client soon learns of a lost leader. A long command may take a
+//! minute. So a node asks the leader about its [`Workload`] while a request is late, and waits on for as long as the
+//! leader answers that it is working.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::LongCommands;
+use oarlock_raft::{Index, Status};
+use oarlock_rpc::Method;
+use oarlock_rpc::codec::Wire;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+/// The method that asks a member for its [`Workload`].
+pub(crate) const KV_WORKLOAD: Method = Method::urgent("Kv.Workload");
+
+/// After a long command its answer is encoded, and the requests behind it are served.
+const WIND_DOWN: Duration = Duration::from_secs(1);
+
+/// For this long, entries may also wait for the snapshot of what a long command has written.
+const AFTERMATH: Duration = Duration::from_secs(60);
+
+/// A leader that has committed none of its entries for this long is not working, but stuck.
+const STUCK_AFTER: Duration = Duration::from_secs(10);
+
+/// A member's answer to [`KV_WORKLOAD`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Workload {
+    /// It does not lead, or it is stuck.
+    NoService,
+    /// It leads, and no long command holds it up.
+    Usual,
+    /// It leads, and will answer after a long command.
+    Working,
+}
+
+impl Wire for Workload {}
+
+/// When a node has last met long commands. All its groups share this.
+#[derive(Debug, Default)]
+pub(crate) struct Sightings {
+    /// One of its own replicas was executing one.
+    own: Mutex<Option<Instant>>,
+    /// A leader has said that it is working.
+    of_leader: Mutex<Option<Instant>>,
+}
+
+impl Sightings {
+    pub(super) fn note_working_leader(&self) {
+        *self.of_leader.lock() = Some(Instant::now());
+    }
+
+    /// See [`Store::is_working_long`](crate::resp::Store::is_working_long).
+    pub(crate) fn are_recent(&self) -> bool {
+        self.is_own_within(WIND_DOWN)
+            || self.of_leader.lock().is_some_and(|at| at.elapsed() < WIND_DOWN)
+    }
+
+    fn is_own_within(&self, time: Duration) -> bool {
+        self.own.lock().is_some_and(|at| at.elapsed() < time)
+    }
+}
+
+/// What one replica is busy with. The leader watcher keeps it up to date.
+pub(crate) struct WorkloadWatch {
+    pub(crate) commands: Arc<LongCommands>,
+    pub(crate) sightings: Arc<Sightings>,
+    /// Each request that has asked for a turn, and has no reply yet, holds a reference.
+    pub(super) claims: Arc<()>,
+    /// Whether this leader has noted a stall in the log since the last turn ended.
+    pub(super) has_noted_stall: AtomicBool,
+    /// No other lock is taken under this one.
+    spells: Mutex<Spells>,
+}
+
+#[derive(Default)]
+struct Spells {
+    command: Spell<(u64, &'static str)>,
+    /// The applied index, while entries wait for the applier.
+    applying: Spell<Index>,
+    /// The commit index, while entries wait for a majority.
+    committing: Spell<Index>,
+}
+
+/// A value, and since when it has been the same.
+#[derive(Default)]
+struct Spell<T>(Option<(T, Instant)>);
+
+impl<T: Copy + PartialEq> Spell<T> {
+    fn observe(&mut self, value: Option<T>, now: Instant) {
+        let since = self.0.filter(|(earlier, _)| Some(*earlier) == value).map_or(now, |(_, at)| at);
+        self.0 = value.map(|value| (value, since));
+    }
+
+    fn duration(&self) -> Duration {
+        self.0.map_or(Duration::ZERO, |(_, since)| since.elapsed())
+    }
+}
+
+impl WorkloadWatch {
+    pub(crate) fn new(commands: Arc<LongCommands>, sightings: Arc<Sightings>) -> Arc<Self> {
+        Arc::new(Self {
+            commands,
+            sightings,
+            claims: Arc::default(),
+            has_noted_stall: false.into(),
+            spells: Mutex::default(),
+        })
+    }
+
+    pub(super) fn observe(&self, status: &Status, now: Instant) {
+        let Status { last_applied, commit_index, last_index, .. } = *status;
+        let command = self.commands.running();
+        if command.is_some() {
+            *self.sightings.own.lock() = Some(now);
+        }
+
+        let mut spells = self.spells.lock();
+        spells.command.observe(command, now);
+        spells.applying.observe((last_applied < commit_index).then_some(last_applied), now);
+        spells.committing.observe((commit_index < last_index).then_some(commit_index), now);
+    }
+
+    /// The name of the long command that this replica is executing, and for how long it has done so.
+    pub(crate) fn long_command(&self) -> Option<(&'static str, Duration)> {
+        let ((_, name), since) = self.spells.lock().command.0?;
+        Some((name, since.elapsed()))
+    }
+
+    /// For how long the applier has been at one command or entry.
+    pub(super) fn stalled_for(&self) -> Duration {
+        let spells = self.spells.lock();
+        spells.applying.duration().max(spells.command.duration())
+    }
+
+    /// The workload of this replica, which leads and has this `status`.
+    pub(super) fn of_leader(&self, status: &Status) -> Workload {
+        // Followers take no more entries than their memory allows, while they execute the same command.
+        let is_stuck = self.spells.lock().committing.duration() >= STUCK_AFTER;
+        let has_entries = status.last_applied < status.last_index;
+        if self.sightings.is_own_within(WIND_DOWN) {
+            Workload::Working
+        } else if is_stuck || !status.has_room {
+            Workload::NoService
+        } else if Arc::strong_count(&self.claims) > 1
+            || (has_entries && self.sightings.is_own_within(AFTERMATH))
+        {
+            Workload::Working
+        } else {
+            Workload::Usual
+        }
+    }
+}

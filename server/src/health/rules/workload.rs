@@ -1,0 +1,45 @@
+//! The findings for a command that keeps the others waiting, and for data that has filled the disks.
+
+use std::time::Duration;
+
+use crate::health::assessment::Group;
+use crate::health::finding::{Finding, Kind, Severity};
+use crate::health::picture::Picture;
+
+/// A shorter command is no finding.
+const LONG_COMMAND_MIN: Duration = Duration::from_secs(2);
+
+/// What the leader of each group reports.
+pub(super) fn findings(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for Group { id, leader, .. } in groups {
+        let Some(report) = leader.and_then(|leader| picture.member(leader, *id)) else { continue };
+        let store = if groups.len() == 1 { "The store".to_owned() } else { format!("Group {id}") };
+
+        if let Some((name, time)) = &report.long_command
+            && *time >= LONG_COMMAND_MIN
+        {
+            let sentence = format!(
+                "{store} has been executing one {} for {} s, and other commands wait for it.",
+                name.to_uppercase(),
+                time.as_secs()
+            );
+            let cure = "Let it end. SLOWLOG GET at its client's node then shows the command and the client.";
+            findings.push(Finding {
+                groups: vec![*id],
+                ..Finding::new(Kind::LongCommand, sentence, cure)
+            });
+        }
+
+        if let Some(limit) = report.exceeded_disk_limit {
+            let sentence = format!(
+                "{store} has more data than its disks have room for ({} MiB): writes that add to it are refused.",
+                limit >> 20
+            );
+            let cure = "Let workers empty the queues, delete keys, or enlarge the disks.";
+            let finding = Finding::new(Kind::DiskLimitReached, sentence, cure);
+            findings.push(Finding { severity: Severity::Critical, groups: vec![*id], ..finding });
+        }
+    }
+    findings
+}
