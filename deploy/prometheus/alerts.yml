@@ -19,7 +19,7 @@ groups:
           description: "Run `oarlock health`, which names the slots."
 
       - alert: OarlockWritesRefused
-        expr: max by (job) (oarlock_finding{kind="writes_refused"})
+        expr: max by (job) (oarlock_finding{kind=~"writes_refused|disk_limit_reached"})
         for: 30s
         labels: { severity: critical }
         annotations:
