@@ -40,6 +40,10 @@ impl LongCommands {
         self.overruns.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn count_overrun(&self) {
+        self.overruns.fetch_add(1, Ordering::Relaxed);
+    }
+
     pub(crate) fn begin<B: AsRef<[u8]>>(self: &Arc<Self>, unit: &[Op<B>]) -> Running {
         let row_of = |op: &Op<B>| match op {
             Op::Keys { .. } => DATA_COMMANDS.find(b"keys"),
@@ -57,7 +61,9 @@ impl LongCommands {
 
 impl Running {
     pub(crate) fn end(self, has_overrun: bool) {
-        self.0.overruns.fetch_add(has_overrun.into(), Ordering::Relaxed);
+        if has_overrun {
+            self.0.count_overrun();
+        }
     }
 }
 

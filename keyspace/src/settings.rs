@@ -50,7 +50,7 @@ enum Kind {
 }
 
 /// All settings.
-pub(crate) static SETTINGS: [Setting; 18] = [
+pub(crate) static SETTINGS: [Setting; 19] = [
     Setting { name: "maxmemory", kind: Kind::Bytes, default: 0, level: Level::TWO },
     Setting {
         name: "maxmemory-policy",
@@ -142,6 +142,15 @@ pub(crate) static SETTINGS: [Setting; 18] = [
         default: 6_000_000_000,
         level: Level::THREE,
     },
+    Setting {
+        name: "disk-limit",
+        kind: Kind::Choice {
+            words: &["yes", "no"],
+            why: "It says whether the data stops growing while the disks have room to delete it",
+        },
+        default: 0,
+        level: Level::THREE,
+    },
 ];
 
 /// Positions in [`SETTINGS`].
@@ -163,6 +172,7 @@ const REPLY_MAX_BYTES: usize = 14;
 const SCRIPT_MAX_MEMORY: usize = 15;
 const COMMAND_MAX_MEMORY: usize = 16;
 const BACKLOG_MAX_STEPS: usize = 17;
+const DISK_LIMIT: usize = 18;
 
 /// The value of a setting of microseconds that is switched off.
 const NEVER: u64 = u64::MAX;
@@ -335,6 +345,11 @@ impl Settings {
     pub fn check_member(&self, memory_bytes: u64) -> Result<(), String> {
         let mut rows = SETTINGS.iter().zip(&self.values);
         rows.try_for_each(|(setting, value)| setting.check_memory(*value, memory_bytes))
+    }
+
+    /// Whether the data stops growing while the disks still have room to delete it.
+    pub fn wants_disk_limit(&self) -> bool {
+        self.value(DISK_LIMIT) == 0
     }
 
     /// Whether nodes describe themselves to clients as a Redis cluster.

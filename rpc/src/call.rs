@@ -123,7 +123,8 @@ impl Completion {
     #[doc(hidden)]
     pub const PATIENCE: Duration = Duration::from_secs(600);
 
-    /// Lets the call outlast the time-out of its end, for a caller that has a deadline of its own.
+    /// Lets the call outlast the time-out of its end, for a caller that has a deadline of its own. Such a call of a
+    /// peer may also [be long](crate::codec::Wire::IS_LONG).
     #[doc(hidden)]
     #[must_use]
     pub fn patient(mut self) -> Self {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use redis::{Commands as _, Connection, Value};
 
-use crate::processes::{Nodes, Start, info_number, run, run_ok, wait_for};
+use crate::processes::{Nodes, Start, info_number, run, run_err, run_ok, wait_for};
 
 fn nodes_of_2_gib() -> Nodes {
     let start = Start { args: vec!["--memory=2GiB".to_owned()], ..Start::default() };
@@ -48,6 +48,29 @@ fn a_value_of_many_entries_passes_a_follower_a_move_a_restart_and_an_import() {
     assert!(both.0 == value && both.1 == value);
 }
 
+#[test]
+fn a_member_that_is_too_small_for_a_chosen_limit_is_refused() {
+    let mut nodes = nodes_of_2_gib();
+    let mut redis = nodes.redis(1);
+    redis::cmd("CONFIG").arg(&["SET", "proto-max-bulk-len", "32mb"]).exec(&mut redis).unwrap();
+
+    let small = nodes.new_place();
+    nodes.start_node_through(small, &["env", "OARLOCK_MEMORY=512MiB"].map(str::to_owned));
+    let add = ["member", "add", &nodes.member(small), "--addr", &nodes.client_addr(1)];
+    let error = run_err(&add);
+    assert!(
+        error.contains("node 4 is too small") && error.contains("proto-max-bulk-len"),
+        "{error}"
+    );
+
+    redis::cmd("CONFIG").arg(&["SET", "proto-max-bulk-len", "0"]).exec(&mut redis).unwrap();
+    run_ok(&add);
+    wait_for("the limits of the small member", || {
+        let pair = redis::cmd("CONFIG").arg(&["GET", "proto-max-bulk-len"]).query(&mut redis);
+        pair.ok().filter(|(_, bytes): &(String, u64)| *bytes == 4 << 20)
+    });
+}
+
 /// Runs a script whose time grows with `rounds`, and returns that time.
 fn work(redis: &mut Connection, rounds: u32) -> Duration {
     const SCRIPT: &str = "redis.call('lrange', 'backlog', 0, -1)
@@ -86,6 +109,8 @@ fn others_wait_for_a_long_command_and_their_locks_hold() {
                 let mut renewal = redis::pipe();
                 renewal.expire(id, LOCK_SECONDS.cast_signed()).exists("done");
                 wait_for("the long command", || {
+                    // As on a shared connection, the renewal may wait behind another write.
+                    let () = holder.set("other", 1).unwrap();
                     let (is_held, is_done): (bool, bool) = renewal.query(&mut holder).unwrap();
                     assert!(is_held, "the lock at node {id} has expired");
                     is_done.then_some(())

@@ -25,13 +25,11 @@ const ENDINGS: &[&str] = &[
     "unacked_index",
     "unacked_mutex",
     // BullMQ.
-    ":lock",
-    ":meta",
     ":stalled-check",
 ];
 
 /// So are these keys of Sidekiq.
-const NAMES: &[&str] = &["dead", "retry"];
+const NAMES: &[&str] = &["dead", "queues", "retry"];
 
 /// So is each key of RQ, unless it holds waiting jobs and so goes on with one of these.
 const RQ_QUEUES: &[&str] = &["deferred:", "queue:", "rl:", "scheduled:"];
@@ -39,21 +37,60 @@ const RQ_QUEUES: &[&str] = &["deferred:", "queue:", "rl:", "scheduled:"];
 /// No such key is longer.
 const KEY_BYTES_MAX: usize = 1024;
 
+/// The token of a lock is no longer.
+const TOKEN_BYTES_MAX: usize = 256;
+
+/// A producer of Sidekiq pushes its job within this many seconds of making it.
+const NEW_JOB_SECONDS: f64 = 0.25;
+
+/// Sidekiq 8 counts in milliseconds, and earlier versions in seconds. A time above this is in milliseconds.
+const SECONDS_MAX: f64 = 1e11;
+
 /// Whether there are `keys`, and all of them are of the books.
 pub(crate) fn are_books(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> bool {
     let mut keys = keys.into_iter().peekable();
     keys.peek().is_some() && keys.all(|key| is_of_books(key.as_ref()))
 }
 
-/// Whether the command with these `words` takes a job off the running or the scheduled ones. The rest of its
-/// transaction may put that job, or those that depend on it, into a queue.
+/// Whether the command with these `words` is one by which `BullMQ` renews a lock or describes a queue. Many other
+/// programs have keys with the same endings, so the arguments decide too.
+pub(crate) fn is_note_of_bullmq(words: &[impl AsRef<[u8]>]) -> bool {
+    let [_, key, first, rest @ ..] = words else { return false };
+    let (key, first) = (key.as_ref(), first.as_ref());
+    let expires = matches!(rest, [option, _] if option.as_ref() == b"PX");
+    (key.ends_with(b":lock") && expires && first.len() <= TOKEN_BYTES_MAX)
+        || (key.ends_with(b":meta") && first == b"opts.maxLenEvents")
+}
+
+/// Whether the command with these `words` moves a job that the store has taken already. The rest of its transaction
+/// may put that job, or those that depend on it, into a queue.
 pub(crate) fn moves_job_on(words: &[impl AsRef<[u8]>]) -> bool {
-    let [name, key, ..] = words else { return false };
-    let key = key.as_ref();
-    name.as_ref().eq_ignore_ascii_case(b"zrem")
-        && (key.starts_with(b"rq:wip:")
-            || key.starts_with(b"rq:scheduled:")
-            || key.ends_with(b"unacked_index"))
+    let [name, key, element, ..] = words else { return false };
+    let (key, element) = (key.as_ref(), element.as_ref());
+    let age = || key.starts_with(b"queue:").then(|| age_of_sidekiq_job(element)).flatten();
+    match &*name.as_ref().to_ascii_lowercase() {
+        b"zrem" => {
+            key.starts_with(b"rq:wip:")
+                || key.starts_with(b"rq:scheduled:")
+                || key.ends_with(b"unacked_index")
+        }
+        // Sidekiq removes a due job with one command and pushes it with another, so a refusal would lose it.
+        b"lpush" => words.len() == 3 && age().is_some_and(|seconds| seconds > NEW_JOB_SECONDS),
+        // A worker that stops gives its jobs back.
+        b"rpush" => age().is_some(),
+        _ => false,
+    }
+}
+
+/// How many seconds old a `job` of Sidekiq was when it was pushed.
+fn age_of_sidekiq_job(job: &[u8]) -> Option<f64> {
+    let job = str::from_utf8(job).ok()?;
+    let seconds_after = |label: &str| {
+        let (_, rest) = job.rsplit_once(label)?;
+        let time: f64 = rest.split([',', '}']).next()?.parse().ok()?;
+        Some(if time > SECONDS_MAX { time / 1000.0 } else { time })
+    };
+    Some(seconds_after("\"enqueued_at\":")? - seconds_after("\"created_at\":")?)
 }
 
 fn is_of_books(key: &[u8]) -> bool {

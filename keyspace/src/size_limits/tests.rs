@@ -1,3 +1,5 @@
+//! Tests of the limits that grow with the members' memory.
+
 use crate::collection::tests::TestStore;
 
 #[test]

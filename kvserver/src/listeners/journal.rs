@@ -57,6 +57,13 @@ pub(super) fn bytes_of(messages: &[Message]) -> usize {
     messages.iter().map(|it| OVERHEAD_BYTES + it.channel.len() + it.payload.len()).sum()
 }
 
+/// The length of the longest of `messages`, if only large machines take it. Such a message may fill a queue alone. It
+/// then does not count for that queue's limit, or the next message would make a gap for all subscribers.
+pub(crate) fn exempt_bytes_of(messages: &[Message]) -> usize {
+    let lens = messages.iter().map(|it| it.payload.len());
+    lens.filter(|len| *len > oarlock_keyspace::VALUE_BYTES_MAX).max().unwrap_or(0)
+}
+
 /// All news of the entries after the index `after`, up to and including `through`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Bulletin {
@@ -117,6 +124,8 @@ struct State {
     applied: Index,
     news: VecDeque<(Instant, Arc<News>)>,
     bytes: usize,
+    /// See [`exempt_bytes_of`].
+    exempt_bytes: usize,
     held: Vec<Question>,
 }
 
@@ -136,7 +145,11 @@ impl Journal {
         }
 
         let index = news.index;
-        while state.bytes > BYTES_MAX {
+        if state.bytes <= BYTES_MAX {
+            state.exempt_bytes =
+                news.messages.iter().map(|it| exempt_bytes_of(it)).max().unwrap_or(0);
+        }
+        while state.bytes > BYTES_MAX + state.exempt_bytes {
             state.forget_oldest();
         }
         state.bytes += news.bytes();
@@ -287,6 +300,18 @@ mod tests {
         let reader = follow(&journal, 4);
         journal.skip_to(9);
         assert_eq!(span(&reader.try_recv().unwrap()), (9, vec![], 9));
+    }
+
+    #[test]
+    fn one_message_that_is_longer_than_the_journal_makes_no_gap() {
+        let payload = vec![0; BYTES_MAX + 1].into();
+        let long: Arc<[_]> = [Message::new("c".into(), payload)].into();
+        let journal = Journal::default();
+        for index in [1, 3] {
+            journal.append(News { messages: vec![Arc::clone(&long)], ..written(index, 0) });
+            journal.append(written(index + 1, 1));
+            assert_eq!(journal.reaches_back_to(0), index == 1);
+        }
     }
 
     #[test]

@@ -77,6 +77,8 @@ pub(super) struct Published {
     pub(super) entries: VecDeque<Arc<[Message]>>,
     /// About how much memory they take. It is in the account of the clients' memory.
     pub(super) bytes: usize,
+    /// Those of them that do not count for the limit of the queue.
+    pub(super) exempt_bytes: usize,
     /// Why messages are missing after these, if they are.
     pub(super) gap: Option<&'static str>,
     /// They come after the messages that the node had to catch up with.

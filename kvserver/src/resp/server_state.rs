@@ -276,6 +276,10 @@ impl FrontEnd {
         let has_waiter =
             |it: &Arc<Listeners>| barrier.positions.iter().any(|key| it.is_awaited(*key));
         let Some(listeners) = self.listeners.clone().filter(has_waiter) else { return };
+        // Each barrier would wait for its whole time.
+        if !self.store.is_in_step() {
+            return;
+        }
 
         let slots: Vec<u16> = barrier.positions.iter().copied().map(slot_of).collect();
         // If the node cannot catch up, its waiters get the error themselves.

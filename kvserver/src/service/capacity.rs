@@ -69,6 +69,7 @@ impl Host {
 pub(super) struct Recorded {
     /// `None` in a group that takes its settings from the first.
     pub(super) member_memory: Option<u64>,
+    pub(super) wants_disk_limit: bool,
     pub(super) disk_limit: Option<u64>,
     pub(super) state_bytes: u64,
     /// Whether the store has never executed a client's write.
@@ -175,8 +176,12 @@ fn new_memory(
 fn new_disk_limit(
     answers: &BTreeMap<PeerId, Capacity>,
     members: &Configuration,
-    Recorded { disk_limit, state_bytes, .. }: Recorded,
+    Recorded { wants_disk_limit, disk_limit, state_bytes, .. }: Recorded,
 ) -> Option<Upkeep> {
+    if !wants_disk_limit {
+        return disk_limit.map(|_| Upkeep::DiskLimit(None));
+    }
+
     // A member that has not answered is of no help to a majority.
     let limit = members.majority_value(|member| answers.get(&member).map(|it| it.state_bytes))?;
     let room = limit.saturating_sub(state_bytes);

@@ -25,7 +25,7 @@ use crate::service::level::keeper::LevelKeeper;
 use crate::service::messages::{KV_LONG_REQUEST, KvCall, KvReply, QueuedCall, REQUEST_BYTES_MAX};
 use crate::service::request::{Action, Admission, RequestOutcome, ServiceRequest};
 use crate::service::timekeeper::Timekeeper;
-use crate::service::turns::gate::{Gate, Held};
+use crate::service::turns::gate::Gate;
 use crate::service::turns::keeper::TurnKeeper;
 use crate::service::turns::lane::Turn;
 use crate::service::upkeep::Upkeep;
@@ -141,8 +141,10 @@ impl Node {
 
     /// The entries by which this leader would bring the limits in step with the members' capacities.
     pub(super) fn due_limits(&self) -> Vec<Upkeep> {
+        let settings = self.settings.get();
         let recorded = Recorded {
-            member_memory: self.journal.is_none().then(|| self.settings.get().member_memory()),
+            member_memory: self.journal.is_none().then(|| settings.member_memory()),
+            wants_disk_limit: settings.wants_disk_limit(),
             disk_limit: self.capacity.state.disk_limit(),
             state_bytes: self.capacity.state.state_bytes(),
             is_unused: self.level_keeper.is_unused(),
@@ -336,8 +338,18 @@ impl Node {
             // Below that level there may be nodes that do not wait for long.
             if node.workload.commands.overruns() != overruns || node.level.get() < Upkeep::LEVEL {
                 turn.set_wasted();
+                for ((_, refuse), mut early_turn) in node.gate.take_turns() {
+                    early_turn.set_wasted();
+                    refuse(KvReply::Busy);
+                }
             }
-            node.open_gate();
+            for (write, done) in node.gate.begin_rest() {
+                node.submit(write, done);
+            }
+            // Otherwise the leader watcher ends the rest.
+            if !node.workload.has_noted_stall.swap(false, Ordering::Relaxed) {
+                node.end_rest();
+            }
             done(reply);
 
             // A read is served after all entries that are committed by now, and after all earlier
@@ -346,15 +358,8 @@ impl Node {
         });
     }
 
-    fn open_gate(self: &Arc<Self>) {
-        let Held { writes, turns } = self.gate.open();
-        for (request, done) in writes {
-            self.submit(request, done);
-        }
-        if self.workload.has_noted_stall.swap(false, Ordering::Relaxed) {
-            self.append_upkeep(&Upkeep::Resume, || ());
-        }
-        for (call, turn) in turns {
+    pub(super) fn end_rest(self: &Arc<Self>) {
+        for (call, turn) in self.gate.end_rest() {
             self.take_turn(call, turn);
         }
     }

@@ -1,7 +1,7 @@
 //! Appends a request that is too long for one entry of the log, piece by piece.
 //!
 //! One long entry would hold up the heartbeats, and so cause an election. Each piece is appended once the one before
-//! it is applied, so the entries of other clients pass in between. The state has the pieces of one request at most,
+//! it is applied, so heartbeats and reads pass in between. The state has the pieces of one request at most,
 //! so requests go one after the other. A request whose last piece is not applied has no effect.
 
 use std::collections::VecDeque;

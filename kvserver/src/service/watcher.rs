@@ -30,8 +30,15 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// While its applier stands still, a leader notes that in the log once in this time.
 const STALL_ENTRY_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Expiry pauses until the applier has worked freely for this long after a stall. Not all writes that have waited
+/// were at the leader: some were in a front end, or behind another command of their connection.
+const GRACE: Duration = Duration::from_millis(500);
+
+/// The pause ends this long after the last note of a stall, even if the applier stays slow.
+const GRACE_MAX: Duration = Duration::from_secs(5);
+
 /// The body of the thread. When the peer stops, it closes client and timekeeper.
-pub(super) fn run(node: &Node, requests: &PendingRequests, request_timeout: Duration) {
+pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, request_timeout: Duration) {
     let mut watcher = Watcher {
         node,
         requests,
@@ -40,6 +47,7 @@ pub(super) fn run(node: &Node, requests: &PendingRequests, request_timeout: Dura
         cut_off_at: None,
         polled_for: 0,
         stall_noted_at: None,
+        held_up_at: Instant::now(),
         upkeep_in_flight: Arc::default(),
     };
 
@@ -60,7 +68,7 @@ pub(super) fn run(node: &Node, requests: &PendingRequests, request_timeout: Dura
 }
 
 struct Watcher<'a> {
-    node: &'a Node,
+    node: &'a Arc<Node>,
     requests: &'a PendingRequests,
     request_timeout: Duration,
     last_leader: Leader,
@@ -69,6 +77,8 @@ struct Watcher<'a> {
     /// The leader's commit index when the waiters were last told to ask the leader.
     polled_for: Index,
     stall_noted_at: Option<Instant>,
+    /// When writes were last seen to wait.
+    held_up_at: Instant,
     /// Each entry but those of a stall holds a reference until it is applied.
     upkeep_in_flight: Arc<()>,
 }
@@ -91,7 +101,7 @@ impl Watcher<'_> {
     }
 
     fn on_no_leader(&mut self, had_leader: bool) {
-        let Node { listeners, journal, .. } = self.node;
+        let Node { listeners, journal, .. } = &**self.node;
         if had_leader {
             listeners.wake_all();
             self.cut_off_at =
@@ -103,15 +113,26 @@ impl Watcher<'_> {
 
     /// Looks at the workload, and at a leader appends the [`Upkeep`] that is due.
     fn keep_up(&mut self, now: Instant) {
-        let Node { me, replicated, workload, capacity, timekeeper, level_keeper, .. } = self.node;
+        let Node { me, replicated, workload, capacity, timekeeper, level_keeper, .. } =
+            &**self.node;
         let status = replicated.status();
         workload.observe(&status, now);
+
+        let stalled_for = workload.stalled_for().max(self.node.gate.closed_for());
+        if stalled_for >= LOOK_INTERVAL / 2 {
+            self.held_up_at = now;
+        }
+        let noted_for = self.stall_noted_at.map_or(Duration::MAX, |at| now - at);
+        let is_grace_over = now - self.held_up_at >= GRACE || noted_for >= GRACE_MAX;
+        let is_paused = capacity.state.is_expiry_paused();
+        if is_grace_over && (!is_paused || noted_for >= GRACE_MAX) {
+            self.node.end_rest();
+        }
         if status.leader != Some(*me) || !level_keeper.may_reach(Upkeep::LEVEL) {
             return;
         }
 
-        let noted_for = self.stall_noted_at.map_or(Duration::MAX, |at| now - at);
-        if workload.stalled_for().min(noted_for) >= STALL_ENTRY_INTERVAL
+        if stalled_for.min(noted_for) >= STALL_ENTRY_INTERVAL
             && let Some(stamp) = timekeeper.stamp(status.term)
         {
             self.stall_noted_at = Some(now);
@@ -121,9 +142,7 @@ impl Watcher<'_> {
 
         if Arc::strong_count(&self.upkeep_in_flight) == 1 {
             let has_orphans = capacity.state.has_pieces() && self.node.uploads.is_idle();
-            // The end of a turn ends the pause, unless the leader has changed or that entry was refused.
-            let is_pause_over =
-                capacity.state.is_expiry_paused() && workload.stalled_for() < STALL_ENTRY_INTERVAL;
+            let is_pause_over = is_paused && is_grace_over && stalled_for < STALL_ENTRY_INTERVAL;
 
             let mut entries = self.node.due_limits();
             entries.extend(has_orphans.then_some(Upkeep::DropPieces));
@@ -138,7 +157,7 @@ impl Watcher<'_> {
 
     /// Takes the two things that put the peer out of step.
     fn judge_step(&mut self, stall: Option<Stall>, is_quarantined: bool) {
-        let Node { is_in_step, listeners, journal, replicated, .. } = self.node;
+        let Node { is_in_step, listeners, journal, replicated, .. } = &**self.node;
         let is_out_of_step = stall.is_some() || is_quarantined;
         is_in_step.store(
             !is_out_of_step || NodeMistake::InvitesWhileStalled.is_made(),

@@ -168,10 +168,11 @@ fn read(
     unix_clock: UnixClock,
     progress: &ProgressReporter,
 ) -> anyhow::Result<(Files, WriteCounts)> {
+    let value_bytes_max = target.value_bytes_max()?;
     let Some(earlier) = earlier else {
         let (paths, write_counts) = source.fetch(state, unix_clock, progress)?;
         return Ok((
-            Files::check(paths, source.only_db(), target.value_bytes_max()?, progress)?,
+            Files::check(paths, source.only_db(), value_bytes_max, progress)?,
             write_counts,
         ));
     };
@@ -188,7 +189,7 @@ fn read(
     let files = Files::check(
         source.paths(state, earlier.checksums.len()),
         source.only_db(),
-        target.value_bytes_max()?,
+        value_bytes_max,
         progress,
     )?;
     ensure!(

@@ -92,7 +92,11 @@ impl Target {
 
     /// The longest value that the cluster takes. If the user may not ask, it is one that every cluster takes.
     pub(super) fn value_bytes_max(&self) -> anyhow::Result<usize> {
-        let reply = self.connect(&self.addrs[0])?.ask("CONFIG GET proto-max-bulk-len")?;
+        let mut session = Session { needs_rights: false, ..self.session() };
+        let reply = session.execute_one(0, &[b"CONFIG", b"GET", b"proto-max-bulk-len"])?;
+        if let Some(error) = reply.error().filter(|error| !error.starts_with("NOPERM")) {
+            bail!("the cluster has replied: {error}");
+        }
         let digits = reply.items().last().and_then(Reply::bytes);
         let bytes = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
         Ok(bytes.unwrap_or(oarlock_keyspace::VALUE_BYTES_MAX))

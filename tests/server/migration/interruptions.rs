@@ -33,6 +33,7 @@ fn an_import_goes_on_after_kills_and_doubles_no_element() {
     let mut nodes = Nodes::start();
     let leader = nodes.leader();
     let mut redis = nodes.redis(leader % 3 + 1);
+    query::<()>(&mut redis, "CONFIG SET proto-max-bulk-len 4mb");
     fs::write(nodes.path().join("large.rdb"), file()).unwrap();
     let mut wait_for_len = |is_right: &dyn Fn(u32) -> bool| {
         wait_for("the list", || redis.llen("list").ok().filter(|len| is_right(*len)))
@@ -66,6 +67,7 @@ fn an_import_stops_at_maxmemory_and_goes_on_once_that_is_raised() {
     let nodes = Nodes::start();
     let leader = nodes.leader();
     let mut redis = nodes.redis(leader);
+    query::<()>(&mut redis, "CONFIG SET proto-max-bulk-len 4mb");
     fs::write(nodes.path().join("large.rdb"), file()).unwrap();
 
     query::<()>(&mut redis, "CONFIG SET maxmemory 1mb");

@@ -241,5 +241,8 @@ fn a_tree_that_is_emptied_frees_all_its_chunks() {
     open.body.sorted.remove_range(&mut open.chunks, 1..keys.len()).unwrap();
     assert!(open.body.sorted.is_small());
     data.save(open.close(), None);
+    while store.keyspace.has_garbage() {
+        store.keyspace.sweep(1000);
+    }
     assert_eq!(store.chunk_count(), 0);
 }

@@ -162,10 +162,12 @@ fn run_and_encode(
     context.data.budget.script_steps += finished.steps;
     context.data.budget.is_out_of_steps |= finished.reply == Err(lua::Exceeded::Steps);
 
-    // With its credit the script may get the memory that it has lacked.
-    let budget = &mut context.data.budget;
-    let may_get_more = budget.allowance == Allowance::Trial && budget.rules.gives_credit;
-    budget.is_out_of_steps |= may_get_more && finished.reply == Err(lua::Exceeded::Memory);
+    if finished.reply == Err(lua::Exceeded::Memory) {
+        // With its credit the script may get the memory that it has lacked.
+        let budget = &mut context.data.budget;
+        budget.is_out_of_steps |= budget.allowance == Allowance::Trial && budget.rules.gives_credit;
+        context.data.keyspace().long_commands.count_overrun();
+    }
 
     if let Some(error) = exceeded {
         return Err(error.into());

@@ -1,3 +1,5 @@
+//! Tests of what a full store takes and refuses.
+
 use crate::collection::tests::TestStore;
 use crate::{Answer, Op, OpError, Protocol, execute};
 
@@ -21,14 +23,22 @@ fn a_full_store_takes_the_books_of_workers_until_its_reserve_is_spent() {
         }
         store.check("SETRANGE far-too-much 3000000 x");
 
-        for of_producer in ["SET a 1", "LPUSH celery job", "HSET rq:job:1 a 1; RPUSH rq:queue:q 1"]
-        {
+        for of_producer in [
+            "SET a 1",
+            "HSET user:1:meta a 1",
+            r#"SADD queues q; LPUSH queue:q {"created_at":1800000000000,"enqueued_at":1800000000002}"#,
+            "LPUSH celery job",
+            "HSET rq:job:1 a 1; RPUSH rq:queue:q 1",
+        ] {
             assert!(is_refused(&mut store, of_producer), "{of_producer}");
         }
         for of_worker in [
             "HSET rq:worker:1 a 1; SADD rq:workers 1",
             "ZREM rq:wip:q 1; RPUSH rq:queue:q 1",
             "ZADD unacked_index 1 tag; HSET unacked tag job",
+            r#"SADD queues q; LPUSH queue:q {"created_at":1800000000.5,"enqueued_at":1800000005.1}"#,
+            r#"RPUSH queue:q {"created_at":1800000000.5,"enqueued_at":1800000000.5}"#,
+            "HMSET bull:q:meta opts.maxLenEvents 10000 version bullmq:5",
             "SET bull:q:1:lock token PX 30000",
             "SETRANGE celery-task-meta-1 3100000 x",
         ] {

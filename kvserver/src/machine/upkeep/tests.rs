@@ -1,3 +1,5 @@
+//! Tests of a leader's upkeep entries, with a restart after each.
+
 use oarlock_keyspace::clock::{Reading, Stamp};
 use oarlock_keyspace::{Answer, Bytes, Level, Op, Protocol};
 

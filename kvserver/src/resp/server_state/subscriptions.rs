@@ -15,6 +15,7 @@ use super::channel_pattern::{ChannelPattern, PATTERN_BYTE_BYTES, count_matches};
 use super::tallies::{Subject, Tallies};
 use crate::listeners::Listeners;
 use crate::listeners::feeds::{Broadcast, FeedUser};
+use crate::listeners::journal::exempt_bytes_of;
 use crate::resp::event_queue::{ClientHandle, Published};
 
 /// A subscriber, or its event loop, is disconnected when it is this many bytes of messages behind.
@@ -350,13 +351,17 @@ fn subscription_bytes(topic: Topic, name: &[u8]) -> usize {
 /// Adds to what waits for an event loop. Nothing follows a gap, since the loop then disconnects all
 /// its subscribers.
 fn enqueue(published: &mut Published, broadcast: &Broadcast, account: &MemoryAccount) {
+    let bytes_max = queue_bytes_max(account);
     match broadcast {
         _ if published.gap.is_some() => {}
         Broadcast::Gap(why) => published.gap = Some(why),
-        Broadcast::Messages(_) if published.bytes > queue_bytes_max(account) => {
+        Broadcast::Messages(_) if published.bytes > bytes_max + published.exempt_bytes => {
             published.gap = Some("messages are published faster than this node can pass them on");
         }
         Broadcast::Messages(messages) => {
+            if published.bytes <= bytes_max {
+                published.exempt_bytes = exempt_bytes_of(messages);
+            }
             let text_bytes: usize =
                 messages.iter().map(|it| it.channel.len() + it.payload.len()).sum();
             let bytes = size_of_val(&**messages) + text_bytes;

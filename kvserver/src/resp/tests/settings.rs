@@ -48,7 +48,7 @@ fn settings_take_the_units_and_give_the_errors_of_redis() {
          CONFIG SET maxmemory 5 script-max-steps -1 => -ERR CONFIG SET failed (possibly related to argument 'script-max-steps') - argument must be between 1000000 and 75000000 inclusive
          CONFIG GET maxmemory => *2 $9 maxmemory $10 1073741824
          CONFIG SET script-max-steps 2000000 maxmemory 7 => +OK
-         CONFIG GET s[ac]* maxmemory => *6 $9 maxmemory $1 7 $4 save $0  $16 script-max-steps $7 2000000",
+         CONFIG GET s[ac]* maxmemory => *8 $9 maxmemory $1 7 $4 save $0  $17 script-max-memory $8 67108864 $16 script-max-steps $7 2000000",
     );
 }
 

@@ -1,9 +1,12 @@
+//! Tests of the limits that a leader derives from the answers of its members.
+
 use super::*;
 
 const GIB: u64 = 1 << 30;
 
 const USED: Recorded = Recorded {
     member_memory: Some(4 * GIB),
+    wants_disk_limit: true,
     disk_limit: None,
     state_bytes: 10 * GIB,
     is_unused: false,
@@ -43,4 +46,6 @@ fn the_disk_limit_is_that_of_a_majority_and_exists_only_near_the_state() {
     assert_eq!(entry(&[11, 11, 11], limited), None);
     assert_eq!(entry(&[9, 9, 9], limited), Some(Upkeep::DiskLimit(Some(9 * GIB))));
     assert_eq!(entry(&[1, 50, 50], limited), Some(Upkeep::DiskLimit(None)));
+    let unwanted = Recorded { wants_disk_limit: false, ..limited };
+    assert_eq!(entry(&[9, 9, 9], unwanted), Some(Upkeep::DiskLimit(None)));
 }

@@ -16,6 +16,7 @@ use oarlock_sync::threads::Thread;
 pub use dial::{DialError, try_connect};
 pub use options::EndOptions;
 
+use crate::codec::MAX_BYTES;
 use crate::tcp::frame;
 use crate::{Completion, End, Lane, Method};
 use link::{CallKind, CloseOnExit, Link};
@@ -72,6 +73,12 @@ impl TcpEnd {
     }
 
     fn start_as(&self, kind: CallKind, method: Method, args: &[u8], done: Completion) {
+        let len = args.len();
+        if len > MAX_BYTES && !done.is_patient {
+            log::error!(target: "NETW", "a call of {method} has {len} bytes, more than the {MAX_BYTES} allowed");
+            return done.complete(None);
+        }
+
         let call_id = self.next_call_id.fetch_add(1, Ordering::Relaxed);
         match frame::request(call_id, method.name, args) {
             Ok(frame) => self.links[method.lane as usize].start(kind, call_id, frame, done),

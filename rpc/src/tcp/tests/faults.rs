@@ -142,6 +142,25 @@ fn a_call_whose_time_is_up_gets_nothing_and_its_late_reply_is_ignored() {
     assert_eq!(*outcomes.0.lock(), [None]);
 }
 
+#[test]
+fn a_patient_call_outlasts_the_time_out_of_later_calls() {
+    let fixture = Fixture::new();
+    let mut options = fixture.peer_options();
+    options.call_timeout = Duration::from_millis(300);
+    let end = TcpEnd::connect(options).unwrap();
+    eventually("the end has connected", || end.call(ECHO, vec![1]).wait().is_some());
+
+    let outcomes = Outcomes::default();
+    end.start(KEEP, vec![2], outcomes.completion().patient());
+    assert_eq!(end.call(KEEP, vec![3]).wait(), None);
+    for (args, slot) in fixture.service.take_kept(2) {
+        slot.reply(args);
+    }
+
+    eventually("the patient call has ended", || outcomes.count() == 1);
+    assert_eq!(*outcomes.0.lock(), [Some(vec![2])]);
+}
+
 /// A call also times out during a dial. Here the remote accepts the connection and sends nothing.
 #[test]
 fn a_call_that_waits_for_a_dial_times_out() {
