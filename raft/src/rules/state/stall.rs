@@ -8,6 +8,9 @@ use std::time::{Duration, Instant};
 
 use crate::types::Index;
 
+/// A follower that has heard no leader for this long was cut off. If it is then behind, that time belongs to its stall.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
+
 /// A time in which the leader's commit index was higher than a follower's, and that has not risen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -24,14 +27,19 @@ pub(crate) struct StallWatch {
     leader_commit: Index,
     /// The follower's commit index when it was last found behind, and since when it is behind with that one.
     behind: Option<(Index, Instant)>,
+    /// Its commit index after the last message of a leader, and the time of that message.
+    heard: Option<(Index, Instant)>,
 }
 
 impl StallWatch {
     /// Notes that the follower has `commit_index` after a message with this `leader_commit`.
     pub(crate) fn hear(&mut self, leader_commit: Index, commit_index: Index, now: Instant) {
         self.leader_commit = self.leader_commit.max(leader_commit);
+        let heard = self.heard.replace((commit_index, now));
         if leader_commit > commit_index && self.since(commit_index).is_none() {
-            self.behind = Some((commit_index, now));
+            let cut =
+                heard.filter(|&(index, at)| index == commit_index && now - at >= CUT_OFF_AFTER);
+            self.behind = cut.or(self.heard);
         }
     }
 
@@ -55,7 +63,7 @@ mod tests {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let mut watch = StallWatch::default();
-        watch.hear(5, 5, at(0));
+        watch.hear(5, 5, at(9));
         assert_eq!(watch.stall(5, at(10)), None);
 
         watch.hear(7, 5, at(10));
@@ -67,5 +75,15 @@ mod tests {
 
         watch.hear(9, 6, at(14));
         assert_eq!(watch.stall(6, at(15)).map(|it| it.duration), Some(Duration::from_secs(1)));
+    }
+
+    #[test]
+    fn a_follower_that_comes_back_behind_has_stalled_since_it_was_cut_off() {
+        let start = Instant::now();
+        let back = start + 3 * CUT_OFF_AFTER;
+        let mut watch = StallWatch::default();
+        watch.hear(5, 5, start);
+        watch.hear(90, 5, back);
+        assert_eq!(watch.stall(5, back).map(|it| it.duration), Some(back - start));
     }
 }
