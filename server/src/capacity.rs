@@ -7,8 +7,11 @@ use oarlock_kvserver::Capacity;
 
 use crate::config::Config;
 
-/// The disk must hold the state this many times: a snapshot with its replaced values, the next snapshot, and the log.
-const STATE_COPIES: u64 = 3;
+/// The snapshots take the room of this many states: the last two, the next one, and their replaced values.
+const SNAPSHOT_COPIES: u64 = 4;
+
+/// The log takes the room of one more state, but no more than this.
+const LOG_BYTES_MAX: u64 = 1200 << 20;
 
 /// The segments of a log that are in use or spare, however short it is.
 const SEGMENTS_MIN: u64 = 5;
@@ -29,8 +32,9 @@ impl Meter {
     pub(crate) fn measure(&self) -> Capacity {
         let state_bytes = self.disk_bytes().map_or(u64::MAX, |disk_bytes| {
             // On a very small disk a snapshot borrows the room of the spare segments.
-            let log_bytes = (SEGMENTS_MIN * self.segment_bytes).min(disk_bytes / 2);
-            (disk_bytes - log_bytes) / STATE_COPIES
+            let room = disk_bytes - (SEGMENTS_MIN * self.segment_bytes).min(disk_bytes / 2);
+            let log_bytes = (room / (SNAPSHOT_COPIES + 1)).min(LOG_BYTES_MAX);
+            (room - log_bytes) / SNAPSHOT_COPIES
         });
         Capacity::new(oarlock_raft::memory::limit().bytes, state_bytes)
     }

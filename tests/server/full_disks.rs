@@ -316,10 +316,15 @@ fn a_queue_that_has_filled_the_disks_is_worked_off() {
         }
     };
     assert_eq!(refusal.code(), Some("MISCONF"), "{refusal}");
-    assert!(pushed * job.len() as u64 > (DISK_MIB << 20) / 4, "only {pushed} jobs");
+    assert!(pushed * job.len() as u64 > (DISK_MIB << 20) / 6, "only {pushed} jobs");
     let health = disks.run(&["health", "--json", "--addr", &nodes.client_addr(1)]);
     assert!(String::from_utf8_lossy(&health.stdout).contains("disk_limit_reached"));
 
+    // Workers that try each job again write the data several times before it shrinks.
+    for _ in 0..5 * pushed {
+        let _: Vec<u8> = redis.rpoplpush("jobs", "jobs").unwrap();
+        let () = redis.hset("unacked", "tag", &job).unwrap();
+    }
     for _ in 0..pushed {
         let taken: Vec<u8> = redis.rpoplpush("jobs", "active").unwrap();
         assert_eq!(redis.lrem("active", 1, taken).ok(), Some(1));

@@ -4,11 +4,11 @@
 //! executed the command too, and so can give the answers. They are no part of the state: a peer that lacks them says
 //! that they are forgotten.
 
-use oarlock_keyspace::{Answers, SizeLimits};
+use oarlock_keyspace::{Answers, Keyspace, SizeLimits};
 
 use crate::sessions::table::{CachedAnswer as _, ClientId};
 
-/// Answers are kept up to this fraction of the longest reply.
+/// One of several groups keeps this fraction of the longest reply, and so does a node with the least memory.
 const REPLY_DIVISOR: usize = 6;
 
 #[derive(Debug, Default)]
@@ -27,9 +27,12 @@ impl LongAnswers {
         client: ClientId,
         number: u64,
         answers: &Answers,
-        limits: &SizeLimits,
+        keyspace: &Keyspace,
     ) {
-        if answers.cost_bytes() <= limits.reply_bytes / REPLY_DIVISOR {
+        let reply_bytes = keyspace.settings().size_limits().reply_bytes;
+        let scarce_bytes =
+            if keyspace.sharding().is_on { reply_bytes } else { SizeLimits::FLOOR.reply_bytes };
+        if answers.cost_bytes() <= scarce_bytes / REPLY_DIVISOR + (reply_bytes - scarce_bytes) {
             self.0 = Some(Kept { client, number, answers: answers.clone() });
         }
     }

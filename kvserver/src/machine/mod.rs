@@ -260,6 +260,10 @@ impl KvMachine {
             Admission::Remembered(answers) => Ok(answers),
             Admission::Refused(reason) => self.long_answers.get(client, number).ok_or(reason),
             Admission::Execute => {
+                // A long command may need that memory.
+                if request.takes_turn() {
+                    self.long_answers = LongAnswers::default();
+                }
                 let answers = self.apply_work(index, &request.work(), entry)?;
                 if !batch.as_ref().is_some_and(|batch| batch.is_postponed_trial(&answers)) {
                     self.sessions.remember(client, number, Some(answers.clone()));
@@ -268,8 +272,7 @@ impl KvMachine {
                     && self.level() >= Upkeep::LEVEL
                     && answers.cost_bytes() > self.limits.bytes_per_session
                 {
-                    let limits = self.settings().size_limits();
-                    self.long_answers.keep(client, number, &answers, &limits);
+                    self.long_answers.keep(client, number, &answers, &self.keyspace);
                 }
                 Ok(answers)
             }

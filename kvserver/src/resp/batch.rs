@@ -87,7 +87,9 @@ impl Batches {
         now: Instant,
     ) -> Result<(), ExecuteError> {
         let is_read = request.ops.iter().all(Op::is_read);
-        let kind = match (self.store.must_wait(&request.ops), is_read) {
+        // A very long request fills the room of its queue, where it must not hold up the renewal of a lock.
+        let is_slow = request.bytes > COUNTED_BYTES_MAX || self.store.must_wait(&request.ops);
+        let kind = match (is_slow, is_read) {
             (true, _) => RequestKind::Repeats,
             (false, true) => RequestKind::Reads,
             (false, false) => RequestKind::Writes,

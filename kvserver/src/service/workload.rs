@@ -21,6 +21,9 @@ pub(crate) const KV_WORKLOAD: Method = Method::urgent("Kv.Workload");
 /// After a long command its answer is encoded, and the requests behind it are served.
 const WIND_DOWN: Duration = Duration::from_secs(1);
 
+/// A leader's word that it is working holds for this long, and so through an election.
+const LEADERS_WORD: Duration = Duration::from_secs(2);
+
 /// For this long, entries may also wait for the snapshot of what a long command has written.
 const AFTERMATH: Duration = Duration::from_secs(60);
 
@@ -57,7 +60,7 @@ impl Sightings {
     /// See [`Store::is_working_long`](crate::resp::Store::is_working_long).
     pub(crate) fn are_recent(&self) -> bool {
         self.is_own_within(WIND_DOWN)
-            || self.of_leader.lock().is_some_and(|at| at.elapsed() < WIND_DOWN)
+            || self.of_leader.lock().is_some_and(|at| at.elapsed() < LEADERS_WORD)
     }
 
     fn is_own_within(&self, time: Duration) -> bool {

@@ -1,7 +1,7 @@
 //! Tests of a leader's upkeep entries, with a restart after each.
 
 use oarlock_keyspace::clock::{Reading, Stamp};
-use oarlock_keyspace::{Answer, Bytes, Level, Op, Protocol};
+use oarlock_keyspace::{Answer, Batch, Bytes, Level, Op, Protocol};
 
 use super::*;
 use crate::{ClientId, Request};
@@ -88,6 +88,23 @@ fn a_renewal_that_has_waited_through_a_stall_finds_its_lock() {
     replica.upkeep(&Upkeep::Resume).unwrap();
     replica.check(60, "TTL renewed", ":30");
     replica.check(60, "EXISTS abandoned", ":0");
+}
+
+#[test]
+fn a_long_reply_is_given_again_to_a_request_that_is_repeated() {
+    let mut replica = Replica::new();
+    replica.upkeep(&Upkeep::MemberMemory(1 << 30)).unwrap();
+    replica.check(0, "SETRANGE long 19999999 x", ":20000000");
+
+    let mut turn = Batch::default();
+    turn.takes_turn = true;
+    turn.push(1, false);
+    let mut request: Request = codec::decode(&replica.request(0, "GETDEL long")).unwrap();
+    request.ops.insert(1, Op::Batch(turn));
+    let entry = codec::encode(&request).unwrap().into();
+
+    let [first, again] = [4, 5].map(|index| replica.0.apply_entry_at(index, &entry).unwrap());
+    assert!(first.is_ok_and(|first| first[0].cost_bytes() > 20_000_000 && again == Ok(first)));
 }
 
 #[test]
