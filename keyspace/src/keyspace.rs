@@ -132,7 +132,14 @@ impl Keyspace {
 
     /// Whether a value has not expired.
     pub(crate) fn is_alive(&self, value: &Value<&[u8]>) -> bool {
-        value.deadline.is_none_or(|deadline| self.expiry_millis() <= deadline)
+        let Some(passed) = value.deadline.filter(|it| *it < self.clock.millis()) else {
+            return true;
+        };
+        let is_spared = self.expiry_millis() <= passed;
+        if is_spared {
+            self.long_commands.count_spared_key();
+        }
+        is_spared
     }
 
     /// Sets or deletes a key. The chunks of the old value become garbage, unless the new one has them.

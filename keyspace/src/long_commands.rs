@@ -18,6 +18,7 @@ pub struct LongCommands {
     running: AtomicUsize,
     begun: AtomicU64,
     overruns: AtomicU64,
+    spared_keys: AtomicU64,
 }
 
 /// A long command that is being executed, until this value is dropped.
@@ -38,6 +39,15 @@ impl LongCommands {
     /// How many long commands were ended by a limit.
     pub fn overruns(&self) -> u64 {
         self.overruns.load(Ordering::Relaxed)
+    }
+
+    /// How often a key was found only because expiry paused for a long command.
+    pub fn spared_keys(&self) -> u64 {
+        self.spared_keys.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count_spared_key(&self) {
+        self.spared_keys.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn count_overrun(&self) {

@@ -63,8 +63,16 @@ fn a_member_that_is_too_small_for_a_chosen_limit_is_refused() {
         "{error}"
     );
 
-    redis::cmd("CONFIG").arg(&["SET", "proto-max-bulk-len", "0"]).exec(&mut redis).unwrap();
+    nodes.kill(small);
+    nodes.start_node_through(small, &["env", "OARLOCK_MEMORY=2GiB"].map(str::to_owned));
     run_ok(&add);
+
+    nodes.kill(small);
+    nodes.start_node_through(small, &["env", "OARLOCK_MEMORY=512MiB"].map(str::to_owned));
+    wait_for("a finding that names the node", || {
+        let health = run(&["health", "--addr", &nodes.client_addr(1)]);
+        String::from_utf8_lossy(&health.stdout).contains("Node 4 lowers a limit").then_some(())
+    });
     wait_for("the limits of the small member", || {
         let pair = redis::cmd("CONFIG").arg(&["GET", "proto-max-bulk-len"]).query(&mut redis);
         pair.ok().filter(|(_, bytes): &(String, u64)| *bytes == 4 << 20)
@@ -99,10 +107,16 @@ fn others_wait_for_a_long_command_and_their_locks_hold() {
         // The script is repeated with more work until it has outlasted the locks.
         let worker = scope.spawn(move || {
             let mut rounds = 250_000;
-            while work(&mut redis, rounds) < Duration::from_secs(LOCK_SECONDS + 1) {
+            loop {
+                let () = redis.set_ex("abandoned", 1, 3).unwrap();
+                if work(&mut redis, rounds) >= Duration::from_secs(LOCK_SECONDS + 1) {
+                    break;
+                }
                 rounds *= 2;
             }
+            let is_left = redis.exists("abandoned");
             let () = redis.set("done", 1).unwrap();
+            assert_eq!(is_left, Ok(false));
         });
         for (id, mut holder) in holders {
             scope.spawn(move || {

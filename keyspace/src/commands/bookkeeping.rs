@@ -1,8 +1,8 @@
 //! Knows the keys in which the workers of job queues keep their books. A full store takes writes to these keys
-//! from its reserve.
+//! from its reserve. A command that [moves a job on](moves_job_on) needs none: its refusal would lose that job.
 //!
 //! A worker registers, locks its job and records the result with the same commands by which producers add data.
-//! Only the names of the keys tell the two apart. No name here holds waiting jobs. The names belong to the level.
+//! Only the names of the keys, or the fields of a job, tell the two apart. These names belong to the level.
 
 /// A key is of the books if it has one of these parts. A library may put a prefix before its names.
 const PARTS: &[&str] = &[
@@ -28,8 +28,8 @@ const ENDINGS: &[&str] = &[
     ":stalled-check",
 ];
 
-/// So are these keys of Sidekiq.
-const NAMES: &[&str] = &["dead", "queues", "retry"];
+/// So is the key in which Sidekiq notes the queue of each job that it pushes.
+const SIDEKIQ_QUEUES: &str = "queues";
 
 /// So is each key of RQ, unless it holds waiting jobs and so goes on with one of these.
 const RQ_QUEUES: &[&str] = &["deferred:", "queue:", "rl:", "scheduled:"];
@@ -52,9 +52,23 @@ pub(crate) fn are_books(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> boo
     keys.peek().is_some() && keys.all(|key| is_of_books(key.as_ref()))
 }
 
+/// Whether the command with these `words` is a worker's, although the name of its key does not show that.
+pub(crate) fn is_of_worker(words: &[impl AsRef<[u8]>]) -> bool {
+    is_note_of_bullmq(words) || is_sent_by_celery_task(words)
+}
+
+/// Whether the command pushes the retry of a task, or the next task of a chain. Celery drops those if they are refused.
+fn is_sent_by_celery_task(words: &[impl AsRef<[u8]>]) -> bool {
+    let [name, _, message] = words else { return false };
+    let has_parent =
+        |text: &str| text.contains(r#""parent_id": ""#) && text.contains(r#""delivery_tag": "#);
+    name.as_ref().eq_ignore_ascii_case(b"lpush")
+        && str::from_utf8(message.as_ref()).is_ok_and(has_parent)
+}
+
 /// Whether the command with these `words` is one by which `BullMQ` renews a lock or describes a queue. Many other
 /// programs have keys with the same endings, so the arguments decide too.
-pub(crate) fn is_note_of_bullmq(words: &[impl AsRef<[u8]>]) -> bool {
+fn is_note_of_bullmq(words: &[impl AsRef<[u8]>]) -> bool {
     let [_, key, first, rest @ ..] = words else { return false };
     let (key, first) = (key.as_ref(), first.as_ref());
     let expires = matches!(rest, [option, _] if option.as_ref() == b"PX");
@@ -65,17 +79,19 @@ pub(crate) fn is_note_of_bullmq(words: &[impl AsRef<[u8]>]) -> bool {
 /// Whether the command with these `words` moves a job that the store has taken already. The rest of its transaction
 /// may put that job, or those that depend on it, into a queue.
 pub(crate) fn moves_job_on(words: &[impl AsRef<[u8]>]) -> bool {
-    let [name, key, element, ..] = words else { return false };
+    let [name, key, .., element] = words else { return false };
     let (key, element) = (key.as_ref(), element.as_ref());
     let age = || key.starts_with(b"queue:").then(|| age_of_sidekiq_job(element)).flatten();
     match &*name.as_ref().to_ascii_lowercase() {
         b"zrem" => {
             key.starts_with(b"rq:wip:")
                 || key.starts_with(b"rq:scheduled:")
+                || key.starts_with(b"rq:ready:")
                 || key.ends_with(b"unacked_index")
         }
         // Sidekiq removes a due job with one command and pushes it with another, so a refusal would lose it.
         b"lpush" => words.len() == 3 && age().is_some_and(|seconds| seconds > NEW_JOB_SECONDS),
+        b"zadd" => matches!(key, b"retry" | b"dead") && age_of_sidekiq_job(element).is_some(),
         // A worker that stops gives its jobs back.
         b"rpush" => age().is_some(),
         _ => false,
@@ -97,7 +113,7 @@ fn is_of_books(key: &[u8]) -> bool {
     key.len() <= KEY_BYTES_MAX
         && str::from_utf8(key).is_ok_and(|key| {
             let holds_no_jobs = |name: &str| !RQ_QUEUES.iter().any(|it| name.starts_with(it));
-            NAMES.contains(&key)
+            key == SIDEKIQ_QUEUES
                 || key.strip_prefix("rq:").is_some_and(holds_no_jobs)
                 || ENDINGS.iter().any(|ending| key.ends_with(ending))
                 || PARTS.iter().any(|part| key.contains(part))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::bytes::Bytes;
 use crate::commands::args::{Args, Arguments};
-use crate::commands::bookkeeping::{are_books, is_note_of_bullmq};
+use crate::commands::bookkeeping::{are_books, is_of_worker};
 use crate::commands::error::CommandError;
 use crate::commands::properties::Group;
 use crate::commands::routing::Routing;
@@ -67,8 +67,9 @@ impl Context<'_> {
         arguments: &[Bytes],
         full: Full,
     ) -> bool {
-        let is_of_worker = || are_books(command.keys_in(arguments)) || is_note_of_bullmq(arguments);
-        command.needs_room_at(self.data.level(), arguments) && !(full.has_reserve && is_of_worker())
+        let may_use_reserve = || are_books(command.keys_in(arguments)) || is_of_worker(arguments);
+        command.needs_room_at(self.data.level(), arguments)
+            && !(full.has_reserve && may_use_reserve())
     }
 
     /// Runs a command. Outside the log it must be a command that does not [write](Spec::writes).

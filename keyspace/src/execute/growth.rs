@@ -17,7 +17,7 @@ pub(super) fn refusal<B: AsRef<[u8]>>(
 ) -> Option<OpError> {
     context.full = context.data.writable().and_then(Keyspace::fullness);
     let full = context.full?;
-    if full.has_reserve && unit.iter().filter_map(Op::words).any(moves_job_on) {
+    if context.data.rules().can_be_emptied && unit.iter().filter_map(Op::words).any(moves_job_on) {
         context.full = None;
         return None;
     }

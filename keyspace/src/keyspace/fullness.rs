@@ -12,6 +12,9 @@ use crate::operation::OpError;
 /// A full store frees this many chunks of deleted collections before a command.
 const FREED_CHUNKS: usize = 256;
 
+/// The reserve above `maxmemory` is this many times the data. A failed job with its error is far longer than a new one.
+const RESERVE_FACTOR: u64 = 7;
+
 const RESERVE_BYTES_MIN: u64 = 1 << 20;
 
 /// The data is above one of its limits.
@@ -44,7 +47,7 @@ impl Keyspace {
     /// How full the store is for the next command.
     ///
     /// Deleted data must stop counting at once, but the size of the garbage is not known. So while there is garbage,
-    /// each command frees some, and may use the reserve.
+    /// each command frees some, and may use the reserve until the data has doubled.
     pub(crate) fn fullness(&mut self) -> Option<Full> {
         let mut error = self.exceeded_limit();
         if !self.level.rules().can_be_emptied {
@@ -62,9 +65,15 @@ impl Keyspace {
         }
 
         let (error, full_since) = error.zip(full_since)?;
-        let reserve = if error == OpError::DisksAreFull { full_since / 2 } else { full_since };
+        let reserve = if error == OpError::DisksAreFull {
+            full_since / 2
+        } else {
+            RESERVE_FACTOR * full_since
+        };
         let has_reserve = self.state_bytes() < full_since + reserve.max(RESERVE_BYTES_MIN);
-        (!has_reserve || !self.has_garbage()).then_some(Full { error, has_reserve })
+        let may_be_garbage =
+            has_reserve && self.has_garbage() && self.state_bytes() / 2 < full_since;
+        (!may_be_garbage).then_some(Full { error, has_reserve })
     }
 
     /// Without a limit the tree need not count, which makes a replay faster.

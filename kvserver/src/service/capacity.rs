@@ -168,6 +168,15 @@ fn new_memory(
     let of_members = || members.iter().filter_map(|member| answers.get(member));
     let least = of_members().map(|capacity| capacity.memory_bytes).min()?;
 
+    if least < present {
+        let [least, present] = [least >> 20, present >> 20];
+        log::warn!(
+            target: "CLNT",
+            "a member has only {least} MiB of memory, not {present}, so the largest value and reply may be \
+             smaller now: see CONFIG GET proto-max-bulk-len reply-max-bytes"
+        );
+    }
+
     // A new cluster does not wait for a member that has not been started.
     let may_rise = of_members().count() == members.len() || (present == 0 && recorded.is_unused);
     (least < present || (least > present && may_rise)).then_some(Upkeep::MemberMemory(least))

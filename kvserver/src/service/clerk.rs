@@ -19,6 +19,9 @@ use crate::sessions::table::{ClientId, Refused};
 /// majority may never answer.
 const TRY_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// A read that every server was too slow for may have a long reply. So its wait doubles, up to this many times the first.
+const SLOW_READ_FACTOR_MAX: u32 = 8;
+
 /// How long the clerk retries one request of a Redis command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -305,17 +308,19 @@ impl Clerk {
         let args = codec::encode(call).map_err(|_| ClerkError::TooLarge)?;
         let mut may_have_taken_effect = false;
         let mut round = Round::default();
+        let mut factor = 1;
         for tries in 1u64.. {
             let now = Instant::now();
             if deadline.is_some_and(|deadline| now >= deadline) {
                 break;
             }
 
-            let until = earlier(now + self.try_timeout, deadline);
+            let until = earlier(now + factor * self.try_timeout, deadline);
             let end = &self.ends[self.leader];
             let reply = end.call(KV_REQUEST, args.clone()).reply_until(until);
             round.may_be_admitted |=
                 reply.as_ref().is_ok_and(|reply| reply.is_some() || Instant::now() >= until);
+            round.has_reply |= matches!(reply, Ok(Some(_)));
             match reply.map(|bytes| codec::decode(&bytes?).ok()) {
                 Ok(Some(KvReply::Answers(answers))) => return Ok(Response::Answers(answers)),
                 Ok(Some(KvReply::Refused(Refused::NoSession { renew_at })))
@@ -344,7 +349,9 @@ impl Clerk {
 
             self.leader = (self.leader + 1) % self.ends.len();
             if tries.is_multiple_of(self.ends.len() as u64) {
-                let Round { denial, may_be_admitted } = std::mem::take(&mut round);
+                let Round { denial, may_be_admitted, has_reply } = std::mem::take(&mut round);
+                let is_slow_read = call.is_read() && may_be_admitted && !has_reply;
+                factor = if is_slow_read { SLOW_READ_FACTOR_MAX.min(2 * factor) } else { 1 };
                 self.denial = denial.filter(|_| !may_be_admitted);
                 if self.denial.is_some() {
                     break;
@@ -363,6 +370,7 @@ struct Round {
     denial: Option<Denial>,
     /// Whether a server has replied, or is slow to. A dead one fails a call at once.
     may_be_admitted: bool,
+    has_reply: bool,
 }
 
 /// A final reply with which the clerk can continue.

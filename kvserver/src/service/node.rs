@@ -183,7 +183,7 @@ impl Node {
     pub(crate) fn workload(&self) -> Workload {
         let status = self.replicated.status();
         if status.leader == Some(self.me) {
-            self.workload.of_leader(&status)
+            self.workload.of_leader(&status, self.capacity.state.has_pieces())
         } else {
             Workload::NoService
         }
@@ -387,13 +387,18 @@ impl Node {
 
         if is_read {
             let request = Arc::downgrade(&request);
-            let sightings = Arc::clone(&self.workload.sightings);
-            return self.replicated.read_with(move |machine| match machine {
-                // The pause is for writes, and is about to end. The read comes again, and sees no overdue key.
-                Ok(machine) if machine.keyspace().is_expiry_paused() && sightings.are_recent() => {
-                    done(KvReply::Superseded);
-                }
-                machine => done(read(machine, &request, stamp)),
+            let workload = Arc::clone(&self.workload);
+            return self.replicated.read_with(move |machine| {
+                let spared_before = workload.commands.spared_keys();
+                let reply = read(machine, &request, stamp);
+
+                // A pause of expiry is for writes, and is about to end. The read comes again, and sees no overdue key.
+                let is_overdue = workload.commands.spared_keys() != spared_before;
+                done(if is_overdue && workload.sightings.are_recent() {
+                    KvReply::Superseded
+                } else {
+                    reply
+                });
             });
         }
 

@@ -341,6 +341,14 @@ impl PendingRequests {
         is_excused
     }
 
+    /// Gives the requests their `timeout` again, if a working leader had excused them `at` that time. Neither an
+    /// election nor the encoding of a long request may use up the time until a leader can be asked again.
+    pub(super) fn renew_excuse(&self, at: Instant, timeout: Duration) {
+        if let Some(until) = self.state.lock().excused_until.as_mut().filter(|until| **until > at) {
+            *until = Instant::now() + timeout;
+        }
+    }
+
     /// Schedules a retry of a request after `pause`.
     pub(super) fn retry(&self, id: PendingId, pause: Duration) {
         self.state.lock().retries.insert((Instant::now() + pause, id));

@@ -6,7 +6,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use oarlock_keyspace::{Answers, Batch, Op};
 use oarlock_raft::{EntryId, Index, PeerId};
@@ -24,6 +24,9 @@ use crate::service::pending::{
 use crate::service::request::{Action, RequestOutcome, ServiceRequest};
 use crate::service::workload::{KV_WORKLOAD, Sightings};
 use crate::sessions::request_ids::RequestIds;
+
+/// Only the encoding of a long request makes an attempt take this long.
+const SLOW_ATTEMPT: Duration = Duration::from_millis(200);
 
 /// An error message calls a member silent if it has not answered the leader for this long, or for
 /// half of the request time-out.
@@ -255,7 +258,13 @@ impl Attempts {
         Thread::checkpoint();
         while let Some(due) = self.requests.wait_for_due(self.request_timeout) {
             match due {
-                DueRequest::Retry(id) => self.attempt(id),
+                DueRequest::Retry(id) => {
+                    let began = Instant::now();
+                    self.attempt(id);
+                    if began.elapsed() > SLOW_ATTEMPT {
+                        self.requests.renew_excuse(began, self.request_timeout);
+                    }
+                }
                 DueRequest::AskLeader => self.ask_leader(),
                 DueRequest::GiveUp(request) if request.lacks_request_id() && self.ids.is_full() => {
                     request.give_up(|| ExecuteError::Busy);

@@ -94,6 +94,7 @@ impl Watcher<'_> {
 
         let (term, id) = leader;
         self.node.timekeeper.set_leader((id == Some(self.node.me)).then_some(term));
+        self.requests.renew_excuse(Instant::now(), self.request_timeout);
         self.requests.retry_all();
         if let Some(on_new_leader) = self.node.on_new_leader.get() {
             on_new_leader();

@@ -140,8 +140,9 @@ impl WorkloadWatch {
         spells.applying.duration().max(spells.command.duration())
     }
 
-    /// The workload of this replica, which leads and has this `status`.
-    pub(super) fn of_leader(&self, status: &Status) -> Workload {
+    /// The workload of this replica, which leads and has this `status`. If its state `has_pieces`, it may be
+    /// decoding the long request of an earlier leader.
+    pub(super) fn of_leader(&self, status: &Status, has_pieces: bool) -> Workload {
         // Followers take no more entries than their memory allows, while they execute the same command.
         let is_stuck = self.spells.lock().committing.duration() >= STUCK_AFTER;
         let has_entries = status.last_applied < status.last_index;
@@ -150,7 +151,7 @@ impl WorkloadWatch {
         } else if is_stuck || !status.has_room {
             Workload::NoService
         } else if Arc::strong_count(&self.claims) > 1
-            || (has_entries && self.sightings.is_own_within(AFTERMATH))
+            || (has_entries && (has_pieces || self.sightings.is_own_within(AFTERMATH)))
         {
             Workload::Working
         } else {

@@ -27,6 +27,7 @@ pub enum Kind {
     LaggingMember,
     SlowDisk,
     LongCommand,
+    TooLittleMemory,
     StuckChange,
     StuckMove,
     TooFewVoters,

@@ -274,5 +274,10 @@ fn report_of(server: &KvServer, tenure: Tenure) -> MemberReport {
         tenure: Some(tenure),
         long_command: server.long_command().map(|(name, time)| (name.to_owned(), time)),
         exceeded_disk_limit: server.exceeded_disk_limit(),
+        lack_of_memory: server
+            .client()
+            .settings()
+            .check_member(oarlock_raft::memory::limit().bytes)
+            .err(),
     }
 }

@@ -68,6 +68,9 @@ pub(crate) struct MemberReport {
     /// The size of the state for which the group's disks have room, if the state is larger.
     #[serde(default)]
     pub(crate) exceeded_disk_limit: Option<u64>,
+    /// Why the node is too small for a limit that the operator has chosen, if it is.
+    #[serde(default)]
+    pub(crate) lack_of_memory: Option<String>,
 }
 
 impl MemberReport {
@@ -80,6 +83,7 @@ impl MemberReport {
             tenure: None,
             long_command: None,
             exceeded_disk_limit: None,
+            lack_of_memory: None,
         }
     }
 }

@@ -3,9 +3,11 @@
 use crate::collection::tests::TestStore;
 use crate::{Answer, Op, OpError, Protocol, execute};
 
+/// A `~` stands for a space within a word.
 fn is_refused(store: &mut TestStore, transaction: &str) -> bool {
     let op_of = |line: &str| {
-        let words = line.split_whitespace().map(Into::into).collect();
+        let words =
+            line.split_whitespace().map(|word| word.replace('~', " ").as_str().into()).collect();
         Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words }
     };
     let ops: Vec<Op> = transaction.split(';').map(op_of).collect();
@@ -21,13 +23,13 @@ fn a_full_store_takes_the_books_of_workers_until_its_reserve_is_spent() {
         } else {
             store.check("CONFIG SET maxmemory 1000");
         }
-        store.check("SETRANGE far-too-much 3000000 x");
+        store.check("SETRANGE far-too-much 400000 x");
 
         for of_producer in [
             "SET a 1",
             "HSET user:1:meta a 1",
             r#"SADD queues q; LPUSH queue:q {"created_at":1800000000000,"enqueued_at":1800000000002}"#,
-            "LPUSH celery job",
+            r#"LPUSH celery {"parent_id":~null,"delivery_tag":~"1"}"#,
             "HSET rq:job:1 a 1; RPUSH rq:queue:q 1",
         ] {
             assert!(is_refused(&mut store, of_producer), "{of_producer}");
@@ -38,6 +40,7 @@ fn a_full_store_takes_the_books_of_workers_until_its_reserve_is_spent() {
             "ZADD unacked_index 1 tag; HSET unacked tag job",
             r#"SADD queues q; LPUSH queue:q {"created_at":1800000000.5,"enqueued_at":1800000005.1}"#,
             r#"RPUSH queue:q {"created_at":1800000000.5,"enqueued_at":1800000000.5}"#,
+            r#"LPUSH celery {"parent_id":~"7","delivery_tag":~"1"}"#,
             "HMSET bull:q:meta opts.maxLenEvents 10000 version bullmq:5",
             "SET bull:q:1:lock token PX 30000",
             "SETRANGE celery-task-meta-1 3100000 x",
@@ -47,6 +50,7 @@ fn a_full_store_takes_the_books_of_workers_until_its_reserve_is_spent() {
 
         store.restart();
         assert!(is_refused(&mut store, "HSET unacked tag job"));
+        assert!(!is_refused(&mut store, r#"ZADD retry 7 {"created_at":1,"enqueued_at":1}"#));
         store.check("DEL far-too-much celery-task-meta-1; SET a 1");
     }
 }

@@ -129,7 +129,8 @@ impl Admission {
             answer_bytes_max: op.answer_bytes_max(),
             ops: [op].into(),
             bytes: READ_BYTES,
-            sharing: Sharing::Reads,
+            // After a long command, reads of overdue keys wait for the renewals of locks. A login may precede a renewal.
+            sharing: if front.store.is_working_long() { Sharing::None } else { Sharing::Reads },
             is_transaction: false,
             caller: None,
         };

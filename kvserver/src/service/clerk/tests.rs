@@ -209,3 +209,25 @@ fn lock_has_one_holder_and_each_holder_gets_a_greater_fencing_number() {
     assert_eq!(clerk.unlock(first, long_deadline()), Ok(false));
     assert_eq!(other.unlock(second, long_deadline()), Ok(true));
 }
+
+#[test]
+fn a_reply_that_takes_longer_than_one_try_is_read_in_the_end() {
+    struct Slow(Arc<Server>);
+
+    impl End for Slow {
+        fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
+            let server = Arc::clone(&self.0);
+            std::thread::spawn(move || {
+                std::thread::sleep(Duration::from_millis(300));
+                server.start(method, args, done);
+            });
+        }
+    }
+
+    let server = Server::new(&[]);
+    server.clerk().put("long", "value");
+    let mut clerk =
+        Clerk::new(vec![Arc::new(Slow(server))]).with_try_timeout(Duration::from_millis(100));
+    let value = clerk.get_until(b"long", Instant::now() + Duration::from_secs(10));
+    assert_eq!(value.unwrap().as_deref(), Some(&b"value"[..]));
+}

@@ -52,6 +52,7 @@ pub(super) fn all(picture: &Picture, groups: &[Group], may_stop: &[u64]) -> Vec<
     findings.extend(placement::missing_zones(picture));
     findings.extend(maxmemory::findings(picture, groups));
     findings.extend(workload::findings(picture, groups));
+    findings.extend(workload::small_nodes(picture, groups));
     findings.extend(listing::findings(picture, groups));
     if groups.iter().all(|group| group.member(picture.me).is_none()) {
         findings.push(not_a_member(picture));

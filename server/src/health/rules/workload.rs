@@ -1,10 +1,11 @@
-//! The findings for a command that keeps the others waiting, and for data that has filled the disks.
+//! The findings for a command that keeps the others waiting, for data that has filled the disks, and for a node
+//! that is too small for a limit.
 
 use std::time::Duration;
 
 use crate::health::assessment::Group;
 use crate::health::finding::{Finding, Kind, Severity};
-use crate::health::picture::Picture;
+use crate::health::picture::{FIRST, Picture};
 
 /// A shorter command is no finding.
 const LONG_COMMAND_MIN: Duration = Duration::from_secs(2);
@@ -42,4 +43,17 @@ pub(super) fn findings(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// The nodes that have less memory than a chosen limit needs. That limit is then lower for all.
+pub(super) fn small_nodes(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
+    let finding_of = |node: u64| {
+        let lack = picture.member(node, FIRST)?.lack_of_memory.as_ref()?;
+        let sentence = format!("Node {node} lowers a limit of the store: {lack}.");
+        let cure =
+            "Restart it with more memory. Until then, long values may be refused or unreadable.";
+        Some(Finding { node: Some(node), ..Finding::new(Kind::TooLittleMemory, sentence, cure) })
+    };
+    let members = groups.iter().filter(|group| group.id == FIRST).flat_map(|group| &group.members);
+    members.filter_map(|member| finding_of(member.node)).collect()
 }
