@@ -145,12 +145,12 @@ impl Journal {
         }
 
         let index = news.index;
+        while state.bytes > BYTES_MAX + state.exempt_bytes {
+            state.forget_oldest();
+        }
         if state.bytes <= BYTES_MAX {
             state.exempt_bytes =
                 news.messages.iter().map(|it| exempt_bytes_of(it)).max().unwrap_or(0);
-        }
-        while state.bytes > BYTES_MAX + state.exempt_bytes {
-            state.forget_oldest();
         }
         state.bytes += news.bytes();
         state.news.push_back((Instant::now(), Arc::new(news)));

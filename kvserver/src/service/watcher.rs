@@ -54,8 +54,12 @@ pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, request_timeout:
     let mut seen = (0, None);
     while node.replicated.raft().stopped().is_none() {
         Thread::checkpoint();
-        let had_leader = seen.1.is_some();
+        let earlier_leader = seen.1;
+        let had_leader = earlier_leader.is_some();
         seen = node.replicated.wait_for_leader_change(seen, Instant::now() + LOOK_INTERVAL);
+        if had_leader && seen.1 != earlier_leader && node.journal.is_none() {
+            node.turns.forget_giver();
+        }
         match seen.1 {
             Some(_) => watcher.on_leader(seen),
             None => watcher.on_no_leader(had_leader),
@@ -94,6 +98,11 @@ impl Watcher<'_> {
 
         let (term, id) = leader;
         self.node.timekeeper.set_leader((id == Some(self.node.me)).then_some(term));
+        // The writes that have waited at the earlier leader get their grace at this one.
+        if self.node.capacity.state.is_expiry_paused() {
+            self.held_up_at = Instant::now() + GRACE;
+            self.stall_noted_at = Some(Instant::now());
+        }
         self.requests.renew_excuse(Instant::now(), self.request_timeout);
         self.requests.retry_all();
         if let Some(on_new_leader) = self.node.on_new_leader.get() {
@@ -124,8 +133,15 @@ impl Watcher<'_> {
             self.held_up_at = now;
         }
         let noted_for = self.stall_noted_at.map_or(Duration::MAX, |at| now - at);
-        let is_grace_over = now - self.held_up_at >= GRACE || noted_for >= GRACE_MAX;
+        let is_grace_over = now >= self.held_up_at + GRACE || noted_for >= GRACE_MAX;
         let is_paused = capacity.state.is_expiry_paused();
+        if is_paused
+            && noted_for < GRACE_MAX + GRACE
+            && status.has_room
+            && self.node.gate.is_resting()
+        {
+            workload.sightings.note_own(now);
+        }
         if is_grace_over && (!is_paused || noted_for >= GRACE_MAX) {
             self.node.end_rest();
         }
@@ -198,5 +214,7 @@ impl Drop for Watcher<'_> {
         self.requests.close();
         self.node.listeners.wake_all();
         self.node.timekeeper.close();
+        self.node.workload.has_noted_stall.store(false, Ordering::Relaxed);
+        self.node.end_rest();
     }
 }

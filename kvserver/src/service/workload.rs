@@ -46,13 +46,17 @@ impl Wire for Workload {}
 /// When a node has last met long commands. All its groups share this.
 #[derive(Debug, Default)]
 pub(crate) struct Sightings {
-    /// One of its own replicas was executing one.
+    /// One of its own replicas was executing one, or ending its pause of expiry.
     own: Mutex<Option<Instant>>,
     /// A leader has said that it is working.
     of_leader: Mutex<Option<Instant>>,
 }
 
 impl Sightings {
+    pub(super) fn note_own(&self, now: Instant) {
+        *self.own.lock() = Some(now);
+    }
+
     pub(super) fn note_working_leader(&self) {
         *self.of_leader.lock() = Some(Instant::now());
     }
@@ -119,7 +123,7 @@ impl WorkloadWatch {
         let Status { last_applied, commit_index, last_index, .. } = *status;
         let command = self.commands.running();
         if command.is_some() {
-            *self.sightings.own.lock() = Some(now);
+            self.sightings.note_own(now);
         }
 
         let mut spells = self.spells.lock();

@@ -166,7 +166,9 @@ fn run_and_encode(
         // With its credit the script may get the memory that it has lacked.
         let budget = &mut context.data.budget;
         budget.is_out_of_steps |= budget.allowance == Allowance::Trial && budget.rules.gives_credit;
-        context.data.keyspace().long_commands.count_overrun();
+        if budget.allowance != Allowance::Trial {
+            context.data.keyspace().long_commands.count_overrun();
+        }
     }
 
     if let Some(error) = exceeded {

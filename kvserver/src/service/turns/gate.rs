@@ -67,6 +67,10 @@ impl Gate {
         }
     }
 
+    pub(crate) fn is_resting(&self) -> bool {
+        self.state.lock().position == Position::Resting
+    }
+
     /// Ends the present turn, and returns the writes that have waited.
     pub(crate) fn begin_rest(&self) -> Vec<QueuedCall> {
         let mut state = self.state.lock();

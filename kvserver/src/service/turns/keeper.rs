@@ -53,10 +53,10 @@ pub(crate) struct TurnKeeper {
     kept: Mutex<Kept>,
 }
 
-/// The claims that wait for another node, by the numbers of their tickets.
+/// The claims that wait for another node, with their groups, by the numbers of their tickets.
 #[derive(Default)]
 struct Kept {
-    claims: BTreeMap<u64, Claim>,
+    claims: BTreeMap<u64, (u64, Claim)>,
     last_number: u64,
 }
 
@@ -74,7 +74,7 @@ impl TurnKeeper {
             return self.ask_here(group, claim);
         };
 
-        let ticket = Ticket { node: self.me, group, number: self.keep(claim) };
+        let ticket = Ticket { node: self.me, group, number: self.keep(group, claim) };
         let keeper = Arc::downgrade(self);
         let on_end = move |refusal: Option<Vec<u8>>| {
             let Some(keeper) = keeper.upgrade() else { return };
@@ -84,7 +84,16 @@ impl TurnKeeper {
                 (None, _) => {}
             }
         };
-        end.start(KV_ASK_TURN, encode(ticket), Completion::new(on_end));
+        // After a time-out each node would give out its own turns, and their replies could meet at one node.
+        end.start(KV_ASK_TURN, encode(ticket), Completion::new(on_end).patient());
+    }
+
+    /// Stops waiting for the node that gave out the turns, because the first group has lost that leader.
+    pub(crate) fn forget_giver(&self) {
+        let claims = std::mem::take(&mut self.kept.lock().claims);
+        for (group, claim) in claims.into_values() {
+            self.ask_here(group, claim);
+        }
     }
 
     /// Serves [`KV_ASK_TURN`].
@@ -121,22 +130,22 @@ impl TurnKeeper {
     }
 
     /// Keeps `claim`, and returns its number. The oldest claim makes room: its giver may hang.
-    fn keep(&self, claim: Claim) -> u64 {
+    fn keep(&self, group: u64, claim: Claim) -> u64 {
         let mut kept = self.kept.lock();
         kept.last_number += 1;
         let number = kept.last_number;
-        kept.claims.insert(number, claim);
+        kept.claims.insert(number, (group, claim));
         let oldest = (kept.claims.len() > WAITING_MAX).then(|| kept.claims.pop_first());
         drop(kept);
 
-        if let Some((_, claim)) = oldest.flatten() {
+        if let Some((_, (_, claim))) = oldest.flatten() {
             claim(None);
         }
         number
     }
 
     fn take(&self, ticket: Ticket) -> Option<Claim> {
-        self.kept.lock().claims.remove(&ticket.number)
+        self.kept.lock().claims.remove(&ticket.number).map(|(_, claim)| claim)
     }
 }
 
