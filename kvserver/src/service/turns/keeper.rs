@@ -86,6 +86,13 @@ impl TurnKeeper {
         };
         // After a time-out each node would give out its own turns, and their replies could meet at one node.
         end.start(KV_ASK_TURN, encode(ticket), Completion::new(on_end).patient());
+
+        // The giver may have been forgotten just before the claim was kept.
+        if self.first.status().leader != giver
+            && let Some(claim) = self.take(ticket)
+        {
+            self.ask_here(group, claim);
+        }
     }
 
     /// Stops waiting for the node that gave out the turns, because the first group has lost that leader.
