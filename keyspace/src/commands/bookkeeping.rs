@@ -70,7 +70,8 @@ fn is_sent_by_celery_task(words: &[impl AsRef<[u8]>]) -> bool {
 /// programs have keys with the same endings, so the arguments decide too.
 fn is_note_of_bullmq(words: &[impl AsRef<[u8]>]) -> bool {
     let [_, key, first, rest @ ..] = words else { return false };
-    let (key, first) = (key.as_ref(), first.as_ref());
+    let key = key.as_ref();
+    let first = first.as_ref();
     let expires = matches!(rest, [option, _] if option.as_ref() == b"PX");
     (key.ends_with(b":lock") && expires && first.len() <= TOKEN_BYTES_MAX)
         || (key.ends_with(b":meta") && first == b"opts.maxLenEvents")
@@ -80,7 +81,8 @@ fn is_note_of_bullmq(words: &[impl AsRef<[u8]>]) -> bool {
 /// may put that job, or those that depend on it, into a queue.
 pub(crate) fn moves_job_on(words: &[impl AsRef<[u8]>]) -> bool {
     let [name, key, .., element] = words else { return false };
-    let (key, element) = (key.as_ref(), element.as_ref());
+    let key = key.as_ref();
+    let element = element.as_ref();
     let age = || key.starts_with(b"queue:").then(|| age_of_sidekiq_job(element)).flatten();
     match &*name.as_ref().to_ascii_lowercase() {
         b"zrem" => {
