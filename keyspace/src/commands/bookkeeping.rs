@@ -4,6 +4,8 @@
 //! A worker registers, locks its job and records the result with the same commands by which producers add data.
 //! Only the names of the keys, or the fields of a job, tell the two apart. These names belong to the level.
 
+use crate::keyspace::fullness::Reserve;
+
 /// A key is of the books if it has one of these parts. A library may put a prefix before its names.
 const PARTS: &[&str] = &[
     // RQ.
@@ -22,14 +24,14 @@ const PARTS: &[&str] = &[
 const ENDINGS: &[&str] = &[
     // Celery.
     "unacked",
-    "unacked_index",
     "unacked_mutex",
     // BullMQ.
     ":stalled-check",
 ];
 
-/// So is the key in which Sidekiq notes the queue of each job that it pushes.
-const SIDEKIQ_QUEUES: &str = "queues";
+/// So are the set of Sidekiq's processes, and the keys of each process. Those are named `HOST:PID:NONCE`.
+const SIDEKIQ_PROCESSES: &str = "processes";
+const SIDEKIQ_NONCE_DIGITS: usize = 12;
 
 /// So is each key of RQ, unless it holds waiting jobs and so goes on with one of these.
 const RQ_QUEUES: &[&str] = &["deferred:", "queue:", "rl:", "scheduled:"];
@@ -37,7 +39,7 @@ const RQ_QUEUES: &[&str] = &["deferred:", "queue:", "rl:", "scheduled:"];
 /// No such key is longer.
 const KEY_BYTES_MAX: usize = 1024;
 
-/// The token of a lock is no longer.
+/// The token of a lock, or the name of a queue, is no longer.
 const TOKEN_BYTES_MAX: usize = 256;
 
 /// A producer of Sidekiq pushes its job within this many seconds of making it.
@@ -46,24 +48,43 @@ const NEW_JOB_SECONDS: f64 = 0.25;
 /// Sidekiq 8 counts in milliseconds, and earlier versions in seconds. A time above this is in milliseconds.
 const SECONDS_MAX: f64 = 1e11;
 
+/// Whether a full store with this `reserve` takes the command with these `keys` and `words`.
+pub(crate) fn may_add(
+    reserve: Reserve,
+    keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    words: &[impl AsRef<[u8]>],
+) -> bool {
+    // One task may send any number of others, which must leave room for the books.
+    (reserve >= Reserve::Ample && task_sent_by_celery_task(words).is_some())
+        || (reserve >= Reserve::Low && (are_books(keys) || is_note_of_bullmq(words)))
+        || (reserve >= Reserve::Spent && names_sidekiq_queue(words))
+}
+
 /// Whether there are `keys`, and all of them are of the books.
 pub(crate) fn are_books(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> bool {
     let mut keys = keys.into_iter().peekable();
     keys.peek().is_some() && keys.all(|key| is_of_books(key.as_ref()))
 }
 
-/// Whether the command with these `words` is a worker's, although the name of its key does not show that.
-pub(crate) fn is_of_worker(words: &[impl AsRef<[u8]>]) -> bool {
-    is_note_of_bullmq(words) || is_sent_by_celery_task(words)
+/// The task that the command pushes for another task: a retry, a child, or the next of a chain.
+fn task_sent_by_celery_task(words: &[impl AsRef<[u8]>]) -> Option<&str> {
+    let [name, _, message] = words else { return None };
+    let message = name.as_ref().eq_ignore_ascii_case(b"lpush").then_some(message.as_ref())?;
+    let task = str::from_utf8(message).ok()?;
+    (task.contains(r#""parent_id": ""#) && task.contains(r#""delivery_tag": "#)).then_some(task)
 }
 
-/// Whether the command pushes the retry of a task, or the next task of a chain. Celery drops those if they are refused.
-fn is_sent_by_celery_task(words: &[impl AsRef<[u8]>]) -> bool {
-    let [name, _, message] = words else { return false };
-    let has_parent =
-        |text: &str| text.contains(r#""parent_id": ""#) && text.contains(r#""delivery_tag": "#);
-    name.as_ref().eq_ignore_ascii_case(b"lpush")
-        && str::from_utf8(message.as_ref()).is_ok_and(has_parent)
+fn is_retry_of_celery(words: &[impl AsRef<[u8]>]) -> bool {
+    let retries = task_sent_by_celery_task(words).and_then(|it| it.split_once(r#""retries": "#));
+    retries.is_some_and(|(_, count)| count.starts_with(|digit| matches!(digit, '1'..='9')))
+}
+
+/// Sidekiq sends this command before each push. After a refusal it moves no further due job until its next poll.
+fn names_sidekiq_queue(words: &[impl AsRef<[u8]>]) -> bool {
+    let [name, key, queue] = words else { return false };
+    name.as_ref().eq_ignore_ascii_case(b"sadd")
+        && key.as_ref() == b"queues"
+        && queue.as_ref().len() <= TOKEN_BYTES_MAX
 }
 
 /// Whether the command with these `words` is one by which `BullMQ` renews a lock or describes a queue. Many other
@@ -91,6 +112,9 @@ pub(crate) fn moves_job_on(words: &[impl AsRef<[u8]>]) -> bool {
                 || key.starts_with(b"rq:ready:")
                 || key.ends_with(b"unacked_index")
         }
+        // Celery has popped the task, and drops it if one of these is refused.
+        b"zadd" if key.ends_with(b"unacked_index") => true,
+        b"lpush" if is_retry_of_celery(words) => true,
         // Sidekiq removes a due job with one command and pushes it with another, so a refusal would lose it.
         b"lpush" => words.len() == 3 && age().is_some_and(|seconds| seconds > NEW_JOB_SECONDS),
         b"zadd" => matches!(key, b"retry" | b"dead") && age_of_sidekiq_job(element).is_some(),
@@ -115,9 +139,20 @@ fn is_of_books(key: &[u8]) -> bool {
     key.len() <= KEY_BYTES_MAX
         && str::from_utf8(key).is_ok_and(|key| {
             let holds_no_jobs = |name: &str| !RQ_QUEUES.iter().any(|it| name.starts_with(it));
-            key == SIDEKIQ_QUEUES
+            is_of_sidekiq_process(key)
                 || key.strip_prefix("rq:").is_some_and(holds_no_jobs)
                 || ENDINGS.iter().any(|ending| key.ends_with(ending))
                 || PARTS.iter().any(|part| key.contains(part))
         })
+}
+
+fn is_of_sidekiq_process(key: &str) -> bool {
+    let is_nonce = |text: &str| {
+        text.len() == SIDEKIQ_NONCE_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+    };
+    let mut parts = key.split(':').skip(1);
+    key == SIDEKIQ_PROCESSES
+        || (parts.next().is_some_and(|pid| pid.parse::<u32>().is_ok())
+            && parts.next().is_some_and(is_nonce)
+            && parts.all(|ending| matches!(ending, "work" | "workers")))
 }

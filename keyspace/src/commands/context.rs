@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::bytes::Bytes;
 use crate::commands::args::{Args, Arguments};
-use crate::commands::bookkeeping::{are_books, is_of_worker};
+use crate::commands::bookkeeping::may_add;
 use crate::commands::error::CommandError;
 use crate::commands::properties::Group;
 use crate::commands::routing::Routing;
@@ -67,9 +67,8 @@ impl Context<'_> {
         arguments: &[Bytes],
         full: Full,
     ) -> bool {
-        let may_use_reserve = || are_books(command.keys_in(arguments)) || is_of_worker(arguments);
         command.needs_room_at(self.data.level(), arguments)
-            && !(full.has_reserve && may_use_reserve())
+            && !may_add(full.reserve, command.keys_in(arguments), arguments)
     }
 
     /// Runs a command. Outside the log it must be a command that does not [write](Spec::writes).

@@ -7,7 +7,7 @@ use crate::bytes::Bytes;
 use crate::commands::bookkeeping::{are_books, moves_job_on};
 use crate::commands::{Context, Group, scripting};
 use crate::keyspace::Keyspace;
-use crate::keyspace::fullness::Full;
+use crate::keyspace::fullness::{Full, Reserve};
 use crate::operation::{Op, OpError};
 
 /// The error for `unit`, a command or a transaction, if it is refused. Notes for its scripts how full the store is.
@@ -17,7 +17,7 @@ pub(super) fn refusal<B: AsRef<[u8]>>(
 ) -> Option<OpError> {
     context.full = context.data.writable().and_then(Keyspace::fullness);
     let full = context.full?;
-    if context.data.rules().can_be_emptied && unit.iter().filter_map(Op::words).any(moves_job_on) {
+    if full.reserve != Reserve::Absent && unit.iter().filter_map(Op::words).any(moves_job_on) {
         context.full = None;
         return None;
     }
@@ -33,7 +33,7 @@ fn lacks_room<B: AsRef<[u8]>>(context: &Context<'_>, op: &Op<B>, full: Full) -> 
         | Op::Set { key, .. }
         | Op::SetExpiring { key, .. }
         | Op::Append { key, .. }
-        | Op::IncrBy { key, .. } => !(full.has_reserve && are_books([key])),
+        | Op::IncrBy { key, .. } => !(full.reserve >= Reserve::Low && are_books([key])),
         Op::MSet { .. } | Op::MSetNx { .. } => true,
         _ => op.words().is_some_and(|words| command_lacks_room(context, words, full)),
     }

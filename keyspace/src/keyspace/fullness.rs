@@ -22,7 +22,18 @@ const RESERVE_BYTES_MIN: u64 = 1 << 20;
 pub(crate) struct Full {
     /// The answer to a command that adds to the data.
     pub(crate) error: OpError,
-    pub(crate) has_reserve: bool,
+    pub(crate) reserve: Reserve,
+}
+
+/// How much is left of a full store's reserve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Reserve {
+    /// The level has none.
+    Absent,
+    Spent,
+    /// At most half.
+    Low,
+    Ample,
 }
 
 impl Keyspace {
@@ -51,7 +62,7 @@ impl Keyspace {
     pub(crate) fn fullness(&mut self) -> Option<Full> {
         let mut error = self.exceeded_limit();
         if !self.level.rules().can_be_emptied {
-            return error.map(|error| Full { error, has_reserve: false });
+            return error.map(|error| Full { error, reserve: Reserve::Absent });
         }
         if error.is_some() && self.has_garbage() {
             self.collect_garbage(FREED_CHUNKS);
@@ -65,15 +76,18 @@ impl Keyspace {
         }
 
         let (error, full_since) = error.zip(full_since)?;
-        let reserve = if error == OpError::DisksAreFull {
-            full_since / 2
-        } else {
-            RESERVE_FACTOR * full_since
+        let reserve_bytes = RESERVE_BYTES_MIN.max(match error {
+            OpError::DisksAreFull => full_since / 2,
+            _ => RESERVE_FACTOR * full_since,
+        });
+        let reserve = match self.state_bytes().saturating_sub(full_since) {
+            used if used < reserve_bytes / 2 => Reserve::Ample,
+            used if used < reserve_bytes => Reserve::Low,
+            _ => Reserve::Spent,
         };
-        let has_reserve = self.state_bytes() < full_since + reserve.max(RESERVE_BYTES_MIN);
         let may_be_garbage =
-            has_reserve && self.has_garbage() && self.state_bytes() / 2 < full_since;
-        (!may_be_garbage).then_some(Full { error, has_reserve })
+            reserve != Reserve::Spent && self.has_garbage() && self.state_bytes() / 2 < full_since;
+        (!may_be_garbage).then_some(Full { error, reserve })
     }
 
     /// Without a limit the tree need not count, which makes a replay faster.

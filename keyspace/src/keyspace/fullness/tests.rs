@@ -37,7 +37,7 @@ fn a_full_store_takes_the_books_of_workers_until_its_reserve_is_spent() {
         for of_worker in [
             "HSET rq:worker:1 a 1; SADD rq:workers 1",
             "ZREM rq:wip:q 1; RPUSH rq:queue:q 1",
-            "ZADD unacked_index 1 tag; HSET unacked tag job",
+            "SADD processes a:7:0123456789ab; HSET a:7:0123456789ab beat 1; HSET a:7:0123456789ab:work 1 2",
             r#"SADD queues q; LPUSH queue:q {"created_at":1800000000.5,"enqueued_at":1800000005.1}"#,
             r#"RPUSH queue:q {"created_at":1800000000.5,"enqueued_at":1800000000.5}"#,
             r#"LPUSH celery {"parent_id":~"7","delivery_tag":~"1"}"#,
@@ -49,8 +49,15 @@ fn a_full_store_takes_the_books_of_workers_until_its_reserve_is_spent() {
         }
 
         store.restart();
-        assert!(is_refused(&mut store, "HSET unacked tag job"));
-        assert!(!is_refused(&mut store, r#"ZADD retry 7 {"created_at":1,"enqueued_at":1}"#));
+        assert!(is_refused(&mut store, "HSET rq:worker:1 a 1"));
+        for of_taken_job in [
+            "ZADD unacked_index 1 tag; HSET unacked tag job",
+            r#"LPUSH celery {"retries":~1,"parent_id":~"7","delivery_tag":~"1"}"#,
+            r#"ZADD retry 7 {"created_at":1,"enqueued_at":1}"#,
+            "SADD queues q",
+        ] {
+            assert!(!is_refused(&mut store, of_taken_job), "{of_taken_job}");
+        }
         store.check("DEL far-too-much celery-task-meta-1; SET a 1");
     }
 }
@@ -66,4 +73,16 @@ fn a_deleted_collection_stops_counting_at_once() {
     store.send("DEL queue");
     assert!(!is_refused(&mut store, "SET a 1"));
     assert!(store.keyspace.has_garbage());
+}
+
+#[test]
+fn tasks_that_send_tasks_leave_room_for_the_books() {
+    let mut store = TestStore::new();
+    store.check("CONFIG SET maxmemory 1000; SETRANGE too-much 2000 x");
+
+    let body = "b".repeat(10_000);
+    let child = format!(r#"LPUSH q {{"retries":~0,"parent_id":~"7","delivery_tag":~"{body}"}}"#);
+    let taken = (0..1000).take_while(|_| !is_refused(&mut store, &child)).count();
+    assert!((1..1000).contains(&taken), "{taken}");
+    assert!(!is_refused(&mut store, "SADD _kombu.binding.celery q"));
 }
