@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::{Answer, Batch, Level, OpError, SizeLimits};
 use oarlock_raft::{PeerId, Raft, ReadError, Replicated, SubmitError};
-use oarlock_rpc::codec::{self, Wire as _};
+use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{Completion, End, promise};
 use parking_lot::Mutex;
 
@@ -464,7 +464,7 @@ fn read(
 }
 
 /// Decodes a reply. One that is malformed is logged, and counts as lost.
-fn decode(bytes: &[u8]) -> Option<KvReply> {
+pub(super) fn decode<R: Wire>(bytes: &[u8]) -> Option<R> {
     let reply = codec::decode(bytes);
     reply.map_err(|error| log::warn!(target: "CLNT", "a reply cannot be read: {error}")).ok()
 }

@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 
 use oarlock_keyspace::{Answers, Batch, Op};
 use oarlock_raft::{EntryId, Index, PeerId};
-use oarlock_rpc::{Completion, codec};
+use oarlock_rpc::Completion;
 use oarlock_sync::threads::{LossHandler, LostThread, Thread, ThreadSupervisor};
 use parking_lot::Mutex;
 
 use crate::error::ExecuteError;
 use crate::service::level::known::KnownLevel;
 use crate::service::messages::KvReply;
-use crate::service::node::{Node, Route};
+use crate::service::node::{Node, Route, decode};
 use crate::service::pending::{
     Attempt, DueRequest, Leader, OnOutcome, PendingId, PendingRequest, PendingRequests, RETRY_PAUSE,
 };
@@ -242,12 +242,9 @@ impl Attempts {
         match route {
             Route::Here(node) => hear(Some(node.workload())),
             Route::Peer(end) => {
-                let decode = |bytes: Vec<u8>| codec::decode(&bytes).ok();
-                end.start(
-                    KV_WORKLOAD,
-                    Vec::new(),
-                    Completion::new(move |it| hear(it.and_then(decode))),
-                );
+                let on_reply =
+                    move |reply: Option<Vec<u8>>| hear(reply.as_deref().and_then(decode));
+                end.start(KV_WORKLOAD, Vec::new(), Completion::new(on_reply));
             }
             Route::Nowhere => {}
         }
