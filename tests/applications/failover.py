@@ -52,6 +52,7 @@ def main(program, work):
     faults = parser.add_mutually_exclusive_group()
     faults.add_argument("--kills", type=int, default=1, help="how often a node is killed meanwhile")
     faults.add_argument("--hang", action="store_true", help="a queue's node hangs for good, and no node is killed")
+    faults.add_argument("--full", action="store_true", help="a queue's workers find the store full, and no node is killed")
     options = parser.parse_args(sys.argv[3:])
     if set(options.names) - set(names):
         sys.exit(f"the checks are: {' '.join(names)}")
@@ -65,6 +66,8 @@ def main(program, work):
         with Cluster(program, folder) as cluster:
             if name in queues and options.hang:
                 is_ok, report = jobs.passes_hang(cluster, queues[name], options.jobs)
+            elif name in queues and options.full:
+                is_ok, report = jobs.passes_full(cluster, queues[name], options.jobs)
             elif name in queues:
                 is_ok, report = jobs.passes_kills(cluster, queues[name], options.jobs, options.kills)
             else:

@@ -1,4 +1,4 @@
-"""Sends numbered jobs through a queue library while nodes are killed or hang, and counts the jobs that never ran.
+"""Sends numbered jobs through a queue library while nodes are killed, hang or are full, and counts the jobs that never ran.
 
 Each library has a file in `queues`, with the configuration of docs/use/queues.md. As a producer, the file reads a number, enqueues
 that job, and prints `ok` or an error. A job appends its number to the file that `DONE_FILE` names.
@@ -74,7 +74,7 @@ class Run:
         self.environment = os.environ | {"NODES": addresses, "DONE_FILE": str(done)}
         self.log = open(f"{cluster.folder}/clients.log", "a")
 
-        self.workers = [self.start(self.work, stdout=self.log) for _ in range(worker_count)]
+        self.start_workers(worker_count)
         self.producers = [self.start(self.produce, stdin=subprocess.PIPE, stdout=subprocess.PIPE) for _ in range(PRODUCERS)]
         self.feeders = [threading.Thread(target=self.feed, args=[each], daemon=True) for each in self.producers]
         for feeder in self.feeders:
@@ -84,6 +84,9 @@ class Run:
         return subprocess.Popen(command, cwd=QUEUES, env=self.environment, stderr=self.log, text=True, bufsize=1,
                                 start_new_session=True, **streams)
 
+    def start_workers(self, count):
+        self.workers = [self.start(self.work, stdout=self.log) for _ in range(count)]
+
     def stop(self):
         for process in self.workers + self.producers:
             if process.poll() is None:
@@ -92,7 +95,7 @@ class Run:
 
     def feed(self, producer):
         while len(self.acknowledged) < self.job_count:
-            if len(self.acknowledged) - len(self.runs) > min(BACKLOG_MAX, self.job_count // 4):
+            if self.workers and len(self.acknowledged) - len(self.runs) > min(BACKLOG_MAX, self.job_count // 4):
                 time.sleep(0.01)
                 continue
             number = next(self.numbers)
@@ -187,3 +190,25 @@ def passes_hang(cluster, commands, job_count):
         run.stop()
 
     return has_moved and run.has_lost_nothing(), run.report(move)
+
+
+def passes_full(cluster, commands, job_count):
+    """Like `passes_kills`, but the workers start only when all jobs wait, and the store is above its `maxmemory`."""
+    produce, work, worker_count = commands
+    run = Run(cluster, (produce, work, 0), job_count)
+    try:
+        run.wait_until(lambda: not any(feeder.is_alive() for feeder in run.feeders))
+        with redis.from_url(f"redis://{cluster.clients[1]}") as client:
+            client.config_set("maxmemory", 1)
+        print(next(run.numbers), file=run.producers[0].stdin)
+        reply = run.producers[0].stdout.readline().strip()
+
+        run.start_workers(worker_count)
+        run.wait_until(run.is_complete)
+    finally:
+        run.stop()
+
+    refusals = Path(run.log.name).read_text().count("'maxmemory'")
+    is_undisturbed = not refusals and not run.restarts
+    report = run.report(f"{refusals} refusals of workers, one more job got {reply[:60]!r}")
+    return reply not in ("ok", "") and is_undisturbed and run.has_lost_nothing(), report
