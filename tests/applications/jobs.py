@@ -197,7 +197,10 @@ def passes_full(cluster, commands, job_count):
     produce, work, worker_count = commands
     run = Run(cluster, (produce, work, 0), job_count)
     try:
-        run.wait_until(lambda: not any(feeder.is_alive() for feeder in run.feeders))
+        while any(feeder.is_alive() for feeder in run.feeders):
+            if run.errors:
+                return False, run.report(f"the queue was not filled: {run.errors[0]}")
+            time.sleep(0.02)
         with redis.from_url(f"redis://{cluster.clients[1]}") as client:
             client.config_set("maxmemory", 1)
         print(next(run.numbers), file=run.producers[0].stdin)
@@ -208,7 +211,9 @@ def passes_full(cluster, commands, job_count):
     finally:
         run.stop()
 
-    refusals = Path(run.log.name).read_text().count("'maxmemory'")
+    refusals = Path(run.log.name).read_text().count("maxmemory")
     is_undisturbed = not refusals and not run.restarts
     report = run.report(f"{refusals} refusals of workers, one more job got {reply[:60]!r}")
-    return reply not in ("ok", "") and is_undisturbed and run.has_lost_nothing(), report
+    # redis-py names only the class of the error that has ended RQ's transaction.
+    is_refused = "maxmemory" in reply or "ExecAbortError" in reply
+    return is_refused and is_undisturbed and run.has_lost_nothing(), report
