@@ -24,14 +24,9 @@ const PARTS: &[&str] = &[
 const ENDINGS: &[&str] = &[
     // Celery.
     "unacked",
-    "unacked_mutex",
     // BullMQ.
     ":stalled-check",
 ];
-
-/// So are the set of Sidekiq's processes, and the keys of each process. Those are named `HOST:PID:NONCE`.
-const SIDEKIQ_PROCESSES: &str = "processes";
-const SIDEKIQ_NONCE_DIGITS: usize = 12;
 
 /// So is each key of RQ, unless it holds waiting jobs and so goes on with one of these.
 const RQ_QUEUES: &[&str] = &["deferred:", "queue:", "rl:", "scheduled:"];
@@ -39,8 +34,11 @@ const RQ_QUEUES: &[&str] = &["deferred:", "queue:", "rl:", "scheduled:"];
 /// No such key is longer.
 const KEY_BYTES_MAX: usize = 1024;
 
-/// The token of a lock, or the name of a queue, is no longer.
+/// The token of a lock, the tag of a task and the name of a queue are no longer.
 const TOKEN_BYTES_MAX: usize = 256;
+
+/// A process of Sidekiq is named `HOST:PID:NONCE`.
+const NONCE_DIGITS: usize = 12;
 
 /// A producer of Sidekiq pushes its job within this many seconds of making it.
 const NEW_JOB_SECONDS: f64 = 0.25;
@@ -54,16 +52,25 @@ pub(crate) fn may_add(
     keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     words: &[impl AsRef<[u8]>],
 ) -> bool {
-    // One task may send any number of others, which must leave room for the books.
-    (reserve >= Reserve::Ample && task_sent_by_celery_task(words).is_some())
-        || (reserve >= Reserve::Low && (are_books(keys) || is_note_of_bullmq(words)))
-        || (reserve >= Reserve::Spent && names_sidekiq_queue(words))
+    let mut keys = keys.into_iter().peekable();
+    let is_of_worker = || {
+        is_note_of_bullmq(words)
+            || is_heartbeat_of_sidekiq(words)
+            || task_sent_by_celery_task(words).is_some()
+    };
+    (keys.peek().is_some() && keys.all(|key| may_add_to(reserve, key.as_ref())))
+        || (reserve != Reserve::Absent && names_sidekiq_queue(words))
+        || (reserve == Reserve::Left && is_of_worker())
 }
 
-/// Whether there are `keys`, and all of them are of the books.
-pub(crate) fn are_books(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> bool {
-    let mut keys = keys.into_iter().peekable();
-    keys.peek().is_some() && keys.all(|key| is_of_books(key.as_ref()))
+/// Whether a full store with this `reserve` takes any write to `key`.
+pub(crate) fn may_add_to(reserve: Reserve, key: &[u8]) -> bool {
+    let is_taken = |key: &str| match reserve {
+        Reserve::Absent => false,
+        Reserve::Spent => is_vital(key),
+        Reserve::Left => is_vital(key) || is_of_books(key),
+    };
+    key.len() <= KEY_BYTES_MAX && str::from_utf8(key).is_ok_and(is_taken)
 }
 
 /// The task that the command pushes for another task: a retry, a child, or the next of a chain.
@@ -85,6 +92,21 @@ fn names_sidekiq_queue(words: &[impl AsRef<[u8]>]) -> bool {
     name.as_ref().eq_ignore_ascii_case(b"sadd")
         && key.as_ref() == b"queues"
         && queue.as_ref().len() <= TOKEN_BYTES_MAX
+}
+
+/// Whether a process of Sidekiq describes itself or its running jobs with this command.
+fn is_heartbeat_of_sidekiq(words: &[impl AsRef<[u8]>]) -> bool {
+    let [name, key, first, ..] = words else { return false };
+    let key = key.as_ref();
+    let first = first.as_ref();
+    let process = match &*name.as_ref().to_ascii_lowercase() {
+        b"sadd" if key == b"processes" => Some(first),
+        b"hset" | b"hmset" if first == b"info" => Some(key),
+        b"hset" => key.strip_suffix(b":work").or(key.strip_suffix(b":workers")),
+        _ => None,
+    };
+    let nonce = process.and_then(|process| process.splitn(3, |byte| *byte == b':').nth(2));
+    nonce.is_some_and(|it| it.len() == NONCE_DIGITS && it.iter().all(u8::is_ascii_hexdigit))
 }
 
 /// Whether the command with these `words` is one by which `BullMQ` renews a lock or describes a queue. Many other
@@ -113,7 +135,9 @@ pub(crate) fn moves_job_on(words: &[impl AsRef<[u8]>]) -> bool {
                 || key.ends_with(b"unacked_index")
         }
         // Celery has popped the task, and drops it if one of these is refused.
-        b"zadd" if key.ends_with(b"unacked_index") => true,
+        b"zadd" if key.ends_with(b"unacked_index") => {
+            words.len() == 4 && element.len() <= TOKEN_BYTES_MAX
+        }
         b"lpush" if is_retry_of_celery(words) => true,
         // Sidekiq removes a due job with one command and pushes it with another, so a refusal would lose it.
         b"lpush" => words.len() == 3 && age().is_some_and(|seconds| seconds > NEW_JOB_SECONDS),
@@ -135,24 +159,14 @@ fn age_of_sidekiq_job(job: &[u8]) -> Option<f64> {
     Some(seconds_after("\"enqueued_at\":")? - seconds_after("\"created_at\":")?)
 }
 
-fn is_of_books(key: &[u8]) -> bool {
-    key.len() <= KEY_BYTES_MAX
-        && str::from_utf8(key).is_ok_and(|key| {
-            let holds_no_jobs = |name: &str| !RQ_QUEUES.iter().any(|it| name.starts_with(it));
-            is_of_sidekiq_process(key)
-                || key.strip_prefix("rq:").is_some_and(holds_no_jobs)
-                || ENDINGS.iter().any(|ending| key.ends_with(ending))
-                || PARTS.iter().any(|part| key.contains(part))
-        })
+/// Without these keys a worker of Celery can neither start nor send a retry. They do not grow with the jobs.
+fn is_vital(key: &str) -> bool {
+    key.contains("_kombu.binding.") || key.ends_with("unacked_mutex")
 }
 
-fn is_of_sidekiq_process(key: &str) -> bool {
-    let is_nonce = |text: &str| {
-        text.len() == SIDEKIQ_NONCE_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit())
-    };
-    let mut parts = key.split(':').skip(1);
-    key == SIDEKIQ_PROCESSES
-        || (parts.next().is_some_and(|pid| pid.parse::<u32>().is_ok())
-            && parts.next().is_some_and(is_nonce)
-            && parts.all(|ending| matches!(ending, "work" | "workers")))
+fn is_of_books(key: &str) -> bool {
+    let holds_no_jobs = |name: &str| !RQ_QUEUES.iter().any(|it| name.starts_with(it));
+    key.strip_prefix("rq:").is_some_and(holds_no_jobs)
+        || ENDINGS.iter().any(|ending| key.ends_with(ending))
+        || PARTS.iter().any(|part| key.contains(part))
 }

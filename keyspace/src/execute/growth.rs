@@ -4,7 +4,7 @@
 //! transaction is refused or executed as a whole, and the last one may take the data beyond the limit.
 
 use crate::bytes::Bytes;
-use crate::commands::bookkeeping::{are_books, moves_job_on};
+use crate::commands::bookkeeping::{may_add_to, moves_job_on};
 use crate::commands::{Context, Group, scripting};
 use crate::keyspace::Keyspace;
 use crate::keyspace::fullness::{Full, Reserve};
@@ -33,7 +33,7 @@ fn lacks_room<B: AsRef<[u8]>>(context: &Context<'_>, op: &Op<B>, full: Full) -> 
         | Op::Set { key, .. }
         | Op::SetExpiring { key, .. }
         | Op::Append { key, .. }
-        | Op::IncrBy { key, .. } => !(full.reserve >= Reserve::Low && are_books([key])),
+        | Op::IncrBy { key, .. } => !may_add_to(full.reserve, key.as_ref()),
         Op::MSet { .. } | Op::MSetNx { .. } => true,
         _ => op.words().is_some_and(|words| command_lacks_room(context, words, full)),
     }

@@ -25,15 +25,13 @@ pub(crate) struct Full {
     pub(crate) reserve: Reserve,
 }
 
-/// How much is left of a full store's reserve.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// Whether a full store has room in its reserve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reserve {
     /// The level has none.
     Absent,
     Spent,
-    /// At most half.
-    Low,
-    Ample,
+    Left,
 }
 
 impl Keyspace {
@@ -80,13 +78,10 @@ impl Keyspace {
             OpError::DisksAreFull => full_since / 2,
             _ => RESERVE_FACTOR * full_since,
         });
-        let reserve = match self.state_bytes().saturating_sub(full_since) {
-            used if used < reserve_bytes / 2 => Reserve::Ample,
-            used if used < reserve_bytes => Reserve::Low,
-            _ => Reserve::Spent,
-        };
+        let has_reserve = self.state_bytes() < full_since + reserve_bytes;
+        let reserve = if has_reserve { Reserve::Left } else { Reserve::Spent };
         let may_be_garbage =
-            reserve != Reserve::Spent && self.has_garbage() && self.state_bytes() / 2 < full_since;
+            has_reserve && self.has_garbage() && self.state_bytes() / 2 < full_since;
         (!may_be_garbage).then_some(Full { error, reserve })
     }
 

@@ -28,6 +28,8 @@ fn a_full_store_takes_the_books_of_workers_until_its_reserve_is_spent() {
         for of_producer in [
             "SET a 1",
             "HSET user:1:meta a 1",
+            "INCR rate:42:202601151230",
+            "SADD processes 7",
             r#"SADD queues q; LPUSH queue:q {"created_at":1800000000000,"enqueued_at":1800000000002}"#,
             r#"LPUSH celery {"parent_id":~null,"delivery_tag":~"1"}"#,
             "HSET rq:job:1 a 1; RPUSH rq:queue:q 1",
@@ -37,7 +39,8 @@ fn a_full_store_takes_the_books_of_workers_until_its_reserve_is_spent() {
         for of_worker in [
             "HSET rq:worker:1 a 1; SADD rq:workers 1",
             "ZREM rq:wip:q 1; RPUSH rq:queue:q 1",
-            "SADD processes a:7:0123456789ab; HSET a:7:0123456789ab beat 1; HSET a:7:0123456789ab:work 1 2",
+            "SADD processes a:7:0123456789ab; HSET a:7:0123456789ab info 1",
+            "HSET a:7:0123456789ab:work 1 2; HSET a:7:0123456789ab:workers 1 2",
             r#"SADD queues q; LPUSH queue:q {"created_at":1800000000.5,"enqueued_at":1800000005.1}"#,
             r#"RPUSH queue:q {"created_at":1800000000.5,"enqueued_at":1800000000.5}"#,
             r#"LPUSH celery {"parent_id":~"7","delivery_tag":~"1"}"#,
@@ -50,10 +53,13 @@ fn a_full_store_takes_the_books_of_workers_until_its_reserve_is_spent() {
 
         store.restart();
         assert!(is_refused(&mut store, "HSET rq:worker:1 a 1"));
+        let child = r#"LPUSH celery {"retries":~0,"parent_id":~"7","delivery_tag":~"1"}"#;
+        assert!(is_refused(&mut store, child));
         for of_taken_job in [
             "ZADD unacked_index 1 tag; HSET unacked tag job",
             r#"LPUSH celery {"retries":~1,"parent_id":~"7","delivery_tag":~"1"}"#,
             r#"ZADD retry 7 {"created_at":1,"enqueued_at":1}"#,
+            "SADD _kombu.binding.celery q; SET unacked_mutex token NX PX 1000",
             "SADD queues q",
         ] {
             assert!(!is_refused(&mut store, of_taken_job), "{of_taken_job}");
@@ -73,16 +79,4 @@ fn a_deleted_collection_stops_counting_at_once() {
     store.send("DEL queue");
     assert!(!is_refused(&mut store, "SET a 1"));
     assert!(store.keyspace.has_garbage());
-}
-
-#[test]
-fn tasks_that_send_tasks_leave_room_for_the_books() {
-    let mut store = TestStore::new();
-    store.check("CONFIG SET maxmemory 1000; SETRANGE too-much 2000 x");
-
-    let body = "b".repeat(10_000);
-    let child = format!(r#"LPUSH q {{"retries":~0,"parent_id":~"7","delivery_tag":~"{body}"}}"#);
-    let taken = (0..1000).take_while(|_| !is_refused(&mut store, &child)).count();
-    assert!((1..1000).contains(&taken), "{taken}");
-    assert!(!is_refused(&mut store, "SADD _kombu.binding.celery q"));
 }
