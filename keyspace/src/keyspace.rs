@@ -254,7 +254,7 @@ impl Keyspace {
     }
 
     /// Puts the collection with this number, which was at `key`, on the garbage list.
-    fn discard_chunks(&mut self, key: &Key, number: u64) {
+    pub(crate) fn discard_chunks(&mut self, key: &Key, number: u64) {
         let garbage = Garbage::new(CollectionId::at(key, number));
         self.write_own(&garbage.key(), Some(garbage.value()));
     }

@@ -28,6 +28,8 @@ pub(crate) struct Chunks<'a> {
     pub(super) changes: Changes,
     /// The stored chunks that go on the garbage list.
     pub(super) cut_off: Vec<u64>,
+    /// The collection's earlier number, if all chunks that were stored under it go on the garbage list.
+    pub(super) abandoned: Option<u64>,
 }
 
 impl<'a> Chunks<'a> {
@@ -39,6 +41,7 @@ impl<'a> Chunks<'a> {
             first_new: header.next_chunk,
             changes: Changes::new(),
             cut_off: Vec::new(),
+            abandoned: None,
         }
     }
 
@@ -103,6 +106,12 @@ impl<'a> Chunks<'a> {
             self.budget().count(Work::NewElement { len: sizes::NUMBER_BYTES });
             self.cut_off.push(chunk);
         }
+    }
+
+    /// Gives up all chunks without reading them. The caller must replace every tree of the collection.
+    pub(crate) fn abandon(&mut self) {
+        let abandoned = self.abandoned.or(Some(self.header.number).filter(|number| *number > 0));
+        *self = Self { abandoned, ..Self::new(self.data, self.key.clone(), Header::default()) };
     }
 
     fn key_of(&self, chunk: u64) -> Key {

@@ -54,6 +54,7 @@ pub(crate) struct Closed {
     pub(super) body: Option<Vec<u8>>,
     pub(super) changes: Changes,
     pub(super) cut_off: Vec<u64>,
+    pub(super) abandoned: Option<u64>,
 }
 
 impl<'a, B: Body<'a>> Collection<'a, B> {
@@ -91,7 +92,16 @@ impl<'a, B: Body<'a>> Collection<'a, B> {
             self.body.write(&mut body);
             body
         });
-        let Chunks { key, header, changes, cut_off, .. } = self.chunks;
-        Closed { key, kind: B::KIND, origin: self.origin, header, body, changes, cut_off }
+        let Chunks { key, header, changes, cut_off, abandoned, .. } = self.chunks;
+        Closed {
+            key,
+            kind: B::KIND,
+            origin: self.origin,
+            header,
+            body,
+            changes,
+            cut_off,
+            abandoned,
+        }
     }
 }

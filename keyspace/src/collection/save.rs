@@ -28,10 +28,14 @@ impl Database<'_> {
     /// `event` names the keyspace notification, such as `lpush`. A collection that is gone deletes its
     /// key, which adds the notification `del`. As in Redis, a command saves only what it has changed.
     pub(crate) fn save(&mut self, closed: Closed, event: impl Into<Option<&'static str>>) {
-        let Closed { key, kind, origin, header, body, changes, cut_off } = closed;
+        let Closed { key, kind, origin, header, body, changes, cut_off, abandoned } = closed;
         let is_stored = matches!(origin, Origin::Stored { .. });
         if let Some(body) = &body {
             self.write_collection(&key, kind, origin, (header, body), changes);
+            if let Some(number) = abandoned {
+                self.budget.count(Work::Write { len: 0 });
+                self.keyspace_mut().discard_chunks(&key, number);
+            }
             for garbage in Garbage::cut_from(CollectionId::at(&key, header.number), cut_off) {
                 self.budget.count(Work::Write { len: 0 });
                 self.keyspace_mut().write_own(&garbage.key(), Some(garbage.value()));

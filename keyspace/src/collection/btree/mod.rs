@@ -159,6 +159,28 @@ impl BTree<'_> {
         Iter::new(self.root(), chunks, ranks.start..ranks.end.min(self.len))
     }
 
+    /// Copies the elements from the rank `first` on, unless the command would then have spent over `bytes_max`.
+    pub(crate) fn copy_tail(
+        &self,
+        chunks: &Chunks<'_>,
+        first: usize,
+        bytes_max: usize,
+    ) -> Result<Option<Builder>, OpError> {
+        let budget = chunks.budget();
+        let mut copy = Builder::default();
+        for element in self.range(chunks, first..self.len) {
+            let element = element?;
+            // A builder is charged twice for each element, and refuses one from a time of higher limits.
+            if budget.spent().bytes + 2 * element.len() > bytes_max
+                || element.len() > budget.limits.element_bytes()
+            {
+                return Ok(None);
+            }
+            copy.push(chunks, element)?;
+        }
+        Ok(Some(copy))
+    }
+
     /// All elements.
     pub(crate) fn iter<'s>(&'s self, chunks: &'s Chunks<'_>) -> Iter<'s> {
         self.range(chunks, 0..self.len)

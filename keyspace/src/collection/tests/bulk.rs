@@ -3,6 +3,7 @@
 use fastrand::Rng;
 
 use super::TestStore;
+use crate::key::Key;
 
 /// A leaf of a sorted tree holds only one or two of these, so a few thousand make a tree of three levels.
 fn element(number: usize) -> String {
@@ -66,4 +67,31 @@ fn a_long_trim_leaves_its_chunks_to_later_entries() {
 
     store.check("RENAME stream elsewhere; XLEN elsewhere => +OK :30");
     assert!(store.chunk_count() < 40);
+}
+
+#[test]
+fn a_trim_that_copies_the_rest_keeps_entries_groups_and_expiry() {
+    let number_of = |store: &TestStore| {
+        store.keyspace.get(&Key::new(0, b"s", None)).unwrap().collection_number()
+    };
+    for (trim, first) in
+        [("XADD s MAXLEN 150 12001 f v", 11_852), ("XADD s 12001 f v; XTRIM s MINID 11990", 11_990)]
+    {
+        let mut store = TestStore::new();
+        for id in 1..=12_000 {
+            store.send(&format!("XADD s {id} f {id}"));
+        }
+        store.check("XGROUP CREATE s g 11900; XREADGROUP GROUP g c STREAMS s >; EXPIRE s 1000");
+        let reads = [&format!("XRANGE s {first} 12000"), "XPENDING s g", "PEXPIRETIME s"];
+        let before = reads.map(|read| store.send(read));
+        let number = number_of(&store);
+
+        store.check(trim);
+        assert_ne!(number_of(&store), number);
+        store.restart();
+        assert_eq!(reads.map(|read| store.send(read)), before);
+        assert_eq!(store.send("XLEN s"), format!(":{}", 12_002 - first));
+        store.check("XACK s g 11901 11950 12000; XDEL s 12001 => :3 :1");
+        assert!(store.chunk_count() < 40);
+    }
 }

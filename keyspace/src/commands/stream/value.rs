@@ -24,6 +24,15 @@ pub(super) const STREAM: DataCommand =
 /// The length of a field or a value takes at most this many bytes.
 const LENGTH_BYTES_MAX: usize = 5;
 
+/// A trim copies the rest of its stream if it removes at least this many entries,
+const COPYING_TRIM_LEN_MIN: usize = 10_000;
+
+/// and this many for each one that stays,
+const REMOVED_PER_COPIED: usize = 32;
+
+/// and the copy takes no more memory than this.
+const COPY_BYTES_MAX: usize = 16 << 20;
+
 /// An open stream.
 pub(crate) type Stream<'a> = Collection<'a, StreamBody<'a>>;
 
@@ -193,8 +202,29 @@ impl Stream<'_> {
     }
 
     /// Removes the oldest `count` entries.
+    ///
+    /// A cut reads every branch above them, which takes seconds for gigabytes on a disk. So a short rest is copied
+    /// instead, and the whole old stream becomes garbage.
     pub(super) fn trim(&mut self, count: usize) -> Result<(), OpError> {
-        self.body.entries.remove_range(&mut self.chunks, 0..count)
+        let chunks = &mut self.chunks;
+        let StreamBody { entries, groups, .. } = &mut self.body;
+        let rest_len = entries.len().saturating_sub(count) + groups.len();
+        let budget = chunks.budget();
+        let bytes_before = budget.spent().bytes;
+        if budget.rules.works_in_bulk
+            && count >= COPYING_TRIM_LEN_MIN.max(REMOVED_PER_COPIED * rest_len)
+            && let Some(kept_entries) = entries.copy_tail(chunks, count, COPY_BYTES_MAX)?
+            && let Some(kept_groups) = groups.copy_tail(chunks, 0, COPY_BYTES_MAX)?
+        {
+            chunks.abandon();
+            *entries = kept_entries.finish(chunks)?;
+            *groups = kept_groups.finish(chunks)?;
+            return Ok(());
+        }
+
+        // A copy that was given up holds no memory.
+        budget.release(budget.spent().bytes - bytes_before);
+        entries.remove_range(chunks, 0..count)
     }
 
     /// An array of some of the stream's entries, which is charged.
