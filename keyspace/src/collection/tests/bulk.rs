@@ -74,9 +74,11 @@ fn a_trim_that_copies_the_rest_keeps_entries_groups_and_expiry() {
     let number_of = |store: &TestStore| {
         store.keyspace.get(&Key::new(0, b"s", None)).unwrap().collection_number()
     };
-    for (trim, first) in
-        [("XADD s MAXLEN 150 12001 f v", 11_852), ("XADD s 12001 f v; XTRIM s MINID 11990", 11_990)]
-    {
+    for (trim, first) in [
+        ("XADD s MAXLEN 150 12001 f v", 11_852),
+        ("XADD s 12001 f v; XTRIM s MINID 1000; XTRIM s MINID 11990", 11_990),
+        ("XADD s MAXLEN 0 12001 f v", 12_002),
+    ] {
         let mut store = TestStore::new();
         for id in 1..=12_000 {
             store.send(&format!("XADD s {id} f {id}"));
@@ -86,12 +88,14 @@ fn a_trim_that_copies_the_rest_keeps_entries_groups_and_expiry() {
         let before = reads.map(|read| store.send(read));
         let number = number_of(&store);
 
-        store.check(trim);
+        for command in trim.split(';') {
+            store.send(command);
+        }
         assert_ne!(number_of(&store), number);
         store.restart();
         assert_eq!(reads.map(|read| store.send(read)), before);
         assert_eq!(store.send("XLEN s"), format!(":{}", 12_002 - first));
-        store.check("XACK s g 11901 11950 12000; XDEL s 12001 => :3 :1");
+        store.check("XACK s g 11901 11950 12000; XADD s 13000 f v => :3 $7 13000-0");
         assert!(store.chunk_count() < 40);
     }
 }
