@@ -64,7 +64,7 @@ fn a_full_store_takes_the_books_of_workers_until_its_reserve_is_spent() {
         ] {
             assert!(!is_refused(&mut store, of_taken_job), "{of_taken_job}");
         }
-        store.check("DEL far-too-much celery-task-meta-1; SET a 1");
+        store.check("DEL far-too-much celery-task-meta-1 celery queue:q retry unacked; SET a 1");
     }
 }
 
