@@ -7,6 +7,8 @@
 //! The writes of a command stay in memory until a snapshot holds them. So an applier may *keep* the
 //! permit after its work, until its snapshot is written.
 //!
+//! A long reply stays in memory until the network has carried it. So the next work also waits for such [`Transfer`]s.
+//!
 //! A thread that has the permit must not wait for a thread that may ask for it.
 
 use std::cell::Cell;
@@ -19,6 +21,12 @@ use parking_lot::{Condvar, Mutex};
 
 /// A kept permit passes on after this time, because the snapshot may never be written.
 const KEEP_MAX: Duration = Duration::from_secs(30);
+
+/// Work waits for a transfer for this long at most, because the other side may hang.
+const TRANSFER_MAX: Duration = Duration::from_secs(1);
+
+/// A shorter message is no transfer. The entries of a log are shorter.
+pub const TRANSFER_BYTES_MIN: usize = 16 << 20;
 
 static PERMIT: Permit = Permit::new();
 
@@ -66,6 +74,29 @@ impl Drop for Scope {
     }
 }
 
+/// A long message that is being sent or received, until this value is dropped.
+pub struct Transfer {
+    permit: &'static Permit,
+    deadline: Instant,
+}
+
+impl Transfer {
+    /// The transfer of a message of `bytes`, if that is long. Never waits.
+    pub fn of(bytes: usize) -> Option<Self> {
+        (bytes >= TRANSFER_BYTES_MIN).then(|| PERMIT.begin_transfer(Instant::now() + TRANSFER_MAX))
+    }
+}
+
+impl Drop for Transfer {
+    fn drop(&mut self) {
+        let mut state = self.permit.state.lock();
+        if let Some(nth) = state.transfers.iter().position(|deadline| *deadline == self.deadline) {
+            state.transfers.swap_remove(nth);
+        }
+        self.permit.changed.notify_all();
+    }
+}
+
 /// Sets how much memory this thread's work may take without the permit. By default there is no limit.
 pub fn set_free_bytes(bytes: usize) {
     FREE_BYTES.set(Some(bytes));
@@ -97,12 +128,13 @@ pub fn finish(keeps: impl FnOnce(bool) -> bool) {
 fn take() {
     if STAGE.replace(Stage::Working) != Stage::Working {
         PERMIT.take(thread::current().id());
+        PERMIT.wait_for_transfers(Instant::now() + TRANSFER_MAX);
     }
 }
 
 struct Permit {
     state: Mutex<State>,
-    /// Predicate: the holder, or the first thread that waits, has changed.
+    /// Predicate: the holder, or the first thread that waits, has changed; or a transfer has ended.
     changed: Condvar,
 }
 
@@ -110,6 +142,8 @@ struct State {
     holder: Option<Holder>,
     /// Oldest first.
     waiting: VecDeque<ThreadId>,
+    /// The deadline of each transfer.
+    transfers: Vec<Instant>,
 }
 
 #[derive(Clone, Copy)]
@@ -122,7 +156,8 @@ struct Holder {
 
 impl Permit {
     const fn new() -> Self {
-        let state = Mutex::new(State { holder: None, waiting: VecDeque::new() });
+        let state =
+            Mutex::new(State { holder: None, waiting: VecDeque::new(), transfers: Vec::new() });
         Self { state, changed: Condvar::new() }
     }
 
@@ -151,6 +186,21 @@ impl Permit {
         state.holder = Some(Holder { thread: me, is_working: true, kept_until: None });
     }
 
+    fn begin_transfer(&'static self, deadline: Instant) -> Transfer {
+        self.state.lock().transfers.push(deadline);
+        Transfer { permit: self, deadline }
+    }
+
+    /// Waits until all transfers have ended or are overdue, but not beyond `limit`.
+    fn wait_for_transfers(&self, limit: Instant) {
+        let mut state = self.state.lock();
+        while let Some(until) = state.transfers.iter().max().map(|latest| limit.min(*latest))
+            && Instant::now() < until
+        {
+            self.changed.wait_until(&mut state, until);
+        }
+    }
+
     /// Returns whether the thread `me` still has the permit.
     fn finish(&self, me: ThreadId, keep_max: Duration, keeps: impl FnOnce(bool) -> bool) -> bool {
         let mut state = self.state.lock();
@@ -174,6 +224,25 @@ mod tests {
 
     fn has_permit() -> bool {
         PERMIT.state.lock().holder.is_some_and(|holder| holder.thread == thread::current().id())
+    }
+
+    #[test]
+    fn work_waits_until_a_transfer_ends_or_is_overdue() {
+        static OWN: Permit = Permit::new();
+
+        let soon = Instant::now() + Duration::from_millis(50);
+        let late = soon + Duration::from_secs(60);
+        let _hung = OWN.begin_transfer(soon);
+        OWN.wait_for_transfers(late);
+        assert!(Instant::now() >= soon);
+
+        let transfer = OWN.begin_transfer(late);
+        thread::scope(|scope| {
+            scope.spawn(|| drop(transfer));
+            OWN.wait_for_transfers(late);
+            assert_eq!(OWN.state.lock().transfers, [soon]);
+        });
+        assert!(Instant::now() < late);
     }
 
     #[test]

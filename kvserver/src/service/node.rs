@@ -12,6 +12,7 @@ use oarlock_keyspace::{Answer, Batch, Level, OpError, SizeLimits};
 use oarlock_raft::{PeerId, Raft, ReadError, Replicated, SubmitError};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{Completion, End, promise};
+use oarlock_sync::large_work::TRANSFER_BYTES_MIN;
 use parking_lot::Mutex;
 
 use crate::listeners::Listeners;
@@ -42,6 +43,10 @@ const CLERK_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// How long the first requests of a level wait for the limits that come with it.
 const FIRST_LIMITS_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// A reply takes twice its length while it is decoded. So a process decodes one long reply at a time, however many
+/// leaders send it one. The reply's callback decodes it further, and so runs under this lock too.
+static LONG_DECODING: Mutex<()> = Mutex::new(());
 
 /// Where a request goes.
 pub(crate) enum Route {
@@ -437,7 +442,11 @@ impl Node {
             Ok(args) if level >= Upkeep::LEVEL => (KV_LONG_REQUEST, args),
             _ => return done(Some(KvReply::TooLarge)),
         };
-        let done = |reply: Option<Vec<u8>>| done(reply.and_then(|bytes| decode(&bytes)));
+        let done = |reply: Option<Vec<u8>>| {
+            let is_long = reply.as_ref().is_some_and(|bytes| bytes.len() >= TRANSFER_BYTES_MIN);
+            let _alone = is_long.then(|| LONG_DECODING.lock());
+            done(reply.and_then(|bytes| decode(&bytes)));
+        };
         end.start(method, args, Completion::new(done).patient());
     }
 

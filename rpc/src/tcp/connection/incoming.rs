@@ -7,6 +7,8 @@ use std::io::{self, ErrorKind, Read};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use oarlock_sync::large_work::{TRANSFER_BYTES_MIN, Transfer};
+
 use crate::tcp::connection::outgoing::Outgoing;
 use crate::tcp::encryption::halves::Opener;
 use crate::tcp::encryption::records::CLEAR_LEN_MAX;
@@ -90,7 +92,14 @@ pub(crate) fn read_frames(
         return e.into();
     }
 
+    let mut transfer = None;
     loop {
+        // Only a server's frames count: any caller could claim a length, and send nothing.
+        let reply_len = incoming
+            .next_len()
+            .filter(|len| remote == Remote::Server && *len >= TRANSFER_BYTES_MIN);
+        transfer = reply_len.and_then(|len| transfer.or_else(|| Transfer::of(len)));
+
         match incoming.fill(&mut source) {
             Ok(0) => return ReadError::Closed,
             Ok(_) => {}
@@ -112,7 +121,7 @@ pub(crate) fn read_frames(
                 return ReadError::ClientLimit;
             }
             match handle_batch(&mut incoming, out, &mut on_frame) {
-                Ok(true) => {}
+                Ok(true) => transfer = None,
                 Ok(false) => break,
                 Err(e) => return e,
             }
@@ -226,7 +235,9 @@ impl Incoming {
             // Double the buffer, but not beyond what the frame needs, if its length is known.
             let claimed = self.next_len();
             let needed = claimed.map_or(usize::MAX, |len| len.max(self.end) + CLEAR_LEN_MAX);
-            self.buffer.resize(needed.min(2 * self.buffer.len()), 0);
+            let len = needed.min(2 * self.buffer.len());
+            self.buffer.reserve_exact(len - self.buffer.len());
+            self.buffer.resize(len, 0);
         }
     }
 }
@@ -283,6 +294,7 @@ mod tests {
                 };
                 assert_eq!(call_id, found.len() as u64);
                 assert!(payload.iter().all(|&byte| byte == call_id as u8));
+                assert!(payload.capacity() <= payload.len() + BUFFER_LEN_KEPT / 2);
                 found.push(payload.len());
             }
             if incoming.fill(&mut source).unwrap() == 0 {

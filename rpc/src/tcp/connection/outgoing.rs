@@ -11,6 +11,7 @@ use std::io::{self, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 
+use oarlock_sync::large_work::{TRANSFER_BYTES_MIN, Transfer};
 use oarlock_sync::threads::Thread;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
@@ -50,6 +51,8 @@ struct State {
     unsent: usize,
     /// The length of one frame that alone exceeds the limit of unsent bytes, and so does not count for it.
     exempt: usize,
+    /// Present while a long frame is unsent.
+    transfer: Option<Transfer>,
     closed: bool,
 }
 
@@ -58,8 +61,14 @@ impl Outgoing {
     /// encrypts them if there is a `sealer`.
     pub(crate) fn new(stream: TcpStream, sealer: Option<Sealer>, unsent_max: usize) -> Self {
         let buffer = Some(WriteBuffer::new(sealer));
-        let state =
-            Mutex::new(State { queue: Vec::new(), buffer, unsent: 0, exempt: 0, closed: false });
+        let state = Mutex::new(State {
+            queue: Vec::new(),
+            buffer,
+            unsent: 0,
+            exempt: 0,
+            transfer: None,
+            closed: false,
+        });
         Self { stream, unsent_max, state, work: Condvar::new(), room: Condvar::new() }
     }
 
@@ -91,6 +100,9 @@ impl Outgoing {
         let is_idle =
             state.queue.is_empty() && state.buffer.as_ref().is_some_and(WriteBuffer::is_empty);
         state.unsent += frame.len();
+        if let Some(transfer) = Transfer::of(frame.len()) {
+            state.transfer = Some(transfer);
+        }
         if state.queue.is_empty() && frame.len() > state.queue.capacity() {
             state.queue = frame;
         } else {
@@ -131,6 +143,7 @@ impl Outgoing {
         let mut state = self.state.lock();
         if !std::mem::replace(&mut state.closed, true) {
             let unsent = std::mem::take(&mut state.queue);
+            state.transfer = None;
             self.work.notify_all();
             self.room.notify_all();
             drop(state);
@@ -189,7 +202,11 @@ impl Outgoing {
                 self.work.wait(&mut state);
                 continue;
             };
+            let was_sent = buffer.is_empty();
             let has_work = buffer.refill(&mut state.queue);
+            if was_sent && state.unsent < TRANSFER_BYTES_MIN {
+                state.transfer = None;
+            }
             let written = if has_work {
                 self.write_once(&mut state, &mut buffer, |bytes| (&self.stream).write(bytes))
             } else {
