@@ -16,7 +16,9 @@ use super::upkeep::Upkeep;
 use crate::machine::{ApplyResult, KvMachine};
 use crate::sessions::table::ClientId;
 
-const PIECE_BYTES: usize = 2 << 20;
+/// A heartbeat waits while a piece is copied, and each election begins the request anew. So a piece must pass
+/// quickly even at a node that gets little processor time.
+const PIECE_BYTES: usize = 256 << 10;
 
 /// Takes the result of the last piece, or why an earlier one has failed.
 type Done = Box<dyn FnOnce(Result<Result<ApplyResult, SubmitError>, KvReply>) + Send>;
