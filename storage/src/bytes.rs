@@ -20,6 +20,18 @@ pub trait SnapshotBytes: Send + Sync {
     fn is_mapped(&self) -> bool {
         false
     }
+
+    /// Says that most reads in `range` will be short and far apart, so that reading ahead is wasted.
+    #[doc(hidden)]
+    fn expect_lookups(&self, range: Range<usize>) {
+        let _ = range;
+    }
+
+    /// Says that the bytes in `range` will be read soon.
+    #[doc(hidden)]
+    fn prefetch(&self, range: Range<usize>) {
+        let _ = range;
+    }
 }
 
 impl SnapshotBytes for Vec<u8> {

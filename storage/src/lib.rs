@@ -52,6 +52,7 @@ mod fs;
 pub mod inspect;
 mod log_shape;
 mod memory;
+mod merge;
 mod payload;
 mod persister;
 mod snapshot;
@@ -72,6 +73,8 @@ pub use fs::simulation::disk::{Fault as SimFault, SimFs, Unmade as SimUnmade};
 #[cfg(any(test, feature = "power-cut"))]
 pub use fs::simulation::power_cut::PowerCut;
 pub use memory::{MemoryPersister, MemoryRoom};
+#[doc(hidden)]
+pub use merge::{PartMerge, PartWriter};
 pub use payload::Payload;
 #[doc(hidden)]
 pub use persister::Scrubber;

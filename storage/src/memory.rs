@@ -1,13 +1,15 @@
 //! A persister in memory, for simulations and the lab suites. A test simulates a crash by starting
 //! a new peer from a copy of the state.
 
+use std::io::{self, Write};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use crate::log_shape::LogShape;
+use crate::snapshot::PartId;
 use crate::{
-    Batch, Entry, Part, Persister, Recovered, Snapshot, SnapshotMeta, SnapshotStage,
+    Batch, Entry, Part, PartWriter, Persister, Recovered, Snapshot, SnapshotMeta, SnapshotStage,
     SnapshotWriter, StagedSnapshot, StorageError, StorageId,
 };
 
@@ -126,7 +128,7 @@ impl Persister for MemoryPersister {
         if has_room || batch.entries.is_empty() {
             return Ok(());
         }
-        let source = std::io::ErrorKind::StorageFull.into();
+        let source = io::ErrorKind::StorageFull.into();
         Err(StorageError::NoSpace { operation: "append to", path: "memory".into(), source })
     }
 
@@ -147,12 +149,15 @@ impl Persister for MemoryPersister {
         let snapshot = Snapshot::on(&written.below, staged.meta, Arc::new(written.content));
         let mut state = self.state.lock();
         let current = state.snapshot.as_ref().map_or(&[][..], Snapshot::parts);
-        let shared_parts = written.below.iter().zip(current).filter(|(below, now)| below.is(now));
-        assert_eq!(
-            shared_parts.count(),
-            written.below.len(),
-            "reused parts are of the current snapshot"
-        );
+        let mut rest = current.iter();
+        let is_next = |below: &Part| {
+            if below.id().is_merged() {
+                rest.any(|now| now.last_included == below.last_included)
+            } else {
+                rest.next().is_some_and(|now| below.is(now))
+            }
+        };
+        assert!(written.below.iter().all(is_next), "reused parts are of the current snapshot");
 
         // Check everything first, so that an invalid call changes nothing before it panics.
         state.shape.check(batch);
@@ -164,6 +169,10 @@ impl Persister for MemoryPersister {
 
     fn raft_state_bytes(&self) -> u64 {
         self.state.lock().shape.raft_state_bytes()
+    }
+
+    fn writes_instantly(&self) -> bool {
+        true
     }
 
     fn is_instant(&self) -> bool {
@@ -191,6 +200,35 @@ impl SnapshotStage for MemoryStage {
     ) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         let written = StagedContent { below: below.to_vec(), content: Vec::new() };
         Ok(Box::new(MemoryWriter { meta, written }))
+    }
+
+    fn begin_merged(&self, last: &Part) -> Result<Option<Box<dyn PartWriter>>, StorageError> {
+        Ok(Some(Box::new(MergedContent { id: last.id().after_merge(), content: Vec::new() })))
+    }
+}
+
+struct MergedContent {
+    id: PartId,
+    content: Vec<u8>,
+}
+
+impl Write for MergedContent {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.content.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl PartWriter for MergedContent {
+    fn len_bytes(&self) -> u64 {
+        self.content.len() as u64
+    }
+
+    fn finish_part(self: Box<Self>) -> Result<Part, StorageError> {
+        Ok(Part::of(self.id, Arc::new(self.content)))
     }
 }
 

@@ -3,9 +3,11 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::{Entry, HardState, Part, Payload, Snapshot, SnapshotMeta, StorageError, StorageId};
+use crate::{
+    Entry, HardState, Part, PartWriter, Payload, Snapshot, SnapshotMeta, StorageError, StorageId,
+};
 
-/// A peer's durable state. One thread owns and changes it: the log writer.
+/// A peer's durable state. One thread at a time changes it, usually the log writer.
 ///
 /// Both implementations guarantee:
 /// 1. When [`persist`](Self::persist) or [`save_state_and_snapshot`](Self::save_state_and_snapshot)
@@ -81,6 +83,13 @@ pub trait Persister: Send {
         0
     }
 
+    /// Whether [`persist`](Self::persist) never waits, as in memory. A peer then appends entries under its
+    /// lock, on whichever thread has them. The default is no.
+    #[doc(hidden)]
+    fn writes_instantly(&self) -> bool {
+        false
+    }
+
     /// Has no effect, and is kept for persisters that implement it.
     fn is_instant(&self) -> bool {
         false
@@ -137,12 +146,27 @@ pub trait SnapshotStage: Send + Sync {
     /// Begins a snapshot of `meta` that reuses the parts `below`. The bytes written become its last
     /// part.
     ///
-    /// `below` must be empty, or a prefix of the current snapshot's parts.
+    /// `below` must be empty, or a prefix of the current snapshot's parts. A merged part may stand for
+    /// those that it was made of.
     fn begin(
         &self,
         meta: SnapshotMeta,
         below: &[Part],
     ) -> Result<Box<dyn SnapshotWriter>, StorageError>;
+
+    /// Begins a part that is to replace `last` and some parts before it. The default is `None`, for a
+    /// persister that stores no merged parts.
+    #[doc(hidden)]
+    fn begin_merged(&self, last: &Part) -> Result<Option<Box<dyn PartWriter>>, StorageError> {
+        let _ = last;
+        Ok(None)
+    }
+
+    /// The free space of the disk. The default is `None`, for unknown.
+    #[doc(hidden)]
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
 
     /// Writes a whole snapshot from memory.
     fn write_all(

@@ -2,8 +2,10 @@
 //!
 //! A snapshot's content has one or more parts. Only the last part is written for this snapshot; the
 //! others are shared with an earlier one. A state machine that changes little of a large state thus
-//! need not write all of it again.
+//! need not write all of it again. Consecutive parts can be *merged* into one, which takes their place
+//! in a later snapshot.
 
+use std::any::Any;
 use std::borrow::Cow;
 use std::fmt;
 use std::ops::{Deref, Range};
@@ -21,19 +23,67 @@ pub struct SnapshotMeta {
     pub configuration: Arc<[u8]>,
 }
 
+/// Tells the parts of one persister apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PartId {
+    pub(crate) last_included: EntryId,
+    /// How often the part that was written for that entry has been merged with earlier ones.
+    pub(crate) merges: u32,
+}
+
+impl PartId {
+    /// The id of the result of a merge that ends with this part.
+    pub(crate) fn after_merge(self) -> Self {
+        Self { merges: self.merges + 1, ..self }
+    }
+
+    pub(crate) fn is_merged(self) -> bool {
+        self.merges > 0
+    }
+}
+
+impl From<EntryId> for PartId {
+    fn from(last_included: EntryId) -> Self {
+        Self { last_included, merges: 0 }
+    }
+}
+
 /// A part of a snapshot's content. Clones share the bytes, which stay readable even after the
 /// snapshot is removed.
 #[derive(Clone)]
 pub struct Part {
     /// The last entry of the snapshot for which this part was written.
     pub last_included: EntryId,
+    merges: u32,
     content: Arc<dyn SnapshotBytes>,
+    /// What the persister needs to publish a part that was merged since it was opened.
+    pub(crate) handle: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 impl Part {
     /// The part that was written for the snapshot up to `last_included`.
     pub fn new(last_included: EntryId, content: Arc<dyn SnapshotBytes>) -> Self {
-        Self { last_included, content }
+        Self::of(last_included.into(), content)
+    }
+
+    pub(crate) fn of(id: PartId, content: Arc<dyn SnapshotBytes>) -> Self {
+        Self { last_included: id.last_included, merges: id.merges, content, handle: None }
+    }
+
+    pub(crate) fn id(&self) -> PartId {
+        PartId { last_included: self.last_included, merges: self.merges }
+    }
+
+    /// See [`SnapshotBytes::expect_lookups`].
+    #[doc(hidden)]
+    pub fn expect_lookups(&self, range: Range<usize>) {
+        self.content.expect_lookups(range);
+    }
+
+    /// See [`SnapshotBytes::prefetch`].
+    #[doc(hidden)]
+    pub fn prefetch(&self, range: Range<usize>) {
+        self.content.prefetch(range);
     }
 
     /// Verifies the checksums of the bytes in `range`, reading up to 64 KiB more on either side.

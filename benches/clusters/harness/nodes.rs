@@ -1,14 +1,12 @@
 //! Starts, stops and observes a cluster of processes on this machine.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::{DirEntry, Metadata};
-use std::iter;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use oarlock::storage::inspect::inspect_snapshot;
+use oarlock::storage::inspect::newest_snapshot_bytes;
 use oarlock_processes::{Addrs, Cluster, Polling, Process, Signal, free_ports, loopback};
 
 use super::delay_proxy::DelayProxy;
@@ -288,7 +286,10 @@ impl Nodes {
 
     /// The size of the newest snapshots of an Oarlock node's replicas. The node must be idle.
     pub(crate) fn snapshot_bytes(&self, node: usize) -> u64 {
-        self.replica_dirs(node).iter().map(|dir| newest_snapshot_bytes(dir)).sum()
+        self.replica_dirs(node)
+            .iter()
+            .map(|dir| newest_snapshot_bytes(dir).expect("a snapshot"))
+            .sum()
     }
 
     /// The size of all files of an Oarlock node.
@@ -343,23 +344,6 @@ impl Nodes {
 /// The peer ports of the first `size` nodes.
 fn peer_ports(cluster: &Cluster, size: usize) -> Vec<u16> {
     (1..=size).map(|id| cluster.addrs(id).peer.port()).collect()
-}
-
-/// The size of the newest snapshot in `dir`: of its file, and of the files that it builds on.
-fn newest_snapshot_bytes(dir: &Path) -> u64 {
-    let mut files = BTreeMap::new();
-    for file in snapshot_files(dir) {
-        // The node may be removing an old file.
-        if let Ok(report) = inspect_snapshot(&file.path())
-            && let (Some(last), Ok(metadata)) = (report.last_included, file.metadata())
-        {
-            files.insert(last.index, (metadata.len(), report.below));
-        }
-    }
-
-    let newest = files.values().next_back();
-    let chain = iter::successors(newest, |(_, below)| below.map(|id| &files[&id.index]));
-    chain.map(|(bytes, _)| bytes).sum()
 }
 
 fn snapshot_files(dir: &Path) -> Vec<DirEntry> {

@@ -131,7 +131,9 @@ pub(crate) fn check_nothing_is_lost(files: &Files) -> Result<(), StorageError> {
         let is_blank = match name.as_str() {
             vote::VOTE => vote::read(files)?.is_none(),
             name if name == segment::name(1) => is_blank_segment(files, name)?,
-            name if segment::number_of(name).is_some() || snapshot::id_of(name).is_some() => false,
+            name if segment::number_of(name).is_some() || snapshot::part_id_of(name).is_some() => {
+                false
+            }
             _ => return Err(files.foreign("", format!("holds {name}, which is not Oarlock's"))),
         };
         if !is_blank {

@@ -45,6 +45,11 @@ impl Files {
         self.fs.block_bytes() as u64
     }
 
+    /// The free space of the disk, if it is known.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        self.fs.free_bytes(self.dir())
+    }
+
     /// `bytes`, rounded up to whole blocks.
     pub(crate) fn whole_blocks(&self, bytes: u64) -> u64 {
         bytes.next_multiple_of(self.block_bytes())

@@ -28,8 +28,9 @@ use parking_lot::Mutex;
 use crate::format::{Changes, LogState, Mark, extent_of};
 use crate::fs::{Fs, RealFs};
 use crate::log_shape::LogShape;
+use crate::snapshot::PartId;
 use crate::{
-    Batch, EntryId, Identity, Persister, Recovered, Scrubber, Snapshot, SnapshotStage,
+    Batch, EntryId, Identity, Part, Persister, Recovered, Scrubber, Snapshot, SnapshotStage,
     StagedSnapshot, StorageError, StorageId,
 };
 use directory::DirectoryAnchor;
@@ -248,7 +249,7 @@ impl DiskPersister {
         let (below, staged_bytes) = snapshot::extent_of(staged);
         let mut freed_bytes = 0;
         for id in self.files_of.get(&current.last_included).into_iter().flatten().flatten() {
-            if !below.iter().any(|part| part.last_included == *id)
+            if !below.contains(id)
                 && let Some(file) = self.files.open_existing(&snapshot::name(*id))?
             {
                 freed_bytes += file.len()?;
@@ -267,8 +268,9 @@ impl DiskPersister {
         self.needed.lock().snapshots =
             self.files_of.values().flatten().flatten().copied().collect();
 
-        let is_obsolete =
-            |name: &String| snapshot::id_of(name).is_some_and(|id| !is_kept(&self.files_of, id));
+        let is_obsolete = |name: &String| {
+            snapshot::part_id_of(name).is_some_and(|id| !is_kept(&self.files_of, id))
+        };
         names.extend(self.files.list()?.into_iter().filter(is_obsolete));
         if let Some(remover) = &mut self.remover
             && self.wal.has_room()
@@ -286,15 +288,15 @@ impl DiskPersister {
     }
 }
 
-/// The files of each snapshot that the log refers to. Snapshots and files are both named by their
-/// last entry. `None` means that the snapshot's list of files cannot be read.
-type FilesOf = BTreeMap<EntryId, Option<Vec<EntryId>>>;
+/// The files of each snapshot that the log refers to, by the snapshot's last entry.
+/// `None` means that the snapshot's list of files cannot be read.
+type FilesOf = BTreeMap<EntryId, Option<Vec<PartId>>>;
 
-/// Whether any of these snapshots needs, or may need, the file named by the entry `file`.
-fn is_kept(files_of: &FilesOf, file: EntryId) -> bool {
+/// Whether any of these snapshots needs, or may need, this `file`.
+fn is_kept(files_of: &FilesOf, file: PartId) -> bool {
     files_of.iter().any(|(id, files)| match files {
         Some(files) => files.contains(&file),
-        None => file.index <= id.index,
+        None => file.last_included.index <= id.index,
     })
 }
 
@@ -349,14 +351,13 @@ impl Persister for DiskPersister {
             || is_whole_log && (!self.has_room() || self.is_current_snapshot_oversized(&staged)?);
         self.reserve_space(batch)?;
         self.latched(|this| {
-            let (snapshot, reference) = snapshot::publish(&this.files, staged, resets_log)?;
-            let files: Vec<EntryId> =
-                snapshot.parts().iter().map(|part| part.last_included).collect();
-            let (_, below) = files.split_last().expect("a snapshot has a part");
+            let (reused, _) = snapshot::extent_of(&staged);
             assert!(
-                below.iter().all(|id| is_kept(&this.files_of, *id)),
-                "the snapshot reuses a removed file: {files:?}"
+                reused.iter().all(|id| is_kept(&this.files_of, *id)),
+                "the snapshot reuses a removed file: {reused:?}"
             );
+            let (snapshot, reference) = snapshot::publish(&this.snapshots, staged, resets_log)?;
+            let files = snapshot.parts().iter().map(Part::id).collect();
             this.files_of.insert(last_included, Some(files));
             let replaces_damaged = this.current_is_damaged;
             this.write(batch, Some(Mark { snapshot: reference, replaces_damaged }))?;

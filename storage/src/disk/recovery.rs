@@ -24,7 +24,7 @@ use crate::format::{
 };
 use crate::fs::OpenMode;
 use crate::log_shape::LogShape;
-use crate::{EntryId, Recovered, Snapshot, StorageError, StorageId};
+use crate::{EntryId, Part, Recovered, Snapshot, StorageError, StorageId};
 
 /// Opens the directory of `files`, or makes a new one.
 pub(crate) fn open(
@@ -92,7 +92,7 @@ pub(crate) fn open(
 fn files_of(files: &Files, state: &LogState, opened: Option<&Snapshot>) -> FilesOf {
     let known = [state.current, state.previous].into_iter().flatten();
     let of = |id: EntryId| match opened.filter(|opened| opened.meta.last_included == id) {
-        Some(opened) => Some(opened.parts().iter().map(|part| part.last_included).collect()),
+        Some(opened) => Some(opened.parts().iter().map(Part::id).collect()),
         // This snapshot is only a fallback, so an unreadable one does not prevent the start.
         None => snapshot::files_of(files, id).unwrap_or_else(|error| {
             log::warn!("{error}; older snapshots stay for now");

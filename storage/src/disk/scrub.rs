@@ -16,7 +16,8 @@ use super::reading::scan::Scan;
 use super::reading::segment_reader::SegmentReader;
 use super::reading::window::Window;
 use super::{directory, segment, snapshot};
-use crate::{EntryId, Identity, Scrubber, StorageError};
+use crate::snapshot::PartId;
+use crate::{Identity, Scrubber, StorageError};
 
 /// The files that a start would read, or could fall back on.
 #[derive(Clone, Debug, Default)]
@@ -25,8 +26,8 @@ pub(crate) struct NeededFiles {
     pub(crate) sealed: Range<u64>,
     /// Where the durable batches of the active segment end.
     pub(crate) active_end: u64,
-    /// The files of the snapshots, each by its last entry.
-    pub(crate) snapshots: BTreeSet<EntryId>,
+    /// The files of the snapshots.
+    pub(crate) snapshots: BTreeSet<PartId>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -34,7 +35,7 @@ enum Needed {
     /// `VOTE` is not needed: a start writes it anew from the log.
     Identity,
     Segment(u64),
-    Snapshot(EntryId),
+    Snapshot(PartId),
 }
 
 impl NeededFiles {

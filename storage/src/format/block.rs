@@ -4,7 +4,7 @@
 use std::fmt;
 
 /// The newest major version that this build reads.
-const MAJOR: u16 = 4;
+const MAJOR: u16 = 5;
 /// The major version that introduced a block's layout. Programs that know only older versions
 /// refuse the block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,6 +14,7 @@ pub(crate) enum Since {
     Second = 2,
     Third = 3,
     Fourth = 4,
+    Fifth = 5,
 }
 const MINOR: u16 = 0;
 

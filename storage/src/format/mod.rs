@@ -23,7 +23,9 @@ pub(crate) use entries::{RawEntry, bare_batch, encode_batch, extent_of, seal_fra
 pub(crate) use sector_sums::tests::encode as encode_sums;
 pub(crate) use sector_sums::{SectorSums, sums_bytes};
 pub(crate) use segment::SegmentHead;
-pub(crate) use snapshot::{FOOTER_BYTES, SnapshotFooter, SnapshotHead};
+pub(crate) use snapshot::{
+    Below, FOOTER_BYTES, LISTED_PARTS_MAX, PartRef, SnapshotFooter, SnapshotHead,
+};
 pub(crate) use state::{Generation, LogState, SnapshotRef};
 
 /// The logical sector. A disk writes it completely or not at all, but a power cut can also destroy

@@ -4,6 +4,7 @@ use super::block::{self, BlockFault, FIELDS_AT, Since, get_u32, get_u64, put_u32
 use super::state::{REF_BYTES, SnapshotRef};
 use super::{CHUNK_BYTES, HEAD_BYTES};
 use crate::EntryId;
+use crate::snapshot::PartId;
 
 const HEAD_MAGIC: [u8; 8] = *b"OARLKSNP";
 const FOOTER_MAGIC: [u8; 8] = *b"OARLKSNE";
@@ -11,45 +12,120 @@ const FOOTER_MAGIC: [u8; 8] = *b"OARLKSNE";
 /// The length of the footer, which ends the file.
 pub(crate) const FOOTER_BYTES: usize = 64;
 
-/// The head. It names the cluster and not the node, so that equal snapshots are equal files on
-/// every node.
+/// The most files that a head can list.
+pub(crate) const LISTED_PARTS_MAX: usize = (HEAD_BYTES - LIST_AT) / REF_BYTES;
+
+/// Where the links of a head begin: a reference, or else the fields of format 5.
+const LINKS_AT: usize = FIELDS_AT + 24;
+const MERGES_AT: usize = LINKS_AT + REF_BYTES;
+const COUNT_AT: usize = MERGES_AT + 4;
+const LIST_AT: usize = COUNT_AT + 4;
+
+/// A reference to the file of one part, which identifies that file exactly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SnapshotHead {
-    pub(crate) cluster_id: u64,
-    pub(crate) last_included: EntryId,
-    /// The earlier file on which this one builds; that file's content comes first. Only format 3
-    /// has this field, because an older program would mistake a part for the whole.
-    pub(crate) below: Option<SnapshotRef>,
+pub(crate) struct PartRef {
+    pub(crate) id: PartId,
+    pub(crate) content_bytes: u64,
+    /// The CRC of the file's footer, which covers everything else in the file.
+    pub(crate) footer_crc: u32,
 }
 
-const BELOW_AT: usize = FIELDS_AT + 24;
+impl PartRef {
+    fn encode(&self, block: &mut [u8], at: usize) {
+        put_u64(block, at, self.id.last_included.index);
+        put_u64(block, at + 8, self.id.last_included.term);
+        put_u64(block, at + 16, self.content_bytes);
+        put_u32(block, at + 24, self.footer_crc);
+        put_u32(block, at + 28, self.id.merges);
+    }
+
+    fn decode(block: &[u8], at: usize) -> Self {
+        let last_included = EntryId::new(get_u64(block, at), get_u64(block, at + 8));
+        Self {
+            id: PartId { last_included, merges: get_u32(block, at + 28) },
+            content_bytes: get_u64(block, at + 16),
+            footer_crc: get_u32(block, at + 24),
+        }
+    }
+}
+
+impl From<&SnapshotRef> for PartRef {
+    fn from(snapshot: &SnapshotRef) -> Self {
+        let SnapshotRef { last_included, content_bytes, footer_crc, .. } = *snapshot;
+        Self { id: last_included.into(), content_bytes, footer_crc }
+    }
+}
+
+/// The files whose content comes before that of a snapshot's own file.
+///
+/// Each variant has a major version of its own, because an older program would mistake a part for the whole.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Below {
+    Nothing,
+    /// This file, and those that its head names.
+    Chain(PartRef),
+    /// These files, oldest first, whatever their heads name.
+    List(Vec<PartRef>),
+}
+
+impl Below {
+    /// The files that the head itself names, oldest first.
+    pub(crate) fn references(&self) -> &[PartRef] {
+        match self {
+            Self::Nothing => &[],
+            Self::Chain(reference) => std::slice::from_ref(reference),
+            Self::List(references) => references,
+        }
+    }
+}
+
+/// The head. It names the cluster and not the node, so that equal snapshots are equal files on
+/// every node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SnapshotHead {
+    pub(crate) cluster_id: u64,
+    pub(crate) id: PartId,
+    pub(crate) below: Below,
+}
 
 impl SnapshotHead {
     pub(crate) fn encode(&self) -> [u8; HEAD_BYTES] {
         let mut block = [0; HEAD_BYTES];
         put_u64(&mut block, FIELDS_AT, self.cluster_id);
-        put_u64(&mut block, FIELDS_AT + 8, self.last_included.index);
-        put_u64(&mut block, FIELDS_AT + 16, self.last_included.term);
-        let since = match &self.below {
-            None => Since::First,
-            Some(below) => {
-                below.encode(&mut block, BELOW_AT);
-                Since::Third
-            }
-        };
+        put_u64(&mut block, FIELDS_AT + 8, self.id.last_included.index);
+        put_u64(&mut block, FIELDS_AT + 16, self.id.last_included.term);
+        let (since, _) = self.encode_links(&mut block);
         block::seal_as(since, &mut block, HEAD_MAGIC);
         block
     }
 
-    /// The CRC of `table`, which is the configuration and the chunks' CRCs. It also covers the
-    /// reference `below`, so that the footer vouches for the earlier file too.
-    pub(crate) fn table_crc(&self, table: &[u8]) -> u32 {
-        let mut hasher = crc32fast::Hasher::new();
-        if let Some(below) = &self.below {
-            let mut bytes = [0; REF_BYTES];
-            below.encode(&mut bytes, 0);
-            hasher.update(&bytes);
+    /// Writes the links into `block`. Returns the version that they need, and where they end.
+    fn encode_links(&self, block: &mut [u8]) -> (Since, usize) {
+        match (&self.below, self.id.merges) {
+            (Below::Nothing, 0) => (Since::First, LINKS_AT),
+            (Below::Chain(reference), _) => {
+                reference.encode(block, LINKS_AT);
+                (Since::Third, MERGES_AT)
+            }
+            (below, merges) => {
+                let list = below.references();
+                put_u32(block, MERGES_AT, merges);
+                put_u32(block, COUNT_AT, list.len() as u32);
+                for (nth, reference) in list.iter().enumerate() {
+                    reference.encode(block, LIST_AT + nth * REF_BYTES);
+                }
+                (Since::Fifth, LIST_AT + list.len() * REF_BYTES)
+            }
         }
+    }
+
+    /// The CRC of `table`, which is the configuration and the chunks' CRCs. It also covers the
+    /// links, so that the footer vouches for the earlier files too.
+    pub(crate) fn table_crc(&self, table: &[u8]) -> u32 {
+        let mut block = [0; HEAD_BYTES];
+        let (_, links_end) = self.encode_links(&mut block);
+        let mut hasher = crc32fast::Hasher::new();
+        hasher.update(&block[LINKS_AT..links_end]);
         hasher.update(table);
         hasher.finalize()
     }
@@ -57,11 +133,27 @@ impl SnapshotHead {
     pub(crate) fn decode(block: &[u8]) -> Result<Self, BlockFault> {
         assert_eq!(block.len(), HEAD_BYTES, "the caller reads a whole head");
         block::check(block, HEAD_MAGIC)?;
+
+        let chained = PartRef::decode(block, LINKS_AT);
+        let listed = |nth| PartRef::decode(block, LIST_AT + nth * REF_BYTES);
+        let below = match get_u32(block, COUNT_AT) as usize {
+            // Entries start at index 1, so an index of 0 means that there is no reference.
+            0 if chained.id.last_included.index == 0 => Below::Nothing,
+            0 => Below::Chain(chained),
+            count @ 1..=LISTED_PARTS_MAX => Below::List((0..count).map(listed).collect()),
+            _ => return Err(BlockFault::Damaged),
+        };
+
         let field = |i: usize| get_u64(block, FIELDS_AT + 8 * i);
-        // Entries start at index 1, so an index of 0 means that there is no reference.
-        let below =
-            Some(SnapshotRef::decode(block, BELOW_AT)).filter(|b| b.last_included.index > 0);
-        Ok(Self { cluster_id: field(0), last_included: EntryId::new(field(1), field(2)), below })
+        let last_included = EntryId::new(field(1), field(2));
+        let id = PartId { last_included, merges: get_u32(block, MERGES_AT) };
+        Ok(Self { cluster_id: field(0), id, below })
+    }
+
+    /// Whether this can be the head of the file `id`. Each named file must end before the next one.
+    pub(crate) fn fits(&self, id: PartId) -> bool {
+        let ids = self.below.references().iter().map(|below| below.id).chain([id]);
+        self.id == id && ids.is_sorted_by(|a, b| a.last_included.index < b.last_included.index)
     }
 }
 
@@ -124,20 +216,25 @@ mod tests {
 
     #[test]
     fn head_and_footer_come_back_as_they_were() {
-        let whole = SnapshotHead { cluster_id: 1, last_included: EntryId::new(3, 4), below: None };
-        let below = SnapshotRef {
-            last_included: EntryId::new(2, 4),
-            content_bytes: 5,
-            footer_crc: 6,
-            resets_log: false,
-        };
-        let part = SnapshotHead { below: Some(below), ..whole };
-        for head in [whole, part] {
+        let id = PartId::from(EntryId::new(3, 4));
+        let head = |id, below| SnapshotHead { cluster_id: 1, id, below };
+        let below = PartRef { id: EntryId::new(2, 4).into(), content_bytes: 5, footer_crc: 6 };
+        let merged = PartRef { id: below.id.after_merge(), ..below };
+        let heads = [
+            head(id, Below::Nothing),
+            head(id.after_merge(), Below::Nothing),
+            head(id, Below::Chain(below)),
+            head(id, Below::Chain(PartRef { footer_crc: 7, ..below })),
+            head(id, Below::List(vec![below])),
+            head(id, Below::List(vec![merged])),
+            head(id, Below::List(vec![merged; LISTED_PARTS_MAX])),
+        ];
+        let mut crcs = std::collections::BTreeSet::new();
+        for head in heads {
+            assert!(crcs.insert(head.table_crc(b"table")), "the footer does not cover {head:?}");
             assert_eq!(SnapshotHead::decode(&head.encode()), Ok(head));
         }
 
-        let another = SnapshotHead { below: Some(SnapshotRef { footer_crc: 7, ..below }), ..whole };
-        assert_ne!(part.table_crc(b"table"), another.table_crc(b"table"));
         let footer = SnapshotFooter {
             last_included: EntryId::new(3, 4),
             content_bytes: CHUNK_BYTES as u64 + 1,

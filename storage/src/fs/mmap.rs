@@ -3,12 +3,17 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
-use memmap2::{Mmap, MmapOptions};
+use memmap2::{Advice, Mmap, MmapOptions};
 
 use crate::SnapshotBytes;
 
+/// Linux cuts each request to read ahead to a size of the disk's, which by default is at least this.
+const PREFETCH_BYTES: usize = 128 << 10;
+
+// Advice that the system refuses only costs time, so its errors are ignored.
 impl SnapshotBytes for Mmap {
     fn bytes(&self) -> &[u8] {
         self
@@ -16,6 +21,17 @@ impl SnapshotBytes for Mmap {
 
     fn is_mapped(&self) -> bool {
         true
+    }
+
+    fn expect_lookups(&self, range: Range<usize>) {
+        _ = self.advise_range(Advice::Random, range.start, range.len());
+    }
+
+    fn prefetch(&self, range: Range<usize>) {
+        let end = range.end.min(self.len());
+        for at in (range.start..end).step_by(PREFETCH_BYTES) {
+            _ = self.advise_range(Advice::WillNeed, at, PREFETCH_BYTES.min(end - at));
+        }
     }
 }
 

@@ -81,6 +81,11 @@ pub(crate) trait Fs: Send + Sync {
         let _ = path;
         Ok((0, 0))
     }
+    /// The free space for files in `dir`, if it is known.
+    fn free_bytes(&self, dir: &Path) -> Option<u64> {
+        let _ = dir;
+        None
+    }
     /// Makes the names in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Takes the exclusive lock on the file at `path`, creating the file if needed. Fails with

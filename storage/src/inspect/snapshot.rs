@@ -41,6 +41,17 @@ pub fn inspect_snapshot(path: &Path) -> Result<SnapshotReport, StorageError> {
     check_file(&files, &name.unwrap_or_default())
 }
 
+/// The size of the newest snapshot in `dir`: of its file, and of the files that it builds on.
+#[doc(hidden)]
+pub fn newest_snapshot_bytes(dir: &Path) -> Result<u64, StorageError> {
+    let files = Files::new(Arc::new(RealFs), dir);
+    let names = files.list()?;
+    let newest = names.iter().filter_map(|name| snapshot::id_of(name)).max_by_key(|id| id.index);
+    let parts = newest.map(|id| snapshot::files_of(&files, id)).transpose()?.flatten();
+    let len = |part| files.open(&snapshot::name(part), crate::fs::OpenMode::Read)?.len();
+    parts.into_iter().flatten().map(len).sum()
+}
+
 /// The defects of the snapshot file `name`, which must belong to the cluster `cluster_id`.
 pub(super) fn defects_of_snapshot(
     files: &Files,
@@ -67,12 +78,12 @@ fn check_file(files: &Files, name: &str) -> Result<SnapshotReport, StorageError>
     }
 
     let head = SnapshotHead::decode(&file.read_at(0, HEAD_BYTES as u64)?);
-    match head {
+    match &head {
         Ok(head) => {
-            report.below = head.below.map(|below| below.last_included);
+            report.below = head.below.references().last().map(|below| below.id.last_included);
             report.cluster_id = Some(head.cluster_id);
-            report.last_included = Some(head.last_included);
-            if snapshot::id_of(name).is_some_and(|named| named != head.last_included) {
+            report.last_included = Some(head.id.last_included);
+            if snapshot::part_id_of(name).is_some_and(|named| named != head.id) {
                 report.add(&path, 0, "it is another snapshot than its name says");
             }
         }

@@ -194,7 +194,7 @@ impl Report {
         identity: Identity,
     ) -> Result<(), StorageError> {
         for name in reading.files.list()? {
-            if snapshot::id_of(&name).is_some() {
+            if snapshot::part_id_of(&name).is_some() {
                 for defect in defects_of_snapshot(&reading.files, &name, Some(identity.cluster_id))?
                 {
                     self.add(defect);

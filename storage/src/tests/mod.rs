@@ -11,6 +11,7 @@ mod hostile;
 mod inspect;
 #[cfg(feature = "interleavings")]
 mod interleavings;
+mod merges;
 mod model;
 mod parts;
 mod reading;

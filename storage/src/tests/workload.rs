@@ -1,10 +1,12 @@
 //! Workloads for the engine, and the model that says what it must hold after each step.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::{open_with, options};
 use crate::disk::{DiskOptions, DiskPersister};
 use crate::fs::simulation::SimFs;
+use crate::snapshot::PartId;
 use crate::{
     Batch, Entry, EntryId, HardState, Part, Persister, Recovered, SnapshotMeta, StorageError,
 };
@@ -15,6 +17,9 @@ pub(super) enum Step {
     Persist(Batch),
     /// The last field is the number of parts of the current snapshot that the new one builds on.
     Snapshot(Batch, EntryId, Vec<u8>, usize),
+    /// Merges these parts of the current snapshot, and takes a snapshot that builds on the result and
+    /// on the other parts. Both new files get this content.
+    Merge(Range<usize>, EntryId, Vec<u8>),
     Restart,
 }
 
@@ -50,6 +55,13 @@ impl Model {
     /// The state after `step`, as the contract of `Persister` defines it.
     pub(super) fn after(&self, step: &Step) -> Self {
         let mut next = self.clone();
+        if let Step::Merge(merged, id, content) = step {
+            let (_, parts) = next.snapshot.as_mut().expect("there are parts to merge");
+            parts.splice(merged.clone(), [content.clone()]);
+            let snapshot = Step::Snapshot(Batch::default(), *id, content.clone(), parts.len());
+            return next.after(&snapshot);
+        }
+
         let (Step::Persist(batch) | Step::Snapshot(batch, ..)) = step else { return next };
         if let Some(hard_state) = batch.hard_state {
             next.hard_state = hard_state;
@@ -92,6 +104,11 @@ pub(super) fn step(model: &Model, (kind, a, b): Seed) -> Step {
         12 | 13 if !model.entries.is_empty() => {
             let id = model.entries[a as usize % model.entries.len()].id;
             let parts = model.snapshot.as_ref().map_or(0, |(_, parts)| parts.len());
+            if parts > 0 && a.is_multiple_of(2) {
+                let first = b as usize % parts;
+                let last = first + a as usize / 2 % (parts - first);
+                return Step::Merge(first..last + 1, id, content(a, b));
+            }
             Step::Snapshot(batch, id, content(a, b), b as usize % (parts.min(4) + 1))
         }
         14 => {
@@ -188,18 +205,39 @@ pub(super) fn perform(persister: &mut DiskPersister, step: &Step) -> Result<(), 
     match step {
         Step::Persist(batch) => persister.persist(batch),
         Step::Snapshot(batch, last_included, content, below) => {
-            // Only the ids of the parts matter here, not their content.
-            let part = |id: &EntryId| Part::new(*id, Arc::new(Vec::new()));
-            let current = persister.state.current.map(|current| current.last_included);
-            let files = current.and_then(|current| persister.files_of[&current].clone());
-            let files = files.unwrap_or_default();
-            let below: Vec<Part> = files[..*below].iter().map(part).collect();
-            let mut writer = persister.snapshot_stage().begin(meta(*last_included), &below)?;
-            writer.write(content)?;
-            persister.save_state_and_snapshot(batch, writer.finish()?).map(drop)
+            let parts = current_parts(persister);
+            save(persister, batch, *last_included, content, &parts[..*below])
+        }
+        Step::Merge(merged, last_included, content) => {
+            let mut parts = current_parts(persister);
+            let stage = persister.snapshot_stage();
+            let mut writer = stage.begin_merged(&parts[merged.end - 1])?.unwrap();
+            writer.write_all(content).map_err(|error| error.downcast::<StorageError>().unwrap())?;
+            parts.splice(merged.clone(), [writer.finish_part()?]);
+            save(persister, &Batch::default(), *last_included, content, &parts)
         }
         Step::Restart => unreachable!("the caller opens anew"),
     }
+}
+
+/// The parts of the current snapshot. Only their ids matter here, not their content.
+fn current_parts(persister: &DiskPersister) -> Vec<Part> {
+    let part = |id: PartId| Part::of(id, Arc::new(Vec::new()));
+    let current = persister.state.current.map(|current| current.last_included);
+    let files = current.and_then(|current| persister.files_of[&current].clone());
+    files.into_iter().flatten().map(part).collect()
+}
+
+fn save(
+    persister: &mut DiskPersister,
+    batch: &Batch,
+    last_included: EntryId,
+    content: &[u8],
+    below: &[Part],
+) -> Result<(), StorageError> {
+    let mut writer = persister.snapshot_stage().begin(meta(last_included), below)?;
+    writer.write(content)?;
+    persister.save_state_and_snapshot(batch, writer.finish()?).map(drop)
 }
 
 /// How far a workload got before it ended or failed.

@@ -37,15 +37,25 @@ impl SnapshotBytes for Content {
         self.bytes.is_mapped()
     }
 
+    fn expect_lookups(&self, range: Range<usize>) {
+        self.bytes.expect_lookups(range);
+    }
+
+    fn prefetch(&self, range: Range<usize>) {
+        self.bytes.prefetch(range);
+    }
+
     fn check(&self, range: Range<usize>) -> Result<(), StorageError> {
         if range.is_empty() {
             return Ok(());
         }
 
+        let first = range.start / CHUNK_BYTES;
+        let end = range.end.div_ceil(CHUNK_BYTES).min(self.crcs.len());
+        self.prefetch(first * CHUNK_BYTES..end * CHUNK_BYTES);
+
         let chunks = self.bytes().chunks(CHUNK_BYTES).zip(&self.crcs).enumerate();
-        let overlapping =
-            chunks.take(range.end.div_ceil(CHUNK_BYTES)).skip(range.start / CHUNK_BYTES);
-        for (nth, (chunk, &crc)) in overlapping {
+        for (nth, (chunk, &crc)) in chunks.take(end).skip(first) {
             if crc32fast::hash(chunk) != crc {
                 return Err(StorageError::Damaged {
                     path: self.path.clone(),

@@ -7,69 +7,53 @@ use super::{content, name};
 use crate::disk::files::{File, Files};
 use crate::disk::reading::progress_log::ProgressLog;
 use crate::format::{
-    BlockFault, FOOTER_BYTES, HEAD_BYTES, SnapshotFooter, SnapshotHead, SnapshotRef,
+    Below, BlockFault, FOOTER_BYTES, HEAD_BYTES, PartRef, SnapshotFooter, SnapshotHead, SnapshotRef,
 };
+use crate::snapshot::PartId;
 use crate::{EntryId, Part, Snapshot, SnapshotBytes, SnapshotMeta, StorageError};
 
 const WRONG_CONTENT: &str = "the checksum of the content does not match";
 
-/// The reference to the last of `parts`, for a new snapshot that builds on them.
+/// The reference to the file of the part `id`, and the files that its head names.
 ///
-/// Reads the head and footer of each part's file and checks that they form a chain, so that the new
-/// snapshot does not depend on a missing or damaged file.
-pub(super) fn reference_to(
-    files: &Files,
-    parts: &[Part],
-) -> Result<Option<SnapshotRef>, StorageError> {
-    let mut reference = None;
-    for last_included in parts.iter().map(|part| part.last_included) {
-        let name = name(last_included);
-        let damaged = |what: &str| files.damaged(&name, 0, what);
-        let file = files.open_existing(&name)?.ok_or_else(|| damaged("it is missing"))?;
-        let head = head_of(&file, last_included)?.ok_or_else(|| damaged("its head is gone"))?;
-        if head.below != reference {
-            return Err(damaged("it builds on a different snapshot than before"));
-        }
-        let footer_at = file.len()?.saturating_sub(FOOTER_BYTES as u64);
-        let footer = SnapshotFooter::decode(&file.read_at(footer_at, FOOTER_BYTES as u64)?);
-        let (footer, footer_crc) =
-            footer.map_err(|fault| files.damaged(&name, footer_at, fault.to_string()))?;
-        let content_bytes = footer.content_bytes;
-        reference =
-            Some(SnapshotRef { last_included, content_bytes, footer_crc, resets_log: false });
-    }
-    Ok(reference)
+/// Reads the head and the footer, so that no new snapshot depends on a missing or damaged file.
+pub(super) fn reference_to(files: &Files, id: PartId) -> Result<(PartRef, Below), StorageError> {
+    let name = name(id);
+    let damaged = |what: &str| files.damaged(&name, 0, what);
+    let file = files.open_existing(&name)?.ok_or_else(|| damaged("it is missing"))?;
+    let head = head_of(&file, id)?.ok_or_else(|| damaged("its head is gone"))?;
+
+    let footer_at = file.len()?.saturating_sub(FOOTER_BYTES as u64);
+    let footer = SnapshotFooter::decode(&file.read_at(footer_at, FOOTER_BYTES as u64)?);
+    let (footer, footer_crc) =
+        footer.map_err(|fault| files.damaged(&name, footer_at, fault.to_string()))?;
+    Ok((PartRef { id, content_bytes: footer.content_bytes, footer_crc }, head.below))
 }
 
-/// The head of the snapshot file for `last_included`; `None` if it is invalid.
-fn head_of(file: &File, last_included: EntryId) -> Result<Option<SnapshotHead>, StorageError> {
+/// The head of the file of the part `id`; `None` if it is invalid.
+fn head_of(file: &File, id: PartId) -> Result<Option<SnapshotHead>, StorageError> {
     if file.len()? < HEAD_BYTES as u64 {
         return Ok(None);
     }
     let head = SnapshotHead::decode(&file.read_at(0, HEAD_BYTES as u64)?).ok();
-    Ok(head.filter(|head| head.below.is_none_or(|below| is_before(&below, last_included))))
+    Ok(head.filter(|head| head.fits(id)))
 }
 
-/// Lists the files of the snapshot up to `last_included`, each by its last entry: the snapshot's
-/// own, and those it builds on. Returns `None` if one is missing or has a bad head.
+/// Lists the files of the snapshot up to `last_included`: its own, and those it builds on. Returns
+/// `None` if a head that names some of them is missing or bad.
 pub(crate) fn files_of(
     files: &Files,
     last_included: EntryId,
-) -> Result<Option<Vec<EntryId>>, StorageError> {
-    let mut ids = Vec::new();
-    let mut next = Some(last_included);
-    while let Some(id) = next {
+) -> Result<Option<Vec<PartId>>, StorageError> {
+    let mut id = PartId::from(last_included);
+    let mut ids = vec![id];
+    loop {
         let Some(file) = files.open_existing(&name(id))? else { return Ok(None) };
         let Some(head) = head_of(&file, id)? else { return Ok(None) };
-        ids.push(id);
-        next = head.below.map(|below| below.last_included);
+        ids.extend(head.below.references().iter().map(|below| below.id));
+        let Below::Chain(next) = head.below else { return Ok(Some(ids)) };
+        id = next.id;
     }
-    Ok(Some(ids))
-}
-
-/// Whether `below` ends before `id`, as the file that a snapshot builds on must.
-fn is_before(below: &SnapshotRef, id: EntryId) -> bool {
-    below.last_included.index < id.index
 }
 
 /// Opens and verifies the snapshot that the log refers to. Only after [`StorageError::Damaged`] may
@@ -80,7 +64,7 @@ pub(crate) fn open(
     cluster_id: u64,
     map: bool,
 ) -> Result<Snapshot, StorageError> {
-    verified(files, reference.last_included, cluster_id, map, Some(reference))
+    verified(files, reference.last_included, cluster_id, map, Some(&reference.into()))
 }
 
 /// Opens and verifies the snapshot up to `last_included`, whether or not the log refers to it.
@@ -99,15 +83,22 @@ fn verified(
     last_included: EntryId,
     cluster_id: u64,
     map: bool,
-    expected: Option<&SnapshotRef>,
+    expected: Option<&PartRef>,
 ) -> Result<Snapshot, StorageError> {
-    let newest = verified_file(files, last_included, cluster_id, map, expected)?;
+    let newest = verified_file(files, last_included.into(), cluster_id, map, expected)?;
     let mut below = Vec::new();
+    let mut open = |expected: &PartRef| {
+        let file = verified_file(files, expected.id, cluster_id, map, Some(expected))?;
+        below.push(Part::of(expected.id, file.content));
+        Ok::<_, StorageError>(file.below)
+    };
+
     let mut next = newest.below;
-    while let Some(expected) = next {
-        let file = verified_file(files, expected.last_included, cluster_id, map, Some(&expected))?;
-        below.push(Part::new(expected.last_included, file.content));
-        next = file.below;
+    while let Below::Chain(expected) = next {
+        next = open(&expected)?;
+    }
+    for expected in next.references().iter().rev() {
+        open(expected)?;
     }
     below.reverse();
     let meta = SnapshotMeta { last_included, configuration: newest.configuration };
@@ -118,21 +109,22 @@ fn verified(
 struct VerifiedFile {
     content: Arc<dyn SnapshotBytes>,
     configuration: Arc<[u8]>,
-    below: Option<SnapshotRef>,
+    below: Below,
 }
 
 fn verified_file(
     files: &Files,
-    last_included: EntryId,
+    id: PartId,
     cluster_id: u64,
     map: bool,
-    expected: Option<&SnapshotRef>,
+    expected: Option<&PartRef>,
 ) -> Result<VerifiedFile, StorageError> {
     let OpenFile { file, content_bytes, crcs, configuration, below } =
-        open_file(files, last_included, cluster_id, expected)?;
-    let name = name(last_included);
+        open_file(files, id, cluster_id, expected)?;
+    let name = name(id);
     let mut progress = ProgressLog::begin();
     let dir = files.dir().display();
+    let last_included = id.last_included;
     let total_mib = content_bytes >> 20;
     let tell = |done: u64| {
         let done = done >> 20;
@@ -147,18 +139,17 @@ fn verified_file(
     Ok(VerifiedFile { content, configuration, below })
 }
 
-/// Verifies the one file that is named by `last_included`, for a [scrub](crate::Scrubber::scrub).
+/// Verifies the one file of the part `id`, for a [scrub](crate::Scrubber::scrub).
 pub(crate) fn scrub(
     files: &Files,
-    last_included: EntryId,
+    id: PartId,
     cluster_id: u64,
     goes_on: &mut dyn FnMut(u64) -> bool,
 ) -> Result<(), StorageError> {
-    let OpenFile { file, content_bytes, crcs, .. } =
-        open_file(files, last_included, cluster_id, None)?;
+    let OpenFile { file, content_bytes, crcs, .. } = open_file(files, id, cluster_id, None)?;
     Unverified { file: &file, content_bytes, crcs: &crcs }
         .verify_while(goes_on)?
-        .map_err(|at| files.damaged(&name(last_included), at, WRONG_CONTENT))
+        .map_err(|at| files.damaged(&name(id), at, WRONG_CONTENT))
 }
 
 /// A file of which all is verified but the content.
@@ -168,16 +159,16 @@ struct OpenFile {
     /// The CRC of each chunk of the content.
     crcs: Box<[u32]>,
     configuration: Arc<[u8]>,
-    below: Option<SnapshotRef>,
+    below: Below,
 }
 
 fn open_file(
     files: &Files,
-    last_included: EntryId,
+    id: PartId,
     cluster_id: u64,
-    expected: Option<&SnapshotRef>,
+    expected: Option<&PartRef>,
 ) -> Result<OpenFile, StorageError> {
-    let name = name(last_included);
+    let name = name(id);
     let damaged = |offset: u64, what: &str| files.damaged(&name, offset, what);
     let Some(file) = files.open_existing(&name)? else {
         return Err(damaged(0, "it is missing"));
@@ -195,9 +186,7 @@ fn open_file(
     };
     let head = SnapshotHead::decode(&file.read_at(0, HEAD_BYTES as u64)?);
     let head = head.map_err(|why| fault(0, why))?;
-    if (head.cluster_id, head.last_included) != (cluster_id, last_included)
-        || !head.below.is_none_or(|below| is_before(&below, last_included))
-    {
+    if head.cluster_id != cluster_id || !head.fits(id) {
         return Err(damaged(0, "it is another snapshot than its name says"));
     }
 
@@ -207,7 +196,8 @@ fn open_file(
     let is_expected = expected.is_none_or(|expected| {
         (crc, footer.content_bytes) == (expected.footer_crc, expected.content_bytes)
     });
-    if !is_expected || footer.last_included != last_included || footer.file_bytes() != Some(len) {
+    if !is_expected || footer.last_included != id.last_included || footer.file_bytes() != Some(len)
+    {
         return Err(damaged(footer_at, "it is not the snapshot that is referred to"));
     }
 

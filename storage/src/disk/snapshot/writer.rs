@@ -1,85 +1,24 @@
-//! Writes a snapshot to a temporary file, and publishes it under its final name.
+//! Writes the file of one part under a temporary name, and publishes it under its final name.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::reader::reference_to;
 use super::{content, name};
 use crate::disk::directory::TEMP_SUFFIX;
 use crate::disk::files::{File, Files};
 use crate::disk::segment_pool::{Loan, ReservedSpace};
-use crate::disk::spill::Spills;
-use crate::format::{CHUNK_BYTES, HEAD_BYTES, SnapshotFooter, SnapshotHead, SnapshotRef};
+use crate::format::{CHUNK_BYTES, HEAD_BYTES, PartRef, SnapshotFooter, SnapshotHead};
 use crate::fs::OpenMode;
-use crate::{
-    Part, Payload, Snapshot, SnapshotBytes, SnapshotMeta, SnapshotStage, SnapshotWriter,
-    StagedSnapshot, StorageError,
-};
+use crate::{SnapshotBytes, StorageError};
 
 /// The number of chunks between two syncs: 2 MiB. Each such sync holds up the log's syncs for a few
 /// milliseconds; one sync of a whole large snapshot would do so for seconds.
 const CHUNKS_UNSYNCED: usize = (2 << 20) / CHUNK_BYTES;
 
-/// Writes snapshots into files of their own, from any thread.
-///
-/// On a full disk a snapshot frees space, so it may borrow the space of the spare segments.
-pub(crate) struct DiskStage {
-    pub(crate) files: Arc<Files>,
-    pub(crate) cluster_id: u64,
-    pub(crate) reserved_space: ReservedSpace,
-    /// Whether contents are mapped, or read into memory.
-    pub(crate) map: bool,
-    pub(crate) spills: Arc<Spills>,
-}
-
-impl SnapshotStage for DiskStage {
-    fn begin(
-        &self,
-        meta: SnapshotMeta,
-        below: &[Part],
-    ) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        let below_ref = reference_to(&self.files, below)?;
-        // The name is random because two snapshots of one entry may be under way, and an earlier
-        // owner of the directory may still be writing one.
-        let random = fastrand::u64(..);
-        let temp = TempFile {
-            name: format!("{}.{random:016x}{TEMP_SUFFIX}", name(meta.last_included)),
-            files: Arc::clone(&self.files),
-            is_published: false,
-        };
-        let mut space = BorrowableSpace { reserved: self.reserved_space.clone(), loan: None };
-        let file = space.with(|| self.files.open(&temp.name, OpenMode::Create))?;
-        let cluster_id = self.cluster_id;
-        let last_included = meta.last_included;
-        let head = SnapshotHead { cluster_id, last_included, below: below_ref };
-        space.with(|| file.write_at(&head.encode(), 0))?;
-        Ok(Box::new(DiskWriter {
-            meta,
-            head,
-            below: below.to_vec(),
-            temp,
-            file,
-            chunk: Vec::with_capacity(CHUNK_BYTES),
-            crcs: Vec::new(),
-            space,
-            footer_crc: None,
-            map: self.map,
-            spills: Arc::clone(&self.spills),
-            spilled_before: self.spills.count(),
-        }))
-    }
-
-    fn spill(&self, pieces: &[&[u8]]) -> Option<Vec<Payload>> {
-        self.map.then(|| self.spills.spill(&self.files, pieces))?
-    }
-
-    fn verify_spilled(&self) -> Result<(), StorageError> {
-        self.spills.verify_first(self.spills.count())
-    }
-}
-
 /// The spare segments' space, which a snapshot borrows when the disk is full.
 struct BorrowableSpace {
-    reserved: ReservedSpace,
+    /// `None` for a file that may not borrow.
+    reserved: Option<ReservedSpace>,
     /// The loan, which ends when the snapshot is written.
     loan: Option<Loan>,
 }
@@ -88,8 +27,11 @@ impl BorrowableSpace {
     /// Runs `write`. If the disk is full, borrows the reserved space and runs it again.
     fn with<T>(&mut self, write: impl Fn() -> Result<T, StorageError>) -> Result<T, StorageError> {
         let mut result = write();
-        if self.loan.is_none() && result.as_ref().is_err_and(StorageError::is_out_of_space) {
-            self.loan = Some(self.reserved.lend());
+        if self.loan.is_none()
+            && result.as_ref().is_err_and(StorageError::is_out_of_space)
+            && let Some(reserved) = &self.reserved
+        {
+            self.loan = Some(reserved.lend());
             result = write();
         }
         result.map_err(StorageError::into_retryable)
@@ -100,12 +42,12 @@ impl BorrowableSpace {
 struct TempFile {
     name: String,
     files: Arc<Files>,
-    is_published: bool,
+    is_published: AtomicBool,
 }
 
 impl Drop for TempFile {
     fn drop(&mut self) {
-        if !self.is_published
+        if !*self.is_published.get_mut()
             && let Err(error) = self.files.unlink(&self.name)
         {
             log::warn!("an unused snapshot stays until the next opening: {error}");
@@ -113,10 +55,10 @@ impl Drop for TempFile {
     }
 }
 
-struct DiskWriter {
-    meta: SnapshotMeta,
+/// A file that is being written.
+pub(super) struct FileWriter {
     head: SnapshotHead,
-    below: Vec<Part>,
+    configuration: Arc<[u8]>,
     temp: TempFile,
     file: File,
     /// The content that is not written yet: less than a chunk.
@@ -126,13 +68,41 @@ struct DiskWriter {
     space: BorrowableSpace,
     /// The footer's CRC, once the file is complete.
     footer_crc: Option<u32>,
-    map: bool,
-    spills: Arc<Spills>,
-    /// How many files were spilled before the snapshot began. Later ones hold nothing of its state.
-    spilled_before: u64,
 }
 
-impl DiskWriter {
+impl FileWriter {
+    /// Creates the file. On a full disk it may borrow the `reserved` space.
+    pub(super) fn begin(
+        files: &Arc<Files>,
+        head: SnapshotHead,
+        configuration: Arc<[u8]>,
+        reserved: Option<ReservedSpace>,
+    ) -> Result<Self, StorageError> {
+        // The name is random because two snapshots of one entry may be under way, and an earlier
+        // owner of the directory may still be writing one.
+        let random = fastrand::u64(..);
+        let temp = TempFile {
+            name: format!("{}.{random:016x}{TEMP_SUFFIX}", name(head.id)),
+            files: Arc::clone(files),
+            is_published: false.into(),
+        };
+        let mut space = BorrowableSpace { reserved, loan: None };
+        let file = space.with(|| files.open(&temp.name, OpenMode::Create))?;
+        space.with(|| file.write_at(&head.encode(), 0))?;
+
+        let chunk = Vec::with_capacity(CHUNK_BYTES);
+        Ok(Self {
+            head,
+            configuration,
+            temp,
+            file,
+            chunk,
+            crcs: Vec::new(),
+            space,
+            footer_crc: None,
+        })
+    }
+
     /// Writes the buffered chunk, which is full.
     fn flush(&mut self) -> Result<(), StorageError> {
         let at = HEAD_BYTES + self.crcs.len() * CHUNK_BYTES;
@@ -151,7 +121,8 @@ impl DiskWriter {
         self.crcs.iter().copied().chain(last)
     }
 
-    fn write_all(&mut self, mut bytes: &[u8]) -> Result<(), StorageError> {
+    /// Appends `bytes` to the content.
+    pub(super) fn write_all(&mut self, mut bytes: &[u8]) -> Result<(), StorageError> {
         while !bytes.is_empty() {
             let (now, later) = bytes.split_at(bytes.len().min(CHUNK_BYTES - self.chunk.len()));
             self.chunk.extend_from_slice(now);
@@ -162,10 +133,9 @@ impl DiskWriter {
         }
         Ok(())
     }
-}
 
-impl SnapshotWriter for DiskWriter {
-    fn write(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
+    /// Like [`write_all`](Self::write_all), but appends nothing if it fails.
+    pub(super) fn write_or_nothing(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
         let chunk_before = self.chunk.clone();
         let chunk_count_before = self.crcs.len();
         let result = self.write_all(bytes);
@@ -177,23 +147,24 @@ impl SnapshotWriter for DiskWriter {
         result
     }
 
-    fn len_bytes(&self) -> u64 {
+    pub(super) fn len_bytes(&self) -> u64 {
         (self.crcs.len() * CHUNK_BYTES + self.chunk.len()) as u64
     }
 
-    fn complete(&mut self) -> Result<(), StorageError> {
+    /// Writes all that follows the content. It may be called again.
+    pub(super) fn complete(&mut self) -> Result<(), StorageError> {
         if self.footer_crc.is_some() {
             return Ok(());
         }
 
-        let configuration = &self.meta.configuration;
+        let configuration = &self.configuration;
         let mut table = configuration.to_vec();
         for crc in self.all_crcs() {
             table.extend_from_slice(&crc.to_le_bytes());
         }
 
         let footer = SnapshotFooter {
-            last_included: self.meta.last_included,
+            last_included: self.head.id.last_included,
             content_bytes: self.len_bytes(),
             configuration_bytes: u32::try_from(configuration.len())
                 .expect("a configuration is smaller than 4 GiB"),
@@ -207,68 +178,56 @@ impl SnapshotWriter for DiskWriter {
         Ok(())
     }
 
-    fn finish(mut self: Box<Self>) -> Result<StagedSnapshot, StorageError> {
-        self.spills.verify_first(self.spilled_before)?;
+    /// Completes and syncs the file. Returns it with its content, which is mapped or read now, so that
+    /// the log writer does not have to do that.
+    pub(super) fn finish(
+        mut self,
+        map: bool,
+    ) -> Result<(WrittenFile, Arc<dyn SnapshotBytes>), StorageError> {
         self.complete()?;
         self.file.set_read_only()?;
         self.file.sync()?;
-        let content_bytes = self.len_bytes();
-        let footer_crc = self.footer_crc.expect("it is complete");
+        let reference = PartRef {
+            id: self.head.id,
+            content_bytes: self.len_bytes(),
+            footer_crc: self.footer_crc.expect("it is complete"),
+        };
 
-        // Map the file now, so that the log writer does not have to when it publishes the snapshot.
         let crcs = self.all_crcs().collect();
-        let path = self.temp.files.path(&name(self.meta.last_included));
-        let content = content::open(&self.file, path, content_bytes, crcs, self.map)?;
-        let Self { meta, below, temp, space, .. } = *self;
-        let handle =
-            Staged { below, temp, content, content_bytes, footer_crc, reserved: space.reserved };
-        Ok(StagedSnapshot { meta, handle: Box::new(handle) })
+        let path = self.temp.files.path(&name(reference.id));
+        let content = content::open(&self.file, path, reference.content_bytes, crcs, map)?;
+        Ok((WrittenFile { temp: self.temp, reference }, content))
     }
 }
 
-/// A complete, synced snapshot file under its temporary name.
-pub(crate) struct Staged {
-    below: Vec<Part>,
+/// A complete, synced file.
+pub(super) struct WrittenFile {
     temp: TempFile,
-    content: Arc<dyn SnapshotBytes>,
-    content_bytes: u64,
-    footer_crc: u32,
-    reserved: ReservedSpace,
+    pub(super) reference: PartRef,
 }
 
-/// The parts that a staged snapshot builds on, and the size of its own content.
-pub(crate) fn extent_of(staged: &StagedSnapshot) -> (&[Part], u64) {
-    let staged = staged.handle.downcast_ref::<Staged>().expect("staged by this persister");
-    (&staged.below, staged.content_bytes)
-}
+impl WrittenFile {
+    pub(super) fn is_published(&self) -> bool {
+        self.temp.is_published.load(Ordering::Acquire)
+    }
 
-/// Durably renames a staged snapshot to its final name. It becomes current only with a mark in the
-/// log.
-pub(crate) fn publish(
-    files: &Arc<Files>,
-    staged: StagedSnapshot,
-    resets_log: bool,
-) -> Result<(Snapshot, SnapshotRef), StorageError> {
-    let StagedSnapshot { meta, handle } = staged;
-    let mut staged = *handle.downcast::<Staged>().expect("staged by this persister");
-    assert!(Arc::ptr_eq(files, &staged.temp.files), "staged by this persister");
-    let name = name(meta.last_included);
-    let rename = || files.rename(&staged.temp.name, &name);
-    rename().or_else(|error| {
-        if !error.is_out_of_space() {
-            return Err(error);
-        }
-        // The new name may need another block in the directory.
-        let _loan = staged.reserved.lend();
-        rename()
-    })?;
-    staged.temp.is_published = true;
-    files.sync_dir()?;
-    let reference = SnapshotRef {
-        last_included: meta.last_included,
-        content_bytes: staged.content_bytes,
-        footer_crc: staged.footer_crc,
-        resets_log,
-    };
-    Ok((Snapshot::on(&staged.below, meta, staged.content), reference))
+    /// Gives the file its final name. The caller syncs the directory.
+    pub(super) fn publish(
+        &self,
+        files: &Arc<Files>,
+        reserved: &ReservedSpace,
+    ) -> Result<(), StorageError> {
+        assert!(Arc::ptr_eq(files, &self.temp.files), "staged by this persister");
+        let rename = || files.rename(&self.temp.name, &name(self.reference.id));
+        rename().or_else(|error| {
+            if !error.is_out_of_space() {
+                return Err(error);
+            }
+            // The new name may need another block in the directory.
+            let _loan = reserved.lend();
+            rename()
+        })?;
+        self.temp.is_published.store(true, Ordering::Release);
+        Ok(())
+    }
 }
