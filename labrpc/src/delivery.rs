@@ -90,10 +90,18 @@ impl Delivery {
             // A prompt service promises not to block, so it needs no thread of its own.
             Action::Handle(id, request) if request.server.service.is_prompt() => {
                 run_handler(&self.shared, id, request);
+                self.calls.on_handler_returned(
+                    id,
+                    &self.shared.state.lock().topology,
+                    Instant::now(),
+                );
             }
             Action::Handle(id, request) => {
                 let shared = Arc::clone(&self.shared);
-                self.workers.run(Box::new(move || run_handler(&shared, id, request)));
+                self.workers.run(Box::new(move || {
+                    run_handler(&shared, id, request);
+                    shared.send(Message::HandlerReturned(id));
+                }));
             }
             Action::Complete(done, reply) => done.complete(reply),
         }
@@ -115,7 +123,6 @@ fn run_handler(shared: &Arc<Shared>, id: CallId, request: Request) {
         // Unwinding has dropped the slot, which fails the call.
         Err(panic) => _ = shared.state.lock().first_panic.get_or_insert(panic),
     }
-    shared.send(Message::HandlerReturned(id));
 }
 
 fn abort(why: &str) -> ! {

@@ -174,6 +174,7 @@ impl Raft {
         let now = Shared::now();
         let mut rules = Rules::recovered(me, initial, recovered, options, now)?;
         rules.set_storage_id(persister.directory(), now);
+        rules.set_instant_writes(persister.writes_instantly());
         let stage = persister.snapshot_stage();
         let writer = LogWriter::new(persister);
         let shared = Shared::new(rules);

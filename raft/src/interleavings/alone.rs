@@ -262,6 +262,14 @@ fn a_kill_tells_every_caller_once() {
 }
 
 #[test]
+fn a_lent_disk_serves_callers_and_is_closed_by_a_kill_or_a_failure() {
+    explore(SCHEDULES / 4, || callers(|platter| Disk::slow(platter).instant()));
+    explore(SCHEDULES / 4, || snapshot(|platter| Disk::slow(platter).instant(), false));
+    explore(SCHEDULES / 4, || killed(|platter| Disk::slow(platter).instant()));
+    explore(SCHEDULES / 4, || killed(|platter| Disk::broken_at(platter, 3).instant()));
+}
+
+#[test]
 fn a_broken_disk_tells_every_caller_once() {
     // The first three writes fail in turn: term and vote, the no-op, and the first commands.
     for nth in 1..=3 {

@@ -86,7 +86,21 @@ impl Pair {
 
 /// Two callers and a read, at the leader.
 pub(super) fn callers() {
-    let pair = Pair::start(Disk::slow);
+    callers_of(Pair::start(Disk::slow), |leader| leader.read(List::items));
+}
+
+/// The same without hand-offs: the callers write the log, and read the state themselves.
+fn callers_without_hand_offs() {
+    callers_of(Pair::start(|platter| Disk::slow(platter).instant()), |leader| {
+        let (promise, seen) = oarlock_rpc::promise();
+        leader.read_shortly_with(|list| Some(list.items()), List::items, |it| promise.keep(it));
+        seen.wait().expect("every read is answered")
+    });
+}
+
+type Seen = Result<Vec<(crate::EntryId, u64)>, crate::ReadError>;
+
+fn callers_of(pair: Pair, read: fn(&Replicated<List>) -> Seen) {
     let leader = pair.leader();
     let notified = Told::default();
     let prompt = Prompt::begin();
@@ -96,7 +110,7 @@ pub(super) fn callers() {
         move || leader.submit_with(&Append(2), |_| tell())
     });
     let answer = leader.submit(&Append(1));
-    let seen = leader.read(List::items);
+    let seen = read(&leader);
     other.join().expect("a caller");
     if !model::deadlines_come_early() {
         let place = answer.expect("it leads");
@@ -237,6 +251,7 @@ pub(super) fn cut_off() {
 #[test]
 fn two_peers_serve_callers() {
     explore(SCHEDULES / 3, callers);
+    explore(SCHEDULES / 3, callers_without_hand_offs);
 }
 
 #[test]

@@ -36,12 +36,19 @@ pub(super) struct Disk {
     platter: Platter,
     /// The write that fails, counted from 1; 0 for none.
     broken_at: usize,
+    is_instant: bool,
 }
 
 impl Disk {
     /// A disk that never fails. Other threads may run during each write.
     pub(super) fn slow(platter: &Platter) -> Self {
         Self::new(platter, 0)
+    }
+
+    /// The same disk, to which any thread may append.
+    pub(super) fn instant(mut self) -> Self {
+        self.is_instant = true;
+        self
     }
 
     /// A disk whose `nth` write fails.
@@ -52,7 +59,7 @@ impl Disk {
     fn new(platter: &Platter, broken_at: usize) -> Self {
         let memory = MemoryPersister::new();
         let platter = platter.clone();
-        Self { memory, platter, broken_at }
+        Self { memory, platter, broken_at, is_instant: false }
     }
 
     /// Lets other threads run during the write.
@@ -117,6 +124,10 @@ impl Persister for Disk {
 
     fn make_room(&mut self, batch: &Batch) -> Result<(), StorageError> {
         self.memory.make_room(batch)
+    }
+
+    fn writes_instantly(&self) -> bool {
+        self.is_instant
     }
 
     fn has_room(&self) -> bool {

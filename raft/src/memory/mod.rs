@@ -44,6 +44,10 @@ const PEER_STACKS_BYTES: u64 = 24 << 20;
 /// What a resource limit must allow for each peer: its stacks, its buffers and its share.
 const PEER_RESERVED_BYTES: u64 = 64 << 20;
 
+/// Why a file is not used for which [`can_map`] is false.
+pub(crate) const NO_ROOM_TO_MAP: &str =
+    "ulimit -v leaves no room to map it; raise that, or use ulimit -d instead";
+
 static PEERS: AtomicU64 = AtomicU64::new(0);
 
 /// The memory that this process shares with the processes that it starts: the least of the machine's
@@ -92,7 +96,12 @@ pub(crate) fn can_map(len: u64) -> bool {
 
 /// The [`limit()`], divided by the number of running peers.
 pub(crate) fn bytes_per_peer() -> u64 {
-    limit().bytes / PEERS.load(Ordering::Relaxed).max(1)
+    limit().bytes / running_peers()
+}
+
+/// The number of peers that share this process, and mostly its disk too. It is at least 1.
+pub(crate) fn running_peers() -> u64 {
+    PEERS.load(Ordering::Relaxed).max(1)
 }
 
 /// One peer's share of the [`limit()`]. It shrinks when another peer starts, and grows when one ends.

@@ -1,11 +1,11 @@
 //! The applier thread, which passes committed entries to the service in order and exactly once. It
-//! holds no lock while the service runs, so the service may block.
+//! does not hold the peer's lock while the service runs, so the service may block.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
-use oarlock_sync::large_work;
 use oarlock_sync::threads::Thread;
+use oarlock_sync::{Mutex, large_work};
 
 use crate::error::{self, StateMachinePanic, Stopped};
 use crate::peer::Shared;
@@ -19,6 +19,17 @@ pub(crate) trait Sink: Send + 'static {
 
     /// Called once when the applier ends.
     fn end(&mut self, shared: &Shared);
+}
+
+/// A sink at which other threads may look while the applier has no work. They only try the lock.
+impl<S: Sink> Sink for Arc<Mutex<S>> {
+    fn take(&mut self, work: ApplyWork, shared: &Shared) -> Result<Taken, ServiceGone> {
+        self.lock().take(work, shared)
+    }
+
+    fn end(&mut self, shared: &Shared) {
+        self.lock().end(shared);
+    }
 }
 
 /// How much of a piece of work is done.

@@ -13,6 +13,8 @@ pub(crate) enum Job {
     Write(FrozenState),
     /// Drop this large value, which would take too long on the applier.
     Drop(Box<dyn Send>),
+    /// Drop all merges, because a leader's snapshot has replaced their parts.
+    DropMerges,
 }
 
 /// A state that the applier froze.

@@ -1,6 +1,9 @@
-//! The log writer, the only thread that writes the log. It takes all queued mutations, makes them
+//! The log writer, the thread that writes the log. It takes all queued mutations, makes them
 //! durable with one write and one sync (group commit), and then releases the replies that waited
 //! for them. Other threads write this peer's own snapshots to staging files.
+//!
+//! While it sleeps, it lends an *instant* persister, such as the one in memory, to the steps that append
+//! entries. That saves a command three hand-offs between threads.
 //!
 //! When the disk is full, the step that does not fit waits here with all later steps, and no reply
 //! that depends on them is sent. Two things may overtake waiting steps:
@@ -9,14 +12,15 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Instant;
 
 use oarlock_storage::{
     Batch, Persister, Snapshot, SnapshotStage, SnapshotWriter, StagedSnapshot, StorageError,
 };
 
-use crate::mutation::WriteStep;
-use crate::peer::Shared;
-use crate::rules::{Persisted, Rules, WriteReport};
+use crate::mutation::{Until, WriteStep};
+use crate::peer::{Shared, State};
+use crate::rules::{Due, Persisted, WriteReport};
 
 /// The log writer's state: the storage, and the steps that are not written yet.
 pub(crate) struct LogWriter {
@@ -29,15 +33,56 @@ pub(crate) struct LogWriter {
     waiting: VecDeque<WriteStep>,
     /// The storage's count of written log bytes at the last report.
     written_bytes: u64,
+    /// The error of a write by another thread, which the log writer has yet to report.
+    failure: Option<StorageError>,
 }
 
 /// The thread's body: writes until the peer stops. The first storage error stops the peer for good,
 /// before any reply that depends on the failed write is sent.
-pub(crate) fn log_writer_thread(shared: &Arc<Shared>, mut writer: LogWriter) {
-    while let Ok(work) = shared.take(&shared.log_writer, Rules::writes_due) {
-        match writer.write(work.steps) {
-            Ok(written) => shared.on_written(work.through, written),
+pub(crate) fn log_writer_thread(shared: &Arc<Shared>, writer: LogWriter) {
+    let is_instant = writer.persister.writes_instantly();
+    let mut own = Some(writer);
+    loop {
+        let next = shared.wait(&shared.log_writer, |state, now| {
+            let mut writer =
+                own.take().or_else(|| state.lent_writer.take()).expect("it is kept or lent");
+            let due = match writer.failure.take() {
+                Some(error) => Due::Now(Err(error)),
+                None => state.rules.writes_due(now).map(Ok),
+            };
+            let is_lent = is_instant && !matches!(due, Due::Now(_));
+            *if is_lent { &mut state.lent_writer } else { &mut own } = Some(writer);
+            due
+        });
+        let (Ok(work), Some(writer)) = (next, &mut own) else { break };
+        match work.and_then(|work| Ok((work.through, writer.write(work.steps)?))) {
+            Ok((through, written)) => shared.on_written(through, written),
             Err(error) => return shared.fail(&error),
+        }
+    }
+
+    // The persister must be closed when this thread has ended, and not under the lock.
+    let lent = shared.state.lock().lent_writer.take();
+    drop(lent);
+}
+
+impl Shared {
+    /// Writes the entries that a step has queued, if the log writer has lent its persister.
+    pub(super) fn write_instantly(&self, state: &mut State, now: Instant) {
+        let Some(writer) = state.lent_writer.as_mut().filter(|it| it.failure.is_none()) else {
+            return;
+        };
+        // Only the log writer releases replies that wait.
+        let work = state.outbox.is_empty().then(|| state.rules.take_instant_write());
+        let Some(work) = work.flatten() else { return };
+
+        match writer.write(work.steps) {
+            Ok(written) => drop(state.record_write(work.through, written, now)),
+            Err(error) => writer.failure = Some(error),
+        }
+        self.durable.notify_all();
+        if !state.rules.mutations().has(Until::All(work.through)) || !state.rules.has_room() {
+            self.log_writer.notify_all();
         }
     }
 }
@@ -45,7 +90,14 @@ pub(crate) fn log_writer_thread(shared: &Arc<Shared>, mut writer: LogWriter) {
 impl LogWriter {
     pub(crate) fn new(persister: Box<dyn Persister>) -> Self {
         let stage = persister.snapshot_stage();
-        Self { stage, persister, receiving: None, waiting: VecDeque::new(), written_bytes: 0 }
+        Self {
+            stage,
+            persister,
+            receiving: None,
+            waiting: VecDeque::new(),
+            written_bytes: 0,
+            failure: None,
+        }
     }
 
     /// Makes `steps` durable in order, after any steps that still wait for room.

@@ -3,7 +3,7 @@
 //! | condition variable | predicate | changed by | waited for by |
 //! |---|---|---|---|
 //! | `election` | vote requests are to be sent, or the election deadline has passed | election rules | election thread |
-//! | `entries_to_send` | a message to a follower is due that no other thread sends | appends, replies, commits, reads | replication thread |
+//! | `entries_to_send` | a message to a follower is due that no other thread sends, or the result of a short read | appends, replies, commits, reads | replication thread |
 //! | `log_writer` | a mutation is queued, or a full disk is due to be checked | every rule that changes durable state | log writer |
 //! | `durable` | a mutation is on disk, or a snapshot has failed | log writer, applier, snapshot thread | election thread, `Raft::snapshot`, `take_snapshot` |
 //! | `committed` | there are entries to apply, or reads to serve or fail | commits, read rounds, log writer, snapshot thread | applier |
@@ -20,17 +20,20 @@
 
 pub(crate) mod applier;
 mod change_log;
+pub(crate) mod confirmations;
 pub(crate) mod counters;
 pub(crate) mod election;
 pub(crate) mod jobs;
 pub(crate) mod log_writer;
 pub(crate) mod members;
+pub(crate) mod merges;
 mod pace;
 pub(crate) mod replication;
 mod senders;
 pub(crate) mod snapshots;
 pub(crate) mod threads;
 pub(crate) mod verifier;
+pub(crate) mod work_meter;
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -50,13 +53,20 @@ use crate::peer::counters::Counters;
 use crate::peer::jobs::{Job, TakenView};
 use crate::peer::senders::PeerSenders;
 use crate::peer_header::PeerHeader;
-use crate::rules::{Due, Persisted, Rules, WriteReport};
+use crate::rules::{Confirmation, Due, Persisted, Rules, WriteReport};
+use crate::types::Snapshot;
+use confirmations::Confirmed;
+use log_writer::LogWriter;
 
 /// Everything that the peer's mutex guards.
 struct State {
     rules: Rules,
     /// Replies that wait for the disk, oldest first.
     outbox: Vec<(Until, ReplySlot, Vec<u8>)>,
+    /// Callers whose results wait for a read round, oldest first.
+    unconfirmed: VecDeque<(Confirmation, Confirmed)>,
+    /// An instant persister, while the log writer sleeps.
+    lent_writer: Option<LogWriter>,
     stopped: Option<Stopped>,
     threads: Vec<Thread>,
     /// The number of callers that are joining this peer's threads.
@@ -70,6 +80,22 @@ struct State {
     /// Dropped when the peer stops, which disconnects every [`Shared::stop_signal`].
     stop_signal: Option<Sender<()>>,
     counters: Counters,
+}
+
+impl State {
+    /// See [`Rules::on_written`].
+    fn record_write(
+        &mut self,
+        through: Seq,
+        written: WriteReport,
+        now: Instant,
+    ) -> Option<Snapshot> {
+        self.counters.log_writes.record(self.rules.writes_for(now));
+        self.counters.snapshots += u64::from(written.snapshot.is_some());
+        let replaced = self.rules.on_written(through, written, now);
+        stages::mark(Stage::Synced, self.rules.mutations().durable_index(), now);
+        replaced
+    }
 }
 
 /// The state that the threads of one peer share.
@@ -105,6 +131,8 @@ impl Shared {
         let state = State {
             rules,
             outbox: Vec::new(),
+            unconfirmed: VecDeque::new(),
+            lent_writer: None,
             stopped: None,
             threads: Vec::new(),
             joining: 0,
@@ -177,6 +205,7 @@ impl Shared {
         let AfterDurable { value: (reply, header), until } = f(&mut state.rules, now);
         let mut bytes = codec::encode(&reply).expect("replies are far below their limit");
         header.append_to(&mut bytes);
+        self.write_instantly(&mut state, now);
         if state.rules.mutations().has(until) {
             self.end_step_and_send(state, now);
             slot.reply(bytes);
@@ -235,11 +264,7 @@ impl Shared {
         let Ok(mut guard) = self.running() else { return };
         let state = &mut *guard;
         let now = oarlock_sync::now();
-        state.counters.log_writes.record(state.rules.writes_for(now));
-        state.counters.snapshots += u64::from(written.snapshot.is_some());
-
-        let replaced = state.rules.on_written(through, written, now);
-        stages::mark(Stage::Synced, state.rules.mutations().durable_index(), now);
+        let replaced = state.record_write(through, written, now);
         let is_durable = |(until, ..): &mut (Until, _, _)| state.rules.mutations().has(*until);
         let answers: Vec<_> = state.outbox.extract_if(.., is_durable).collect();
 
@@ -290,7 +315,8 @@ impl Shared {
             return;
         }
 
-        state.stopped = Some(reason);
+        state.stopped = Some(reason.clone());
+        let unconfirmed = std::mem::take(&mut state.unconfirmed);
         let unsent_replies = std::mem::take(&mut state.outbox);
         let unfinished_jobs = (std::mem::take(&mut state.jobs), state.view.take());
         state.stop_signal = None;
@@ -303,6 +329,9 @@ impl Shared {
 
         // Dropping a reply slot runs the network's code, so it happens outside the lock.
         drop(unsent_replies);
+        for (_, done) in unconfirmed {
+            done(Err(reason.clone().into()));
+        }
 
         // A job can be as large as the state machine, and slow to drop.
         drop(unfinished_jobs);
@@ -376,10 +405,13 @@ impl Shared {
         drop(replaced);
     }
 
-    /// Sleeps until there is a job; `None` once the peer stops.
-    pub(crate) fn take_job(&self) -> Option<Job> {
-        let next = |state: &mut State, _| state.jobs.pop_front().map_or(Due::WhenWoken, Due::Now);
-        self.wait(&self.jobs, next).ok()
+    /// Sleeps until there is a job, or until the `deadline` if there is one.
+    pub(crate) fn take_job(&self, deadline: Option<Instant>) -> Result<Option<Job>, Stopped> {
+        self.wait(&self.jobs, |state, now| match (state.jobs.pop_front(), deadline) {
+            (job, Some(deadline)) => Due::by(deadline, now, job),
+            (None, None) => Due::WhenWoken,
+            (job, None) => Due::Now(job),
+        })
     }
 
     /// Lets the snapshot thread sleep for `pause`. Returns false as soon as the peer stops.
@@ -409,7 +441,7 @@ impl Shared {
 
         let woken = [
             (wake.election, &self.election),
-            (wake.entries_to_send, &self.entries_to_send),
+            (wake.entries_to_send || state.has_settled_reads(), &self.entries_to_send),
             (wake.log_writer, &self.log_writer),
             (wake.committed, &self.committed),
             (wake.members || wake.leader, &self.members),

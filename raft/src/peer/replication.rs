@@ -15,12 +15,15 @@ use super::{Shared, State};
 use crate::cluster::Peers;
 use crate::message::{APPEND_ENTRIES, INSTALL_SNAPSHOT, TIMEOUT_NOW};
 use crate::peer_header::PeerHeader;
-use crate::rules::{Outgoing, Rules};
+use crate::rules::{Due, Outgoing, Rules};
 use crate::types::PeerId;
 
 /// The replication thread, which sends the messages that no other thread sends.
 pub(crate) fn replication_thread(shared: &Arc<Shared>) {
-    let due = |state: &mut State, now| state.senders.take_due(&mut state.rules, now);
+    let due = |state: &mut State, now| match state.senders.take_due(&mut state.rules, now) {
+        Due::At(_) | Due::WhenWoken if state.has_settled_reads() => Due::Now(Vec::new()),
+        due => due,
+    };
     while let Ok(outbound) = shared.wait(&shared.entries_to_send, due) {
         shared.send(outbound);
     }
@@ -43,6 +46,8 @@ impl Shared {
     /// Ends a step, releases the lock, and sends the short messages that resulted from the step.
     pub(super) fn end_step_and_send(&self, mut guard: MutexGuard<'_, State>, now: Instant) {
         let state = &mut *guard;
+        self.write_instantly(state, now);
+        let settled_reads = state.take_settled_reads();
         let may_have_messages = state.rules.take_entries_to_send();
         let outbound = if may_have_messages {
             state.senders.take_short(&mut state.rules, now)
@@ -54,6 +59,9 @@ impl Shared {
         drop(guard);
         if !outbound.is_empty() {
             self.send(outbound);
+        }
+        for (done, result) in settled_reads {
+            done(result);
         }
     }
 

@@ -1,18 +1,20 @@
 //! The snapshot thread. It writes the state that the applier froze, in bursts, while the applier
-//! continues. It also drops large values for the applier.
+//! continues. It also merges the snapshot's parts, and drops large values for the applier.
 
 use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use oarlock_rpc::codec;
-use oarlock_storage::{SnapshotStage, SnapshotWriter, StagedSnapshot, StorageError};
+use oarlock_storage::{SnapshotStage, SnapshotWriter, StagedSnapshot};
 
 use crate::error::{self, SnapshotError};
 use crate::memory;
 use crate::peer::Shared;
 use crate::peer::jobs::{FrozenState, Job};
+use crate::peer::merges::Merges;
 use crate::peer::pace::Pace;
+use crate::peer::work_meter::processor_time;
 
 /// The size of each write to the storage.
 const PIECE_BYTES: usize = 256 << 10;
@@ -23,21 +25,47 @@ const BURST_BYTES_MAX: u64 = 2 << 20;
 /// A small state is written in this many bursts, but no burst is smaller than [`PIECE_BYTES`].
 const BURSTS_MIN: u64 = 64;
 
+/// Between snapshots, merges pause this many times as long as they have worked.
+const MERGE_PAUSE_PER_WORK: u32 = 3;
+
 /// The thread's body: runs jobs in order until the peer stops.
 pub(crate) fn snapshots_thread(shared: &Arc<Shared>, stage: &dyn SnapshotStage) {
-    while let Some(job) = shared.take_job() {
+    let mut merges = Merges::default();
+    let mut merges_due = Shared::now();
+    while let Ok(job) = shared.take_job(merges.is_running().then_some(merges_due)) {
         match job {
-            Job::Write(frozen) => write(shared, stage, frozen),
-            Job::Drop(unwanted) => drop(unwanted),
+            Some(Job::Write(frozen)) => write(shared, stage, frozen, &mut merges),
+            Some(Job::Drop(unwanted)) => drop(unwanted),
+            Some(Job::DropMerges) => merges = Merges::default(),
+            None => {
+                let began = Shared::now();
+                merge_a_piece(shared, &mut merges);
+                let now = Shared::now();
+                merges_due = now + now.saturating_duration_since(began) * MERGE_PAUSE_PER_WORK;
+            }
+        }
+        if let freed_bytes @ 1.. = merges.take_freed_bytes() {
+            drop(shared.step(|rules, _| rules.on_merged(freed_bytes)));
         }
     }
 }
 
-fn write(shared: &Shared, stage: &dyn SnapshotStage, frozen: FrozenState) {
+/// Advances the merges while no snapshot is written.
+fn merge_a_piece(shared: &Shared, merges: &mut Merges) {
+    if !shared.look(|rules, _| rules.has_room()) {
+        merges.abandon_running();
+    } else if let Err(damage) = merges.keep_up_with(PIECE_BYTES as u64) {
+        shared.fail(&damage);
+    }
+}
+
+fn write(shared: &Shared, stage: &dyn SnapshotStage, frozen: FrozenState, merges: &mut Merges) {
     let index = frozen.meta.last_included.index;
     let why = frozen.why;
     let mut pace = Pace::begin(shared, index, why, frozen.state.len_hint());
-    let written = frozen.write_staged(stage, &mut |written| pace.go_on(shared, written));
+    let began = processor_time();
+    let written = frozen.write_staged(stage, merges, &mut |written| pace.go_on(shared, written));
+    let work = processor_time().saturating_sub(began);
 
     // The state may be as large as the snapshot, and must not be dropped under the lock.
     drop(frozen);
@@ -45,12 +73,18 @@ fn write(shared: &Shared, stage: &dyn SnapshotStage, frozen: FrozenState) {
         Ok(Some(staged)) => {
             log::info!(target: "SNAP", "wrote a snapshot of the data up to entry {index}");
             // Do not wait until the snapshot is durable: on a full disk that could take long.
-            let garbage = shared.step(|rules, _| rules.snapshot_written(staged, why, true));
+            let garbage = shared.step(|rules, _| {
+                rules.count_snapshot_work(work);
+                rules.snapshot_written(staged, why, true)
+            });
             // Removing a file or freeing the log is too slow to do under the lock.
             drop(garbage);
         }
         Ok(None) => shared.snapshot_failed(),
-        Err(error) => report_failed_snapshot(shared, &error),
+        Err(error) => {
+            merges.abandon_running();
+            report_failed_snapshot(shared, &error);
+        }
     }
 }
 
@@ -65,16 +99,17 @@ pub(crate) fn report_failed_snapshot(shared: &Shared, error: &SnapshotError) {
 }
 
 impl FrozenState {
-    /// Writes the state to a staged snapshot.
+    /// Writes the state to a staged snapshot, and advances the `merges` in step with it.
     ///
     /// Between bursts, `is_wanted` is called with the number of bytes written so far. If it returns
     /// false, the snapshot is abandoned and the result is `None`.
     pub(crate) fn write_staged(
         &self,
         stage: &dyn SnapshotStage,
+        merges: &mut Merges,
         is_wanted: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Option<StagedSnapshot>, SnapshotError> {
-        let writer = stage.begin(self.meta.clone(), self.state.below())?;
+        let writer = stage.begin(self.meta.clone(), &merges.begin_snapshot(self, stage))?;
         let buffer = Vec::with_capacity(PIECE_BYTES);
         let burst = self.state.len_hint().unwrap_or(u64::MAX) / BURSTS_MIN;
         let burst_bytes = burst.clamp(PIECE_BYTES as u64, BURST_BYTES_MAX);
@@ -84,6 +119,7 @@ impl FrozenState {
             burst_bytes,
             burst_ends: burst_bytes,
             is_wanted,
+            merges,
             interruption: None,
         };
 
@@ -95,15 +131,13 @@ impl FrozenState {
             .and_then(|()| out.flush());
         match (out.interruption, result) {
             (Some(Interruption::Unwanted), _) => Ok(None),
-            (Some(Interruption::Failed(error)), _) => Err(error.into()),
+            (Some(Interruption::Failed(error)), _) => Err(error),
             (None, Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
                 Err(SnapshotError::Damaged(error.to_string()))
             }
             (None, Err(error)) => Err(SnapshotError::StateMachine(error.to_string())),
             (None, Ok(())) if !memory::can_map(out.writer.len_bytes()) => {
-                let why =
-                    "ulimit -v leaves no room to map it; raise that, or use ulimit -d instead";
-                Err(SnapshotError::StateMachine(why.to_owned()))
+                Err(SnapshotError::StateMachine(memory::NO_ROOM_TO_MAP.to_owned()))
             }
             (None, Ok(())) => out.writer.finish().map(Some).map_err(SnapshotError::of_finish),
         }
@@ -113,7 +147,7 @@ impl FrozenState {
 /// Why the writing ended early.
 enum Interruption {
     Unwanted,
-    Failed(StorageError),
+    Failed(SnapshotError),
 }
 
 /// Buffers the state machine's output into large writes, and calls `is_wanted` between bursts.
@@ -124,7 +158,15 @@ struct BurstWriter<'a> {
     /// The number of written bytes at which the current burst ends.
     burst_ends: u64,
     is_wanted: &'a mut dyn FnMut(u64) -> bool,
+    merges: &'a mut Merges,
     interruption: Option<Interruption>,
+}
+
+impl BurstWriter<'_> {
+    fn write_piece(&mut self) -> Result<(), SnapshotError> {
+        self.writer.write(&self.buffer)?;
+        self.merges.keep_up_with(self.buffer.len() as u64)
+    }
 }
 
 impl Write for BurstWriter<'_> {
@@ -148,7 +190,7 @@ impl Write for BurstWriter<'_> {
             self.interruption = if burst_is_over && !(self.is_wanted)(written) {
                 Some(Interruption::Unwanted)
             } else {
-                self.writer.write(&self.buffer).err().map(Interruption::Failed)
+                self.write_piece().err().map(Interruption::Failed)
             };
             self.buffer.clear();
         }

@@ -23,12 +23,13 @@ pub use verify::VERIFY_INTERVAL;
 pub use verify::VerifyError;
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Sender, unbounded};
 use oarlock_rpc::Service;
 use oarlock_storage::Persister;
+use oarlock_sync::Mutex;
 use oarlock_sync::deadline_in;
 
 use crate::change::{Change, ChangeError};
@@ -42,6 +43,7 @@ use crate::peer::Shared;
 use crate::peer::snapshots::snapshots_thread;
 use crate::peer::threads::spawn;
 use crate::peer::verifier::Verifier;
+use crate::peer::work_meter::WorkMeter;
 use crate::raft::LeadershipTransferError;
 use crate::raft::{Raft, Status};
 use crate::replicated::applied_state::{AppliedState, Waiting};
@@ -55,7 +57,8 @@ pub struct ReplicatedOptions {
     /// The settings of the Raft peer.
     pub raft: Options,
     /// A snapshot is taken when the log after the last snapshot exceeds both this many bytes and
-    /// half of that snapshot's size. One is taken earlier if [memory](crate::memory) runs short,
+    /// four times that snapshot's size, or down to half of its size if the disk has little room.
+    /// One is taken earlier if [memory](crate::memory) runs short,
     /// or if a restart would [repeat much work](StateMachine::has_incremental_snapshots). `None`
     /// turns automatic snapshots off, and with them those bounds.
     ///
@@ -89,10 +92,12 @@ impl Default for ReplicatedOptions {
 /// A handle on this peer of a replicated state machine. Dropping the last handle kills the peer.
 ///
 /// Killing the peer joins its threads, so it must not happen on one of them. A callback must
-/// therefore never hold the last handle: give it a [`Weak`](std::sync::Weak) one.
+/// therefore never hold the last handle: give it a [`Weak`] one.
 pub struct Replicated<M: StateMachine> {
     raft: Raft,
     waiting: Sender<Waiting<M>>,
+    /// The applier owns it.
+    sink: Weak<Mutex<MachineSink<M>>>,
     timeout: Duration,
     command_bytes_max: usize,
 }
@@ -105,7 +110,12 @@ impl<M: StateMachine> fmt::Debug for Replicated<M> {
 
 impl<M: StateMachine> Clone for Replicated<M> {
     fn clone(&self) -> Self {
-        Self { raft: self.raft.clone(), waiting: self.waiting.clone(), ..*self }
+        Self {
+            raft: self.raft.clone(),
+            waiting: self.waiting.clone(),
+            sink: Weak::clone(&self.sink),
+            ..*self
+        }
     }
 }
 
@@ -157,14 +167,19 @@ impl<M: StateMachine> Replicated<M> {
         let sink = MachineSink {
             me,
             served,
+            applied: Some(0),
             incoming,
             spiller,
             allowance: Allowance::default(),
             snapshot_log_bytes: options.snapshot_log_bytes,
             snapshot_log_bytes_max: options.snapshot_log_bytes_max,
             last_snapshot_bytes,
+            free_bytes: stage.free_bytes(),
+            work_meter: WorkMeter::default(),
             last_state_bytes: recovered.snapshot.as_ref().map_or(0, |s| s.len() as u64),
         };
+        let owned_sink = Arc::new(Mutex::new(sink));
+        let sink = Arc::downgrade(&owned_sink);
         let command_bytes_max = options.raft.command_bytes_max;
         let scrubber = persister.scrubber();
         let prepare = |shared: &Arc<Shared>| {
@@ -173,7 +188,7 @@ impl<M: StateMachine> Replicated<M> {
                 let was_diverged = scrubber.as_ref().is_some_and(|it| it.was_diverged());
                 drop(shared.step(|rules, now| rules.begin_verifying(was_diverged, now)));
             }
-            sink
+            owned_sink
         };
         let raft = Raft::launch(me, cluster, recovered, persister, options.raft, true, prepare)?;
         let body = move |shared: &Arc<Shared>| snapshots_thread(shared, &*stage);
@@ -182,7 +197,7 @@ impl<M: StateMachine> Replicated<M> {
             spawn(raft.shared(), me, "verifier", |shared| Verifier { shared, scrubber }.run())?;
         }
         let timeout = options.timeout;
-        Ok(Self { raft, waiting, timeout, command_bytes_max })
+        Ok(Self { raft, waiting, sink, timeout, command_bytes_max })
     }
 
     /// The term, and its leader as far as this peer knows; no leader once this peer has stopped.

@@ -13,7 +13,7 @@ use crate::error::ReadError;
 use crate::replicated::applied_state::{ReadDone, Waiting};
 use crate::replicated::state_machine::StateMachine;
 use crate::rules::{ReadNumber, Rules};
-use crate::types::EntryId;
+use crate::types::{EntryId, Index};
 
 /// The result of a read's closure, or its panic.
 type ReadResult<R> = Result<thread::Result<R>, ReadError>;
@@ -48,6 +48,34 @@ impl<M: StateMachine> Replicated<M> {
     /// `done` must not block. A panic in it stops this peer.
     pub fn read_with(&self, done: impl FnOnce(Result<&M, ReadError>) + Send + 'static) {
         self.begin_read(Rules::begin_read, Box::new(done));
+    }
+
+    /// Like [`read_with`](Self::read_with), for a read that takes less time than waking the applier.
+    ///
+    /// If the applier is idle, the calling thread takes a `glance` at the state, and `done` may run on any
+    /// thread. If that gives no result, or one that is too old, the applier takes a `look`. No closure may
+    /// block or panic.
+    #[doc(hidden)]
+    pub fn read_shortly_with<R: Send + 'static>(
+        &self,
+        glance: impl FnOnce(&M) -> Option<R>,
+        look: impl FnOnce(&M) -> R + Send + 'static,
+        mut done: impl FnOnce(Result<R, ReadError>) + Send + 'static,
+    ) {
+        if let Some((applied, result)) = self.look_if_idle(glance) {
+            match self.raft.shared().confirm_read(applied, result, done) {
+                Ok(()) => return,
+                Err(unused) => done = unused,
+            }
+        }
+        self.read_with(move |machine| done(machine.map(look)));
+    }
+
+    /// Runs `f` on the state, unless the applier is at work. Also returns an index that it has applied.
+    fn look_if_idle<R>(&self, f: impl FnOnce(&M) -> Option<R>) -> Option<(Index, R)> {
+        let sink = self.sink.upgrade()?;
+        let sink = sink.try_lock()?;
+        Some((sink.applied?, f(&sink.served.machine)?))
     }
 
     /// Asks this peer, which must lead, for a *read index* (dissertation 6.4). `done` gets the

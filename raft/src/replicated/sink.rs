@@ -12,14 +12,16 @@ use oarlock_sync::large_work;
 use crate::comparison::{Outcome, Round};
 use crate::error::{self, SnapshotError, Stopped};
 use crate::log::memory_bytes;
+use crate::memory;
 use crate::memory::spill::{Spiller, spill_entries};
 use crate::peer::Shared;
 use crate::peer::applier::{ServiceGone, Sink, Taken};
 use crate::peer::jobs::{FrozenState, Job, TakenView};
 use crate::peer::snapshots::report_failed_snapshot;
+use crate::peer::work_meter::WorkMeter;
 use crate::replicated::applied_state::{AppliedState, Waiting};
 use crate::replicated::state_machine::{Frozen, Room, StateMachine};
-use crate::rules::{Allowance, ApplyWork, Bounds, Cost, Rules, SnapshotReason, WORK_MAX};
+use crate::rules::{Allowance, ApplyWork, Bounds, Cost, Rules, SnapshotReason, WORK_MIN};
 use crate::types::{Entry, Index, PeerId, Snapshot, SnapshotMeta};
 
 /// The applier writes a snapshot of up to this many bytes itself. Waking the snapshot thread and
@@ -37,10 +39,19 @@ const BATCH_TIME_MAX: Duration = Duration::from_millis(10);
 /// That is about ten times what it takes to write the byte.
 const WORK_NANOS_PER_STATE_BYTE: u64 = 50;
 
+/// The log grows to this many times the size of a snapshot, if the disk has room.
+const LOG_PER_SNAPSHOT_BYTE: u64 = 4;
+
+/// For that, the peers of a process count on this fraction of the disk's free space. The log of the
+/// previous snapshot stays too, and a leader's may grow to three times its limit.
+const FREE_PER_LOG_BYTE: u64 = 32;
+
 /// The state machine, with everything that the applier needs to serve it.
 pub(crate) struct MachineSink<M: StateMachine> {
     pub(crate) me: PeerId,
     pub(crate) served: AppliedState<M>,
+    /// The state machine has applied at least the entries up to this one. `None` after a panic.
+    pub(crate) applied: Option<Index>,
     /// The waiting callers. Each is sent under the peer's lock, so it is in the channel before its
     /// entry can be committed or its read confirmed.
     pub(crate) incoming: Receiver<Waiting<M>>,
@@ -53,6 +64,9 @@ pub(crate) struct MachineSink<M: StateMachine> {
     pub(crate) last_snapshot_bytes: u64,
     /// [`StateMachine::state_bytes`] when the last snapshot was begun.
     pub(crate) last_state_bytes: u64,
+    /// The free space of the disk after the last snapshot.
+    pub(crate) free_bytes: Option<u64>,
+    pub(crate) work_meter: WorkMeter,
 }
 
 impl<M: StateMachine> Sink for MachineSink<M> {
@@ -61,7 +75,9 @@ impl<M: StateMachine> Sink for MachineSink<M> {
         large_work::set_free_bytes(usize::try_from(command_bytes).unwrap_or(usize::MAX));
 
         let writes = matches!(work, ApplyWork::Entries(_));
+        let applied = self.applied.take();
         let taken = self.perform(work, shared);
+        self.applied = if let Ok(Taken::UpTo(index)) = taken { Some(index) } else { applied };
         large_work::finish(|was_kept| (writes || was_kept) && self.exceeds_share());
         taken
     }
@@ -84,13 +100,14 @@ impl<M: StateMachine> MachineSink<M> {
                 return Ok(Taken::UpTo(applied));
             }
             ApplyWork::Restore(snapshot) => {
-                self.last_snapshot_bytes = snapshot.len_of_longest_part() as u64;
+                self.measure(&snapshot);
+                shared.queue_job(Job::DropMerges);
                 self.served.restore(&snapshot).map_err(|why| stop(shared, &why))?;
                 let index = snapshot.meta.last_included.index;
                 log::info!(target: "SNAP", "loaded a snapshot of the data up to entry {index}");
             }
             ApplyWork::Published(snapshot, applied) => {
-                self.last_snapshot_bytes = snapshot.len_of_longest_part() as u64;
+                self.measure(&snapshot);
                 let unwanted = self.served.machine.published(&snapshot);
                 if let Some(unwanted) = unwanted {
                     shared.queue_job(Job::Drop(unwanted));
@@ -111,6 +128,12 @@ impl<M: StateMachine> MachineSink<M> {
             }
         }
         Ok(Taken::All)
+    }
+
+    /// Notes the sizes that the limit of the log follows, when `snapshot` has become current.
+    fn measure(&mut self, snapshot: &Snapshot) {
+        self.last_snapshot_bytes = snapshot.len_of_longest_part() as u64;
+        self.free_bytes = self.spiller.stage.free_bytes();
     }
 
     /// Passes a view of the state to the verifier. A round from before the start has long ended.
@@ -147,18 +170,20 @@ impl<M: StateMachine> MachineSink<M> {
 
         let began = Shared::now();
         let mut cost = Cost::default();
+        let mut busy = Duration::ZERO;
         let mut applied = 0;
         for entry in &entries {
             self.served.apply_all(slice::from_ref(entry)).map_err(|why| stop(shared, &why))?;
             applied = entry.id.index;
             cost.log_bytes += memory_bytes(entry);
-            cost.work = Shared::now().saturating_duration_since(began);
+            busy = Shared::now().saturating_duration_since(began);
 
             let bytes = self.served.machine.unsaved_bytes().saturating_add(cost.log_bytes);
-            if bytes >= self.allowance.bytes || cost.work >= BATCH_TIME_MAX {
+            if bytes >= self.allowance.bytes || busy >= BATCH_TIME_MAX {
                 break;
             }
         }
+        cost.work = self.work_meter.count(busy);
         Ok((applied, cost))
     }
 
@@ -174,14 +199,15 @@ impl<M: StateMachine> MachineSink<M> {
 
     /// The log size at which the next snapshot is due; `None` if automatic snapshots are off.
     fn log_bytes_max(&self) -> Option<u64> {
-        let snapshot_bytes = self.last_snapshot_bytes;
         let limit_max = self.snapshot_log_bytes_max;
         let limit_min = self.snapshot_log_bytes?;
         let state_bytes = self.served.machine.state_bytes().unwrap_or(u64::MAX);
         if is_mostly_deleted(self.last_state_bytes, state_bytes, limit_min) {
             return Some(0);
         }
-        Some(log_limit(limit_min, snapshot_bytes, limit_max, self.me))
+        let free_bytes = self.free_bytes.unwrap_or(u64::MAX) / memory::running_peers();
+        let worth_bytes = log_worth_a_snapshot(self.last_snapshot_bytes, free_bytes);
+        Some(log_limit(limit_min, worth_bytes, limit_max, self.me))
     }
 
     /// What this peer may hold before it takes a snapshot.
@@ -199,8 +225,8 @@ impl<M: StateMachine> MachineSink<M> {
             let is_incremental = self.served.machine.has_incremental_snapshots();
             let rewritten_bytes = if is_incremental { 0 } else { self.last_snapshot_bytes };
             let put_off = Duration::from_nanos(rewritten_bytes * WORK_NANOS_PER_STATE_BYTE);
-            bounds.work_max = WORK_MAX + put_off;
-            bounds.may_rest = is_incremental;
+            bounds.work_max = WORK_MIN + put_off;
+            bounds.is_incremental = is_incremental;
         }
         bounds
     }
@@ -221,6 +247,7 @@ impl<M: StateMachine> MachineSink<M> {
         let watches_log = self.snapshot_log_bytes.is_some() && !self.served.is_replaying();
         let log_is_long = log_is_long(bounds.log_bytes_max, state_bytes);
         let step = shared.step(|rules, now| {
+            rules.on_applied(applied);
             rules.count_applied(cost, state_bytes, bounds, now);
             let why = why.or(rules.costly_reason()).or(watches_log.then_some(log_is_long));
             let begun = why.and_then(|why| Some((rules.begin_snapshot(applied, why, now)?, why)));
@@ -316,19 +343,23 @@ fn is_mostly_deleted(before: u64, now: u64, limit_min: u64) -> bool {
     now.saturating_mul(2).saturating_add(limit_min.saturating_mul(4)) < before
 }
 
-/// The log size at which this peer begins the next snapshot: half of the last snapshot, kept
-/// between `limit_min` and `limit_max`.
-///
-/// The log thus stays smaller than the state, and so does the part that a state machine keeps in
-/// memory. Below `limit_max`, full snapshots cost two to three times the bytes written to the log.
+/// The size of a log that is worth writing `snapshot_bytes` for. With few `free_bytes` on the disk, the
+/// log stays smaller than the state.
+fn log_worth_a_snapshot(snapshot_bytes: u64, free_bytes: u64) -> u64 {
+    (free_bytes / FREE_PER_LOG_BYTE)
+        .clamp(snapshot_bytes / 2, snapshot_bytes * LOG_PER_SNAPSHOT_BYTE)
+}
+
+/// The log size at which this peer begins the next snapshot: `worth_bytes`, kept between `limit_min`
+/// and `limit_max`.
 ///
 /// All peers have the same log, so with equal limits they would always write their snapshots
 /// together. No majority would be fast then, and a shared disk would get all the load at once. So
 /// nine consecutive peer ids get nine different percentages of the limit, and neighbouring ids
 /// differ most.
-fn log_limit(limit_min: u64, snapshot_bytes: u64, limit_max: u64, PeerId(me): PeerId) -> u64 {
+fn log_limit(limit_min: u64, worth_bytes: u64, limit_max: u64, PeerId(me): PeerId) -> u64 {
     let percent = 100 - 15 * (me % 3) - 5 * (me / 3 % 3);
-    (snapshot_bytes / 2).min(limit_max).max(limit_min) * percent / 100
+    worth_bytes.min(limit_max).max(limit_min) * percent / 100
 }
 
 #[cfg(test)]

@@ -2,10 +2,11 @@
 //! written while the state goes on changing.
 
 use std::io::{self, Write};
+use std::ops::Range;
 use std::sync::Arc;
 
 use oarlock_rpc::codec::{self, CodecError, Wire};
-use oarlock_storage::{Payload, Spill};
+use oarlock_storage::{PartMerge, Payload, Spill};
 
 use crate::digest::StateView;
 use crate::error::RestoreError;
@@ -121,8 +122,10 @@ pub trait StateMachine: Send + 'static {
     /// Whether a snapshot of a large state usually writes little more than the changes
     /// ([`Frozen::below`]). The default is no.
     ///
-    /// If so, one is taken after each half second of applying, so that a restart is quick. Other
-    /// machines get one after that time plus a second for each 20 MB of their last snapshot.
+    /// If so, one is taken once applying has cost ten times the processor time of the last
+    /// snapshot: after half a second at the earliest, and so soon that a restart repeats at most
+    /// five seconds. Other machines get one after half a second plus a second for each 20 MB of
+    /// their last snapshot.
     fn has_incremental_snapshots(&self) -> bool {
         false
     }
@@ -234,6 +237,21 @@ pub trait Frozen: Send + 'static {
     /// About how many bytes `write_to` will write, if that is known. It helps to spread the writing
     /// of a large state evenly. By default, the size of the last snapshot is assumed.
     fn len_hint(&self) -> Option<u64> {
+        None
+    }
+
+    /// The merge that should begin among `parts`, if any, and its first part. It takes all later ones
+    /// too, and its result stands for them in a later snapshot.
+    ///
+    /// `parts` are those [`below`](Self::below), or the results of their merges. Merges are under way
+    /// within `busy`, which is `0..0` if there is none. Those that overlap the new merge are dropped.
+    #[doc(hidden)]
+    fn next_merge(
+        &self,
+        parts: &[Part],
+        busy: Range<usize>,
+    ) -> Option<(usize, Box<dyn PartMerge>)> {
+        let _ = (parts, busy);
         None
     }
 }

@@ -43,7 +43,7 @@ pub(crate) enum ApplyWork {
 impl Rules {
     /// The applier's next work. The applier has applied everything up to `applied`.
     pub(crate) fn apply_due(&mut self, applied: Index, now: Instant) -> Due<ApplyWork> {
-        self.applied.advance(applied, &self.log);
+        self.on_applied(applied);
         if let Some(through) = self.reads.take_failed() {
             return Due::Now(ApplyWork::FailReads { through });
         }
@@ -95,6 +95,14 @@ impl Rules {
             later => self.costly_snapshot_due(applied, now).or_at(later.deadline()),
         };
         snapshot.map(|why| ApplyWork::Snapshot(applied, why)).or_at(paused_until)
+    }
+
+    /// Records that the applier has applied everything up to `applied`.
+    pub(crate) fn on_applied(&mut self, applied: Index) {
+        // Entries may have been held back until now.
+        self.wake.entries_to_send |=
+            self.group_commit.is_instant && self.is_leader() && applied > self.applied.index;
+        self.applied.advance(applied, &self.log);
     }
 
     fn committed_after(&mut self, applied: Index) -> Vec<Entry> {

@@ -46,6 +46,7 @@ pub(crate) use apply::ApplyWork;
 pub(crate) use due::{Due, Wake};
 #[cfg(feature = "simulation")]
 pub(crate) use election::VoteRound;
+pub(crate) use reads::Confirmation;
 pub(crate) use replication::Outgoing;
 pub(crate) use state::disk_space::{Persisted, WriteReport};
 pub use state::health::HealthIssue;
@@ -55,7 +56,7 @@ pub(crate) use state::role::Role;
 pub(crate) use state::snapshot_transfer::SentChunk;
 pub(crate) use state::snapshots::SnapshotReason;
 pub use state::stall::Stall;
-pub(crate) use state::unsaved::{Allowance, Bounds, Cost, WORK_MAX, permille};
+pub(crate) use state::unsaved::{Allowance, Bounds, Cost, WORK_MIN, permille};
 pub(crate) use verification::VerifierChore;
 
 use self::state::applied::Applied;
@@ -274,6 +275,25 @@ impl Rules {
             stages::mark(Stage::Taken, self.log.last().index, now);
         }
         due
+    }
+
+    /// Records whether the persister writes without waiting.
+    pub(crate) fn set_instant_writes(&mut self, is_instant: bool) {
+        self.group_commit.is_instant = is_instant;
+    }
+
+    /// The log writer's work, if that is only to append entries at once. Its thread is then not woken.
+    pub(crate) fn take_instant_write(&mut self) -> Option<WriteWork> {
+        if !self.mutations.only_entries_queued()
+            || !self.space.has_room()
+            || !self.options.linger.is_zero()
+        {
+            return None;
+        }
+        self.group_commit.taken(self.log.last().index);
+        self.wake.entries_to_send |= self.is_leader();
+        self.wake.log_writer = false;
+        self.mutations.take()
     }
 
     /// Records the result of the log writer's work up to the mutation `through`.

@@ -5,6 +5,9 @@
 //! applied the noted index may serve the read: the leader's own, or that of a follower which asked
 //! the leader for the index.
 //!
+//! A short read may also look at the leader's state first, if that has applied all committed entries.
+//! Its result is then held until the round confirms it.
+//!
 //! A follower that is given a read index need not wait for the leader's commit index. If its log
 //! holds an entry with the same index and term, that entry is committed.
 
@@ -12,9 +15,41 @@ use std::time::Instant;
 
 use super::{ReadNumber, Role, Rules};
 use crate::mistake;
-use crate::types::EntryId;
+use crate::types::{EntryId, Index, Term};
+
+/// The round that confirms a result which was read already.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Confirmation {
+    term: Term,
+    round: u64,
+}
 
 impl Rules {
+    /// Begins to confirm a result that was just read from the state at `applied`. Returns `None` unless
+    /// that state has the read index.
+    pub(crate) fn begin_confirmation(
+        &mut self,
+        applied: Index,
+        now: Instant,
+    ) -> Option<Confirmation> {
+        if !self.is_known_leader() || self.is_quarantined() || applied < self.read_index()?.index {
+            return None;
+        }
+        let round = self.reads.next_round(now + self.options.linger);
+        self.wake.entries_to_send = true;
+        self.confirm_reads();
+        Some(Confirmation { term: self.current_term, round })
+    }
+
+    /// Whether `confirmation` has succeeded; `None` while it is under way.
+    pub(crate) fn is_confirmed(&self, confirmation: Confirmation) -> Option<bool> {
+        if confirmation.term != self.current_term || !self.is_leader() {
+            return Some(false);
+        }
+        (confirmation.round <= self.reads.confirmed_round || mistake!(ReadsWithoutRound))
+            .then_some(true)
+    }
+
     /// Begins a read at the leader. Returns `None` if this peer does not lead, or is in quarantine.
     pub(crate) fn begin_read(&mut self, now: Instant) -> Option<ReadNumber> {
         if !self.is_known_leader() || self.is_quarantined() {
@@ -77,6 +112,13 @@ impl Rules {
                 if peer == me { latest } else { progress.get(&peer).map_or(0, |p| p.round_acked) };
             if self.counts_in_majority(peer) { acked } else { 0 }
         });
+        if confirmed > self.reads.confirmed_round
+            && let Role::Leader { progress } = &mut self.role
+        {
+            for follower in progress.values_mut() {
+                follower.is_spare = follower.round_acked < confirmed;
+            }
+        }
         self.wake.committed |= self.reads.confirm(confirmed);
     }
 

@@ -4,13 +4,16 @@
 //! up in front of the applier, and these are bounded too: a leader refuses commands, and a follower
 //! refuses its leader's entries, until the applier has caught up.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::{Allowance, Bounds, Cost, Due, Rules, SnapshotReason};
 use crate::types::{Entry, Index};
 
 /// After this many failed snapshots in a row, not even the changes alone have fitted on the disk.
 const FAILURES_OF_A_FULL_DISK: u32 = 2;
+
+/// A snapshot is taken early if it will be shorter than the last by this fraction.
+const FREED_SHARE_DIVISOR: u64 = 4;
 
 impl Rules {
     /// Records the `cost` of the entries that were just applied, the memory that the state machine
@@ -24,6 +27,22 @@ impl Rules {
     ) {
         self.unsaved.bounds = bounds;
         self.unsaved.add(cost, state_bytes, now);
+    }
+
+    /// Records the processor time of the snapshot that was just written.
+    pub(crate) fn count_snapshot_work(&mut self, work: Duration) {
+        self.unsaved.snapshot_work = work;
+    }
+
+    /// Records that a merge will shorten the next snapshot by `freed_bytes`. If that is much, and this peer
+    /// takes snapshots by itself, one begins as soon as there is an entry for it.
+    pub(crate) fn on_merged(&mut self, freed_bytes: u64) {
+        if self.unsaved.bounds.is_incremental
+            && freed_bytes >= self.snapshot_bytes() / FREED_SHARE_DIVISOR
+        {
+            self.unsaved.frees_disk = true;
+            self.wake.committed = true;
+        }
     }
 
     /// What the applier may do with its next entries.

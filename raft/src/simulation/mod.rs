@@ -28,6 +28,7 @@ use crate::mutation::{AfterDurable, WriteWork};
 use crate::options::Options;
 use crate::peer::jobs::FrozenState;
 use crate::peer::log_writer::LogWriter;
+use crate::peer::merges::Merges;
 use crate::replicated::applied_state::{AppliedState, SubmitDone, Waiting};
 use crate::replicated::state_machine::StateMachine;
 use crate::replicated::submit::start;
@@ -132,6 +133,7 @@ pub struct Peer<M: StateMachine> {
     applied: Index,
     /// The state that the snapshot thread is writing.
     frozen: Option<FrozenState>,
+    merges: Merges,
     writing: Option<WriteWork>,
     /// The vote requests that wait until the peer's own vote is on disk.
     round: Option<AfterDurable<crate::rules::VoteRound>>,
@@ -177,6 +179,7 @@ impl<M: StateMachine> Peer<M> {
             served,
             snapshot_log_bytes: options.snapshot_log_bytes,
             frozen: None,
+            merges: Merges::default(),
             writing: None,
             round: None,
             outbox: Vec::new(),
@@ -249,7 +252,9 @@ impl<M: StateMachine> Peer<M> {
         let frozen = self.frozen.take().expect("a snapshot was begun");
         let rules = &self.rules;
         let index = frozen.meta.last_included.index;
-        match frozen.write_staged(&*self.stage, &mut |_| rules.wants_snapshot(index)) {
+        match frozen
+            .write_staged(&*self.stage, &mut self.merges, &mut |_| rules.wants_snapshot(index))
+        {
             Ok(Some(staged)) => drop(self.rules.snapshot_written(staged, frozen.why, true)),
             Ok(None) | Err(_) => self.rules.snapshot_failed(now),
         }
@@ -259,7 +264,7 @@ impl<M: StateMachine> Peer<M> {
     /// Writes the snapshot as far as the disk allows, during a crash. The rules are not told.
     pub fn abandon_snapshot(&mut self) {
         if let Some(frozen) = self.frozen.take() {
-            drop(frozen.write_staged(&*self.stage, &mut |_| true));
+            drop(frozen.write_staged(&*self.stage, &mut self.merges, &mut |_| true));
         }
     }
 

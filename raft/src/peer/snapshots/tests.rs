@@ -40,7 +40,9 @@ fn written(len: usize, hint: Option<u64>, goes_on: impl Fn(u64) -> bool) -> (Vec
         asked.push(written);
         goes_on(written)
     };
-    let staged = frozen.write_staged(&*persister.snapshot_stage(), &mut goes_on).unwrap();
+    let staged = frozen
+        .write_staged(&*persister.snapshot_stage(), &mut Merges::default(), &mut goes_on)
+        .unwrap();
     let is_written = staged.is_some();
     if let Some(staged) = staged {
         let entries =

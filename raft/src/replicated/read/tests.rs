@@ -64,3 +64,30 @@ fn a_follower_reads_what_the_leader_answered_before() {
     let refused = notified.recv_timeout(LONG).unwrap();
     assert_eq!(refused, Err(ReadError::NotLeader { leader: Some(leader) }));
 }
+
+#[test]
+fn a_short_read_runs_on_its_own_thread_and_is_never_answered_by_a_leader_that_is_cut_off() {
+    let (cluster, leader) = steady_cluster();
+    let caller = std::thread::current().id();
+    let read = || {
+        let (tell, told) = unbounded();
+        let look = move |state: &Counter| (state.0, std::thread::current().id() == caller);
+        cluster.peers[&leader].read_shortly_with(
+            |it| Some(look(it)),
+            look,
+            move |it| tell.send(it).unwrap(),
+        );
+        told.recv_timeout(LONG).unwrap()
+    };
+    for n in 1..=100 {
+        assert_eq!(cluster.peers[&leader].submit(&Add(1)), Ok(n));
+        assert_eq!(read().unwrap().0, n);
+    }
+    cluster.settle();
+    assert!((0..10_000).any(|_| read() == Ok((100, true))), "the applier served every read");
+
+    for follower in cluster.peers.keys().filter(|id| **id != leader) {
+        cluster.deafen(*follower);
+    }
+    assert!(matches!(read(), Err(ReadError::NotLeader { .. })));
+}

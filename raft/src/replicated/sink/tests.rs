@@ -3,9 +3,15 @@
 use super::*;
 
 #[test]
-fn the_log_gets_half_as_large_as_the_snapshot_within_bounds() {
-    let limit = |least, snapshot_bytes, most| log_limit(least, snapshot_bytes, most, PeerId(0));
-    let limits = [0, 32, 200, 1000].map(|snapshot_bytes| limit(16, snapshot_bytes, 256));
+fn the_log_gets_four_times_as_large_as_the_snapshot_if_the_disk_has_room() {
+    let worth = [0, 6400, u64::MAX].map(|free_bytes| log_worth_a_snapshot(100, free_bytes));
+    assert_eq!(worth, [50, 200, 400]);
+}
+
+#[test]
+fn the_limit_of_the_log_stays_within_its_bounds() {
+    let limit = |least, worth_bytes, most| log_limit(least, worth_bytes, most, PeerId(0));
+    let limits = [0, 16, 100, 500].map(|worth_bytes| limit(16, worth_bytes, 256));
     assert_eq!(limits, [16, 16, 100, 256]);
     assert_eq!(limit(1000, 5000, 0), 1000, "the labs' limit is one");
     assert_eq!(log_limit(1, 0, 0, PeerId(1)), 0, "so is any entry too much");
@@ -21,8 +27,8 @@ fn a_snapshot_is_taken_early_once_most_of_a_large_state_is_deleted() {
 #[test]
 fn no_two_of_nine_neighbours_write_snapshots_equally_often() {
     for (first, least) in [(0, 1), (1, 1), (700, 1), (1, 1000)] {
-        let snapshot_bytes = if least == 1 { 5000 } else { 10 };
-        let limit = |me| log_limit(least, snapshot_bytes, 1000, PeerId(me));
+        let worth_bytes = if least == 1 { 5000 } else { 10 };
+        let limit = |me| log_limit(least, worth_bytes, 1000, PeerId(me));
         let mut limits: Vec<u64> = (first..first + 9).map(limit).collect();
         for trio in limits.windows(3) {
             let apart = |a: usize, b: usize| trio[a].abs_diff(trio[b]);

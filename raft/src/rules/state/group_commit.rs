@@ -41,6 +41,8 @@ const RECENT: Duration = Duration::from_secs(30);
 pub(crate) struct GroupCommit {
     /// How long every command waits for others, alone or not.
     linger: Duration,
+    /// Whether the persister writes without waiting, so that any thread may do it.
+    pub(crate) is_instant: bool,
     /// The moving average of the duration of a write.
     write_takes: Duration,
     /// When the last write ended.
@@ -64,6 +66,7 @@ impl GroupCommit {
     pub(crate) fn new(linger: Duration, now: Instant) -> Self {
         Self {
             linger,
+            is_instant: false,
             write_takes: Duration::ZERO,
             written_at: now,
             last_arrival: now,

@@ -1,6 +1,6 @@
 //! Entries that a snapshot covers, and that a leader keeps for a follower that is away.
 //!
-//! Under load, work starts a snapshot every second or so. Without these entries, a follower that was
+//! Under load, work starts a snapshot every few seconds. Without these entries, a follower that was
 //! only restarted would have to be sent the whole state. They are committed, so any leader may send
 //! them, and they are in memory only.
 

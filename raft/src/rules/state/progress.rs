@@ -12,6 +12,13 @@ use crate::types::{Entry, EntryId, Index, PeerId, Snapshot};
 /// follower gets the newest snapshot instead, so that the leader need not keep the older one.
 const TRANSFER_RESUMABLE_FOR: Duration = Duration::from_secs(10);
 
+/// A spare follower is asked to confirm reads only if the others have not done so within this time.
+const SPARE_DELAY: Duration = Duration::from_millis(1);
+
+/// A leader whose writes are instant holds entries back for this long at most, and only so many.
+const INSTANT_HOLD_MAX: Duration = Duration::from_millis(2);
+const INSTANT_HELD_MAX: Index = 200;
+
 /// How the leader replicates to a follower.
 #[derive(Debug)]
 pub(crate) enum ReplicationMode {
@@ -37,9 +44,14 @@ pub(crate) struct LeaderView {
     pub(crate) gathers: bool,
     /// Until when entries that the log writer has not taken may be held back from followers.
     pub(crate) held_until: Option<Instant>,
+    /// Whether entries are written at once, so that no write gathers them.
+    pub(crate) is_instant: bool,
+    pub(crate) applied_index: Index,
     pub(crate) commit_index: Index,
     /// The latest round of read confirmations.
     pub(crate) read_round: u64,
+    /// The latest round that a majority has confirmed.
+    pub(crate) confirmed_round: u64,
     /// No message is sent only to confirm reads before this moment.
     pub(crate) round_after: Instant,
     pub(crate) heartbeat_interval: Duration,
@@ -118,6 +130,8 @@ pub(crate) struct Progress {
     round_sent: u64,
     /// The latest round that the follower has acknowledged.
     pub(crate) round_acked: u64,
+    /// Whether the last round was confirmed without this follower.
+    pub(crate) is_spare: bool,
     /// Whether the follower's disk has room, according to its last reply.
     pub(crate) room: Option<bool>,
 }
@@ -144,6 +158,7 @@ impl Progress {
             news_after: now,
             round_sent: 0,
             round_acked: 0,
+            is_spare: false,
             room: None,
         }
     }
@@ -201,7 +216,16 @@ impl Progress {
     /// Entries that the log writer has not taken are held while group commit waits for more, or
     /// while this follower has unanswered messages. The deadline ensures that followers do not wait
     /// for a slow disk at the leader.
+    ///
+    /// Entries that were written instantly are also held while the applier answers callers, whose next
+    /// commands are about to come.
     fn gathers_until(&self, view: &LeaderView) -> Option<Instant> {
+        if view.is_instant && self.next_index <= view.taken_index {
+            let is_busy = self.in_flight > 0 || view.applied_index < view.commit_index;
+            let waits = is_busy && view.last_index < self.next_index + INSTANT_HELD_MAX;
+            return Some(self.last_sent + INSTANT_HOLD_MAX)
+                .filter(|&until| waits && view.now < until);
+        }
         let waits = self.next_index > view.taken_index && (view.gathers || self.in_flight > 0);
         view.held_until.filter(|&until| waits && view.now < until)
     }
@@ -212,7 +236,7 @@ impl Progress {
         let held = pending && self.gathers_until(view).is_some();
         let entries = pending && !held && !self.is_window_full(view) && !self.is_held_back(view);
         let commit = self.has_commit_news(view) && self.in_flight == 0 && !held;
-        let round = self.wants_round(view) && view.now >= view.round_after;
+        let round = self.wants_round(view) && view.now >= self.round_due(view);
         entries || commit || round || !matches!(self.mode, ReplicationMode::Replicate)
     }
 
@@ -227,8 +251,20 @@ impl Progress {
 
     /// Whether the follower has yet to confirm the latest read round, and no earlier round is in
     /// flight.
-    fn wants_round(&self, view: &LeaderView) -> bool {
-        self.round_sent < view.read_round && self.round_sent == self.round_acked
+    pub(crate) fn wants_round(&self, view: &LeaderView) -> bool {
+        self.round_sent.max(view.confirmed_round) < view.read_round
+            && self.round_sent == self.round_acked
+    }
+
+    /// The earliest moment to send this follower a message only for the latest read round.
+    fn round_due(&self, view: &LeaderView) -> Instant {
+        // Each new round would put off the earlier ones.
+        let is_only_round = view.read_round == view.confirmed_round + 1;
+        if self.is_spare && is_only_round {
+            view.round_after + SPARE_DELAY
+        } else {
+            view.round_after
+        }
     }
 
     /// Whether the new commit index needs a message of its own. It normally travels with the next
@@ -266,7 +302,7 @@ impl Progress {
         // The entries in flight may be committed by then. A later commit wakes the thread itself.
         let news_at = Some(self.news_after)
             .filter(|&news_at| view.now < news_at && self.commit_sent + 1 < self.next_index);
-        let round_at = Some(view.round_after)
+        let round_at = Some(self.round_due(view))
             .filter(|&round_at| view.now < round_at && self.wants_round(view));
         let earliest =
             [inquire_at, lost_at, retry_at, batch_at, news_at, round_at].into_iter().flatten();

@@ -33,7 +33,7 @@ pub(crate) struct ReadQueue {
     round_after: Option<Instant>,
     /// Whether a message of the latest round has been sent. Later reads need a new round.
     pub(crate) has_started: bool,
-    confirmed_round: u64,
+    pub(crate) confirmed_round: u64,
     /// The latest read index that a leader gave this peer.
     pub(crate) read_index: EntryId,
 }
@@ -42,12 +42,18 @@ impl ReadQueue {
     /// Adds a read to the next round. If the read opens a new round, that round may start at
     /// `round_after`.
     pub(crate) fn join_round(&mut self, index: Option<Index>, round_after: Instant) -> ReadNumber {
+        let round = self.next_round(round_after);
+        self.push(round, index)
+    }
+
+    /// A round of which no message has been sent yet.
+    pub(crate) fn next_round(&mut self, round_after: Instant) -> u64 {
         if self.has_started || self.latest_round == self.confirmed_round {
             self.latest_round += 1;
             self.has_started = false;
             self.round_after = Some(round_after);
         }
-        self.push(self.latest_round, index)
+        self.latest_round
     }
 
     /// Adds a read that waits until everything up to `read_index` is applied.
@@ -70,12 +76,12 @@ impl ReadQueue {
         self.round_after.unwrap_or(now)
     }
 
-    /// Records that a majority has acknowledged `round`. Returns whether that round is newly
-    /// confirmed.
+    /// Records that a majority has acknowledged `round`. Returns whether that may let a waiting
+    /// read be served.
     pub(crate) fn confirm(&mut self, round: u64) -> bool {
         let is_news = round > self.confirmed_round;
         self.confirmed_round = self.confirmed_round.max(round);
-        is_news
+        is_news && !self.waiting.is_empty()
     }
 
     /// Gives `commit_index` to the reads that waited for the leader's first commit in its term.

@@ -1,15 +1,21 @@
 //! What a peer has applied since its last snapshot: the memory that this holds, and the work that a
 //! restart would repeat. Both are measured at this peer, and decide nothing that is replicated.
 //!
-//! At a third of the memory's bound, or after half a second of work, a snapshot begins. While it is
+//! At a third of the memory's bound, or after ten times a snapshot's work, one begins. While it is
 //! written, the applier may use the memory that is left, in step with the snapshot's progress. So a
 //! long snapshot slows the applier evenly, and does not let it run ahead and then stop it for long.
 //! Work is allowed in the same way, but too much of it only makes the applier rest between batches.
 
 use std::time::{Duration, Instant};
 
-/// The work after which a snapshot begins. As much again is allowed while it is written.
-pub(crate) const WORK_MAX: Duration = Duration::from_millis(500);
+/// No snapshot begins after less work, and at least this much is allowed while one is written.
+pub(crate) const WORK_MIN: Duration = Duration::from_millis(500);
+
+/// The most work after which an incremental snapshot begins. Half as much is allowed while it is written.
+const WORK_MAX: Duration = Duration::from_secs(3);
+
+/// Within those bounds, the applier works this many times as long as the last snapshot did.
+const WORK_PER_SNAPSHOT_WORK: u32 = 10;
 
 /// An applier that is ahead of the snapshot rests this many times as long as it has worked.
 const REST_PER_WORK: u32 = 3;
@@ -27,8 +33,9 @@ pub(crate) struct Bounds {
     pub(crate) log_bytes_max: u64,
     /// The work at which a snapshot begins.
     pub(crate) work_max: Duration,
-    /// Whether the applier rests when it has done too much work during a snapshot.
-    pub(crate) may_rest: bool,
+    /// Whether snapshots write mostly changes. Then a costly snapshot raises `work_max`, and the applier
+    /// rests when it has done too much work during one.
+    pub(crate) is_incremental: bool,
 }
 
 impl Default for Bounds {
@@ -39,7 +46,7 @@ impl Default for Bounds {
             unapplied_bytes_max: u64::MAX,
             log_bytes_max: u64::MAX,
             work_max: Duration::MAX,
-            may_rest: false,
+            is_incremental: false,
         }
     }
 }
@@ -49,7 +56,7 @@ impl Default for Bounds {
 pub(crate) struct Cost {
     /// The memory that the entries themselves take.
     pub(crate) log_bytes: u64,
-    /// How long it took to apply them.
+    /// The processor time that applying them took.
     pub(crate) work: Duration,
 }
 
@@ -89,6 +96,10 @@ pub(crate) struct Unsaved {
     /// The entries that no snapshot under way covers.
     recent: Cost,
     saving: Option<Saving>,
+    /// The processor time of the last snapshot.
+    pub(crate) snapshot_work: Duration,
+    /// Whether the next snapshot frees so much of the disk that it should not wait.
+    pub(crate) frees_disk: bool,
     /// The applier takes no entries before this moment.
     pub(crate) rests_until: Option<Instant>,
 }
@@ -99,8 +110,10 @@ impl Unsaved {
         self.recent.add(cost);
         self.state_bytes = state_bytes;
 
-        let is_ahead = |saving: Saving| self.recent.work > WORK_MAX * saving.allowed() / 1000;
-        let must_rest = self.bounds.may_rest && self.saving.is_some_and(is_ahead);
+        let is_ahead = |saving: Saving| {
+            self.recent.work > self.work_beside_snapshot() * saving.allowed() / 1000
+        };
+        let must_rest = self.bounds.is_incremental && self.saving.is_some_and(is_ahead);
         self.rests_until = must_rest.then(|| now + (cost.work * REST_PER_WORK).min(REST_MAX));
     }
 
@@ -112,7 +125,22 @@ impl Unsaved {
 
     /// Whether a snapshot should begin.
     pub(crate) fn is_costly(&self) -> bool {
-        self.bytes() > self.bounds.unsaved_bytes_max / 3 || self.recent.work > self.bounds.work_max
+        self.bytes() > self.bounds.unsaved_bytes_max / 3
+            || self.recent.work > self.work_max()
+            || self.frees_disk
+    }
+
+    /// The work at which a snapshot begins.
+    fn work_max(&self) -> Duration {
+        if !self.bounds.is_incremental {
+            return self.bounds.work_max;
+        }
+        (self.snapshot_work * WORK_PER_SNAPSHOT_WORK).min(WORK_MAX).max(self.bounds.work_max)
+    }
+
+    /// The work that is allowed while a snapshot is written.
+    fn work_beside_snapshot(&self) -> Duration {
+        (self.work_max() / 2).clamp(WORK_MIN, WORK_MAX)
     }
 
     /// Whether so much memory is used that a snapshot cannot be put off.
@@ -176,12 +204,13 @@ impl Unsaved {
         };
 
         let micros = |time: Duration| time.as_micros() as u64;
-        let work = if self.bounds.may_rest { micros(self.recent.work) } else { 0 };
-        by_memory.max(permille(work, micros(WORK_MAX) * 2 / 3))
+        let work = if self.bounds.is_incremental { micros(self.recent.work) } else { 0 };
+        by_memory.max(permille(work, micros(self.work_beside_snapshot()) * 2 / 3))
     }
 
     /// Records that a snapshot of everything so far has begun.
     pub(crate) fn begin_saving(&mut self) {
+        self.frees_disk = false;
         let bytes = self.bytes();
         let cost = std::mem::take(&mut self.recent);
         self.saving = Some(Saving { cost, bytes, permille_written: 0 });

@@ -1,0 +1,132 @@
+//! The merges of a snapshot's parts, which the snapshot thread advances beside its snapshots.
+//!
+//! A merge begins with one snapshot, and the first snapshot after its end names the result in place of
+//! the merged parts. Until then nothing depends on it, so a merge can be dropped at any time.
+//!
+//! For each byte that a snapshot writes, each merge reads [`READ_PER_WRITTEN_BYTE`]. So parts cannot
+//! pile up, and writers that outrun the disk are slowed evenly, by the pace of their snapshots.
+
+use std::io::{self, ErrorKind};
+use std::mem::take;
+use std::ops::Range;
+
+use oarlock_storage::{PartMerge, PartWriter, SnapshotStage};
+
+use crate::error::SnapshotError;
+use crate::memory;
+use crate::peer::jobs::FrozenState;
+use crate::types::Part;
+
+/// The parts that are added during a merge take at most this fraction of those that it reads.
+const READ_PER_WRITTEN_BYTE: u64 = 4;
+
+/// The merges of one peer. No part is in two of them.
+#[derive(Default)]
+pub(crate) struct Merges {
+    running: Vec<Running>,
+    /// The merged parts of each, and its result.
+    finished: Vec<(Vec<Part>, Part)>,
+    freed_bytes: u64,
+}
+
+struct Running {
+    inputs: Vec<Part>,
+    merge: Box<dyn PartMerge>,
+    writer: Box<dyn PartWriter>,
+}
+
+impl Merges {
+    pub(crate) fn is_running(&self) -> bool {
+        !self.running.is_empty()
+    }
+
+    /// By how much the merges that have ended since the last call will shorten the snapshot.
+    pub(crate) fn take_freed_bytes(&mut self) -> u64 {
+        take(&mut self.freed_bytes)
+    }
+
+    /// Drops the merges that have not ended, and frees their space.
+    pub(crate) fn abandon_running(&mut self) {
+        self.running.clear();
+    }
+
+    /// Returns the parts on which the snapshot of `frozen` builds. Drops the merges of other parts, and
+    /// begins the next one.
+    pub(crate) fn begin_snapshot(
+        &mut self,
+        frozen: &FrozenState,
+        stage: &dyn SnapshotStage,
+    ) -> Vec<Part> {
+        let mut parts = frozen.state.below().to_vec();
+        for (inputs, result) in take(&mut self.finished) {
+            if let Some(place) = place_of(&inputs, &parts) {
+                parts.splice(place, [result]);
+            }
+        }
+        if frozen.why.is_room_short() {
+            self.abandon_running();
+            return parts;
+        }
+
+        self.running.retain(|running| place_of(&running.inputs, &parts).is_some());
+        let places = self.running.iter().filter_map(|running| place_of(&running.inputs, &parts));
+        let busy = places.reduce(|older, newer| older.start..newer.end).unwrap_or(0..0);
+        if let Some((first, merge)) = frozen.state.next_merge(&parts, busy) {
+            self.running.retain(|running| place_of(&running.inputs, &parts[..first]).is_some());
+            let inputs = parts[first..].to_vec();
+            match stage.begin_merged(inputs.last().expect("a merge has a part")) {
+                Ok(writer) => {
+                    self.running.extend(writer.map(|writer| Running { inputs, merge, writer }));
+                }
+                Err(error) => warn_of_failure(&error),
+            }
+        }
+        parts
+    }
+
+    /// Advances each merge by its share for `written_bytes` of a snapshot. Fails only if a part is damaged.
+    pub(crate) fn keep_up_with(&mut self, written_bytes: u64) -> Result<(), SnapshotError> {
+        for running in take(&mut self.running) {
+            match self.advance(running, written_bytes * READ_PER_WRITTEN_BYTE) {
+                Ok(()) => {}
+                Err(error) if error.kind() == ErrorKind::InvalidData => {
+                    return Err(SnapshotError::Damaged(error.to_string()));
+                }
+                Err(error) => warn_of_failure(&error),
+            }
+        }
+        Ok(())
+    }
+
+    fn advance(&mut self, mut running: Running, bytes: u64) -> io::Result<()> {
+        if !running.merge.advance(bytes, &mut running.writer)? {
+            self.running.push(running);
+            return Ok(());
+        }
+
+        if !memory::can_map(running.writer.len_bytes()) {
+            return Err(io::Error::other(memory::NO_ROOM_TO_MAP));
+        }
+        let result = running.writer.finish_part().map_err(io::Error::other)?;
+        let count = running.inputs.len();
+        log::info!(target: "SNAP", "merged {count} parts of the snapshot into {} bytes", result.len());
+        self.freed_bytes += len_of(&running.inputs).saturating_sub(result.len() as u64);
+        self.finished.push((running.inputs, result));
+        Ok(())
+    }
+}
+
+/// Where `inputs` stand among `parts`, if all of them do.
+fn place_of(inputs: &[Part], parts: &[Part]) -> Option<Range<usize>> {
+    let are_inputs = |run: &[Part]| run.iter().zip(inputs).all(|(part, input)| part.is(input));
+    let first = parts.windows(inputs.len()).position(are_inputs)?;
+    Some(first..first + inputs.len())
+}
+
+fn len_of(parts: &[Part]) -> u64 {
+    parts.iter().map(|part| part.len() as u64).sum()
+}
+
+fn warn_of_failure(error: &dyn std::error::Error) {
+    log::warn!(target: "SNAP", "cannot merge the parts of the snapshot; the next one tries again: {error}");
+}
