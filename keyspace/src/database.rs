@@ -48,6 +48,8 @@ pub struct Database<'a> {
     /// The work of freeing the chunks that this request has written, counted in chunks.
     pub(crate) garbage_work: usize,
     pub(crate) noting: Noting,
+    /// See [`briefly`](Self::briefly).
+    pub(crate) is_brief: bool,
 }
 
 enum Access<'a> {
@@ -70,6 +72,13 @@ impl<'a> Database<'a> {
         Self::new(Access::Read(keyspace), 0, None, clock)
     }
 
+    /// Lets a batch postpone each command that needs more than a few microseconds, or a few KiB.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn briefly(self) -> Self {
+        Self { is_brief: true, ..self }
+    }
+
     /// Database 0, for the entry at `index` of the log.
     pub fn writing(keyspace: &'a mut Keyspace, index: u64, entry: LogEntry<'a>) -> Self {
         let clock = keyspace.clock;
@@ -88,6 +97,7 @@ impl<'a> Database<'a> {
             edited: BTreeSet::new(),
             garbage_work: 0,
             noting: Noting::Off,
+            is_brief: false,
         }
     }
 

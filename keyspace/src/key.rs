@@ -280,6 +280,11 @@ pub(crate) fn space_of(position: u64) -> u8 {
     (position >> SPACE_SHIFT) as u8
 }
 
+/// Whether a set of spaces, with one bit for each, has `space`.
+pub(crate) fn has_space(spaces: u64, space: u8) -> bool {
+    spaces & (1 << space) != 0
+}
+
 /// The lowest position of a space.
 pub(crate) fn space_begin(space: u8) -> u64 {
     u64::from(space) << SPACE_SHIFT

@@ -12,7 +12,7 @@
 //! var  from level 2 on: number of users; for each: four bytes of length, its record (`users::user`)
 //! var  from level 2 on: the highest number that a collection has had
 //!      more bytes of the service
-//!      the records, their index and the section's trailer (`tree::section`)
+//!      the blocks of records, their directory and the trailer (`tree::section`)
 //! ```
 //!
 //! `var` are numbers in LEB128. Everything in front of the records is the section's *head*. The head
@@ -151,13 +151,20 @@ pub(crate) mod tests {
         head
     }
 
-    /// A section with this head.
+    /// A section with this head, in the format of the head's level.
     pub(crate) fn section_of<'a>(
         head: &[u8],
         cleared_spaces: u64,
         records: impl Iterator<Item = Record<'a>> + Clone,
     ) -> Vec<u8> {
         let mut bytes = head.to_vec();
+        if Level::new(head[0].into()).rules().writes_blocks {
+            let mut writer = section::SectionWriter::after_head(head.len());
+            records.for_each(|record| writer.push(&mut bytes, record).unwrap());
+            writer.finish(&mut bytes, cleared_spaces).unwrap();
+            return bytes;
+        }
+
         // Most of the index is made in a second pass; `decode` checks that it is the same.
         section::write(&mut bytes, head.len(), cleared_spaces, records, 32).unwrap();
         bytes

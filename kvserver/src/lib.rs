@@ -77,7 +77,7 @@ pub mod sharding {
     pub use oarlock_keyspace::commands::{Merge, Scope};
     pub use oarlock_keyspace::key::{CHUNKS, DELIVERIES, Key, Kind};
     pub use oarlock_keyspace::{
-        CURSORS_PER_SLOT, Callers, MovingRecord, MovingValue, Sharding, merge_rule_of, scope_of,
-        typed_scan_of,
+        CURSORS_PER_SLOT, Callers, LogEntry, MovingRecord, MovingValue, Sharding, merge_rule_of,
+        scope_of, typed_scan_of,
     };
 }

@@ -136,6 +136,34 @@ impl<'a> Elements<'a> {
     pub(super) fn at(node: &'a [u8], offset: usize) -> Self {
         Self { rest: &node[offset..], offset }
     }
+
+    /// Like [`next`](Self::next), in a branch. Most children have the shortest separator or none. For
+    /// these the next offset is a constant, so the processor need not wait until it has read the lengths.
+    #[inline(always)]
+    pub(super) fn next_child(&mut self) -> Option<Located<'a>> {
+        const WITHOUT_KEY: u8 = 2 * CHILD_BYTES as u8;
+        const WITH_KEY: u8 = WITHOUT_KEY + 1;
+        const SHORTEST: u8 = SEPARATOR_BYTES_MIN as u8;
+        match self.rest {
+            [WITH_KEY, SHORTEST, input @ ..] => {
+                Some(self.pass(input, SEPARATOR_BYTES_MIN, CHILD_BYTES))
+            }
+            [WITHOUT_KEY, input @ ..] => Some(self.pass(input, 0, CHILD_BYTES)),
+            _ => self.next(),
+        }
+    }
+
+    /// Passes the next element, whose key and value are at the beginning of `input`.
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "every search is a loop over this function")]
+    fn pass(&mut self, input: &'a [u8], key_len: usize, value_len: usize) -> Located<'a> {
+        let (bytes, rest) = input.split_at(key_len + value_len);
+        let (key, value) = bytes.split_at(key_len);
+
+        let span = self.offset..self.offset + self.rest.len() - rest.len();
+        *self = Self { rest, offset: span.end };
+        Located { element: Element { key, value }, span }
+    }
 }
 
 impl<'a> Iterator for Elements<'a> {
@@ -151,12 +179,7 @@ impl<'a> Iterator for Elements<'a> {
 
         let lengths = take_varint(&mut input) as usize;
         let key_len = if lengths % 2 == 1 { take_varint(&mut input) as usize } else { 0 };
-        let (bytes, rest) = input.split_at(key_len + lengths / 2);
-        let (key, value) = bytes.split_at(key_len);
-
-        let span = self.offset..self.offset + self.rest.len() - rest.len();
-        *self = Self { rest, offset: span.end };
-        Some(Located { element: Element { key, value }, span })
+        Some(self.pass(input, key_len, lengths / 2))
     }
 }
 

@@ -28,10 +28,15 @@ pub(super) fn execute<B: AsRef<[u8]>>(
 
     let mut rest = ops;
     run.context.is_of_front_end = true;
-    for (positions, is_transaction) in batch.parts() {
+    let has_links = run.context.data.level() >= Batch::LEVEL_OF_LINKS;
+    for (positions, is_transaction, follows) in batch.linked_parts() {
         let Some((part, later)) = rest.split_at_checked(positions.len()) else { break };
         run.context.notes_deliveries = batch.notes_deliveries && !is_transaction;
-        run.execute_part(part, is_transaction);
+        if has_links && follows && run.answers.last().is_some_and(Answer::is_postponed) {
+            run.answers.extend(repeat_n(Answer::Error(OpError::Deferred), part.len()));
+        } else {
+            run.execute_part(part, is_transaction);
+        }
         rest = later;
     }
     // Operations that the batch does not describe must stay atomic.
@@ -136,7 +141,7 @@ impl BatchRun<'_, '_> {
     fn allowance_for<B>(&self, unit: &[Op<B>]) -> Allowance {
         match unit {
             [op] if !op.can_be_postponed() => Allowance::Full,
-            _ if self.spent.ends_batch() => Allowance::Minimal,
+            _ if self.context.data.is_brief || self.spent.ends_batch() => Allowance::Minimal,
             _ if self.takes_turn => Allowance::Full,
             _ => Allowance::Trial,
         }

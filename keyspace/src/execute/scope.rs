@@ -67,6 +67,7 @@ pub fn scope_of(op: &Op) -> Result<Scope, OpError> {
         Op::Watch { db: 1.., .. } | Op::Sharded { .. } => Err(OpError::NeedsOneGroup),
         Op::Settle { receipt, .. } => Ok(Scope::Slot(receipt.slot())),
         Op::RaiseLevel { .. } => Err(OpError::LeaderOnly),
+        Op::Get { key } | Op::Put { key, .. } => Scope::of_keys([&**key]),
         _ => Scope::of_keys(keys_of(op)),
     }
 }

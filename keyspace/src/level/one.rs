@@ -8,6 +8,7 @@ use super::rules::Rules;
 
 pub(super) const RULES: Rules = Rules {
     state_version: 5,
+    writes_blocks: false,
     has_collections: false,
     #[cfg(feature = "scripts")]
     script_dialect: oarlock_lua::Dialect::One,

@@ -13,6 +13,8 @@ use crate::operation::{UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX};
 pub struct Rules {
     /// The version of the key-value state that snapshots are written in.
     pub state_version: u8,
+    /// Whether the sections of a snapshot have blocks with filters, and are merged in the background.
+    pub writes_blocks: bool,
     /// Whether keys can hold other types than strings.
     pub(crate) has_collections: bool,
     /// The results, prices and limits of Lua.
@@ -68,6 +70,7 @@ pub struct Rules {
 /// The rules of the highest level.
 pub(super) const RULES: Rules = Rules {
     state_version: 6,
+    writes_blocks: true,
     has_collections: true,
     #[cfg(feature = "scripts")]
     script_dialect: oarlock_lua::Dialect::Three,

@@ -9,6 +9,7 @@ use super::rules::{self, Rules};
 
 pub(super) const RULES: Rules = Rules {
     state_version: 6,
+    writes_blocks: false,
     #[cfg(feature = "scripts")]
     script_dialect: oarlock_lua::Dialect::Two,
     steps_of: prices::steps_beyond_prepaid,

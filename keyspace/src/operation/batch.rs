@@ -25,16 +25,23 @@ pub struct Batch {
     pub notes_deliveries: bool,
 }
 
-/// The consecutive operations of one client.
+/// Consecutive operations of one client: a transaction, or single commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Part {
     ops: u32,
     is_transaction: bool,
 }
 
+/// Stands between two parts of the same client.
+const LINK: Part = Part { ops: 0, is_transaction: true };
+
 impl Batch {
     /// The first level that knows batches.
     pub const LEVEL: Level = Level::TWO;
+
+    /// The first level at which a client may have [several parts](Self::push_client).
+    #[doc(hidden)]
+    pub const LEVEL_OF_LINKS: Level = Level::THREE;
 
     /// The note for a *trial* of a request that is one atomic step, such as a clerk's.
     ///
@@ -55,7 +62,56 @@ impl Batch {
         self.parts.push(Part { ops, is_transaction });
     }
 
-    /// The positions of each client's operations, and whether they are a transaction.
+    /// Notes that the next `ops` operations are one client's, with `transactions` at these positions among
+    /// them. If the store postpones one of its commands or transactions, it postpones the later ones too.
+    #[doc(hidden)]
+    pub fn push_client(&mut self, ops: usize, transactions: &[Range<usize>]) {
+        let mut end = 0;
+        for transaction in transactions {
+            self.push_linked(end..transaction.start, false);
+            self.push_linked(transaction.clone(), true);
+            end = transaction.end;
+        }
+        self.push_linked(end..ops, false);
+    }
+
+    /// Adds the part at these `positions` among one client's operations, unless it is empty.
+    fn push_linked(&mut self, positions: Range<usize>, is_transaction: bool) {
+        if !positions.is_empty() {
+            self.parts.extend((positions.start > 0).then_some(LINK));
+            self.push(positions.len(), is_transaction);
+        }
+    }
+
+    /// Whether any client has several parts.
+    #[doc(hidden)]
+    pub fn has_links(&self) -> bool {
+        self.parts.contains(&LINK)
+    }
+
+    /// The positions of each client's operations.
+    #[doc(hidden)]
+    pub fn clients(&self) -> impl Iterator<Item = Range<usize>> {
+        let mut parts = self.linked_parts().peekable();
+        std::iter::from_fn(move || {
+            let (mut positions, ..) = parts.next()?;
+            while let Some((more, ..)) = parts.next_if(|(.., follows)| *follows) {
+                positions.end = more.end;
+            }
+            Some(positions)
+        })
+    }
+
+    /// Like [`parts`](Self::parts), and whether each is of the same client as the part before it.
+    pub(crate) fn linked_parts(&self) -> impl Iterator<Item = (Range<usize>, bool, bool)> {
+        let mut follows = false;
+        self.parts().zip(&self.parts).filter_map(move |((positions, is_transaction), part)| {
+            let follows = std::mem::replace(&mut follows, *part == LINK);
+            (*part != LINK).then_some((positions, is_transaction, follows))
+        })
+    }
+
+    /// The positions of each part's operations, and whether they are a transaction.
     pub fn parts(&self) -> impl Iterator<Item = (Range<usize>, bool)> {
         self.parts.iter().scan(0, |end: &mut usize, part| {
             let start = *end;
@@ -73,12 +129,13 @@ impl Batch {
     #[must_use]
     pub fn select(&self, mut positions: &[usize]) -> Self {
         let mut selected = Self { parts: Vec::new(), ..*self };
-        for (part, is_transaction) in self.parts() {
+        let mut end = 0;
+        for (part, is_transaction, follows) in self.linked_parts() {
             let count = positions.iter().take_while(|position| **position < part.end).count();
             positions = &positions[count..];
-            if count > 0 {
-                selected.push(count, is_transaction);
-            }
+            let start = if follows { end } else { 0 };
+            end = start + count;
+            selected.push_linked(start..end, is_transaction);
         }
         selected
     }

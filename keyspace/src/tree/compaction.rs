@@ -1,21 +1,38 @@
-//! Decides how many parts of the last snapshot the next one keeps as they are.
+//! Decides which parts of a snapshot are written again.
 //!
-//! A snapshot is taken for every few hundred megabytes of log. To write all of a large state each time
-//! would keep the disk busy with data that has not changed. So a snapshot keeps the oldest parts of the
-//! last one, and adds a new part with the changes.
+//! To write all of a large state each time would keep the disk busy with data that has not changed. So a
+//! snapshot keeps the parts of the last one, and adds a part with the changes. Parts are merged for two
+//! reasons: a search may have to look into each, and they hold values that have since been replaced.
 //!
-//! A part is merged into the new part once the newer data is at least as long as that part. So a record
-//! is written again about each time the state doubles, not with every snapshot. Kept parts also hold
-//! values that have since been replaced. If these take too much room, the whole state is written anew.
+//! Merges run in the background. Up to level 2, and in tools, the snapshot itself merges the newest parts.
+
+use std::ops::Range;
 
 /// A state of fewer bytes is always written as a whole. That is quick, and takes the least memory.
 const ALWAYS_WHOLE_BYTES: u64 = 64 << 20;
 
-/// The most parts of a snapshot. A search for a key may have to look into each.
+/// A snapshot that merges parts itself leaves at most this many.
 const PARTS_MAX: usize = 6;
 
 /// The most sections of a snapshot. A snapshot that came from a leader has several in one part.
-pub(crate) const SECTIONS_MAX: usize = 10;
+pub(crate) const SECTIONS_MAX: usize = 64;
+
+/// The most sections that a node of level 1 or 2 reads.
+pub(crate) const LEVEL_TWO_SECTIONS_MAX: usize = 10;
+
+/// From this many sections on, parts are merged whatever their sizes.
+const MANY_SECTIONS: usize = 16;
+
+/// So many parts, or copies of the state, show that merges in the background fail, or that the persister has none.
+const UNMERGED_PARTS_MAX: usize = 40;
+const UNMERGED_COPIES_MAX: u64 = 3;
+
+/// Parts are merged in the background only if the state is this many times as long as a new part. Merged
+/// parts stay on the disk for two more snapshots, for which larger parts would leave no room.
+const WHOLE_PER_NEW_BYTE_MIN: u64 = 5;
+
+/// A part is merged once the newer ones are this many times as long.
+const NEWER_PER_MERGED_BYTE: u64 = 2;
 
 /// Decides how many of the last snapshot's parts the next snapshot keeps.
 ///
@@ -23,7 +40,53 @@ pub(crate) const SECTIONS_MAX: usize = 10;
 /// changes since, and `whole` is the length of a snapshot that keeps no part. All are in bytes.
 pub type Policy = fn(parts: &[u64], new: u64, whole: u64) -> usize;
 
-/// The [`Policy`] of every store outside tests.
+/// The [`Policy`] of a store whose parts are merged in the background.
+///
+/// It keeps all parts, unless merging them at once takes little longer than writing the changes.
+pub fn parts_kept_beside_merges(parts: &[u64], new: u64, whole: u64) -> usize {
+    let is_quick = whole < ALWAYS_WHOLE_BYTES.max(new.saturating_mul(WHOLE_PER_NEW_BYTE_MIN));
+    let is_neglected = parts.len() >= UNMERGED_PARTS_MAX
+        || parts.iter().sum::<u64>() > whole.saturating_mul(UNMERGED_COPIES_MAX);
+    if is_quick || is_neglected { parts_kept(parts, new, whole) } else { parts.len() }
+}
+
+/// What a merge is chosen by.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PartSize {
+    pub(crate) bytes: u64,
+    pub(crate) sections: usize,
+}
+
+/// The first of `parts` that a new merge takes, with all later ones; `None` if no merge is due.
+///
+/// Merges are under way within `busy`, and only a merge of all parts replaces them.
+/// A snapshot of one part would have `whole` bytes.
+pub(crate) fn first_merged(parts: &[PartSize], busy: Range<usize>, whole: u64) -> Option<usize> {
+    let bytes_from = |first: usize| parts[first..].iter().map(|part| part.bytes).sum::<u64>();
+    let sections_from =
+        |first: usize| parts[first..].iter().map(|part| part.sections).sum::<usize>();
+
+    let needs_all = wastes_room(bytes_from(0), whole) || parts.first()?.sections >= MANY_SECTIONS;
+    let first = if needs_all && !busy.contains(&0) {
+        0
+    } else {
+        let free = busy.end..parts.len();
+        let is_outgrown =
+            |nth: &usize| parts[*nth].bytes * NEWER_PER_MERGED_BYTE <= bytes_from(nth + 1);
+        let newer_half = (free.len() >= MANY_SECTIONS).then_some(free.end - free.len() / 2);
+        free.into_iter().find(is_outgrown).or(newer_half)?
+    };
+    (sections_from(first) > 1).then_some(first)
+}
+
+fn wastes_room(snapshot_bytes: u64, whole: u64) -> bool {
+    snapshot_bytes > whole.saturating_add(whole / 2)
+}
+
+/// The [`Policy`] of a store without merges in the background.
+///
+/// A part is merged into the new part once the newer data is at least as long as that part. So a record
+/// is written again about each time the state doubles.
 pub fn parts_kept(parts: &[u64], new: u64, whole: u64) -> usize {
     if whole < ALWAYS_WHOLE_BYTES {
         return 0;
@@ -37,8 +100,7 @@ pub fn parts_kept(parts: &[u64], new: u64, whole: u64) -> usize {
     }
 
     let snapshot_bytes = parts[..kept].iter().fold(written, |sum, part| sum.saturating_add(*part));
-    let wastes_room = snapshot_bytes > whole.saturating_add(whole / 2);
-    if wastes_room { 0 } else { kept }
+    if wastes_room(snapshot_bytes, whole) { 0 } else { kept }
 }
 
 #[cfg(test)]

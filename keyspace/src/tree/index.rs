@@ -1,12 +1,10 @@
-//! The sparse index of a section. It says where some of the records begin, so that a search reads only
+//! The sparse index of a block. It says where some of the records begin, so that a search reads only
 //! a few of them.
 //!
 //! There is one index entry for about each KiB of records. An entry has 16 bytes: the position of a
 //! record, and the record's offset from the first record. Entries are read in place, like the records.
 
-use std::ops::Range;
-
-use crate::key::{SPACE_BITS, SPACES, space_of};
+use std::ops::RangeInclusive;
 
 /// The length of an index entry.
 pub(crate) const ENTRY_BYTES: usize = 16;
@@ -15,7 +13,7 @@ pub(crate) const ENTRY_BYTES: usize = 16;
 const STEP_BYTES: usize = 1024;
 
 /// A search first looks at this many entries on either side of its estimate.
-const NEAR_ENTRIES: usize = 64;
+const NEAR_ENTRIES: usize = 4;
 
 /// Builds the index of records that are written, or read, one after the other.
 #[derive(Clone, Debug, Default)]
@@ -54,21 +52,23 @@ impl IndexBuilder {
     }
 }
 
-/// The index of a section.
+/// The index of a block.
 ///
 /// From one entry to the next, the position never falls, and the offset rises by at least
 /// [`STEP_BYTES`]. Every offset lies within the records.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct SparseIndex<'a> {
     entries: &'a [[u8; ENTRY_BYTES]],
     /// The length of all records together.
     records_len: usize,
+    /// All records lie within these.
+    positions: RangeInclusive<u64>,
 }
 
 impl<'a> SparseIndex<'a> {
-    /// The index in `bytes`. Bytes from a file must pass [`check`](Self::check) before a search.
-    pub(crate) fn new(bytes: &'a [u8], records_len: usize) -> Self {
-        Self { entries: bytes.as_chunks().0, records_len }
+    /// The index in `bytes`.
+    pub(crate) fn new(bytes: &'a [u8], records_len: usize, positions: RangeInclusive<u64>) -> Self {
+        Self { entries: bytes.as_chunks().0, records_len, positions }
     }
 
     /// Checks the order of the entries. An error says what is wrong.
@@ -88,61 +88,50 @@ impl<'a> SparseIndex<'a> {
         Ok(())
     }
 
-    /// For each space the number of entries before it, and at the end the number of all entries.
-    pub(crate) fn space_starts(&self) -> Vec<usize> {
-        let entries_before =
-            |space| self.entries.partition_point(|entry| space_of(position_of(entry)) < space);
-        (0..=SPACES as u8).map(entries_before).collect()
+    /// The offset of a record that lies shortly before those of `position`, or is the first of all.
+    pub(crate) fn start_of(&self, position: u64) -> usize {
+        self.entries[..self.count_below(position)].last().map_or(0, offset_of)
     }
 
-    /// A range of offsets that holds all records of `position`, and a few records around them.
-    /// `space_starts` are [those of this index](Self::space_starts).
-    pub(crate) fn range_around(&self, position: u64, space_starts: &[usize]) -> Range<usize> {
-        let space = usize::from(space_of(position));
-        let entries_of_space = space_starts[space]..space_starts[space + 1];
-        let index_of_space = Self { entries: &self.entries[entries_of_space.clone()], ..*self };
-
-        let split = entries_of_space.start + index_of_space.count_below(position);
-        let (below, rest) = self.entries.split_at(split);
-        let first_above = rest.iter().find(|entry| position_of(entry) > position);
-        below.last().map_or(0, offset_of)..first_above.map_or(self.records_len, offset_of)
+    /// An offset shortly after the records of `position`.
+    pub(crate) fn end_of(&self, position: u64) -> usize {
+        let first_above = self.entries.partition_point(|entry| position_of(entry) <= position);
+        self.entries.get(first_above).map_or(self.records_len, offset_of)
     }
 
-    /// How many entries have a lower position than `position`. All entries must be of its space.
+    /// How many entries have a lower position than `position`.
     ///
-    /// The positions of keys are spread evenly, so this is an interpolation search. In an index of
-    /// 2 MiB it takes a quarter of the time of a binary search, which waits for memory at each step.
-    /// If the estimate is far off, as for deadlines or for keys that share a slot, a binary search
-    /// through all entries follows.
+    /// Positions are mostly spread evenly, so this is an interpolation search: a binary search would wait
+    /// for memory at each step. If the estimate is off, a binary search on that side follows.
     fn count_below(&self, position: u64) -> usize {
         let len = self.entries.len();
-        if len == 0 {
+        let (first, last) = self.positions.clone().into_inner();
+        if len == 0 || position <= first {
             return 0;
         }
 
-        let estimate = self.estimate(self.estimate(0, position), position);
+        let spacing = (last.saturating_sub(first) / len as u64).max(1);
+        let estimate_from = |nth: usize, known: u64| {
+            let distance = (position.abs_diff(known) / spacing).min(len as u64) as usize;
+            if position >= known {
+                (nth + distance).min(len - 1)
+            } else {
+                nth.saturating_sub(distance)
+            }
+        };
+        let rough = estimate_from(0, first);
+        let estimate = estimate_from(rough, position_of(&self.entries[rough]));
+
+        let is_below = |entry: &[u8; ENTRY_BYTES]| position_of(entry) < position;
         let near = estimate.saturating_sub(NEAR_ENTRIES)..len.min(estimate + NEAR_ENTRIES);
-        let is_below = |nth: usize| position_of(&self.entries[nth]) < position;
-        let is_near = near.start.checked_sub(1).is_none_or(is_below)
-            && (near.end == len || !is_below(near.end));
-
-        let range = if is_near { near } else { 0..len };
-        range.start + self.entries[range].partition_point(|entry| position_of(entry) < position)
-    }
-
-    /// The entry at which `position` would lie if positions were spread evenly, as seen from the entry
-    /// `from`.
-    fn estimate(&self, from: usize, position: u64) -> usize {
-        let len = self.entries.len();
-        let from_position = position_of(&self.entries[from]);
-        let gap = u128::from(position.abs_diff(from_position));
-        let distance = (gap * len as u128) >> (u64::BITS - SPACE_BITS);
-        let distance = usize::try_from(distance).expect("less than there are entries");
-        if position >= from_position {
-            (from + distance).min(len - 1)
+        let range = if !is_below(&self.entries[near.start]) {
+            0..near.start
+        } else if is_below(&self.entries[near.end - 1]) {
+            near.end..len
         } else {
-            from.saturating_sub(distance)
-        }
+            near
+        };
+        range.start + self.entries[range].partition_point(is_below)
     }
 }
 

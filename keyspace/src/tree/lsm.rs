@@ -3,9 +3,9 @@
 //! The newest writes are in a memtable. A snapshot is taken in three steps:
 //!
 //! 1. The applier [freezes](LsmTree::freeze) the memtable, which copies nothing, and begins a new one.
-//! 2. The snapshot thread merges the frozen memtable with those sections of the last snapshot that are
-//!    to be written again.
-//! 3. Once the new snapshot is published, the applier [rebases](LsmTree::rebase) the tree on it, and
+//! 2. The snapshot thread writes the frozen memtable, with those sections of the last snapshot that are
+//!    not kept. The results of finished merges take the place of their parts.
+//! 3. Once the new snapshot is published, the applier [rebases](LsmTree::rebase_on) the tree on it, and
 //!    drops the tables that it replaces.
 //!
 //! A [view](LsmTree::view) for a digest freezes a large memtable too, which the next snapshot then takes
@@ -23,7 +23,7 @@ use oarlock_storage::{Snapshot, Spill, StorageError};
 
 use crate::bytes::Bytes;
 use crate::key::{Key, Record, SPACES, Value, space_begin, space_last, space_of};
-use crate::tree::compaction::Policy;
+use crate::tree::compaction::{LEVEL_TWO_SECTIONS_MAX, Policy, SECTIONS_MAX};
 use crate::tree::gaps::{Gaps, LiveRecords};
 use crate::tree::memtable::{MemTable, RECORD_MEMORY_BYTES, Space, Write, heap_bytes_of};
 use crate::tree::merge::{Merged, Source};
@@ -401,17 +401,34 @@ impl LsmTree {
         self.tables_being_saved = self.older.frozen.len();
 
         let whole_bytes = head_bytes + self.totals.record_bytes();
-        self.older.choose_kept_parts(current, head_bytes, whole_bytes, policy);
+        let has_blocks = self.older.parts.iter().flatten().any(Section::has_blocks);
+        let sections_max = if has_blocks { SECTIONS_MAX } else { LEVEL_TWO_SECTIONS_MAX };
+        self.older.choose_kept_parts(current, head_bytes, whole_bytes, policy, sections_max);
         self.older.clone()
     }
 
-    /// Reads from the new snapshot from now on: from `section`, and from the parts that were kept.
+    /// Whether the oldest section of the last snapshot has blocks.
+    pub fn begins_with_blocks(&self) -> bool {
+        self.older.parts.first().is_some_and(|sections| sections[0].has_blocks())
+    }
+
+    /// Reads from `snapshot` from now on, which was written of the tables that were frozen last.
     ///
     /// Returns the memory that is no longer needed. Freeing it may take long, so the caller leaves that
     /// to another thread.
+    pub fn rebase_on(&mut self, snapshot: &Snapshot) -> Box<dyn Send> {
+        self.set_parts(self.older.sections_in(snapshot.parts()))
+    }
+
+    /// Like [`rebase_on`](Self::rebase_on), for a snapshot of the kept parts and `section`.
+    #[deprecated(note = "use `rebase_on`")]
     pub fn rebase(&mut self, section: Section) -> Box<dyn Send> {
         let mut parts = self.older.parts[..self.older.kept].to_vec();
         parts.push(vec![section]);
+        self.set_parts(parts)
+    }
+
+    fn set_parts(&mut self, parts: Vec<Vec<Section>>) -> Box<dyn Send> {
         let frozen = self.older.frozen.split_off(take(&mut self.tables_being_saved));
         let replaced = replace(&mut self.older, OlderTables { frozen, parts, kept: 0 });
         self.memory.frozen_bytes = 0;

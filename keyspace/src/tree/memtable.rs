@@ -1,16 +1,15 @@
 //! The memtable, which holds the newest writes: for each space, a map from each key to the last write to it.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
-use std::mem::take;
+use std::mem::{replace, take};
 use std::ops::{Index, IndexMut};
 
 use crate::bytes::Bytes;
 use crate::key::{Key, Record, SPACES, Value};
+use crate::tree::key_map::KeyMap;
 use crate::tree::totals::RECORD_HEAD_BYTES;
 
-/// About how much memory a record takes in the nodes of the map, which are a little over half full.
-pub(super) const RECORD_MEMORY_BYTES: u64 = 154;
+/// About how much memory a record takes in the list, the hash index and the tree of its map.
+pub(super) const RECORD_MEMORY_BYTES: u64 = 144;
 
 /// A key's new value, or `None` for a tombstone.
 pub(crate) type Write = Option<Value>;
@@ -22,7 +21,7 @@ pub(crate) struct MemTable(Vec<Space>);
 /// The writes to one space.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Space {
-    writes: BTreeMap<Key, Write>,
+    writes: KeyMap<Write>,
     /// The sum of the lengths of keys and values.
     bytes: u64,
     /// The memory that the keys and values have allocated.
@@ -40,7 +39,7 @@ impl Default for MemTable {
 impl MemTable {
     /// Whether it has no records.
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.iter().all(|space| space.writes.is_empty())
+        self.0.iter().all(|space| space.len() == 0)
     }
 
     /// About how many bytes its records take in a snapshot.
@@ -64,7 +63,7 @@ impl MemTable {
             if newer.is_cleared {
                 *space = newer;
             } else {
-                for (key, write) in newer.writes {
+                for (key, write) in newer.writes.into_entries() {
                     space.put(key, write);
                 }
             }
@@ -77,7 +76,7 @@ impl MemTable {
         for space in &mut self.0 {
             let attached = take(space);
             space.is_cleared = attached.is_cleared;
-            for (key, write) in attached.writes {
+            for (key, write) in attached.writes.into_entries() {
                 space.put(key.detached(), write.map(copy));
             }
         }
@@ -118,31 +117,28 @@ impl Space {
 
     /// The last write to `key`, if there is one here.
     pub(crate) fn get(&self, key: &Key) -> Option<Record<'_>> {
-        self.writes.get_key_value(key).map(record)
+        self.writes.get(key).map(record)
     }
 
     /// Stores a write, and returns the write that it replaces.
     pub(crate) fn put(&mut self, key: Key, write: Write) -> Option<Write> {
         self.bytes += len_of(&write);
         self.heap_bytes += heap_bytes_of(&write);
-        match self.writes.entry(key) {
-            Entry::Occupied(mut held) => {
-                self.bytes -= len_of(held.get());
-                self.heap_bytes -= heap_bytes_of(held.get());
-                Some(held.insert(write))
-            }
-            Entry::Vacant(free) => {
-                self.bytes += free.key().bytes().len() as u64;
-                self.heap_bytes += free.key().heap_bytes();
-                free.insert(write);
-                None
-            }
+        if let Some(held) = self.writes.get_mut(&key) {
+            self.bytes -= len_of(held);
+            self.heap_bytes -= heap_bytes_of(held);
+            return Some(replace(held, write));
         }
+
+        self.bytes += key.bytes().len() as u64;
+        self.heap_bytes += key.heap_bytes();
+        self.writes.add(key, write);
+        None
     }
 
     /// Forgets the write to `key`, and returns it.
     pub(crate) fn remove(&mut self, key: &Key) -> Option<Write> {
-        let (key, old) = self.writes.remove_entry(key)?;
+        let (key, old) = self.writes.remove(key)?;
         self.bytes -= key.bytes().len() as u64 + len_of(&old);
         self.heap_bytes -= key.heap_bytes() + heap_bytes_of(&old);
         Some(old)
@@ -158,12 +154,12 @@ impl Space {
 
     /// The bytes of the value of `key`, if this table has one.
     pub(crate) fn bytes_of(&self, key: &Key) -> Option<&Bytes> {
-        Some(&self.writes.get(key)?.as_ref()?.bytes)
+        Some(&self.writes.get(key)?.1.as_ref()?.bytes)
     }
 
     /// Every write from this position on, in order.
     pub(crate) fn iter_from(&self, position: u64) -> impl Iterator<Item = Record<'_>> + Clone {
-        self.writes.range(Key::lowest_at(position)..).map(record)
+        self.writes.iter_from(position).map(record)
     }
 }
 

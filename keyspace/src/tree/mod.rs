@@ -1,6 +1,6 @@
 //! The log-structured merge tree in which the records are kept.
 //!
-//! - `memtable`: the newest writes, in memory.
+//! - `memtable`: the newest writes, in memory, with a `key_map` for each space.
 //! - [`section`]: older writes, which are read in place from the last snapshot, through an `index`.
 //! - `merge`: reads several tables as one.
 //! - `gaps`: skips runs of tombstones.
@@ -8,15 +8,18 @@
 //! - [`lsm`]: the tree, which holds all tables together.
 //! - `view`: the records of one moment, for a digest.
 //! - [`totals`]: the counts of records and bytes.
-//! - [`compaction`]: decides how much of the last snapshot the next one writes again.
+//! - [`compaction`]: decides which parts of a snapshot are written again.
+//! - `part_merge`: merges such parts in the background.
 
 pub mod compaction;
 mod gaps;
 mod index;
+mod key_map;
 pub mod lsm;
 mod memtable;
 mod merge;
 mod older;
+mod part_merge;
 pub mod section;
 pub mod totals;
 #[doc(hidden)]

@@ -3,17 +3,20 @@
 
 use std::cell::OnceCell;
 use std::io;
+use std::iter;
 use std::mem::replace;
+use std::ops::Range;
 use std::sync::Arc;
 
-use oarlock_storage::{Part, Snapshot};
+use oarlock_storage::{Part, PartMerge, Snapshot};
 
 use crate::bytes::Bytes;
-use crate::key::{Key, Record, Value, space_of};
-use crate::tree::compaction::{Policy, SECTIONS_MAX};
+use crate::key::{Key, Record, Value, has_space, space_of};
+use crate::tree::compaction::{PartSize, Policy, first_merged};
 use crate::tree::memtable::{MemTable, Space};
 use crate::tree::merge::{Merged, Source};
-use crate::tree::section::Section;
+use crate::tree::part_merge::SectionMerge;
+use crate::tree::section::{Cursor, Section};
 use crate::tree::totals::Totals;
 
 /// The tables that do not change until the next snapshot.
@@ -91,12 +94,13 @@ impl OlderTables {
         let mut sources = Vec::new();
         let mut cleared_spaces = 0;
         for table in self.frozen.iter().rev() {
-            sources.push(Source::MemTable(table.all()).filter(outside(cleared_spaces)));
+            sources.push(Source::MemTable(table.all().filter(outside(cleared_spaces))));
             cleared_spaces |= table.cleared_spaces();
         }
         for section in self.parts[self.kept..].iter().flatten().rev() {
-            let records = Source::Section(section.verified_records(damage));
-            sources.push(records.filter(outside(cleared_spaces)));
+            let mut cursor = Cursor::default();
+            let next = move || section.next_verified(&mut cursor, cleared_spaces, damage);
+            sources.push(Source::Section(iter::from_fn(next)));
             cleared_spaces |= section.cleared_spaces();
         }
         (cleared_spaces, Merged::new(sources.into_iter()).take_while(|_| damage.get().is_none()))
@@ -117,6 +121,39 @@ impl OlderTables {
         self.part_files().take(self.kept).cloned().collect()
     }
 
+    /// The merge that should begin among `parts`, if any, and its first part. It takes all later ones too.
+    ///
+    /// `parts` are the kept parts, or the results of their merges. Those in `busy` are being merged. A
+    /// snapshot of one part would take `whole_bytes`.
+    pub fn next_merge(
+        &self,
+        parts: &[Part],
+        busy: Range<usize>,
+        whole_bytes: u64,
+    ) -> Option<(usize, Box<dyn PartMerge>)> {
+        let sections = self.sections_in(parts);
+        let size =
+            |it: &Vec<Section>| PartSize { bytes: it[0].part.len() as u64, sections: it.len() };
+        let sizes: Vec<PartSize> = sections.iter().map(size).collect();
+        let first = first_merged(&sizes, busy, whole_bytes)?;
+
+        // The result takes the head of its last section, whose level must know blocks.
+        let merged = sections[first..].concat();
+        merged
+            .last()?
+            .has_blocks()
+            .then(|| (first, Box::new(SectionMerge::new(merged, first == 0)) as _))
+    }
+
+    /// The sections of each of `parts`. Those that are not among these tables were written by this peer.
+    pub(super) fn sections_in(&self, parts: &[Part]) -> Vec<Vec<Section>> {
+        let sections = |part: &Part| {
+            let known = self.parts.iter().find(|sections| sections[0].part.is(part));
+            known.cloned().unwrap_or_else(|| vec![Section::of_whole(part)])
+        };
+        parts.iter().map(sections).collect()
+    }
+
     /// Lets `policy` decide how many parts the next snapshot keeps.
     ///
     /// `current` is the snapshot that storage has. Every section has a head of `head_bytes`, and a
@@ -127,9 +164,10 @@ impl OlderTables {
         head_bytes: u64,
         whole_bytes: u64,
         policy: Policy,
+        sections_max: usize,
     ) {
         // A snapshot from a leader may have so many sections in one part that too few could follow.
-        let has_room = self.parts.first().is_none_or(|first| first.len() + 2 < SECTIONS_MAX);
+        let has_room = self.parts.first().is_none_or(|first| first.len() + 2 < sections_max);
         let may_keep = has_room && current.is_some_and(|it| self.are_parts_of(it));
         self.kept = if may_keep {
             let part_lens: Vec<u64> = self.part_files().map(|part| part.len() as u64).collect();
@@ -138,7 +176,7 @@ impl OlderTables {
             0
         };
 
-        while self.parts[..self.kept].iter().map(Vec::len).sum::<usize>() >= SECTIONS_MAX {
+        while self.parts[..self.kept].iter().map(Vec::len).sum::<usize>() >= sections_max {
             self.kept -= 1;
         }
     }
@@ -156,9 +194,4 @@ impl OlderTables {
     pub(super) fn part_files(&self) -> impl Iterator<Item = &Part> {
         self.parts.iter().map(|sections| &sections[0].part)
     }
-}
-
-/// Whether a set of spaces, with one bit for each, has `space`.
-pub(super) fn has_space(spaces: u64, space: u8) -> bool {
-    spaces & (1 << space) != 0
 }

@@ -11,8 +11,8 @@ use std::io;
 
 use siphasher::sip128::SipHasher13;
 
-use crate::key::{KeyRef, Record, Value, space_of};
-use crate::tree::older::{OlderTables, has_space};
+use crate::key::{KeyRef, Record, Value, has_space, space_of};
+use crate::tree::older::OlderTables;
 
 /// All tables of a tree at one moment.
 #[derive(Debug)]

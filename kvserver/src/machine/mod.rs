@@ -2,6 +2,7 @@
 //! Its state depends on the log alone.
 
 mod audience;
+mod frozen;
 mod gauges;
 mod long_answers;
 pub(crate) mod sharded;
@@ -11,24 +12,24 @@ mod version_4;
 mod view;
 
 use std::borrow::Cow;
-use std::cell::OnceCell;
-use std::io::{self, Write};
 use std::sync::Arc;
 use std::{fmt, mem};
 
 use oarlock_keyspace::clock::{Stamp, Timing};
-use oarlock_keyspace::tree::OlderTables;
-use oarlock_keyspace::tree::compaction::{Policy, parts_kept};
-use oarlock_keyspace::tree::section::Section;
-use oarlock_keyspace::{Answers, Keyspace, Level, LogEntry, Op, Settings, check_supported};
+use oarlock_keyspace::tree::compaction::{Policy, parts_kept, parts_kept_beside_merges};
+use oarlock_keyspace::{
+    Answer, Answers, Database, Keyspace, Level, LogEntry, Op, Settings, check_supported,
+    execute_in_batch,
+};
 use oarlock_raft::{
-    EntryId, Frozen, Part, RestoreError, Room, Snapshot, SnapshotMeta, Spill, StateMachine,
-    StateView,
+    EntryId, Frozen, RestoreError, Room, Snapshot, SnapshotMeta, Spill, StateMachine, StateView,
+    memory,
 };
 use oarlock_rpc::codec::{self, CodecError};
 use oarlock_storage::Payload;
 use parking_lot::Mutex;
 
+pub use frozen::FrozenKv;
 pub use gauges::{Gauges, KeyCounts};
 pub(crate) use gauges::{PublishedLevel, PublishedSettings, PublishedUpkeep};
 
@@ -82,10 +83,12 @@ pub struct KvMachine {
     /// The *snapshot extension*: the state of a machine that is built around this one. Every snapshot
     /// carries it.
     extension: Vec<u8>,
-    /// Decides how much of the last snapshot the next one keeps.
-    compaction: Policy,
+    /// See [`set_keep`](Self::set_keep).
+    compaction: Option<Policy>,
     /// Whether the next snapshot that is published is the one that was frozen last.
     has_frozen: bool,
+    /// The size of the records at the last snapshot.
+    saved_record_bytes: u64,
     gauges: Arc<Gauges>,
     pub(crate) key_counts: Arc<Mutex<KeyCounts>>,
     /// The settings, for threads that must not wait for the applier.
@@ -115,8 +118,9 @@ impl KvMachine {
             limits,
             shard_state: None,
             extension: Vec::new(),
-            compaction: parts_kept,
+            compaction: None,
             has_frozen: false,
+            saved_record_bytes: 0,
             gauges: Arc::default(),
             key_counts: Arc::default(),
             published_settings: Arc::default(),
@@ -154,7 +158,7 @@ impl KvMachine {
     /// for tests, whose states are too small for the usual policy to keep any part.
     #[doc(hidden)]
     pub fn set_keep(&mut self, keep: Policy) {
-        self.compaction = keep;
+        self.compaction = Some(keep);
     }
 
     /// The clients that this machine wakes, for [`Store::listeners`](crate::resp::Store::listeners).
@@ -328,6 +332,32 @@ impl KvMachine {
         self.read_work(&request.work_at(self.level()), stamp)
     }
 
+    /// Like [`read_request`](Self::read_request), with little work and a short answer; `None` if the
+    /// request needs more, or might wait for the disk.
+    pub(crate) fn glance(
+        &self,
+        request: &ServiceRequest,
+        stamp: Option<&Stamp>,
+    ) -> Option<Answers> {
+        let batch = request.batch_at(self.level())?;
+        let is_in_memory = self.state_bytes()? <= memory::limit().bytes / 2;
+        if !is_in_memory
+            || self.keyspace.sharding().is_on
+            || request.has_outdated_callers(&self.keyspace)
+        {
+            return None;
+        }
+        let answers = execute_in_batch(self.reading(stamp).briefly(), request.ops(), Some(batch));
+        (!answers.iter().any(Answer::is_postponed)).then_some(answers)
+    }
+
+    /// The data for a read. Times to live are counted from the leader's `stamp`, if there is one.
+    fn reading(&self, stamp: Option<&Stamp>) -> Database<'_> {
+        let logged_clock = self.keyspace.clock;
+        let clock = stamp.and_then(|stamp| logged_clock.after(stamp)).unwrap_or(logged_clock);
+        Database::reading(&self.keyspace, clock)
+    }
+
     /// The whole state as bytes. Equal states give equal bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         snapshot::encode(&self.sessions, &self.keyspace, &self.current_extension())
@@ -359,6 +389,7 @@ impl KvMachine {
         self.keyspace.activity.is_on = true;
         self.audience.skip_to(index);
         self.extension = state.extension;
+        self.saved_record_bytes = self.keyspace.tree.counted().record_bytes();
         self.has_frozen = false;
         self.publish();
         Ok(())
@@ -369,18 +400,37 @@ impl KvMachine {
     /// It copies only the watches, and a pointer for each session. `current` is the last snapshot, if
     /// the new one may keep parts of it.
     pub fn freeze_state(&mut self, current: Option<&Snapshot>, room: Room) -> FrozenKv {
+        self.freeze_by(parts_kept, current, room)
+    }
+
+    /// How many parts a peer's snapshot keeps. Its snapshot thread merges the others.
+    fn policy_of_peer(&self) -> Policy {
+        // After a large deletion no further snapshot may come, so this one must free the disk.
+        let has_halved = self.keyspace.tree.counted().record_bytes() < self.saved_record_bytes / 2;
+        match (self.level().rules().writes_blocks, self.keyspace.tree.begins_with_blocks()) {
+            (true, true) if !has_halved => parts_kept_beside_merges,
+            // An older release reads the level of the first section, and can then name the release it lacks.
+            (true, false) => |_, _, _| 0,
+            _ => parts_kept,
+        }
+    }
+
+    fn freeze_by(&mut self, policy: Policy, current: Option<&Snapshot>, room: Room) -> FrozenKv {
         // With little room on the disk, the snapshot keeps every part, so that it adds only the changes.
         let policy = match room {
-            Room::Enough => self.compaction,
+            Room::Enough => self.compaction.unwrap_or(policy),
             Room::Short => |parts: &[u64], _, _| parts.len(),
         };
         let sessions_bytes = self.sessions.len_bytes() as u64;
         let tables = self.keyspace.tree.freeze(current, sessions_bytes, policy);
         self.has_frozen = true;
 
+        let totals = self.keyspace.tree.totals();
+        self.saved_record_bytes = totals.record_bytes();
         FrozenKv {
             head: Head::new(&self.sessions, &self.keyspace, &self.current_extension()),
-            len_hint: sessions_bytes + tables.len_to_write(&self.keyspace.tree.totals()),
+            len_hint: sessions_bytes + tables.len_to_write(&totals),
+            whole_bytes: sessions_bytes + totals.record_bytes(),
             kept_parts: tables.kept_parts(),
             tables,
         }
@@ -391,11 +441,7 @@ impl KvMachine {
     ///
     /// Returns the memory that held the frozen state. Freeing it may take long.
     pub fn rebase(&mut self, snapshot: &Snapshot) -> Option<Box<dyn Send>> {
-        if !mem::take(&mut self.has_frozen) {
-            return None;
-        }
-        let new_part = snapshot.parts().last().expect("a snapshot has a part");
-        Some(self.keyspace.tree.rebase(Section::of_whole(new_part)))
+        mem::take(&mut self.has_frozen).then(|| self.keyspace.tree.rebase_on(snapshot))
     }
 
     /// Tells the listeners of the changes, updates the gauges, and reports a change of the timing.
@@ -489,7 +535,7 @@ impl StateMachine for KvMachine {
         let is_small = self.sessions.len_bytes() as u64 <= SMALL_STATE_BYTES
             && self.keyspace.tree.is_small(SMALL_STATE_BYTES);
         if !is_small {
-            return Some(Box::new(self.freeze_state(current, room)));
+            return Some(Box::new(self.freeze_by(self.policy_of_peer(), current, room)));
         }
 
         // The caller now drops the log up to here. A small value must not keep a large entry in memory.
@@ -521,34 +567,6 @@ impl StateMachine for KvMachine {
     fn set_replaying(&mut self, replaying: bool) {
         self.keyspace.tree.set_counting(!replaying);
         self.publish();
-    }
-}
-
-/// The whole store at one moment, ready to be written as a snapshot.
-#[derive(Debug)]
-pub struct FrozenKv {
-    head: Head,
-    tables: OlderTables,
-    /// The parts of the last snapshot that the new one keeps.
-    kept_parts: Vec<Part>,
-    /// About how many bytes will be written.
-    len_hint: u64,
-}
-
-impl Frozen for FrozenKv {
-    fn below(&self) -> &[Part] {
-        &self.kept_parts
-    }
-
-    fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
-        let damage = OnceCell::new();
-        let (cleared_spaces, records) = self.tables.to_write(&damage);
-        self.head.write_section(out, cleared_spaces, records)?;
-        damage.into_inner().map_or(Ok(()), Err)
-    }
-
-    fn len_hint(&self) -> Option<u64> {
-        Some(self.len_hint)
     }
 }
 

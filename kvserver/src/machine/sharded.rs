@@ -85,7 +85,17 @@ impl KvMachine {
     /// Executes `ops` for the entry at `index`, without a session. The caller must see to it that a
     /// request is executed only once.
     pub fn execute_at(&mut self, index: u64, ops: &[Op]) -> Answers {
-        let answers = execute(Database::writing(&mut self.keyspace, index, None), ops);
+        self.execute_in(index, None, ops)
+    }
+
+    /// Like [`execute_at`](Self::execute_at). Long keys and values that lie in `entry` are not copied.
+    pub fn execute_in<B: AsRef<[u8]>>(
+        &mut self,
+        index: u64,
+        entry: LogEntry<'_>,
+        ops: &[Op<B>],
+    ) -> Answers {
+        let answers = execute(Database::writing(&mut self.keyspace, index, entry), ops);
         self.publish();
         answers
     }
@@ -172,7 +182,7 @@ impl KvMachine {
         if let Work::Shard(call) = *work
             && let Some(mut shard_state) = self.shard_state.take()
         {
-            let answer = shard_state.apply(self, index, call);
+            let answer = shard_state.apply(self, index, ShardCall { entry, ..call });
             self.set_shard_state(shard_state);
             self.report_written_keys();
             if answer == Answer::Nil {
@@ -208,10 +218,7 @@ impl KvMachine {
         work: &Work<'_, B>,
         stamp: Option<&Stamp>,
     ) -> Answers {
-        let logged_clock = self.keyspace.clock;
-        let clock = stamp.and_then(|stamp| logged_clock.after(stamp)).unwrap_or(logged_clock);
-        let data = || Database::reading(&self.keyspace, clock);
-
+        let data = || self.reading(stamp);
         match (work, &self.shard_state) {
             (Work::Shard(call), Some(shard_state)) => {
                 vec![shard_state.read(self, &|ops| execute(data(), ops), *call)].into()

@@ -11,7 +11,7 @@
 //!      the sessions (`sessions::encoding`), with encoded `Answers`
 //!      the keyspace's head: clock, totals and watches
 //! u32  length, the snapshot extension
-//!      the records, their index and the section's trailer
+//!      the blocks of records, their directory and the trailer
 //! ```
 //!
 //! There are two ways to read a snapshot. [`decode`] trusts nothing: it allocates no memory for a mere
@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use oarlock_keyspace::encoding::{Input, length};
 use oarlock_keyspace::key::{Record, Value};
-use oarlock_keyspace::tree::section::{self, Section};
+use oarlock_keyspace::tree::section::{self, Section, SectionWriter};
 use oarlock_keyspace::{Answers, Keyspace, Level, snapshot};
 use oarlock_raft::{Part, Snapshot, memory};
 
@@ -42,7 +42,7 @@ const VERSION: u8 = 6;
 /// The longest name of a release.
 const RELEASE_BYTES_MAX: usize = 64;
 
-/// The index of a section that is being written may take this fraction of the process's memory.
+/// Up to level 2, the index of a section that is being written may take this fraction of the process's memory.
 const MEMORY_PER_INDEX_BYTE: u64 = 256;
 
 /// The content of a snapshot.
@@ -56,6 +56,7 @@ pub(super) struct State {
 /// The head of a section: all of a state except its records.
 #[derive(Debug)]
 pub(super) struct Head {
+    level: Level,
     /// The version and the level, already encoded.
     before_sessions: Vec<u8>,
     horizon: u64,
@@ -75,6 +76,7 @@ impl Head {
         behind_sessions.extend(length(extension.len()));
         behind_sessions.extend(extension);
         Self {
+            level: keyspace.level(),
             before_sessions: encode_level(keyspace.level()),
             horizon: sessions.horizon(),
             sessions: sessions.sessions().clone(),
@@ -98,8 +100,16 @@ impl Head {
         records: impl Iterator<Item = Record<'a>> + Clone,
     ) -> io::Result<()> {
         let head_len = self.write(out)?;
-        let index_bytes_max = (memory::limit().bytes / MEMORY_PER_INDEX_BYTE) as usize;
-        section::write(out, head_len, cleared_spaces, records, index_bytes_max)
+        if !self.level.rules().writes_blocks {
+            let index_bytes_max = (memory::limit().bytes / MEMORY_PER_INDEX_BYTE) as usize;
+            return section::write(out, head_len, cleared_spaces, records, index_bytes_max);
+        }
+
+        let mut writer = SectionWriter::after_head(head_len);
+        for record in records {
+            writer.push(out, record)?;
+        }
+        writer.finish(out, cleared_spaces)
     }
 
     /// A snapshot of one section, in memory.

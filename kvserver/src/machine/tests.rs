@@ -1,5 +1,6 @@
 //! The state machine without a cluster: requests, snapshots, the memory of sessions.
 
+use std::io;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 

@@ -3,32 +3,32 @@
 //! A request costs one log entry, one sync on a majority of disks and one message to each follower,
 //! however many commands it holds. While two requests are in flight, further commands wait and go
 //! with the next request, after 10 ms at the latest. Reads, writes and postponed commands are
-//! batched separately.
+//! batched separately, and so are the commands for each group.
 //!
 //! Clients that were answered together usually send their next command within 150 µs. The batch
 //! waits that long for them (1 ms at most), so that they share a request again. A single client
 //! never waits. Neither do the commands of 32 clients: the store then works on their request while
 //! the event loop reads the next one.
 //!
-//! An operation that fails does so alone, and a group that fails does so only for its own clients. But all
-//! clients of a request wait for its slowest group, so commands for a group without a leader go with the
-//! postponed ones.
+//! An operation that fails does so alone, and a group that fails does so only for its own clients. The
+//! pipelines that need several groups share their requests, and wait for the slowest of these. So commands
+//! for a group without a leader go with the postponed ones.
 
 pub(super) mod answer_room;
 pub(super) mod closed_loop;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::{ANSWER_BYTES_MAX, Batch, Callers, Op};
+use oarlock_keyspace::{Batch, Callers, Op};
 use oarlock_sync::stages;
 
 use self::answer_room::{AnswerRoom, AnswerSize, Charge};
 use self::closed_loop::Forecast;
-use super::Store;
 use super::event_queue::{AnsweredBatch, BatchPart, EventQueue, RequestKind};
-use super::pipeline::{BYTES_MAX, COMMANDS_MAX, Sharing, StoreRequest};
+use super::pipeline::{BYTES_MAX, COMMANDS_MAX, Sharing, StoreRequest, answers_fit};
+use super::{Destination, Store};
 use crate::error::{BatchResult, ExecuteError};
 use crate::mistake::NodeMistake;
 
@@ -66,7 +66,7 @@ const COUNTED_BYTES_MAX: usize = 16 << 20;
 
 /// The commands that one event loop's connections have for the store.
 pub(super) struct Batches {
-    store: Arc<dyn Store>,
+    pub(super) store: Arc<dyn Store>,
     /// The event loop's queue, which receives the store's answers.
     pub(super) events: Arc<EventQueue>,
     /// Indexed by [`RequestKind`].
@@ -126,9 +126,15 @@ impl Batches {
         }
 
         queue.bytes += request.bytes.min(COUNTED_BYTES_MAX);
-        queue.ops += request.ops.len();
+        let group = match self.store.destination_of(&request.ops) {
+            // The wait for a turn must not hold up the group's other commands.
+            Destination::Group(_) if request.sharing == Sharing::Turn => Destination::SeveralGroups,
+            group => group,
+        };
+        let lane = queue.lanes.entry(group).or_default();
+        lane.ops += request.ops.len();
         let next_is_expected = forecast.next_is_expected;
-        queue.waiting.push_back(Waiting { token, request, next_is_expected, since: now });
+        lane.waiting.push_back(Waiting { token, request, next_is_expected, since: now });
         if forecast.was_expected {
             queue.expected_clients = queue.expected_clients.saturating_sub(1);
         }
@@ -141,6 +147,7 @@ impl Batches {
     pub(super) fn on_answered(&mut self, batch: &AnsweredBatch, now: Instant) {
         let queue = &mut self.queues[batch.kind as usize];
         queue.in_flight -= 1;
+        queue.lanes.get_mut(&batch.group).expect("lanes stay").in_flight -= 1;
         queue.room.release(batch.charge, batch.answer_bytes(), now);
         queue.expected_clients += batch.parts.iter().filter(|part| part.next_is_expected).count();
         queue.last_activity = Some(now);
@@ -159,11 +166,12 @@ impl Batches {
             if room.is_full() && self.store.is_working_long() {
                 room.excuse_silence(now);
             }
-            while let Some(due) = self.queues[kind as usize].pop_due_request(now) {
-                let DueRequest { ops, batch, callers, parts, charge } = due;
+            while let Some(due) = self.queues[kind as usize].pop_due_request(&*self.store, now) {
+                let DueRequest { group, ops, batch, callers, parts, charge } = due;
                 let completion = Completion {
                     events: Arc::clone(&self.events),
                     kind,
+                    group,
                     submitted_at: now,
                     charge: charge.unwrap_or_default(),
                     parts,
@@ -181,31 +189,31 @@ impl Batches {
 
     /// Like [`submit`](Self::submit), for the middle of a round: only if enough commands are waiting.
     pub(super) fn submit_if_enough(&mut self, now: Instant) {
-        if self.queues.iter().any(CommandQueue::has_enough) {
+        if self.queues.iter().flat_map(|queue| queue.lanes.values()).any(Lane::has_enough) {
             self.submit(now);
         }
     }
 
-    /// Whether commands that write are waiting for their request.
-    pub(super) fn has_waiting_writes(&self) -> bool {
-        !self.queues[RequestKind::Writes as usize].waiting.is_empty()
+    /// Whether commands that write to `group` are waiting for their request.
+    pub(super) fn has_waiting_writes(&self, group: Destination) -> bool {
+        self.queues[RequestKind::Writes as usize]
+            .lanes
+            .get(&group)
+            .is_some_and(|lane| !lane.waiting.is_empty())
     }
 
     /// When the next request is due, unless a command or an answer arrives before then.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.queues.iter().filter_map(CommandQueue::deadline).min()
+        self.queues.iter().filter_map(CommandQueue::next_due).map(|(deadline, _)| deadline).min()
     }
 }
 
 /// The waiting commands of one [`RequestKind`].
 #[derive(Default)]
 struct CommandQueue {
-    /// Oldest first.
-    waiting: VecDeque<Waiting>,
+    lanes: BTreeMap<Destination, Lane>,
     /// The approximate size of all waiting commands.
     bytes: usize,
-    /// The number of their operations.
-    ops: usize,
     /// The number of requests that the store has not answered yet.
     in_flight: usize,
     room: AnswerRoom,
@@ -213,6 +221,17 @@ struct CommandQueue {
     expected_clients: usize,
     /// When a command or an answer last arrived.
     last_activity: Option<Instant>,
+}
+
+/// Commands that may share a request.
+#[derive(Default)]
+struct Lane {
+    /// Oldest first.
+    waiting: VecDeque<Waiting>,
+    /// The number of their operations.
+    ops: usize,
+    /// The number of its requests that the store has not answered yet.
+    in_flight: usize,
 }
 
 /// The commands of one connection that wait for a request.
@@ -226,6 +245,7 @@ struct Waiting {
 
 /// A request that is made of waiting commands.
 struct DueRequest {
+    group: Destination,
     ops: Vec<Op>,
     /// Which operations belong together: once for the store, and once for the event loop.
     batch: Batch,
@@ -235,22 +255,37 @@ struct DueRequest {
     charge: Option<Charge>,
 }
 
-impl CommandQueue {
+impl Lane {
     /// Whether the waiting commands are worth a request, whichever clients are still expected.
     fn has_enough(&self) -> bool {
         self.waiting.len() >= ENOUGH_CLIENTS || self.ops >= ENOUGH_COMMANDS
     }
+}
 
-    /// When the next request is due, unless a command or an answer arrives before then.
-    fn deadline(&self) -> Option<Instant> {
-        let oldest = self.waiting.front()?.since;
+impl CommandQueue {
+    /// When the next request is due, unless a command or an answer arrives before then, and its group.
+    fn next_due(&self) -> Option<(Instant, Destination)> {
+        self.lanes
+            .iter()
+            .filter_map(|(group, lane)| Some((self.deadline_of(*group, lane)?, *group)))
+            .min()
+    }
+
+    fn deadline_of(&self, group: Destination, lane: &Lane) -> Option<Instant> {
+        // The other groups keep the nodes busy, so a group's second request must be a full one.
+        let in_flight_target = if matches!(group, Destination::Group(_)) && !lane.has_enough() {
+            1
+        } else {
+            IN_FLIGHT_TARGET
+        };
+        let oldest = lane.waiting.front()?.since;
         if self.in_flight >= IN_FLIGHT_MAX {
             None
         } else if self.room.is_full() {
             Some(self.room.gives_up_at(oldest))
-        } else if self.in_flight >= IN_FLIGHT_TARGET {
+        } else if lane.in_flight >= in_flight_target {
             Some(oldest + HOLD_MAX)
-        } else if self.expected_clients > 0 && !self.has_enough() {
+        } else if self.expected_clients > 0 && !lane.has_enough() {
             let last_activity = self.last_activity.unwrap_or(oldest);
             Some((last_activity + ARRIVAL_GAP_MAX).min(oldest + GATHER_MAX))
         } else {
@@ -259,35 +294,35 @@ impl CommandQueue {
     }
 
     /// If a request is due, fills it with the oldest commands.
-    fn pop_due_request(&mut self, now: Instant) -> Option<DueRequest> {
-        if self.deadline()? > now {
-            return None;
-        }
-        let oldest = self.waiting.front()?;
+    fn pop_due_request(&mut self, store: &dyn Store, now: Instant) -> Option<DueRequest> {
+        let (_, group) = self.next_due().filter(|(deadline, _)| *deadline <= now)?;
+        let lane = self.lanes.get_mut(&group)?;
+        let oldest = lane.waiting.front()?;
         let sharing = oldest.request.sharing;
         stages::asked(oldest.since);
 
         // If the wait has run out, the clients that have not sent a command are no longer expected.
-        if !self.has_enough() {
+        if !lane.has_enough() {
             self.expected_clients = 0;
         }
         self.in_flight += 1;
+        lane.in_flight += 1;
 
-        let reserved = self.waiting.len().min(RESERVED_COMMANDS_MAX);
+        let reserved = lane.waiting.len().min(RESERVED_COMMANDS_MAX);
         let mut batch = Batch::default();
         batch.takes_turn = sharing == Sharing::Turn;
         batch.notes_deliveries = true;
-        let mut ops = Vec::with_capacity(self.ops.min(COMMANDS_MAX) + NOTES_MAX);
+        let mut ops = Vec::with_capacity(lane.ops.min(COMMANDS_MAX) + NOTES_MAX);
         let mut parts = Vec::with_capacity(reserved);
         let mut callers = Callers::default();
         let mut bytes = 0;
         let mut answer_bytes_max = 0_usize;
-        while let Some(Waiting { request, .. }) = self.waiting.front() {
+        while let Some(Waiting { request, .. }) = lane.waiting.front() {
             let bytes_with_it = bytes + request.bytes;
             let answers_with_it = answer_bytes_max.saturating_add(request.answer_bytes_max);
 
-            // Reads whose answers turn out not to fit are sent again. Writes cannot be.
-            let answers_fit = sharing == Sharing::Reads || answers_with_it <= ANSWER_BYTES_MAX;
+            // Reads whose answers turn out not to fit are sent again.
+            let answers_fit = sharing == Sharing::Reads || answers_fit(answers_with_it, store);
             let commands_fit =
                 ops.len() + request.ops.len() <= COMMANDS_MAX && bytes_with_it <= BYTES_MAX;
             let may_share =
@@ -297,11 +332,11 @@ impl CommandQueue {
                 break;
             }
 
-            let Some(waiting) = self.waiting.pop_front() else { break };
+            let Some(waiting) = lane.waiting.pop_front() else { break };
             (bytes, answer_bytes_max) = (bytes_with_it, answers_with_it);
             self.bytes -= waiting.request.bytes.min(COUNTED_BYTES_MAX);
-            self.ops -= waiting.request.ops.len();
-            batch.push(waiting.request.ops.len(), waiting.request.is_transaction);
+            lane.ops -= waiting.request.ops.len();
+            batch.push_client(waiting.request.ops.len(), &waiting.request.transactions);
             parts.push(BatchPart {
                 token: waiting.token,
                 ops: waiting.request.ops.len(),
@@ -320,7 +355,7 @@ impl CommandQueue {
             AnswerSize::AtMost(answer_bytes_max)
         };
         let charge = (!self.room.is_full()).then(|| self.room.charge(bytes, size));
-        Some(DueRequest { ops, batch, parts, callers, charge })
+        Some(DueRequest { group, ops, batch, parts, callers, charge })
     }
 }
 
@@ -331,6 +366,7 @@ impl CommandQueue {
 struct Completion {
     events: Arc<EventQueue>,
     kind: RequestKind,
+    group: Destination,
     submitted_at: Instant,
     charge: Charge,
     parts: Vec<BatchPart>,
@@ -350,6 +386,7 @@ impl Drop for Completion {
     fn drop(&mut self) {
         let answered = AnsweredBatch {
             kind: self.kind,
+            group: self.group,
             submitted_at: self.submitted_at,
             charge: self.charge,
             write: stages::answering(),

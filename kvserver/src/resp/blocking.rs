@@ -88,7 +88,7 @@ impl Connection {
     fn execute(&self, request: StoreRequest) -> Result<Answers, ExecuteError> {
         let mut batch = Batch::default();
         batch.takes_turn = request.sharing == Sharing::Turn;
-        batch.push(request.ops.len(), request.is_transaction);
+        batch.push_client(request.ops.len(), &request.transactions);
 
         let (promise, awaited) = promise();
         let done = Box::new(move |result: BatchResult| promise.keep(result.of_only_client()));

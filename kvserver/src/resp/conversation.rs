@@ -16,8 +16,8 @@
 //! |---|---|
 //! | `dispatch` | takes the next command, and decides who executes it |
 //! | `rights` | checks that the client may give it |
-//! | `pipelining` | collects the commands on data |
-//! | `local` | executes transactions, and the commands about connection and node |
+//! | `pipelining` | collects the commands on data, and plain transactions |
+//! | `local` | executes other transactions, and the commands about connection and node |
 //! | `waiting` | sleeps in a command that waits for data |
 //! | `precedence` | lets the waiters of a key go before its producer's next command |
 //! | `messages` | serves a subscriber |
@@ -252,16 +252,15 @@ impl Conversation {
             reply
         });
 
-        let mut writer = Writer { out, protocol: self.state.protocol };
         match (sent, result) {
             (Sent::Pipeline(sent), Ok(answers)) => {
-                let again = sent.answer(answers, took, &self.front.stats, &mut writer);
+                let again = sent.answer(answers, &mut self.replier(took, out));
                 if let Some((request, sent)) = again {
                     return Some(self.send(request, Sent::Pipeline(sent)));
                 }
             }
             (Sent::Pipeline(sent), Err(error)) => {
-                sent.fail(&error, took, &self.front.stats, &mut writer);
+                sent.fail(&error, &mut self.replier(took, out));
             }
             (Sent::Attempt(_), Ok([answer])) if answer.is_postponed() && self.state.is_closing => {
                 self.end_wait();
@@ -326,6 +325,10 @@ impl Conversation {
                 Some(Input::Data { command, planned, bytes }) => {
                     self.add_to_pipeline(command, planned, bytes, out)
                 }
+                Some(Input::Joins(command, arguments)) => {
+                    self.join_pipeline(command, arguments);
+                    None
+                }
                 // Replies keep the order of the commands, so the pipeline must be answered first.
                 input if !self.pipeline.is_empty() => {
                     self.held = input;
@@ -333,42 +336,45 @@ impl Conversation {
                 }
                 // The admission of this command has found the client's user gone.
                 _ if self.state.is_closing => return Next::Close,
-                Some(
-                    Input::NeedsUsers(command, arguments) | Input::Unchecked(command, arguments),
-                ) => Some(self.read_users(command, arguments)),
-                Some(Input::Local(command, arguments)) => {
-                    self.begin_local(command, arguments, now, out)
-                }
-                Some(Input::Withheld(command, arguments, deadline)) => {
-                    self.hold_until(command, arguments, Awaited::Departure, deadline);
-                    None
-                }
-                Some(Input::AfterWaiters(command, arguments)) => {
-                    self.await_waiters(command, arguments, now);
-                    None
-                }
-                Some(Input::Failed(command, error)) => {
-                    self.reply_to_call(command.id, Err(error), out);
-                    None
-                }
-                Some(Input::Waits { command, call, bytes }) => {
-                    self.block(command.id, *call, bytes, now, out);
-                    None
-                }
-                Some(Input::Rejected { command, error, closes }) => {
-                    self.state.is_closing = closes;
-                    if closes {
-                        self.record_protocol_error(&error);
-                    }
-                    self.reject(command, error, out);
-                    None
-                }
+                Some(input) => self.handle_alone(input, now, out),
                 None => return self.on_idle(),
             };
             if let Some(request) = request {
                 return Next::Ask(request);
             }
         }
+    }
+
+    /// Handles an `input` that joins no pipeline, once all earlier commands are answered.
+    fn handle_alone(
+        &mut self,
+        input: Input,
+        now: Instant,
+        out: &mut Vec<u8>,
+    ) -> Option<StoreRequest> {
+        match input {
+            Input::NeedsUsers(command, arguments) | Input::Unchecked(command, arguments) => {
+                return Some(self.read_users(command, arguments));
+            }
+            Input::Local(command, arguments) => {
+                return self.begin_local(command, arguments, now, out);
+            }
+            Input::Withheld(command, arguments, deadline) => {
+                self.hold_until(command, arguments, Awaited::Departure, deadline);
+            }
+            Input::AfterWaiters(command, arguments) => self.await_waiters(command, arguments, now),
+            Input::Failed(command, error) => self.reply_to_call(command.id, Err(error), out),
+            Input::Waits { command, call, bytes } => self.block(command.id, *call, bytes, now, out),
+            Input::Rejected { command, error, closes } => {
+                self.state.is_closing = closes;
+                if closes {
+                    self.record_protocol_error(&error);
+                }
+                self.reject(command, error, out);
+            }
+            Input::Data { .. } | Input::Joins(..) => unreachable!("these join the pipeline"),
+        }
+        None
     }
 
     // Replies, and the client list.

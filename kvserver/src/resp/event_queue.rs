@@ -17,6 +17,7 @@ use oarlock_sync::stages;
 use parking_lot::Mutex;
 
 use self::poller::Poller;
+use super::Destination;
 use super::batch::answer_room::Charge;
 use crate::error::{BatchResult, ExecuteError};
 
@@ -96,6 +97,7 @@ pub(super) struct CatchUpResult {
 /// The store's result for one request, and the connections whose commands were in that request.
 pub(super) struct AnsweredBatch {
     pub(super) kind: RequestKind,
+    pub(super) group: Destination,
     pub(super) submitted_at: Instant,
     /// The room that was set aside for the answers, in bytes.
     pub(super) charge: Charge,

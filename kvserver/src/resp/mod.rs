@@ -249,6 +249,19 @@ pub trait Store: Send + Sync + 'static {
         None
     }
 
+    /// A level that all parts of the store are known to have. Must not block. By default the lowest.
+    #[doc(hidden)]
+    fn known_level(&self) -> Level {
+        Level::ONE
+    }
+
+    /// Who executes `ops`. The front end makes separate requests for each group. Must not block.
+    #[doc(hidden)]
+    fn destination_of(&self, ops: &[Op]) -> Destination {
+        let _ = ops;
+        Destination::OnlyGroup
+    }
+
     /// Fails if the store is known to stay below the level `needed`. The error is a sentence that
     /// names the nodes that are behind. Must not block.
     ///
@@ -277,6 +290,19 @@ pub trait Store: Send + Sync + 'static {
     fn catch_up_with(&self, _slots: &[u16], done: CaughtUp) {
         self.catch_up(done);
     }
+}
+
+/// The part of a [`Store`] that executes some operations.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Destination {
+    /// The store has one group.
+    OnlyGroup,
+    /// The group with this number.
+    Group(u64),
+    /// More than one group, or none.
+    SeveralGroups,
 }
 
 impl Store for LocalClient {
@@ -341,6 +367,10 @@ impl Store for LocalClient {
 
     fn check_level(&self, needed: Level) -> Result<(), String> {
         LocalClient::check_level(self, needed)
+    }
+
+    fn known_level(&self) -> Level {
+        LocalClient::known_level(self)
     }
 
     fn listeners(&self) -> Option<Arc<Listeners>> {

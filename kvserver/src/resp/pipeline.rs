@@ -1,21 +1,29 @@
 //! One client's pipeline: the commands on data that arrived together become one request to the store.
 //!
 //! The commands are executed and answered in order, and each fails alone. The limits of a request are
-//! hidden from the client: commands that the store has postponed are sent again.
+//! hidden from the client: commands that the store has postponed are sent again. Some of the commands
+//! may form transactions, each of which has one reply, and fails or is postponed as a whole.
 //!
-//! A store at level 1 postpones nothing. So a request that writes also takes only as many commands as
+//! A store at level 1 postpones nothing. There a request that writes also takes only as many commands as
 //! are sure to fit, and a request that only reads is sent again from the first answer that did not fit.
 
+pub(super) mod transactions;
+
 use std::borrow::Cow;
-use std::mem;
+use std::ops::Range;
 use std::time::Duration;
+use std::{mem, slice};
 
 use oarlock_keyspace::commands::{CommandError, CommandId, Planned};
 use oarlock_keyspace::reply::Writer;
-use oarlock_keyspace::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Caller, Op, OpError};
+use oarlock_keyspace::{
+    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Batch, Caller, Op, OpError, SizeLimits,
+};
 use smallvec::SmallVec;
 
 use super::server_state::Stats;
+use super::{Destination, Store};
+use transactions::{Joined, Transactions, refusal_of};
 
 /// The operations of one client. Mostly there is one, which needs no allocation.
 pub(super) type Ops = SmallVec<[Op; 1]>;
@@ -29,6 +37,9 @@ pub(super) const BYTES_MAX: usize = 1 << 20;
 /// If this many reads precede a write, they become a request of their own, and so stay out of the log.
 const READS_WORTH_A_REQUEST: usize = 8;
 
+/// At least this many commands are sent again at once.
+const REPEATED_MIN: usize = 16;
+
 /// One client's operations, to be executed together and in order.
 #[derive(Clone, Debug)]
 pub(super) struct StoreRequest {
@@ -38,8 +49,8 @@ pub(super) struct StoreRequest {
     /// The most bytes that their answers can have. It matters only if other clients share the request.
     pub(super) answer_bytes_max: usize,
     pub(super) sharing: Sharing,
-    /// Whether the client relies on the operations being one atomic step.
-    pub(super) is_transaction: bool,
+    /// The positions of the operations that the client relies on being one atomic step.
+    pub(super) transactions: Box<[Range<usize>]>,
     /// The client's user when its operations were admitted; `None` for the node's own operations.
     pub(super) caller: Option<Caller>,
 }
@@ -49,7 +60,7 @@ pub(super) struct StoreRequest {
 pub(super) enum Sharing {
     /// With other reads, whatever the size of their answers. Reads that do not fit are sent again.
     Reads,
-    /// With other writes, as long as all answers are sure to fit.
+    /// With other writes, as long as the [answers fit](answers_fit).
     Writes,
     /// With no others.
     None,
@@ -68,11 +79,18 @@ impl Sharing {
     }
 }
 
+/// Whether writes whose answers have at most this size may share a request. They need not be sure to fit
+/// where the store postpones the others.
+pub(super) fn answers_fit(answer_bytes_max: usize, store: &dyn Store) -> bool {
+    answer_bytes_max <= ANSWER_BYTES_MAX || store.known_level() >= Batch::LEVEL
+}
+
 /// Commands that are parsed, but not yet sent to the store.
 #[derive(Debug, Default)]
 pub(super) struct Pipeline {
     ops: Ops,
     commands: Commands,
+    transactions: Transactions,
     bytes: usize,
     answer_bytes_max: usize,
     writes: bool,
@@ -93,7 +111,7 @@ struct AwaitedCommand {
 
 impl Pipeline {
     /// Whether a command of about `bytes` may join the pipeline.
-    pub(super) fn has_room_for(&self, planned: &Planned, bytes: usize) -> bool {
+    pub(super) fn has_room_for(&self, planned: &Planned, bytes: usize, store: &dyn Store) -> bool {
         if self.ops.is_empty() {
             return true;
         }
@@ -106,7 +124,40 @@ impl Pipeline {
         let answer_bytes_max = self.answer_bytes_max.saturating_add(planned.answer_bytes_max);
         self.ops.len() < COMMANDS_MAX
             && self.bytes + bytes <= BYTES_MAX
-            && (only_reads || answer_bytes_max <= ANSWER_BYTES_MAX)
+            && (only_reads || answers_fit(answer_bytes_max, store))
+            && (self.transactions.joined.is_empty()
+                || self.is_of_same_group(slice::from_ref(&planned.op), store))
+    }
+
+    /// Whether one group executes `ops` and all commands so far. A pipeline with a transaction stays within
+    /// one group, so that the transaction is executed after all commands before it, and before all later ones.
+    pub(super) fn is_of_same_group(&self, ops: &[Op], store: &dyn Store) -> bool {
+        let group = store.destination_of(ops);
+        let compared =
+            if self.transactions.joined.is_empty() { &self.ops[..] } else { &self.ops[..1] };
+        group != Destination::SeveralGroups
+            && (compared.is_empty() || store.destination_of(compared) == group)
+    }
+
+    /// Whether a transaction of this many operations and bytes may join the pipeline.
+    pub(super) fn has_room_for_transaction(&self, ops: usize, bytes: usize) -> bool {
+        self.ops.len() + ops <= COMMANDS_MAX && self.bytes + bytes <= BYTES_MAX
+    }
+
+    /// Keeps the reply to a `MULTI` or to a queued command until the commands so far have theirs.
+    pub(super) fn hold_reply(&mut self, reply: &[u8]) {
+        self.bytes += reply.len();
+        self.transactions.open.bytes.extend_from_slice(reply);
+        self.transactions.open.count += 1;
+    }
+
+    /// Makes one transaction of the last `ops` commands, which take `bytes` and `answer_bytes_max` together.
+    pub(super) fn end_transaction(&mut self, ops: usize, bytes: usize, answer_bytes_max: usize) {
+        self.bytes += bytes;
+        self.answer_bytes_max = self.answer_bytes_max.saturating_add(answer_bytes_max);
+        let positions = self.ops.len() - ops..self.ops.len();
+        let before = mem::take(&mut self.transactions.open);
+        self.transactions.joined.push(Joined { positions, before });
     }
 
     /// Notes the user that the first command was admitted for. Later commands go by the same users, or by newer ones.
@@ -118,8 +169,13 @@ impl Pipeline {
     pub(super) fn push(&mut self, id: CommandId, planned: Planned, bytes: usize, is_muted: bool) {
         self.bytes += bytes;
         self.answer_bytes_max = self.answer_bytes_max.saturating_add(planned.answer_bytes_max);
-        self.writes |= !planned.op.is_read();
-        self.ops.push(planned.op);
+        self.push_op(id, planned.op, is_muted);
+    }
+
+    /// Adds a command whose size is counted with that of its transaction.
+    pub(super) fn push_op(&mut self, id: CommandId, op: Op, is_muted: bool) {
+        self.writes |= !op.is_read();
+        self.ops.push(op);
         self.commands.push(AwaitedCommand { id, is_muted, receivers: 0 });
     }
 
@@ -135,9 +191,9 @@ impl Pipeline {
         self.bytes
     }
 
-    /// The number of commands.
+    /// The number of commands that await a reply.
     pub(super) fn len(&self) -> usize {
-        self.commands.len()
+        self.transactions.replies_for(self.commands.len())
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -146,18 +202,25 @@ impl Pipeline {
 
     /// Empties the pipeline. Returns the request for its commands, and the state that awaits the answers.
     pub(super) fn take_request(&mut self) -> Option<(StoreRequest, SentPipeline)> {
-        let Self { ops, commands, writes, bytes, answer_bytes_max, caller } = mem::take(self);
+        let Self { ops, commands, transactions, writes, bytes, answer_bytes_max, caller } =
+            mem::take(self);
         if ops.is_empty() {
             return None;
         }
 
         let first_copied = ops.iter().position(Op::can_be_postponed).unwrap_or(ops.len());
-        let copies = ops[first_copied..].into();
-        let sharing = if writes { Sharing::Writes } else { Sharing::Reads };
-        let request =
-            StoreRequest { ops, bytes, answer_bytes_max, sharing, is_transaction: false, caller };
-        let again = StoreRequest { ops: copies, caller: request.caller.clone(), ..request };
-        Some((request, SentPipeline { commands, again, early: Vec::new(), is_unshared: false }))
+        let first_joined = transactions.joined.first().map_or(ops.len(), |it| it.positions.start);
+        let again = StoreRequest {
+            ops: ops[first_copied.min(first_joined)..].into(),
+            bytes,
+            answer_bytes_max,
+            sharing: if writes { Sharing::Writes } else { Sharing::Reads },
+            transactions: Box::default(),
+            caller,
+        };
+        let sent =
+            SentPipeline { commands, transactions, again, early: Vec::new(), is_unshared: false };
+        Some((sent.request_for(ops), sent))
     }
 }
 
@@ -166,10 +229,12 @@ impl Pipeline {
 pub(super) struct SentPipeline {
     /// The commands that the client has no reply for.
     commands: Commands,
+    transactions: Transactions,
     /// The first request, with a copy of the last commands' operations: all that may be sent again.
     again: StoreRequest,
     /// For each command, the answer that it got in an earlier request. Empty unless there is one: with
-    /// several groups, one group may execute a command while another postpones an earlier one.
+    /// several groups, one group may execute a command while another postpones an earlier one. A
+    /// command that waits for a later request keeps its postponement here.
     early: Vec<Option<Answer>>,
     /// Whether the request holds no other client's operations.
     is_unshared: bool,
@@ -185,17 +250,16 @@ pub(super) struct Unanswered {
 impl SentPipeline {
     /// The commands that have no reply, after [`answer`](Self::answer) has returned a request.
     pub(super) fn unanswered(&self) -> Unanswered {
-        let is_any_executed = self.early.iter().any(Option::is_some);
-        Unanswered { commands: self.commands.len(), is_any_executed }
+        let is_any_executed = self.early.iter().flatten().any(|answer| !answer.is_postponed());
+        Unanswered { commands: self.transactions.replies_for(self.commands.len()), is_any_executed }
     }
 
     /// The commands of the request in flight, in the order of its operations.
     pub(super) fn commands_in_flight(&self) -> impl Iterator<Item = CommandId> {
-        let is_in_flight = |nth: usize| !matches!(self.early.get(nth), Some(Some(_)));
         self.commands
             .iter()
             .enumerate()
-            .filter(move |(nth, _)| is_in_flight(*nth))
+            .filter(|(nth, _)| self.is_in_flight(*nth))
             .map(|it| it.1.id)
     }
 
@@ -207,23 +271,46 @@ impl SentPipeline {
         self.again.ops.get(nth.checked_sub(uncopied)?)
     }
 
+    /// The request for the commands that have no answer, whose operations are `ops`.
+    fn request_for(&self, ops: Ops) -> StoreRequest {
+        let transactions = self.transactions.positions_among(|nth| self.is_in_flight(nth));
+        StoreRequest { ops, transactions, caller: self.again.caller.clone(), ..self.again }
+    }
+
+    fn is_in_flight(&self, nth: usize) -> bool {
+        !matches!(self.early.get(nth), Some(Some(_)))
+    }
+
     /// Writes the same error as the reply to every command that has not been executed.
-    pub(super) fn fail(
-        self,
-        error: &CommandError,
-        took: Duration,
-        stats: &Stats,
-        writer: &mut Writer<'_>,
+    pub(super) fn fail(mut self, error: &CommandError, replier: &mut Replier<'_>) {
+        let early = mem::take(&mut self.early);
+        let result_of = |nth: usize| {
+            early.get(nth).and_then(Option::as_ref).filter(|it| !it.is_postponed()).ok_or(error)
+        };
+        self.reply_to_first(self.commands.len(), result_of, replier);
+    }
+
+    /// Writes the replies for the first `count` commands, which then leave the pipeline.
+    fn reply_to_first<'a>(
+        &mut self,
+        count: usize,
+        result_of: impl Fn(usize) -> Result<&'a Answer, &'a CommandError>,
+        replier: &mut Replier<'_>,
     ) {
-        for (nth, command) in self.commands.iter().enumerate() {
-            if let Some(Some(answer)) = self.early.get(nth) {
-                command.reply(answer, took, stats, writer);
-                continue;
+        let mut joined = self.transactions.take_first(count).into_iter().peekable();
+        let mut refused_end = 0;
+        for (nth, command) in self.commands.drain(..count).enumerate() {
+            if let Some(transaction) = joined.next_if(|it| it.positions.start == nth)
+                && !replier.begin_transaction(&transaction, result_of(nth))
+            {
+                refused_end = transaction.positions.end;
             }
-            stats.count_call(command.id, took, Some(error.code()));
-            if !command.is_muted {
-                writer.error(error);
+            if nth >= refused_end {
+                replier.reply(command, result_of(nth));
             }
+        }
+        if self.commands.is_empty() {
+            replier.writer.out.extend_from_slice(&self.transactions.open.bytes);
         }
     }
 
@@ -231,18 +318,14 @@ impl SentPipeline {
     pub(super) fn answer(
         mut self,
         answers: &[Answer],
-        took: Duration,
-        stats: &Stats,
-        writer: &mut Writer<'_>,
+        replier: &mut Replier<'_>,
     ) -> Option<(StoreRequest, Self)> {
         let answers = with_early(answers, mem::take(&mut self.early));
         let (finals, rest) = answers.split_at(self.count_final(&answers));
         // A buffer that grew with each value would copy the earlier ones again and again.
         let lens = finals.iter().zip(&self.commands).map(|(answer, it)| it.value_bytes(answer));
-        writer.out.reserve(lens.sum());
-        for (answer, command) in finals.iter().zip(self.commands.drain(..finals.len())) {
-            command.reply(answer, took, stats, writer);
-        }
+        replier.writer.out.reserve(lens.sum());
+        self.reply_to_first(finals.len(), |nth| Ok(&finals[nth]), replier);
 
         let sharing = self.again.sharing.after(rest.first()?);
         self.is_unshared = matches!(sharing, Sharing::None | Sharing::Turn);
@@ -251,14 +334,16 @@ impl SentPipeline {
 
         // All later reads are sent again, so that none sees an older state than an earlier one.
         let only_reads = self.again.sharing == Sharing::Reads;
-        let is_repeated = |answer: &Answer| only_reads || answer.is_postponed();
-        self.early =
-            rest.iter().map(|answer| (!is_repeated(answer)).then(|| answer.clone())).collect();
+        // Writes come in portions, or the log would get the whole rest again for each few that fit.
+        let portion_end = self.transactions.end_at_or_after(REPEATED_MIN.max(2 * finals.len()));
+        let is_repeated =
+            |nth, answer: &Answer| only_reads || (answer.is_postponed() && nth < portion_end);
+        let keep = |(nth, answer)| (!is_repeated(nth, answer)).then(|| answer.clone());
+        self.early = rest.iter().enumerate().map(keep).collect();
 
-        let repeated = self.again.ops.iter().zip(rest).filter(|(_, answer)| is_repeated(answer));
+        let repeated = self.again.ops.iter().zip(&self.early).filter(|(_, early)| early.is_none());
         let ops = repeated.map(|(op, _)| op.clone()).collect();
-        let caller = self.again.caller.clone();
-        Some((StoreRequest { ops, sharing, caller, ..self.again }, self))
+        Some((StoreRequest { sharing, ..self.request_for(ops) }, self))
     }
 
     /// How many of the answers are final.
@@ -288,12 +373,45 @@ impl AwaitedCommand {
             _ => 0,
         }
     }
+}
 
-    fn reply(self, answer: &Answer, took: Duration, stats: &Stats, writer: &mut Writer<'_>) {
-        stats.count_call(self.id, took, error_code_of(answer));
-        if !self.is_muted {
-            write_answer(answer, self.receivers, writer);
+/// Writes and counts the replies to one request.
+pub(super) struct Replier<'a> {
+    pub(super) writer: Writer<'a>,
+    /// How long the request took.
+    pub(super) took: Duration,
+    pub(super) stats: &'a Stats,
+    pub(super) limits: &'a SizeLimits,
+}
+
+impl Replier<'_> {
+    fn reply(&mut self, command: AwaitedCommand, result: Result<&Answer, &CommandError>) {
+        let error_code = result.map_or_else(|error| Some(error.code()), error_code_of);
+        self.stats.count_call(command.id, self.took, error_code);
+        match result {
+            _ if command.is_muted => {}
+            Ok(answer) => write_answer(answer, command.receivers, &mut self.writer),
+            Err(error) => self.writer.error(error),
         }
+    }
+
+    /// Writes what precedes the answers of a transaction, of which the first command has this `result`.
+    /// Returns false if its `EXEC` has got an error instead.
+    fn begin_transaction(
+        &mut self,
+        transaction: &Joined,
+        result: Result<&Answer, &CommandError>,
+    ) -> bool {
+        self.writer.out.extend_from_slice(&transaction.before.bytes);
+        let error =
+            result.map_or_else(|error| Some(error.clone()), |it| refusal_of(it, self.limits));
+        let Some(error) = error else {
+            self.writer.array(transaction.positions.len());
+            return true;
+        };
+        self.stats.count_rejection(None, error.code());
+        self.writer.error(error);
+        false
     }
 }
 

@@ -507,7 +507,7 @@ impl<'a> Work<'a, Bytes> {
     pub(crate) fn of_list(list: &'a [Op]) -> Self {
         match Batch::split(list) {
             ([Op::Sharded { call, .. }], batch) => {
-                Self::Shard(ShardCall { command: call, batch, callers: None })
+                Self::Shard(ShardCall { command: call, batch, callers: None, entry: None })
             }
             (ops, batch) => Self::Ops { ops, batch },
         }

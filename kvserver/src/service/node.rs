@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::convert::identity;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::clock::Stamp;
-use oarlock_keyspace::{Answer, Batch, Level, OpError, SizeLimits};
+use oarlock_keyspace::{Answer, Answers, Batch, Level, OpError, SizeLimits};
 use oarlock_raft::{PeerId, Raft, ReadError, Replicated, SubmitError};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{Completion, End, promise};
@@ -220,7 +220,11 @@ impl Node {
         if is_cut_at(level) {
             Arc::make_mut(&mut request).cut_down_for(level);
         }
-        // Nor could it read a later settlement. Those travel alone, and without them a delivery returns.
+        // This group is about to follow the first one to that level. The request comes again.
+        if level < Batch::LEVEL_OF_LINKS && request.batch.as_ref().is_some_and(Batch::has_links) {
+            return done(KvReply::Superseded);
+        }
+        // Nor could a member read a later settlement. Those travel alone, and without them a delivery returns.
         if request.ops().iter().any(|op| op.is_settlement_above(level)) {
             let answers = vec![Answer::Error(OpError::LeaderOnly); request.list_len()];
             return done(KvReply::Answers(answers.into()));
@@ -391,20 +395,7 @@ impl Node {
         };
 
         if is_read {
-            let request = Arc::downgrade(&request);
-            let workload = Arc::clone(&self.workload);
-            return self.replicated.read_with(move |machine| {
-                let spared_before = workload.commands.spared_keys();
-                let reply = read(machine, &request, stamp);
-
-                // A pause of expiry is for writes, and is about to end. The read comes again, and sees no overdue key.
-                let is_overdue = workload.commands.spared_keys() != spared_before;
-                done(if is_overdue && workload.sightings.are_recent() {
-                    KvReply::Superseded
-                } else {
-                    reply
-                });
-            });
+            return self.read(&request, stamp, done);
         }
 
         let has_predecessor = request.predecessor().is_some();
@@ -426,6 +417,32 @@ impl Node {
                     .add(bytes, Box::new(move |it| done(it.map_or_else(identity, reply_for))));
             }
             encoded => self.replicated.submit_encoded_with(encoded, move |it| done(reply_for(it))),
+        }
+    }
+
+    /// Serves a read from the state machine, and confirms that this peer still leads.
+    fn read(
+        &self,
+        request: &Arc<ServiceRequest>,
+        stamp: Option<Stamp>,
+        done: impl FnOnce(KvReply) + Send + 'static,
+    ) {
+        let pending = Arc::downgrade(request);
+        let workload = Arc::clone(&self.workload);
+        let look = move |machine: &KvMachine| {
+            // The caller may have abandoned the request, or have replaced this attempt with another.
+            let read = || Some(machine.read_request(&*pending.upgrade()?, stamp.as_ref()));
+            unless_overdue(&workload, read).unwrap_or(KvReply::Superseded)
+        };
+
+        let done = |reply: Result<KvReply, ReadError>| done(reply.unwrap_or_else(KvReply::from));
+        if request.is_short_read() {
+            let glance = |machine: &KvMachine| {
+                unless_overdue(&self.workload, || machine.glance(request, stamp.as_ref()))
+            };
+            self.replicated.read_shortly_with(glance, look, done);
+        } else {
+            self.replicated.read_with(move |machine| done(machine.map(look)));
         }
     }
 
@@ -456,20 +473,16 @@ impl Node {
     }
 }
 
-/// Serves a read from the state machine, after this peer has confirmed that it still leads.
-fn read(
-    machine: Result<&KvMachine, ReadError>,
-    request: &Weak<ServiceRequest>,
-    stamp: Option<Stamp>,
-) -> KvReply {
-    match (machine, request.upgrade()) {
-        (Ok(machine), Some(request)) => {
-            KvReply::Answers(machine.read_request(&request, stamp.as_ref()))
-        }
-        // The caller has abandoned the request, or has replaced this attempt with another.
-        (Ok(_), None) => KvReply::Superseded,
-        (Err(error), _) => error.into(),
-    }
+/// The reply with the answers of `read`, unless that has seen an overdue key. A pause of expiry is for
+/// writes, and is about to end. So the read comes again.
+fn unless_overdue(
+    workload: &WorkloadWatch,
+    read: impl FnOnce() -> Option<Answers>,
+) -> Option<KvReply> {
+    let spared_before = workload.commands.spared_keys();
+    let answers = read()?;
+    let is_overdue = workload.commands.spared_keys() != spared_before;
+    (!is_overdue || !workload.sightings.are_recent()).then_some(KvReply::Answers(answers))
 }
 
 /// Decodes a reply. One that is malformed is logged, and counts as lost.

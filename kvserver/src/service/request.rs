@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use oarlock_keyspace::clock::Stamp;
-use oarlock_keyspace::commands::{DATA_COMMANDS, Group, ReplySize};
-use oarlock_keyspace::{Answers, Batch, Bytes, Callers, Keyspace, Level, Op};
+use oarlock_keyspace::commands::{DATA_COMMANDS, Flag, Group, ReplySize};
+use oarlock_keyspace::{Answers, Batch, Bytes, Callers, Keyspace, Level, LogEntry, Op};
 use oarlock_raft::{EntryId, Index};
 
 use crate::sessions::table::ClientId;
@@ -99,6 +99,8 @@ pub struct ShardCall<'a> {
     pub batch: Option<&'a Batch>,
     /// The users of those operations. The shard state must [check](Keyspace::check_callers) them.
     pub callers: Option<&'a Callers>,
+    /// The log entry in which `command` lies, if keys and values may point into it.
+    pub entry: LogEntry<'a>,
 }
 
 /// When the leader executes a request.
@@ -133,7 +135,7 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
         let callers = self.callers.as_ref();
         match &self.action {
             Action::CallShard { command, .. } => {
-                Work::Shard(ShardCall { command: command.as_ref(), batch, callers })
+                Work::Shard(ShardCall { command: command.as_ref(), batch, callers, entry: None })
             }
             _ => Work::Ops { ops: self.ops(), batch },
         }
@@ -208,6 +210,18 @@ impl ServiceRequest {
     pub(crate) fn may_have_long_answer(&self) -> bool {
         matches!(self.action, Action::CallShard { has_long_answer: true, .. })
             || self.ops().iter().any(may_have_long_answer)
+    }
+
+    /// Whether the request is a front end's single read that probably takes a microsecond. A program's
+    /// callback must not run at once, because it might begin the next read, and so on without end.
+    pub(crate) fn is_short_read(&self) -> bool {
+        let is_fast = |words| DATA_COMMANDS.resolve(words).is_ok_and(|it| it.has(Flag::Fast));
+        let is_short = match self.ops() {
+            [Op::Get { .. }] => true,
+            [Op::Command { words, .. }] => is_fast(words),
+            _ => false,
+        };
+        is_short && self.callers.is_some() && !self.takes_turn()
     }
 
     /// [Checks the callers](Keyspace::check_callers) of the operations on the store.

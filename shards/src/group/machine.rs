@@ -105,7 +105,7 @@ impl Group {
                 }
             }
         };
-        let entry = (&mut self.store, index);
+        let entry = (&mut self.store, index, None);
         let answers = self.extension.state.write(entry, in_slot(slot, ops), None, id);
         answers.map_or_else(Response::Refused, Response::Answers)
     }

@@ -4,7 +4,7 @@
 //! [`Group`](crate::Group) and the groups of a node only translate their messages for it, and add what
 //! their snapshots hold besides.
 
-use oarlock_kvserver::sharding::{CHUNKS, CURSORS_PER_SLOT, Key, with_batch};
+use oarlock_kvserver::sharding::{CHUNKS, CURSORS_PER_SLOT, Key, LogEntry, with_batch};
 use oarlock_kvserver::{Answer, Answers, Batch, Bytes, KvMachine, Op, OpError, key_slot};
 use oarlock_raft::Index;
 use serde::{Deserialize, Serialize};
@@ -35,16 +35,17 @@ impl GroupState {
 
     /// Executes `ops`, each given with its slot, for the entry at `index`. With an `id` they share one
     /// slot, and a duplicate gets the answers of the first execution.
-    pub(crate) fn write(
+    pub(crate) fn write<B: AsRef<[u8]>>(
         &mut self,
-        (store, index): (&mut KvMachine, Index),
-        ops: Vec<(u16, Op)>,
+        (store, index, entry): (&mut KvMachine, Index, LogEntry<'_>),
+        ops: Vec<(u16, Op<B>)>,
         batch: Option<&Batch>,
         id: Option<RequestId>,
     ) -> Result<Answers, Refusal> {
         let owned = &self.ownership.owned;
         let first_slot = ops.first().map(|(slot, _)| *slot);
-        let execute = || execute_owned(owned, ops, batch, |ops| store.execute_at(index, ops));
+        let execute =
+            || execute_owned(owned, ops, batch, |ops| store.execute_in(index, entry, ops));
         let is_postponed =
             |answers: &Answers| batch.is_some_and(|batch| batch.is_postponed_trial(answers));
 
@@ -92,14 +93,14 @@ impl GroupState {
 
 /// Passes the operations whose slots are `owned` to `execute`, and returns an answer for each of
 /// `ops`. An operation on any other slot is answered with `NotRouted`.
-fn execute_owned(
+fn execute_owned<B>(
     owned: &SlotSet,
-    ops: Vec<(u16, Op)>,
+    ops: Vec<(u16, Op<B>)>,
     batch: Option<&Batch>,
-    execute: impl FnOnce(&[Op]) -> Answers,
+    execute: impl FnOnce(&[Op<B>]) -> Answers,
 ) -> Answers {
     let slots: Vec<u16> = ops.iter().map(|(slot, _)| *slot).collect();
-    let owned_ops: Vec<Op> =
+    let owned_ops: Vec<Op<B>> =
         ops.into_iter().filter(|(slot, _)| owned.contains(*slot)).map(|(_, op)| op).collect();
     let owned_batch = batch.map(|batch| {
         let positions: Vec<usize> =

@@ -42,6 +42,10 @@ impl LocalGroups {
 
     /// Fails if a group other than the first is known to stay below the level `needed`.
     pub(super) fn check_level_of_other_groups(&self, needed: Level) -> Result<(), String> {
+        // Nearly every command ends here.
+        if self.lowest_level_of_members() >= needed {
+            return Ok(());
+        }
         // A replica that the planner has copied here is at level 1 at first, and its group is not.
         if self.first.level() >= needed && self.has_planner_taken_all_groups() {
             return Ok(());

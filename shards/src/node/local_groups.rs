@@ -10,7 +10,7 @@ use std::time::Instant;
 use oarlock_kvserver::NodeMistake;
 use oarlock_kvserver::resp::{CaughtUp, Store};
 use oarlock_kvserver::sharding::{Callers, GroupClient, RequestOutcome, ServiceRequest, Standing};
-use oarlock_kvserver::{Answer, Batch, ExecuteError, KvServer, LocalClient};
+use oarlock_kvserver::{Answer, Batch, ExecuteError, KvServer, Level, LocalClient};
 use oarlock_raft::{Configuration, PeerId};
 use oarlock_rpc::{Router, codec};
 use parking_lot::{Mutex, RwLock};
@@ -112,6 +112,15 @@ impl LocalGroups {
             return Some(self.first.clone());
         }
         self.member(group).map(|member| member.server)
+    }
+
+    /// The lowest level among those [members](Self::members).
+    pub(super) fn lowest_level_of_members(&self) -> Level {
+        self.members
+            .read()
+            .values()
+            .map(|member| member.server.level())
+            .fold(Level::HIGHEST, Level::min)
     }
 
     /// The servers of those [members](Self::members).

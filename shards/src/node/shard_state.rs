@@ -107,16 +107,16 @@ impl NodeGroupState {
     }
 
     /// Applies the command in the log entry at `index`.
-    fn apply(
+    fn apply<B: AsRef<[u8]>>(
         &mut self,
         store: &mut KvMachine,
         index: u64,
-        command: ShardCommand,
-        batch: Option<&Batch>,
+        command: ShardCommand<Vec<(u16, Op<B>)>>,
+        ShardCall { batch, entry, .. }: ShardCall<'_>,
     ) -> ShardOutput {
         match command {
             ShardCommand::Ops { ops, request_id } => {
-                let answers = self.group.write((store, index), ops, batch, request_id);
+                let answers = self.group.write((store, index, entry), ops, batch, request_id);
                 answers.map_or(ShardOutput::Failed(Error::UnknownResult), ShardOutput::Answers)
             }
             ShardCommand::Broadcast(op) => self.apply_broadcast(store, index, op, batch),
@@ -244,6 +244,9 @@ impl NodeGroupState {
     }
 }
 
+/// A command whose keys and values are not copied out of its bytes.
+type InPlace<'a> = ShardCommand<Vec<(u16, Op<&'a [u8]>)>>;
+
 /// The command in `call`, without the operations that their callers have lost the right to.
 fn command_of(call: ShardCall<'_>, store: &KvMachine) -> Option<ShardCommand> {
     let mut command: ShardCommand = codec::decode(call.command).ok()?;
@@ -291,6 +294,23 @@ fn encode_output(output: &ShardOutput, batch: Option<&Batch>) -> Answer {
 }
 
 impl GroupShardState {
+    fn apply_command<B: AsRef<[u8]>>(
+        &mut self,
+        store: &mut KvMachine,
+        index: u64,
+        command: ShardCommand<Vec<(u16, Op<B>)>>,
+        call: ShardCall<'_>,
+    ) -> Answer {
+        let is_from_client =
+            matches!(command, ShardCommand::Ops { .. } | ShardCommand::Broadcast(_));
+
+        let output = self.state.apply(store, index, command, call);
+        if !is_from_client {
+            self.publish();
+        }
+        encode_output(&output, call.batch)
+    }
+
     /// The shard state of a new member of `group`.
     pub(super) fn new(group: GroupId, view: Arc<SharedView>) -> Box<Self> {
         Box::new(Self { state: NodeGroupState::new(group), view })
@@ -340,16 +360,16 @@ impl GroupShardState {
 
 impl ShardState for GroupShardState {
     fn apply(&mut self, store: &mut KvMachine, index: u64, call: ShardCall<'_>) -> Answer {
+        // The check of callers may change operations, and so needs a copy of them.
+        let answer = if call.callers.is_some_and(|it| it.are_older_than(store.settings().changes()))
+        {
+            command_of(call, store).map(|command| self.apply_command(store, index, command, call))
+        } else {
+            let command = codec::decode_as::<ShardCommand, InPlace<'_>>(call.command).ok();
+            command.map(|command| self.apply_command(store, index, command, call))
+        };
         // The store decides whether a command that cannot be read stops the peer.
-        let Some(command) = command_of(call, store) else { return Answer::Nil };
-        let is_from_client =
-            matches!(command, ShardCommand::Ops { .. } | ShardCommand::Broadcast(_));
-
-        let output = self.state.apply(store, index, command, call.batch);
-        if !is_from_client {
-            self.publish();
-        }
-        encode_output(&output, call.batch)
+        answer.unwrap_or(Answer::Nil)
     }
 
     fn read(

@@ -109,7 +109,8 @@ impl<'s> Root<'s> {
     /// The child that has this rank, or else the last one; and how many elements come before it.
     fn child_with_rank(self, chunks: &Chunks<'_>, rank: usize) -> (Located<'s>, usize) {
         let mut passed = 0;
-        for (elements, located) in Elements::of(self.node).enumerate() {
+        let mut children = Elements::of(self.node);
+        for (elements, located) in std::iter::from_fn(|| children.next_child()).enumerate() {
             let len = located.child().len;
             if rank < passed + len || located.span.end == self.node.len() {
                 chunks.budget().count(Work::SearchNode { elements });
@@ -127,7 +128,7 @@ impl<'s> Root<'s> {
         let mut child = children.next().expect("a branch has a child");
         let mut passed = 0;
         let mut elements = 1;
-        while let Some(next) = children.next()
+        while let Some(next) = children.next_child()
             && compare(next.element.key, key).is_le()
         {
             if may_be_cut_from(next.element.key, key) {

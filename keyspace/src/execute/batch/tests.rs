@@ -267,3 +267,16 @@ fn a_request_takes_the_permit_once_its_writes_or_replies_exceed_the_free_memory(
     assert!(!takes_permit(vec![command(&["strlen", "k0"])]));
     assert!(takes_permit(vec![command(&["get", "k0"])]), "a reply is in memory twice");
 }
+
+#[test]
+fn the_parts_of_one_client_stay_linked_in_any_selection() {
+    let mut batch = Batch::default();
+    batch.push_client(4, &[1..2, 2..3]);
+    batch.push_client(3, &[0..1, 1..3]);
+    for chosen in 0..1 << 7 {
+        let positions: Vec<usize> = (0..7).filter(|nth| chosen & (1 << nth) != 0).collect();
+        let border = positions.partition_point(|position| *position < 4);
+        let expected = [0..border, border..positions.len()].into_iter().filter(|it| !it.is_empty());
+        assert!(batch.select(&positions).clients().eq(expected), "{positions:?}");
+    }
+}

@@ -56,3 +56,50 @@ fn small_or_mostly_deleted_state_is_written_as_a_whole() {
     assert_eq!(parts_kept(&[], 1000 * MIB, 1000 * MIB), 0);
     assert_eq!(parts_kept(&[u64::MAX, u64::MAX], u64::MAX, u64::MAX), 0);
 }
+
+/// Like [`simulate`] with merges in the background, each of which reads four bytes for a byte of a snapshot.
+fn simulate_with_merges(mut live: u64, new: u64, growth: u64, count: u64) -> Cost {
+    let part = |mib| PartSize { bytes: mib * MIB, sections: 1 };
+    let mib_of = |parts: &[PartSize]| parts.iter().map(|part| part.bytes / MIB).sum::<u64>();
+    let mut parts = vec![part(live)];
+    // The parts of each merge, the size of its result, and the snapshot with which it has ended.
+    let mut merges: Vec<(Range<usize>, u64, u64)> = Vec::new();
+    let mut cost = Cost { mean_written_mib: 0, parts_max: 0, space_percent_max: 0 };
+    for now in 0..count {
+        let lens: Vec<u64> = parts.iter().map(|part| part.bytes).collect();
+        assert_eq!(parts_kept_beside_merges(&lens, new * MIB, live * MIB), parts.len());
+        while let Some(nth) = merges.iter().position(|(.., end)| *end <= now) {
+            let (place, result, _) = merges.remove(nth);
+            for (later, ..) in &mut merges[nth..] {
+                *later = later.start + 1 - place.len()..later.end + 1 - place.len();
+            }
+            parts.splice(place, [part(result)]);
+            cost.mean_written_mib += result;
+        }
+
+        let busy = merges.first().zip(merges.last()).map_or(0..0, |(a, b)| a.0.start..b.0.end);
+        if let Some(first) = first_merged(&parts, busy, live * MIB) {
+            let read = mib_of(&parts[first..]);
+            merges.retain(|(place, ..)| place.end <= first);
+            merges.push((first..parts.len(), read.min(live), now + read.div_ceil(4 * new)));
+        }
+        live += growth;
+        parts.push(part(new));
+        cost.parts_max = cost.parts_max.max(parts.len());
+        cost.space_percent_max = cost.space_percent_max.max(mib_of(&parts) * 100 / live);
+    }
+    Cost { mean_written_mib: new + cost.mean_written_mib / count, ..cost }
+}
+
+#[test]
+fn merges_in_the_background_keep_up_so_that_a_snapshot_writes_only_its_changes() {
+    for (live, growth) in
+        [(500, 0), (5000, 0), (20_000, 0), (56_000, 0), (80_000, 0), (500, 40), (5000, 20)]
+    {
+        let Cost { mean_written_mib, parts_max, space_percent_max } =
+            simulate_with_merges(live, 40, growth, 4000);
+        assert!(mean_written_mib <= 10 * 40, "{live}: {mean_written_mib} MiB");
+        assert!(parts_max <= 2 * MANY_SECTIONS, "{live}: {parts_max} parts");
+        assert!(space_percent_max <= 210, "{live}: {space_percent_max} % of the state's size");
+    }
+}

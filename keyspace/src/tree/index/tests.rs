@@ -10,10 +10,11 @@ fn check(hashes: &[u64], len: usize) {
         builder.push(hash, len);
     }
     let (bytes, end) = (builder.into_bytes(), hashes.len() * len);
-    let index = SparseIndex::new(&bytes, end);
+    let positions = *hashes.first().unwrap_or(&0)..=*hashes.last().unwrap_or(&0);
+    let index = SparseIndex::new(&bytes, end, positions);
     index.check().unwrap();
     for &wanted in hashes.iter().chain(&[0, 5, 1 << 40, u64::MAX]) {
-        let found = index.range_around(wanted, &index.space_starts());
+        let found = index.start_of(wanted)..index.end_of(wanted);
         let first = hashes.partition_point(|&hash| hash < wanted) * len;
         let behind = hashes.partition_point(|&hash| hash <= wanted) * len;
         assert!(found.start <= first && found.end >= behind, "{wanted}: {found:?}");
@@ -49,7 +50,7 @@ fn an_index_out_of_order_is_refused() {
             .iter()
             .flat_map(|(hash, at)| [hash.to_le_bytes(), at.to_le_bytes()].concat())
             .collect();
-        SparseIndex::new(&bytes, 10_000).check()
+        SparseIndex::new(&bytes, 10_000, 0..=9).check()
     };
     assert_eq!(of(&[(3, 1024), (3, 2048)]), Ok(()));
     assert_eq!(of(&[(3, 4096), (3, 8192)]), Ok(()), "they may be farther apart");

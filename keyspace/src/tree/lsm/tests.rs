@@ -1,5 +1,5 @@
 //! Compares the tree with a plain map over many random histories: operations, expiries, flushes,
-//! undone writes, freezes, published and failed snapshots, and restores. Some steps run while the
+//! undone writes, freezes, merges, published and failed snapshots, and restores. Some steps run while the
 //! tree does not count writes.
 //!
 //! Goal: no answer depends on the table that a key is in. Method: run the same operations on
@@ -20,6 +20,7 @@ use crate::execute::execute;
 use crate::key::tests::TWINS;
 use crate::key::{DEADLINES, KeyRef};
 use crate::keyspace::Keyspace;
+use crate::level::Level;
 use crate::operation::{Answer, Condition, Expiry, Op};
 use crate::snapshot::tests::{decode, encode, head_of, section_of, snapshot_of};
 
@@ -52,6 +53,8 @@ struct World {
     /// The last snapshot.
     current: Option<Snapshot>,
     /// The largest number of sections so far.
+    /// How many merges began at the first part, and how many later.
+    merges: [usize; 2],
     most_sections: usize,
     /// The last view, and the records that it must have.
     viewing: Option<(TreeView, Vec<Vec<u8>>)>,
@@ -98,6 +101,7 @@ impl World {
             random,
             freezing: None,
             current: None,
+            merges: [0; 2],
             most_sections: 0,
             viewing: None,
             most_frozen: 0,
@@ -236,7 +240,9 @@ impl World {
         // Sometimes the tree is not given its last snapshot.
         let current = self.current.clone().filter(|_| self.random.u32(..8) > 0);
         // Keep an arbitrary number of the old parts.
-        let keep = |parts: &[u64], new: u64, whole: u64| (new ^ whole) as usize % (parts.len() + 1);
+        let keep = |parts: &[u64], new: u64, whole: u64| {
+            ((new ^ whole) as usize % (4 * parts.len() + 1)).min(parts.len())
+        };
         let frozen = self.data.tree.freeze(current.as_ref(), 0, keep);
         let head = head_of(&self.data);
         let whole = encode(&self.data);
@@ -249,7 +255,14 @@ impl World {
         let damage = OnceCell::new();
         let (cleared_spaces, records) = frozen.to_write(&damage);
         let bytes = section_of(&head, cleared_spaces, records);
-        let kept = frozen.kept_parts();
+        let mut kept = frozen.kept_parts();
+        let busy = 0..self.random.usize(..=kept.len());
+        if let Some((first, mut merge)) = frozen.next_merge(&kept, busy, self.random.u64(..2000)) {
+            let mut merged = Vec::new();
+            while !merge.advance(self.random.u64(..200), &mut merged).unwrap() {}
+            kept.splice(first.., [snapshot_of(merged).parts()[0].clone()]);
+            self.merges[usize::from(first > 0)] += 1;
+        }
         if kept.is_empty() {
             assert!(bytes == whole, "a frozen state has changed");
         }
@@ -259,7 +272,7 @@ impl World {
         compare(&decode(&flat).tree, &model);
         compare(&decode(&snapshot).tree, &model);
         if self.random.u32(..4) > 0 {
-            drop(self.data.tree.rebase(Section::of_whole(snapshot.parts().last().unwrap())));
+            drop(self.data.tree.rebase_on(&snapshot));
             self.most_sections = self.most_sections.max(snapshot.parts().len());
             self.current = Some(snapshot);
         }
@@ -291,10 +304,14 @@ impl World {
 fn no_answer_depends_on_the_table_that_a_key_is_in() {
     let mut most_sections = 0;
     let mut most_frozen = 0;
+    let mut merges = [0; 2];
     for seed in 0..300 {
         println!("seed {seed}");
         let mut world = World::new(seed);
-        for _ in 0..150 {
+        for step in 0..250 {
+            if step == seed {
+                world.data.raise_level(Level::THREE);
+            }
             match world.random.u32(..30) {
                 0..=1 if world.freezing.is_none() => world.freeze(),
                 0..=2 => world.end_freezing(),
@@ -312,7 +329,9 @@ fn no_answer_depends_on_the_table_that_a_key_is_in() {
         compare(&world.data.tree, &world.model);
         most_sections = most_sections.max(world.most_sections);
         most_frozen = most_frozen.max(world.most_frozen);
+        merges = [0, 1].map(|nth| merges[nth] + world.merges[nth]);
     }
+    assert!(merges.iter().all(|count| *count >= 10), "{merges:?}");
     assert!(most_sections > 2 && most_frozen > 2, "{most_sections}, {most_frozen}");
 }
 
@@ -365,8 +384,8 @@ fn save(tree: &mut LsmTree) -> (u64, u64) {
     let meanwhile = tree.unsaved_bytes();
     let damage = OnceCell::new();
     let (cleared_spaces, records) = frozen.to_write(&damage);
-    let snapshot = snapshot_of(section_of(&[0], cleared_spaces, records));
-    drop(tree.rebase(Section::of_whole(&snapshot.parts()[0])));
+    let snapshot = snapshot_of(section_of(&[3], cleared_spaces, records));
+    drop(tree.rebase_on(&snapshot));
     (meanwhile, tree.unsaved_bytes())
 }
 

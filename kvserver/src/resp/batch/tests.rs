@@ -23,6 +23,15 @@ impl Store for HeldStore {
         self.unanswered.lock().push((ops.len(), done));
     }
 
+    /// A deletion goes to the group whose number is its count of keys.
+    fn destination_of(&self, ops: &[Op]) -> Destination {
+        if let [Op::Del { keys }, ..] = ops {
+            Destination::Group(keys.len() as u64)
+        } else {
+            Destination::OnlyGroup
+        }
+    }
+
     fn status(&self) -> NodeStatus {
         unreachable!("the batch asks for no status")
     }
@@ -89,7 +98,7 @@ fn request(op: Op, count: usize, sharing: Sharing) -> StoreRequest {
         bytes: 100 * count,
         answer_bytes_max,
         sharing,
-        is_transaction: false,
+        transactions: Box::default(),
         caller: None,
     }
 }
@@ -359,4 +368,20 @@ fn new_commands_do_not_wait_behind_postponed_ones() {
     fixture.push(4, reads(1));
     fixture.submit();
     assert_eq!(fixture.store.requests(), [1, 1000]);
+}
+
+#[test]
+fn each_group_has_requests_of_its_own_and_waits_for_no_other() {
+    let for_group = |group| request(Op::Del { keys: vec!["k".into(); group] }, 1, Sharing::Writes);
+    let mut fixture = Fixture { forecast: UNEXPECTED, ..Fixture::new() };
+    for (token, group) in (1..).zip([1, 2, 1, 2, 2]) {
+        fixture.push(token, for_group(group));
+    }
+    fixture.submit();
+    assert_eq!(fixture.store.requests(), [2, 3]);
+
+    fixture.push(6, StoreRequest { sharing: Sharing::Turn, ..for_group(3) });
+    fixture.push(7, for_group(3));
+    fixture.submit();
+    assert_eq!(fixture.store.requests(), [1, 1], "beside other groups, and beside a turn");
 }

@@ -2,23 +2,24 @@
 //!
 //! The commands between `MULTI` and `EXEC` are queued, and then sent to the store as one request, which
 //! is one entry of the log. If the client watches keys, the request begins with an operation that
-//! checks them, and the store skips the rest if one has changed.
+//! checks them, and the store skips the rest if one has changed. A plain transaction may instead join
+//! the client's pipeline (`conversation::pipelining`).
 
-use std::mem;
+use std::ops::Range;
 use std::time::Duration;
+use std::{iter, mem};
 
 use oarlock_keyspace::commands::KeyFlag::Ro;
 use oarlock_keyspace::commands::{Arguments, Keys, database};
 use oarlock_keyspace::reply::Writer;
-use oarlock_keyspace::{
-    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Bytes, Level, Op, OpError, Watched,
-};
+use oarlock_keyspace::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Bytes, Level, Op, Watched};
 
 use super::context::{ClientState, Handler, Queued, Transaction, Watching};
 use super::prelude::*;
 use super::server::scripting_unsupported;
 use super::{config, pubsub};
 use crate::resp::parse::memory_bytes;
+use crate::resp::pipeline::transactions::{discarded, refusal_of};
 use crate::resp::pipeline::{BYTES_MAX, Sharing, StoreRequest, error_code_of, write_answer};
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::subscriptions::COUNTING_WORK_MAX;
@@ -148,7 +149,7 @@ pub(in crate::resp) fn watch(
         bytes,
         answer_bytes_max: arguments.len() * ANSWER_ITEM_BYTES,
         sharing: Sharing::Writes,
-        is_transaction: true,
+        transactions: one_transaction(keys.len()),
         caller: state.caller(),
     };
     Ok(TransactionStep { request: Some(request), sent: SentTransaction::Watch { keys } })
@@ -166,7 +167,7 @@ pub(in crate::resp) fn config_get(
         ops: [op].into(),
         bytes: memory_bytes(arguments),
         sharing: Sharing::Reads,
-        is_transaction: false,
+        transactions: Box::default(),
         caller: state.caller(),
     });
     TransactionStep { request, sent: SentTransaction::ConfigGet { patterns } }
@@ -210,9 +211,14 @@ pub(in crate::resp) fn exec(
     let sharing = if writes && is_small { Sharing::Writes } else { Sharing::None };
 
     let caller = state.caller();
-    let request =
-        StoreRequest { ops, bytes, answer_bytes_max, sharing, is_transaction: true, caller };
+    let transactions = one_transaction(ops.len());
+    let request = StoreRequest { ops, bytes, answer_bytes_max, sharing, transactions, caller };
     Ok(TransactionStep { request: Some(request), sent })
+}
+
+/// The positions of a transaction that has all `len` operations of its request.
+fn one_transaction(len: usize) -> Box<[Range<usize>]> {
+    iter::once(0..len).collect()
 }
 
 /// Queues a command for the `EXEC` of the client's transaction.
@@ -287,11 +293,6 @@ fn too_long(state: &ClientState) -> String {
     format!("the transaction exceeds {} bytes; split it up", state.limits.request_bytes)
 }
 
-/// The error for an `EXEC` that executes nothing.
-fn discarded(reason: &str) -> CommandError {
-    CommandError::with_code("EXECABORT", format!("Transaction discarded because of: {reason}"))
-}
-
 /// Ends the client's transaction, if it has one. The client then watches no key any more.
 fn end_transaction(state: &mut ClientState) -> Option<(Transaction, Watching)> {
     Some((state.transaction.take()?, mem::take(&mut state.watching)))
@@ -308,19 +309,9 @@ impl SentTransaction {
     ) {
         let is_denied = matches!(result, Ok([Answer::Error(error), ..]) if error.is_denial());
 
-        // The store refuses a transaction as a whole with one of these errors.
-        let result = result.and_then(|answers| match answers.first() {
-            Some(Answer::Error(error @ (OpError::CrossSlot | OpError::NeedsOneGroup))) => {
-                Err((*error).into())
-            }
-            Some(Answer::Error(error)) if error.is_denial() => Err((*error).into()),
-            Some(Answer::Error(error)) if error.is_limit_of_transaction() => {
-                Err(discarded(&CommandError::at_limit(*error, &context.state.limits).message()))
-            }
-            Some(Answer::Error(error @ (OpError::OutOfMemory | OpError::DisksAreFull))) => {
-                Err(discarded(&String::from(*error)))
-            }
-            _ => Ok(answers),
+        let limits = &context.state.limits;
+        let result = result.and_then(|answers| {
+            answers.first().and_then(|first| refusal_of(first, limits)).map_or(Ok(answers), Err)
         });
 
         match (self, result) {

@@ -39,7 +39,7 @@ pub(super) struct Admission {
     /// Why that read has failed, if it has.
     read_error: Option<CommandError>,
     /// Whether the client has given a command that changes users, and the store has not answered it.
-    changes_users: bool,
+    pub(super) changes_users: bool,
 }
 
 impl Admission {
@@ -131,7 +131,7 @@ impl Admission {
             bytes: READ_BYTES,
             // After a long command, reads of overdue keys wait for the renewals of locks. A login may precede a renewal.
             sharing: if front.store.is_working_long() { Sharing::None } else { Sharing::Reads },
-            is_transaction: false,
+            transactions: Box::default(),
             caller: None,
         };
         self.read_up_to = fed;

@@ -173,7 +173,7 @@ impl Blocked {
             ops: [planned.op].into(),
             bytes: self.bytes,
             answer_bytes_max: planned.answer_bytes_max,
-            is_transaction: false,
+            transactions: Box::default(),
             caller: None,
         }
     }

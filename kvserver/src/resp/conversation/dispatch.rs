@@ -90,6 +90,9 @@ impl Conversation {
         // change meanwhile, and the store trusts a request that names the present users.
         let follows_pipeline = !self.pipeline.is_empty();
         let (Handler::Data(data_command), None) = (command.handler, &self.state.transaction) else {
+            if self.may_join_pipeline(command, &arguments) {
+                return Input::Joins(command, arguments);
+            }
             if follows_pipeline {
                 return Input::Unchecked(command, arguments);
             }

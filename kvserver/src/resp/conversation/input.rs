@@ -12,6 +12,8 @@ use crate::resp::parse::{TooLarge, memory_bytes};
 pub(super) enum Input {
     /// A command for the store, which takes about `bytes` of memory.
     Data { command: &'static Command, planned: Planned, bytes: usize },
+    /// A step of a transaction that need not wait for the pipeline's answers.
+    Joins(&'static Command, Arguments),
     /// A command on data that waits if it finds nothing.
     Waits { command: &'static Command, call: Box<WaitingCall>, bytes: usize },
     /// A command that the front end answers itself, or that is queued for `EXEC`.

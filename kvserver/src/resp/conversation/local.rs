@@ -1,5 +1,5 @@
 //! How a conversation executes the commands that join no pipeline: those that the front end answers
-//! itself, and transactions.
+//! itself, and transactions that need a request of their own.
 
 use std::time::{Duration, Instant};
 
@@ -44,7 +44,7 @@ impl Conversation {
         request
     }
 
-    fn handle_locally(
+    pub(super) fn handle_locally(
         &mut self,
         command: &'static Command,
         arguments: Arguments,

@@ -12,7 +12,7 @@ use super::{Conversation, subscribing};
 use crate::error::ExecuteError;
 use crate::resp::commands::context::Command;
 use crate::resp::commands::pubsub;
-use crate::resp::server_state::subscriptions::{COUNTING_WORK_MAX, Topic};
+use crate::resp::server_state::subscriptions::Topic;
 
 impl Conversation {
     pub(in crate::resp) fn is_subscriber(&self) -> bool {
@@ -26,11 +26,16 @@ impl Conversation {
         self.subscribing.cancel_catch_up();
     }
 
-    /// The reply to a `command` that publishes on `channel`. That counts for the time slice.
-    pub(super) fn count_receivers(&mut self, command: &Command, channel: &[u8]) -> u32 {
+    /// The reply to a `command` that publishes on `channel`. That takes from `work`, and counts for the
+    /// time slice.
+    pub(super) fn count_receivers(
+        &mut self,
+        command: &Command,
+        channel: &[u8],
+        work: &mut usize,
+    ) -> u32 {
         let began = Instant::now();
-        let mut work = COUNTING_WORK_MAX;
-        let receivers = pubsub::receivers(&self.front, command, channel, &mut work);
+        let receivers = pubsub::receivers(&self.front, command, channel, work);
         self.slice_time += began.elapsed();
         receivers
     }

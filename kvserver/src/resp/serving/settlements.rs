@@ -7,11 +7,12 @@
 //! go alone: their group may be down, and must not fail the commands for other groups. The settlements
 //! of level 3 share a request with no others, since a leader may refuse the whole request for their level.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::{ANSWER_ITEM_BYTES, Op, Receipt, Settlement};
 
+use crate::resp::Destination;
 use crate::resp::batch::Batches;
 use crate::resp::batch::closed_loop::Forecast;
 use crate::resp::pipeline::{COMMANDS_MAX, Sharing, StoreRequest};
@@ -31,6 +32,8 @@ const FIRST_TOKEN: u64 = 1 << 63;
 #[derive(Default)]
 pub(in crate::resp) struct Settlements {
     new: Queue,
+    /// The new ones, once it is known whose writes they can join.
+    by_group: BTreeMap<Destination, Queue>,
     /// The confirmations and hand-backs whose request has failed.
     failed: Queue,
     of_level_three: Queue,
@@ -51,6 +54,12 @@ struct Pending {
     receipt: Receipt,
     settlement: Settlement,
     since: Instant,
+}
+
+impl Pending {
+    fn to_op(self) -> Op {
+        Op::Settle { receipt: self.receipt, settlement: self.settlement }
+    }
 }
 
 impl Queue {
@@ -85,12 +94,23 @@ impl Settlements {
 
     /// Passes the settlements that are due, or that can join a write, to `batches`.
     pub(in crate::resp) fn send(&mut self, batches: &mut Batches, now: Instant) {
-        let new = self.new.take_due(now, batches.has_waiting_writes());
+        for pending in self.new.take_due(now, true) {
+            let group = batches.store.destination_of(&[pending.to_op()]);
+            self.by_group
+                .entry(group)
+                .or_default()
+                .extend([pending].into_iter(), pending.since + WAIT_MAX);
+        }
+        let groups = self.by_group.iter_mut();
+        let new =
+            groups.map(|(group, queue)| queue.take_due(now, batches.has_waiting_writes(*group)));
+        let new: Vec<_> =
+            new.filter(|due| !due.is_empty()).map(|due| (due, Sharing::Writes)).collect();
         let failed = self.failed.take_due(now, false);
         let of_level_three = self.of_level_three.take_due(now, false);
 
         for (all, sharing) in
-            [(new, Sharing::Writes), (failed, Sharing::None), (of_level_three, Sharing::None)]
+            new.into_iter().chain([(failed, Sharing::None), (of_level_three, Sharing::None)])
         {
             for some in all.chunks(COMMANDS_MAX) {
                 let token = FIRST_TOKEN + self.request_count;
@@ -123,7 +143,8 @@ impl Settlements {
 
     /// When [`send`](Self::send) must be called at the latest.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        [self.new.due, self.failed.due, self.of_level_three.due].into_iter().flatten().min()
+        let queues = self.by_group.values().chain([&self.new, &self.failed, &self.of_level_three]);
+        queues.filter_map(|queue| queue.due).min()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -132,13 +153,12 @@ impl Settlements {
 }
 
 fn request_for(settlements: &[Pending], sharing: Sharing) -> StoreRequest {
-    let to_op = |&Pending { receipt, settlement, .. }| Op::Settle { receipt, settlement };
     StoreRequest {
-        ops: settlements.iter().map(to_op).collect(),
+        ops: settlements.iter().map(|pending| pending.to_op()).collect(),
         bytes: settlements.len() * size_of::<Op>(),
         answer_bytes_max: settlements.len() * ANSWER_ITEM_BYTES,
         sharing,
-        is_transaction: false,
+        transactions: Box::default(),
         caller: None,
     }
 }

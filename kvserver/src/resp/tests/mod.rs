@@ -7,6 +7,7 @@ mod deliveries;
 mod disconnects;
 mod handshakes;
 mod hang_ups;
+mod joined;
 mod lagging;
 mod memory;
 mod other_nodes;
@@ -126,6 +127,11 @@ impl Store for TestStore {
 
     fn check_level(&self, _: crate::Level) -> Result<(), String> {
         self.state.lock().level_obstacle.clone().map_or(Ok(()), Err)
+    }
+
+    fn known_level(&self) -> crate::Level {
+        let state = self.state.lock();
+        if state.keeps_batches { state.machine.level() } else { crate::Level::ONE }
     }
 
     fn listeners(&self) -> Option<Arc<Listeners>> {

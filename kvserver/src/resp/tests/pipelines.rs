@@ -120,6 +120,15 @@ impl Store for PreparedStore {
         done(self.results.lock().pop_front().unwrap().map(Into::into));
     }
 
+    /// Capital letters are keys of a second group.
+    fn destination_of(&self, ops: &[Op]) -> crate::resp::Destination {
+        crate::resp::Destination::Group(crate::keys_of(&ops[0])[0][0].is_ascii_uppercase().into())
+    }
+
+    fn known_level(&self) -> crate::Level {
+        crate::Level::HIGHEST
+    }
+
     fn status(&self) -> NodeStatus {
         TestStore::default().status()
     }
@@ -181,4 +190,36 @@ fn a_postponed_transaction_is_sent_again_whole_and_a_too_large_one_is_aborted() 
     let error = replies.lines().last().unwrap();
     assert!(error.starts_with("-EXECABORT") && error.contains("script-max-steps"), "{replies}");
     assert_eq!(asked, [("ab".into(), false), ("ab".into(), false), ("ab".into(), true)]);
+}
+
+#[test]
+fn a_transaction_that_another_group_has_executed_is_neither_repeated_nor_failed() {
+    use Answer::Integer;
+    let (replies, asked) = converse(
+        "MULTI\nSET a 1\nSET b 1\nEXEC\nMULTI\nINCR c\nINCR d\nEXEC\nMULTI\nINCR e\nEXEC\nMULTI\nINCR f\n",
+        [Ok(vec![NEEDS_TURN, DEFERRED, Integer(3), Integer(4), DEFERRED]), Err(ExecuteError::Busy)],
+    );
+    let codes: Vec<_> = replies.lines().map(|line| line.split(' ').next().unwrap()).collect();
+    assert_eq!(
+        codes.join(" "),
+        "+OK +QUEUED +QUEUED -TRYAGAIN +OK +QUEUED +QUEUED *2 :3 :4 +OK +QUEUED -TRYAGAIN +OK +QUEUED"
+    );
+    assert_eq!(asked, [("abcde".into(), false), ("abe".into(), true)]);
+}
+
+#[test]
+fn a_transaction_keeps_its_order_with_the_commands_for_other_groups() {
+    let (_, asked) = converse(
+        "INCR A\nMULTI\nINCR b\nEXEC\nINCR c\nINCR D\n",
+        [1, 2, 1].map(|ops| Ok(vec![Answer::Integer(1); ops])),
+    );
+    assert_eq!(asked, ["A", "bc", "D"].map(|keys| (keys.into(), false)));
+}
+
+#[test]
+fn an_unknown_result_is_the_error_of_exec_itself() {
+    let error = format!("-UNKNOWNRESULT {}\r\n", ExecuteError::UnknownResult { id: None, term: 0 });
+    let answers = vec![Answer::Ok, Answer::Reply(error.as_str().into())];
+    let (replies, _) = converse("SET a 1\nMULTI\nINCR b\nEXEC\n", [Ok(answers)]);
+    assert_eq!(replies, format!("+OK\r\n+OK\r\n+QUEUED\r\n{error}"));
 }

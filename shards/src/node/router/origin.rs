@@ -65,8 +65,8 @@ impl OnResult {
             (Self::ByClient(done), Some(batch))
                 if !is_answered && !NodeMistake::FailsWholeBatch.is_made() =>
             {
-                let of_client = |(part, _): (Range<usize>, bool)| of_client(&mut ops[part], cause);
-                done(BatchResult::ByClient(batch.parts().map(of_client).collect()));
+                let of_client = |part: Range<usize>| of_client(&mut ops[part], cause);
+                done(BatchResult::ByClient(batch.clients().map(of_client).collect()));
             }
             (whole, _) => whole.send(of_all(&mut ops, cause)),
         }

@@ -224,7 +224,7 @@ impl PendingRequest {
 
     /// Postpones the unanswered operations that follow a postponed one of the same client.
     fn postpone_later_operations(&mut self) {
-        for (positions, _) in self.batch.iter().flat_map(Batch::parts) {
+        for positions in self.batch.iter().flat_map(Batch::clients) {
             let is_postponed =
                 |op: &PendingOp| op.progress.answer.as_ref().is_some_and(Answer::is_postponed);
             for later in self.ops[positions].iter_mut().skip_while(|op| !is_postponed(op)) {

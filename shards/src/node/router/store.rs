@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use oarlock_kvserver::resp::{CaughtUp, Done, Store};
+use oarlock_kvserver::resp::{CaughtUp, Destination, Done, Store};
 use oarlock_kvserver::sharding::{Action, BatchDone, Callers, ServiceRequest, scope_of};
 use oarlock_kvserver::{
     Batch, KeyCounts, Level, LevelReport, Listeners, NodeStatus, Op, Settings, SizeLimits,
@@ -127,6 +127,21 @@ impl Store for Router {
 
     fn level_report(&self) -> Option<LevelReport> {
         Some(self.groups.first.level_report())
+    }
+
+    fn known_level(&self) -> Level {
+        self.groups.first_client.known_level().min(self.groups.lowest_level_of_members())
+    }
+
+    fn destination_of(&self, ops: &[Op]) -> Destination {
+        if !self.groups.view.is_sharded() {
+            return Destination::OnlyGroup;
+        }
+        let view = self.groups.view.get();
+        let mut owners = ops.iter().map(|op| Some(view.likely_owner(slot_of(scope_of(op).ok()?)?)));
+        let only_owner =
+            owners.next().flatten().filter(|first| owners.all(|it| it == Some(*first)));
+        only_owner.map_or(Destination::SeveralGroups, |group| Destination::Group(group.0))
     }
 
     fn check_level(&self, needed: Level) -> Result<(), String> {

@@ -63,7 +63,7 @@ fn digest_of(machine: &mut KvMachine) -> Digest {
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for lines in data_dialogues().iter().step_by(DIALOGUE_STRIDE) {
-        for level in [Level::ONE, Level::HIGHEST] {
+        for level in [Level::ONE, Level::TWO, Level::HIGHEST] {
             let mut replica = Replica::new(KvMachine::default(), level);
             for line in lines.iter().map(String::as_str).chain(HEAD_COMMANDS) {
                 let watch = Op::Watch { db: 0, key: "t1".into() };
@@ -73,7 +73,9 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
             let content = replica.machine.to_bytes();
             let records = Layout::of_last(&content, TRAILER_NUMBERS).expect("a section").records;
             let index = records.end..content.len() - TRAILER_NUMBERS * size_of::<u64>();
-            seeds.push(joined(&[], &[0..records.start, records, index].map(|at| &content[at])));
+            if !level.rules().writes_blocks {
+                seeds.push(joined(&[], &[0..records.start, records, index].map(|at| &content[at])));
+            }
             seeds.push(content);
         }
     }

@@ -1,0 +1,173 @@
+//! An ordered map from keys, with a hash index for single keys.
+//!
+//! A search in a large B-tree waits for memory at each level, and a command makes several. So the entries
+//! lie in a list, a hash table finds them by position, and the tree only orders the positions.
+
+use std::collections::{BTreeMap, hash_map};
+use std::hash::{BuildHasher, Hasher, RandomState};
+use std::iter;
+use std::mem::replace;
+
+use crate::key::Key;
+
+/// The hash index has this many tables, so that no growth of one holds up the applier for long.
+const TABLES: usize = 32;
+
+/// The list grows in pages of this many entries, and so never needs twice its memory.
+const PAGE_ENTRIES: usize = 512;
+
+/// The place of an entry in the list.
+type Place = u32;
+
+#[expect(clippy::disallowed_types, reason = "it is only searched, and never read in its order")]
+type Table = hash_map::HashMap<u64, Place, PositionHasher>;
+
+#[derive(Clone, Debug)]
+pub(super) struct KeyMap<V> {
+    /// The list, with at most one entry for each position.
+    pages: Vec<Vec<(Key, V)>>,
+    /// Empty until the first entry comes.
+    tables: Vec<Table>,
+    order: BTreeMap<u64, Place>,
+    /// The entries whose position was taken when they came.
+    colliding: BTreeMap<Key, V>,
+}
+
+impl<V> Default for KeyMap<V> {
+    fn default() -> Self {
+        Self {
+            pages: Vec::new(),
+            tables: Vec::new(),
+            order: BTreeMap::new(),
+            colliding: BTreeMap::new(),
+        }
+    }
+}
+
+impl<V> KeyMap<V> {
+    pub(super) fn len(&self) -> usize {
+        self.order.len() + self.colliding.len()
+    }
+
+    pub(super) fn get(&self, key: &Key) -> Option<(&Key, &V)> {
+        match self.place_of(key) {
+            Some(place) => Some(self.at(place)),
+            None => self.colliding.get_key_value(key),
+        }
+    }
+
+    pub(super) fn get_mut(&mut self, key: &Key) -> Option<&mut V> {
+        match self.place_of(key) {
+            Some(place) => Some(&mut self.at_mut(place).1),
+            None => self.colliding.get_mut(key),
+        }
+    }
+
+    /// Adds a key that the map does not have.
+    pub(super) fn add(&mut self, key: Key, value: V) {
+        if self.tables.is_empty() {
+            let seed = RandomState::new().hash_one(());
+            self.tables.resize_with(TABLES, || Table::with_hasher(PositionHasher(seed)));
+        }
+
+        let position = key.position();
+        let hash_map::Entry::Vacant(free) = self.tables[table_of(position)].entry(position) else {
+            self.colliding.insert(key, value);
+            return;
+        };
+        let len = self.order.len();
+        let place = *free.insert(Place::try_from(len).expect("memory ends before the places do"));
+        self.order.insert(position, place);
+        if self.pages.len() == len / PAGE_ENTRIES {
+            self.pages.push(Vec::with_capacity(len.min(PAGE_ENTRIES)));
+        }
+        self.pages[len / PAGE_ENTRIES].push((key, value));
+    }
+
+    pub(super) fn remove(&mut self, key: &Key) -> Option<(Key, V)> {
+        let Some(place) = self.place_of(key) else { return self.colliding.remove_entry(key) };
+        let table = &mut self.tables[table_of(key.position())];
+        table.remove(&key.position());
+        if table.capacity() > PAGE_ENTRIES + 8 * table.len() {
+            table.shrink_to_fit();
+        }
+        self.order.remove(&key.position());
+
+        // The last entry fills the gap.
+        let last_place = self.order.len();
+        self.pages.truncate(last_place / PAGE_ENTRIES + 1);
+        let last = self.pages[last_place / PAGE_ENTRIES].pop().expect("each place has an entry");
+        if place as usize == last_place {
+            return Some(last);
+        }
+        let position = last.0.position();
+        self.tables[table_of(position)].insert(position, place);
+        self.order.insert(position, place);
+        Some(replace(self.at_mut(place), last))
+    }
+
+    /// The entries from this position on, in order.
+    pub(super) fn iter_from(&self, position: u64) -> impl Iterator<Item = (&Key, &V)> + Clone {
+        let mut listed = self.order.range(position..).map(|(_, place)| self.at(*place)).peekable();
+        let mut colliding = self.colliding.range(Key::lowest_at(position)..).peekable();
+        iter::from_fn(move || {
+            let comes_first =
+                |(key, _): &(&Key, &V)| listed.peek().is_none_or(|next| *key < next.0);
+            colliding.next_if(comes_first).or_else(|| listed.next())
+        })
+    }
+
+    /// All entries, in no order.
+    pub(super) fn into_entries(self) -> impl Iterator<Item = (Key, V)> {
+        self.pages.into_iter().flatten().chain(self.colliding)
+    }
+
+    fn place_of(&self, key: &Key) -> Option<Place> {
+        let place = *self.tables.get(table_of(key.position()))?.get(&key.position())?;
+        (self.at(place).0 == key).then_some(place)
+    }
+
+    fn at(&self, place: Place) -> (&Key, &V) {
+        let (key, value) =
+            &self.pages[place as usize / PAGE_ENTRIES][place as usize % PAGE_ENTRIES];
+        (key, value)
+    }
+
+    fn at_mut(&mut self, place: Place) -> &mut (Key, V) {
+        &mut self.pages[place as usize / PAGE_ENTRIES][place as usize % PAGE_ENTRIES]
+    }
+}
+
+fn table_of(position: u64) -> usize {
+    position as usize % TABLES
+}
+
+/// Hashes a position with a secret seed, so that no client can choose keys that crowd one bucket.
+#[derive(Clone, Copy, Debug)]
+struct PositionHasher(u64);
+
+impl BuildHasher for PositionHasher {
+    type Hasher = Self;
+
+    fn build_hasher(&self) -> Self {
+        *self
+    }
+}
+
+impl Hasher for PositionHasher {
+    fn write(&mut self, _: &[u8]) {
+        unreachable!("a position is hashed as one number");
+    }
+
+    fn write_u64(&mut self, position: u64) {
+        let product = u128::from(self.0 ^ position) * 0x9e37_79b9_7f4a_7c15;
+        self.0 = product as u64 ^ (product >> u64::BITS) as u64;
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
+#[cfg(test)]
+mod tests;

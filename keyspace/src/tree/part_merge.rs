@@ -1,0 +1,93 @@
+//! Merges consecutive sections of a snapshot into one, a range of positions at a time. The snapshot
+//! thread writes other snapshots in between, so no memory waits for a merge to end.
+
+use std::cell::{Cell, OnceCell};
+use std::io::{self, Write};
+use std::iter;
+
+use oarlock_storage::PartMerge;
+
+use crate::tree::merge::Merged;
+use crate::tree::section::{Cursor, Section, SectionWriter};
+
+/// A merge that is under way.
+pub(super) struct SectionMerge {
+    /// Newest first.
+    inputs: Vec<Input>,
+    /// Whether no section comes before these, so that nothing needs to be hidden.
+    is_bottom: bool,
+    cleared_spaces: u64,
+    /// `None` until the head is written.
+    writer: Option<SectionWriter>,
+}
+
+struct Input {
+    section: Section,
+    /// The spaces that newer inputs have cleared.
+    hidden_spaces: u64,
+    /// It stands before the first record that is not merged yet.
+    cursor: Cell<Cursor>,
+}
+
+impl SectionMerge {
+    /// A merge of `sections`, which come oldest first.
+    pub(super) fn new(sections: Vec<Section>, is_bottom: bool) -> Self {
+        let mut cleared_spaces = 0;
+        let input = |section: Section| {
+            let hidden_spaces = cleared_spaces;
+            cleared_spaces |= section.cleared_spaces();
+            Input { section, hidden_spaces, cursor: Cell::default() }
+        };
+        let inputs = sections.into_iter().rev().map(input).collect();
+        Self { inputs, is_bottom, cleared_spaces, writer: None }
+    }
+
+    /// Writes the head of the newest section, which describes the state that all of them make.
+    fn write_head(&self, out: &mut dyn Write) -> io::Result<SectionWriter> {
+        let newest = &self.inputs[0].section;
+        newest.verify_ends()?;
+        out.write_all(newest.head())?;
+        Ok(SectionWriter::after_head(newest.head().len()))
+    }
+}
+
+impl PartMerge for SectionMerge {
+    fn advance(&mut self, bytes: u64, out: &mut dyn Write) -> io::Result<bool> {
+        let mut writer = self.writer.take().map_or_else(|| self.write_head(out), Ok)?;
+
+        let damage = OnceCell::new();
+        let read_bytes = &Cell::new(0);
+        let mut records = Merged::new(self.inputs.iter().map(|input| {
+            // `Merged` asks for the next record once it has used up the last one.
+            let mut ahead = input.cursor.get();
+            let damage = &damage;
+            iter::from_fn(move || {
+                let used_bytes = ahead.offset - input.cursor.replace(ahead).offset;
+                read_bytes.set(read_bytes.get() + used_bytes as u64);
+                let record = input.section.next_verified(&mut ahead, input.hidden_spaces, damage);
+                // A long record may wait for its place during many steps.
+                input.cursor.set(input.cursor.get().verified_as_far_as(ahead));
+                record
+            })
+        }));
+
+        let is_done = loop {
+            let Some(record) = records.next() else { break true };
+            if record.value.is_some() || !self.is_bottom {
+                writer.push(out, record)?;
+            }
+            if read_bytes.get() >= bytes {
+                break false;
+            }
+        };
+        drop(records);
+        damage.into_inner().map_or(Ok(()), Err)?;
+
+        if is_done {
+            writer.finish(out, if self.is_bottom { 0 } else { self.cleared_spaces })?;
+        } else {
+            self.writer = Some(writer);
+        }
+        Ok(is_done)
+    }
+}

@@ -1,0 +1,37 @@
+//! The Bloom filter of a block. It lets a search pass a block that lacks the key, without reading the
+//! block's index or records.
+//!
+//! A filter consists of words of 64 bits. Each position sets up to five bits of one word, so a search
+//! reads one word. About one absent position in 200 is taken for present.
+
+const POSITIONS_PER_WORD: usize = 4;
+const BITS_PER_POSITION: u32 = 5;
+
+/// The filter of these positions.
+pub(super) fn of(positions: &[u64]) -> Vec<u8> {
+    let mut words = vec![0_u64; positions.len().div_ceil(POSITIONS_PER_WORD)];
+    for position in positions {
+        let (nth, bits) = place_of(*position, words.len());
+        words[nth] |= bits;
+    }
+    words.into_iter().flat_map(u64::to_le_bytes).collect()
+}
+
+/// Whether `position` may be among those of `filter`. Without a filter, any may be.
+pub(super) fn may_hold(filter: &[u8], position: u64) -> bool {
+    let words = filter.as_chunks().0;
+    let (nth, bits) = place_of(position, words.len());
+    words.get(nth).is_none_or(|word| u64::from_le_bytes(*word) & bits == bits)
+}
+
+/// The word and the bits of a position. This is part of the snapshot format, so it must never change.
+fn place_of(position: u64, words: usize) -> (usize, u64) {
+    // The positions of chunks are consecutive numbers, so they are mixed first.
+    let mix = |it: u64| (it ^ (it >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let hash = mix(mix(position));
+    let nth = (u128::from(hash) * words as u128) >> u64::BITS;
+
+    let choices = mix(hash) >> 32;
+    let bits = (0..BITS_PER_POSITION).fold(0, |bits, n| bits | (1 << ((choices >> (6 * n)) % 64)));
+    (nth as usize, bits)
+}

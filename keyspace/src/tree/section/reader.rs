@@ -1,0 +1,317 @@
+//! Searches a section, and reads it through.
+
+use std::cell::OnceCell;
+use std::io::{self, ErrorKind};
+use std::iter;
+use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
+
+use oarlock_storage::{Part, StorageError};
+
+use super::filter;
+use super::layout::{Block, Layout, TRAILER_NUMBERS};
+use super::record::{INTACT, RawRecord, claimed_len, encode_up_to_value};
+use super::writer::BLOCK_BYTES;
+use crate::key::{CHUNKS, DELIVERIES, KeyRef, Record, SCRIPTS, has_space, space_last, space_of};
+use crate::operation::KEY_BYTES_MAX;
+use crate::size_limits::SizeLimits;
+use crate::tree::index::{ENTRY_BYTES, IndexBuilder, SparseIndex};
+
+/// No record is longer than this.
+const RECORD_BYTES_MAX: usize = 128 + KEY_BYTES_MAX + SizeLimits::CEILING.element_bytes();
+
+/// Checksums are verified for at least this many bytes at a time. It is a multiple of the bytes that
+/// one checksum covers.
+const VERIFIED_AT_ONCE_BYTES: usize = 1 << 20;
+
+/// A scan that has read this many bytes of a block asks the system for as many again.
+const LONG_SCAN_BYTES: usize = 32 << 10;
+
+/// Where index entries are on average further apart, values are so large that reading ahead pays.
+const LOOKUP_BYTES_MAX: usize = 8 << 10;
+
+/// So it does in a block that its last value has made longer than this.
+const LOOKUP_BLOCK_BYTES_MAX: usize = BLOCK_BYTES + (256 << 10);
+
+/// A process can have only so many mappings, and each range with other advice counts as one.
+const LOOKUP_RANGES_MAX: usize = 64;
+
+/// One section, open for reading.
+#[derive(Clone, Debug)]
+pub struct Section {
+    pub(crate) part: Part,
+    pub(crate) layout: Layout,
+    blocks: Arc<[Block]>,
+}
+
+/// How far a section has been read through.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Cursor {
+    block: usize,
+    /// Where in the part the next record begins, unless its block begins later.
+    pub(crate) offset: usize,
+    /// Where in the part the verified bytes end.
+    verified_end: usize,
+}
+
+impl Cursor {
+    /// The same place, with the bytes verified that a `later` cursor has verified.
+    pub(crate) fn verified_as_far_as(self, later: Self) -> Self {
+        Self { verified_end: later.verified_end, ..self }
+    }
+}
+
+impl Section {
+    /// Opens the last section in the first `end` bytes of `part`. It checks the trailer and the
+    /// directory, and reads no record.
+    pub(crate) fn last_of(part: &Part, end: usize) -> Result<Self, String> {
+        let layout = Layout::of_last(&part[..end], TRAILER_NUMBERS)?;
+        part.prefetch(layout.records.end..end);
+        let blocks = layout.blocks(part).ok_or("the directory of a section is malformed")?;
+        let section = Self { part: part.clone(), layout, blocks: blocks.into() };
+        if !section.has_blocks() {
+            section.index(&section.blocks[0]).check()?;
+        }
+        section.expect_lookups();
+        Ok(section)
+    }
+
+    /// Tells the system not to read ahead among short records. Beyond memory, a search would otherwise
+    /// read hundreds of KiB.
+    fn expect_lookups(&self) {
+        let has_long_values = |block: &Block| {
+            let len = block.records.len();
+            len > LOOKUP_BLOCK_BYTES_MAX || block.index.len() / ENTRY_BYTES < len / LOOKUP_BYTES_MAX
+        };
+        let range_of = |run: &[Block]| Some(run.first()?.records.start..run.last()?.filter.end);
+        let ranges = self.blocks.split(has_long_values).filter_map(range_of);
+        ranges.take(LOOKUP_RANGES_MAX).for_each(|range| self.part.expect_lookups(range));
+    }
+
+    /// Opens the one section of a part that this peer has written.
+    pub fn of_whole(part: &Part) -> Self {
+        let section = Self::last_of(part, part.len()).expect("storage verifies snapshots");
+        assert_eq!(section.layout.begin, 0, "a part is written as one section");
+        section
+    }
+
+    /// The bytes in front of the records.
+    pub fn head(&self) -> &[u8] {
+        &self.part[self.layout.begin..self.layout.records.start]
+    }
+
+    /// A bit for each space whose records in older sections are deleted.
+    pub(crate) fn cleared_spaces(&self) -> u64 {
+        self.layout.fourth
+    }
+
+    /// Whether it was written at level 3 or later.
+    pub(crate) fn has_blocks(&self) -> bool {
+        self.layout.has_blocks
+    }
+
+    /// The record of `key`, if the section has one.
+    pub(crate) fn get(&self, key: KeyRef<'_>) -> Option<Record<'_>> {
+        let position = key.position;
+        let block = self.blocks_from(position).first().filter(|block| block.first <= position)?;
+        if !filter::may_hold(&self.part[block.filter.clone()], position) {
+            return None;
+        }
+
+        let mut rest = &self.part[self.start_of(block, position)..block.records.end];
+        iter::from_fn(|| take_intact(&mut rest))
+            .skip_while(|raw| raw.position < position)
+            .take_while(|raw| raw.position == position)
+            .map(|raw| raw.decode().expect(INTACT))
+            .find(|record| record.key.bytes == key.bytes)
+    }
+
+    /// The records from `position` to the end of its space, in order.
+    pub(crate) fn iter_from(&self, position: u64) -> impl Iterator<Item = Record<'_>> + Clone {
+        let last = space_last(space_of(position));
+        let blocks = self.blocks_from(position).iter().take_while(move |block| block.first <= last);
+        blocks
+            .flat_map(move |block| self.scan(self.start_of(block, position)..block.records.end))
+            .skip_while(move |raw| raw.position < position)
+            .take_while(move |raw| raw.position <= last)
+            .map(|raw| raw.decode().expect(INTACT))
+    }
+
+    /// The records in a `range` of the part.
+    fn scan(&self, range: Range<usize>) -> impl Iterator<Item = RawRecord<'_>> + Clone {
+        let mut rest = &self.part[range.clone()];
+        let mut fetched_end = range.start + LONG_SCAN_BYTES;
+        iter::from_fn(move || {
+            let offset = range.end - rest.len();
+            if offset >= fetched_end {
+                fetched_end = offset + (offset - range.start).min(VERIFIED_AT_ONCE_BYTES);
+                self.part.prefetch(offset..fetched_end.min(range.end));
+            }
+            take_intact(&mut rest)
+        })
+    }
+
+    /// The blocks that may hold `position` or a later one.
+    fn blocks_from(&self, position: u64) -> &[Block] {
+        &self.blocks[self.blocks.partition_point(|block| block.last < position)..]
+    }
+
+    /// Where in the part a search of `block` for `position` begins.
+    fn start_of(&self, block: &Block, position: u64) -> usize {
+        block.records.start + self.index(block).start_of(position)
+    }
+
+    fn index(&self, block: &Block) -> SparseIndex<'_> {
+        SparseIndex::new(
+            &self.part[block.index.clone()],
+            block.records.len(),
+            block.first..=block.last,
+        )
+    }
+}
+
+/// Checksums. They are verified before bytes are copied. Otherwise bytes that the disk has damaged
+/// would get a valid checksum in the copy.
+impl Section {
+    /// The next record that lies in none of the `hidden_spaces`.
+    ///
+    /// At damage the records end, and `damage` gets an error of the kind [`ErrorKind::InvalidData`].
+    pub(crate) fn next_verified(
+        &self,
+        cursor: &mut Cursor,
+        hidden_spaces: u64,
+        damage: &OnceCell<io::Error>,
+    ) -> Option<Record<'_>> {
+        let is_hidden = |space| has_space(hidden_spaces, space);
+        loop {
+            let block = self.blocks.get(cursor.block)?;
+            let Range { start, end } = block.records;
+            let offset = cursor.offset.max(start);
+            if offset >= end || block.space().is_some_and(is_hidden) {
+                cursor.block += 1;
+                continue;
+            }
+
+            // The length may be damaged, but it lies within the bytes that are verified.
+            let mut rest = &self.part[offset..end];
+            cursor.offset = offset + claimed_len(rest);
+            if cursor.verified_end < cursor.offset {
+                let new_end = self.layout.records.end.min(cursor.offset + VERIFIED_AT_ONCE_BYTES);
+                if let Err(error) = self.verify(cursor.verified_end.max(offset)..new_end) {
+                    damage.get_or_init(|| error);
+                    return None;
+                }
+                cursor.verified_end = new_end;
+            }
+
+            let raw = take_intact(&mut rest)?;
+            if !is_hidden(space_of(raw.position)) {
+                return Some(raw.decode().expect(INTACT));
+            }
+        }
+    }
+
+    /// Verifies the records at `positions`, which lie in one space.
+    pub(crate) fn verify_records(
+        &self,
+        positions: &RangeInclusive<u64>,
+    ) -> Result<(), StorageError> {
+        let (first, last) = positions.clone().into_inner();
+        let mut blocks = self.blocks_from(first).iter().take_while(|block| block.first <= last);
+        blocks.try_for_each(|block| {
+            let end = block.records.start + self.index(block).end_of(last);
+            self.part.check(self.start_of(block, first)..end)
+        })
+    }
+
+    /// Verifies the indexes and filters, by which searches find their records.
+    pub(crate) fn verify_index(&self) -> io::Result<()> {
+        self.blocks.iter().try_for_each(|block| self.verify(block.index.start..block.filter.end))
+    }
+
+    /// Verifies what stands before and after the blocks.
+    pub(crate) fn verify_ends(&self) -> io::Result<()> {
+        self.verify(self.layout.begin..self.layout.records.start)?;
+        self.verify(self.layout.records.end..self.layout.end())
+    }
+
+    fn verify(&self, range: Range<usize>) -> io::Result<()> {
+        self.part.check(range).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
+    }
+}
+
+/// The check of a section that may hold any bytes.
+impl Section {
+    /// Reads every record, and checks it against the format and the index. An error says what is wrong.
+    /// The first section of a snapshot may not delete anything, since there is nothing before it.
+    pub fn check(&self, is_first: bool) -> Result<(), String> {
+        let mut deletes = self.cleared_spaces() != 0;
+        for block in self.blocks.iter() {
+            deletes |= self.check_block(block)?;
+        }
+        if is_first && deletes {
+            return Err("a deleted key in the first section".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Returns whether the block has a tombstone.
+    fn check_block(&self, block: &Block) -> Result<bool, String> {
+        let mut rest = &self.part[block.records.clone()];
+        let mut index = IndexBuilder::default();
+        let mut positions = Vec::new();
+        let mut prefix = Vec::new();
+        let mut previous_key = None;
+        let mut deletes = false;
+        while !rest.is_empty() {
+            let from_record_on = rest;
+            let len = claimed_len(rest);
+            if len > RECORD_BYTES_MAX {
+                return Err(format!(
+                    "a record of {len} bytes, more than the {RECORD_BYTES_MAX} allowed"
+                ));
+            }
+            let record = RawRecord::take(&mut rest).ok_or("a record is cut")?.decode()?;
+            let key = record.key;
+            deletes |= record.value.is_none();
+
+            let value = encode_up_to_value(record, &mut prefix);
+            let space = space_of(key.position);
+            let has_elements = space >= CHUNKS || space == DELIVERIES;
+            let is_too_long = value.len() > SizeLimits::CEILING.value_bytes && !has_elements;
+            if key.bytes.len() > KEY_BYTES_MAX || is_too_long {
+                return Err("a key or a value is too long".to_owned());
+            }
+            if !from_record_on.starts_with(&prefix) {
+                return Err("a record is not in its shortest form".to_owned());
+            }
+            let is_hashed = space <= SCRIPTS;
+            let has_wrong_position = is_hashed && key != KeyRef::of(space, key.bytes);
+            if has_wrong_position || previous_key >= Some(key) {
+                return Err("the keys are out of order".to_owned());
+            }
+
+            previous_key = Some(key);
+            index.push(key.position, len);
+            positions.extend(self.has_blocks().then_some(key.position));
+        }
+
+        if index.into_bytes() != self.part[block.index.clone()] {
+            return Err("the index does not match the records".to_owned());
+        }
+        if filter::of(&positions) != self.part[block.filter.clone()] {
+            return Err("the filter does not match the records".to_owned());
+        }
+        let ends = positions.first().zip(positions.last());
+        if self.has_blocks() && ends != Some((&block.first, &block.last)) {
+            return Err("the directory does not match the records".to_owned());
+        }
+        Ok(deletes)
+    }
+}
+
+/// Takes the next record out of bytes that storage has verified.
+#[inline]
+fn take_intact<'a>(bytes: &mut &'a [u8]) -> Option<RawRecord<'a>> {
+    (!bytes.is_empty()).then(|| RawRecord::take(bytes).expect(INTACT))
+}

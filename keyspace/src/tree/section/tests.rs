@@ -1,0 +1,69 @@
+//! Sections of many blocks: searches, filters, and the check of their bytes.
+
+use std::sync::Arc;
+
+use oarlock_storage::{EntryId, Part};
+
+use super::*;
+use crate::key::{CHUNKS, KeyRef, Record, Value, space_begin};
+use crate::snapshot::tests::section_of;
+
+fn part_of(bytes: Vec<u8>) -> Part {
+    Part::new(EntryId::default(), Arc::new(bytes))
+}
+
+/// Records in two spaces. Every second position has three of them.
+fn records(positions: u64, value: &[u8]) -> Vec<Record<'_>> {
+    let positions =
+        [CHUNKS, CHUNKS + 1].map(|space| (0..positions).map(move |n| space_begin(space) + 2 * n));
+    let keys = |position| [b"a", b"b", b"c"].map(|bytes| KeyRef { position, bytes });
+    let value = Some(Value { bytes: value, ..Value::default() });
+    positions.into_iter().flatten().flat_map(keys).map(|key| Record { key, value }).collect()
+}
+
+#[test]
+fn every_record_is_found_and_read_on_from_in_both_formats() {
+    let records = records(1200, &[7; 700]);
+    for level in [2, 3] {
+        let section = Section::of_whole(&part_of(section_of(&[level], 0, records.iter().copied())));
+        section.check(true).unwrap();
+        let blocks = section.layout.blocks(&section.part).unwrap();
+        assert_eq!(blocks.len(), if level == 3 { 6 } else { 1 });
+
+        for of_space in records.chunks(records.len() / 2) {
+            for (nth, record) in of_space.iter().enumerate() {
+                let absent = KeyRef { position: record.key.position + 1, ..record.key };
+                assert_eq!(section.get(record.key), Some(*record));
+                assert_eq!(section.get(absent), None);
+                let later = of_space[nth / 3 * 3 + 3..].iter().copied();
+                assert!(section.iter_from(absent.position).take(4).eq(later.take(4)), "{nth}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_filter_lets_few_absent_positions_pass() {
+    for stride in [1, 1 << 20, 1 << 44, 0x1234_5678_9abd] {
+        let present: Vec<u64> = (0..20_000).map(|n| 2 * n * stride).collect();
+        let filter = filter::of(&present);
+        assert!(present.iter().all(|it| filter::may_hold(&filter, *it)));
+        let passed = present.iter().filter(|it| filter::may_hold(&filter, *it + stride)).count();
+        assert!(passed < 140, "{passed} with a stride of {stride}");
+    }
+}
+
+#[test]
+fn any_change_of_an_index_a_filter_or_the_directory_is_refused() {
+    let good = section_of(&[3], 0, records(4, &[7; 700]).into_iter());
+    let blocks = Section::of_whole(&part_of(good.clone())).layout.blocks(&good).unwrap();
+    for offset in (1..good.len()).filter(|at| !blocks.iter().any(|it| it.records.contains(at))) {
+        for bit in [1, 128] {
+            let mut bytes = good.clone();
+            bytes[offset] ^= bit;
+            let checked =
+                Section::last_of(&part_of(bytes), good.len()).and_then(|it| it.check(true));
+            assert!(checked.is_err(), "byte {offset} of {}", good.len());
+        }
+    }
+}

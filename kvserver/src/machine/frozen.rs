@@ -1,0 +1,49 @@
+//! The store as the snapshot thread sees it.
+
+use std::cell::OnceCell;
+use std::io::{self, Write};
+use std::ops::Range;
+
+use oarlock_keyspace::tree::OlderTables;
+use oarlock_raft::{Frozen, Part};
+use oarlock_storage::PartMerge;
+
+use super::snapshot::Head;
+
+/// The whole store at one moment, ready to be written as a snapshot.
+#[derive(Debug)]
+pub struct FrozenKv {
+    pub(super) head: Head,
+    pub(super) tables: OlderTables,
+    /// The parts of the last snapshot that the new one keeps.
+    pub(super) kept_parts: Vec<Part>,
+    /// About how many bytes will be written.
+    pub(super) len_hint: u64,
+    /// About how many bytes a snapshot of one part would have.
+    pub(super) whole_bytes: u64,
+}
+
+impl Frozen for FrozenKv {
+    fn below(&self) -> &[Part] {
+        &self.kept_parts
+    }
+
+    fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
+        let damage = OnceCell::new();
+        let (cleared_spaces, records) = self.tables.to_write(&damage);
+        self.head.write_section(out, cleared_spaces, records)?;
+        damage.into_inner().map_or(Ok(()), Err)
+    }
+
+    fn len_hint(&self) -> Option<u64> {
+        Some(self.len_hint)
+    }
+
+    fn next_merge(
+        &self,
+        parts: &[Part],
+        busy: Range<usize>,
+    ) -> Option<(usize, Box<dyn PartMerge>)> {
+        self.tables.next_merge(parts, busy, self.whole_bytes)
+    }
+}
