@@ -12,7 +12,7 @@ use oarlock_processes::{Addrs, Cluster, Polling, Process, Signal, free_ports, lo
 use super::delay_proxy::DelayProxy;
 use super::null_server;
 use super::procfs::{self, Resident};
-use super::system::{System, oarlock_program, zookeeper_program};
+use super::system::{System, oarlock_program, redis_program, zookeeper_program};
 
 /// How long a new cluster may take to answer.
 const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -202,10 +202,14 @@ impl Nodes {
     }
 
     fn redis(&self, node: usize) -> Command {
-        let mut command = Command::new("redis-server");
+        let mut command = redis_program();
         command.args(["--bind", "127.0.0.1", "--port", &self.client_port(node).to_string()]);
         command.args(["--appendonly", "yes", "--appendfsync", "always", "--save", "", "--dir"]);
-        command.arg(self.cluster.dir());
+        std::fs::create_dir_all(self.dir_of(node)).expect("the data directory can be created");
+        command.arg(self.dir_of(node)).args(["--repl-diskless-sync-delay", "0"]);
+        if node > 0 {
+            command.args(["--replicaof", "127.0.0.1", &self.client_port(0).to_string()]);
+        }
         command
     }
 
@@ -239,9 +243,10 @@ impl Nodes {
         self.dir_of(node).with_extension("stages")
     }
 
-    /// The client addresses of all nodes. Of the null server, only the first node takes clients.
+    /// The client addresses of all nodes. Of Redis and the null server, only the first node takes clients.
     pub(crate) fn addrs(&self) -> impl Iterator<Item = String> + '_ {
-        let open = if self.system == System::NullServer { 1 } else { self.size };
+        let open =
+            if matches!(self.system, System::NullServer | System::Redis) { 1 } else { self.size };
         (0..open).map(|node| self.addr(node))
     }
 

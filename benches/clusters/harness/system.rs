@@ -12,7 +12,8 @@ pub(crate) enum System {
     Oarlock,
     Etcd,
     ZooKeeper,
-    /// One server that syncs every write before it answers.
+    /// A primary that syncs every write before it answers. Further nodes are its replicas, for which it
+    /// does not wait.
     Redis,
     /// Replicates and syncs without a consensus protocol: see [`super::null_server`].
     NullServer,
@@ -44,7 +45,7 @@ impl System {
             Self::Oarlock => oarlock_program().command(),
             Self::Etcd => Command::new("etcd"),
             Self::ZooKeeper => zookeeper_program("org.apache.zookeeper.version.VersionInfoMain"),
-            Self::Redis => Command::new("redis-server"),
+            Self::Redis => redis_program(),
             Self::NullServer => return None,
         };
         if self != Self::ZooKeeper {
@@ -67,6 +68,12 @@ impl System {
 pub(crate) fn oarlock_program() -> Program {
     let named = std::env::var_os("OARLOCK");
     Program::new(named.unwrap_or_else(|| env!("CARGO_BIN_EXE_oarlock").into()))
+}
+
+/// Valkey's server if it is installed, and else that of Redis.
+pub(crate) fn redis_program() -> Command {
+    let has_valkey = Command::new("valkey-server").arg("--version").output().is_ok();
+    Command::new(if has_valkey { "valkey-server" } else { "redis-server" })
 }
 
 /// The command that runs one of ZooKeeper's main classes, with the class path of Debian's scripts.

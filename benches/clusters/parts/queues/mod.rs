@@ -1,4 +1,4 @@
-//! The commands that job queues are made of: their rates beside one Redis that syncs every write,
+//! The commands that job queues are made of: their rates beside a Redis that syncs every write,
 //! the delay until a waiting worker has its job, and the cost of large collections.
 
 pub(crate) mod bullmq;

@@ -1,62 +1,143 @@
-//! The rates of three nodes beside those of one Redis with `appendfsync always`.
+//! One node beside one Redis or Valkey, and three nodes beside one with two replicas. All sync every write.
 
 use std::fmt::Write as _;
+use std::io::{BufRead, BufReader, Write as _};
+use std::net::TcpStream;
+use std::time::Instant;
 
-use super::connect;
-use super::redis_benchmark::{Load, NOT_INSTALLED, compare, is_installed};
+use super::redis_benchmark::{Load, NOT_INSTALLED, is_installed};
+use super::{connect, turns};
+use crate::document::{grouped, median};
 use crate::harness::nodes::Nodes;
 use crate::harness::system::System;
 use crate::plan::Plan;
 
-/// Takes a lock if it is free, and releases it otherwise.
-const LOCK_SCRIPT: &str = "if redis.call('set', KEYS[1], ARGV[1], 'NX', 'PX', 30000) then return 1 \
-                           else return redis.call('del', KEYS[1]) end";
+/// What a job queue does for a job: it numbers, stores, queues, announces and takes it.
+const JOB_SCRIPT: &str = "local id = redis.call('incr', KEYS[1])
+redis.call('hset', KEYS[1] .. id % 5000, 'data', ARGV[1], 'opts', cjson.encode({attempts = 3, id = id}))
+redis.call('lpush', KEYS[1] .. 'wait', id)
+redis.call('xadd', KEYS[1] .. 'events', 'MAXLEN', '~', 1000, '*', 'event', 'added', 'id', id)
+return redis.call('rpop', KEYS[1] .. 'wait')";
+
+/// How long the replicas may take to connect to their primary, in milliseconds.
+const REPLICAS_WITHIN: u64 = 30_000;
+
+/// How the commands of one row are sent.
+enum Sender {
+    Benchmark(Load),
+    /// One client sends these commands at once, again and again. `redis-benchmark` cannot mix commands.
+    Pipeline(Vec<String>),
+}
 
 /// Returns the table. All clients are connected to the leader.
 pub(crate) fn beside_redis(plan: &Plan) -> String {
     if !is_installed() {
         return NOT_INSTALLED.to_owned();
     }
-    let oarlock = Nodes::start(System::Oarlock, 3, &plan.dir);
-    let redis = Nodes::start(System::Redis, 1, &plan.dir);
-    let addrs = [oarlock.addr(oarlock.leader()), redis.addr(0)];
-    let [hash, _] = addrs.each_ref().map(|addr| load_script(addr));
+    let shapes =
+        [(System::Redis, 1), (System::Oarlock, 1), (System::Redis, 3), (System::Oarlock, 3)];
+    let systems = shapes.map(|(system, size)| Nodes::start(system, size, &plan.dir));
+    let addrs = systems
+        .each_ref()
+        .map(|it| it.addr(if it.system == System::Redis { 0 } else { it.leader() }));
+    let replicas = redis::cmd("WAIT").arg(2).arg(REPLICAS_WITHIN).query(&mut connect(&addrs[2]));
+    assert_eq!(replicas.ok(), Some(2), "the replicas are connected");
+    let [hash, ..] = addrs.each_ref().map(|addr| load_script(addr));
 
-    let versions = [System::Oarlock, System::Redis].map(|it| it.version().unwrap_or_default());
+    let [ours, theirs] =
+        [System::Oarlock, System::Redis].map(|it| it.version().unwrap_or_default());
+    let other = theirs.split(' ').next().unwrap_or_default();
     let mut table = format!(
-        "Versions: {}.\n\n| command | clients | pipeline | Oarlock, per second | Redis, per second | \
-         Oarlock ÷ Redis |\n|---|---|---|---|---|---|\n",
-        versions.join(", ")
+        "Versions: {ours}, {theirs}.\n\n| commands a second | one {other} | one node | {other} with two replicas | \
+         three nodes | one ÷ one | three ÷ three | three ÷ one {other} |\n|---|---|---|---|---|---|---|---|\n"
     );
-    for load in loads(&hash) {
-        let name = load.command.split(' ').next().unwrap_or_default();
-        let rates = compare(plan, [(&load, &addrs[0]), (&load, &addrs[1])]);
-        _ = writeln!(table, "| `{name}` | {} | {} | {rates} |", load.clients, load.depth);
+    for (name, sender) in rows(&hash) {
+        let round = |_| addrs.each_ref().map(|addr| sender.rate_at(addr, plan));
+        let rounds: Vec<[f64; 4]> = (0..turns::rounds(plan)).map(round).collect();
+        let rates =
+            [0, 1, 2, 3].map(|nth| grouped(median(rounds.iter().map(|it| it[nth]).collect())));
+        let ratio = |(ours, theirs): (usize, usize)| {
+            median(rounds.iter().map(|it| it[ours] / it[theirs]).collect())
+        };
+        let ratios = [(1, 0), (3, 2), (3, 0)].map(|pair| format!("{:.2}", ratio(pair)));
+        _ = writeln!(table, "| {name} | {} | {} |", rates.join(" | "), ratios.join(" | "));
     }
     table
 }
 
-/// The loads in their order: `RPOP` takes what `LPUSH` has left, and `GET` reads what `SET` wrote.
-fn loads(script_hash: &str) -> [Load; 9] {
+/// The rows in their order: `GET` reads what `SET` wrote.
+fn rows(script_hash: &str) -> Vec<(&'static str, Sender)> {
     let element = "e".repeat(64);
     let value = "v".repeat(256);
-    let single = |command: &str| Load::of_64_clients(command, 100_000);
-    let pipelined = |command, count| Load { command, numbers: 2000, clients: 16, depth: 64, count };
-    [
-        single(&format!("LPUSH list {element}")),
-        single("RPOP list"),
-        single(&format!("HSET hash field:__rand_int__ {element}")),
-        single("SADD set member:__rand_int__"),
-        single("ZADD sorted __rand_int__ member:__rand_int__"),
-        single(&format!("XADD stream * field {element}")),
-        Load::of_64_clients(&format!("EVALSHA {script_hash} 1 lock:__rand_int__ owner"), 1000),
-        pipelined(format!("SET key:__rand_int__ {value}"), 400_000),
-        pipelined("GET key:__rand_int__".to_owned(), 1_000_000),
+    let set = &format!("SET key:__rand_int__ {value}");
+    let get = "GET key:__rand_int__";
+    let by = |command: &str, clients, depth, count| {
+        Sender::Benchmark(Load {
+            command: command.to_owned(),
+            numbers: 100_000,
+            clients,
+            depth,
+            count,
+        })
+    };
+    let single = |command: &str| by(command, 64, 1, 40_000);
+    let transaction = |n| {
+        ["MULTI".to_owned(), format!("INCR n{n}"), format!("EXPIRE n{n} 60"), "EXEC".to_owned()]
+    };
+    let pair = |n| [format!("SET m{n} {value}"), format!("GET m{n}")];
+    vec![
+        ("`SET` in pipelines", by(set, 16, 64, 200_000)),
+        ("`GET` in pipelines", by(get, 16, 64, 600_000)),
+        ("`SET`", single(set)),
+        ("`GET`", single(get)),
+        ("`LPUSH`", single(&format!("LPUSH list {element}"))),
+        ("`HSET`", single(&format!("HSET hash field:__rand_int__ {element}"))),
+        ("`ZADD`", single("ZADD sorted __rand_int__ member:__rand_int__")),
+        ("`XADD`", single(&format!("XADD stream * field {element}"))),
+        ("a job's script", by(&format!("EVALSHA {script_hash} 1 queue {value}"), 64, 1, 15_000)),
+        ("one client: `SET`", by(set, 1, 1, 2000)),
+        ("one client: `GET`", by(get, 1, 1, 5000)),
+        (
+            "one client: 50 transactions at once",
+            Sender::Pipeline((0..50).flat_map(transaction).collect()),
+        ),
+        (
+            "one client: 100 `SET` and `GET` at once",
+            Sender::Pipeline((0..100).flat_map(pair).collect()),
+        ),
     ]
+}
+
+impl Sender {
+    /// Runs one turn at `addr`, and returns the commands per second. Panics at an error reply.
+    fn rate_at(&self, addr: &str, plan: &Plan) -> f64 {
+        let commands = match self {
+            Self::Benchmark(load) => return load.rate_at(addr, plan),
+            Self::Pipeline(commands) => commands,
+        };
+        let encode = |line: &str| {
+            redis::Cmd::new().arg(line.split(' ').collect::<Vec<_>>()).get_packed_command()
+        };
+        let request: Vec<u8> =
+            commands.iter().map(String::as_str).chain(["PING"]).flat_map(encode).collect();
+        let stream = TcpStream::connect(addr).expect("the server listens");
+        let mut lines =
+            BufReader::new(&stream).lines().map(|line| line.expect("the server replies"));
+
+        let began = Instant::now();
+        let mut sent = 0;
+        while began.elapsed().as_secs_f64() < plan.seconds {
+            (&stream).write_all(&request).expect("the server reads");
+            let end = lines.find(|line| line == "+PONG" || line.starts_with('-'));
+            assert_eq!(end.as_deref(), Some("+PONG"), "a pipeline failed at {addr}");
+            sent += commands.len() as u32;
+        }
+        f64::from(sent) / began.elapsed().as_secs_f64()
+    }
 }
 
 /// Loads the script at `addr`, and returns its hash.
 fn load_script(addr: &str) -> String {
-    let hash = redis::cmd("SCRIPT").arg("LOAD").arg(LOCK_SCRIPT).query(&mut connect(addr));
+    let hash = redis::cmd("SCRIPT").arg("LOAD").arg(JOB_SCRIPT).query(&mut connect(addr));
     hash.expect("the script compiles")
 }

@@ -40,7 +40,7 @@ impl Load {
     }
 
     /// Runs one turn at `addr`, and returns the commands per second. Panics at an error reply.
-    fn rate_at(&self, addr: &str, plan: &Plan) -> f64 {
+    pub(super) fn rate_at(&self, addr: &str, plan: &Plan) -> f64 {
         let (host, port) = addr.split_once(':').expect("an address has a port");
         let count = if plan.is_test { self.count / TEST_DIVISOR } else { self.count };
         let mut command = Command::new("redis-benchmark");
