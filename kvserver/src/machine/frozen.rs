@@ -47,3 +47,6 @@ impl Frozen for FrozenKv {
         self.tables.next_merge(parts, busy, self.whole_bytes)
     }
 }
+
+#[cfg(test)]
+mod tests;

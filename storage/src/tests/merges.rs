@@ -112,3 +112,20 @@ fn damage_to_a_listed_file_is_made_up_for_or_named() {
         }
     }
 }
+
+#[test]
+fn the_offsets_of_the_fifth_format_hold() {
+    let fs = SimFs::new();
+    run(&fs, &history(9)[..=4]);
+    let merged = fs.content("snapshot-00000000000000000002-00000000000000000001-1.snap").unwrap();
+    let listing = fs.content(&snapshot::name(EntryId::new(4, 1))).unwrap();
+    let number = |file: &[u8], at: usize| u32::from_le_bytes(file[at..at + 4].try_into().unwrap());
+
+    assert_eq!([12, 72, 76].map(|at| number(&merged, at)), [5, 1, 0]);
+    assert_eq!([12, 72, 76].map(|at| number(&listing, at)), [5, 0, 2]);
+    let checksum = number(&merged, merged.len() - 56);
+    assert_eq!(
+        [80, 88, 96, 104, 108, 112].map(|at| number(&listing, at)),
+        [2, 1, 9, checksum, 1, 3]
+    );
+}
