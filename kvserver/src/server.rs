@@ -38,7 +38,7 @@ pub struct KvOptions {
     /// The options of the node's Raft peer.
     pub raft: Options,
     /// The node takes a snapshot when the log after the last snapshot is larger than this, and
-    /// larger than half of that snapshot. With `None` it never takes one. The labs call this
+    /// larger than four times that snapshot (less on a nearly full disk). With `None` it never takes one. The labs call this
     /// `maxraftstate`. Default: 8 MiB.
     pub snapshot_log_bytes: Option<u64>,
     /// See [`ReplicatedOptions::snapshot_log_bytes_max`]. Default: 512 MiB.

@@ -62,8 +62,8 @@ pub struct Config {
     pub placement: PlacementOptions,
     /// The length of a log segment, within [`SEGMENT_BYTES`](Self::SEGMENT_BYTES). Default: 16 MiB.
     pub segment_bytes: u64,
-    /// A snapshot is due when the log since the last one is longer than this, and longer than half of that
-    /// snapshot. It is within [`SNAPSHOT_LOG_BYTES`](Self::SNAPSHOT_LOG_BYTES). Default: 8 MiB.
+    /// A snapshot is due when the log since the last one is longer than this, and longer than four times that
+    /// snapshot (less on a nearly full disk). It is within [`SNAPSHOT_LOG_BYTES`](Self::SNAPSHOT_LOG_BYTES). Default: 8 MiB.
     pub snapshot_log_bytes: u64,
     /// The time from one comparison of a group's replicas to the next, which is a second or more. That of
     /// the group's leader counts. With `None` they are compared only on request. Default: 5 minutes.

@@ -80,7 +80,7 @@ pub(crate) struct Args {
           value_parser = clap::value_parser!(u64).range(Config::SEGMENT_BYTES))]
     segment_bytes: u64,
     /// Take a snapshot when the log since the last snapshot is longer than this, and longer than
-    /// half of that snapshot. A lower value saves memory and shortens restarts, but writes more to
+    /// four times that snapshot (less on a nearly full disk). A lower value saves memory and shortens restarts, but writes more to
     /// the disk.
     #[arg(long, value_name = "BYTES", default_value_t = Config::SNAPSHOT_LOG_BYTES_DEFAULT,
           value_parser = clap::value_parser!(u64).range(*Config::SNAPSHOT_LOG_BYTES.start()..))]
