@@ -31,8 +31,9 @@ const UNMERGED_COPIES_MAX: u64 = 3;
 /// parts stay on the disk for two more snapshots, for which larger parts would leave no room.
 const WHOLE_PER_NEW_BYTE_MIN: u64 = 5;
 
-/// A part is merged once the newer ones are this many times as long.
-const NEWER_PER_MERGED_BYTE: u64 = 2;
+/// A part is merged once the newer ones have this percentage of its length. With more, a search looks into
+/// more parts; with less, a record is written more often.
+const OUTGROWN_PERCENT: u64 = 150;
 
 /// Decides how many of the last snapshot's parts the next snapshot keeps.
 ///
@@ -72,7 +73,7 @@ pub(crate) fn first_merged(parts: &[PartSize], busy: Range<usize>, whole: u64) -
     } else {
         let free = busy.end..parts.len();
         let is_outgrown =
-            |nth: &usize| parts[*nth].bytes * NEWER_PER_MERGED_BYTE <= bytes_from(nth + 1);
+            |nth: &usize| parts[*nth].bytes * OUTGROWN_PERCENT / 100 <= bytes_from(nth + 1);
         let newer_half = (free.len() >= MANY_SECTIONS).then_some(free.end - free.len() / 2);
         free.into_iter().find(is_outgrown).or(newer_half)?
     };

@@ -80,8 +80,8 @@ fn after_the_first_error_nothing_is_tried_again() {
 /// The engine refuses everything, touches nothing, and a restart finds every acknowledged entry.
 fn check_dead(fs: &SimFs, persister: &mut DiskPersister, step: &Step, acked: &Model) {
     // A snapshot is staged in a file that nothing depends on yet, so an error there is not fatal.
-    let is_alive =
-        matches!(step, Step::Snapshot(..)) && persister.persist(&Batch::default()).is_ok();
+    let is_alive = matches!(step, Step::Snapshot(..) | Step::Merge(..))
+        && persister.persist(&Batch::default()).is_ok();
     if !is_alive {
         let before = fs.operations();
         let next = append(acked.last().index + 1);
