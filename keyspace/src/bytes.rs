@@ -139,6 +139,17 @@ fn part_of(entry: &Payload, at: u32, len: u32) -> &[u8] {
     &entry[at as usize..][..len as usize]
 }
 
+/// Reads a byte of each cache line in the first KiB of `bytes`, so that the processor fetches these lines
+/// together. A walk from one length to the next would wait for each line in turn.
+#[inline]
+pub(crate) fn warm(bytes: &[u8]) {
+    const LINE_BYTES: usize = 64;
+    const LINES: usize = 16;
+    std::hint::black_box(
+        bytes.iter().step_by(LINE_BYTES).take(LINES).fold(0, |all, byte| all | byte),
+    );
+}
+
 impl Default for Bytes {
     fn default() -> Self {
         [].as_slice().into()

@@ -171,6 +171,7 @@ pub(super) fn heap_bytes_of(write: &Write) -> u64 {
     write.as_ref().map_or(0, |value| value.bytes.heap_bytes())
 }
 
+#[inline]
 fn record<'a>((key, write): (&'a Key, &'a Write)) -> Record<'a> {
     Record { key: key.borrowed(), value: write.as_ref().map(Value::borrowed) }
 }

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 
 use smallvec::SmallVec;
 
+use crate::bytes::warm;
 use crate::collection::chunks::Chunks;
 use crate::collection::node::{Elements, Located, SEPARATOR_BYTES_MAX, element_at};
 use crate::level::prices::Work;
@@ -179,6 +180,7 @@ impl<'s> Root<'s> {
 
     /// The first element of a leaf whose key is not below `key`, and how many elements come before it.
     fn first_element_from(self, key: &[u8]) -> (usize, Option<Located<'s>>) {
+        warm(self.node);
         let mut elements = Elements::of(self.node).enumerate();
         match elements.find(|(_, located)| compare(located.element.key, key).is_ge()) {
             Some((passed, located)) => (passed, Some(located)),

@@ -12,6 +12,7 @@ use super::filter;
 use super::layout::{Block, Layout, TRAILER_NUMBERS};
 use super::record::{INTACT, RawRecord, claimed_len, encode_up_to_value};
 use super::writer::BLOCK_BYTES;
+use crate::bytes::warm;
 use crate::key::{CHUNKS, DELIVERIES, KeyRef, Record, SCRIPTS, has_space, space_last, space_of};
 use crate::operation::KEY_BYTES_MAX;
 use crate::size_limits::SizeLimits;
@@ -119,6 +120,7 @@ impl Section {
         }
 
         let mut rest = &self.part[self.start_of(block, position)..block.records.end];
+        warm(rest);
         iter::from_fn(|| take_intact(&mut rest))
             .skip_while(|raw| raw.position < position)
             .take_while(|raw| raw.position == position)
