@@ -132,6 +132,7 @@ impl Batches {
             group => group,
         };
         let lane = queue.lanes.entry(group).or_default();
+        lane.is_divided = group == Destination::SeveralGroups;
         lane.ops += request.ops.len();
         let next_is_expected = forecast.next_is_expected;
         lane.waiting.push_back(Waiting { token, request, next_is_expected, since: now });
@@ -226,6 +227,8 @@ struct CommandQueue {
 /// Commands that may share a request.
 #[derive(Default)]
 struct Lane {
+    /// Whether each of its requests is divided among several groups.
+    is_divided: bool,
     /// Oldest first.
     waiting: VecDeque<Waiting>,
     /// The number of their operations.
@@ -258,7 +261,8 @@ struct DueRequest {
 impl Lane {
     /// Whether the waiting commands are worth a request, whichever clients are still expected.
     fn has_enough(&self) -> bool {
-        self.waiting.len() >= ENOUGH_CLIENTS || self.ops >= ENOUGH_COMMANDS
+        let enough_commands = if self.is_divided { COMMANDS_MAX } else { ENOUGH_COMMANDS };
+        self.waiting.len() >= ENOUGH_CLIENTS || self.ops >= enough_commands
     }
 }
 
