@@ -112,13 +112,6 @@ impl Rules {
                 if peer == me { latest } else { progress.get(&peer).map_or(0, |p| p.round_acked) };
             if self.counts_in_majority(peer) { acked } else { 0 }
         });
-        if confirmed > self.reads.confirmed_round
-            && let Role::Leader { progress } = &mut self.role
-        {
-            for follower in progress.values_mut() {
-                follower.is_spare = follower.round_acked < confirmed;
-            }
-        }
         self.wake.committed |= self.reads.confirm(confirmed);
     }
 

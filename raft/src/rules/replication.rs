@@ -147,9 +147,7 @@ impl Rules {
         if let Role::Leader { progress } = &self.role
             && let Some(follower) = progress.get(&peer)
         {
-            self.wake.entries_to_send |= follower.has_news(&view)
-                || follower.wants_round(&view)
-                || self.transfers_leadership();
+            self.wake.entries_to_send |= follower.has_news(&view) || self.transfers_leadership();
         }
         self.step_down_if_disk_is_full(now);
     }
@@ -449,7 +447,6 @@ impl Rules {
             commit_index: self.commit_index,
             is_instant: self.group_commit.is_instant,
             applied_index: self.applied.index,
-            confirmed_round: self.reads.confirmed_round,
             read_round: self.reads.latest_round,
             round_after: self.reads.round_after(now),
             heartbeat_interval: self.options.heartbeat_interval,

@@ -94,27 +94,3 @@ fn a_result_that_was_read_first_needs_the_read_index_and_a_later_round_of_the_sa
     rules.advance_to_term(rules.current_term + 1, now);
     assert_eq!(rules.is_confirmed(late), Some(false));
 }
-
-#[test]
-fn a_spare_follower_is_asked_only_when_the_others_are_late() {
-    const SPARE: PeerId = PeerId(2);
-    let (mut rules, now) = leader_of(3);
-    commit(&mut rules, now);
-    rules.begin_read(now).unwrap();
-    for peer in [OTHER, SPARE] {
-        while let Some(sent) = send(&mut rules, peer, now) {
-            answer(&mut rules, peer, &sent, now);
-        }
-    }
-
-    let read = rules.begin_read(now).unwrap();
-    assert!(send(&mut rules, OTHER, now).is_some() && send(&mut rules, SPARE, now).is_none());
-    let later = rules.next_send(SPARE, now).unwrap();
-    assert_eq!((later - now).as_millis(), 1);
-    let sent = send(&mut rules, SPARE, later).expect("the other has not answered");
-    answer(&mut rules, SPARE, &sent, later);
-    assert_eq!(served(&mut rules, later), Some(read));
-
-    rules.begin_read(later).unwrap();
-    assert!(send(&mut rules, SPARE, later).is_some(), "it is spare no more");
-}

@@ -12,9 +12,6 @@ use crate::types::{Entry, EntryId, Index, PeerId, Snapshot};
 /// follower gets the newest snapshot instead, so that the leader need not keep the older one.
 const TRANSFER_RESUMABLE_FOR: Duration = Duration::from_secs(10);
 
-/// A spare follower is asked to confirm reads only if the others have not done so within this time.
-const SPARE_DELAY: Duration = Duration::from_millis(1);
-
 /// A leader whose writes are instant holds entries back for this long at most, and only so many.
 const INSTANT_HOLD_MAX: Duration = Duration::from_millis(2);
 const INSTANT_HELD_MAX: Index = 200;
@@ -50,8 +47,6 @@ pub(crate) struct LeaderView {
     pub(crate) commit_index: Index,
     /// The latest round of read confirmations.
     pub(crate) read_round: u64,
-    /// The latest round that a majority has confirmed.
-    pub(crate) confirmed_round: u64,
     /// No message is sent only to confirm reads before this moment.
     pub(crate) round_after: Instant,
     pub(crate) heartbeat_interval: Duration,
@@ -130,8 +125,6 @@ pub(crate) struct Progress {
     round_sent: u64,
     /// The latest round that the follower has acknowledged.
     pub(crate) round_acked: u64,
-    /// Whether the last round was confirmed without this follower.
-    pub(crate) is_spare: bool,
     /// Whether the follower's disk has room, according to its last reply.
     pub(crate) room: Option<bool>,
 }
@@ -158,7 +151,6 @@ impl Progress {
             news_after: now,
             round_sent: 0,
             round_acked: 0,
-            is_spare: false,
             room: None,
         }
     }
@@ -236,7 +228,7 @@ impl Progress {
         let held = pending && self.gathers_until(view).is_some();
         let entries = pending && !held && !self.is_window_full(view) && !self.is_held_back(view);
         let commit = self.has_commit_news(view) && self.in_flight == 0 && !held;
-        let round = self.wants_round(view) && view.now >= self.round_due(view);
+        let round = self.wants_round(view) && view.now >= view.round_after;
         entries || commit || round || !matches!(self.mode, ReplicationMode::Replicate)
     }
 
@@ -251,20 +243,8 @@ impl Progress {
 
     /// Whether the follower has yet to confirm the latest read round, and no earlier round is in
     /// flight.
-    pub(crate) fn wants_round(&self, view: &LeaderView) -> bool {
-        self.round_sent.max(view.confirmed_round) < view.read_round
-            && self.round_sent == self.round_acked
-    }
-
-    /// The earliest moment to send this follower a message only for the latest read round.
-    fn round_due(&self, view: &LeaderView) -> Instant {
-        // Each new round would put off the earlier ones.
-        let is_only_round = view.read_round == view.confirmed_round + 1;
-        if self.is_spare && is_only_round {
-            view.round_after + SPARE_DELAY
-        } else {
-            view.round_after
-        }
+    fn wants_round(&self, view: &LeaderView) -> bool {
+        self.round_sent < view.read_round && self.round_sent == self.round_acked
     }
 
     /// Whether the new commit index needs a message of its own. It normally travels with the next
@@ -302,7 +282,7 @@ impl Progress {
         // The entries in flight may be committed by then. A later commit wakes the thread itself.
         let news_at = Some(self.news_after)
             .filter(|&news_at| view.now < news_at && self.commit_sent + 1 < self.next_index);
-        let round_at = Some(self.round_due(view))
+        let round_at = Some(view.round_after)
             .filter(|&round_at| view.now < round_at && self.wants_round(view));
         let earliest =
             [inquire_at, lost_at, retry_at, batch_at, news_at, round_at].into_iter().flatten();

@@ -14,7 +14,6 @@ fn leader_view(now: Instant) -> LeaderView {
         commit_index: 0,
         is_instant: false,
         applied_index: 0,
-        confirmed_round: 0,
         read_round: 0,
         round_after: now,
         heartbeat_interval: Duration::from_millis(50),
