@@ -87,7 +87,9 @@ pub struct KvMachine {
     compaction: Option<Policy>,
     /// Whether the next snapshot that is published is the one that was frozen last.
     has_frozen: bool,
-    /// The size of the records at the last snapshot.
+    /// The size of the records when they were last frozen.
+    frozen_record_bytes: u64,
+    /// The same for the last snapshot that was published.
     saved_record_bytes: u64,
     gauges: Arc<Gauges>,
     pub(crate) key_counts: Arc<Mutex<KeyCounts>>,
@@ -120,6 +122,7 @@ impl KvMachine {
             extension: Vec::new(),
             compaction: None,
             has_frozen: false,
+            frozen_record_bytes: 0,
             saved_record_bytes: 0,
             gauges: Arc::default(),
             key_counts: Arc::default(),
@@ -426,7 +429,7 @@ impl KvMachine {
         self.has_frozen = true;
 
         let totals = self.keyspace.tree.totals();
-        self.saved_record_bytes = totals.record_bytes();
+        self.frozen_record_bytes = totals.record_bytes();
         FrozenKv {
             head: Head::new(&self.sessions, &self.keyspace, &self.current_extension()),
             len_hint: sessions_bytes + tables.len_to_write(&totals),
@@ -441,7 +444,11 @@ impl KvMachine {
     ///
     /// Returns the memory that held the frozen state. Freeing it may take long.
     pub fn rebase(&mut self, snapshot: &Snapshot) -> Option<Box<dyn Send>> {
-        mem::take(&mut self.has_frozen).then(|| self.keyspace.tree.rebase_on(snapshot))
+        if !mem::take(&mut self.has_frozen) {
+            return None;
+        }
+        self.saved_record_bytes = self.frozen_record_bytes;
+        Some(self.keyspace.tree.rebase_on(snapshot))
     }
 
     /// Tells the listeners of the changes, updates the gauges, and reports a change of the timing.

@@ -1,9 +1,12 @@
 //! A real peer merges the parts of its snapshot while it takes further ones, and is killed meanwhile.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use oarlock_raft::{PeerId, Peers, Replicated, ReplicatedOptions};
+use oarlock_raft::{
+    PeerId, Peers, Replicated, ReplicatedOptions, Room, Snapshot, SnapshotMeta, StateMachine,
+};
 use oarlock_storage::{DiskOptions, DiskPersister};
 
 use crate::{ClientId, KvMachine, Level, Op, Request};
@@ -75,5 +78,26 @@ fn parts_are_merged_in_the_background_from_level_three_on() {
         let has_merged = files.iter().any(|name| name.matches('-').count() == 3);
         assert_eq!(has_merged, level == Level::THREE, "{files:?}");
         assert!(files.len() <= 20, "{files:?}");
+    }
+}
+
+#[test]
+fn a_large_state_is_rewritten_at_once_only_after_half_of_it_is_deleted() {
+    let mut machine = KvMachine::default();
+    machine.apply_at(1, Request::raise_level(Level::THREE)).unwrap();
+    let key = |nth: u8| [nth].as_slice().into();
+    for nth in 0..45 {
+        machine.execute_at(2, &[Op::Put { key: key(nth), value: vec![nth; 4_000_000].into() }]);
+    }
+    let mut content = Vec::new();
+    machine.freeze(None, Room::Enough).unwrap().write_to(&mut content).unwrap();
+    let snapshot = Snapshot::new(SnapshotMeta::default(), Arc::new(content));
+    machine.published(&snapshot);
+
+    // None of these snapshots is published, as if each had failed.
+    for (deleted, kept_parts) in [(20, 1), (25, 0), (25, 0)] {
+        machine.execute_at(3, &[Op::Del { keys: (0..deleted).map(key).collect() }]);
+        let frozen = machine.freeze(Some(&snapshot), Room::Enough).unwrap();
+        assert_eq!(frozen.below().len(), kept_parts, "{deleted} are deleted");
     }
 }
