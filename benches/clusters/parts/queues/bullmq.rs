@@ -26,8 +26,9 @@ pub(crate) fn beside_redis(plan: &Plan) -> String {
     let addrs = [oarlock.addr(oarlock.leader()), redis.addr(0)];
     let jobs = if plan.is_test { TEST_JOBS } else { JOBS };
     let rates = compare(plan, addrs, |addr| rate_at(addr, jobs));
+    let other = System::Redis.version().unwrap_or_default();
     format!(
-        "| Oarlock, jobs per second | Redis, jobs per second | Oarlock ÷ Redis |\n|---|---|---|\n\
+        "| three nodes, jobs per second | one {other} | ratio |\n|---|---|---|\n\
          | {rates} |\n"
     )
 }

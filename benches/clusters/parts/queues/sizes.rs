@@ -67,8 +67,9 @@ pub(crate) fn small_and_large(plan: &Plan) -> String {
         "| type | command | {small} elements, per second | {large} elements, per second | \
          times as long |\n|---|---|---|---|---|\n"
     );
+    let other = System::Redis.version().unwrap_or_default();
     let mut sizes = format!(
-        "| {large} elements | snapshot, MiB | Redis's memory, MiB | snapshot ÷ memory |\n\
+        "| {large} elements | snapshot, MiB | memory of {other}, MiB | snapshot ÷ memory |\n\
          |---|---|---|---|\n"
     );
 
