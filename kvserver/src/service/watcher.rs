@@ -64,7 +64,9 @@ pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, request_timeout:
             Some(_) => watcher.on_leader(seen),
             None => watcher.on_no_leader(had_leader),
         }
-        let stall = seen.1.and_then(|_| node.replicated.raft().stall());
+        // No node falls out of step while there is no leader, but none gets back in step by that.
+        let may_stall = seen.1.is_some() || !node.is_in_step.load(Ordering::Acquire);
+        let stall = node.replicated.raft().stall().filter(|_| may_stall);
         let stall = stall.filter(|stall| stall.duration >= STALL_MAX);
         watcher.judge_step(stall, node.replicated.is_quarantined());
         watcher.keep_up(Instant::now());
