@@ -50,6 +50,7 @@ pub mod simulation;
 mod tests;
 mod trace;
 mod types;
+mod writer;
 
 pub use change::{CatchingUp, Change, ChangeError, ChangeState};
 pub use cluster::{Cluster, Connect, Peers};

@@ -36,13 +36,14 @@ use crate::peer::Shared;
 use crate::peer::applier::{Sink, applier_thread};
 use crate::peer::counters::Counters;
 use crate::peer::election::election_thread;
-use crate::peer::log_writer::{LogWriter, log_writer_thread};
+use crate::peer::log_writer::log_writer_thread;
 use crate::peer::members::Members;
 use crate::peer::replication::replication_thread;
 use crate::peer::threads::{APPLIER, spawn};
 use crate::peer_header::PeerHeader;
 use crate::rules::{HealthIssue, Role, Rules};
 use crate::types::{Index, PeerId, Term};
+use crate::writer::LogWriter;
 
 /// The result of [`Raft::start`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,11 +4,8 @@
 //! thread goes to sleep instead, the replication thread does it.
 
 use crate::error::ReadError;
-use crate::peer::{Shared, State};
+use crate::peer::{Confirmed, Shared, State};
 use crate::types::Index;
-
-/// The callback that is told whether its result is linearizable.
-pub(crate) type Confirmed = Box<dyn FnOnce(Result<(), ReadError>) + Send>;
 
 impl Shared {
     /// Confirms a `result` that was just read from the state at `applied`, and passes it to `done`. Returns

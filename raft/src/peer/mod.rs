@@ -20,7 +20,7 @@
 
 pub(crate) mod applier;
 mod change_log;
-pub(crate) mod confirmations;
+mod confirmations;
 pub(crate) mod counters;
 pub(crate) mod election;
 pub(crate) mod jobs;
@@ -47,7 +47,7 @@ use oarlock_sync::stages::{self, Stage};
 use oarlock_sync::threads::{LossHandler, LostThread, Panic, Thread, ThreadSupervisor};
 use oarlock_sync::{Condvar, Mutex, MutexGuard};
 
-use crate::error::Stopped;
+use crate::error::{ReadError, Stopped};
 use crate::mutation::{AfterDurable, Seq, Until};
 use crate::peer::counters::Counters;
 use crate::peer::jobs::{Job, TakenView};
@@ -55,8 +55,10 @@ use crate::peer::senders::PeerSenders;
 use crate::peer_header::PeerHeader;
 use crate::rules::{Confirmation, Due, Persisted, Rules, WriteReport};
 use crate::types::Snapshot;
-use confirmations::Confirmed;
-use log_writer::LogWriter;
+use crate::writer::LogWriter;
+
+/// The callback that is told whether the result of a short read is linearizable.
+type Confirmed = Box<dyn FnOnce(Result<(), ReadError>) + Send>;
 
 /// Everything that the peer's mutex guards.
 struct State {

@@ -27,13 +27,13 @@ use crate::message::RequestVoteArgs;
 use crate::mutation::{AfterDurable, WriteWork};
 use crate::options::Options;
 use crate::peer::jobs::FrozenState;
-use crate::peer::log_writer::LogWriter;
 use crate::peer::merges::Merges;
 use crate::replicated::applied_state::{AppliedState, SubmitDone, Waiting};
 use crate::replicated::state_machine::StateMachine;
 use crate::replicated::submit::start;
 use crate::rules::{Persisted, Rules, SentAppend, SentChunk};
 use crate::types::{Entry, EntryId, EntryKind, Index, PeerId, Term};
+use crate::writer::LogWriter;
 use work::{Sleeping, Thread};
 
 /// An action that the peer's owner must carry out after a step.
