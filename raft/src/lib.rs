@@ -4,6 +4,7 @@
 //! - `replicated`: replicates a state machine of your own, with `submit` and `read`.
 //! - `raft`: the labs' interface: `make`, `start`, `get_state`, `snapshot`.
 //! - `peer`: the mutex around the rules, its condition variables, and a file for each thread.
+//! - `writer`: takes the changes that the rules have queued to the storage.
 //! - `rules`: the protocol itself (Figure 2 of the paper and its extensions), as plain methods on
 //!   plain state.
 //! - `log`, `mutation`, `message`, `configuration`, `change`, `comparison`, `digest`: the types that

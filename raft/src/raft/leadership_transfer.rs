@@ -1,11 +1,11 @@
 //! The public side of a leadership transfer: start it, and wait until another peer leads.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::error::{Stopped, leader_is};
 use crate::raft::Raft;
 use crate::rules::{Due, Rules};
-use crate::types::PeerId;
+use crate::types::{PeerId, Term};
 
 /// Why a leadership transfer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -67,25 +67,43 @@ impl Raft {
     ) -> Result<PeerId, LeadershipTransferError> {
         let shared = self.shared();
         let deadline = oarlock_sync::deadline_in(timeout);
-        let begun = shared.wait_for_members(deadline, |rules, now| {
+        let (mut term, mut successor) = self.begin_transfer(chosen, deadline)?;
+        let leader = shared.take(&shared.leader, |rules, now| {
+            if !rules.is_leader() {
+                return Due::by(deadline, now, rules.leader());
+            }
+            if rules.current_term() > term && now < deadline {
+                // The successor has lost its election, as after a slow sync, and this peer has won the next.
+                let Some(next) = rules.begin_leadership_transfer(chosen, deadline, now) else {
+                    return Due::At(deadline.min(now + rules.election_timeout_max()));
+                };
+                (term, successor) = (rules.current_term(), next);
+            }
+            // The rules end a transfer that is declined, or has timed out.
+            if rules.transfers_leadership() { Due::by(deadline, now, None) } else { Due::Now(None) }
+        })?;
+        shared.step(Rules::expire_leadership_transfer)?;
+        leader.ok_or(LeadershipTransferError::TimedOut { successor })
+    }
+
+    /// Returns the term in which the transfer has begun, and the successor.
+    fn begin_transfer(
+        &self,
+        chosen: Option<PeerId>,
+        deadline: Instant,
+    ) -> Result<(Term, PeerId), LeadershipTransferError> {
+        let begun = self.shared().wait_for_members(deadline, |rules, now| {
             if !rules.is_leader() {
                 return Some(Err(LeadershipTransferError::NotLeader { leader: rules.leader() }));
             }
             let may_become_ready =
                 chosen.is_some_and(|chosen| rules.configuration().is_voter(chosen));
             match rules.begin_leadership_transfer(chosen, deadline, now) {
-                Some(successor) => Some(Ok(successor)),
+                Some(successor) => Some(Ok((rules.current_term(), successor))),
                 None if may_become_ready => None,
                 None => Some(Err(LeadershipTransferError::NoSuccessor)),
             }
         })?;
-        let successor = begun.unwrap_or(Err(LeadershipTransferError::NoSuccessor))?;
-        let leader = shared.take(&shared.leader, |rules, now| match rules.leader() {
-            // The rules have timed the transfer out just before this call's own deadline.
-            Some(_) if rules.is_leader() && !rules.transfers_leadership() => Due::Now(None),
-            leader => Due::by(deadline, now, leader.filter(|_| !rules.is_leader())),
-        })?;
-        shared.step(Rules::expire_leadership_transfer)?;
-        leader.ok_or(LeadershipTransferError::TimedOut { successor })
+        begun.unwrap_or(Err(LeadershipTransferError::NoSuccessor))
     }
 }

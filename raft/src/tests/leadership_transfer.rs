@@ -1,6 +1,7 @@
 //! Leadership transfers between whole peers with their threads.
 
-use std::time::Duration;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use crate::tests::{Add, Cluster};
 use crate::{LeadershipTransferError, Options, PeerId};
@@ -58,6 +59,28 @@ fn a_leader_goes_on_leading_if_the_transfer_times_out() {
         cluster.listen(PeerId(id), service);
     }
     assert_eq!(first.submit(&Add(1)), Ok(2));
+}
+
+#[test]
+fn a_transfer_goes_on_if_the_successor_loses_its_election() {
+    let cluster = led_by_the_first();
+    let first = &cluster.peers[&PeerId(1)];
+    assert_eq!(first.submit(&Add(1)), Ok(1));
+    let (term, _) = first.raft().get_state();
+    let patience = Duration::from_secs(20);
+
+    // S2 replies to the leader, but its own requests for votes are lost.
+    cluster.cuts[&PeerId(2)].store(true, Ordering::SeqCst);
+    std::thread::scope(|scope| {
+        let transfer = scope.spawn(|| first.transfer_leadership_to(PeerId(2), patience));
+        let deadline = Instant::now() + patience;
+        while first.raft().get_state().0 < term + 2 {
+            assert!(Instant::now() < deadline, "S1 has not campaigned again");
+            std::thread::yield_now();
+        }
+        cluster.cuts[&PeerId(2)].store(false, Ordering::SeqCst);
+        assert_eq!(transfer.join().unwrap(), Ok(PeerId(2)));
+    });
 }
 
 #[test]
