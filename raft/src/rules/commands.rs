@@ -87,10 +87,9 @@ impl Rules {
     /// commands, only a short tail of the log remains, such as a new leader's no-op. A majority may
     /// need that tail, so it is sent and goes into the follower's reserve.
     pub(super) fn sent_without_room(&self) -> Index {
-        // Every step asks, and hardly any needs the answer.
-        if let Role::Leader { progress } = &self.role
-            && progress.values().all(|it| it.room != Some(false))
-        {
+        // Every step asks, at a follower too, and hardly any needs the search through the log.
+        let is_full = |follower: &Progress| follower.room == Some(false);
+        if !matches!(&self.role, Role::Leader { progress } if progress.values().any(is_full)) {
             return self.log.last().index + 1;
         }
         let bytes_max = if self.refusal().is_none() { 0 } else { FROM_RESERVE_BYTES_MAX };
