@@ -245,8 +245,11 @@ impl Conversation {
         login::confirm_by(answers, &mut self.state);
 
         let result = result.map_err(|error| {
-            let reply = in_flight::error_reply(error, takes_turn, &*self.front.store);
+            let mut reply = in_flight::error_reply(error, takes_turn, &*self.front.store);
             if is_retried_by_clients(error) {
+                if matches!(&sent, Sent::Pipeline(sent) if sent.has_executed_later_write()) {
+                    reply = in_flight::forbidding_a_repeat(&reply);
+                }
                 self.rejected = Some(RejectedPipeline::new(reply.clone(), self.parser.fed()));
             }
             reply

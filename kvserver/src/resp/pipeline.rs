@@ -254,6 +254,17 @@ impl SentPipeline {
         Unanswered { commands: self.transactions.replies_for(self.commands.len()), is_any_executed }
     }
 
+    /// Whether a write that follows a command in flight has been executed, by another group.
+    pub(super) fn has_executed_later_write(&self) -> bool {
+        let is_executed =
+            |early: &Option<Answer>| early.as_ref().is_some_and(|it| !it.is_postponed());
+        self.again
+            .ops
+            .iter()
+            .zip(&self.early)
+            .any(|(op, early)| is_executed(early) && !op.is_read())
+    }
+
     /// The commands of the request in flight, in the order of its operations.
     pub(super) fn commands_in_flight(&self) -> impl Iterator<Item = CommandId> {
         self.commands

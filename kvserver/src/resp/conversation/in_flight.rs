@@ -83,6 +83,15 @@ pub(super) fn error_reply(
     }
 }
 
+/// Replaces a `refusal` after which clients would repeat a pipeline that has partly been executed.
+pub(super) fn forbidding_a_repeat(refusal: &CommandError) -> CommandError {
+    let message = format!(
+        "another group has executed a write of this pipeline, so do not repeat all of it. This command \
+         was refused: {refusal}"
+    );
+    CommandError::with_code("UNKNOWNRESULT", message)
+}
+
 fn is_follower(store: &dyn Store) -> bool {
     let status = store.status();
     status.leader.is_some_and(|leader| leader != status.id)

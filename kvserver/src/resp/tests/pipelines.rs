@@ -169,15 +169,17 @@ fn only_postponed_commands_are_sent_again_and_replies_keep_their_order() {
 }
 
 #[test]
-fn a_refused_turn_fails_the_rest_of_the_pipeline_but_no_executed_command() {
-    let (replies, asked) = converse(
-        "INCR a\r\nINCR b\r\nINCR c\r\nPING\r\nINCR d\r\n",
-        [Ok(vec![NEEDS_TURN, Answer::Integer(2), DEFERRED]), Err(ExecuteError::Busy)],
-    );
-    let codes: Vec<_> = replies.lines().map(|line| line.split(' ').next().unwrap()).collect();
-    assert_eq!(codes, ["-TRYAGAIN", ":2", "-TRYAGAIN", "+PONG", "-TRYAGAIN"]);
-    assert!(replies.contains("long script"), "{replies}");
-    assert_eq!(asked.len(), 2);
+fn a_refused_turn_fails_the_rest_of_the_pipeline_and_invites_no_repeat_of_a_write() {
+    for (executed, code) in [("STRLEN", "-TRYAGAIN"), ("INCR", "-UNKNOWNRESULT")] {
+        let (replies, asked) = converse(
+            &format!("INCR a\r\n{executed} b\r\nINCR c\r\nPING\r\nINCR d\r\n"),
+            [Ok(vec![NEEDS_TURN, Answer::Integer(2), DEFERRED]), Err(ExecuteError::Busy)],
+        );
+        let codes: Vec<_> = replies.lines().map(|line| line.split(' ').next().unwrap()).collect();
+        assert_eq!(codes, [code, ":2", code, "+PONG", code]);
+        assert!(replies.contains("long script"), "{replies}");
+        assert_eq!(asked.len(), 2);
+    }
 }
 
 #[test]
@@ -202,7 +204,7 @@ fn a_transaction_that_another_group_has_executed_is_neither_repeated_nor_failed(
     let codes: Vec<_> = replies.lines().map(|line| line.split(' ').next().unwrap()).collect();
     assert_eq!(
         codes.join(" "),
-        "+OK +QUEUED +QUEUED -TRYAGAIN +OK +QUEUED +QUEUED *2 :3 :4 +OK +QUEUED -TRYAGAIN +OK +QUEUED"
+        "+OK +QUEUED +QUEUED -UNKNOWNRESULT +OK +QUEUED +QUEUED *2 :3 :4 +OK +QUEUED -UNKNOWNRESULT +OK +QUEUED"
     );
     assert_eq!(asked, [("abcde".into(), false), ("abe".into(), true)]);
 }
