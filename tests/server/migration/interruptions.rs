@@ -1,12 +1,17 @@
 //! An import of collections that go in pieces, while the tool and a node are killed.
 
 use std::fs;
-use std::process::Stdio;
+use std::io::{self, Read as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::process::{Command, Stdio};
+use std::thread;
 
+use crossbeam_channel::Receiver;
+use oarlock_processes::PATIENCE;
 use redis::Commands as _;
 
 use super::{import_at, outcome, query};
-use crate::processes::{Nodes, wait_for};
+use crate::processes::{Nodes, oarlock, wait_for};
 
 /// The list is long enough for six pieces.
 const ELEMENTS: u32 = 600;
@@ -28,6 +33,39 @@ fn file() -> Vec<u8> {
     file
 }
 
+/// An import that stalls in the middle of the list, so that a kill cannot come too early or too late. It reaches
+/// node `id` through a proxy, which passes on only the first two and a half pieces of each connection.
+fn stalling_import(nodes: &Nodes, id: usize) -> (Command, Receiver<()>) {
+    const PASSED_BYTES: u64 = 2_600_000;
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let proxy_addr = listener.local_addr().unwrap().to_string();
+    let node_addr = nodes.client_addr(id);
+    let (stall, stalled) = crossbeam_channel::unbounded();
+    thread::spawn(move || {
+        for tool in listener.incoming().map(Result::unwrap) {
+            let Ok(node) = TcpStream::connect(&node_addr) else { return };
+            let (to_tool, from_node) = (tool.try_clone().unwrap(), node.try_clone().unwrap());
+            thread::spawn(move || {
+                _ = io::copy(&mut &from_node, &mut &to_tool);
+                _ = to_tool.shutdown(Shutdown::Both);
+            });
+            let stall = stall.clone();
+            thread::spawn(move || {
+                if io::copy(&mut (&tool).take(PASSED_BYTES), &mut &node).ok() == Some(PASSED_BYTES)
+                {
+                    _ = stall.send(());
+                }
+                _ = io::copy(&mut &tool, &mut io::sink());
+                _ = node.shutdown(Shutdown::Write);
+            });
+        }
+    });
+
+    let mut import = oarlock(["import", "--addr", &proxy_addr, "large.rdb"]);
+    import.current_dir(nodes.path());
+    (import, stalled)
+}
+
 #[test]
 fn an_import_goes_on_after_kills_and_doubles_no_element() {
     let mut nodes = Nodes::start();
@@ -35,20 +73,19 @@ fn an_import_goes_on_after_kills_and_doubles_no_element() {
     let mut redis = nodes.redis(leader % 3 + 1);
     query::<()>(&mut redis, "CONFIG SET proto-max-bulk-len 4mb");
     fs::write(nodes.path().join("large.rdb"), file()).unwrap();
-    let mut wait_for_len = |is_right: &dyn Fn(u32) -> bool| {
-        wait_for("the list", || redis.llen("list").ok().filter(|len| is_right(*len)))
-    };
 
-    let mut first = import_at(&nodes, leader, "large.rdb").stdout(Stdio::null()).spawn().unwrap();
-    wait_for_len(&|len| len > 0);
+    let (mut first, stalled) = stalling_import(&nodes, leader);
+    let mut first = first.stdout(Stdio::null()).spawn().unwrap();
+    stalled.recv_timeout(PATIENCE).expect("the first import sends pieces");
+    let len: u32 = wait_for("the list", || redis.llen("list").ok().filter(|len| *len > 0));
     first.kill().unwrap();
     first.wait().unwrap();
-    let len_at_kill = wait_for_len(&|_| true);
+    assert!(len < ELEMENTS);
 
-    let mut second = import_at(&nodes, leader, "large.rdb");
-    let (code, said) = std::thread::scope(|scope| {
+    let (mut second, stalled) = stalling_import(&nodes, leader);
+    let (code, said) = thread::scope(|scope| {
         let second = scope.spawn(|| outcome(&mut second));
-        wait_for_len(&|len| len > len_at_kill + ELEMENTS / 6 || len == ELEMENTS);
+        stalled.recv_timeout(PATIENCE).expect("the second import sends pieces");
         nodes.kill(leader);
         second.join().unwrap()
     });
