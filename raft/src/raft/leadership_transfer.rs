@@ -7,6 +7,9 @@ use crate::raft::Raft;
 use crate::rules::{Due, Rules};
 use crate::types::{PeerId, Term};
 
+/// How many elections a successor may lose. Each leaves the cluster without a leader for an election time-out.
+const ELECTIONS_MAX: u32 = 4;
+
 /// Why a leadership transfer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeadershipTransferError {
@@ -67,17 +70,19 @@ impl Raft {
     ) -> Result<PeerId, LeadershipTransferError> {
         let shared = self.shared();
         let deadline = oarlock_sync::deadline_in(timeout);
-        let (mut term, mut successor) = self.begin_transfer(chosen, deadline)?;
+        let (mut term, successor) = self.begin_transfer(chosen, deadline)?;
+        let mut elections = 1;
         let leader = shared.take(&shared.leader, |rules, now| {
             if !rules.is_leader() {
                 return Due::by(deadline, now, rules.leader());
             }
-            if rules.current_term() > term && now < deadline {
-                // The successor has lost its election, as after a slow sync, and this peer has won the next.
-                let Some(next) = rules.begin_leadership_transfer(chosen, deadline, now) else {
-                    return Due::At(deadline.min(now + rules.election_timeout_max()));
-                };
-                (term, successor) = (rules.current_term(), next);
+            // The successor has lost its election, as after a slow sync, and this peer has won the next.
+            if rules.current_term() > term && now < deadline && elections < ELECTIONS_MAX {
+                if let Due::At(later) = rules.repeat_leadership_transfer(successor, deadline, now) {
+                    return Due::At(later);
+                }
+                term = rules.current_term();
+                elections += 1;
             }
             // The rules end a transfer that is declined, or has timed out.
             if rules.transfers_leadership() { Due::by(deadline, now, None) } else { Due::Now(None) }

@@ -58,6 +58,23 @@ impl Rules {
         Some(to)
     }
 
+    /// Begins a transfer of an earlier term again, or returns when to try that next. A new leader counts every
+    /// follower as heard, so `successor` must have replied in this term.
+    pub(crate) fn repeat_leadership_transfer(
+        &mut self,
+        successor: PeerId,
+        until: Instant,
+        now: Instant,
+    ) -> Due<()> {
+        if let Role::Leader { progress } = &self.role
+            && progress.get(&successor).is_some_and(|it| it.has_answered)
+            && self.begin_leadership_transfer(Some(successor), until, now).is_some()
+        {
+            return Due::Now(());
+        }
+        Due::At(until.min(now + self.options.heartbeat_interval))
+    }
+
     /// Whether a leadership transfer is under way.
     pub(crate) fn transfers_leadership(&self) -> bool {
         self.transfer.is_some()

@@ -76,11 +76,26 @@ fn a_transfer_goes_on_if_the_successor_loses_its_election() {
         let deadline = Instant::now() + patience;
         while first.raft().get_state().0 < term + 2 {
             assert!(Instant::now() < deadline, "S1 has not campaigned again");
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_millis(1));
         }
         cluster.cuts[&PeerId(2)].store(false, Ordering::SeqCst);
         assert_eq!(transfer.join().unwrap(), Ok(PeerId(2)));
     });
+}
+
+#[test]
+fn a_transfer_ends_early_if_the_successor_loses_every_election() {
+    let cluster = led_by_the_first();
+    let first = &cluster.peers[&PeerId(1)];
+    assert_eq!(first.submit(&Add(1)), Ok(1));
+    cluster.cuts[&PeerId(2)].store(true, Ordering::SeqCst);
+
+    let patience = Duration::from_secs(30);
+    let began = Instant::now();
+    let outcome = first.transfer_leadership_to(PeerId(2), patience);
+    assert_eq!(outcome, Err(LeadershipTransferError::TimedOut { successor: PeerId(2) }));
+    assert!(began.elapsed() < patience);
+    assert_eq!(cluster.add(1), 2);
 }
 
 #[test]
