@@ -1,12 +1,12 @@
 //! An import of collections that go in pieces, while the tool and a node are killed.
 
 use std::fs;
-use std::io::{self, Read as _};
+use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 use std::thread;
 
-use crossbeam_channel::Receiver;
+use crossbeam_channel::{Receiver, Sender};
 use oarlock_processes::PATIENCE;
 use redis::Commands as _;
 
@@ -33,10 +33,27 @@ fn file() -> Vec<u8> {
     file
 }
 
-/// An import that stalls in the middle of the list, so that a kill cannot come too early or too late. It reaches
-/// node `id` through a proxy, which passes on only the first two and a half pieces of each connection.
+/// Passes the replies of `node` on to `tool`, but not that to the second piece. Then reports the `stall`.
+fn withhold_a_reply(node: &TcpStream, mut tool: &TcpStream, stall: &Sender<()>) -> io::Result<()> {
+    const REPLY_TO_PIECE: &[u8] = b"*1\r\n:";
+    let mut node = BufReader::new(node);
+    let mut replies = Vec::new();
+    while let new @ [_, ..] = node.fill_buf()? {
+        replies.extend_from_slice(new);
+        if replies.windows(REPLY_TO_PIECE.len()).filter(|it| *it == REPLY_TO_PIECE).count() < 2 {
+            tool.write_all(new)?;
+        } else {
+            _ = stall.send(());
+        }
+        let len = new.len();
+        node.consume(len);
+    }
+    Ok(())
+}
+
+/// An import that reaches node `id` through a proxy, and stalls with a piece that is executed but not answered.
+/// So a kill cannot come too early or too late.
 fn stalling_import(nodes: &Nodes, id: usize) -> (Command, Receiver<()>) {
-    const PASSED_BYTES: u64 = 2_600_000;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy_addr = listener.local_addr().unwrap().to_string();
     let node_addr = nodes.client_addr(id);
@@ -45,17 +62,13 @@ fn stalling_import(nodes: &Nodes, id: usize) -> (Command, Receiver<()>) {
         for tool in listener.incoming().map(Result::unwrap) {
             let Ok(node) = TcpStream::connect(&node_addr) else { return };
             let (to_tool, from_node) = (tool.try_clone().unwrap(), node.try_clone().unwrap());
-            thread::spawn(move || {
-                _ = io::copy(&mut &from_node, &mut &to_tool);
-                _ = to_tool.shutdown(Shutdown::Both);
-            });
             let stall = stall.clone();
             thread::spawn(move || {
-                if io::copy(&mut (&tool).take(PASSED_BYTES), &mut &node).ok() == Some(PASSED_BYTES)
-                {
-                    _ = stall.send(());
-                }
-                _ = io::copy(&mut &tool, &mut io::sink());
+                _ = withhold_a_reply(&from_node, &to_tool, &stall);
+                _ = to_tool.shutdown(Shutdown::Both);
+            });
+            thread::spawn(move || {
+                _ = io::copy(&mut &tool, &mut &node);
                 _ = node.shutdown(Shutdown::Write);
             });
         }
