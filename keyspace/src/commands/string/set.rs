@@ -16,7 +16,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         keys: Keys::FIRST,
         key_flags: &[Rw, Access, Update, VariableFlags],
         reply_size: ReplySize::ValueWithOption("GET"),
-        // Pipelined, the typed operation is 1.18 times as fast (docs/reference/performance.md).
+        // Pipelined, the typed operation is 1.18 times as fast (docs/internals/speed.md).
         to_operation: Some(set_as_operation),
         handler: set,
         ..DEFAULTS
