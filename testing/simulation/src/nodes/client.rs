@@ -72,6 +72,16 @@ impl Client {
         }
     }
 
+    /// Like [`ask`](Self::ask), with the command `next` in the same pipeline. Its reply is dropped.
+    pub(super) fn ask_in_pipeline(&mut self, text: &str, next: &str) -> Outcome {
+        if let Err(outcome) = self.send(&[text, next].map(Command::of_text)) {
+            return outcome;
+        }
+        let outcome = self.receive();
+        self.receive();
+        outcome
+    }
+
     pub(super) fn send(&mut self, commands: &[Command]) -> Result<(), Outcome> {
         if self.connection.is_none() {
             let addr = client_addr(self.node);

@@ -19,7 +19,7 @@ use crate::nodes::client::{Client, Outcome, TAGS, text_of};
 use crate::nodes::operator::Operator;
 use crate::nodes::world::{Fault, World, name_of, time_to_beat};
 
-/// With several, the commands for different groups share requests.
+/// With several, commands share requests. Every second client sends pipelines, which groups divide.
 const CLIENTS_PER_NODE: usize = 4;
 
 /// The checker reads the virtual clock, which then counts its readings.
@@ -93,11 +93,16 @@ impl Registers {
     fn perform(&self, client: &mut Client, number: usize, tag: &str, mut action: Action) {
         let key = format!("{tag}register");
         let called = elapsed();
-        let outcome = client.ask(&match &action {
+        let command = match &action {
             Action::Put(value) => format!("SET {key} {value}"),
             Action::Append(value) => format!("APPEND {key} {value}"),
             Action::Get { .. } => format!("GET {key}"),
-        });
+        };
+        let outcome = if number.is_multiple_of(2) {
+            client.ask(&command)
+        } else {
+            client.ask_in_pipeline(&command, &format!("INCR {}count", self.world.pick(&TAGS)))
+        };
 
         match (&mut action, &outcome) {
             (Action::Get { found }, Outcome::Done(reply)) => {
