@@ -35,12 +35,13 @@ fn file() -> Vec<u8> {
 
 /// Passes the replies of `node` on to `tool`, but not that to the second piece. Then reports the `stall`.
 fn withhold_a_reply(node: &TcpStream, mut tool: &TcpStream, stall: &Sender<()>) -> io::Result<()> {
+    // The transaction that first deletes the key has such a reply too.
     const REPLY_TO_PIECE: &[u8] = b"*1\r\n:";
     let mut node = BufReader::new(node);
     let mut replies = Vec::new();
     while let new @ [_, ..] = node.fill_buf()? {
         replies.extend_from_slice(new);
-        if replies.windows(REPLY_TO_PIECE.len()).filter(|it| *it == REPLY_TO_PIECE).count() < 2 {
+        if replies.windows(REPLY_TO_PIECE.len()).filter(|it| *it == REPLY_TO_PIECE).count() < 3 {
             tool.write_all(new)?;
         } else {
             _ = stall.send(());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use oarlock_cli::access::Connector;
 use oarlock_cli::resp::{Command, Connection, Reply};
-use oarlock_kernel::Host;
+use oarlock_kernel::{Host, elapsed};
 
 use super::world::{World, client_addr, name_of};
 use crate::engine::invariant::Invariant;
@@ -72,14 +72,15 @@ impl Client {
         }
     }
 
-    /// Like [`ask`](Self::ask), with the command `next` in the same pipeline. Its reply is dropped.
-    pub(super) fn ask_in_pipeline(&mut self, text: &str, next: &str) -> Outcome {
+    /// Like [`ask`](Self::ask), with the command `next` in the same pipeline, whose reply is dropped. Also
+    /// returns when the first reply came.
+    pub(super) fn ask_in_pipeline(&mut self, text: &str, next: &str) -> (Outcome, Duration) {
         if let Err(outcome) = self.send(&[text, next].map(Command::of_text)) {
-            return outcome;
+            return (outcome, elapsed());
         }
-        let outcome = self.receive();
+        let first = (self.receive(), elapsed());
         self.receive();
-        outcome
+        first
     }
 
     pub(super) fn send(&mut self, commands: &[Command]) -> Result<(), Outcome> {

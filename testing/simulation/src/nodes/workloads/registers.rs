@@ -98,8 +98,8 @@ impl Registers {
             Action::Append(value) => format!("APPEND {key} {value}"),
             Action::Get { .. } => format!("GET {key}"),
         };
-        let outcome = if number.is_multiple_of(2) {
-            client.ask(&command)
+        let (outcome, answered) = if number.is_multiple_of(2) {
+            (client.ask(&command), elapsed())
         } else {
             client.ask_in_pipeline(&command, &format!("INCR {}count", self.world.pick(&TAGS)))
         };
@@ -113,7 +113,7 @@ impl Registers {
             (_, Outcome::Disconnected) => {}
             (_, Outcome::Done(_) | Outcome::Unknown) => {
                 let is_known = outcome.is_done();
-                let time = called..elapsed();
+                let time = called..answered;
                 self.writes.lock().push(Write {
                     node: client.node,
                     key: key.clone(),
@@ -123,7 +123,7 @@ impl Registers {
                 self.world.count(if is_known { Counter::Writes } else { Counter::WritesUnknown });
             }
         }
-        let returned = outcome.is_done().then(elapsed);
+        let returned = outcome.is_done().then_some(answered);
         self.history.lock().push(Operation { client: number, key, action, called, returned });
     }
 
