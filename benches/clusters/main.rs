@@ -4,7 +4,7 @@
 //!
 //! [`PARTS`] lists the parts; without a name all of them run, and `placement` stands for every
 //! `placement/…`. `stages` needs `--features stages`.
-//! `--write` puts each table into `docs/reference/performance.md`. `--test` runs everything once,
+//! `--write` rewrites the tables of `docs/reference/performance.md`. `--test` runs everything once,
 //! briefly. Data goes below `target/`, or into `OARLOCK_BENCH_DIR`. `OARLOCK` names another program
 //! to measure.
 //!

@@ -3,8 +3,8 @@
 //!
 //! `cargo bench --bench storage -- [append|rotation|open|snapshot …] [--mib N] [--write] [--test]`
 //!
-//! `--mib` is the length of the log that `open` opens (1024). `--write` puts each table into
-//! `docs/reference/performance.md`. `--test` runs everything once, briefly. Files go below
+//! `--mib` is the length of the log that `open` opens (1024). `--write` puts a table into
+//! `docs/reference/performance.md` if that has its markers. `--test` runs everything once, briefly. Files go below
 //! `target/`, or into `OARLOCK_BENCH_DIR`.
 //!
 //! Engine and baseline take turns of some milliseconds, so that a slow moment of the machine hits

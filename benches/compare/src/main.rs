@@ -3,8 +3,8 @@
 //!
 //! `cargo run --release --manifest-path benches/compare/Cargo.toml -- [PART …] [--write] [--test]`
 //!
-//! `library` stands for the parts `memory`, `disk`, `groups` and `failover`. `--write` puts each table
-//! into `docs/reference/performance.md`. `--test` runs everything once, briefly. Files go to a
+//! `library` stands for the parts `memory`, `disk`, `groups` and `failover`. `--write` rewrites the tables
+//! of `docs/reference/performance.md`. `--test` runs everything once, briefly. Files go to a
 //! temporary directory, or into `OARLOCK_BENCH_DIR`.
 
 mod baseline;
