@@ -62,7 +62,8 @@ fn stalling_import(nodes: &Nodes, id: usize) -> (Command, Receiver<()>) {
     thread::spawn(move || {
         for tool in listener.incoming().map(Result::unwrap) {
             let Ok(node) = TcpStream::connect(&node_addr) else { return };
-            let (to_tool, from_node) = (tool.try_clone().unwrap(), node.try_clone().unwrap());
+            let to_tool = tool.try_clone().unwrap();
+            let from_node = node.try_clone().unwrap();
             let stall = stall.clone();
             thread::spawn(move || {
                 _ = withhold_a_reply(&from_node, &to_tool, &stall);
