@@ -66,6 +66,7 @@ impl Exchange {
         others: impl Fn() -> Peers + Send + 'static,
     ) -> io::Result<Thread> {
         self.announce(&others());
+        self.retell(Instant::now());
         let (stop, stopped) = bounded(0);
         let thread = Thread::needed("resp-exchange").spawn(move || self.run(others, &stopped))?;
         Ok(thread.stopped_by(move || drop(stop)))
@@ -73,7 +74,7 @@ impl Exchange {
 
     fn run(&self, others: impl Fn() -> Peers, stopped: &Receiver<()>) {
         let mut next_review = Instant::now();
-        let mut next_retelling = next_review;
+        let mut next_retelling = next_review + RETELL_INTERVAL;
         loop {
             Thread::checkpoint();
             if next_review <= Instant::now() {
@@ -81,11 +82,7 @@ impl Exchange {
                 next_review = Instant::now() + HEARTBEAT;
             }
             if next_retelling <= Instant::now() {
-                let FrontEnd { awaited, listeners, .. } = &*self.front;
-                awaited.begin_interval(Instant::now());
-                awaited.note_own(
-                    listeners.as_ref().map(|it| it.awaited_positions()).unwrap_or_default(),
-                );
+                self.retell(Instant::now());
                 next_retelling = Instant::now() + RETELL_INTERVAL;
             }
             select! {
@@ -104,13 +101,22 @@ impl Exchange {
         }
     }
 
+    /// Begins an interval, with the keys that clients still wait for.
+    fn retell(&self, now: Instant) {
+        let FrontEnd { awaited, listeners, .. } = &*self.front;
+        awaited.begin_interval(now);
+        awaited
+            .note_own(listeners.as_ref().map(|it| it.awaited_positions()).unwrap_or_default(), now);
+    }
+
     fn run_errand(&self, others: &Peers, errand: Errand) {
         match errand {
-            Errand::Tell => {
+            Errand::Tell(telling) => {
                 let keys = (self.me.0, self.front.awaited.take_untold());
                 let args = codec::encode(&keys).expect("a node tells few keys");
                 for end in others.values() {
-                    end.start(AWAIT, args.clone(), Completion::new(drop));
+                    let telling = Arc::clone(&telling);
+                    end.start_inquiry(AWAIT, args.clone(), Completion::new(move |_| drop(telling)));
                 }
             }
             Errand::Pass(node, barrier) => {
@@ -250,6 +256,7 @@ impl Service for Exchange {
         } else if method == AWAIT.name {
             if let Ok((node, positions)) = codec::decode::<(u64, Vec<u64>)>(args) {
                 self.front.awaited.hear(PeerId(node), &positions, Instant::now());
+                reply.complete(Some(Vec::new()));
             }
         } else if method == BARRIER.name {
             let on_passed = move |sleepers| reply.complete(codec::encode(&sleepers).ok());

@@ -12,7 +12,7 @@ use super::connection::REDIS_VERSION;
 use super::prelude::*;
 use super::sentinel::{self, Role};
 use crate::machine::KeyCounts;
-use crate::resp::server_state::clients::{Blocking, ClientDetails};
+use crate::resp::server_state::clients::ClientDetails;
 use crate::resp::server_state::drops::DropReason;
 use crate::resp::server_state::figures::resident_bytes;
 use crate::resp::server_state::subscriptions::Topic;
@@ -133,7 +133,7 @@ fn clients_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
     fields! {
         "connected_clients": context.front.clients.len(),
         "maxclients": context.front.clients_max(),
-        "blocked_clients": context.front.clients.count(|client| client.blocking == Blocking::Yes),
+        "blocked_clients": context.front.clients.count(ClientDetails::is_shown_as_blocked),
         "total_blocking_keys": awaited_keys(|_| true),
         // The keys whose deletion ends a wait.
         "total_blocking_keys_on_nokey": awaited_keys(AwaitedKey::has_group),

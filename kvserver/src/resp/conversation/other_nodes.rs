@@ -14,11 +14,11 @@ use oarlock_keyspace::commands::{Args, Arguments};
 use super::Conversation;
 use super::input::Input;
 use super::node_wait::{Awaited, NodeWait};
-use super::precedence::BARRIER_MAX;
 use super::subscribing::is_subscription;
 use crate::resp::commands::context::{Command, Handler, Queued};
 use crate::resp::commands::table::COMMANDS;
 use crate::resp::server_state::announcer::PATIENCE;
+use crate::resp::server_state::awaited::BARRIER_MAX;
 use crate::resp::server_state::question::Question;
 
 /// A wait for an announcement ends early when the replies and messages behind it exceed this length.

@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
-use std::time::Duration;
 
 use oarlock_keyspace::commands::Group;
 use oarlock_keyspace::key::Key;
@@ -20,9 +19,6 @@ use oarlock_keyspace::{Bytes, parse_integer};
 use crate::resp::commands::context::{ClientState, Command};
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::awaited::{Barrier, Errand};
-
-/// A producer goes on after this time, even if a node or a waiter is slow.
-pub(super) const BARRIER_MAX: Duration = Duration::from_millis(500);
 
 /// A connection remembers no more keys than these.
 const KEYS_MAX: usize = 128;

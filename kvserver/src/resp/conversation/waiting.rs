@@ -57,7 +57,8 @@ impl Conversation {
 
         self.blocked = Some(Box::new(Blocked::new(id, call, bytes, listeners, &self.state, now)));
         let keys = self.blocked.iter().flat_map(|blocked| blocked.call().keys());
-        self.front.awaited.note_own(keys.map(|key| key.position()));
+        let telling = self.front.awaited.note_own(keys.map(|key| key.position()), now);
+        self.state.client.update(|details| details.telling = telling);
     }
 
     /// Goes on with the blocked command, which has no attempt in flight. Returns the request for the

@@ -1,11 +1,12 @@
 //! Which keys the clients of the cluster wait for, and the *barrier* by which a producer lets them go first.
 //!
 //! Each node tells the others the positions of the keys of its waiters. This knowledge only orders commands in time:
-//! if it is missing, a producer's next command may overtake a waiter, as any other client's command may.
+//! if it is missing, a producer's next command may overtake a waiter, as any other client's command may. So a
+//! waiter is shown as blocked only once the other nodes know of it.
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use std::{fmt, mem};
 
@@ -17,15 +18,29 @@ use parking_lot::{Mutex, RwLock};
 pub(in crate::resp) const RETELL_INTERVAL: Duration = Duration::from_secs(2);
 const LIFETIME: Duration = Duration::from_secs(6);
 
+/// A producer goes on after this time, and a waiter is shown as blocked, even if a node or a waiter is slow.
+pub(in crate::resp) const BARRIER_MAX: Duration = Duration::from_millis(500);
+
 /// The most keys that a node tells in one interval, and that it knows of the others.
 const KEYS_MAX: usize = 64 << 10;
 
 /// What the thread of the exchange is to send.
 pub(in crate::resp) enum Errand {
     /// The [untold](AwaitedKeys::take_untold) keys, to all other nodes.
-    Tell,
+    Tell(Arc<Telling>),
     /// A barrier, to one node.
     Pass(PeerId, Arc<Barrier>),
+}
+
+/// Awaited keys on their way. Each node that has not answered holds a reference.
+pub(in crate::resp) struct Telling {
+    deadline: Instant,
+}
+
+impl Telling {
+    pub(in crate::resp) fn is_over(telling: &Weak<Self>) -> bool {
+        telling.upgrade().is_none_or(|it| it.deadline <= Instant::now())
+    }
 }
 
 pub(in crate::resp) struct AwaitedKeys {
@@ -39,9 +54,12 @@ pub(in crate::resp) struct AwaitedKeys {
 }
 
 /// The keys that this node's clients have waited for in this interval.
+#[derive(Default)]
 struct Own {
     all: HashSet<u64>,
     untold: Vec<u64>,
+    /// Calls arrive in their order, so all keys are known once this one is over.
+    last_telling: Weak<Telling>,
 }
 
 impl Default for AwaitedKeys {
@@ -58,15 +76,23 @@ impl Default for AwaitedKeys {
 }
 
 impl AwaitedKeys {
-    /// Notes that a client of this node begins to wait for the keys at `positions`.
-    pub(in crate::resp) fn note_own(&self, positions: impl IntoIterator<Item = u64>) {
+    /// Notes that a client of this node begins to wait for the keys at `positions`. The other nodes know them once
+    /// the result is over.
+    pub(in crate::resp) fn note_own(
+        &self,
+        positions: impl IntoIterator<Item = u64>,
+        now: Instant,
+    ) -> Weak<Telling> {
         let mut own = self.own.lock();
-        let Some(Own { all, untold }) = &mut *own else { return };
+        let Some(Own { all, untold, last_telling }) = &mut *own else { return Weak::new() };
         let was_empty = untold.is_empty();
         untold.extend(positions.into_iter().filter(|it| all.len() < KEYS_MAX && all.insert(*it)));
         if was_empty && !untold.is_empty() {
-            self.send(Errand::Tell);
+            let telling = Arc::new(Telling { deadline: now + BARRIER_MAX });
+            *last_telling = Arc::downgrade(&telling);
+            self.send(Errand::Tell(telling));
         }
+        Weak::clone(last_telling)
     }
 
     pub(in crate::resp) fn take_untold(&self) -> Vec<u64> {
@@ -75,7 +101,7 @@ impl AwaitedKeys {
 
     /// Begins an interval. The caller then [notes](Self::note_own) the keys that clients still wait for.
     pub(in crate::resp) fn begin_interval(&self, now: Instant) {
-        *self.own.lock() = Some(Own { all: HashSet::new(), untold: Vec::new() });
+        *self.own.lock() = Some(Own::default());
 
         let mut of_others = self.of_others.write();
         of_others.retain(|_, until| now < *until);

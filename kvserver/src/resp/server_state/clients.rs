@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::Wake;
 use std::time::Instant;
 
@@ -12,6 +12,7 @@ use oarlock_raft::PeerId;
 use parking_lot::{Condvar, Mutex};
 
 use super::announcer::Counting;
+use super::awaited::Telling;
 use crate::resp::event_queue::{ClientHandle, Entrance};
 
 /// Each node has a range of this many client ids.
@@ -65,6 +66,8 @@ pub(in crate::resp) struct ClientDetails {
     /// The number of keys that the client watches.
     pub(in crate::resp) watched: usize,
     pub(in crate::resp) blocking: Blocking,
+    /// How the other nodes learn the keys that the client waits for.
+    pub(in crate::resp) telling: Weak<Telling>,
     /// The numbers of channels, patterns and shard channels that the client subscribes to.
     pub(in crate::resp) subscriptions: [usize; 3],
 }
@@ -176,6 +179,11 @@ impl Client {
 }
 
 impl ClientDetails {
+    /// Whether the client waits for data, and producers at all nodes let it go first.
+    pub(in crate::resp) fn is_shown_as_blocked(&self) -> bool {
+        self.blocking == Blocking::Yes && Telling::is_over(&self.telling)
+    }
+
     pub(in crate::resp) fn is_subscriber(&self) -> bool {
         self.subscriptions != [0; 3]
     }
@@ -196,7 +204,7 @@ impl ClientDetails {
         let flags = [
             ('P', self.is_subscriber()),
             ('x', self.queued.is_some()),
-            ('b', self.blocking == Blocking::Yes),
+            ('b', self.is_shown_as_blocked()),
         ];
         let letters: String = flags.iter().filter(|(_, is_set)| *is_set).map(|it| it.0).collect();
         if letters.is_empty() { "N".to_owned() } else { letters }
@@ -270,6 +278,7 @@ impl Clients {
             db: 0,
             watched: 0,
             blocking: Blocking::No,
+            telling: Weak::new(),
             subscriptions: [0; 3],
         };
         let client = Arc::new(Client {

@@ -11,6 +11,7 @@ use super::port::{Port, exchange, expect_replies, read_all};
 use super::subscribers::array;
 use super::*;
 use crate::resp::server_state::announcer::{Announcer, Counting, HEARTBEAT, Outcome, PATIENCE};
+use crate::resp::server_state::awaited::BARRIER_MAX;
 use crate::resp::server_state::tallies::{Announcement, LIFETIME, Subject, Tallies};
 
 type Call = (Method, Vec<u8>, Completion);
@@ -134,6 +135,17 @@ fn the_reply_to_subscribe_waits_for_the_other_nodes_and_keeps_its_place() {
     subscriber.write_all(b"PING y\r\nQUIT\r\n").unwrap();
     let rest = read_all(subscriber);
     assert!(rest.contains(&array("message a hello")) && rest.contains(&array("pong x")), "{rest}");
+}
+
+#[test]
+fn a_waiter_is_shown_as_blocked_once_the_other_nodes_know_its_key_or_are_late() {
+    let Pair { ports: [first, _], routes, .. } = &Pair::start();
+    let paused_at = Instant::now();
+    routes[1].pause();
+    let mut waiter = first.connect();
+    waiter.write_all(b"BLPOP q 0\r\n").unwrap();
+    first.wait_for_info("blocked_clients", |clients| clients == 1);
+    assert!(paused_at.elapsed() >= BARRIER_MAX);
 }
 
 #[test]
