@@ -23,9 +23,8 @@ pub(crate) const LEVEL_TWO_SECTIONS_MAX: usize = 10;
 /// From this many sections on, parts are merged whatever their sizes.
 const MANY_SECTIONS: usize = 16;
 
-/// So many parts, or copies of the state, show that merges in the background fail, or that the persister has none.
+/// So many parts show that merges in the background fail, or that the persister has none.
 const UNMERGED_PARTS_MAX: usize = 40;
-const UNMERGED_COPIES_MAX: u64 = 3;
 
 /// Parts are merged in the background only if the state is this many times as long as a new part. Merged
 /// parts stay on the disk for two more snapshots, for which larger parts would leave no room.
@@ -46,8 +45,7 @@ pub type Policy = fn(parts: &[u64], new: u64, whole: u64) -> usize;
 /// It keeps all parts, unless merging them at once takes little longer than writing the changes.
 pub fn parts_kept_beside_merges(parts: &[u64], new: u64, whole: u64) -> usize {
     let is_quick = whole < ALWAYS_WHOLE_BYTES.max(new.saturating_mul(WHOLE_PER_NEW_BYTE_MIN));
-    let is_neglected = parts.len() >= UNMERGED_PARTS_MAX
-        || parts.iter().sum::<u64>() > whole.saturating_mul(UNMERGED_COPIES_MAX);
+    let is_neglected = parts.len() >= UNMERGED_PARTS_MAX;
     if is_quick || is_neglected { parts_kept(parts, new, whole) } else { parts.len() }
 }
 

@@ -3,11 +3,13 @@
 use std::cell::OnceCell;
 use std::io::{self, Write};
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use oarlock_keyspace::tree::OlderTables;
 use oarlock_raft::{Frozen, Part};
 use oarlock_storage::PartMerge;
 
+use super::reclaim::Reclaim;
 use super::snapshot::Head;
 
 /// The whole store at one moment, ready to be written as a snapshot.
@@ -21,6 +23,7 @@ pub struct FrozenKv {
     pub(super) len_hint: u64,
     /// About how many bytes a snapshot of one part would have.
     pub(super) whole_bytes: u64,
+    pub(super) reclaim: Reclaim,
 }
 
 impl Frozen for FrozenKv {
@@ -44,7 +47,16 @@ impl Frozen for FrozenKv {
         parts: &[Part],
         busy: Range<usize>,
     ) -> Option<(usize, Box<dyn PartMerge>)> {
+        if matches!(self.reclaim, Reclaim::Later) {
+            return None;
+        }
         self.tables.next_merge(parts, busy, self.whole_bytes)
+    }
+
+    fn try_yield(&self) -> bool {
+        let Reclaim::ByRewrite(has_yielded) = &self.reclaim else { return false };
+        has_yielded.store(true, Ordering::Release);
+        true
     }
 }
 

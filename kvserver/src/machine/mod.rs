@@ -5,6 +5,7 @@ mod audience;
 mod frozen;
 mod gauges;
 mod long_answers;
+mod reclaim;
 pub(crate) mod sharded;
 mod snapshot;
 mod upkeep;
@@ -33,6 +34,7 @@ pub use frozen::FrozenKv;
 pub use gauges::{Gauges, KeyCounts};
 pub(crate) use gauges::{PublishedLevel, PublishedSettings, PublishedUpkeep};
 
+use self::reclaim::{Reclaim, Reclaimer};
 use crate::listeners::Listeners;
 use crate::listeners::journal::Journal;
 use crate::mistake::NodeMistake;
@@ -87,10 +89,7 @@ pub struct KvMachine {
     compaction: Option<Policy>,
     /// Whether the next snapshot that is published is the one that was frozen last.
     has_frozen: bool,
-    /// The size of the records when they were last frozen.
-    frozen_record_bytes: u64,
-    /// The same for the last snapshot that was published.
-    saved_record_bytes: u64,
+    reclaimer: Reclaimer,
     gauges: Arc<Gauges>,
     pub(crate) key_counts: Arc<Mutex<KeyCounts>>,
     /// The settings, for threads that must not wait for the applier.
@@ -122,8 +121,7 @@ impl KvMachine {
             extension: Vec::new(),
             compaction: None,
             has_frozen: false,
-            frozen_record_bytes: 0,
-            saved_record_bytes: 0,
+            reclaimer: Reclaimer::default(),
             gauges: Arc::default(),
             key_counts: Arc::default(),
             published_settings: Arc::default(),
@@ -392,7 +390,7 @@ impl KvMachine {
         self.keyspace.activity.is_on = true;
         self.audience.skip_to(index);
         self.extension = state.extension;
-        self.saved_record_bytes = self.keyspace.tree.counted().record_bytes();
+        self.reclaimer = Reclaimer::new(self.keyspace.tree.counted().record_bytes());
         self.has_frozen = false;
         self.publish();
         Ok(())
@@ -406,16 +404,24 @@ impl KvMachine {
         self.freeze_by(parts_kept, current, room)
     }
 
-    /// How many parts a peer's snapshot keeps. Its snapshot thread merges the others.
-    fn policy_of_peer(&self) -> Policy {
-        // After a large deletion no further snapshot may come, so this one must free the disk.
-        let has_halved = self.keyspace.tree.counted().record_bytes() < self.saved_record_bytes / 2;
-        match (self.level().rules().writes_blocks, self.keyspace.tree.begins_with_blocks()) {
-            (true, true) if !has_halved => parts_kept_beside_merges,
-            // An older release reads the level of the first section, and can then name the release it lacks.
-            (true, false) => |_, _, _| 0,
-            _ => parts_kept,
+    /// Freezes the state for a peer, whose snapshot thread merges parts.
+    fn freeze_for_peer(&mut self, current: Option<&Snapshot>, room: Room) -> FrozenKv {
+        let snapshot_bytes = current.map_or(0, |snapshot| snapshot.len() as u64);
+        let reclaim =
+            self.reclaimer.plan(self.keyspace.tree.counted().record_bytes(), snapshot_bytes);
+        if !self.level().rules().writes_blocks {
+            return self.freeze_state(current, room);
         }
+        // An older release reads the level of the first section, and can then name the release it lacks.
+        if !self.keyspace.tree.begins_with_blocks() {
+            return self.freeze_by(|_, _, _| 0, current, room);
+        }
+
+        let policy = match reclaim {
+            Reclaim::ByRewrite(_) => parts_kept,
+            Reclaim::ByMerges | Reclaim::Later => parts_kept_beside_merges,
+        };
+        FrozenKv { reclaim, ..self.freeze_by(policy, current, room) }
     }
 
     fn freeze_by(&mut self, policy: Policy, current: Option<&Snapshot>, room: Room) -> FrozenKv {
@@ -429,12 +435,12 @@ impl KvMachine {
         self.has_frozen = true;
 
         let totals = self.keyspace.tree.totals();
-        self.frozen_record_bytes = totals.record_bytes();
         FrozenKv {
             head: Head::new(&self.sessions, &self.keyspace, &self.current_extension()),
             len_hint: sessions_bytes + tables.len_to_write(&totals),
             whole_bytes: sessions_bytes + totals.record_bytes(),
             kept_parts: tables.kept_parts(),
+            reclaim: Reclaim::ByMerges,
             tables,
         }
     }
@@ -447,7 +453,7 @@ impl KvMachine {
         if !mem::take(&mut self.has_frozen) {
             return None;
         }
-        self.saved_record_bytes = self.frozen_record_bytes;
+        self.reclaimer.on_published();
         Some(self.keyspace.tree.rebase_on(snapshot))
     }
 
@@ -542,7 +548,7 @@ impl StateMachine for KvMachine {
         let is_small = self.sessions.len_bytes() as u64 <= SMALL_STATE_BYTES
             && self.keyspace.tree.is_small(SMALL_STATE_BYTES);
         if !is_small {
-            return Some(Box::new(self.freeze_by(self.policy_of_peer(), current, room)));
+            return Some(Box::new(self.freeze_for_peer(current, room)));
         }
 
         // The caller now drops the log up to here. A small value must not keep a large entry in memory.

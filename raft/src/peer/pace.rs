@@ -49,6 +49,13 @@ impl Pace {
         })
     }
 
+    /// Whether writers would wait long for a snapshot that may be put off; `written` counts the bytes so far.
+    pub(super) fn holds_up_writers(&self, shared: &Shared, written: u64) -> bool {
+        let rest_bytes = self.total.saturating_sub(written);
+        self.why.log_limit().is_some()
+            && shared.look(|rules, _| rules.is_applier_held_up_by(rest_bytes))
+    }
+
     /// Pauses after a burst, unless the snapshot is urgent; `written` counts the bytes so far.
     /// Returns whether the snapshot is still wanted.
     pub(super) fn go_on(&mut self, shared: &Shared, written: u64) -> bool {

@@ -64,7 +64,11 @@ fn write(shared: &Shared, stage: &dyn SnapshotStage, frozen: FrozenState, merges
     let why = frozen.why;
     let mut pace = Pace::begin(shared, index, why, frozen.state.len_hint());
     let began = processor_time();
-    let written = frozen.write_staged(stage, merges, &mut |written| pace.go_on(shared, written));
+    let mut has_yielded = false;
+    let written = frozen.write_staged(stage, merges, &mut |written| {
+        has_yielded = pace.holds_up_writers(shared, written) && frozen.state.try_yield();
+        !has_yielded && pace.go_on(shared, written)
+    });
     let work = processor_time().saturating_sub(began);
 
     // The state may be as large as the snapshot, and must not be dropped under the lock.
@@ -79,6 +83,10 @@ fn write(shared: &Shared, stage: &dyn SnapshotStage, frozen: FrozenState, merges
             });
             // Removing a file or freeing the log is too slow to do under the lock.
             drop(garbage);
+        }
+        Ok(None) if has_yielded => {
+            log::info!(target: "SNAP", "leaves the space of deleted data to merges, so that writers need not wait");
+            drop(shared.step(|rules, _| rules.snapshot_yielded()));
         }
         Ok(None) => shared.snapshot_failed(),
         Err(error) => {

@@ -254,6 +254,13 @@ pub trait Frozen: Send + 'static {
         let _ = (parts, busy);
         None
     }
+
+    /// Called while the applier waits for this snapshot. If the result is true, the snapshot is given up, and the
+    /// machine must make its next one quick.
+    #[doc(hidden)]
+    fn try_yield(&self) -> bool {
+        false
+    }
 }
 
 /// A state that is already serialised in memory.

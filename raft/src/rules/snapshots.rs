@@ -226,7 +226,7 @@ impl Rules {
     }
 
     /// Begins a snapshot up to `applied`, if one is due and none is under way. The caller must end
-    /// it with [`Rules::snapshot_written`] or [`Rules::snapshot_failed`].
+    /// it with [`Rules::snapshot_written`], [`Rules::snapshot_failed`] or [`Rules::snapshot_yielded`].
     ///
     /// Returns the new snapshot's metadata, and the current snapshot, whose parts the new one may
     /// reuse. That is safe because the new snapshot either succeeds the current one directly or is
@@ -292,6 +292,14 @@ impl Rules {
         self.wake.committed |= self.unsaved.is_costly();
     }
 
+    /// Ends this peer's own snapshot in favour of a quicker one, which begins at once.
+    pub(crate) fn snapshot_yielded(&mut self) {
+        self.snapshots.own.end();
+        self.unsaved.not_saved();
+        self.unsaved.frees_disk = true;
+        self.wake.committed = true;
+    }
+
     /// Requests a snapshot of everything that is committed now. Returns the index that it must
     /// cover and the number of consecutive failures so far, for [`Rules::asked_snapshot`].
     pub(crate) fn ask_for_snapshot(&mut self) -> (Index, u32) {
@@ -335,7 +343,7 @@ impl Rules {
             self.snapshots.current.as_ref().filter(|s| s.meta.last_included.index >= index)?;
         let is_ours = current.meta.last_included.index == index;
         let current = is_ours.then(|| current.clone());
-        self.snapshots.own.notified();
+        self.snapshots.own.end();
         self.unsaved.saved();
         current
     }

@@ -82,6 +82,11 @@ impl Rules {
         may_be_freed && self.unsaved.is_full()
     }
 
+    /// Whether the applier waits for a snapshot whose `rest_bytes` take longer to write than all changes would.
+    pub(crate) fn is_applier_held_up_by(&self, rest_bytes: u64) -> bool {
+        self.unsaved.is_full() && rest_bytes > self.unsaved.bounds.unsaved_bytes_max
+    }
+
     /// Records how much of this peer's own snapshot is written, and returns how much should be. Both
     /// are in thousandths.
     pub(crate) fn on_snapshot_progress(&mut self, permille_written: u32) -> u32 {

@@ -26,6 +26,27 @@ struct Hoarder {
     mapped_commands: u64,
     /// A snapshot is written only while this is not locked.
     gate: Arc<RwLock<()>>,
+    /// Whether the next snapshot is an [`EndlessRewrite`].
+    rewrites: bool,
+}
+
+struct EndlessRewrite;
+
+impl Frozen for EndlessRewrite {
+    fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
+        loop {
+            out.write_all(&vec![0; MIB as usize])?;
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+
+    fn len_hint(&self) -> Option<u64> {
+        Some(1 << 40)
+    }
+
+    fn try_yield(&self) -> bool {
+        true
+    }
 }
 
 struct GatedCount(u64, Arc<RwLock<()>>);
@@ -64,7 +85,11 @@ impl StateMachine for Hoarder {
         unreachable!("it freezes")
     }
 
-    fn freeze(&mut self, _: Option<&Snapshot>, _: Room) -> Option<Box<dyn Frozen>> {
+    fn freeze(&mut self, _: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>> {
+        assert_eq!(room, Room::Enough, "no snapshot has failed");
+        if std::mem::take(&mut self.rewrites) {
+            return Some(Box::new(EndlessRewrite));
+        }
         Some(Box::new(GatedCount(self.applied, Arc::clone(&self.gate))))
     }
 
@@ -106,6 +131,16 @@ fn a_log_that_makes_more_state_than_memory_holds_is_replayed_with_snapshots() {
     let peer = open(dir.path(), machine, 10);
     assert_eq!(peer.read(|machine| machine.applied), Ok(40));
     assert!(peak.load(Ordering::Relaxed) <= 10, "{peak:?}");
+}
+
+#[test]
+fn a_long_rewrite_yields_to_writers() {
+    let dir = tempfile::tempdir().unwrap();
+    let peer = open(dir.path(), Hoarder { rewrites: true, ..Hoarder::default() }, 10);
+    for _ in 0..20 {
+        peer.submit(&String::new()).unwrap();
+    }
+    assert_eq!(peer.read(|machine| (machine.rewrites, machine.saved >= 10)), Ok((false, true)));
 }
 
 #[test]

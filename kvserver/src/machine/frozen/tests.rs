@@ -1,13 +1,13 @@
 //! A real peer merges the parts of its snapshot while it takes further ones, and is killed meanwhile.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use oarlock_raft::{
-    PeerId, Peers, Replicated, ReplicatedOptions, Room, Snapshot, SnapshotMeta, StateMachine,
+    EntryId, Frozen, PeerId, Peers, Replicated, ReplicatedOptions, Room, Snapshot, SnapshotMeta,
+    StateMachine,
 };
-use oarlock_storage::{DiskOptions, DiskPersister};
+use oarlock_storage::{Batch, DiskOptions, DiskPersister, MemoryPersister, Persister};
 
 use crate::{ClientId, KvMachine, Level, Op, Request};
 
@@ -81,23 +81,63 @@ fn parts_are_merged_in_the_background_from_level_three_on() {
     }
 }
 
-#[test]
-fn a_large_state_is_rewritten_at_once_only_after_half_of_it_is_deleted() {
+/// A machine with `count` values of 4 MB, all of which are in the snapshot that the persister holds.
+fn large_state(count: u8) -> (KvMachine, MemoryPersister, Snapshot) {
     let mut machine = KvMachine::default();
     machine.apply_at(1, Request::raise_level(Level::THREE)).unwrap();
-    let key = |nth: u8| [nth].as_slice().into();
-    for nth in 0..45 {
-        machine.execute_at(2, &[Op::Put { key: key(nth), value: vec![nth; 4_000_000].into() }]);
+    for nth in 0..count {
+        let put = Op::Put { key: [nth].as_slice().into(), value: vec![nth; 4_000_000].into() };
+        machine.execute_at(2, &[put]);
     }
-    let mut content = Vec::new();
-    machine.freeze(None, Room::Enough).unwrap().write_to(&mut content).unwrap();
-    let snapshot = Snapshot::new(SnapshotMeta::default(), Arc::new(content));
+    let mut persister = MemoryPersister::new();
+    persister.load();
+    let snapshot = save(&mut persister, 2, &*machine.freeze(None, Room::Enough).unwrap());
     machine.published(&snapshot);
+    (machine, persister, snapshot)
+}
+
+fn save(persister: &mut MemoryPersister, index: u64, frozen: &dyn Frozen) -> Snapshot {
+    let meta = SnapshotMeta { last_included: EntryId::new(index, 1), ..SnapshotMeta::default() };
+    let mut content = Vec::new();
+    frozen.write_to(&mut content).unwrap();
+    let mut writer = persister.snapshot_stage().begin(meta, frozen.below()).unwrap();
+    writer.write(&content).unwrap();
+    persister.save_state_and_snapshot(&Batch::default(), writer.finish().unwrap()).unwrap()
+}
+
+fn delete_first(count: u8, machine: &mut KvMachine) {
+    machine.execute_at(
+        3,
+        &[Op::Del { keys: (0..count).map(|nth| [nth].as_slice().into()).collect() }],
+    );
+}
+
+#[test]
+fn a_large_state_is_rewritten_at_once_only_after_half_of_it_is_deleted() {
+    let (mut machine, _, snapshot) = large_state(45);
 
     // None of these snapshots is published, as if each had failed.
     for (deleted, kept_parts) in [(20, 1), (25, 0), (25, 0)] {
-        machine.execute_at(3, &[Op::Del { keys: (0..deleted).map(key).collect() }]);
+        delete_first(deleted, &mut machine);
         let frozen = machine.freeze(Some(&snapshot), Room::Enough).unwrap();
         assert_eq!(frozen.below().len(), kept_parts, "{deleted} are deleted");
     }
+}
+
+#[test]
+fn after_a_rewrite_has_yielded_a_merge_drops_the_deleted_records() {
+    let (mut machine, mut persister, snapshot) = large_state(60);
+    delete_first(42, &mut machine);
+    assert!(machine.freeze(Some(&snapshot), Room::Enough).unwrap().try_yield());
+
+    let deletions = machine.freeze(Some(&snapshot), Room::Enough).unwrap();
+    assert_eq!((deletions.below().len(), deletions.try_yield()), (1, false));
+    let snapshot = save(&mut persister, 3, &*deletions);
+    machine.published(&snapshot);
+
+    let next = machine.freeze(Some(&snapshot), Room::Enough).unwrap();
+    let (first, mut merge) = next.next_merge(next.below(), 0..0).unwrap();
+    let mut merged = Vec::new();
+    assert!(merge.advance(u64::MAX, &mut merged).unwrap());
+    assert_eq!((first, merged.len() / 4_000_000), (0, 18));
 }

@@ -163,8 +163,8 @@ impl OwnSnapshot {
         }
     }
 
-    /// Records that the state machine has been notified.
-    pub(crate) fn notified(&mut self) {
+    /// Records that the state machine has been notified, or that the snapshot has yielded.
+    pub(crate) fn end(&mut self) {
         self.stage = Stage::None;
     }
 
