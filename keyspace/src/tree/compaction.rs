@@ -49,6 +49,11 @@ pub fn parts_kept_beside_merges(parts: &[u64], new: u64, whole: u64) -> usize {
     if is_quick || is_neglected { parts_kept(parts, new, whole) } else { parts.len() }
 }
 
+/// The [`Policy`] of a snapshot that must add only the changes.
+pub fn all_parts_kept(parts: &[u64], _new: u64, _whole: u64) -> usize {
+    parts.len()
+}
+
 /// What a merge is chosen by.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PartSize {
@@ -78,7 +83,8 @@ pub(crate) fn first_merged(parts: &[PartSize], busy: Range<usize>, whole: u64) -
     (sections_from(first) > 1).then_some(first)
 }
 
-fn wastes_room(snapshot_bytes: u64, whole: u64) -> bool {
+/// Whether a snapshot is so much longer than the `whole` state that all its parts should be merged.
+pub fn wastes_room(snapshot_bytes: u64, whole: u64) -> bool {
     snapshot_bytes > whole.saturating_add(whole / 2)
 }
 

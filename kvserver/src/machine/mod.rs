@@ -17,7 +17,9 @@ use std::sync::Arc;
 use std::{fmt, mem};
 
 use oarlock_keyspace::clock::{Stamp, Timing};
-use oarlock_keyspace::tree::compaction::{Policy, parts_kept, parts_kept_beside_merges};
+use oarlock_keyspace::tree::compaction::{
+    Policy, all_parts_kept, parts_kept, parts_kept_beside_merges,
+};
 use oarlock_keyspace::{
     Answer, Answers, Database, Keyspace, Level, LogEntry, Op, Settings, check_supported,
     execute_in_batch,
@@ -390,7 +392,7 @@ impl KvMachine {
         self.keyspace.activity.is_on = true;
         self.audience.skip_to(index);
         self.extension = state.extension;
-        self.reclaimer = Reclaimer::new(self.keyspace.tree.counted().record_bytes());
+        self.reclaimer = Reclaimer::new(self.counted_bytes());
         self.has_frozen = false;
         self.publish();
         Ok(())
@@ -404,11 +406,15 @@ impl KvMachine {
         self.freeze_by(parts_kept, current, room)
     }
 
+    /// About how many bytes a snapshot of one part would have.
+    fn counted_bytes(&self) -> u64 {
+        self.sessions.len_bytes() as u64 + self.keyspace.tree.counted().record_bytes()
+    }
+
     /// Freezes the state for a peer, whose snapshot thread merges parts.
     fn freeze_for_peer(&mut self, current: Option<&Snapshot>, room: Room) -> FrozenKv {
         let snapshot_bytes = current.map_or(0, |snapshot| snapshot.len() as u64);
-        let reclaim =
-            self.reclaimer.plan(self.keyspace.tree.counted().record_bytes(), snapshot_bytes);
+        let reclaim = self.reclaimer.plan(self.counted_bytes(), snapshot_bytes);
         if !self.level().rules().writes_blocks {
             return self.freeze_state(current, room);
         }
@@ -419,7 +425,8 @@ impl KvMachine {
 
         let policy = match reclaim {
             Reclaim::ByRewrite(_) => parts_kept,
-            Reclaim::ByMerges | Reclaim::Later => parts_kept_beside_merges,
+            Reclaim::ByMerges => parts_kept_beside_merges,
+            Reclaim::Later => all_parts_kept,
         };
         FrozenKv { reclaim, ..self.freeze_by(policy, current, room) }
     }
@@ -428,7 +435,7 @@ impl KvMachine {
         // With little room on the disk, the snapshot keeps every part, so that it adds only the changes.
         let policy = match room {
             Room::Enough => self.compaction.unwrap_or(policy),
-            Room::Short => |parts: &[u64], _, _| parts.len(),
+            Room::Short => all_parts_kept,
         };
         let sessions_bytes = self.sessions.len_bytes() as u64;
         let tables = self.keyspace.tree.freeze(current, sessions_bytes, policy);
@@ -453,7 +460,7 @@ impl KvMachine {
         if !mem::take(&mut self.has_frozen) {
             return None;
         }
-        self.reclaimer.on_published();
+        self.reclaimer.on_published(snapshot.len() as u64);
         Some(self.keyspace.tree.rebase_on(snapshot))
     }
 

@@ -7,6 +7,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use oarlock_keyspace::tree::compaction::wastes_room;
+
 /// A snapshot is bloated if it is more than this many times as long as the state.
 const COPIES_MAX: u64 = 3;
 
@@ -23,42 +25,49 @@ pub(super) enum Reclaim {
 
 #[derive(Debug, Default)]
 pub(super) struct Reclaimer {
-    /// The size of the records when they were last frozen.
+    /// The size of the state when it was last frozen.
     frozen_bytes: u64,
     /// The same for the last snapshot that was published.
     saved_bytes: u64,
     /// Whether a rewrite has yielded since then.
     has_yielded: Arc<AtomicBool>,
-    /// Whether a rewrite has yielded since the snapshot became bloated. Another would end the merges.
-    relies_on_merges: bool,
+    /// While merges do the work of a rewrite: the length of the snapshot that they began with. Another rewrite would
+    /// end them.
+    merging_from_bytes: Option<u64>,
 }
 
 impl Reclaimer {
-    /// Begins with a snapshot whose records have `saved_bytes`.
+    /// Begins with a snapshot whose state has `saved_bytes`.
     pub(super) fn new(saved_bytes: u64) -> Self {
         Self { saved_bytes, ..Self::default() }
     }
 
-    /// Plans the snapshot of records of `record_bytes`, which follows one of `snapshot_bytes`.
-    pub(super) fn plan(&mut self, record_bytes: u64, snapshot_bytes: u64) -> Reclaim {
-        self.frozen_bytes = record_bytes;
+    /// Plans the snapshot of a state of `state_bytes`, which follows one of `snapshot_bytes`.
+    pub(super) fn plan(&mut self, state_bytes: u64, snapshot_bytes: u64) -> Reclaim {
+        self.frozen_bytes = state_bytes;
+        let has_halved = state_bytes < self.saved_bytes / 2;
+        let is_bloated = snapshot_bytes > state_bytes.saturating_mul(COPIES_MAX);
         if self.has_yielded.load(Ordering::Acquire) {
-            self.relies_on_merges = true;
-            return Reclaim::Later;
-        }
-
-        let is_bloated = snapshot_bytes > record_bytes.saturating_mul(COPIES_MAX);
-        self.relies_on_merges &= is_bloated;
-        if record_bytes < self.saved_bytes / 2 || (is_bloated && !self.relies_on_merges) {
+            Reclaim::Later
+        } else if (has_halved || is_bloated) && self.merging_from_bytes.is_none() {
             Reclaim::ByRewrite(Arc::clone(&self.has_yielded))
         } else {
             Reclaim::ByMerges
         }
     }
 
-    /// Notes that the snapshot which was planned last has become current.
-    pub(super) fn on_published(&mut self) {
+    /// Notes that the snapshot which was planned last has become current, and has `snapshot_bytes`.
+    pub(super) fn on_published(&mut self, snapshot_bytes: u64) {
         self.saved_bytes = self.frozen_bytes;
-        self.has_yielded.store(false, Ordering::Release);
+        if self.has_yielded.swap(false, Ordering::AcqRel) {
+            self.merging_from_bytes = Some(snapshot_bytes);
+        }
+
+        let are_merges_done = !wastes_room(snapshot_bytes, self.saved_bytes);
+        let do_merges_fail =
+            self.merging_from_bytes.is_some_and(|from| wastes_room(snapshot_bytes, from));
+        if are_merges_done || do_merges_fail {
+            self.merging_from_bytes = None;
+        }
     }
 }

@@ -292,11 +292,12 @@ impl Rules {
         self.wake.committed |= self.unsaved.is_costly();
     }
 
-    /// Ends this peer's own snapshot in favour of a quicker one, which begins at once.
+    /// Ends this peer's own snapshot in favour of a quicker one, which begins at once. The one after that begins the
+    /// merges that do this one's work.
     pub(crate) fn snapshot_yielded(&mut self) {
         self.snapshots.own.end();
         self.unsaved.not_saved();
-        self.unsaved.frees_disk = true;
+        self.unsaved.free_disk_by(2);
         self.wake.committed = true;
     }
 

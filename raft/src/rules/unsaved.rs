@@ -40,7 +40,7 @@ impl Rules {
         if self.unsaved.bounds.is_incremental
             && freed_bytes >= self.snapshot_bytes() / FREED_SHARE_DIVISOR
         {
-            self.unsaved.frees_disk = true;
+            self.unsaved.free_disk_by(1);
             self.wake.committed = true;
         }
     }
@@ -84,7 +84,9 @@ impl Rules {
 
     /// Whether the applier waits for a snapshot whose `rest_bytes` take longer to write than all changes would.
     pub(crate) fn is_applier_held_up_by(&self, rest_bytes: u64) -> bool {
-        self.unsaved.is_full() && rest_bytes > self.unsaved.bounds.unsaved_bytes_max
+        self.applied.index < self.commit_index
+            && self.unsaved.is_full()
+            && rest_bytes > self.unsaved.bounds.unsaved_bytes_max
     }
 
     /// Records how much of this peer's own snapshot is written, and returns how much should be. Both

@@ -98,8 +98,8 @@ pub(crate) struct Unsaved {
     saving: Option<Saving>,
     /// The processor time of the last snapshot.
     pub(crate) snapshot_work: Duration,
-    /// Whether the next snapshot frees so much of the disk that it should not wait.
-    pub(crate) frees_disk: bool,
+    /// How many of the next snapshots help to free so much of the disk that they should not wait.
+    freeing_snapshots: u32,
     /// The applier takes no entries before this moment.
     pub(crate) rests_until: Option<Instant>,
 }
@@ -123,11 +123,16 @@ impl Unsaved {
         self.state_bytes.saturating_add(self.recent.log_bytes + saving.cost.log_bytes)
     }
 
+    /// Lets so many `snapshots` begin, each as soon as there is an entry for it.
+    pub(crate) fn free_disk_by(&mut self, snapshots: u32) {
+        self.freeing_snapshots = self.freeing_snapshots.max(snapshots);
+    }
+
     /// Whether a snapshot should begin.
     pub(crate) fn is_costly(&self) -> bool {
         self.bytes() > self.bounds.unsaved_bytes_max / 3
             || self.recent.work > self.work_max()
-            || self.frees_disk
+            || self.freeing_snapshots > 0
     }
 
     /// The work at which a snapshot begins.
@@ -210,7 +215,7 @@ impl Unsaved {
 
     /// Records that a snapshot of everything so far has begun.
     pub(crate) fn begin_saving(&mut self) {
-        self.frees_disk = false;
+        self.freeing_snapshots = self.freeing_snapshots.saturating_sub(1);
         let bytes = self.bytes();
         let cost = std::mem::take(&mut self.recent);
         self.saving = Some(Saving { cost, bytes, permille_written: 0 });
