@@ -11,7 +11,7 @@ use crate::error::{Done, ExecuteError};
 
 /// Another path to [`Limits`](crate::Limits) and [`Refused`](crate::Refused).
 pub mod session {
-    pub use crate::sessions::table::{Limits, Refused};
+    pub use oarlock_sessions::table::{Limits, Refused};
 }
 
 /// A queue of requests to a store, which are executed one at a time.

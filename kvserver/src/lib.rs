@@ -1,8 +1,7 @@
 //! A linearizable key-value store on a replicated log, and the ways to talk to it.
 //!
-//! The data and the commands on it are in `oarlock-keyspace`. This crate replicates them:
-//! - `sessions` remembers which requests have been executed, so that each takes effect once. [`Once`]
-//!   does the same for any other state machine.
+//! The data and the commands on it are in `oarlock-keyspace`, and `oarlock-sessions` lets each request take effect
+//! once. This crate replicates them:
 //! - [`Listeners`] wakes the clients of this node that wait for data, and feeds its subscribers.
 //! - `machine` joins the keyspace and the sessions into a replicated state machine, [`KvMachine`].
 //! - `service` carries requests to the leader, and retries them. Its clients are [`LocalClient`] inside
@@ -26,7 +25,6 @@ mod mistake;
 pub mod resp;
 mod server;
 mod service;
-mod sessions;
 mod status;
 
 #[expect(deprecated, reason = "programs that were written for earlier releases name it")]
@@ -46,6 +44,8 @@ pub use oarlock_keyspace::{
     KEY_BYTES_MAX, Level, Op, OpError, PATTERN_BYTES_MAX, Receipt, SLOTS, Settings, Settlement,
     UnknownLevel, VALUE_BYTES_MAX, Watched, key_slot, keys_of,
 };
+#[doc(inline)]
+pub use oarlock_sessions::{ClientId, Limits, Number, Numbered, Numbers, Once, Refused};
 pub use server::{KvExtras, KvOptions, KvServer};
 pub use service::capacity::Capacity;
 #[doc(hidden)]
@@ -58,8 +58,6 @@ pub use service::level::report::{LevelQuestion, LevelReport};
 pub use service::level::round::LevelRound;
 pub use service::lock::Lock;
 pub use service::messages::{KV_REQUEST, KV_STATUS, KvCall, KvReply, REQUEST_BYTES_MAX, Request};
-pub use sessions::once::{Number, Numbered, Numbers, Once};
-pub use sessions::table::{ClientId, Limits, Refused};
 pub use status::{MemberRole, MemberStatus, NodeRole, NodeStatus};
 
 /// What `oarlock-shards` needs to make a server one of several groups.

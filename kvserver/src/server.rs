@@ -10,6 +10,7 @@ use oarlock_raft::{
     Cluster, OpenError, Options, PeerId, Peers, Raft, Replicated, ReplicatedOptions,
 };
 use oarlock_rpc::{Router, Service};
+use oarlock_sessions::table::Limits;
 use oarlock_storage::Persister;
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
@@ -29,7 +30,6 @@ use crate::service::turns::keeper::TurnKeeper;
 use crate::service::uploads::Uploads;
 use crate::service::waits::Waits;
 use crate::service::workload::WorkloadWatch;
-use crate::sessions::table::Limits;
 use crate::status::NodeStatus;
 
 /// The options of a node.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use oarlock_keyspace::commands::{Attempt, DataCommand, Finding, WaitingCall};
 use oarlock_keyspace::{Answer, Batch, Op};
 use oarlock_rpc::{Call, End, codec};
+use oarlock_sessions::table::ClientId;
 
 use super::call::{self, Link};
 use super::error::Error;
@@ -14,7 +15,6 @@ use crate::error::ClerkError;
 use crate::service::clerk::{Clerk, earlier, pause_until};
 use crate::service::messages::with_batch;
 use crate::service::waits::messages::{HOLD, KV_WAIT, Step, WaitCall, WaitReply};
-use crate::sessions::table::ClientId;
 
 /// The pause after a server has failed to keep the clerk's place. It doubles with each such failure in
 /// a row, up to [`HOLD`].

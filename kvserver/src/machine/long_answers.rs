@@ -5,8 +5,9 @@
 //! that they are forgotten.
 
 use oarlock_keyspace::{Answers, Keyspace, SizeLimits};
+use oarlock_sessions::table::ClientId;
 
-use crate::sessions::table::{CachedAnswer as _, ClientId};
+use super::kept_answers::cost_bytes;
 
 /// One of several groups keeps this fraction of the longest reply, and so does a node with the least memory.
 const REPLY_DIVISOR: usize = 6;
@@ -32,7 +33,7 @@ impl LongAnswers {
         let reply_bytes = keyspace.settings().size_limits().reply_bytes;
         let scarce_bytes =
             if keyspace.sharding().is_on { reply_bytes } else { SizeLimits::FLOOR.reply_bytes };
-        if answers.cost_bytes() <= scarce_bytes / REPLY_DIVISOR + (reply_bytes - scarce_bytes) {
+        if cost_bytes(answers) <= scarce_bytes / REPLY_DIVISOR + (reply_bytes - scarce_bytes) {
             self.0 = Some(Kept { client, number, answers: answers.clone() });
         }
     }

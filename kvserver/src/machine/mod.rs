@@ -4,6 +4,7 @@
 mod audience;
 mod frozen;
 mod gauges;
+mod kept_answers;
 mod long_answers;
 mod reclaim;
 pub(crate) mod sharded;
@@ -29,6 +30,7 @@ use oarlock_raft::{
     memory,
 };
 use oarlock_rpc::codec::{self, CodecError};
+use oarlock_sessions::table::{Admission, Limits, Refused, SessionTable};
 use oarlock_storage::Payload;
 use parking_lot::Mutex;
 
@@ -36,6 +38,7 @@ pub use frozen::FrozenKv;
 pub use gauges::{Gauges, KeyCounts};
 pub(crate) use gauges::{PublishedLevel, PublishedSettings, PublishedUpkeep};
 
+use self::kept_answers::KeptAnswers;
 use self::reclaim::{Reclaim, Reclaimer};
 use crate::listeners::Listeners;
 use crate::listeners::journal::Journal;
@@ -43,7 +46,6 @@ use crate::mistake::NodeMistake;
 use crate::service::messages::{AnyLength, REQUEST_BYTES_MAX, Request};
 use crate::service::request::{Action, ServiceRequest, Work};
 use crate::service::upkeep::Upkeep;
-use crate::sessions::table::{Admission, CachedAnswer as _, Limits, Refused, SessionTable};
 use audience::Audience;
 use long_answers::LongAnswers;
 use snapshot::Head;
@@ -79,7 +81,7 @@ impl fmt::Debug for TimingObserver {
 #[derive(Debug)]
 pub struct KvMachine {
     keyspace: Keyspace,
-    sessions: SessionTable<Answers>,
+    sessions: SessionTable<KeptAnswers>,
     long_answers: LongAnswers,
     limits: Limits,
     /// Present if the store is one of several groups that share the slots.
@@ -264,7 +266,7 @@ impl KvMachine {
             self.sessions.admit(index, client, number, request.predecessor(), acked_below);
         self.long_answers.acknowledge(client, acked_below);
         Ok(match admission {
-            Admission::Remembered(answers) => Ok(answers),
+            Admission::Remembered(KeptAnswers(answers)) => Ok(answers),
             Admission::Refused(reason) => self.long_answers.get(client, number).ok_or(reason),
             Admission::Execute => {
                 // A long command may need that memory.
@@ -273,11 +275,11 @@ impl KvMachine {
                 }
                 let answers = self.apply_work(index, &request.work(), entry)?;
                 if !batch.as_ref().is_some_and(|batch| batch.is_postponed_trial(&answers)) {
-                    self.sessions.remember(client, number, Some(answers.clone()));
+                    self.sessions.remember(client, number, Some(KeptAnswers(answers.clone())));
                 }
                 if request.takes_turn()
                     && self.level() >= Upkeep::LEVEL
-                    && answers.cost_bytes() > self.limits.bytes_per_session
+                    && kept_answers::cost_bytes(&answers) > self.limits.bytes_per_session
                 {
                     self.long_answers.keep(client, number, &answers, &self.keyspace);
                 }
@@ -483,7 +485,7 @@ impl KvMachine {
         self.published_settings.set(self.keyspace.settings());
         self.audience.report_settings(self.keyspace.settings().changes());
         self.published_level.set(self.level());
-        self.gauges.set_sessions(self.sessions.len());
+        self.gauges.set_sessions(self.sessions.sessions().len());
     }
 }
 

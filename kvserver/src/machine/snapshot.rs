@@ -8,7 +8,7 @@
 //! u8   version: 5 at level 1, and 6 from level 2 on
 //! u32  only in version 6: the level
 //! u32  only in version 6: length, the first release that knows the level
-//!      the sessions (`sessions::encoding`), with encoded `Answers`
+//!      the sessions (`oarlock_sessions::encoding`), with encoded `Answers`
 //!      the keyspace's head: clock, totals and watches
 //! u32  length, the snapshot extension
 //!      the blocks of records, their directory and the trailer
@@ -25,12 +25,13 @@ use std::sync::Arc;
 use oarlock_keyspace::encoding::{Input, length};
 use oarlock_keyspace::key::{Record, Value};
 use oarlock_keyspace::tree::section::{self, Section, SectionWriter};
-use oarlock_keyspace::{Answers, Keyspace, Level, snapshot};
+use oarlock_keyspace::{Keyspace, Level, snapshot};
 use oarlock_raft::{Part, Snapshot, memory};
+use oarlock_sessions::encoding;
+use oarlock_sessions::table::{Limits, SessionTable, Sessions};
 
+use super::kept_answers::KeptAnswers;
 use super::version_4;
-use crate::sessions::encoding;
-use crate::sessions::table::{Limits, SessionTable, Sessions};
 
 /// The version of level 1, which does not say its level.
 const VERSION_WITHOUT_LEVEL: u8 = 5;
@@ -47,7 +48,7 @@ const MEMORY_PER_INDEX_BYTE: u64 = 256;
 
 /// The content of a snapshot.
 pub(super) struct State {
-    pub(super) sessions: SessionTable<Answers>,
+    pub(super) sessions: SessionTable<KeptAnswers>,
     pub(super) keyspace: Keyspace,
     /// The state of a machine that is built around the store, such as a group of a sharded store.
     pub(super) extension: Vec<u8>,
@@ -60,14 +61,14 @@ pub(super) struct Head {
     /// The version and the level, already encoded.
     before_sessions: Vec<u8>,
     horizon: u64,
-    sessions: Sessions<Answers>,
+    sessions: Sessions<KeptAnswers>,
     /// The keyspace's head and the extension, already encoded.
     behind_sessions: Vec<u8>,
 }
 
 impl Head {
     pub(super) fn new(
-        sessions: &SessionTable<Answers>,
+        sessions: &SessionTable<KeptAnswers>,
         keyspace: &Keyspace,
         extension: &[u8],
     ) -> Self {
@@ -122,7 +123,7 @@ impl Head {
 
 /// The whole state as a snapshot of one section.
 pub(super) fn encode(
-    sessions: &SessionTable<Answers>,
+    sessions: &SessionTable<KeptAnswers>,
     keyspace: &Keyspace,
     extension: &[u8],
 ) -> Vec<u8> {

@@ -5,10 +5,10 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use oarlock_keyspace::{Answer, Bytes};
+use oarlock_sessions::table::ClientId;
 use oarlock_storage::{SnapshotBytes, StorageError};
 
 use super::*;
-use crate::sessions::table::ClientId;
 
 fn append(seq: u64, acked_below: u64, text: &str) -> Request {
     let client = ClientId { born: 0, nonce: 7 };

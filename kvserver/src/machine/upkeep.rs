@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use oarlock_rpc::codec::{self, CodecError};
+use oarlock_sessions::table::Refused;
 use oarlock_storage::Payload;
 
 use super::{ApplyResult, KvMachine};
 use crate::service::upkeep::Upkeep;
-use crate::sessions::table::Refused;
 
 impl KvMachine {
     pub(super) fn apply_upkeep(

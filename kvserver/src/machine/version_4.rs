@@ -13,11 +13,12 @@
 use oarlock_keyspace::encoding::Input;
 use oarlock_keyspace::key::KeyRef;
 use oarlock_keyspace::tree::section::Layout;
-use oarlock_keyspace::{Answers, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use oarlock_keyspace::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use oarlock_raft::Snapshot;
+use oarlock_sessions::encoding;
+use oarlock_sessions::table::{Limits, SessionTable};
 
-use crate::sessions::encoding;
-use crate::sessions::table::{Limits, SessionTable};
+use super::kept_answers::KeptAnswers;
 
 pub(super) const VERSION: u8 = 4;
 
@@ -34,7 +35,7 @@ type Pairs<'a> = Vec<(KeyRef<'a>, Option<&'a [u8]>)>;
 pub(super) fn read(
     content: &Snapshot,
     limits: Limits,
-) -> Result<(SessionTable<Answers>, Pairs<'_>), String> {
+) -> Result<(SessionTable<KeptAnswers>, Pairs<'_>), String> {
     // The sections are read from the newest to the oldest. Only the newest one's head counts.
     let mut pairs = Pairs::new();
     let mut newest_head = None;

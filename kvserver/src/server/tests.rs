@@ -9,13 +9,13 @@ use oarlock_keyspace::{Answer, Op};
 use oarlock_labrpc::Network;
 use oarlock_raft::Vouch;
 use oarlock_rpc::{Completion, End, Method, ReplySlot, UnknownMethod, codec};
+use oarlock_sessions::table::ClientId;
 use oarlock_storage::MemoryPersister;
 
 use super::*;
 use crate::error::{ClerkError, ExecuteError};
 use crate::service::clerk::Clerk;
 use crate::service::messages::{KV_REQUEST, KV_STATUS, KvCall, Request};
-use crate::sessions::table::ClientId;
 
 /// Connected nodes, each with its durable state in memory.
 pub(crate) struct Cluster {

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use oarlock_keyspace::{Answer, Answers, Condition, Op};
 use oarlock_raft::Index;
 use oarlock_rpc::{Call, Denial, End, codec};
+use oarlock_sessions::table::{ClientId, Refused};
 
 use crate::error::ClerkError;
 use crate::service::messages::{KV_REQUEST, KvCall, KvReply};
-use crate::sessions::table::{ClientId, Refused};
 
 /// How long the clerk waits for one server before it tries the next. A server that has lost its
 /// majority may never answer.

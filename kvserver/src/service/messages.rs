@@ -28,11 +28,11 @@ use oarlock_keyspace::{Answer, Answers, Batch, Bytes, Callers, Level, Op, OpErro
 use oarlock_raft::{EntryId, PeerId, Vouch};
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::{self, CodecError, Wire};
+use oarlock_sessions::table::{ClientId, Refused};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall, Work};
-use crate::sessions::table::{ClientId, Refused};
 
 /// The largest encoded request of a clerk, and the largest entry of the log, in bytes. The requests of a node may be
 /// as long as its [`SizeLimits`](crate::SizeLimits) allow.

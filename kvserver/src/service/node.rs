@@ -12,6 +12,7 @@ use oarlock_keyspace::{Answer, Answers, Batch, Level, OpError, SizeLimits};
 use oarlock_raft::{PeerId, Raft, ReadError, Replicated, SubmitError};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{Completion, End, promise};
+use oarlock_sessions::table::Refused;
 use oarlock_sync::large_work::TRANSFER_BYTES_MIN;
 use parking_lot::Mutex;
 
@@ -32,7 +33,6 @@ use crate::service::turns::lane::Turn;
 use crate::service::upkeep::Upkeep;
 use crate::service::uploads::Uploads;
 use crate::service::workload::{Workload, WorkloadWatch};
-use crate::sessions::table::Refused;
 use crate::status::NodeStatus;
 
 /// A request's encoding may be this many times as long as the commands that its client has sent.

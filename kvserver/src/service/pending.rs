@@ -17,14 +17,14 @@ use std::time::{Duration, Instant};
 
 use oarlock_raft::{EntryId, PeerId, Term};
 use oarlock_rpc::Completion;
+use oarlock_sessions::request_ids::{RequestId, RequestIds};
+use oarlock_sessions::table::Refused;
 use parking_lot::{Condvar, Mutex};
 
 use crate::error::ExecuteError;
 use crate::service::messages::KvReply;
 use crate::service::request::{RequestOutcome, ServiceRequest};
 use crate::service::workload::Workload;
-use crate::sessions::request_ids::{RequestId, RequestIds};
-use crate::sessions::table::Refused;
 
 /// The most pending requests. Further requests fail with [`ExecuteError::Busy`].
 pub(super) const REQUESTS_MAX: usize = 16 << 10;

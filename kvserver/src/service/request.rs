@@ -9,8 +9,7 @@ use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::commands::{DATA_COMMANDS, Flag, Group, ReplySize};
 use oarlock_keyspace::{Answers, Batch, Bytes, Callers, Keyspace, Level, LogEntry, Op};
 use oarlock_raft::{EntryId, Index};
-
-use crate::sessions::table::ClientId;
+use oarlock_sessions::table::ClientId;
 
 /// One request to a group. `B` is the type of keys and values, which may borrow from a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]

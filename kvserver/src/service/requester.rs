@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use oarlock_keyspace::{Answers, Batch, Op};
 use oarlock_raft::{EntryId, Index, PeerId};
 use oarlock_rpc::Completion;
+use oarlock_sessions::request_ids::RequestIds;
 use oarlock_sync::threads::{LossHandler, LostThread, Thread, ThreadSupervisor};
 use parking_lot::Mutex;
 
@@ -23,7 +24,6 @@ use crate::service::pending::{
 };
 use crate::service::request::{Action, RequestOutcome, ServiceRequest};
 use crate::service::workload::{KV_WORKLOAD, Sightings};
-use crate::sessions::request_ids::RequestIds;
 
 /// Only the encoding of a long request makes an attempt take this long.
 const SLOW_ATTEMPT: Duration = Duration::from_millis(200);
@@ -104,7 +104,7 @@ impl Requester {
         request_timeout: Duration,
     ) -> io::Result<Self> {
         let requests = PendingRequests::default();
-        let ids = Arc::new(RequestIds::new());
+        let ids = Arc::new(RequestIds::default());
         let attempts =
             Arc::new(Attempts { resolver, requests, ids, level, sightings, request_timeout });
         if let Some(supervisor) = ThreadSupervisor::current() {

@@ -9,12 +9,12 @@ use std::sync::{Arc, Weak};
 
 use oarlock_raft::{Replicated, SubmitError};
 use oarlock_rpc::codec;
+use oarlock_sessions::table::ClientId;
 use parking_lot::Mutex;
 
 use super::messages::KvReply;
 use super::upkeep::Upkeep;
 use crate::machine::{ApplyResult, KvMachine};
-use crate::sessions::table::ClientId;
 
 /// A heartbeat waits while a piece is copied, and each election begins the request anew. So a piece must pass
 /// quickly even at a node that gets little processor time.

@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leading::LeaderService;
-use oarlock_kvserver::Numbers;
 use oarlock_raft::{PeerId, Replicated, ReplicatedOptions, StateMachine, VERIFY_INTERVAL};
 use oarlock_rpc::Router;
 use oarlock_rpc::codec::Wire;
 use oarlock_rpc::tcp::TcpServer;
+use oarlock_sessions::Numbers;
 use oarlock_sync::threads::ThreadSupervisor;
 use stated_level::StatedLevel;
 

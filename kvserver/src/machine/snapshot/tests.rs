@@ -5,12 +5,12 @@ use std::sync::Arc;
 use oarlock_keyspace::key::KeyRef;
 use oarlock_keyspace::{Bytes, Database, Op};
 use oarlock_raft::SnapshotMeta;
+use oarlock_sessions::table::ClientId;
 use proptest::prelude::*;
 
 use super::*;
 use crate::machine::KvMachine;
 use crate::service::messages::Request;
-use crate::sessions::table::ClientId;
 
 /// A machine that has seen some of everything.
 fn machine(steps: &[(u64, u64, Vec<u8>, Vec<u8>)]) -> KvMachine {
@@ -128,7 +128,7 @@ fn snapshot_with_a_repeated_or_unborn_client_is_refused() {
         bytes.extend([0; 11]);
         let begin = bytes.len() as u64;
         bytes.extend([0, begin, begin + 32, 0].iter().flat_map(|n| n.to_le_bytes()));
-        decoded(&bytes).map(|state| state.sessions.len())
+        decoded(&bytes).map(|state| state.sessions.sessions().len())
     };
     assert_eq!(of_sessions(&[[0, 1, 5, 1], [0, 2, 6, 1]]), Ok(2));
     assert!(of_sessions(&[[0, 1, 5, 1], [0, 1, 6, 1]]).unwrap_err().contains("out of order"));

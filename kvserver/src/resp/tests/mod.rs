@@ -28,13 +28,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oarlock_raft::PeerId;
+use oarlock_sessions::table::ClientId;
 use parking_lot::Mutex;
 
 use super::*;
 use crate::machine::KvMachine;
 use crate::service::clock::{NodeClock, Now};
 use crate::service::messages::Request;
-use crate::sessions::table::ClientId;
 use crate::status::{MemberRole, MemberStatus, NodeRole};
 
 /// A store of one state machine without Raft. A test can make its requests fail, or delay them.

@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use oarlock_keyspace::OpError;
 use oarlock_rpc::codec::Wire;
 use oarlock_rpc::{Completion, Method};
+use oarlock_sessions::table::Limits;
 use parking_lot::Mutex;
 
 use super::*;
 use crate::machine::KvMachine;
 use crate::service::messages::Request;
-use crate::sessions::table::Limits;
 
 /// What goes wrong with one call.
 #[derive(Clone, Copy)]

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, unbounded};
 use oarlock_keyspace::Answer;
+use oarlock_sessions::request_ids::WINDOW;
 
 use super::*;
 use crate::server::KvOptions;
 use crate::server::tests::{Cluster, append, disturbed_client, get, steady, text};
 use crate::service::pending::REQUESTS_MAX;
 use crate::service::requester::Resolver as _;
-use crate::sessions::request_ids::WINDOW;
 
 type Results = Receiver<Result<Answers, ExecuteError>>;
 

@@ -18,7 +18,7 @@ fn sent(attempts: u32) -> PendingRequest {
 
 fn send(request: &mut PendingRequest, attempt: u32) {
     let leader = (Term::from(attempt), LEADER);
-    let sent = request.begin_attempt(leader, &Arc::new(RequestIds::new()));
+    let sent = request.begin_attempt(leader, &Arc::new(RequestIds::default()));
     assert!(matches!(sent, Attempt::Send(_, number) if number == attempt));
 }
 
@@ -40,7 +40,7 @@ fn busy_or_full_leader_ends_a_request_only_if_no_other_attempt_may_execute() {
 
 #[test]
 fn no_second_attempt_goes_to_a_leader_that_has_not_replied() {
-    let ids = Arc::new(RequestIds::new());
+    let ids = Arc::new(RequestIds::default());
     let not_leader = || Some(KvReply::NotLeader { leader: None });
     let mut request = sent(2);
     request.on_reply(1, not_leader());

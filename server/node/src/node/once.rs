@@ -2,10 +2,10 @@
 
 use std::time::Instant;
 
-use oarlock_kvserver::{Numbered, Once, Refused};
 use oarlock_raft::{StateMachine, SubmitError, Term};
 use oarlock_rpc::codec::Wire;
 use oarlock_rpc::{Awaited, Call, promise};
+use oarlock_sessions::{Numbered, Once, Refused};
 
 use super::Node;
 use super::anywhere::{Leader, decode_submitted, forward, has_no_effect};

@@ -1,5 +1,5 @@
 //! Gives ids to this process's requests: the client's half of the
-//! [sessions](crate::sessions::table).
+//! [sessions](crate::table).
 //!
 //! A request id is the process's client id and a sequence number. The id is *open* until its
 //! request is answered or abandoned, and `acked_below` is the lowest open sequence number. Open
@@ -13,14 +13,14 @@ use std::time::Instant;
 use oarlock_raft::Index;
 use parking_lot::{Condvar, Mutex};
 
-use crate::sessions::table::ClientId;
+use crate::table::ClientId;
 
 /// The most sequence numbers from the lowest open one to the highest. It must be less than
 /// [`crate::Limits::answers_per_session`].
-pub(crate) const WINDOW: u64 = 1024;
+pub const WINDOW: u64 = 1024;
 
 /// Gives out request ids.
-pub(crate) struct RequestIds {
+pub struct RequestIds {
     /// A thread that also holds the state of `PendingRequests` locks that one first.
     state: Mutex<State>,
     /// Predicate: the window has room. Notified when an id is closed, or a new session begins.
@@ -52,16 +52,18 @@ impl State {
     }
 }
 
-impl RequestIds {
-    pub(crate) fn new() -> Self {
+impl Default for RequestIds {
+    fn default() -> Self {
         Self { state: Mutex::new(State::new(0, false)), closed: Condvar::new() }
     }
+}
 
+impl RequestIds {
     /// Begins the session, unless it has begun. Must be called before the first id is opened.
     ///
     /// The client id is born at the index that `applied` returns. With an earlier birth, the
     /// session table could mistake the client for an evicted one.
-    pub(crate) fn begin(&self, applied: impl FnOnce() -> Index) {
+    pub fn begin(&self, applied: impl FnOnce() -> Index) {
         if self.state.lock().has_begun {
             return;
         }
@@ -76,12 +78,12 @@ impl RequestIds {
 
     /// The next request id, which is open until it is dropped. Returns `None` if the window is
     /// full.
-    pub(crate) fn open(self: &Arc<Self>) -> Option<RequestId> {
+    pub fn open(self: &Arc<Self>) -> Option<RequestId> {
         self.open_in(&mut self.state.lock())
     }
 
     /// Like [`open`](Self::open), but waits until `deadline` for room in the window.
-    pub(crate) fn open_until(self: &Arc<Self>, deadline: Instant) -> Option<RequestId> {
+    pub fn open_until(self: &Arc<Self>, deadline: Instant) -> Option<RequestId> {
         let mut state = self.state.lock();
         loop {
             let opened = self.open_in(&mut state);
@@ -102,22 +104,22 @@ impl RequestIds {
     }
 
     /// Whether the window is full, so that no id can be opened until the lowest open one is closed.
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.state.lock().is_full()
     }
 }
 
 /// An open request id. Dropping it closes it.
-pub(crate) struct RequestId {
+pub struct RequestId {
     ids: Arc<RequestIds>,
-    pub(crate) client: ClientId,
-    pub(crate) seq: u64,
+    pub client: ClientId,
+    pub seq: u64,
 }
 
 impl RequestId {
     /// The lowest sequence number that this id's session may still send. If that session has
     /// expired, returns 0, which acknowledges nothing.
-    pub(crate) fn acked_below(&self) -> u64 {
+    pub fn acked_below(&self) -> u64 {
         let state = self.ids.state.lock();
         if state.client == self.client { state.acked_below() } else { 0 }
     }
@@ -125,7 +127,7 @@ impl RequestId {
     /// Closes an id whose session the store has evicted, and begins a new session that is `born` at
     /// this index, unless another request has already begun one. Ids that are still open stay with
     /// the old session.
-    pub(crate) fn expire(self, born: Index) {
+    pub fn expire(self, born: Index) {
         let mut state = self.ids.state.lock();
         if state.client == self.client {
             *state = State::new(born, true);

@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn acked_below_is_the_lowest_open_number() {
-    let ids = Arc::new(RequestIds::new());
+    let ids = Arc::new(RequestIds::default());
     let first = ids.open().unwrap();
     let second = ids.open().unwrap();
     assert_eq!((first.seq, second.seq, second.acked_below()), (1, 2, 1));
@@ -22,7 +22,7 @@ fn acked_below_is_the_lowest_open_number() {
 
 #[test]
 fn session_is_born_at_the_index_of_the_first_request() {
-    let ids = Arc::new(RequestIds::new());
+    let ids = Arc::new(RequestIds::default());
     ids.begin(|| 7);
     let number = ids.open().unwrap();
     assert_eq!(number.client.born, 7);
@@ -32,7 +32,7 @@ fn session_is_born_at_the_index_of_the_first_request() {
 
 #[test]
 fn full_window_gives_no_id_until_the_lowest_is_closed() {
-    let ids = Arc::new(RequestIds::new());
+    let ids = Arc::new(RequestIds::default());
     let mut open: Vec<_> = (0..WINDOW).map(|_| ids.open().unwrap()).collect();
     open.remove(5);
     assert!(ids.is_full() && ids.open().is_none(), "the lowest id is still open");
@@ -49,7 +49,7 @@ fn full_window_gives_no_id_until_the_lowest_is_closed() {
 
 #[test]
 fn new_session_counts_from_one_and_ignores_ids_of_the_old_session() {
-    let ids = Arc::new(RequestIds::new());
+    let ids = Arc::new(RequestIds::default());
     let [first, second, third] = [(); 3].map(|()| ids.open().unwrap());
     let old = first.client;
     first.expire(9);

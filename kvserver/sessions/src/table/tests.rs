@@ -1,9 +1,9 @@
 //! The table's rules one by one, and then under random duplication and reordering.
 
-use oarlock_keyspace::{Answer, Answers};
 use proptest::prelude::*;
 
 use super::*;
+use crate::once::EncodedAnswer;
 
 const A: ClientId = ClientId { born: 0, nonce: 1 };
 const B: ClientId = ClientId { born: 0, nonce: 2 };
@@ -11,7 +11,7 @@ const C: ClientId = ClientId { born: 0, nonce: 3 };
 
 /// A session table that is fed with consecutive log entries.
 struct Log {
-    table: SessionTable<Answers>,
+    table: SessionTable<EncodedAnswer>,
     last_index: Index,
 }
 
@@ -21,7 +21,7 @@ impl Log {
     }
 
     /// Appends a request. If the table admits it, it is answered with the index of its entry.
-    fn append(&mut self, client: ClientId, seq: u64, acked_below: u64) -> Admission<Answers> {
+    fn append(&mut self, client: ClientId, seq: u64, acked_below: u64) -> Admission<EncodedAnswer> {
         self.append_after(client, seq, None, acked_below)
     }
 
@@ -31,7 +31,7 @@ impl Log {
         seq: u64,
         predecessor: Option<u64>,
         acked_below: u64,
-    ) -> Admission<Answers> {
+    ) -> Admission<EncodedAnswer> {
         self.last_index += 1;
         let admission = self.table.admit(self.last_index, client, seq, predecessor, acked_below);
         if admission == Admission::Execute {
@@ -42,11 +42,11 @@ impl Log {
     }
 }
 
-fn answer(index: Index) -> Answers {
-    vec![Answer::Integer(i64::try_from(index).unwrap())].into()
+fn answer(index: Index) -> EncodedAnswer {
+    EncodedAnswer::decode(&index.to_le_bytes()).unwrap()
 }
 
-fn check_invariants(table: &SessionTable<Answers>) {
+fn check_invariants(table: &SessionTable<EncodedAnswer>) {
     let by_use: BTreeMap<Index, ClientId> =
         table.sessions.iter().map(|(client, s)| (s.last_used, *client)).collect();
     assert_eq!(by_use, table.by_use);
@@ -61,11 +61,11 @@ fn check_invariants(table: &SessionTable<Answers>) {
     assert!(table.sessions.len() <= table.limits.sessions);
 }
 
-fn no_session(renew_at: Index) -> Admission<Answers> {
+fn no_session(renew_at: Index) -> Admission<EncodedAnswer> {
     Admission::Refused(Refused::NoSession { renew_at })
 }
 
-const FORGOTTEN: Admission<Answers> = Admission::Refused(Refused::Forgotten);
+const FORGOTTEN: Admission<EncodedAnswer> = Admission::Refused(Refused::Forgotten);
 
 #[test]
 fn requests_of_one_client_may_arrive_in_any_order_and_repeatedly() {
@@ -175,10 +175,10 @@ fn the_bytes_of_all_sessions_are_bounded_by_eviction() {
     log.append(A, 1, 1);
     log.append(B, 1, 1);
     log.append(B, 2, 1);
-    assert_eq!(log.table.len(), 1);
+    assert_eq!(log.table.sessions.len(), 1);
     assert_eq!(log.append(A, 1, 1), no_session(4));
     log.append(B, 3, 1);
-    assert_eq!(log.table.len(), 1, "the last session is never evicted");
+    assert_eq!(log.table.sessions.len(), 1, "the last session is never evicted");
 }
 
 #[derive(Clone, Debug)]
@@ -215,7 +215,7 @@ proptest! {
         let limits = Limits { sessions, answers_per_session, bytes_per_session, ..Limits::default() };
         let mut log = Log::new(limits);
         let mut clients = [A, B, C, ClientId { born: 0, nonce: 4 }];
-        let mut executed: BTreeMap<(ClientId, u64), Answers> = BTreeMap::new();
+        let mut executed: BTreeMap<(ClientId, u64), EncodedAnswer> = BTreeMap::new();
         for Sent { client, seq, acked_below } in traffic {
             let id = clients[client];
             match log.append(id, seq, acked_below) {

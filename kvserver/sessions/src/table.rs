@@ -13,7 +13,7 @@
 //! 1. The floor rises to `acked_below`, and the answers below the floor are dropped.
 //! 2. If `seq` is below the floor, the request is refused ([`Refused::Forgotten`]).
 //! 3. If `seq` has an answer, the request gets that answer.
-//! 4. If the request names a [predecessor](crate::Request::behind) that has no answer and is not
+//! 4. If the request names a predecessor that has no answer and is not
 //!    below the floor, the request is refused for now ([`Refused::TooEarly`]).
 //! 5. Otherwise the request is executed, and its answer is kept.
 //!
@@ -64,9 +64,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use oarlock_keyspace::{Answer, Answers};
 use oarlock_raft::Index;
-use oarlock_rpc::codec;
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
@@ -147,7 +145,7 @@ pub enum Refused {
 impl Wire for Refused {}
 
 /// An answer that the table can keep for duplicates of its request.
-pub(crate) trait CachedAnswer: Clone {
+pub trait CachedAnswer: Clone {
     /// The approximate memory that the answer takes. This figure decides what the table forgets, so
     /// it must be the same on every node and in every build.
     fn cost_bytes(&self) -> usize;
@@ -160,7 +158,7 @@ pub(crate) trait CachedAnswer: Clone {
 
 /// The table's decision on a request.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Admission<A> {
+pub enum Admission<A> {
     /// Execute the request, and pass its answers to [`SessionTable::remember`].
     Execute,
     /// The request is a duplicate. These are the answers of its execution.
@@ -174,24 +172,24 @@ pub(crate) enum Admission<A> {
 /// Invariants: every key of `answers` is at least `floor`, and `bytes` is the sum of the answers'
 /// costs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Session<A> {
+pub struct Session<A> {
     /// The log index of the client's latest request. No two sessions have the same.
-    pub(crate) last_used: Index,
+    pub last_used: Index,
     /// Requests with a lower sequence number are refused.
-    pub(crate) floor: u64,
+    pub floor: u64,
     /// The answers to executed requests by sequence number; `None` for an answer that is not kept.
-    pub(crate) answers: BTreeMap<u64, Option<A>>,
+    pub answers: BTreeMap<u64, Option<A>>,
     bytes: usize,
 }
 
 impl<A: CachedAnswer> Session<A> {
     /// A session without answers.
-    pub(crate) fn new(last_used: Index, floor: u64) -> Self {
+    pub fn new(last_used: Index, floor: u64) -> Self {
         Self { last_used, floor, answers: BTreeMap::new(), bytes: 0 }
     }
 
     /// Adds the answers to the request `seq`, without enforcing the limits.
-    pub(crate) fn insert(&mut self, seq: u64, answers: Option<A>) {
+    pub fn insert(&mut self, seq: u64, answers: Option<A>) {
         assert!(seq >= self.floor, "seq {seq} is below the floor {}", self.floor);
         self.bytes += cost_bytes(answers.as_ref());
         let previous = self.answers.insert(seq, answers);
@@ -230,34 +228,20 @@ impl<A: CachedAnswer> Session<A> {
     }
 }
 
-impl CachedAnswer for Answers {
-    fn cost_bytes(&self) -> usize {
-        self.0.iter().map(Answer::cost_bytes).sum()
-    }
-
-    fn encode(&self) -> Vec<u8> {
-        codec::encode(self).expect("kept answers are far smaller than the codec's limit")
-    }
-
-    fn decode(bytes: &[u8]) -> Result<Self, String> {
-        codec::decode(bytes).map_err(|error| error.to_string())
-    }
-}
-
 fn cost_bytes<A: CachedAnswer>(answers: Option<&A>) -> usize {
     answers.map_or(0, A::cost_bytes)
 }
 
 /// The sessions by client. A session is copy-on-write, so that the snapshot thread can read it
 /// while the table changes.
-pub(crate) type Sessions<A> = BTreeMap<ClientId, Arc<Session<A>>>;
+pub type Sessions<A> = BTreeMap<ClientId, Arc<Session<A>>>;
 
 /// All sessions.
 ///
 /// Invariants: `by_use` holds each session under its `last_used`, `bytes` is the sum of the
 /// sessions' bytes, and no limit is exceeded between two requests.
 #[derive(Debug)]
-pub(crate) struct SessionTable<A> {
+pub struct SessionTable<A> {
     sessions: Sessions<A>,
     /// The clients in the order of eviction.
     by_use: BTreeMap<Index, ClientId>,
@@ -269,7 +253,7 @@ pub(crate) struct SessionTable<A> {
 
 impl<A: CachedAnswer> SessionTable<A> {
     /// An empty table.
-    pub(crate) fn new(limits: Limits) -> Self {
+    pub fn new(limits: Limits) -> Self {
         assert!(
             limits.sessions > 0 && limits.answers_per_session > 0,
             "a session table needs room for one answer: {limits:?}"
@@ -278,12 +262,12 @@ impl<A: CachedAnswer> SessionTable<A> {
     }
 
     /// Lowers [`Limits::bytes`] to `bytes_max`, from the next request on.
-    pub(crate) fn lower_bytes_max(&mut self, bytes_max: usize) {
+    pub fn lower_bytes_max(&mut self, bytes_max: usize) {
         self.limits.bytes = self.limits.bytes.min(bytes_max);
     }
 
     /// Decides on the request in the log entry `index`, by the rules at the top of this file.
-    pub(crate) fn admit(
+    pub fn admit(
         &mut self,
         index: Index,
         client: ClientId,
@@ -330,7 +314,7 @@ impl<A: CachedAnswer> SessionTable<A> {
 
     /// Keeps the answers to the request that [`SessionTable::admit`] has just let through. With
     /// `None`, keeps only the fact that the request was executed.
-    pub(crate) fn remember(&mut self, client: ClientId, seq: u64, answers: Option<A>) {
+    pub fn remember(&mut self, client: ClientId, seq: u64, answers: Option<A>) {
         let limits = self.limits;
         let session = self.session_mut(client);
         let bytes_before = session.bytes;
@@ -346,28 +330,23 @@ impl<A: CachedAnswer> SessionTable<A> {
     }
 
     /// The highest log index at which an evicted session was used.
-    pub(crate) fn horizon(&self) -> Index {
+    pub fn horizon(&self) -> Index {
         self.horizon
     }
 
     /// All sessions. Cloning the map takes about 20 ns a session, and shares the sessions. The
     /// table copies a shared session when it next changes it.
-    pub(crate) fn sessions(&self) -> &Sessions<A> {
+    pub fn sessions(&self) -> &Sessions<A> {
         &self.sessions
     }
 
     /// The size of all kept answers.
-    pub(crate) fn len_bytes(&self) -> usize {
+    pub fn len_bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The number of sessions.
-    pub(crate) fn len(&self) -> usize {
-        self.sessions.len()
-    }
-
     /// Rebuilds the table from a snapshot. An error names the invariant that the snapshot violates.
-    pub(crate) fn from_parts(
+    pub fn from_parts(
         limits: Limits,
         horizon: Index,
         sessions: impl Iterator<Item = Result<(ClientId, Session<A>), String>>,

@@ -3,25 +3,23 @@
 //!
 //! A program gives each command a request id, which this API calls its [number](Numbers). While the
 //! program does not know whether a command took effect, it may submit that command again with the
-//! same number, at any node. The rules are those of the store's [sessions](crate::sessions::table).
+//! same number, at any node. The rules are those of the store's [sessions](crate::table).
 
 use std::io::{self, Write};
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_keyspace::encoding::Input;
 use oarlock_raft::{
     Digester, EntryId, Frozen, Index, RestoreError, Room, Snapshot, Spill, StateMachine, StateView,
 };
+use oarlock_rpc::codec::fields::Input;
 use oarlock_rpc::codec::{self, CodecError, Wire};
 use serde::{Deserialize, Serialize};
 
-use crate::sessions::encoding;
-use crate::sessions::request_ids::{self, RequestIds};
-use crate::sessions::table::{
-    Admission, CachedAnswer, ClientId, Limits, Refused, SessionTable, Sessions,
-};
+use crate::encoding;
+use crate::request_ids::{self, RequestIds};
+use crate::table::{Admission, CachedAnswer, ClientId, Limits, Refused, SessionTable, Sessions};
 
 /// A snapshot consists of these bytes, the session table, and the inner machine's snapshot.
 const MAGIC: [u8; 8] = oarlock_raft::ONCE_MAGIC;
@@ -81,7 +79,7 @@ impl<M> Deref for Once<M> {
 
 /// The encoded output of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct EncodedAnswer(Arc<[u8]>);
+pub(crate) struct EncodedAnswer(Arc<[u8]>);
 
 impl CachedAnswer for EncodedAnswer {
     fn cost_bytes(&self) -> usize {
@@ -274,7 +272,7 @@ pub struct Number(request_ids::RequestId);
 
 impl Default for Numbers {
     fn default() -> Self {
-        Self(Arc::new(RequestIds::new()))
+        Self(Arc::new(RequestIds::default()))
     }
 }
 

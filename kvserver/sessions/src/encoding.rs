@@ -10,13 +10,13 @@
 
 use std::io::{self, Write};
 
-use oarlock_keyspace::encoding::{Input, length};
 use oarlock_rpc::codec;
+use oarlock_rpc::codec::fields::{Input, length};
 
-use crate::sessions::table::{CachedAnswer, ClientId, Limits, Session, SessionTable, Sessions};
+use crate::table::{CachedAnswer, ClientId, Limits, Session, SessionTable, Sessions};
 
 /// Writes the table with one write for each session, and returns the number of bytes written.
-pub(crate) fn write<A: CachedAnswer>(
+pub fn write<A: CachedAnswer>(
     out: &mut dyn Write,
     horizon: u64,
     sessions: &Sessions<A>,
@@ -50,7 +50,7 @@ fn put_u64s<const N: usize>(out: &mut Vec<u8>, numbers: [u64; N]) {
 }
 
 /// Reads a table that [`write()`] wrote, and leaves the bytes after it in `input`.
-pub(crate) fn read<A: CachedAnswer>(
+pub fn read<A: CachedAnswer>(
     input: &mut Input<'_>,
     limits: Limits,
 ) -> Result<SessionTable<A>, String> {
