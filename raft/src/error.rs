@@ -133,8 +133,7 @@ impl SubmitError {
     /// Whether the same command may succeed later, or at another peer.
     ///
     /// If the command also [may have taken effect](Self::may_have_taken_effect), a retry can apply
-    /// it twice. To prevent that, number your commands and let the state machine skip repeated
-    /// numbers, as `Once` in the crate `oarlock` does.
+    /// it twice. `Node::execute` in the crate `oarlock-node` prevents that.
     pub fn is_retry_useful(&self) -> bool {
         !matches!(self, Self::TooLarge { .. } | Self::Encode(_))
     }

@@ -108,6 +108,11 @@ pub struct Numbered<C> {
 }
 
 impl<C> Numbered<C> {
+    /// The command.
+    pub fn command(&self) -> &C {
+        &self.command
+    }
+
     /// Returns the command, so that it can be given another number.
     pub fn into_command(self) -> C {
         self.command
@@ -163,6 +168,10 @@ impl<M: StateMachine<Output: Wire>> StateMachine for Once<M> {
 
     fn is_once() -> bool {
         true
+    }
+
+    fn applied_index(&self) -> Option<Index> {
+        self.machine.applied_index()
     }
 
     fn unsaved_bytes(&self) -> u64 {

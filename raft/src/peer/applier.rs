@@ -21,7 +21,7 @@ pub(crate) trait Sink: Send + 'static {
     fn end(&mut self, shared: &Shared);
 }
 
-/// A sink at which other threads may look while the applier has no work. They only try the lock.
+/// A sink at which other threads may look while the applier has no work.
 impl<S: Sink> Sink for Arc<Mutex<S>> {
     fn take(&mut self, work: ApplyWork, shared: &Shared) -> Result<Taken, ServiceGone> {
         self.lock().take(work, shared)

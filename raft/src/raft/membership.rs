@@ -79,6 +79,31 @@ impl Raft {
         self.shared().step(|rules, now| rules.advance_membership_change(change, now))?
     }
 
+    /// Adds a member that receives the log and never votes, and returns the new configuration once it is committed.
+    /// The learner need not run yet. Only the leader can add it, and the call may be repeated.
+    ///
+    /// A [`Change`] that [adds](Change::adding) the learner makes it a voter, and one that [removes](Change::removing)
+    /// it ends its membership. Other changes leave it alone.
+    pub fn add_learner(
+        &self,
+        learner: PeerId,
+        address: &str,
+        timeout: Duration,
+    ) -> Result<Configuration, ChangeError> {
+        let deadline = oarlock_sync::deadline_in(timeout);
+        let outcome = self.shared().wait_for_members(deadline, |rules, now| {
+            match rules.advance_new_learner(learner, address, now) {
+                Ok(ChangeState::Done(configuration)) => Some(Ok(configuration)),
+                Ok(_) => None,
+                Err(error) => Some(Err(error)),
+            }
+        })?;
+        outcome.unwrap_or_else(|| {
+            let state = Box::new(ChangeState::Committing(self.configuration()));
+            Err(ChangeError::TimedOut { state, undone: false })
+        })
+    }
+
     /// Removes a learner for good: its id is never used again. A [`Change`] that removes a learner
     /// leaves its id free, so that the change that added it can be tried again.
     ///

@@ -11,7 +11,7 @@ use oarlock_sync::stages;
 use crate::error::{OpenError, ReadError, RestoreError, Stopped, SubmitError};
 use crate::replicated::state_machine::{ONCE_MAGIC, StateMachine};
 use crate::rules::ReadNumber;
-use crate::types::{Entry, EntryId, EntryKind, PeerId, Snapshot};
+use crate::types::{Entry, EntryId, EntryKind, Index, PeerId, Snapshot};
 
 /// The outcome of a command.
 pub(crate) type Answer<M> = Result<<M as StateMachine>::Output, SubmitError>;
@@ -32,6 +32,8 @@ pub(crate) struct AppliedState<M: StateMachine> {
     pub(crate) machine: M,
     /// The last entry of the log at start-up, until it has been applied.
     replay_until: Option<EntryId>,
+    /// The last entry that the machine had kept from before the start, until the applier has reached it.
+    kept_through: Option<Index>,
     /// The callers that wait for commands, in log order.
     submits: VecDeque<(EntryId, SubmitDone<M>)>,
     /// The callers that wait for reads, oldest first.
@@ -39,10 +41,13 @@ pub(crate) struct AppliedState<M: StateMachine> {
 }
 
 impl<M: StateMachine> AppliedState<M> {
-    /// Restores `machine`, which is in its initial state, from the recovered snapshot. Also checks
+    /// Restores `machine` from the recovered snapshot, unless it has kept a later state. Also checks
     /// that it can decode the first command in the log.
     pub(crate) fn start(mut machine: M, recovered: &Recovered) -> Result<Self, OpenError> {
-        if let Some(snapshot) = &recovered.snapshot {
+        let kept = kept_index(&machine, recovered)
+            .map_err(|source| OpenError::Restore { last_included: EntryId::default(), source })?;
+        let base = recovered.snapshot.as_ref().map_or(0, |it| it.meta.last_included.index);
+        if let Some(snapshot) = recovered.snapshot.as_ref().filter(|_| kept == 0 || kept < base) {
             let last_included = snapshot.meta.last_included;
             restore(&mut machine, snapshot)
                 .map_err(|source| OpenError::Restore { last_included, source })?;
@@ -60,12 +65,18 @@ impl<M: StateMachine> AppliedState<M> {
         if replay_until.is_some() {
             machine.set_replaying(true);
         }
-        Ok(Self { replay_until, ..Self::new(machine) })
+        Ok(Self { replay_until, kept_through: (kept > base).then_some(kept), ..Self::new(machine) })
     }
 
     /// A machine without waiting callers.
     fn new(machine: M) -> Self {
-        Self { machine, replay_until: None, submits: VecDeque::new(), reads: VecDeque::new() }
+        Self {
+            machine,
+            replay_until: None,
+            kept_through: None,
+            submits: VecDeque::new(),
+            reads: VecDeque::new(),
+        }
     }
 
     /// Registers a waiting caller.
@@ -89,6 +100,7 @@ impl<M: StateMachine> AppliedState<M> {
     /// Ends the replay if `applied` has reached the end of the log at start-up. An entry of a later
     /// term ends the replay too, because a new leader has then truncated the rest of that log.
     fn note_replayed(&mut self, applied: EntryId) {
+        self.kept_through.take_if(|kept| *kept <= applied.index);
         let Some(replay_end) = self.replay_until else { return };
         if applied.index >= replay_end.index || applied.term > replay_end.term {
             self.replay_until = None;
@@ -98,12 +110,22 @@ impl<M: StateMachine> AppliedState<M> {
 
     /// Whether entries from before the start are still being applied.
     pub(crate) fn is_replaying(&self) -> bool {
-        self.replay_until.is_some()
+        self.replay_until.is_some() || self.is_ahead()
+    }
+
+    /// Whether the machine includes entries that the applier has not reached. A snapshot would get a wrong index.
+    pub(crate) fn is_ahead(&self) -> bool {
+        self.kept_through.is_some()
     }
 
     fn apply(&mut self, entry: &Entry) -> Result<(), String> {
         let mut output = None;
-        if entry.tag == EntryKind::Command.tag() {
+        if let Some(kept) = self.kept_through {
+            // No state from before the start can include a command that was submitted since.
+            if self.oldest_submit() == Some(entry.id) {
+                return Err(foreign_state(kept));
+            }
+        } else if entry.tag == EntryKind::Command.tag() {
             let applied = self.machine.apply_encoded(entry.id, &entry.data);
             let error = |error| {
                 format!("log entry {} cannot be read: {error}; start a build that can", entry.id)
@@ -125,9 +147,11 @@ impl<M: StateMachine> AppliedState<M> {
     /// it.
     pub(crate) fn restore(&mut self, snapshot: &Snapshot) -> Result<(), String> {
         let last_included = snapshot.meta.last_included;
-        restore(&mut self.machine, snapshot).map_err(|error| {
-            format!("the leader's snapshot at {last_included} cannot be restored: {error}")
-        })?;
+        if self.kept_through.is_none_or(|kept| kept < last_included.index) {
+            restore(&mut self.machine, snapshot).map_err(|error| {
+                format!("the leader's snapshot at {last_included} cannot be restored: {error}")
+            })?;
+        }
         while let Some(id) = self.oldest_submit() {
             let error = if id.index <= last_included.index {
                 // The snapshot does not say whether it includes this very entry.
@@ -214,6 +238,26 @@ impl<M: StateMachine> AppliedState<M> {
         let is_wanted = self.reads.front().is_some_and(|(number, _)| *number <= through);
         if is_wanted { self.reads.pop_front().map(|(_, done)| done) } else { None }
     }
+}
+
+/// The last entry that `machine` has kept through a restart, or 0.
+fn kept_index<M: StateMachine>(machine: &M, recovered: &Recovered) -> Result<Index, RestoreError> {
+    let is_log_new = recovered.snapshot.is_none() && recovered.entries.is_empty();
+    match machine.applied_index() {
+        Some(_) if M::is_once() => Err(RestoreError(
+            "`Once` cannot wrap a machine that states an applied index, because its answers would not be in that \
+             machine's transactions; give each command an id, and store the ids with the state".to_owned(),
+        )),
+        Some(kept @ 1..) if is_log_new => Err(RestoreError(foreign_state(kept))),
+        kept => Ok(kept.unwrap_or(0)),
+    }
+}
+
+fn foreign_state(kept: Index) -> String {
+    format!(
+        "the state machine has applied entry {kept}, but not from this log; start with the directory that belongs to \
+         its database, or with an empty database"
+    )
 }
 
 /// The error for a log whose first command the state machine cannot decode.

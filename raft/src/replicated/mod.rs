@@ -134,8 +134,8 @@ impl<M: StateMachine> Replicated<M> {
 
     /// Starts this peer of `cluster` from the state in `persister`.
     ///
-    /// `machine` must be in its initial state. It is restored from the last snapshot, and later
-    /// entries are applied as the peer learns that they are committed.
+    /// `machine` must be in its initial state, unless it [states an index](StateMachine::applied_index). It is
+    /// restored from the last snapshot, and later entries are applied as the peer learns that they are committed.
     pub fn open_in(
         me: PeerId,
         cluster: Cluster,

@@ -71,6 +71,25 @@ impl<M: StateMachine> Replicated<M> {
         self.read_with(move |machine| done(machine.map(look)));
     }
 
+    /// Runs `f` on this peer's state as it is, without asking any other peer. So it needs no majority, and is **not
+    /// linearizable**: `f` sees only committed commands, but may miss any number of the latest. After a restart it may
+    /// see an older state than before.
+    ///
+    /// `f` runs on the calling thread, and no command is applied meanwhile. Neither `f` nor a callback may call this.
+    /// A peer that has [diverged](crate::Consistency::is_diverged) fails with [`ReadError::NotLeader`].
+    pub fn read_stale<R>(&self, f: impl FnOnce(&M) -> R) -> Result<R, ReadError> {
+        if self.is_quarantined() {
+            return Err(ReadError::NotLeader { leader: self.leader().1 });
+        }
+        let sink = self.sink.upgrade().ok_or_else(|| self.why_stopped())?;
+        #[expect(clippy::disallowed_methods, reason = "this is not the peer's lock")]
+        let sink = sink.lock();
+        if sink.applied.is_none() || self.raft.stopped().is_some() {
+            return Err(self.why_stopped().into());
+        }
+        Ok(f(&sink.served.machine))
+    }
+
     /// Runs `f` on the state, unless the applier is at work. Also returns an index that it has applied.
     fn look_if_idle<R>(&self, f: impl FnOnce(&M) -> Option<R>) -> Option<(Index, R)> {
         let sink = self.sink.upgrade()?;

@@ -200,7 +200,7 @@ impl<M: StateMachine> MachineSink<M> {
     /// The log size at which the next snapshot is due; `None` if automatic snapshots are off.
     fn log_bytes_max(&self) -> Option<u64> {
         let limit_max = self.snapshot_log_bytes_max;
-        let limit_min = self.snapshot_log_bytes?;
+        let limit_min = self.snapshot_log_bytes.filter(|_| !self.served.is_ahead())?;
         let state_bytes = self.served.machine.state_bytes().unwrap_or(u64::MAX);
         if is_mostly_deleted(self.last_state_bytes, state_bytes, limit_min) {
             return Some(0);
@@ -260,7 +260,7 @@ impl<M: StateMachine> MachineSink<M> {
         self.spiller.set_state_bytes_max(allowance.state_bytes_max);
         let Some(((meta, current), why)) = begun else { return };
         self.last_state_bytes = self.served.machine.state_bytes().unwrap_or(0);
-        match capture_state(&mut self.served.machine, current.as_ref(), why) {
+        match capture_state(&mut self.served, current.as_ref(), why) {
             Ok(CapturedState::Small(content)) => {
                 self.write_small_snapshot(meta, &content, shared, why);
             }
@@ -315,13 +315,20 @@ pub(crate) enum CapturedState {
     Large(Box<dyn Frozen>),
 }
 
-/// Captures the state of `machine`; `current` is the newest snapshot. [`StateMachine::snapshot`]
+/// Captures the `served` state; `current` is the newest snapshot. [`StateMachine::snapshot`]
 /// changes nothing, so a panic in it is treated as an ordinary error.
 pub(crate) fn capture_state(
-    machine: &mut impl StateMachine,
+    served: &mut AppliedState<impl StateMachine>,
     current: Option<&Snapshot>,
     why: SnapshotReason,
 ) -> Result<CapturedState, SnapshotError> {
+    if served.is_ahead() {
+        return Err(SnapshotError::StateMachine(
+            "the peer has yet to reach its applied index".to_owned(),
+        ));
+    }
+
+    let machine = &mut served.machine;
     let room = if why.is_room_short() { Room::Short } else { Room::Enough };
     if let Some(state) = machine.freeze(current, room) {
         return Ok(CapturedState::Large(state));

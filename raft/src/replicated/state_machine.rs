@@ -10,7 +10,7 @@ use oarlock_storage::{PartMerge, Payload, Spill};
 
 use crate::digest::StateView;
 use crate::error::RestoreError;
-use crate::types::{EntryId, Part, Snapshot};
+use crate::types::{EntryId, Index, Part, Snapshot};
 
 /// The advice in the error for a command that serde can encode but not decode.
 #[doc(hidden)]
@@ -102,6 +102,16 @@ pub trait StateMachine: Send + 'static {
     ///
     /// On an error, which should say what is wrong with the bytes, the state must stay unchanged.
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError>;
+
+    /// For a machine that keeps its state through a restart, as in a database: the index of the last entry that the
+    /// state includes, or 0 in a new state. The default is `None`, for a machine that always starts empty.
+    ///
+    /// It is called at the start. The peer then skips the entries and snapshots up to that index. So store `id.index`
+    /// in the same transaction as each command's changes, and likewise a snapshot's index in
+    /// [`restore_from`](Self::restore_from). A transaction need not be synced: the peer applies a lost one again.
+    fn applied_index(&self) -> Option<Index> {
+        None
+    }
 
     /// The approximate size of the state in a snapshot, if that is cheap to know. When most of the
     /// state has been deleted, the next snapshot is taken early to free disk space. The default is

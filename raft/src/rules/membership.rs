@@ -118,6 +118,36 @@ impl Rules {
         Ok(ChangeState::Committing(self.configuration().clone()))
     }
 
+    /// Like [`advance_membership_change`](Self::advance_membership_change), for a new member that stays a learner.
+    pub(crate) fn advance_new_learner(
+        &mut self,
+        peer: PeerId,
+        address: &str,
+        now: Instant,
+    ) -> Result<ChangeState, ChangeError> {
+        if !self.is_leader() {
+            return Err(ChangeError::NotLeader { leader: self.leader() });
+        }
+
+        let configuration = self.configuration().clone();
+        let has_address = configuration.address(peer) == Some(address);
+        let is_added = configuration.is_learner(peer) && has_address;
+        if !is_added {
+            Change::default().adding(peer, address).check(&configuration)?;
+            if configuration.is_member(peer) {
+                return Err(ChangeError::OtherAddress { id: peer, known: address.to_owned() });
+            }
+        }
+
+        if self.may_change_configuration() {
+            if is_added {
+                return Ok(ChangeState::Done(configuration));
+            }
+            self.append_configuration(&configuration.with_learner(peer, address.to_owned()), now);
+        }
+        Ok(ChangeState::Committing(self.configuration().clone()))
+    }
+
     /// Removes the learner `peer` and retires its id. Returns whether that has begun.
     pub(crate) fn retire_learner(&mut self, peer: PeerId, now: Instant) -> bool {
         let may = self.may_change_configuration() && self.configuration().is_learner(peer);

@@ -268,6 +268,12 @@ impl<M: StateMachine> Peer<M> {
         }
     }
 
+    /// Like [`crate::Replicated::take_snapshot`], without waiting.
+    pub fn take_snapshot(&mut self, now: Instant) {
+        self.rules.ask_for_snapshot();
+        self.settle(now);
+    }
+
     /// Whether a snapshot of its own is under way: written, or being made current.
     pub fn is_taking_snapshot(&self) -> bool {
         self.rules.snapshot_is_under_way()

@@ -292,7 +292,10 @@ impl<M: StateMachine> Peer<M> {
     fn snapshot(&mut self, applied: Index, why: SnapshotReason, now: Instant) {
         let begun = self.rules.begin_snapshot(applied, why, now);
         let Some((meta, current)) = begun else { return };
-        let taken = capture_state(&mut self.served.machine, current.as_ref(), why);
+        let taken = capture_state(&mut self.served, current.as_ref(), why);
+        if self.served.is_ahead() {
+            return self.rules.snapshot_failed(now);
+        }
         match taken.expect("the state can be written") {
             // If the snapshot cannot be written, the log is not compacted.
             CapturedState::Small(content) => match self.stage.write_all(meta, &content) {
