@@ -1,13 +1,79 @@
-//! One node of a replicated state machine: [`Node`] runs a program's own machine, and [`Site`] has the
-//! address, the directory and the connections on which it runs.
+//! One node of a replicated state machine, with threads and locks, and no async runtime.
 //!
-//! The crate `oarlock` re-exports all of this, and its front page has an example.
+//! Implement [`StateMachine`] for your type, and start a [`Node`] with it on each machine. Any node
+//! takes commands. When [`submit`](Node::submit) returns an output, the command is on the disks of
+//! a majority.
+//!
+//! ```
+//! use std::collections::BTreeMap;
+//!
+//! use oarlock_node::{
+//!     EntryId, Node, PeerId, ReplicatedOptions, RestoreError, SiteOptions, StateMachine, Wire,
+//! };
+//!
+//! /// The command that changes the state.
+//! #[derive(serde::Serialize, serde::Deserialize)]
+//! struct Add(u64);
+//! impl Wire for Add {}
+//!
+//! /// The state: the same on every node.
+//! #[derive(Default)]
+//! struct Counter(u64);
+//!
+//! impl StateMachine for Counter {
+//!     type Command = Add;
+//!     type Output = u64;
+//!     fn apply(&mut self, _id: EntryId, Add(n): Add) -> u64 {
+//!         self.0 += n;
+//!         self.0
+//!     }
+//!     fn snapshot(&self) -> Vec<u8> {
+//!         self.0.to_le_bytes().to_vec()
+//!     }
+//!     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+//!         let bytes = snapshot.try_into().map_err(|_| RestoreError("not 8 bytes".into()))?;
+//!         self.0 = u64::from_le_bytes(bytes);
+//!         Ok(())
+//!     }
+//! }
+//!
+//! # let dir = tempfile::tempdir()?;
+//! // A cluster of one; `examples/counter.rs` runs three.
+//! let id = PeerId(1);
+//! let members = BTreeMap::from([(id, "127.0.0.1:0".to_owned())]);
+//! let site = SiteOptions::new(id, members, dir.path().join("node-1"));
+//! let node = Node::start(&site, Counter::default(), ReplicatedOptions::default())?;
+//! assert_eq!(node.submit(&Add(2))?, 2);
+//! assert_eq!(node.read(|counter| counter.0)?, 2);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod addresses;
+mod execute_error;
 mod node;
 mod site;
 
+pub use execute_error::{ExecuteError, InDoubt};
 pub use node::Node;
+pub use oarlock_raft::{
+    Change, ChangeError, ChangeState, Cluster, ComparedReplica, Comparison, Configuration,
+    Consistency, Digest, Digester, Entry, EntryId, Frozen, HandOverError, Index, Leadership,
+    LeadershipTransferError, LeaseReads, OpenError, Options, PeerId, PeerStatus, Peers, Raft,
+    ReadError, Replicated, ReplicatedOptions, RestoreError, RoleName, Room, Snapshot,
+    SnapshotError, StateMachine, StateView, Status, Stopped, SubmitError, TakeSnapshotError, Term,
+    Verdict, VerifyError,
+};
+pub use oarlock_rpc::codec::{self, CodecError, Wire};
+pub use oarlock_rpc::tcp::Secret;
+pub use oarlock_sessions::{Number, Numbered, Numbers, Once, Refused};
+pub use oarlock_storage::StorageError;
 pub use site::{Site, SiteListener, SiteOptions, StartError, cluster_id_of, listen, listen_on_all};
+
+/// The consensus layer, with the labs' interface.
+pub use oarlock_raft as raft;
+/// Remote calls, the codec and the TCP network.
+pub use oarlock_rpc as rpc;
+/// The write-ahead log and snapshots.
+pub use oarlock_storage as storage;

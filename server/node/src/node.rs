@@ -1,6 +1,7 @@
 //! [`Node`]: runs an embedding program's state machine, with a log on disk and peers over TCP.
 
 mod anywhere;
+mod callbacks;
 mod leading;
 mod level;
 mod members;
@@ -13,11 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leading::LeaderService;
-use oarlock_raft::{PeerId, Replicated, ReplicatedOptions, StateMachine, VERIFY_INTERVAL};
-use oarlock_rpc::Router;
+use oarlock_raft::{
+    Cluster, OpenError, PeerId, Replicated, ReplicatedOptions, StateMachine, VERIFY_INTERVAL,
+};
 use oarlock_rpc::codec::Wire;
 use oarlock_rpc::tcp::TcpServer;
+use oarlock_rpc::{Router, Service};
 use oarlock_sessions::Numbers;
+use oarlock_storage::Persister;
 use oarlock_sync::threads::ThreadSupervisor;
 use stated_level::StatedLevel;
 
@@ -27,7 +31,8 @@ use crate::site::{Site, SiteOptions, StartError};
 /// and reads ([`read`](Self::read)).
 ///
 /// A node also has all methods of [`Replicated`]. Those that take a callback (`submit_with`,
-/// `read_with`, …) do not forward to the leader, so they fail on a follower.
+/// `read_with`, …) do not forward to the leader, so they fail on a follower;
+/// [`submit_anywhere_with`](Self::submit_anywhere_with) and [`read_anywhere_with`](Self::read_anywhere_with) do.
 ///
 /// Dropping a node stops it and joins its threads, so a callback must not drop it: keep the node in
 /// an [`Arc`], and give callbacks a [`Weak`](std::sync::Weak).
@@ -41,9 +46,11 @@ use crate::site::{Site, SiteOptions, StartError};
 pub struct Node<M: StateMachine> {
     id: PeerId,
     replicated: Replicated<M>,
-    server: TcpServer,
+    service: Arc<dyn Service>,
+    /// `None` on a transport of the program's own.
+    server: Option<TcpServer>,
     timeout: Duration,
-    /// Hands out the sequence numbers by which `submit_once` deduplicates commands.
+    /// Hands out the sequence numbers by which `Once` deduplicates commands.
     numbers: Numbers,
     level: Arc<StatedLevel>,
 }
@@ -67,11 +74,39 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
         machine: M,
         options: ReplicatedOptions,
     ) -> Result<Self, StartError> {
-        let timeout = options.timeout;
         let _entered = ThreadSupervisor::default().enter();
         let (cluster, persister, listener) = Site::prepare(site)?.split();
-        let replicated =
-            Replicated::open_in(site.id, cluster, Box::new(persister), machine, options)?;
+        let mut node = Self::open(site.id, cluster, Box::new(persister), machine, options)?;
+        node.server = Some(listener.serve(node.service())?);
+        Ok(node)
+    }
+
+    /// Like [`start`](Self::start), on a transport and a storage of the program's choice. The node calls the others
+    /// through the [`End`](oarlock_rpc::End)s of `cluster`, and the program passes their calls to its
+    /// [`service`](Self::service).
+    ///
+    /// The transport may lose, delay and reorder calls. It must end each call some time, and must not deliver one
+    /// twice, because a forwarded command would then be applied twice.
+    pub fn start_on(
+        id: PeerId,
+        cluster: Cluster,
+        persister: Box<dyn Persister>,
+        machine: M,
+        options: ReplicatedOptions,
+    ) -> Result<Self, OpenError> {
+        let _entered = ThreadSupervisor::default().enter();
+        Self::open(id, cluster, persister, machine, options)
+    }
+
+    fn open(
+        id: PeerId,
+        cluster: Cluster,
+        persister: Box<dyn Persister>,
+        machine: M,
+        options: ReplicatedOptions,
+    ) -> Result<Self, OpenError> {
+        let timeout = options.timeout;
+        let replicated = Replicated::open_in(id, cluster, persister, machine, options)?;
         replicated.verify_every(Some(VERIFY_INTERVAL));
 
         let level = Arc::new(StatedLevel::default());
@@ -79,19 +114,34 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
             .with("Raft", replicated.service())
             .with("Level", Arc::clone(&level) as _)
             .with("Machine", Arc::new(LeaderService(replicated.clone())));
-        let server = listener.serve(Arc::new(service))?;
-        Ok(Self { id: site.id, replicated, server, timeout, numbers: Numbers::default(), level })
+        let service = Arc::new(service);
+        Ok(Self {
+            id,
+            replicated,
+            service,
+            server: None,
+            timeout,
+            numbers: Numbers::default(),
+            level,
+        })
     }
 }
 
 impl<M: StateMachine> Node<M> {
+    /// Answers the calls of the other nodes: those of Raft, and what they forward.
+    pub fn service(&self) -> Arc<dyn Service> {
+        Arc::clone(&self.service)
+    }
+
     /// Stops the node and joins its threads, so a callback must not call this. Waiting callers get
     /// an error.
     ///
     /// On a leader, call [`transfer_leadership`](Replicated::transfer_leadership) first: that
     /// spares clients an election time-out.
     pub fn stop(&self) {
-        self.server.shutdown();
+        if let Some(server) = &self.server {
+            server.shutdown();
+        }
         self.replicated.kill();
     }
 }
@@ -99,7 +149,7 @@ impl<M: StateMachine> Node<M> {
 impl<M: StateMachine> fmt::Debug for Node<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Node")
-            .field("address", &self.server.local_addr())
+            .field("address", &self.server.as_ref().map(TcpServer::local_addr))
             .field("raft", self.replicated.raft())
             .finish_non_exhaustive()
     }

@@ -44,7 +44,7 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
     /// Waits for a leader for up to the options' time-out (5 s by default), and then returns
     /// [`SubmitError::NotLeader`]: the command has no effect. After some other errors the command
     /// may still take effect, so check [`SubmitError::may_have_taken_effect`] before you submit it
-    /// again.
+    /// again, or use [`execute`](Self::execute).
     pub fn submit(&self, command: &M::Command) -> Result<M::Output, SubmitError> {
         self.submit_until(command, oarlock_sync::deadline_in(self.timeout))
     }
@@ -137,11 +137,17 @@ impl<M: StateMachine> Node<M> {
     /// Asks the leader at `end` for the read index. `None` if that node does not lead, or if the
     /// leader may have changed. Asking again is harmless.
     fn read_index_of(&self, end: Arc<dyn End>, term: Term, deadline: Instant) -> Option<EntryId> {
-        let args = codec::encode(&AskReadIndex::default()).expect("it is short");
-        let asked = call(end, READ_INDEX, args);
-        let answer = self.wait_while_led(term, deadline, asked, Call::wait_until).flatten()?;
-        let read_index = codec::decode(&answer).inspect_err(log_malformed_reply).ok();
-        read_index.and_then(|ReadIndex(read_index)| read_index)
+        let asked = call(end, READ_INDEX, read_index_args());
+        decode_read_index(&self.wait_while_led(term, deadline, asked, Call::wait_until).flatten()?)
+    }
+
+    /// The way to `leader`. Without a connection nothing is sent, so that the request certainly has no effect.
+    pub(super) fn reach(&self, leader: PeerId) -> Option<Leader> {
+        if leader == self.id {
+            return Some(Leader::Local);
+        }
+        let end = self.replicated.raft().end_to(leader)?;
+        end.is_connected().then_some(Leader::Remote(end))
     }
 
     /// Waits for `pending`, an answer of the leader of `term`. Returns `None` at the deadline, or
@@ -176,14 +182,7 @@ impl<M: StateMachine> Node<M> {
     ) -> Result<T, NotAccepted> {
         loop {
             let (term, leader) = self.replicated.leader();
-            let reached = leader.and_then(|leader| {
-                if leader == self.id {
-                    return Some(Leader::Local);
-                }
-                // Without a connection, send nothing: the request then certainly has no effect.
-                let end = self.replicated.raft().end_to(leader)?;
-                end.is_connected().then_some(Leader::Remote(end))
-            });
+            let reached = leader.and_then(|leader| self.reach(leader));
             let is_reached = reached.is_some();
             if let Some(answer) = reached.and_then(|leader| ask(leader, term)) {
                 return Ok(answer);
@@ -211,7 +210,13 @@ fn submit_to<M: StateMachine<Output: Wire>>(
     command: &M::Command,
     deadline: Instant,
 ) -> Result<M::Output, SubmitError> {
-    let answer = forward(end, command)?.wait_until(deadline).ok().flatten();
+    result_of::<M>(forward(end, command)?.wait_until(deadline).ok().flatten())
+}
+
+/// The result of a forwarded command whose call has ended with this `answer`.
+pub(super) fn result_of<M: StateMachine<Output: Wire>>(
+    answer: Option<Vec<u8>>,
+) -> Result<M::Output, SubmitError> {
     let submitted = answer.and_then(|answer| decode_submitted::<M>(&answer));
     submitted.unwrap_or(Err(SubmitError::Unknown { id: None }))
 }
@@ -219,8 +224,20 @@ fn submit_to<M: StateMachine<Output: Wire>>(
 /// Sends `command` to the leader at `end`, without waiting.
 pub(super) fn forward(end: Arc<dyn End>, command: &impl Wire) -> Result<Call, SubmitError> {
     let args = codec::encode(command).map_err(SubmitError::Encode)?;
-    let method = if args.len() > URGENT_BYTES_MAX { Method::bulk(SUBMIT.name) } else { SUBMIT };
-    Ok(call(end, method, args))
+    Ok(call(end, submit_method(&args), args))
+}
+
+pub(super) fn submit_method(command: &[u8]) -> Method {
+    if command.len() > URGENT_BYTES_MAX { Method::bulk(SUBMIT.name) } else { SUBMIT }
+}
+
+pub(super) fn read_index_args() -> Vec<u8> {
+    codec::encode(&AskReadIndex::default()).expect("it is short")
+}
+
+/// `None` if the node that was asked does not lead.
+pub(super) fn decode_read_index(answer: &[u8]) -> Option<EntryId> {
+    codec::decode::<ReadIndex>(answer).inspect_err(log_malformed_reply).ok()?.0
 }
 
 /// Decodes the leader's reply to a forwarded command. `None` if the reply is malformed, which a

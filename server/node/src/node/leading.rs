@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use oarlock_raft::{
-    COMMAND_ADVICE, Change, ChangeError, ChangeState, EntryId, Index, PeerId, Replicated,
+    COMMAND_ADVICE, Change, ChangeError, ChangeState, EntryId, Index, PeerId, Raft, Replicated,
     StateMachine, SubmitError, Term,
 };
 use oarlock_rpc::codec::{self, CodecError, Wire};
@@ -20,6 +20,9 @@ pub(super) const READ_INDEX: Method = Method::urgent("Machine.ReadIndex");
 
 /// Takes a [`ChangeMembers`], and replies with a [`Changed`].
 pub(super) const CHANGE_MEMBERS: Method = Method::urgent("Machine.ChangeMembers");
+
+/// Takes an [`AddLearner`], and replies with a [`Changed`].
+pub(super) const ADD_LEARNER: Method = Method::urgent("Machine.AddLearner");
 
 /// The output of the leader's state machine, or the reason why there is none.
 pub(super) type Submitted<M> = Result<<M as StateMachine>::Output, LeaderError>;
@@ -60,8 +63,17 @@ pub(super) struct ChangeMembers {
     pub(super) is_last: bool,
 }
 
+/// Asks for a member that never votes. The leader replies when it is added, or after `wait_millis`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct AddLearner {
+    pub(super) id: PeerId,
+    pub(super) address: String,
+    pub(super) wait_millis: u64,
+}
+
 pub(super) type Changed = Result<ChangeState, ChangeError>;
 
+impl Wire for AddLearner {}
 impl Wire for ChangeMembers {}
 impl Wire for LeaderError {}
 impl Wire for AskReadIndex {}
@@ -124,12 +136,9 @@ impl<M: StateMachine<Output: Wire>> Service for LeaderService<M> {
                 }
             }
         } else if method == CHANGE_MEMBERS.name {
-            match codec::decode(args) {
-                Ok(request) => self.change_members(request, reply),
-                Err(error) => {
-                    log::warn!(target: "CONF", "ignored the call {method}, which cannot be read: {error}");
-                }
-            }
+            self.start_change(args, reply, change_members);
+        } else if method == ADD_LEARNER.name {
+            self.start_change(args, reply, add_learner);
         } else {
             return Err(UnknownMethod(method.to_owned()));
         }
@@ -162,22 +171,38 @@ impl<M: StateMachine<Output: Wire>> LeaderService<M> {
     }
 
     /// A membership change takes long, so a new thread waits for it and replies.
-    fn change_members(&self, request: ChangeMembers, reply: ReplySlot) {
-        let raft = self.0.raft().clone();
-        let change = move || {
-            let ChangeMembers { change, wait_millis, is_last } = request;
-            let wait = Duration::from_millis(wait_millis);
-            let changed = if is_last {
-                raft.change_membership(&change, wait).map(ChangeState::Done)
-            } else {
-                raft.pursue_change_for(&change, wait)
-            };
-            answer::<Changed>(reply, changed);
+    fn start_change<R: Wire + Send + 'static>(
+        &self,
+        args: &[u8],
+        reply: ReplySlot,
+        change: fn(&Raft, R) -> Changed,
+    ) {
+        let request = match codec::decode(args) {
+            Ok(request) => request,
+            Err(error) => {
+                return log::warn!(target: "CONF", "ignored a change of members that cannot be read: {error}");
+            }
         };
+        let raft = self.0.raft().clone();
+        let change = move || answer(reply, change(&raft, request));
         if let Err(error) = Thread::optional("members-change").spawn_detached(change) {
             log::error!(target: "CONF", "cannot start a thread to change the members: {error}");
         }
     }
+}
+
+fn change_members(raft: &Raft, request: ChangeMembers) -> Changed {
+    let ChangeMembers { change, wait_millis, is_last } = request;
+    let wait = Duration::from_millis(wait_millis);
+    if is_last {
+        raft.change_membership(&change, wait).map(ChangeState::Done)
+    } else {
+        raft.pursue_change_for(&change, wait)
+    }
+}
+
+fn add_learner(raft: &Raft, AddLearner { id, address, wait_millis }: AddLearner) -> Changed {
+    raft.add_learner(id, &address, Duration::from_millis(wait_millis)).map(ChangeState::Done)
 }
 
 /// Encodes a state machine's output. Only the size limit of a message applies, not that of the
@@ -217,6 +242,8 @@ mod tests {
         let change = Change::default().adding(PeerId(1), "a").removing(PeerId(2));
         let change = ChangeMembers { change, wait_millis: 9, is_last: true };
         assert_encoded(&change, "0101(7)01(7)01(7)6101(7)02(15)09(7)01");
+        let learner = AddLearner { id: PeerId(4), address: "a".to_owned(), wait_millis: 9 };
+        assert_encoded(&learner, "0104(7)01(7)6109(7)");
         let id = Some(EntryId::new(4, 5));
         assert_encoded(&ReadIndex(id), "010104(7)05(7)");
         for (error, always) in [

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use oarlock_raft::{Change, ChangeError, ChangeState, Configuration, StateMachine};
-use oarlock_rpc::{Call, End, codec};
+use oarlock_raft::{Change, ChangeError, ChangeState, Configuration, PeerId, StateMachine};
+use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc::{End, Method};
 
 use super::Node;
 use super::anywhere::{Leader, NotAccepted, call, log_malformed_reply};
-use super::leading::{CHANGE_MEMBERS, ChangeMembers, Changed};
+use super::leading::{ADD_LEARNER, AddLearner, CHANGE_MEMBERS, ChangeMembers, Changed};
 
 /// The leader replies after this time at the latest, which is well below the time-out of a call.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -26,7 +27,13 @@ impl<M: StateMachine> Node<M> {
         let changed = self.ask_leader(deadline, |leader, _| {
             let changed = match leader {
                 Leader::Local => self.replicated.change_membership(change, time_left(deadline)),
-                Leader::Remote(end) => change_at(&end, change, deadline)?,
+                Leader::Remote(end) => {
+                    change_at(&end, CHANGE_MEMBERS, deadline, |wait| ChangeMembers {
+                        change: change.clone(),
+                        wait_millis: wait.as_millis() as u64,
+                        is_last: wait < LEADER_WAIT_MAX,
+                    })?
+                }
             };
             (!matches!(changed, Err(ChangeError::NotLeader { .. }))).then_some(changed)
         });
@@ -36,6 +43,34 @@ impl<M: StateMachine> Node<M> {
             NotAccepted::Stopped(_) => self.replicated.change_membership(change, Duration::ZERO),
         })
     }
+
+    /// Adds a member that never votes, through the current leader: see
+    /// [`Raft::add_learner`](oarlock_raft::Raft::add_learner). It takes commands and reads like any node.
+    pub fn add_learner(
+        &self,
+        id: PeerId,
+        address: &str,
+        timeout: Duration,
+    ) -> Result<Configuration, ChangeError> {
+        let deadline = oarlock_sync::deadline_in(timeout);
+        let added = self.ask_leader(deadline, |leader, _| {
+            let added = match leader {
+                Leader::Local => {
+                    self.replicated.raft().add_learner(id, address, time_left(deadline))
+                }
+                Leader::Remote(end) => change_at(&end, ADD_LEARNER, deadline, |wait| AddLearner {
+                    id,
+                    address: address.to_owned(),
+                    wait_millis: wait.as_millis() as u64,
+                })?,
+            };
+            (!matches!(added, Err(ChangeError::NotLeader { .. }))).then_some(added)
+        });
+        added.unwrap_or_else(|not_accepted| match not_accepted {
+            NotAccepted::NoLeader(leader) => Err(ChangeError::NotLeader { leader }),
+            NotAccepted::Stopped(stopped) => Err(stopped.into()),
+        })
+    }
 }
 
 fn time_left(deadline: Instant) -> Duration {
@@ -43,28 +78,27 @@ fn time_left(deadline: Instant) -> Duration {
 }
 
 /// Asks the leader at `end` for the change, repeatedly, until the change is done or refused. `None`
-/// if the leader does not answer or has stopped.
-fn change_at(
+/// if the leader does not answer or has stopped. `request` gets the time for which the leader may wait.
+fn change_at<R: Wire>(
     end: &Arc<dyn End>,
-    change: &Change,
+    method: Method,
     deadline: Instant,
+    request: impl Fn(Duration) -> R,
 ) -> Option<Result<Configuration, ChangeError>> {
     loop {
         let wait = time_left(deadline).min(LEADER_WAIT_MAX);
-        let request = ChangeMembers {
-            change: change.clone(),
-            wait_millis: wait.as_millis() as u64,
-            is_last: wait < LEADER_WAIT_MAX,
-        };
-        let args = codec::encode(&request).expect("a change fits a message");
-        let asked: Call = call(Arc::clone(end), CHANGE_MEMBERS, args);
+        let args = codec::encode(&request(wait)).expect("a change fits a message");
+        let asked = call(Arc::clone(end), method, args);
 
-        let answer =
-            codec::decode::<Changed>(&asked.wait()?).inspect_err(log_malformed_reply).ok()?;
+        // A transport of the program's own may have no time-out.
+        let reply =
+            asked.wait_until(oarlock_sync::deadline_in(wait + 2 * LEADER_WAIT_MAX)).ok()??;
+        let answer = codec::decode::<Changed>(&reply).inspect_err(log_malformed_reply).ok()?;
         match answer {
             Ok(ChangeState::Done(configuration)) => return Some(Ok(configuration)),
             // The next leader will know the state of the change.
             Err(ChangeError::Stopped(_)) => return None,
+            Err(ChangeError::TimedOut { .. }) if wait == LEADER_WAIT_MAX => {}
             Err(error) => return Some(Err(error)),
             Ok(ChangeState::CatchingUp(_) | ChangeState::Committing(_)) => {}
         }

@@ -2,29 +2,84 @@
 
 use std::time::Instant;
 
-use oarlock_raft::{StateMachine, SubmitError, Term};
+use oarlock_raft::{Index, StateMachine, SubmitError, Term};
 use oarlock_rpc::codec::Wire;
 use oarlock_rpc::{Awaited, Call, promise};
-use oarlock_sessions::{Numbered, Once, Refused};
+use oarlock_sessions::{Number, Numbered, Once, Refused};
 
 use super::Node;
 use super::anywhere::{Leader, decode_submitted, forward, has_no_effect};
+use crate::execute_error::{ExecuteError, InDoubt};
 
 /// The output of a numbered command, or the reason why there is none.
 type Executed<M> = Result<<Once<M> as StateMachine>::Output, SubmitError>;
 
+/// How the attempts with one number have ended.
+enum Ending<T> {
+    Output(T),
+    NotExecuted(SubmitError),
+    /// No attempt took effect, because the session has expired.
+    NoSession {
+        renew_at: Index,
+    },
+    InDoubt,
+    Forgotten,
+}
+
+impl<T> Ending<T> {
+    fn result<C>(self, numbered: Numbered<C>) -> Result<T, ExecuteError<C>> {
+        match self {
+            Self::Output(output) => Ok(output),
+            Self::NotExecuted(error) => Err(ExecuteError::NotExecuted(error)),
+            Self::InDoubt => Err(ExecuteError::InDoubt(InDoubt(numbered))),
+            Self::Forgotten | Self::NoSession { .. } => Err(ExecuteError::Forgotten),
+        }
+    }
+}
+
 impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
-    /// Executes `command` exactly once through the leader, and returns the state machine's output.
-    /// If a leader fails before it answers, the command is submitted again under the same
-    /// sequence number, and the state machine executes only the first copy.
+    /// Executes `command` once through the leader, and returns the state machine's output. If a leader fails before it
+    /// answers, the command is submitted again under the same number, and only its first copy is executed.
     ///
-    /// Waits at most for the options' time-out (5 s by default). After that the command may or may
-    /// not take effect: see [`SubmitError::may_have_taken_effect`]. Calling this method
-    /// again, or again after a restart of the process, submits a new command that is
-    /// not deduplicated against the first.
+    /// Waits at most for the options' time-out (5 s by default). If the result is unknown then, the error holds the
+    /// command for [`repeat`](Self::repeat).
     ///
-    /// A node may have 1,024 such commands in flight. A further one waits for the oldest, and
-    /// returns [`SubmitError::Busy`] if its time runs out.
+    /// A node may have 1,024 such commands in flight. A further one waits for the oldest, and is refused with
+    /// [`SubmitError::Busy`] if its time runs out.
+    pub fn execute(&self, command: M::Command) -> Result<M::Output, ExecuteError<M::Command>> {
+        self.execute_until(command, oarlock_sync::deadline_in(self.timeout))
+    }
+
+    /// Like [`execute`](Self::execute), with a deadline.
+    pub fn execute_until(
+        &self,
+        command: M::Command,
+        deadline: Instant,
+    ) -> Result<M::Output, ExecuteError<M::Command>> {
+        // Later commands of this session would acknowledge the answer, so they get a session of their own.
+        self.number_and_pursue(command, deadline, |number| number.expire(self.last_applied()))
+    }
+
+    /// Returns the output of a command that is in doubt, and executes the command only if that has not happened yet.
+    /// Waits like [`execute`](Self::execute), and never fails with [`ExecuteError::NotExecuted`].
+    pub fn repeat(
+        &self,
+        command: InDoubt<M::Command>,
+    ) -> Result<M::Output, ExecuteError<M::Command>> {
+        self.repeat_until(command, oarlock_sync::deadline_in(self.timeout))
+    }
+
+    /// Like [`repeat`](Self::repeat), with a deadline.
+    pub fn repeat_until(
+        &self,
+        command: InDoubt<M::Command>,
+        deadline: Instant,
+    ) -> Result<M::Output, ExecuteError<M::Command>> {
+        self.pursue(&command.0, true, deadline).result(command.0)
+    }
+
+    /// Like [`execute`](Self::execute), but an unknown result is [`SubmitError::Unknown`], and cannot be repeated
+    /// safely: another call submits a new command.
     pub fn submit_once(&self, command: M::Command) -> Result<M::Output, SubmitError> {
         self.submit_once_until(command, oarlock_sync::deadline_in(self.timeout))
     }
@@ -32,42 +87,70 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
     /// Like [`submit_once`](Self::submit_once), with a deadline.
     pub fn submit_once_until(
         &self,
-        mut command: M::Command,
+        command: M::Command,
         deadline: Instant,
     ) -> Result<M::Output, SubmitError> {
-        let unknown = SubmitError::Unknown { id: None };
+        self.number_and_pursue(command, deadline, drop).map_err(|error| match error {
+            ExecuteError::NotExecuted(error) => error,
+            ExecuteError::InDoubt(_) | ExecuteError::Forgotten => SubmitError::Unknown { id: None },
+        })
+    }
+
+    fn last_applied(&self) -> Index {
+        self.replicated.status().last_applied
+    }
+
+    /// `on_doubt` gets the number of a command that stays in doubt.
+    fn number_and_pursue(
+        &self,
+        mut command: M::Command,
+        deadline: Instant,
+        on_doubt: impl FnOnce(Number),
+    ) -> Result<M::Output, ExecuteError<M::Command>> {
         loop {
-            let applied = || self.replicated.status().last_applied;
-            let numbered = self.numbers.number(command, applied, deadline);
-            let Some((number, numbered)) = numbered else { return Err(SubmitError::Busy) };
-
-            // Whether an earlier attempt got no answer, and so may have taken effect, or may still.
-            let mut is_in_doubt = false;
-            let executed = self.ask_leader(deadline, |leader, term| {
-                let Some(executed) = self.attempt(leader, term, &numbered, deadline) else {
-                    is_in_doubt = true;
-                    return None;
-                };
-                let is_busy = matches!(executed, Err(SubmitError::Busy | SubmitError::NoSpace));
-                // A refusal now says nothing about an earlier attempt, so ask until there is a
-                // result.
-                let should_retry = has_no_effect(&executed) || (is_busy && is_in_doubt);
-                (!should_retry).then_some(executed)
-            });
-
-            match executed {
-                Ok(Ok(Ok(output))) => return Ok(output),
-                // The session has expired, and no attempt took effect: try again in a new session.
-                Ok(Ok(Err(Refused::NoSession { renew_at }))) if !is_in_doubt => {
+            let numbered = self.numbers.number(command, || self.last_applied(), deadline);
+            let (number, numbered) =
+                numbered.ok_or(ExecuteError::NotExecuted(SubmitError::Busy))?;
+            match self.pursue(&numbered, false, deadline) {
+                Ending::NoSession { renew_at } => {
                     number.expire(renew_at);
                     command = numbered.into_command();
                 }
-                Ok(Ok(Err(_))) => return Err(unknown),
-                // The last attempt failed, but an earlier one may take effect.
-                Ok(Err(_)) | Err(_) if is_in_doubt => return Err(unknown),
-                Ok(Err(error)) => return Err(error),
-                Err(not_accepted) => return Err(not_accepted.into()),
+                Ending::InDoubt => {
+                    on_doubt(number);
+                    return Ending::InDoubt.result(numbered);
+                }
+                ending => return ending.result(numbered),
             }
+        }
+    }
+
+    /// Submits `numbered` until it has a result. It `is_in_doubt` once an attempt has got no answer.
+    fn pursue(
+        &self,
+        numbered: &Numbered<M::Command>,
+        mut is_in_doubt: bool,
+        deadline: Instant,
+    ) -> Ending<M::Output> {
+        let executed = self.ask_leader(deadline, |leader, term| {
+            let Some(executed) = self.attempt(leader, term, numbered, deadline) else {
+                is_in_doubt = true;
+                return None;
+            };
+            // A refusal now says nothing about an earlier attempt, so ask until there is a result.
+            let is_busy = matches!(executed, Err(SubmitError::Busy | SubmitError::NoSpace));
+            let should_retry = has_no_effect(&executed) || (is_busy && is_in_doubt);
+            (!should_retry).then_some(executed)
+        });
+
+        match executed.unwrap_or_else(|not_accepted| Err(not_accepted.into())) {
+            Ok(Ok(output)) => Ending::Output(output),
+            Ok(Err(Refused::NoSession { renew_at })) if !is_in_doubt => {
+                Ending::NoSession { renew_at }
+            }
+            Ok(Err(_)) => Ending::Forgotten,
+            Err(_) if is_in_doubt => Ending::InDoubt,
+            Err(error) => Ending::NotExecuted(error),
         }
     }
 
