@@ -34,6 +34,12 @@
 
 #![warn(clippy::disallowed_methods)]
 
+// All crates of the store depend on this one, so their build ends with this error alone.
+#[cfg(not(target_os = "linux"))]
+compile_error!(
+    "Oarlock's store needs Linux; for a state machine of your own, depend on `oarlock-node`, which does not"
+);
+
 mod activity;
 mod budget;
 mod bytes;

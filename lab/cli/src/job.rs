@@ -14,14 +14,13 @@ use anyhow::Context as _;
 use crossbeam_channel::{Receiver, at, bounded, select};
 use oarlock_sync::threads::Thread;
 use rustix::io::retry_on_intr;
-use rustix::process::{
-    Pid, Resource, Rlimit, Signal, WaitId, WaitIdOptions, kill_process_group, prlimit, waitid,
-};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
 use super::choose::Test;
 use super::output::Output;
 
 /// The size at which a file of a graded run, such as its log, ends the run.
+#[cfg_attr(not(target_os = "linux"), allow(dead_code))]
 const GRADED_FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// The storage for the servers' durable state.
@@ -253,7 +252,10 @@ impl RunSettings {
 
 /// Lets the kernel end `child` when it has computed for `cpu_limit`, or has written too large a
 /// file. The child leaves no core file.
+#[cfg(target_os = "linux")]
 fn confine(child: &Child, cpu_limit: Duration) {
+    use rustix::process::{Resource, Rlimit, prlimit};
+
     let seconds = cpu_limit.as_secs();
     // The soft limit of time sends SIGXCPU, which tells the reason; the hard one sends SIGKILL.
     let limits = [
@@ -267,6 +269,10 @@ fn confine(child: &Child, cpu_limit: Duration) {
         let _ = prlimit(Some(Pid::from_child(child)), resource, limit);
     }
 }
+
+/// Only Linux limits another process. Elsewhere the limit of real time ends `child`.
+#[cfg(not(target_os = "linux"))]
+fn confine(_child: &Child, _cpu_limit: Duration) {}
 
 /// The longest time that a thread of the process `pid` has waited for a processor, if Linux tells that.
 fn time_without_processor(pid: Pid) -> Duration {

@@ -18,13 +18,16 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rustix::fs::OFlags;
-
 use super::PAGE_BYTES;
 
 /// The alignment of a direct write's offset and length. A disk with larger sectors refuses the
 /// write, and gets ordinary writes from then on.
 const SECTOR_BYTES: usize = 512;
+
+#[cfg(target_os = "linux")]
+const DIRECT_FLAG: Option<i32> = Some(rustix::fs::OFlags::DIRECT.bits().cast_signed());
+#[cfg(not(target_os = "linux"))]
+const DIRECT_FLAG: Option<i32> = None;
 
 /// A file opened for direct I/O.
 pub(super) struct DirectFile {
@@ -37,8 +40,7 @@ impl DirectFile {
     /// Opens a second handle to an existing file. Returns `None` if the file system has no direct
     /// I/O.
     pub(super) fn open(path: &Path) -> Option<Self> {
-        let flags = i32::try_from(OFlags::DIRECT.bits()).ok()?;
-        let file = OpenOptions::new().write(true).custom_flags(flags).open(path).ok()?;
+        let file = OpenOptions::new().write(true).custom_flags(DIRECT_FLAG?).open(path).ok()?;
         Some(Self { file, is_refused: AtomicBool::new(false) })
     }
 
@@ -82,8 +84,7 @@ impl DirectReader {
     /// Opens a second handle to an existing file. Returns `None` if the file system has no direct
     /// I/O.
     pub(super) fn open(path: &Path) -> Option<Self> {
-        let flags = i32::try_from(OFlags::DIRECT.bits()).ok()?;
-        OpenOptions::new().read(true).custom_flags(flags).open(path).ok().map(Self)
+        OpenOptions::new().read(true).custom_flags(DIRECT_FLAG?).open(path).ok().map(Self)
     }
 
     /// Fills `buffer` from `offset`, by way of whole pages. Returns false if direct I/O cannot do it;

@@ -1,5 +1,7 @@
 //! The real file system. It uses the standard library, plus `direct_io` for logs and `mmap` for
 //! maps.
+//!
+//! On macOS `fsync` leaves data in the drive's cache. There both syncs of the standard library are `F_FULLFSYNC`.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;

@@ -9,7 +9,7 @@
 
 use std::io;
 
-use memmap2::{Advice, MmapMut};
+use memmap2::MmapMut;
 
 /// The size and alignment of a huge page.
 const HUGE_BYTES: usize = 2 << 20;
@@ -36,7 +36,8 @@ impl WriteBuffer {
         let size = len.next_multiple_of(HUGE_BYTES).max(HUGE_BYTES);
         if self.size < size || self.size > KEPT_BYTES_MAX.max(size) {
             let memory = MmapMut::map_anon(size + HUGE_BYTES)?;
-            if let Err(error) = memory.advise(Advice::HugePage) {
+            #[cfg(target_os = "linux")]
+            if let Err(error) = memory.advise(memmap2::Advice::HugePage) {
                 log::debug!("no huge page to write logs from: {error}");
             }
             let begin = memory.as_ptr().align_offset(HUGE_BYTES);

@@ -12,8 +12,10 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+#[cfg(target_os = "linux")]
 #[doc(hidden)]
 pub mod access;
+#[cfg(target_os = "linux")]
 #[doc(hidden)]
 pub mod address;
 #[doc(hidden)]
@@ -24,8 +26,10 @@ pub mod open_files;
 pub mod output;
 #[doc(hidden)]
 pub mod progress;
+#[cfg(target_os = "linux")]
 #[doc(hidden)]
 pub mod resp;
+#[cfg(target_os = "linux")]
 #[doc(hidden)]
 pub mod secret;
 #[doc(hidden)]
