@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use oarlock::{
+use oarlock_node::{
     EntryId, Node, PeerId, ReplicatedOptions, RestoreError, SiteOptions, StateMachine, Wire,
 };
 

@@ -1,52 +1,7 @@
 //! Oarlock: a replicated state machine with threads and locks, and no async runtime.
 //!
-//! Implement [`StateMachine`] for your type, and start a [`Node`] with it on each machine. Any node
-//! takes commands. When [`submit`](Node::submit) returns an output, the command is on the disks of
-//! a majority.
-//!
-//! ```
-//! use std::collections::BTreeMap;
-//!
-//! use oarlock::{
-//!     EntryId, Node, PeerId, ReplicatedOptions, RestoreError, SiteOptions, StateMachine, Wire,
-//! };
-//!
-//! /// The command that changes the state.
-//! #[derive(serde::Serialize, serde::Deserialize)]
-//! struct Add(u64);
-//! impl Wire for Add {}
-//!
-//! /// The state: the same on every node.
-//! #[derive(Default)]
-//! struct Counter(u64);
-//!
-//! impl StateMachine for Counter {
-//!     type Command = Add;
-//!     type Output = u64;
-//!     fn apply(&mut self, _id: EntryId, Add(n): Add) -> u64 {
-//!         self.0 += n;
-//!         self.0
-//!     }
-//!     fn snapshot(&self) -> Vec<u8> {
-//!         self.0.to_le_bytes().to_vec()
-//!     }
-//!     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
-//!         let bytes = snapshot.try_into().map_err(|_| RestoreError("not 8 bytes".into()))?;
-//!         self.0 = u64::from_le_bytes(bytes);
-//!         Ok(())
-//!     }
-//! }
-//!
-//! # let dir = tempfile::tempdir()?;
-//! // A cluster of one; `examples/counter.rs` runs three.
-//! let id = PeerId(1);
-//! let members = BTreeMap::from([(id, "127.0.0.1:0".to_owned())]);
-//! let site = SiteOptions::new(id, members, dir.path().join("node-1"));
-//! let node = Node::start(&site, Counter::default(), ReplicatedOptions::default())?;
-//! assert_eq!(node.submit(&Add(2))?, 2);
-//! assert_eq!(node.read(|counter| counter.0)?, 2);
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! ```
+//! This crate has all names of [`oarlock_node`], whose front page has an example, and on Linux the key-value store
+//! too. For a [`StateMachine`] of your own, `oarlock-node` alone is enough.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -56,35 +11,20 @@
 struct EmbeddingPage;
 
 /// Compiles the page's example.
-#[cfg(all(doctest, feature = "server"))]
+#[cfg(all(doctest, target_os = "linux", feature = "server"))]
 #[doc = include_str!("../docs/library/server.md")]
 struct ServerPage;
 
-pub use oarlock_node::{
-    Node, Site, SiteListener, SiteOptions, StartError, cluster_id_of, listen, listen_on_all,
-};
-pub use oarlock_raft::{
-    Change, ChangeError, ChangeState, Cluster, ComparedReplica, Comparison, Configuration,
-    Consistency, Digest, Digester, Entry, EntryId, Frozen, HandOverError, Index, Leadership,
-    LeadershipTransferError, LeaseReads, OpenError, Options, PeerId, PeerStatus, Peers, Raft,
-    ReadError, Replicated, ReplicatedOptions, RestoreError, RoleName, Room, Snapshot,
-    SnapshotError, StateMachine, StateView, Status, Stopped, SubmitError, TakeSnapshotError, Term,
-    Verdict, VerifyError,
-};
-pub use oarlock_rpc::codec::{self, CodecError, Wire};
-pub use oarlock_rpc::tcp::Secret;
-pub use oarlock_storage::StorageError;
+/// Runs the page's examples.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/library/testing.md")]
+struct TestingPage;
 
-pub use oarlock_kvserver::{Number, Numbered, Numbers, Once, Refused};
+pub use oarlock_node::*;
 
 /// The key-value service, its clerk and its Redis-protocol front end.
+#[cfg(target_os = "linux")]
 pub use oarlock_kvserver as kvserver;
-/// The consensus layer, with the labs' interface.
-pub use oarlock_raft as raft;
-/// Remote calls, the codec and the TCP network.
-pub use oarlock_rpc as rpc;
 /// A whole node of the store: what `oarlock serve` runs.
-#[cfg(feature = "server")]
+#[cfg(all(target_os = "linux", feature = "server"))]
 pub use oarlock_server as server;
-/// The write-ahead log and snapshots.
-pub use oarlock_storage as storage;

@@ -3,14 +3,23 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+#[cfg(target_os = "linux")]
 mod cmd;
+#[cfg(not(target_os = "linux"))]
+mod labs_only;
 
+#[cfg(target_os = "linux")]
 use std::process::ExitCode;
 
+#[cfg(target_os = "linux")]
 use clap::{CommandFactory as _, Parser, Subcommand};
+#[cfg(target_os = "linux")]
 use cmd::shared::process::{exit_code, logging};
+#[cfg(not(target_os = "linux"))]
+use labs_only::main;
 
 /// Oarlock is a Raft library, a Redis-compatible store built on it, and the labs that test both.
+#[cfg(target_os = "linux")]
 #[derive(Parser)]
 #[command(name = "oarlock", version)]
 struct Cli {
@@ -18,6 +27,7 @@ struct Cli {
     command: Command,
 }
 
+#[cfg(target_os = "linux")]
 #[derive(Subcommand)]
 enum Command {
     Cluster(cmd::cluster::Args),
@@ -46,6 +56,7 @@ enum Command {
     Man(cmd::manual::ManArgs),
 }
 
+#[cfg(target_os = "linux")]
 fn main() -> ExitCode {
     let arguments = cmd::kv::escape_values(&Cli::command(), std::env::args_os().collect());
     let arguments = match cmd::serve::settings::complete(&Cli::command(), arguments) {
@@ -90,6 +101,7 @@ fn main() -> ExitCode {
     result.map_or_else(|error| fail(&error), |()| ExitCode::SUCCESS)
 }
 
+#[cfg(target_os = "linux")]
 fn fail(error: &anyhow::Error) -> ExitCode {
     logging::print_with_timeout(format!("oarlock: {error:#}"));
     ExitCode::from(exit_code::code_of(error))

@@ -1,7 +1,9 @@
 //! State machines on whole nodes, on TCP and on disk: every node takes commands and reads.
 
 mod control;
+mod database;
 mod mistakes;
+mod own_transport;
 mod verify;
 
 use std::collections::BTreeMap;

@@ -7,9 +7,6 @@
 pub(crate) mod counters;
 pub(crate) mod fingerprint;
 pub(crate) mod invariant;
-pub(crate) mod network;
-mod queue;
-pub(crate) mod random;
 mod trace;
 
 use std::fmt;
@@ -18,11 +15,12 @@ use std::time::{Duration, Instant};
 
 use oarlock_raft::PeerId;
 use oarlock_sync::random::SplitMix64;
+use oarlock_tester::engine::queue::EventQueue;
+pub(crate) use oarlock_tester::engine::{network, random};
 
 use counters::{Counter, Counters};
 use invariant::{Checks, Invariant};
 use network::{Network, NetworkConfig};
-use queue::EventQueue;
 use random::Draw;
 use trace::Trace;
 
@@ -81,7 +79,7 @@ impl<E> Engine<E> {
             start,
             now: start,
             random,
-            queue: EventQueue::new(),
+            queue: EventQueue::default(),
             network: Network::new(network),
             healed: false,
             calm_until: start,

@@ -14,16 +14,16 @@ const DELAY_MIN: Duration = micros(50);
 
 /// How badly the network treats messages.
 #[derive(Clone, Debug)]
-pub(crate) struct NetworkConfig {
-    pub(crate) lost_permille: u64,
-    pub(crate) duplicated_permille: u64,
-    pub(crate) slow_permille: u64,
+pub struct NetworkConfig {
+    pub lost_permille: u64,
+    pub duplicated_permille: u64,
+    pub slow_permille: u64,
     /// The longest delay of a slow message.
-    pub(crate) slow_delay_max: Duration,
+    pub slow_delay_max: Duration,
     /// The longest delay of any other message.
-    pub(crate) delay_max: Duration,
+    pub delay_max: Duration,
     /// The delay of every message while faults are suspended or over.
-    pub(crate) calm_delay: Range<Duration>,
+    pub calm_delay: Range<Duration>,
 }
 
 impl Default for NetworkConfig {
@@ -44,7 +44,7 @@ impl Default for NetworkConfig {
 type Link = (PeerId, PeerId);
 
 /// Decides the fate of each message. The messages themselves wait in the event queue.
-pub(crate) struct Network {
+pub struct Network {
     config: NetworkConfig,
     cut: BTreeSet<Link>,
     /// When the latest ordered message arrives on each link.
@@ -52,29 +52,29 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    pub(super) fn new(config: NetworkConfig) -> Self {
+    pub fn new(config: NetworkConfig) -> Self {
         Self { config, cut: BTreeSet::new(), last_arrival: BTreeMap::new() }
     }
 
     /// Loses every message that `from` sends to `to` from now on.
-    pub(crate) fn cut(&mut self, from: PeerId, to: PeerId) {
+    pub fn cut(&mut self, from: PeerId, to: PeerId) {
         self.cut.insert((from, to));
     }
 
-    pub(crate) fn cut_both_ways(&mut self, one: PeerId, other: PeerId) {
+    pub fn cut_both_ways(&mut self, one: PeerId, other: PeerId) {
         self.cut(one, other);
         self.cut(other, one);
     }
 
-    pub(crate) fn reconnect_all(&mut self) {
+    pub fn reconnect_all(&mut self) {
         self.cut.clear();
     }
 
-    pub(crate) fn is_cut(&self, from: PeerId, to: PeerId) -> bool {
+    pub fn is_cut(&self, from: PeerId, to: PeerId) -> bool {
         self.cut.contains(&(from, to))
     }
 
-    pub(super) fn draw_copies(&self, is_calm: bool, random: &mut SplitMix64) -> u64 {
+    pub fn draw_copies(&self, is_calm: bool, random: &mut SplitMix64) -> u64 {
         if is_calm {
             1
         } else if random.permille(self.config.lost_permille) {
@@ -86,7 +86,7 @@ impl Network {
         }
     }
 
-    pub(super) fn draw_delay(&self, is_calm: bool, random: &mut SplitMix64) -> Duration {
+    pub fn draw_delay(&self, is_calm: bool, random: &mut SplitMix64) -> Duration {
         let delays = if is_calm {
             self.config.calm_delay.clone()
         } else if random.permille(self.config.slow_permille) {
@@ -98,7 +98,7 @@ impl Network {
     }
 
     /// Postpones `arrival` so that the message does not overtake an earlier one on its link.
-    pub(super) fn keep_order(&mut self, from: PeerId, to: PeerId, arrival: Instant) -> Instant {
+    pub fn keep_order(&mut self, from: PeerId, to: PeerId, arrival: Instant) -> Instant {
         let last = self.last_arrival.entry((from, to)).or_insert(arrival);
         *last = arrival.max(*last);
         *last

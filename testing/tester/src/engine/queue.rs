@@ -4,35 +4,37 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 /// Events that are due at the same time leave in the order in which they were pushed.
-pub(crate) struct EventQueue<E> {
+pub struct EventQueue<E> {
     /// By due time and sequence number. Boxed, because events are large and the tree moves them.
     events: BTreeMap<(Instant, u64), Box<E>>,
     pushed: u64,
 }
 
-impl<E> EventQueue<E> {
-    pub(crate) fn new() -> Self {
+impl<E> Default for EventQueue<E> {
+    fn default() -> Self {
         Self { events: BTreeMap::new(), pushed: 0 }
     }
+}
 
-    pub(crate) fn push(&mut self, due: Instant, event: E) {
+impl<E> EventQueue<E> {
+    pub fn push(&mut self, due: Instant, event: E) {
         self.pushed += 1;
         self.events.insert((due, self.pushed), Box::new(event));
     }
 
     /// Removes the earliest event, unless it is due after `end`.
-    pub(crate) fn pop(&mut self, end: Instant) -> Option<(Instant, E)> {
+    pub fn pop(&mut self, end: Instant) -> Option<(Instant, E)> {
         let first = self.events.first_entry()?;
         let (due, _) = *first.key();
         (due <= end).then(|| (due, *first.remove()))
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.events.is_empty()
     }
 
     /// All pending events, so that a fault can alter messages that are in flight.
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut E> {
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut E> {
         self.events.values_mut().map(Box::as_mut)
     }
 }
@@ -47,7 +49,7 @@ mod tests {
     fn events_leave_by_time_and_then_in_the_order_they_were_pushed() {
         let now = Instant::now();
         let later = now + Duration::from_secs(1);
-        let mut queue = EventQueue::new();
+        let mut queue = EventQueue::default();
         queue.push(later, "last");
         queue.push(now, "first");
         queue.push(now, "second");

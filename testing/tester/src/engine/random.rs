@@ -5,20 +5,20 @@ use std::time::Duration;
 
 use oarlock_sync::random::SplitMix64;
 
-pub(crate) const fn micros(count: u64) -> Duration {
+pub const fn micros(count: u64) -> Duration {
     Duration::from_micros(count)
 }
 
-pub(crate) const fn millis(count: u64) -> Duration {
+pub const fn millis(count: u64) -> Duration {
     Duration::from_millis(count)
 }
 
-pub(crate) const fn secs(count: u64) -> Duration {
+pub const fn secs(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
 /// The draws that simulations need beyond those of [`SplitMix64`]. Each uses one random number.
-pub(crate) trait Draw {
+pub trait Draw {
     /// True `permille` times in a thousand.
     fn permille(&mut self, permille: u64) -> bool;
 

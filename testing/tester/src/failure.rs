@@ -1,0 +1,60 @@
+//! A finding with the steps that lead to it, as the user reads it.
+
+use std::fmt::{self, Debug, Display};
+use std::time::Duration;
+
+use crate::finding::{Finding, Problem};
+use crate::plan::Plan;
+
+/// What a [`Tester`](crate::Tester) has found. Its text says what differed, and lists the steps that lead to it.
+#[derive(Clone)]
+pub struct Failure {
+    pub(crate) seed: u64,
+    pub(crate) finding: Finding,
+    pub(crate) plan: Plan,
+}
+
+impl Failure {
+    /// The kind of the failure.
+    pub fn problem(&self) -> Problem {
+        self.finding.problem
+    }
+
+    /// The seed of the run, for [`Tester::seeds`](crate::Tester::seeds).
+    pub fn seed(&self) -> u64 {
+        self.seed
+    }
+
+    /// How many commands, reads and faults are left after shrinking.
+    pub fn steps(&self) -> usize {
+        self.plan.steps.len()
+    }
+}
+
+impl Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { seed, finding, plan } = self;
+        writeln!(f, "{}\n", finding.text)?;
+        if !plan.steps.is_empty() {
+            let network =
+                if plan.is_network_faulty { ", while messages are lost and late" } else { "" };
+            writeln!(f, "These steps lead to it{network}:")?;
+        }
+
+        let mut time = Duration::ZERO;
+        for step in &plan.steps {
+            writeln!(f, "{:>7} ms  {}", time.as_millis(), step.action)?;
+            time += step.pause;
+        }
+        write!(f, "The seed is {seed}. To run it alone, add `.seeds({seed}..={seed})`.")
+    }
+}
+
+/// `unwrap` and a test's `?` print this.
+impl Debug for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Display::fmt(self, f)
+    }
+}
+
+impl std::error::Error for Failure {}

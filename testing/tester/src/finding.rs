@@ -1,0 +1,72 @@
+//! What a run can find, and how a finding ends the run.
+//!
+//! Findings arise deep inside a peer's step, where no error can be returned. So they unwind, as the machine's own
+//! panics do. Raft catches some panics, and the thread therefore also remembers its first finding.
+
+use std::cell::{Cell, RefCell};
+use std::fmt::Display;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::Once;
+
+/// The kind of a [`Failure`](crate::Failure).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Problem {
+    /// The same commands give different states or answers.
+    ReplicasDiffer,
+    /// A snapshot cannot be written or restored, or restores to another state.
+    WrongSnapshot,
+    /// A command takes effect twice, after a retry or a restart.
+    AppliedTwice,
+    /// A machine on disk comes back without changes that it states to have.
+    LostAtRestart,
+    /// A client gets an answer that no state between its call and its return has.
+    NotLinearizable,
+    /// The [invariant](crate::Tester::invariant) does not hold.
+    BrokenInvariant,
+    /// A command does not come out of the log as it went in.
+    WrongEncoding,
+    /// The code panics.
+    Panic,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Finding {
+    pub(crate) problem: Problem,
+    pub(crate) text: String,
+}
+
+thread_local! {
+    static IS_WATCHING: Cell<bool> = const { Cell::new(false) };
+    static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) };
+    static FIRST_FINDING: RefCell<Option<Finding>> = const { RefCell::new(None) };
+}
+
+/// Ends the run.
+pub(crate) fn found(problem: Problem, text: String) -> ! {
+    FIRST_FINDING.with_borrow_mut(|first| _ = first.get_or_insert(Finding { problem, text }));
+    panic::resume_unwind(Box::new(problem))
+}
+
+/// Runs `code`, whose panic is a finding about `what`.
+pub(crate) fn guard<T>(what: impl Display, code: impl FnOnce() -> T) -> T {
+    panic::catch_unwind(AssertUnwindSafe(code))
+        .unwrap_or_else(|_| found(Problem::Panic, format!("{what} {}", LAST_PANIC.take())))
+}
+
+/// Returns the result of `run`, or its first finding.
+pub(crate) fn watch<T>(run: impl FnOnce() -> T) -> Result<T, Finding> {
+    // Shrinking repeats a panic hundreds of times, so the panics of this thread are not printed meanwhile.
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let print = panic::take_hook();
+        panic::set_hook(Box::new(move |panic| {
+            if IS_WATCHING.get() { LAST_PANIC.set(panic.to_string()) } else { print(panic) }
+        }));
+    });
+
+    IS_WATCHING.set(true);
+    let result = panic::catch_unwind(AssertUnwindSafe(|| guard("The run", run)));
+    IS_WATCHING.set(false);
+    FIRST_FINDING.take().map_or_else(|| Ok(result.expect("each panic leaves a finding")), Err)
+}

@@ -1,0 +1,217 @@
+//! The states and answers of a copy of the machine that applies the log once, and meets no fault.
+//!
+//! A *position* is a number of applied commands. The log gives the order of the commands, so the check for
+//! linearizability needs no search: each answer must have a position that is not before those already answered.
+
+use std::sync::Arc;
+
+use oarlock_raft::{EntryId, Index};
+
+use crate::difference::{contrast, excerpt};
+use crate::finding::{Problem, found};
+use crate::plan::Plan;
+use crate::subject::{Fingerprint, Machine, Subject, new_machine};
+
+pub(crate) const DETERMINISM: &str = "The state, its snapshot and the answers may depend only on the commands. Look for \
+    the order of a `HashMap` or a `HashSet`, a clock, random numbers, or a `static`.";
+
+pub(crate) struct History {
+    pub(crate) plan: Plan,
+    subject: Arc<dyn Subject>,
+    machine: Box<dyn Machine>,
+    /// The record at `n` leads from position `n` to the next.
+    records: Vec<Record>,
+    /// By position.
+    states: Vec<State>,
+}
+
+struct Record {
+    id: EntryId,
+    /// The step of the plan that has the command.
+    step: usize,
+    answer: String,
+}
+
+struct State {
+    fingerprint: Fingerprint,
+    query: Option<String>,
+    description: String,
+}
+
+impl History {
+    pub(crate) fn new(subject: &Arc<dyn Subject>, plan: Plan) -> Self {
+        let machine = new_machine(subject);
+        let mut history = Self {
+            plan,
+            subject: Arc::clone(subject),
+            machine,
+            records: Vec::new(),
+            states: Vec::new(),
+        };
+        history.note_state();
+        history
+    }
+
+    pub(crate) fn last_position(&self) -> usize {
+        self.records.len()
+    }
+
+    /// The position after the entries up to `index`.
+    pub(crate) fn position_at(&self, index: Index) -> usize {
+        self.records.partition_point(|record| record.id.index <= index)
+    }
+
+    /// Returns the position after the entry `id`, and applies that entry if it is new.
+    pub(crate) fn extend_to(&mut self, id: EntryId, step: usize) -> usize {
+        if self.records.last().is_none_or(|last| last.id.index < id.index) {
+            let is_repeated = self.records.iter().any(|record| record.step == step);
+            let answer = self.machine.apply(id, self.plan.command(step));
+            self.records.push(Record { id, step, answer });
+            self.note_state();
+            if is_repeated {
+                self.require_no_effect(step);
+            }
+        }
+
+        let position = self.position_at(id.index);
+        let record = &self.records[position - 1];
+        assert_eq!((record.id, record.step), (id, step), "all nodes have the same log");
+        position
+    }
+
+    fn note_state(&mut self) {
+        let description = self.machine.describe();
+        if let Err(why) = self.machine.invariant() {
+            let moment = self.moment(self.last_position());
+            let state = excerpt(&description, 0);
+            found(
+                Problem::BrokenInvariant,
+                format!("The invariant is broken {moment}: {why}\n  state: {state}"),
+            );
+        }
+        self.states.push(State {
+            fingerprint: self.machine.fingerprint(),
+            query: self.machine.query(),
+            description,
+        });
+    }
+
+    /// A machine may keep books of the duplicates that it has seen, so the query decides if there is one.
+    fn require_no_effect(&self, step: usize) {
+        let [.., before, after] = &self.states[..] else { return };
+        let change = match (&before.query, &after.query) {
+            (Some(before), Some(after)) if before != after => contrast(after, before),
+            (None, _) if before.fingerprint != after.fingerprint => {
+                contrast(&after.description, &before.description)
+            }
+            _ => return,
+        };
+        found(
+            Problem::AppliedTwice,
+            format!(
+                "{} is applied twice, because its client got no answer and submitted it again.{change}\n\
+             Use `Once` with `execute` and `repeat`, or give each command an id that the machine remembers.",
+                self.plan.command(step)
+            ),
+        );
+    }
+
+    fn moment(&self, position: usize) -> String {
+        match self.records[..position].last() {
+            Some(record) => format!("after {}", self.plan.command(record.step)),
+            None => "before the first command".to_owned(),
+        }
+    }
+
+    /// How `machine` and its last `answer` differ from those at `position`, as the end of a sentence.
+    pub(crate) fn difference(
+        &self,
+        position: usize,
+        machine: &mut dyn Machine,
+        answer: Option<&str>,
+    ) -> Option<String> {
+        if let Some((answer, record)) = answer.zip(self.records[..position].last())
+            && answer != record.answer
+        {
+            let command = self.plan.command(record.step);
+            return Some(format!(
+                "gives another answer to {command}.{}",
+                contrast(answer, &record.answer)
+            ));
+        }
+
+        let expected = &self.states[position];
+        let fingerprint = machine.fingerprint();
+        if fingerprint == expected.fingerprint {
+            let why = machine.invariant().err()?;
+            return Some(format!("breaks the invariant {}: {why}", self.moment(position)));
+        }
+
+        let moment = self.moment(position);
+        if fingerprint.snapshot == expected.fingerprint.snapshot {
+            return Some(format!("has another digest of its `view` {moment}."));
+        }
+        let description = machine.describe();
+        let (what, contrast) = match machine.query().zip(expected.query.as_ref()) {
+            Some((query, expected)) if query != *expected => ("state", contrast(&query, expected)),
+            _ if description != expected.description => {
+                ("state", contrast(&description, &expected.description))
+            }
+            _ => (
+                "snapshot",
+                contrast(
+                    &hex::encode(fingerprint.snapshot),
+                    &hex::encode(&expected.fingerprint.snapshot),
+                ),
+            ),
+        };
+        Some(format!("has another {what} {moment}.{contrast}"))
+    }
+
+    /// Whether `machine` has a state from after `position`.
+    pub(crate) fn is_ahead(&self, position: usize, machine: &mut dyn Machine) -> bool {
+        let fingerprint = machine.fingerprint();
+        self.states[position + 1..].iter().any(|state| state.fingerprint == fingerprint)
+    }
+
+    /// Lets a new copy of the machine apply the log. Returns its first difference, and the steps up to there.
+    pub(crate) fn replay(&self) -> Option<(String, Vec<usize>)> {
+        let mut machine = new_machine(&self.subject);
+        (0..=self.last_position()).find_map(|position| {
+            let records = &self.records[..position];
+            let answer = records.last().map(|it| machine.apply(it.id, self.plan.command(it.step)));
+            let difference = self.difference(position, &mut *machine, answer.as_deref())?;
+            Some((difference, records.iter().map(|record| record.step).collect()))
+        })
+    }
+
+    /// The position of the `answer` to the command of `step`, which was submitted when clients knew of `floor`.
+    pub(crate) fn place_answer(&self, step: usize, answer: &str, floor: usize) -> usize {
+        let nth =
+            self.records[floor..].iter().position(|it| it.step == step && it.answer == answer);
+        nth.map_or_else(
+            || {
+                let command = self.plan.command(step);
+                found(
+                    Problem::NotLinearizable,
+                    format!("The answer {answer} to {command} has no place in the log."),
+                )
+            },
+            |nth| floor + nth + 1,
+        )
+    }
+
+    /// The first position from `floor` on at which the query has this `answer`. Otherwise returns the end of a sentence.
+    pub(crate) fn place_read(&self, answer: &str, floor: usize) -> Result<usize, String> {
+        let nth =
+            self.states[floor..].iter().position(|state| state.query.as_deref() == Some(answer));
+        nth.map(|nth| floor + nth).ok_or_else(|| {
+            let expected = self.states[floor].query.as_deref().unwrap_or_default();
+            let moment = self.moment(floor);
+            format!(
+                "began {moment}, and no state since then has its answer.{}",
+                contrast(answer, expected)
+            )
+        })
+    }
+}

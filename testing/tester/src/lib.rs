@@ -1,0 +1,54 @@
+//! Tests a [`StateMachine`](oarlock_raft::StateMachine) of your own, on Oarlock's Raft and log under simulated faults.
+//!
+//! ```
+//! use oarlock_tester::Tester;
+//! # use oarlock_raft::{EntryId, RestoreError, StateMachine};
+//! # use oarlock_rpc::codec;
+//!
+//! #[derive(Debug, Default)]
+//! struct Counter(u64);
+//!
+//! impl StateMachine for Counter {
+//!     type Command = u64;
+//!     type Output = u64;
+//!     fn apply(&mut self, _id: EntryId, amount: u64) -> u64 {
+//!         self.0 += amount;
+//!         self.0
+//!     }
+//!     fn snapshot(&self) -> Vec<u8> {
+//!         codec::encode(&self.0).expect("a number can be encoded")
+//!     }
+//!     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+//!         self.0 = codec::decode(snapshot)?;
+//!         Ok(())
+//!     }
+//! }
+//!
+//! Tester::new(Counter::default, |random| random.u64(1..10)).query(|counter| counter.0).run();
+//! ```
+//!
+//! A seed gives a *plan* of commands, reads and faults. Three *replicas* play it in virtual time. A further copy of the
+//! machine applies the log without any fault, and its *history* is what the replicas and the clients' answers must
+//! agree with.
+
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
+mod cluster;
+mod difference;
+#[doc(hidden)]
+pub mod engine;
+mod failure;
+mod finding;
+mod history;
+mod plan;
+mod recording;
+mod replica;
+mod subject;
+mod tester;
+
+pub use cluster::Summary;
+pub use failure::Failure;
+pub use fastrand::Rng;
+pub use finding::Problem;
+pub use plan::{Reads, Retries};
+pub use tester::Tester;

@@ -1,0 +1,167 @@
+//! A file of commands, answers and snapshots, which later builds of a machine must agree with.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Arc;
+
+use fastrand::Rng;
+use oarlock_raft::{EntryId, Snapshot, SnapshotMeta};
+use serde::{Deserialize, Serialize};
+
+use crate::difference::contrast;
+use crate::subject::{Command, Machine, Source, Subject, new_machine};
+
+const FORMAT: u32 = 1;
+const SNAPSHOTS: usize = 5;
+
+const KEEP_VARIANTS: &str = "Add variants only at the end of the enum, and change no field. If you have only renamed \
+    something, rename it in the file too.";
+const KEEP_MEANING: &str = "A node that replays an old log would differ from the others. Give the new meaning a new variant.";
+
+#[derive(Serialize, Deserialize)]
+struct Recording {
+    format: u32,
+    periods: Vec<Period>,
+}
+
+/// Some commands, and the snapshot after them.
+#[derive(Serialize, Deserialize)]
+struct Period {
+    entries: Vec<Entry>,
+    #[serde(with = "hex")]
+    snapshot: Vec<u8>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Entry {
+    #[serde(flatten)]
+    command: Command,
+    answer: String,
+}
+
+/// Checks the machine against the file, or records that file with so many `commands` before each snapshot.
+pub(crate) fn check(
+    subject: &Arc<dyn Subject>,
+    path: &Path,
+    commands: usize,
+) -> Result<(), String> {
+    let text = match fs::read_to_string(path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let recording = Recording::of(subject, commands);
+            if recording.verify(subject).is_err() {
+                return Err("The machine does not agree with its own recording; `Tester::run` finds out why.".to_owned());
+            }
+            recording
+                .save(path)
+                .map_err(|error| format!("The file cannot be written: {error}."))?;
+            return Err(
+                "The file was missing, and is now recorded. Commit it, and run the test again."
+                    .to_owned(),
+            );
+        }
+        Err(error) => return Err(format!("The file cannot be read: {error}.")),
+    };
+
+    let recording: Recording =
+        serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
+            format!("The file is no recording: {error}. Get it back from your version control.")
+        })?;
+    if recording.format != FORMAT {
+        return Err(format!(
+            "The file has format {}; use a newer `oarlock-tester`.",
+            recording.format
+        ));
+    }
+    recording.verify(subject)
+}
+
+fn next(id: &mut EntryId) -> EntryId {
+    *id = EntryId::new(id.index + 1, 1);
+    *id
+}
+
+impl Recording {
+    fn of(subject: &Arc<dyn Subject>, commands: usize) -> Self {
+        let mut machine = new_machine(subject);
+        let mut random = Rng::with_seed(1);
+        let mut id = EntryId::default();
+        let period = |_| {
+            let entry = |_| {
+                let command = subject.draw(&mut random);
+                Entry { answer: machine.apply(next(&mut id), &command), command }
+            };
+            Period { entries: (0..commands).map(entry).collect(), snapshot: machine.snapshot() }
+        };
+        Self { format: FORMAT, periods: (0..SNAPSHOTS).map(period).collect() }
+    }
+
+    fn save(&self, path: &Path) -> io::Result<()> {
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        fs::write(path, serde_json::to_string_pretty(self)? + "\n")
+    }
+
+    /// A snapshot's format may change. So the bytes that are compared are both written by this build: from the
+    /// restored state, and from the replayed one.
+    fn verify(&self, subject: &Arc<dyn Subject>) -> Result<(), String> {
+        let mut machine = new_machine(subject);
+        let mut id = EntryId::default();
+        for period in &self.periods {
+            for entry in &period.entries {
+                entry.verify(&**subject, &mut *machine, next(&mut id))?;
+            }
+
+            let mut restored = new_machine(subject);
+            let meta = SnapshotMeta { last_included: id, ..SnapshotMeta::default() };
+            restored
+                .restore(Source::Snapshot(&Snapshot::new(meta, Arc::new(period.snapshot.clone()))));
+            if restored.fingerprint() != machine.fingerprint()
+                || restored.query() != machine.query()
+            {
+                let queries =
+                    restored.query().zip(machine.query()).filter(|(one, other)| one != other);
+                let (found, expected) =
+                    queries.unwrap_or_else(|| (restored.describe(), machine.describe()));
+                return Err(format!(
+                    "The snapshot after command {} restores to another state than its commands now give.{}\n\
+                     Either `restore` misreads the old format, or a command has changed its effect.",
+                    id.index,
+                    contrast(&found, &expected)
+                ));
+            }
+            machine = restored;
+        }
+        Ok(())
+    }
+}
+
+impl Entry {
+    fn verify(
+        &self,
+        subject: &dyn Subject,
+        machine: &mut dyn Machine,
+        id: EntryId,
+    ) -> Result<(), String> {
+        let Self { command, answer } = self;
+        let name = format!("Command {}, {command},", id.index);
+        let decoded = subject.decode(&command.bytes).map_err(|error| {
+            format!("{name} cannot be decoded any more: {error}.\n{KEEP_VARIANTS}")
+        })?;
+        if decoded != command.text {
+            return Err(format!(
+                "{name} now decodes as another.{}\n{KEEP_VARIANTS}",
+                contrast(&decoded, &command.text)
+            ));
+        }
+
+        let found = machine.apply(id, command);
+        if found != *answer {
+            return Err(format!(
+                "{name} now gets another answer.{}\n{KEEP_MEANING}",
+                contrast(&found, answer)
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,159 @@
+//! A copy of the user's machine inside a peer. It is compared with the history whenever it has changed.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+use oarlock_raft::{EntryId, Frozen, Index, PeerId, RestoreError, Room, Snapshot, StateMachine};
+use parking_lot::Mutex;
+
+use crate::finding::{Problem, found};
+use crate::history::{DETERMINISM, History};
+use crate::subject::{Machine, Source};
+
+/// A snapshot or a restart gets the blame only if so many new copies agree with the history.
+const REPLAYS: usize = 12;
+
+/// Where a replica has its state from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Commands,
+    Snapshot,
+    /// The machine is on disk, and was opened again.
+    OwnFiles,
+}
+
+pub(crate) struct Replica {
+    node: PeerId,
+    /// `Once` lends its machine only for reading.
+    machine: RefCell<Box<dyn Machine>>,
+    history: Arc<Mutex<History>>,
+    origin: Origin,
+    /// The applied index that the machine stated when it was opened.
+    stated_index: Option<Index>,
+    is_compared: Cell<bool>,
+}
+
+impl Replica {
+    pub(crate) fn new(
+        node: PeerId,
+        machine: Box<dyn Machine>,
+        origin: Origin,
+        history: Arc<Mutex<History>>,
+    ) -> Self {
+        let stated_index = machine.applied_index();
+        Self {
+            node,
+            machine: machine.into(),
+            history,
+            origin,
+            stated_index,
+            is_compared: false.into(),
+        }
+    }
+
+    pub(crate) fn query(&self) -> Option<String> {
+        self.machine.borrow().query()
+    }
+
+    /// Compares a state that was opened or restored, now that its peer is at `applied`. Returns its origin then.
+    pub(crate) fn compare_if_new(&self, applied: Index) -> Option<Origin> {
+        if self.is_compared.replace(true) {
+            return None;
+        }
+        let history = self.history.lock();
+        self.compare(
+            &history,
+            history.position_at(applied.max(self.stated_index.unwrap_or(0))),
+            None,
+        );
+        Some(self.origin)
+    }
+
+    fn compare(&self, history: &History, position: usize, answer: Option<&str>) {
+        let machine = &mut **self.machine.borrow_mut();
+        let Some(difference) = history.difference(position, machine, answer) else { return };
+        let node = self.node;
+        if self.origin == Origin::Commands || (0..REPLAYS).any(|_| history.replay().is_some()) {
+            found(
+                Problem::ReplicasDiffer,
+                format!("The replicas differ: node {node} {difference}\n{DETERMINISM}"),
+            );
+        }
+        if self.origin == Origin::Snapshot {
+            found(
+                Problem::WrongSnapshot,
+                format!(
+                    "A snapshot does not restore to the same state: node {node} has restored one, and {difference}\n\
+                 A snapshot must hold the whole state of one moment, and `restore` must replace or rebuild every field."
+                ),
+            );
+        }
+
+        let (problem, headline) = if answer.is_none() && history.is_ahead(position, machine) {
+            (Problem::AppliedTwice, "A restart applies commands twice")
+        } else {
+            (Problem::LostAtRestart, "A restart loses a part of the state")
+        };
+        found(
+            problem,
+            format!(
+                "{headline}: node {node} has come back with the applied index {:?}, and {difference}\n\
+             Store the index with all changes of a command or a snapshot, and return it from `applied_index`.",
+                self.stated_index
+            ),
+        );
+    }
+
+    fn restore_source(&mut self, source: Source<'_>) {
+        self.machine.get_mut().restore(source);
+        self.origin = Origin::Snapshot;
+        self.is_compared.set(false);
+    }
+}
+
+impl StateMachine for Replica {
+    /// The step of the plan that has the command.
+    type Command = u32;
+    type Output = String;
+
+    fn apply(&mut self, id: EntryId, step: u32) -> String {
+        self.compare_if_new(id.index - 1);
+
+        let mut history = self.history.lock();
+        let position = history.extend_to(id, step as usize);
+        let answer = self.machine.borrow_mut().apply(id, history.plan.command(step as usize));
+        self.compare(&history, position, Some(&answer));
+        answer
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.machine.borrow().snapshot()
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+        self.restore_source(Source::Bytes(snapshot));
+        Ok(())
+    }
+
+    fn restore_from(&mut self, snapshot: &Snapshot) -> Result<(), RestoreError> {
+        self.restore_source(Source::Snapshot(snapshot));
+        Ok(())
+    }
+
+    fn applied_index(&self) -> Option<Index> {
+        self.stated_index
+    }
+
+    fn freeze(&mut self, current: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>> {
+        self.machine.get_mut().freeze(current, room)
+    }
+
+    fn published(&mut self, snapshot: &Snapshot) -> Option<Box<dyn Send>> {
+        self.machine.get_mut().published(snapshot);
+        None
+    }
+
+    fn set_replaying(&mut self, replaying: bool) {
+        self.machine.get_mut().set_replaying(replaying);
+    }
+}

@@ -1,0 +1,226 @@
+//! The tester's options, and its loop over the seeds.
+
+use std::fmt::Debug;
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use fastrand::Rng;
+use oarlock_raft::StateMachine;
+use parking_lot::Mutex;
+
+use crate::cluster::{Summary, play};
+use crate::failure::Failure;
+use crate::finding::{Finding, Problem, watch};
+use crate::history::{DETERMINISM, History};
+use crate::plan::{Plan, Reads, Retries, draw_steps};
+use crate::recording;
+use crate::subject::{Functions, Subject};
+
+/// Shrinking ends after so many runs, or for a slow machine after this time.
+const SHRINKING_RUNS_MAX: u32 = 400;
+const SHRINKING_MAX: Duration = Duration::from_secs(60);
+
+/// A shorter plan has other timings, so it gets this many seeds to fail with.
+const SHRINKING_SEEDS: usize = 3;
+
+/// A clock that counts seconds has moved after this time.
+const CLOCK_TICK: Duration = Duration::from_secs(1);
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Tests the state machine `M`. The [front page](crate) has an example.
+#[must_use = "a tester does nothing until `run`, `check` or `assert_recorded` is called"]
+pub struct Tester<M: StateMachine> {
+    functions: Functions<M>,
+    seeds: RangeInclusive<u64>,
+    commands_per_run: usize,
+    retries: Retries,
+    reads: Reads,
+}
+
+impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
+    /// A tester for the machines that `new` makes, in their initial state. `commands` draws one command; let it choose
+    /// among few keys and small numbers, so that commands meet.
+    pub fn new(
+        new: impl Fn() -> M + Send + Sync + 'static,
+        commands: impl Fn(&mut Rng) -> M::Command + Send + Sync + 'static,
+    ) -> Self {
+        let mut tester = Self::on_disk(move |_| new(), commands);
+        tester.functions.is_on_disk = false;
+        tester
+    }
+
+    /// Like [`new`](Self::new), for a machine with files of its own. `open` gets a temporary directory for each node,
+    /// and the same one after a restart. A crash drops the machine between two commands, and leaves those files alone.
+    pub fn on_disk(
+        open: impl Fn(&Path) -> M + Send + Sync + 'static,
+        commands: impl Fn(&mut Rng) -> M::Command + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            functions: Functions {
+                open: Arc::new(open),
+                is_on_disk: true,
+                draw: Arc::new(commands),
+                query: None,
+                invariants: Vec::new(),
+            },
+            seeds: 1..=100,
+            commands_per_run: 40,
+            retries: Retries::default(),
+            reads: Reads::default(),
+        }
+    }
+
+    /// Adds a condition that every state must meet. Its error says what is wrong.
+    pub fn invariant(
+        mut self,
+        holds: impl Fn(&M) -> Result<(), String> + Send + Sync + 'static,
+    ) -> Self {
+        self.functions.invariants.push(Arc::new(holds));
+        self
+    }
+
+    /// Adds something that clients read. Its answers must be linearizable, and are compared as `Debug` shows them.
+    pub fn query<R: Debug>(mut self, query: impl Fn(&M) -> R + Send + Sync + 'static) -> Self {
+        let earlier = self.functions.query.take();
+        self.functions.query = Some(Arc::new(move |machine| match &earlier {
+            Some(earlier) => format!("{}; {:?}", earlier(machine), query(machine)),
+            None => format!("{:?}", query(machine)),
+        }));
+        self
+    }
+
+    /// Sets what the clients do about an unknown result. Choose what your program does.
+    pub fn retries(self, retries: Retries) -> Self {
+        Self { retries, ..self }
+    }
+
+    /// Sets how the clients read.
+    pub fn reads(self, reads: Reads) -> Self {
+        Self { reads, ..self }
+    }
+
+    /// Makes one run for each of `seeds`, which must not be empty. Default: `1..=100`.
+    #[track_caller]
+    pub fn seeds(self, seeds: RangeInclusive<u64>) -> Self {
+        assert!(!seeds.is_empty(), "the seeds {seeds:?} are none, so nothing would be tested");
+        Self { seeds, ..self }
+    }
+
+    /// Sets the length of a run, which must not be 0. Default: 40.
+    #[track_caller]
+    pub fn commands_per_run(self, commands_per_run: usize) -> Self {
+        assert!(commands_per_run > 0, "without commands nothing would be tested");
+        Self { commands_per_run, ..self }
+    }
+
+    /// Makes the runs, and panics with the first failure.
+    #[track_caller]
+    pub fn run(&self) {
+        match self.check() {
+            Ok(summary) => println!("{summary:?}"),
+            Err(failure) => panic!("{failure}"),
+        }
+    }
+
+    /// Makes the runs, and returns the first failure. Success takes at least a second, because the first run's log is
+    /// applied again once the clock has moved.
+    pub fn check(&self) -> Result<Summary, Failure> {
+        let subject = self.subject();
+        let mut summary = Summary::default();
+        let mut first_run = None;
+        let mut reported_at = Instant::now();
+        for seed in self.seeds.clone() {
+            let plan = self.plan(seed)?;
+            match play(&subject, &plan, &mut summary) {
+                Ok(history) => _ = first_run.get_or_insert((history, Instant::now())),
+                Err(finding) => {
+                    // If a clock has ticked during this run, no shorter run would fail.
+                    first_run.map_or(Ok(()), |(history, _)| replay_later(&history))?;
+                    return Err(shrink(&subject, Failure { seed, finding, plan }));
+                }
+            }
+            if reported_at.elapsed() >= PROGRESS_INTERVAL {
+                reported_at = Instant::now();
+                eprintln!("the seeds up to {seed} of {} hold", self.seeds.end());
+            }
+        }
+
+        let (history, ended_at) = first_run.expect("there is a seed");
+        thread::sleep(CLOCK_TICK.saturating_sub(ended_at.elapsed()));
+        replay_later(&history)?;
+        Ok(summary)
+    }
+
+    /// Panics unless the commands and snapshots in the file at `path` still mean what they meant.
+    ///
+    /// If there is no such file, this records one, and panics to say so. Commit the file, and keep it as long as a node
+    /// may have a log or a snapshot of that build. Record a further file for new commands.
+    #[track_caller]
+    pub fn assert_recorded(&self, path: impl AsRef<Path>) {
+        let path = path.as_ref();
+        let checked = watch(|| recording::check(&self.subject(), path, self.commands_per_run));
+        if let Err(Finding { text, .. }) | Ok(Err(text)) = checked {
+            panic!("{}: {text}", path.display());
+        }
+    }
+
+    fn subject(&self) -> Arc<dyn Subject> {
+        Arc::new(self.functions.clone())
+    }
+
+    fn plan(&self, seed: u64) -> Result<Plan, Failure> {
+        let mut random = Rng::with_seed(seed);
+        let plan = Plan {
+            seed,
+            retries: self.retries,
+            reads: self.reads,
+            is_network_faulty: random.bool(),
+            steps: Vec::new(),
+        };
+        match watch(|| draw_steps(&self.functions, self.commands_per_run, &mut random)) {
+            Ok(steps) => Ok(Plan { steps, ..plan }),
+            Err(finding) => Err(Failure { seed, finding, plan }),
+        }
+    }
+}
+
+fn shrink(subject: &Arc<dyn Subject>, Failure { seed, mut finding, plan }: Failure) -> Failure {
+    let deadline = Instant::now() + SHRINKING_MAX;
+    let mut runs = (0..SHRINKING_RUNS_MAX).take_while(|_| Instant::now() < deadline);
+    let plan = plan.shrunk(|plan| {
+        for _ in runs.by_ref().take(SHRINKING_SEEDS) {
+            match play(subject, plan, &mut Summary::default()) {
+                Err(found) if found.problem == finding.problem => {
+                    finding = found;
+                    return true;
+                }
+                _ => plan.seed = plan.seed.wrapping_add(1),
+            }
+        }
+        false
+    });
+    Failure { seed, finding, plan }
+}
+
+/// Within a run, all replicas apply a command in the same moment of real time. A restart or a slow node does not.
+fn replay_later(history: &Mutex<History>) -> Result<(), Failure> {
+    let history = history.lock();
+    let mut plan = history.plan.clone();
+    let finding = match watch(|| history.replay()) {
+        Ok(None) => return Ok(()),
+        Ok(Some((difference, steps))) => {
+            plan.steps = steps.into_iter().map(|step| plan.steps[step].clone()).collect();
+            plan.is_network_faulty = false;
+            let text = format!(
+                "The replicas differ: one that applies the log later {difference}\n{DETERMINISM}"
+            );
+            Finding { problem: Problem::ReplicasDiffer, text }
+        }
+        Err(finding) => finding,
+    };
+    Err(Failure { seed: plan.seed, finding, plan })
+}

@@ -1,0 +1,98 @@
+//! The example whose state is in a database: killed, under the tester, and with a log that is not its own.
+
+#[path = "../../examples/ledger/ledger.rs"]
+mod ledger;
+
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::{env, fs};
+
+use ledger::{Deposit, Ledger};
+use oarlock::{Node, PeerId, ReplicatedOptions, SiteOptions, StartError};
+use oarlock_processes::Process;
+use oarlock_tester::Tester;
+
+use super::LONG;
+
+fn start(dir: &Path, log: &str, database: &str) -> Result<Node<Ledger>, StartError> {
+    let site =
+        SiteOptions::new(PeerId(1), [(PeerId(1), "127.0.0.1:0".into())].into(), dir.join(log));
+    let site = SiteOptions { segment_bytes: Some(1 << 20), ..site };
+    let options = ReplicatedOptions {
+        timeout: LONG,
+        snapshot_log_bytes: Some(100_000),
+        ..ReplicatedOptions::default()
+    };
+    Node::start(&site, Ledger::open(&dir.join(database)).unwrap(), options)
+}
+
+fn deposit() -> Deposit {
+    Deposit("alice".to_owned(), 1)
+}
+
+fn balance(node: &Node<Ledger>) -> u64 {
+    node.read(Ledger::balances).unwrap().unwrap()["alice"]
+}
+
+#[test]
+fn a_killed_ledger_applies_no_deposit_twice() {
+    // With this variable the test is the process that is killed.
+    const DIR_VARIABLE: &str = "LEDGER_DIR";
+    if let Some(dir) = env::var_os(DIR_VARIABLE) {
+        let node = start(dir.as_ref(), "log", "db").unwrap();
+        loop {
+            eprintln!("{}", node.submit(&deposit()).unwrap());
+        }
+    }
+
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args(["a_killed_ledger_applies", "--nocapture"]).env(DIR_VARIABLE, dir.path());
+    let mut answered = 0;
+    for _ in 0..6 {
+        let mut process =
+            Process::spawn(command.stdout(Stdio::null()).stderr(Stdio::piped())).unwrap();
+        let lines = BufReader::new(process.take_stderr()).lines().map(Result::unwrap);
+        let mut balances = lines.map(|line| line.parse::<u64>().expect(&line));
+
+        // One deposit may have been in flight at the kill.
+        let first = balances.next().unwrap();
+        assert!((answered + 1..=answered + 2).contains(&first), "{first} after {answered}");
+        answered = balances.nth(5).unwrap();
+        process.kill();
+        answered = balances.last().unwrap_or(answered);
+    }
+
+    let kept = balance(&start(dir.path(), "log", "db").unwrap());
+    assert_eq!(balance(&start(dir.path(), "log", "empty-db").unwrap()), kept);
+}
+
+#[test]
+fn a_database_that_is_ahead_of_another_log_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    for (log, database, deposits) in [("short-log", "other-db", 1), ("log", "db", 10)] {
+        let node = start(dir.path(), log, database).unwrap();
+        for _ in 0..deposits {
+            node.submit(&deposit()).unwrap();
+        }
+    }
+
+    fs::remove_dir_all(dir.path().join("log")).unwrap();
+    let at_start = start(dir.path(), "log", "db").unwrap_err().to_string();
+    let at_command = start(dir.path(), "short-log", "db").unwrap().submit(&deposit()).unwrap_err();
+    for error in [at_start, at_command.to_string()] {
+        assert!(error.contains("but not from this log"), "{error}");
+    }
+}
+
+#[test]
+fn the_ledger_passes_the_tester() {
+    Tester::on_disk(
+        |dir| Ledger::open(&dir.join("db")).unwrap(),
+        |random| Deposit(random.char('a'..='c').into(), 1),
+    )
+    .query(Ledger::balances)
+    .seeds(1..=2)
+    .run();
+}
