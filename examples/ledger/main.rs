@@ -23,7 +23,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     for line in std::io::stdin().lines() {
         match line?.split_once(' ').map(|(account, amount)| (account, amount.trim().parse())) {
             Some((account, Ok(amount))) => {
-                println!("{:?}", node.submit(&Deposit(account.into(), amount)))
+                println!("{:?}", node.submit(&Deposit(account.into(), amount)));
             }
             _ => println!("{:?}", node.read(Ledger::balances)),
         }

@@ -3,10 +3,10 @@
 #[path = "../../examples/ledger/ledger.rs"]
 mod ledger;
 
+use std::env;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::{env, fs};
 
 use ledger::{Deposit, Ledger};
 use oarlock::{Node, PeerId, ReplicatedOptions, SiteOptions, StartError};
@@ -78,10 +78,8 @@ fn a_database_that_is_ahead_of_another_log_is_refused() {
         }
     }
 
-    fs::remove_dir_all(dir.path().join("log")).unwrap();
-    let at_start = start(dir.path(), "log", "db").unwrap_err().to_string();
-    let at_command = start(dir.path(), "short-log", "db").unwrap().submit(&deposit()).unwrap_err();
-    for error in [at_start, at_command.to_string()] {
+    for log in ["new-log", "short-log"] {
+        let error = start(dir.path(), log, "db").unwrap_err().to_string();
         assert!(error.contains("but not from this log"), "{error}");
     }
 }

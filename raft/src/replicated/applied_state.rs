@@ -44,10 +44,13 @@ impl<M: StateMachine> AppliedState<M> {
     /// Restores `machine` from the recovered snapshot, unless it has kept a later state. Also checks
     /// that it can decode the first command in the log.
     pub(crate) fn start(mut machine: M, recovered: &Recovered) -> Result<Self, OpenError> {
-        let kept = kept_index(&machine, recovered)
-            .map_err(|source| OpenError::Restore { last_included: EntryId::default(), source })?;
-        let base = recovered.snapshot.as_ref().map_or(0, |it| it.meta.last_included.index);
-        if let Some(snapshot) = recovered.snapshot.as_ref().filter(|_| kept == 0 || kept < base) {
+        let base = recovered.snapshot.as_ref().map(|it| it.meta.last_included).unwrap_or_default();
+        let last = recovered.entries.last().map_or(base, |entry| entry.id);
+        let kept = kept_index(&machine, last.index)
+            .map_err(|source| OpenError::Restore { last_included: last, source })?;
+        if let Some(snapshot) =
+            recovered.snapshot.as_ref().filter(|_| kept == 0 || kept < base.index)
+        {
             let last_included = snapshot.meta.last_included;
             restore(&mut machine, snapshot)
                 .map_err(|source| OpenError::Restore { last_included, source })?;
@@ -65,7 +68,11 @@ impl<M: StateMachine> AppliedState<M> {
         if replay_until.is_some() {
             machine.set_replaying(true);
         }
-        Ok(Self { replay_until, kept_through: (kept > base).then_some(kept), ..Self::new(machine) })
+        Ok(Self {
+            replay_until,
+            kept_through: (kept > base.index).then_some(kept),
+            ..Self::new(machine)
+        })
     }
 
     /// A machine without waiting callers.
@@ -120,12 +127,7 @@ impl<M: StateMachine> AppliedState<M> {
 
     fn apply(&mut self, entry: &Entry) -> Result<(), String> {
         let mut output = None;
-        if let Some(kept) = self.kept_through {
-            // No state from before the start can include a command that was submitted since.
-            if self.oldest_submit() == Some(entry.id) {
-                return Err(foreign_state(kept));
-            }
-        } else if entry.tag == EntryKind::Command.tag() {
+        if entry.tag == EntryKind::Command.tag() && !self.is_ahead() {
             let applied = self.machine.apply_encoded(entry.id, &entry.data);
             let error = |error| {
                 format!("log entry {} cannot be read: {error}; start a build that can", entry.id)
@@ -240,24 +242,20 @@ impl<M: StateMachine> AppliedState<M> {
     }
 }
 
-/// The last entry that `machine` has kept through a restart, or 0.
-fn kept_index<M: StateMachine>(machine: &M, recovered: &Recovered) -> Result<Index, RestoreError> {
-    let is_log_new = recovered.snapshot.is_none() && recovered.entries.is_empty();
+/// The last entry that `machine` has kept through a restart, or 0. Such a machine gets only entries that are on
+/// its peer's disk, so that entry cannot lie beyond the log's `last`.
+fn kept_index<M: StateMachine>(machine: &M, last: Index) -> Result<Index, RestoreError> {
     match machine.applied_index() {
         Some(_) if M::is_once() => Err(RestoreError(
             "`Once` cannot wrap a machine that states an applied index, because its answers would not be in that \
              machine's transactions; give each command an id, and store the ids with the state".to_owned(),
         )),
-        Some(kept @ 1..) if is_log_new => Err(RestoreError(foreign_state(kept))),
+        Some(kept) if kept > last => Err(RestoreError(format!(
+            "it has applied entry {kept}, but not from this log; start with the directory that belongs to its \
+             database, or with an empty database"
+        ))),
         kept => Ok(kept.unwrap_or(0)),
     }
-}
-
-fn foreign_state(kept: Index) -> String {
-    format!(
-        "the state machine has applied entry {kept}, but not from this log; start with the directory that belongs to \
-         its database, or with an empty database"
-    )
 }
 
 /// The error for a log whose first command the state machine cannot decode.

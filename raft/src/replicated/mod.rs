@@ -162,6 +162,7 @@ impl<M: StateMachine> Replicated<M> {
         let spiller = Arc::new(Spiller::new(share, Arc::clone(&stage)));
         machine.set_spill(Arc::clone(&spiller) as _);
         let is_verifying = machine.view().is_some();
+        let keeps_state = machine.applied_index().is_some();
         let served = AppliedState::start(machine, &recovered)?;
         let (waiting, incoming) = unbounded();
         let sink = MachineSink {
@@ -187,6 +188,9 @@ impl<M: StateMachine> Replicated<M> {
             if is_verifying {
                 let was_diverged = scrubber.as_ref().is_some_and(|it| it.was_diverged());
                 drop(shared.step(|rules, now| rules.begin_verifying(was_diverged, now)));
+            }
+            if keeps_state {
+                drop(shared.step(|rules, _| rules.apply_only_durable_entries()));
             }
             owned_sink
         };

@@ -109,6 +109,8 @@ pub trait StateMachine: Send + 'static {
     /// It is called at the start. The peer then skips the entries and snapshots up to that index. So store `id.index`
     /// in the same transaction as each command's changes, and likewise a snapshot's index in
     /// [`restore_from`](Self::restore_from). A transaction need not be synced: the peer applies a lost one again.
+    ///
+    /// Equal states may have different indexes, so leave the index out of snapshots and views.
     fn applied_index(&self) -> Option<Index> {
         None
     }

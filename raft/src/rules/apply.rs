@@ -78,7 +78,7 @@ impl Rules {
         let paused_until = self.applied.paused_until.filter(|_| self.is_applier_paused(now));
         let paused_until = paused_until.max(self.unsaved.rests_until.filter(|&until| now < until));
         let is_waiting = paused_until.is_some() || self.is_applier_out_of_memory();
-        if applied < self.commit_index && !is_waiting {
+        if applied < self.last_applicable() && !is_waiting {
             self.applied.paused_until = Some(now + PAUSE);
             return Due::Now(ApplyWork::Entries(self.committed_after(applied)));
         }
@@ -105,8 +105,21 @@ impl Rules {
         self.applied.advance(applied, &self.log);
     }
 
+    /// Keeps a state machine that survives a crash from getting ahead of the log that survives it.
+    pub(crate) fn apply_only_durable_entries(&mut self) {
+        self.applied.follows_disk = true;
+    }
+
+    fn last_applicable(&self) -> Index {
+        if self.applied.follows_disk {
+            self.commit_index.min(self.mutations.durable_index())
+        } else {
+            self.commit_index
+        }
+    }
+
     fn committed_after(&mut self, applied: Index) -> Vec<Entry> {
-        let count_max = usize::try_from(self.commit_index - applied).unwrap_or(usize::MAX);
+        let count_max = usize::try_from(self.last_applicable() - applied).unwrap_or(usize::MAX);
         let mut entries = self.log.slice(applied + 1, count_max.min(ENTRIES_MAX), BYTES_MAX);
         self.cut_at_round(&mut entries);
         if mistake!(AppliesOutOfOrder) && entries.len() > 1 {

@@ -320,6 +320,7 @@ impl Rules {
             self.snapshots.current.replace(snapshot)
         });
         self.advance_commit(now);
+        self.wake.committed |= self.applied.follows_disk && self.applied.index < self.commit_index;
         self.space.log_bytes += written.log_bytes;
         let has_room = written.has_room && written.persisted == Persisted::All;
         self.on_room(has_room && !self.lacks_room_for_snapshot(), now);

@@ -167,6 +167,9 @@ impl<M: StateMachine> Peer<M> {
         let served = AppliedState::start(machine, &recovered)?;
         let mut rules = Rules::recovered(me, initial, recovered, options.raft, now)?;
         rules.set_storage_id(persister.directory(), now);
+        if served.machine.applied_index().is_some() {
+            rules.apply_only_durable_entries();
+        }
         let mut peer = Self {
             applied: rules.last_applied(),
             threads: work::threads(rules.other_members().into_keys()),

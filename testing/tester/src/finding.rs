@@ -20,11 +20,13 @@ pub enum Problem {
     AppliedTwice,
     /// A machine on disk comes back without changes that it states to have.
     LostAtRestart,
+    /// A node refuses to start with the machine's applied index.
+    CannotStart,
     /// A client gets an answer that no state between its call and its return has.
     NotLinearizable,
     /// The [invariant](crate::Tester::invariant) does not hold.
     BrokenInvariant,
-    /// A command does not come out of the log as it went in.
+    /// A command or an output does not decode to what was encoded.
     WrongEncoding,
     /// The code panics.
     Panic,

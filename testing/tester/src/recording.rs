@@ -6,7 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use oarlock_raft::{EntryId, Snapshot, SnapshotMeta};
+use oarlock_raft::{EntryId, Room, Snapshot, SnapshotMeta};
+use oarlock_rpc::codec;
 use serde::{Deserialize, Serialize};
 
 use crate::difference::contrast;
@@ -38,6 +39,8 @@ struct Entry {
     #[serde(flatten)]
     command: Command,
     answer: String,
+    #[serde(with = "hex")]
+    encoded_answer: Vec<u8>,
 }
 
 /// Checks the machine against the file, or records that file with so many `commands` before each snapshot.
@@ -77,6 +80,14 @@ pub(crate) fn check(
     recording.verify(subject)
 }
 
+/// The bytes that a node would write.
+fn stored_snapshot(machine: &mut dyn Machine) -> Vec<u8> {
+    let Some(frozen) = machine.freeze(None, Room::Enough) else { return machine.snapshot() };
+    let mut bytes = Vec::new();
+    codec::of_state(|| frozen.write_to(&mut bytes)).expect("a vector takes all bytes");
+    bytes
+}
+
 fn next(id: &mut EntryId) -> EntryId {
     *id = EntryId::new(id.index + 1, 1);
     *id
@@ -90,9 +101,13 @@ impl Recording {
         let period = |_| {
             let entry = |_| {
                 let command = subject.draw(&mut random);
-                Entry { answer: machine.apply(next(&mut id), &command), command }
+                let answer = machine.apply(next(&mut id), &command);
+                Entry { command, answer, encoded_answer: machine.encoded_answer().into() }
             };
-            Period { entries: (0..commands).map(entry).collect(), snapshot: machine.snapshot() }
+            Period {
+                entries: (0..commands).map(entry).collect(),
+                snapshot: stored_snapshot(&mut *machine),
+            }
         };
         Self { format: FORMAT, periods: (0..SNAPSHOTS).map(period).collect() }
     }
@@ -143,7 +158,7 @@ impl Entry {
         machine: &mut dyn Machine,
         id: EntryId,
     ) -> Result<(), String> {
-        let Self { command, answer } = self;
+        let Self { command, answer, encoded_answer } = self;
         let name = format!("Command {}, {command},", id.index);
         let decoded = subject.decode(&command.bytes).map_err(|error| {
             format!("{name} cannot be decoded any more: {error}.\n{KEEP_VARIANTS}")
@@ -160,6 +175,13 @@ impl Entry {
             return Err(format!(
                 "{name} now gets another answer.{}\n{KEEP_MEANING}",
                 contrast(&found, answer)
+            ));
+        }
+
+        let encoded = machine.encoded_answer();
+        if !encoded.is_empty() && !encoded_answer.is_empty() && encoded != encoded_answer {
+            return Err(format!(
+                "{name} gets its answer in other bytes, which nodes of two builds would misread.\n{KEEP_VARIANTS}"
             ));
         }
         Ok(())

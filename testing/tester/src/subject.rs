@@ -6,10 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use oarlock_raft::{
-    COMMAND_ADVICE, Digest, EntryId, Frozen, Index, Part, Room, Snapshot, StateMachine,
-};
-use oarlock_rpc::codec::{self, CodecError};
+use oarlock_raft::{Digest, EntryId, Frozen, Index, Part, Room, Snapshot, StateMachine};
+use oarlock_rpc::codec::{self, CodecError, Wire};
+use oarlock_storage::{Payload, Spill};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
@@ -57,6 +56,8 @@ pub(crate) fn new_machine(subject: &Arc<dyn Subject>) -> Box<dyn Machine> {
 /// One copy of the user's machine. Its answers are texts.
 pub(crate) trait Machine: Send {
     fn apply(&mut self, id: EntryId, command: &Command) -> String;
+    /// The bytes of the last answer. They are empty unless outputs are encoded.
+    fn encoded_answer(&self) -> &[u8];
     fn query(&self) -> Option<String>;
     fn invariant(&self) -> Result<(), String>;
     fn describe(&self) -> String;
@@ -84,6 +85,7 @@ pub(crate) struct Functions<M: StateMachine> {
     pub(crate) open: Function<Path, M>,
     pub(crate) is_on_disk: bool,
     pub(crate) draw: Generator<M::Command>,
+    pub(crate) encode_output: fn(&M::Output) -> Vec<u8>,
     pub(crate) query: Option<Function<M, String>>,
     pub(crate) invariants: Vec<Function<M, Result<(), String>>>,
 }
@@ -94,6 +96,7 @@ impl<M: StateMachine> Clone for Functions<M> {
             open: Arc::clone(&self.open),
             is_on_disk: self.is_on_disk,
             draw: Arc::clone(&self.draw),
+            encode_output: self.encode_output,
             query: self.query.clone(),
             invariants: self.invariants.clone(),
         }
@@ -107,32 +110,20 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Subject for Functio
 
     fn open(self: Arc<Self>, home: Home) -> Box<dyn Machine> {
         let dir = home.as_deref().map_or(Path::new(""), TempDir::path);
-        let machine = guard("Opening the machine", || (self.open)(dir));
-        Box::new(Instance { machine, functions: self, _home: home })
+        let mut machine = guard("Opening the machine", || (self.open)(dir));
+        guard("`set_spill`", || machine.set_spill(Arc::new(AmpleMemory)));
+        Box::new(Instance { machine, functions: self, encoded_answer: Vec::new(), _home: home })
     }
 
     fn draw(&self, random: &mut Rng) -> Command {
         let command = guard("The source of commands", || (self.draw)(random));
-        let text = format!("{command:?}");
-        let refuse = |why: String| -> ! {
-            found(Problem::WrongEncoding, format!("The command {} {why}", excerpt(&text, 0)))
-        };
-
-        let bytes = codec::encode(&command)
-            .unwrap_or_else(|error| refuse(format!("cannot be encoded: {error}.")));
-        match self.decode(&bytes) {
-            Ok(decoded) if decoded == text => Command { text, bytes },
-            Ok(decoded) => refuse(format!(
-                "comes out of the log as another.{}\nA command must have no skipped field, and no `HashMap` or `HashSet`.",
-                contrast(&decoded, &text)
-            )),
-            Err(error) => refuse(format!("cannot be decoded: {error}; {COMMAND_ADVICE}.")),
-        }
+        let bytes = encode_checked("command", &command, |bytes| self.decode(bytes));
+        Command { text: format!("{command:?}"), bytes }
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<String, CodecError> {
         M::check_encoded(bytes)?;
-        codec::decode::<M::Command>(bytes).map(|command| format!("{command:?}"))
+        text_of::<M::Command>(bytes)
     }
 
     fn has_query(&self) -> bool {
@@ -140,9 +131,41 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Subject for Functio
     }
 }
 
+/// Encodes a command or an output, which must decode to the same.
+fn encode_checked<T: Wire + Debug>(
+    what: &str,
+    value: &T,
+    decode: impl Fn(&[u8]) -> Result<String, CodecError>,
+) -> Vec<u8> {
+    let text = format!("{value:?}");
+    let why = match codec::encode(value).and_then(|bytes| Ok((decode(&bytes)?, bytes))) {
+        Ok((decoded, bytes)) if decoded == text => return bytes,
+        Ok((decoded, _)) => format!("decodes as another.{}", contrast(&decoded, &text)),
+        Err(error) => format!("cannot be encoded and decoded: {error}."),
+    };
+    found(
+        Problem::WrongEncoding,
+        format!(
+            "The {what} {} {why}\nLook for a `HashMap` or a `HashSet`, and for serde's `skip`, `skip_serializing_if`, \
+         `flatten`, `tag` or `untagged`.",
+            excerpt(&text, 0)
+        ),
+    )
+}
+
+pub(crate) fn encode_output<T: Wire + Debug>(output: &T) -> Vec<u8> {
+    // An output may be longer than its type's limit.
+    codec::of_state(|| encode_checked("output", output, text_of::<T>))
+}
+
+fn text_of<T: Wire + Debug>(bytes: &[u8]) -> Result<String, CodecError> {
+    codec::decode::<T>(bytes).map(|value| format!("{value:?}"))
+}
+
 struct Instance<M: StateMachine> {
     machine: M,
     functions: Arc<Functions<M>>,
+    encoded_answer: Vec<u8>,
     _home: Home,
 }
 
@@ -150,8 +173,14 @@ impl<M: StateMachine<Output: Debug> + Debug> Machine for Instance<M> {
     fn apply(&mut self, id: EntryId, command: &Command) -> String {
         guard(format_args!("`apply` of {command}"), || {
             let output = self.machine.apply_encoded(id, &command.bytes.clone().into());
-            format!("{:?}", output.expect("`check_encoded` has accepted the command"))
+            let output = output.expect("`check_encoded` has accepted the command");
+            self.encoded_answer = (self.functions.encode_output)(&output);
+            format!("{output:?}")
         })
+    }
+
+    fn encoded_answer(&self) -> &[u8] {
+        &self.encoded_answer
     }
 
     fn query(&self) -> Option<String> {
@@ -207,6 +236,14 @@ impl<M: StateMachine<Output: Debug> + Debug> Machine for Instance<M> {
 
     fn applied_index(&self) -> Option<Index> {
         guard("`applied_index`", || self.machine.applied_index())
+    }
+}
+
+struct AmpleMemory;
+
+impl Spill for AmpleMemory {
+    fn spill_if_short(&self, _: u64, _: &[u8]) -> Option<Payload> {
+        None
     }
 }
 

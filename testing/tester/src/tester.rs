@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use oarlock_raft::StateMachine;
+use oarlock_rpc::codec::Wire;
 use parking_lot::Mutex;
 
 use crate::cluster::{Summary, play};
@@ -17,7 +18,7 @@ use crate::finding::{Finding, Problem, watch};
 use crate::history::{DETERMINISM, History};
 use crate::plan::{Plan, Reads, Retries, draw_steps};
 use crate::recording;
-use crate::subject::{Functions, Subject};
+use crate::subject::{Functions, Subject, encode_output};
 
 /// Shrinking ends after so many runs, or for a slow machine after this time.
 const SHRINKING_RUNS_MAX: u32 = 400;
@@ -64,6 +65,7 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
                 open: Arc::new(open),
                 is_on_disk: true,
                 draw: Arc::new(commands),
+                encode_output: |_| Vec::new(),
                 query: None,
                 invariants: Vec::new(),
             },
@@ -90,6 +92,15 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
             Some(earlier) => format!("{}; {:?}", earlier(machine), query(machine)),
             None => format!("{:?}", query(machine)),
         }));
+        self
+    }
+
+    /// Also checks and records the bytes of outputs, which a `Node` sends to others, and `Once` keeps in snapshots.
+    pub fn encoded_outputs(mut self) -> Self
+    where
+        M::Output: Wire,
+    {
+        self.functions.encode_output = encode_output;
         self
     }
 

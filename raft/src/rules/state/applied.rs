@@ -14,13 +14,15 @@ pub(crate) struct Applied {
     pub(crate) paused_until: Option<Instant>,
     /// Whether this follower refused the last entries, because too many wait for the applier.
     pub(crate) is_backlogged: bool,
+    /// Whether the applier gets only entries that are on this peer's own disk.
+    pub(crate) follows_disk: bool,
     /// The logical bytes of the log's entries up to `index`.
     log_bytes: u64,
 }
 
 impl Applied {
     pub(crate) fn up_to(index: Index) -> Self {
-        Self { index, paused_until: None, is_backlogged: false, log_bytes: 0 }
+        Self { index, paused_until: None, is_backlogged: false, follows_disk: false, log_bytes: 0 }
     }
 
     /// Records that the entries up to `index` are applied.

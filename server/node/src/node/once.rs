@@ -132,16 +132,24 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
         mut is_in_doubt: bool,
         deadline: Instant,
     ) -> Ending<M::Output> {
+        let mut lasting_refusal = None;
         let executed = self.ask_leader(deadline, |leader, term| {
             let Some(executed) = self.attempt(leader, term, numbered, deadline) else {
                 is_in_doubt = true;
                 return None;
             };
             // A refusal now says nothing about an earlier attempt, so ask until there is a result.
-            let is_busy = matches!(executed, Err(SubmitError::Busy | SubmitError::NoSpace));
-            let should_retry = has_no_effect(&executed) || (is_busy && is_in_doubt);
+            if let Err(error @ (SubmitError::TooLarge { .. } | SubmitError::Encode(_))) = &executed
+            {
+                lasting_refusal = Some(error.clone());
+            }
+            let should_retry = has_no_effect(&executed) || (executed.is_err() && is_in_doubt);
             (!should_retry).then_some(executed)
         });
+
+        if let Some(error) = lasting_refusal.filter(|_| executed.is_err()) {
+            log::warn!(target: "CLNT", "a command stays in doubt, because this leader refuses it: {error}");
+        }
 
         match executed.unwrap_or_else(|not_accepted| Err(not_accepted.into())) {
             Ok(Ok(output)) => Ending::Output(output),

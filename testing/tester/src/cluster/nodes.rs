@@ -11,6 +11,7 @@ use oarlock_storage::{DiskOptions, DiskPersister, SimFault};
 use super::served::Served;
 use super::world::{Call, Event, Process, ProcessId, World};
 use crate::engine::random::{micros, millis};
+use crate::finding::{Problem, found};
 use crate::plan::NODES;
 use crate::replica::{Origin, Replica};
 
@@ -68,7 +69,9 @@ impl<S: Served> World<'_, S> {
             options,
             self.now,
         )
-        .unwrap_or_else(|error| panic!("node {id} cannot start: {error}"));
+        .unwrap_or_else(|error| {
+            found(Problem::CannotStart, format!("Node {id} cannot start: {error}."))
+        });
 
         let node = self.node(id);
         node.starts += 1;

@@ -1,7 +1,7 @@
 //! A sum in a file of its own.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use oarlock_raft::{EntryId, Index, RestoreError, Snapshot, StateMachine};
 use oarlock_rpc::codec;
@@ -12,17 +12,23 @@ struct Sum {
     file: PathBuf,
     index: Index,
     total: u64,
-    /// What the machine makes of its stored index.
-    states: fn(Index) -> Option<Index>,
+    states_index: bool,
 }
 
-fn tester(states: fn(Index) -> Option<Index>) -> Tester<Sum> {
-    let open = move |file| {
-        let (index, total) = fs::read(&file).map_or((0, 0), |bytes| codec::decode(&bytes).unwrap());
-        Sum { file, index, total, states }
+fn open(dir: &Path) -> Sum {
+    let file = dir.join("sum");
+    let (index, total) = fs::read(&file).map_or((0, 0), |bytes| codec::decode(&bytes).unwrap());
+    Sum { file, index, total, states_index: true }
+}
+
+/// `mistake` changes each machine that is opened.
+fn tester(mistake: fn(&mut Sum)) -> Tester<Sum> {
+    let open = move |dir: &Path| {
+        let mut sum = open(dir);
+        mistake(&mut sum);
+        sum
     };
-    Tester::on_disk(move |dir| open(dir.join("sum")), |random| random.u64(1..10))
-        .query(|sum| sum.total)
+    Tester::on_disk(open, |random| random.u64(1..10)).query(|sum| sum.total)
 }
 
 impl Drop for Sum {
@@ -56,25 +62,26 @@ impl StateMachine for Sum {
     }
 
     fn applied_index(&self) -> Option<Index> {
-        (self.states)(self.index)
+        self.states_index.then_some(self.index)
     }
 }
 
 #[test]
 fn a_machine_that_states_its_index_applies_each_command_once() {
-    tester(Some).seeds(1..=300).run();
+    tester(|_| ()).seeds(1..=300).run();
 }
 
 #[test]
 fn a_missing_or_wrong_index_is_found() {
-    let problem = |states| tester(states).check().unwrap_err().problem();
-    assert_eq!(problem(|_| None), Problem::AppliedTwice);
-    assert_eq!(problem(|index| Some(index.saturating_sub(1))), Problem::AppliedTwice);
-    assert_eq!(problem(|index| Some(index + u64::from(index > 0))), Problem::LostAtRestart);
+    let problem = |mistake| tester(mistake).check().unwrap_err().problem();
+    assert_eq!(problem(|sum| sum.states_index = false), Problem::AppliedTwice);
+    assert_eq!(problem(|sum| sum.index = sum.index.saturating_sub(1)), Problem::AppliedTwice);
+    assert_eq!(problem(|sum| sum.index *= 100), Problem::CannotStart);
+    assert_eq!(problem(|sum| sum.total = 0), Problem::LostAtRestart);
 }
 
 #[test]
 fn once_refuses_a_machine_that_states_an_index() {
-    let failure = tester(Some).retries(Retries::Once).check().unwrap_err();
+    let failure = tester(|_| ()).retries(Retries::Once).check().unwrap_err();
     assert!(failure.to_string().contains("`Once` cannot wrap"), "{failure}");
 }

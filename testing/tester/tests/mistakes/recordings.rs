@@ -75,7 +75,8 @@ fn refusal<C: Wire + Debug + Send + 'static>(
     read: fn([u8; 8]) -> i64,
 ) -> Option<String> {
     let tester = Tester::new(move || Account { balance: 0, change, read }, move |_| command(31));
-    let panic = catch_unwind(AssertUnwindSafe(|| tester.assert_recorded(file))).err()?;
+    let panic =
+        catch_unwind(AssertUnwindSafe(|| tester.encoded_outputs().assert_recorded(file))).err()?;
     Some(*panic.downcast().unwrap())
 }
 
@@ -108,6 +109,8 @@ fn a_recording_holds_until_a_command_or_a_snapshot_means_something_else() {
     let text = fs::read_to_string(file).unwrap();
     fs::write(file, format!("\u{feff}{}", text.replace('\n', "\r\n"))).unwrap();
     assert_eq!(first_build(), None);
+    fs::write(file, text.replace("encoded_answer\": \"01", "encoded_answer\": \"02")).unwrap();
+    assert!(first_build().unwrap().contains("in other bytes"));
     fs::write(file, &text[..500]).unwrap();
     assert!(first_build().unwrap().contains("is no recording"));
 }
