@@ -177,7 +177,7 @@ impl<M: StateMachine> Replicated<M> {
             last_snapshot_bytes,
             free_bytes: stage.free_bytes(),
             work_meter: WorkMeter::default(),
-            last_state_bytes: recovered.snapshot.as_ref().map_or(0, |s| s.len() as u64),
+            peak_state_bytes: recovered.snapshot.as_ref().map_or(0, |s| s.len() as u64),
         };
         let owned_sink = Arc::new(Mutex::new(sink));
         let sink = Arc::downgrade(&owned_sink);

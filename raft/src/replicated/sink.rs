@@ -62,8 +62,8 @@ pub(crate) struct MachineSink<M: StateMachine> {
     pub(crate) snapshot_log_bytes_max: u64,
     /// The approximate size of the state, from the last snapshot taken here or received.
     pub(crate) last_snapshot_bytes: u64,
-    /// [`StateMachine::state_bytes`] when the last snapshot was begun.
-    pub(crate) last_state_bytes: u64,
+    /// The most [`StateMachine::state_bytes`] since the last snapshot was begun.
+    pub(crate) peak_state_bytes: u64,
     /// The free space of the disk after the last snapshot.
     pub(crate) free_bytes: Option<u64>,
     pub(crate) work_meter: WorkMeter,
@@ -201,13 +201,19 @@ impl<M: StateMachine> MachineSink<M> {
     fn log_bytes_max(&self) -> Option<u64> {
         let limit_max = self.snapshot_log_bytes_max;
         let limit_min = self.snapshot_log_bytes.filter(|_| !self.served.is_ahead())?;
-        let state_bytes = self.served.machine.state_bytes().unwrap_or(u64::MAX);
-        if is_mostly_deleted(self.last_state_bytes, state_bytes, limit_min) {
+        if self.has_shrunk() {
             return Some(0);
         }
         let free_bytes = self.free_bytes.unwrap_or(u64::MAX) / memory::running_peers();
         let worth_bytes = log_worth_a_snapshot(self.last_snapshot_bytes, free_bytes);
         Some(log_limit(limit_min, worth_bytes, limit_max, self.me))
+    }
+
+    fn has_shrunk(&self) -> bool {
+        let sizes = self.served.machine.state_bytes().zip(self.snapshot_log_bytes);
+        sizes.is_some_and(|(now, limit_min)| {
+            is_mostly_deleted(self.peak_state_bytes, now, limit_min)
+        })
     }
 
     /// What this peer may hold before it takes a snapshot.
@@ -242,6 +248,8 @@ impl<M: StateMachine> MachineSink<M> {
         why: Option<SnapshotReason>,
         shared: &Shared,
     ) {
+        let whole_bytes = self.served.machine.state_bytes().unwrap_or(0);
+        self.peak_state_bytes = self.peak_state_bytes.max(whole_bytes);
         let bounds = self.bounds();
         let state_bytes = self.served.machine.unsaved_bytes();
         let watches_log = self.snapshot_log_bytes.is_some() && !self.served.is_replaying();
@@ -259,7 +267,10 @@ impl<M: StateMachine> MachineSink<M> {
         self.allowance = allowance;
         self.spiller.set_state_bytes_max(allowance.state_bytes_max);
         let Some(((meta, current), why)) = begun else { return };
-        self.last_state_bytes = self.served.machine.state_bytes().unwrap_or(0);
+        if self.has_shrunk() {
+            drop(shared.step(|rules, _| rules.on_shrinking_snapshot()));
+        }
+        self.peak_state_bytes = whole_bytes;
         match capture_state(&mut self.served, current.as_ref(), why) {
             Ok(CapturedState::Small(content)) => {
                 self.write_small_snapshot(meta, &content, shared, why);

@@ -35,14 +35,21 @@ impl Rules {
     }
 
     /// Records that a merge will shorten the next snapshot by `freed_bytes`. If that is much, and this peer
-    /// takes snapshots by itself, one begins as soon as there is an entry for it.
+    /// takes snapshots by itself, one begins as soon as there is an entry for it, and [another](Self::on_shrinking_snapshot)
+    /// after it.
     pub(crate) fn on_merged(&mut self, freed_bytes: u64) {
         if self.unsaved.bounds.is_incremental
             && freed_bytes >= self.snapshot_bytes() / FREED_SHARE_DIVISOR
         {
-            self.unsaved.free_disk_by(1);
+            self.unsaved.free_disk_by(2);
             self.wake.committed = true;
         }
+    }
+
+    /// Records that the snapshot under way leaves out much that was deleted. The disk keeps the previous snapshot and
+    /// its log, so a further one follows as soon as there is an entry for it.
+    pub(crate) fn on_shrinking_snapshot(&mut self) {
+        self.unsaved.free_disk_by(1);
     }
 
     /// What the applier may do with its next entries.

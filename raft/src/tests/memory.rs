@@ -106,7 +106,7 @@ impl StateMachine for Hoarder {
 }
 
 /// Starts the only peer of a cluster, which may hold `unsaved_mib`.
-fn open(dir: &Path, machine: Hoarder, unsaved_mib: u64) -> Replicated<Hoarder> {
+fn open<M: StateMachine>(dir: &Path, machine: M, unsaved_mib: u64) -> Replicated<M> {
     let me = PeerId(1);
     let options = DiskOptions { segment_bytes: MIB, ..DiskOptions::new(me.0) };
     let disk = Box::new(DiskPersister::open(dir, options).unwrap());
@@ -131,6 +131,42 @@ fn a_log_that_makes_more_state_than_memory_holds_is_replayed_with_snapshots() {
     let peer = open(dir.path(), machine, 10);
     assert_eq!(peer.read(|machine| machine.applied), Ok(40));
     assert!(peak.load(Ordering::Relaxed) <= 10, "{peak:?}");
+}
+
+/// Pretends that its state has as many MiB as its last command says.
+struct Shrinker(u64);
+
+impl StateMachine for Shrinker {
+    type Command = u64;
+    type Output = ();
+
+    fn apply(&mut self, _: EntryId, mib: u64) {
+        self.0 = mib;
+    }
+
+    fn state_bytes(&self) -> Option<u64> {
+        Some(self.0 * MIB)
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn restore(&mut self, _: &[u8]) -> Result<(), RestoreError> {
+        Ok(())
+    }
+}
+
+#[test]
+fn two_snapshots_follow_the_deletion_of_data_that_only_the_log_has() {
+    let dir = tempfile::tempdir().unwrap();
+    let peer = open(dir.path(), Shrinker(0), 1000);
+    let is_in_snapshot = [400, 100, 99, 98].map(|mib| {
+        peer.submit(&mib).unwrap();
+        peer.read(|_| ()).unwrap();
+        peer.status().first_index > peer.status().last_index
+    });
+    assert_eq!(is_in_snapshot, [false, true, true, false]);
 }
 
 #[test]
