@@ -13,7 +13,7 @@ use crate::plan::Plan;
 use crate::subject::{Fingerprint, Machine, Subject, new_machine};
 
 pub(crate) const DETERMINISM: &str = "The state, its snapshot and the answers may depend only on the commands. Look for \
-    the order of a `HashMap` or a `HashSet`, a clock, random numbers, or a `static`.";
+    the order of a `HashMap` or a `HashSet`, a clock, random numbers, a `static`, or a read that changes the state.";
 
 pub(crate) struct History {
     pub(crate) plan: Plan,
@@ -155,7 +155,7 @@ impl History {
         let (what, contrast) = match machine.query().zip(expected.query.as_ref()) {
             Some((query, expected)) if query != *expected => ("state", contrast(&query, expected)),
             _ if description != expected.description => {
-                ("state", contrast(&description, &expected.description))
+                (fingerprint.name(), contrast(&description, &expected.description))
             }
             _ => (
                 "snapshot",
@@ -174,9 +174,13 @@ impl History {
         self.states[position + 1..].iter().any(|state| state.fingerprint == fingerprint)
     }
 
-    /// Lets a new copy of the machine apply the log. Returns its first difference, and the steps up to there.
-    pub(crate) fn replay(&self) -> Option<(String, Vec<usize>)> {
-        let mut machine = new_machine(&self.subject);
+    /// Whether a new copy of the machine agrees with this history.
+    pub(crate) fn is_repeated(&self) -> bool {
+        self.replay_on(new_machine(&self.subject)).is_none()
+    }
+
+    /// Lets a new `machine` apply the log. Returns its first difference, and the steps up to there.
+    pub(crate) fn replay_on(&self, mut machine: Box<dyn Machine>) -> Option<(String, Vec<usize>)> {
         (0..=self.last_position()).find_map(|position| {
             let records = &self.records[..position];
             let answer = records.last().map(|it| machine.apply(it.id, self.plan.command(it.step)));

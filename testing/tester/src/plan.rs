@@ -126,6 +126,9 @@ impl Plan {
             still_fails(&mut changed).then(|| *plan = changed).is_some()
         };
         try_change(&mut self, &|plan| plan.is_network_faulty = false);
+        try_change(&mut self, &|plan| {
+            plan.steps.retain(|it| matches!(it.action, Action::Submit { .. }));
+        });
 
         let mut count = self.steps.len();
         while count > 0 {

@@ -32,6 +32,8 @@ struct Period {
     entries: Vec<Entry>,
     #[serde(with = "hex")]
     snapshot: Vec<u8>,
+    /// That of the machine's view, if it has one.
+    digest: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -107,6 +109,7 @@ impl Recording {
             Period {
                 entries: (0..commands).map(entry).collect(),
                 snapshot: stored_snapshot(&mut *machine),
+                digest: machine.fingerprint().digest.map(|digest| digest.to_string()),
             }
         };
         Self { format: FORMAT, periods: (0..SNAPSHOTS).map(period).collect() }
@@ -143,6 +146,13 @@ impl Recording {
                      Either `restore` misreads the old format, or a command has changed its effect.",
                     id.index,
                     contrast(&found, &expected)
+                ));
+            }
+            let digests = machine.fingerprint().digest.zip(period.digest.as_ref());
+            if digests.is_some_and(|(digest, recorded)| digest.to_string() != *recorded) {
+                return Err(format!(
+                    "The `view` after command {} has another digest, so nodes of two builds would count as diverged.",
+                    id.index
                 ));
             }
             machine = restored;

@@ -29,11 +29,22 @@ impl Display for Command {
     }
 }
 
-/// What must be equal in equal states.
-#[derive(PartialEq, Eq)]
+/// What must be equal in equal states: the digest of the view, or for a machine without one the snapshot.
 pub(crate) struct Fingerprint {
     pub(crate) snapshot: Vec<u8>,
-    digest: Option<Digest>,
+    pub(crate) digest: Option<Digest>,
+}
+
+impl Fingerprint {
+    pub(crate) fn name(&self) -> &'static str {
+        if self.digest.is_some() { "`view`" } else { "snapshot" }
+    }
+}
+
+impl PartialEq for Fingerprint {
+    fn eq(&self, other: &Self) -> bool {
+        self.digest == other.digest && (self.digest.is_some() || self.snapshot == other.snapshot)
+    }
 }
 
 /// The directory of one copy of the machine, if it is on disk. It is removed with its last user.

@@ -17,8 +17,9 @@ use crate::failure::Failure;
 use crate::finding::{Finding, Problem, watch};
 use crate::history::{DETERMINISM, History};
 use crate::plan::{Plan, Reads, Retries, draw_steps};
+use crate::progress::Progress;
 use crate::recording;
-use crate::subject::{Functions, Subject, encode_output};
+use crate::subject::{Functions, Machine, Subject, encode_output, new_machine};
 
 /// Shrinking ends after so many runs, or for a slow machine after this time.
 const SHRINKING_RUNS_MAX: u32 = 400;
@@ -29,8 +30,6 @@ const SHRINKING_SEEDS: usize = 3;
 
 /// A clock that counts seconds has moved after this time.
 const CLOCK_TICK: Duration = Duration::from_secs(1);
-
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Tests the state machine `M`. The [front page](crate) has an example.
 #[must_use = "a tester does nothing until `run`, `check` or `assert_recorded` is called"]
@@ -55,7 +54,7 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
     }
 
     /// Like [`new`](Self::new), for a machine with files of its own. `open` gets a temporary directory for each node,
-    /// and the same one after a restart. A crash drops the machine between two commands, and leaves those files alone.
+    /// and the same one after a restart. A crash comes between two commands, and leaves the files as they are then.
     pub fn on_disk(
         open: impl Fn(&Path) -> M + Send + Sync + 'static,
         commands: impl Fn(&mut Rng) -> M::Command + Send + Sync + 'static,
@@ -143,26 +142,29 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
         let subject = self.subject();
         let mut summary = Summary::default();
         let mut first_run = None;
-        let mut reported_at = Instant::now();
+        let progress = Progress::start();
         for seed in self.seeds.clone() {
+            progress.begin(format!("runs seed {seed} of {}", self.seeds.end()));
             let plan = self.plan(seed)?;
             match play(&subject, &plan, &mut summary) {
-                Ok(history) => _ = first_run.get_or_insert((history, Instant::now())),
+                Ok(history) => {
+                    _ = first_run.get_or_insert_with(|| LateReplica {
+                        history,
+                        machine: watch(|| new_machine(&subject)),
+                        opened_at: Instant::now(),
+                    });
+                }
                 Err(finding) => {
                     // If a clock has ticked during this run, no shorter run would fail.
-                    first_run.map_or(Ok(()), |(history, _)| replay_later(&history))?;
-                    return Err(shrink(&subject, Failure { seed, finding, plan }));
+                    first_run.map_or(Ok(()), LateReplica::replay)?;
+                    return Err(shrink(&subject, Failure { seed, finding, plan }, &progress));
                 }
-            }
-            if reported_at.elapsed() >= PROGRESS_INTERVAL {
-                reported_at = Instant::now();
-                eprintln!("the seeds up to {seed} of {} hold", self.seeds.end());
             }
         }
 
-        let (history, ended_at) = first_run.expect("there is a seed");
-        thread::sleep(CLOCK_TICK.saturating_sub(ended_at.elapsed()));
-        replay_later(&history)?;
+        let late = first_run.expect("there is a seed");
+        thread::sleep(CLOCK_TICK.saturating_sub(late.opened_at.elapsed()));
+        late.replay()?;
         Ok(summary)
     }
 
@@ -199,10 +201,18 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
     }
 }
 
-fn shrink(subject: &Arc<dyn Subject>, Failure { seed, mut finding, plan }: Failure) -> Failure {
+fn shrink(
+    subject: &Arc<dyn Subject>,
+    Failure { seed, mut finding, plan }: Failure,
+    progress: &Progress,
+) -> Failure {
     let deadline = Instant::now() + SHRINKING_MAX;
     let mut runs = (0..SHRINKING_RUNS_MAX).take_while(|_| Instant::now() < deadline);
     let plan = plan.shrunk(|plan| {
+        progress.begin(format!(
+            "shrinks the failure of seed {seed}, now of {} steps",
+            plan.steps.len()
+        ));
         for _ in runs.by_ref().take(SHRINKING_SEEDS) {
             match play(subject, plan, &mut Summary::default()) {
                 Err(found) if found.problem == finding.problem => {
@@ -218,20 +228,28 @@ fn shrink(subject: &Arc<dyn Subject>, Failure { seed, mut finding, plan }: Failu
 }
 
 /// Within a run, all replicas apply a command in the same moment of real time. A restart or a slow node does not.
-fn replay_later(history: &Mutex<History>) -> Result<(), Failure> {
-    let history = history.lock();
-    let mut plan = history.plan.clone();
-    let finding = match watch(|| history.replay()) {
-        Ok(None) => return Ok(()),
-        Ok(Some((difference, steps))) => {
-            plan.steps = steps.into_iter().map(|step| plan.steps[step].clone()).collect();
-            plan.is_network_faulty = false;
-            let text = format!(
-                "The replicas differ: one that applies the log later {difference}\n{DETERMINISM}"
-            );
-            Finding { problem: Problem::ReplicasDiffer, text }
-        }
-        Err(finding) => finding,
-    };
-    Err(Failure { seed: plan.seed, finding, plan })
+struct LateReplica {
+    history: Arc<Mutex<History>>,
+    machine: Result<Box<dyn Machine>, Finding>,
+    opened_at: Instant,
+}
+
+impl LateReplica {
+    fn replay(self) -> Result<(), Failure> {
+        let history = self.history.lock();
+        let mut plan = history.plan.clone();
+        let finding = match self.machine.and_then(|machine| watch(|| history.replay_on(machine))) {
+            Ok(None) => return Ok(()),
+            Ok(Some((difference, steps))) => {
+                plan.steps = steps.into_iter().map(|step| plan.steps[step].clone()).collect();
+                plan.is_network_faulty = false;
+                let text = format!(
+                    "The replicas differ: one that applies the log later {difference}\n{DETERMINISM}"
+                );
+                Finding { problem: Problem::ReplicasDiffer, text }
+            }
+            Err(finding) => finding,
+        };
+        Err(Failure { seed: plan.seed, finding, plan })
+    }
 }

@@ -12,6 +12,7 @@ use super::served::Served;
 use super::world::{Call, Event, Process, ProcessId, World};
 use crate::engine::random::{micros, millis};
 use crate::finding::{Problem, found};
+use crate::own_files;
 use crate::plan::NODES;
 use crate::replica::{Origin, Replica};
 
@@ -50,6 +51,15 @@ impl<S: Served> World<'_, S> {
             Origin::Commands
         };
         let machine = Arc::clone(self.subject).open(node.home.clone());
+        if let Some(stated) = machine.applied_index().filter(|it| *it > node.applied_max) {
+            found(
+                Problem::LostAtRestart,
+                format!(
+                    "A restart would skip commands: `applied_index` says {stated} at node {id}, which has only applied entry {}.",
+                    node.applied_max
+                ),
+            );
+        }
         let served = S::wrap(Replica::new(id, machine, origin, Arc::clone(&self.history)));
         let options = PeerOptions {
             // Seed 0 would make the peer take its seed from the system.
@@ -90,6 +100,13 @@ impl<S: Served> World<'_, S> {
             Crash::Kill => disk.after_kill(),
             Crash::PowerCut => disk.after_power_cut(|| self.random.chance(1, 2)),
         };
+
+        let node = self.node(id);
+        node.applied_max = node.applied_max.max(peer.applied());
+        if let Some(home) = &node.home {
+            own_files::kill(peer, home.path())
+                .expect("the machine's files are at rest, and can be copied");
+        }
         self.summary.crashes += 1;
         self.queue.push(self.now + down_for, Event::Start(id));
     }

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use oarlock_raft::simulation::{Peer, Reply, Request};
-use oarlock_raft::{EntryId, PeerId, SubmitError};
+use oarlock_raft::{EntryId, Index, PeerId, SubmitError};
 use oarlock_storage::SimFs;
 use oarlock_sync::random::SplitMix64;
 use parking_lot::Mutex;
@@ -56,6 +56,8 @@ pub(super) struct Node<S: Served> {
     pub(super) disk: SimFs,
     pub(super) home: Home,
     pub(super) starts: u32,
+    /// The last entry that any earlier start has applied.
+    pub(super) applied_max: Index,
     pub(super) cut_off_until: Instant,
     /// `None` while the node is down.
     pub(super) process: Option<Process<S>>,
@@ -134,6 +136,7 @@ impl<'a, S: Served> World<'a, S> {
             disk: SimFs::new(),
             home: subject.new_home(),
             starts: 0,
+            applied_max: 0,
             cut_off_until: now,
             process: None,
         };

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::UNIX_EPOCH;
+use std::time::{Instant, UNIX_EPOCH};
 
 use oarlock_raft::{EntryId, Frozen, RestoreError, Room, Snapshot, StateMachine};
 use oarlock_rpc::codec::{self, Wire};
@@ -19,6 +19,7 @@ pub(crate) enum Mistake {
     None,
     ChargesInHashOrder,
     DatesReceiptsByTheClock,
+    DatesReceiptsByItsAge,
     DrawsRandomReceipts,
     CountsReceiptsInAStatic,
     SavesNoReceiptCount,
@@ -56,13 +57,18 @@ impl Wire for Books {}
 pub(crate) struct Bank {
     books: Arc<Mutex<Books>>,
     total: u64,
+    opened_at: Option<Instant>,
     cached_maximum: Cell<Option<u64>>,
     mistake: Mistake,
 }
 
 pub(crate) fn tester(mistake: Mistake) -> Tester<Bank> {
     Tester::new(
-        move || Bank { mistake, ..Bank::default() },
+        move || Bank {
+            mistake,
+            opened_at: (mistake == Mistake::DatesReceiptsByItsAge).then(Instant::now),
+            ..Bank::default()
+        },
         |random| (random.u32(..), order(random)),
     )
     .query(|bank| bank.books.lock().accounts.clone())
@@ -145,6 +151,7 @@ impl StateMachine for Bank {
         *receipts += 1;
         Some(match self.mistake {
             Mistake::DatesReceiptsByTheClock => UNIX_EPOCH.elapsed().unwrap().as_secs(),
+            Mistake::DatesReceiptsByItsAge => self.opened_at?.elapsed().as_secs(),
             Mistake::DrawsRandomReceipts => fastrand::u64(..),
             Mistake::CountsReceiptsInAStatic => RECEIPTS.fetch_add(1, Ordering::Relaxed),
             _ => *receipts,

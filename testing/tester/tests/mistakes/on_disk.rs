@@ -1,6 +1,7 @@
 //! A sum in a file of its own.
 
 use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use oarlock_raft::{EntryId, Index, RestoreError, Snapshot, StateMachine};
@@ -13,12 +14,14 @@ struct Sum {
     index: Index,
     total: u64,
     states_index: bool,
+    /// Whether a command's change reaches the file only with the next one, or at the end.
+    is_buffered: bool,
 }
 
 fn open(dir: &Path) -> Sum {
     let file = dir.join("sum");
     let (index, total) = fs::read(&file).map_or((0, 0), |bytes| codec::decode(&bytes).unwrap());
-    Sum { file, index, total, states_index: true }
+    Sum { file, index, total, states_index: true, is_buffered: false }
 }
 
 /// `mistake` changes each machine that is opened.
@@ -31,9 +34,17 @@ fn tester(mistake: fn(&mut Sum)) -> Tester<Sum> {
     Tester::on_disk(open, |random| random.u64(1..10)).query(|sum| sum.total)
 }
 
+impl Sum {
+    fn save(&self, total: u64) {
+        let mut file =
+            fs::File::options().write(true).create(true).truncate(false).open(&self.file).unwrap();
+        file.write_all(&codec::encode(&(self.index, total)).unwrap()).unwrap();
+    }
+}
+
 impl Drop for Sum {
     fn drop(&mut self) {
-        fs::write(&self.file, codec::encode(&(self.index, self.total)).unwrap()).unwrap();
+        self.save(self.total);
     }
 }
 
@@ -44,6 +55,7 @@ impl StateMachine for Sum {
     fn apply(&mut self, id: EntryId, amount: u64) -> u64 {
         self.index = id.index;
         self.total += amount;
+        self.save(if self.is_buffered { self.total - amount } else { self.total });
         self.total
     }
 
@@ -53,6 +65,7 @@ impl StateMachine for Sum {
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
         self.total = codec::decode(snapshot)?;
+        self.save(self.total);
         Ok(())
     }
 
@@ -68,7 +81,7 @@ impl StateMachine for Sum {
 
 #[test]
 fn a_machine_that_states_its_index_applies_each_command_once() {
-    tester(|_| ()).seeds(1..=300).run();
+    tester(|_| ()).run();
 }
 
 #[test]
@@ -76,8 +89,8 @@ fn a_missing_or_wrong_index_is_found() {
     let problem = |mistake| tester(mistake).check().unwrap_err().problem();
     assert_eq!(problem(|sum| sum.states_index = false), Problem::AppliedTwice);
     assert_eq!(problem(|sum| sum.index = sum.index.saturating_sub(1)), Problem::AppliedTwice);
-    assert_eq!(problem(|sum| sum.index *= 100), Problem::CannotStart);
-    assert_eq!(problem(|sum| sum.total = 0), Problem::LostAtRestart);
+    assert_eq!(problem(|sum| sum.index += u64::from(sum.index > 0)), Problem::LostAtRestart);
+    assert_eq!(problem(|sum| sum.is_buffered = true), Problem::LostAtRestart);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
-use oarlock_raft::{EntryId, RestoreError, StateMachine};
+use oarlock_raft::{EntryId, RestoreError, StateMachine, StateView};
 use oarlock_rpc::codec::Wire;
 use oarlock_tester::{Problem, Tester};
 use serde::{Deserialize, Serialize};
@@ -48,6 +48,10 @@ impl<C: Wire + Send + 'static> StateMachine for Account<C> {
     fn apply(&mut self, _: EntryId, command: C) -> i64 {
         self.balance += (self.change)(command);
         self.balance
+    }
+
+    fn view(&mut self) -> Option<Box<dyn StateView>> {
+        Some(Box::new(self.snapshot()))
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -111,6 +115,8 @@ fn a_recording_holds_until_a_command_or_a_snapshot_means_something_else() {
     assert_eq!(first_build(), None);
     fs::write(file, text.replace("encoded_answer\": \"01", "encoded_answer\": \"02")).unwrap();
     assert!(first_build().unwrap().contains("in other bytes"));
+    fs::write(file, text.replace("digest\": \"", "digest\": \"0")).unwrap();
+    assert!(first_build().unwrap().contains("has another digest"));
     fs::write(file, &text[..500]).unwrap();
     assert!(first_build().unwrap().contains("is no recording"));
 }
