@@ -8,6 +8,7 @@ use super::*;
 use crate::configuration::Configuration;
 use crate::message::{AppendEntriesArgs, RequestVoteReply, TimeoutNowArgs};
 use crate::options::Options;
+use crate::rules::{Persisted, WriteReport};
 use crate::types::{EntryId, EntryKind, PeerId};
 
 const LAST_OF_REST: Duration = Duration::from_micros(4_999);
@@ -154,4 +155,20 @@ fn a_read_index_ends_a_pause_and_commits_its_entry() {
     drop(rules.handle_append_entries(args, now));
     assert!(rules.take_wake().committed);
     takes(&mut rules, 4, 2, now);
+}
+
+#[test]
+fn a_machine_that_keeps_its_state_gets_entries_once_they_are_on_disk() {
+    let (mut rules, now) = follower();
+    rules.apply_only_durable_entries();
+    come(&mut rules, 2, now);
+    assert_eq!(sleeps(&mut rules, 0, now), None);
+
+    let through = rules.mutations.take().unwrap().through;
+    come(&mut rules, 1, now);
+    let written =
+        WriteReport { persisted: Persisted::All, snapshot: None, has_room: true, log_bytes: 0 };
+    drop(rules.on_written(through, written, now));
+    assert!(rules.take_wake().committed);
+    takes(&mut rules, 0, 2, now);
 }
