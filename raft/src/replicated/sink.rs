@@ -62,7 +62,7 @@ pub(crate) struct MachineSink<M: StateMachine> {
     pub(crate) snapshot_log_bytes_max: u64,
     /// The approximate size of the state, from the last snapshot taken here or received.
     pub(crate) last_snapshot_bytes: u64,
-    /// The most [`StateMachine::state_bytes`] since the last snapshot was begun.
+    /// The most [`StateMachine::state_bytes`] since most of the state was last deleted.
     pub(crate) peak_state_bytes: u64,
     /// The free space of the disk after the last snapshot.
     pub(crate) free_bytes: Option<u64>,
@@ -201,19 +201,22 @@ impl<M: StateMachine> MachineSink<M> {
     fn log_bytes_max(&self) -> Option<u64> {
         let limit_max = self.snapshot_log_bytes_max;
         let limit_min = self.snapshot_log_bytes.filter(|_| !self.served.is_ahead())?;
-        if self.has_shrunk() {
-            return Some(0);
-        }
         let free_bytes = self.free_bytes.unwrap_or(u64::MAX) / memory::running_peers();
         let worth_bytes = log_worth_a_snapshot(self.last_snapshot_bytes, free_bytes);
         Some(log_limit(limit_min, worth_bytes, limit_max, self.me))
     }
 
-    fn has_shrunk(&self) -> bool {
+    /// Whether most of the state has been deleted since its peak. The answer is true once for each such deletion.
+    fn take_shrinkage(&mut self) -> bool {
         let sizes = self.served.machine.state_bytes().zip(self.snapshot_log_bytes);
-        sizes.is_some_and(|(now, limit_min)| {
-            is_mostly_deleted(self.peak_state_bytes, now, limit_min)
-        })
+        let Some((now, limit_min)) = sizes.filter(|_| !self.served.is_replaying()) else {
+            return false;
+        };
+        let has_shrunk = is_mostly_deleted(self.peak_state_bytes, now, limit_min);
+        if has_shrunk || now > self.peak_state_bytes {
+            self.peak_state_bytes = now;
+        }
+        has_shrunk
     }
 
     /// What this peer may hold before it takes a snapshot.
@@ -248,8 +251,7 @@ impl<M: StateMachine> MachineSink<M> {
         why: Option<SnapshotReason>,
         shared: &Shared,
     ) {
-        let whole_bytes = self.served.machine.state_bytes().unwrap_or(0);
-        self.peak_state_bytes = self.peak_state_bytes.max(whole_bytes);
+        let has_shrunk = self.take_shrinkage();
         let bounds = self.bounds();
         let state_bytes = self.served.machine.unsaved_bytes();
         let watches_log = self.snapshot_log_bytes.is_some() && !self.served.is_replaying();
@@ -257,6 +259,9 @@ impl<M: StateMachine> MachineSink<M> {
         let step = shared.step(|rules, now| {
             rules.on_applied(applied);
             rules.count_applied(cost, state_bytes, bounds, now);
+            if has_shrunk {
+                rules.on_shrunk();
+            }
             let why = why.or(rules.costly_reason()).or(watches_log.then_some(log_is_long));
             let begun = why.and_then(|why| Some((rules.begin_snapshot(applied, why, now)?, why)));
             (begun, rules.allowance())
@@ -267,10 +272,6 @@ impl<M: StateMachine> MachineSink<M> {
         self.allowance = allowance;
         self.spiller.set_state_bytes_max(allowance.state_bytes_max);
         let Some(((meta, current), why)) = begun else { return };
-        if self.has_shrunk() {
-            drop(shared.step(|rules, _| rules.on_shrinking_snapshot()));
-        }
-        self.peak_state_bytes = whole_bytes;
         match capture_state(&mut self.served, current.as_ref(), why) {
             Ok(CapturedState::Small(content)) => {
                 self.write_small_snapshot(meta, &content, shared, why);

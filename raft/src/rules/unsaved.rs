@@ -34,22 +34,20 @@ impl Rules {
         self.unsaved.snapshot_work = work;
     }
 
-    /// Records that a merge will shorten the next snapshot by `freed_bytes`. If that is much, and this peer
-    /// takes snapshots by itself, one begins as soon as there is an entry for it, and [another](Self::on_shrinking_snapshot)
-    /// after it.
+    /// Records that a merge will shorten the next snapshot by `freed_bytes`.
     pub(crate) fn on_merged(&mut self, freed_bytes: u64) {
         if self.unsaved.bounds.is_incremental
             && freed_bytes >= self.snapshot_bytes() / FREED_SHARE_DIVISOR
         {
-            self.unsaved.free_disk_by(2);
-            self.wake.committed = true;
+            self.on_shrunk();
         }
     }
 
-    /// Records that the snapshot under way leaves out much that was deleted. The disk keeps the previous snapshot and
-    /// its log, so a further one follows as soon as there is an entry for it.
-    pub(crate) fn on_shrinking_snapshot(&mut self) {
-        self.unsaved.free_disk_by(1);
+    /// Lets the next snapshot, which will be much shorter, begin as soon as there is an entry for it. The disk keeps the
+    /// previous snapshot and its log, so a second one follows likewise.
+    pub(crate) fn on_shrunk(&mut self) {
+        self.unsaved.free_disk_by(2);
+        self.wake.committed = true;
     }
 
     /// What the applier may do with its next entries.
