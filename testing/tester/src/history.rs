@@ -174,9 +174,9 @@ impl History {
         self.states[position + 1..].iter().any(|state| state.fingerprint == fingerprint)
     }
 
-    /// Whether a new copy of the machine agrees with this history.
-    pub(crate) fn is_repeated(&self) -> bool {
-        self.replay_on(new_machine(&self.subject)).is_none()
+    /// [`replay_on`](Self::replay_on) a copy that is opened now.
+    pub(crate) fn replay(&self) -> Option<(String, Vec<usize>)> {
+        self.replay_on(new_machine(&self.subject))
     }
 
     /// Lets a new `machine` apply the log. Returns its first difference, and the steps up to there.

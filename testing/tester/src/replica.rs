@@ -73,7 +73,7 @@ impl Replica {
         let machine = &mut **self.machine.borrow_mut();
         let Some(difference) = history.difference(position, machine, answer) else { return };
         let node = self.node;
-        if self.origin == Origin::Commands || (0..REPLAYS).any(|_| !history.is_repeated()) {
+        if self.origin == Origin::Commands || (0..REPLAYS).any(|_| history.replay().is_some()) {
             found(
                 Problem::ReplicasDiffer,
                 format!("The replicas differ: node {node} {difference}\n{DETERMINISM}"),

@@ -238,7 +238,10 @@ impl LateReplica {
     fn replay(self) -> Result<(), Failure> {
         let history = self.history.lock();
         let mut plan = history.plan.clone();
-        let finding = match self.machine.and_then(|machine| watch(|| history.replay_on(machine))) {
+        let finding = match self
+            .machine
+            .and_then(|machine| watch(|| history.replay_on(machine).or_else(|| history.replay())))
+        {
             Ok(None) => return Ok(()),
             Ok(Some((difference, steps))) => {
                 plan.steps = steps.into_iter().map(|step| plan.steps[step].clone()).collect();
