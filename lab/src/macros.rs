@@ -31,6 +31,8 @@ macro_rules! kv_tests {
             test.run_in_virtual_time($crate::scenes::kv_scenes::KvTheatre::of::<$server, $clerk>);
         }
         $crate::suite! { run_kv_scene, kv_scenes in scenes:
+            replaced_entry_3a,
+            stalls_at_random_3a,
             repeat_after_restart_3b,
         }
     };
@@ -59,6 +61,18 @@ macro_rules! shard_tests {
             test.run($crate::simulated::shards::<$controller, $admin, $server, $clerk>);
         }
         $crate::shard_suites!(run_shard_test);
+
+        fn run_shard_scene(
+            test: $crate::run::Test<$crate::scenes::ShardTheatre<$crate::simulated::Shards>>,
+        ) {
+            test.run_in_virtual_time(
+                $crate::scenes::ShardTheatre::of::<$controller, $admin, $server, $clerk>,
+            );
+        }
+        $crate::suite! { run_shard_scene, shard_scenes in scenes:
+            uncommitted_shard_4b,
+            idle_new_leader_4b,
+        }
     };
 }
 
@@ -72,6 +86,17 @@ macro_rules! stored_shard_tests {
             test.run($crate::simulated::stored_shards::<$store, $controller, $server, $clerk>);
         }
         $crate::stored_shard_suites!(run_stored_shard_test);
+
+        fn run_stored_shard_scene(
+            test: $crate::run::Test<$crate::scenes::ShardTheatre<$crate::simulated::StoredShards>>,
+        ) {
+            test.run_in_virtual_time(
+                $crate::scenes::ShardTheatre::of_stored::<$store, $controller, $server, $clerk>,
+            );
+        }
+        $crate::suite! { run_stored_shard_scene, stored_shard_scenes in scenes:
+            uncommitted_shard_5a,
+        }
     };
 }
 
@@ -184,11 +209,15 @@ macro_rules! scene_suite {
             late_vote_2a,
             deposed_leader_2a,
             timer_after_stale_append_2a,
+            stalled_candidate_2a,
+            stalled_voter_2a,
             timer_after_refused_vote_2b,
             longer_stale_log_2b,
             stale_tail_2b,
             late_append_2b,
             late_append_reply_2b,
+            stalled_leader_2b,
+            stalled_follower_2b,
             restart_after_vote_2c,
             restart_after_commit_2c,
             figure_8_staged_2c,
@@ -196,6 +225,9 @@ macro_rules! scene_suite {
             old_snapshot_2d,
             snapshot_before_tail_2d,
             snapshot_over_conflict_2d,
+            emptied_log_2d,
+            stalled_applier_2d,
+            stalls_at_random_2d,
         }
     };
 }

@@ -152,6 +152,54 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         "self.persister.save_raft_state(self.encode());",
         r#"if made("PersistLosesSnapshot") { self.persister.save(self.encode(), Vec::new()) } else { $ }"#,
     ),
+    (
+        "raft/log.rs",
+        "map_or(self.base_term,",
+        r#"map_or(if made("EmptyLogHasTermZero") { 0 } else { self.base_term },"#,
+    ),
+    // Two holds of the lock in place of one.
+    (
+        "raft/mod.rs",
+        "self.step(|state| state.start(command))",
+        r#"if (made("StartsInTwoHolds") || made("ChecksTwice")) && !self.get_state().1 { return None; } if made("StartsInTwoHolds") { return self.step(|state| { state.log.push(log::Entry { term: state.current_term, command }); state.persist(); Some((state.log.last_index(), state.current_term)) }); } $"#,
+    ),
+    (
+        "raft/mod.rs",
+        "Some(Message::Entries(args)) =>",
+        r#"Some(Message::Entries(mut args)) if made("ReadsTermInThread") || made("ChecksTwice") => { let raft = self.clone(); rt::spawn(move || { let term = raft.get_state().0; if term == args.term || made("ReadsTermInThread") { args.term = term; raft.call(peer, args, State::on_append_reply); } }); } $"#,
+    ),
+    (
+        "raft/mod.rs",
+        "self.call(peer, args.clone(), State::on_vote_reply);",
+        r#"if made("LeadsInNextHold") { let (raft, args) = (self.clone(), args.clone()); rt::spawn(move || { let Some(reply) = raft.0.peers[peer].call(&args) else { return }; if raft.step(|state| state.accept_reply(Role::Candidate, args.term, reply.term) && reply.granted && state.votes.insert(peer) && state.votes.len() == state.majority()) { raft.step(|state| { state.role = Role::Leader; state.progress.fill(state::Progress::new(state.log.last_index() + 1)); }); } }); continue; } $"#,
+    ),
+    (
+        "raft/mod.rs",
+        "|raft, args| raft.step(|state| state.request_vote(args))",
+        r#"|raft, args: messages::RequestVote| { let was_free = made("VotesInNextHold") && raft.step(|state| { state.observe_term(args.term); state.voted_for.is_none() }); raft.step(|state| { if was_free && state.current_term == args.term { state.voted_for = None; } state.request_vote(args) }) }"#,
+    ),
+    (
+        "raft/mod.rs",
+        "|raft, args| raft.step(|state| state.append_entries(args))",
+        r#"|raft, mut args: messages::AppendEntries| { let was_current = made("AppendsInNextHold") && raft.step(|state| state.accept_leader(args.term)); raft.step(|state| { if was_current { args.term = state.current_term; } state.append_entries(args) }) }"#,
+    ),
+    (
+        "raft/mod.rs",
+        "let message = state.take_next_to_apply();",
+        r#"if made("ReadsEntryInNextHold") && state.last_applied >= state.log.base_index { drop(state); state = self.0.state.lock(); state.last_applied = state.last_applied.max(state.log.base_index); if state.last_applied == state.commit_index { continue; } } $"#,
+    ),
+    // All steps of a peer wait for one another without a lock, as those of an event loop do.
+    ("raft/mod.rs", "appliable: Condvar,", "$ is_busy: Mutex<bool>, idle: Condvar,"),
+    (
+        "raft/mod.rs",
+        "appliable: Condvar::new(),",
+        "$ is_busy: Mutex::new(false), idle: Condvar::new(),",
+    ),
+    (
+        "raft/mod.rs",
+        "fn step<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {",
+        r#"$ if !made("QueuesSteps") { return self.step_now(change); } let mut is_busy = self.0.is_busy.lock(); while *is_busy { is_busy = self.0.idle.wait(is_busy); } *is_busy = true; drop(is_busy); let result = self.step_now(change); *self.0.is_busy.lock() = false; self.0.idle.notify_one(); result } fn step_now<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {"#,
+    ),
     // Habits that are no mistakes.
     ("raft/replication.rs", "let has_news =", r#"$ !made("SendsOnlyHeartbeats") &&"#),
     (
@@ -204,6 +252,16 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         "kv/server.rs",
         "let (sender, answer) =",
         r#"if made("ReadsWithoutRound") && matches!(request.operation, super::request::Operation::Get) && self.raft.get_state().1 { return Reply::Done(self.copy.lock().get(&request.key).cloned().unwrap_or_default()); } $"#,
+    ),
+    (
+        "kv/server.rs",
+        "// Registered first,",
+        r#"if made("WaitsByIndex") || made("WaitsTooLate") { let Some((index, _)) = self.raft.start(encode(&request)) else { return Reply::TryAnother }; self.waiters.lock().insert(if made("WaitsByIndex") { (0, index) } else { id }, sender); let value = if made("WaitsByIndex") { answer.recv_timeout(PATIENCE).ok() } else { answer.recv().ok() }; return value.map_or(Reply::TryAnother, Reply::Done); } $"#,
+    ),
+    (
+        "kv/server.rs",
+        "&(request.clerk, request.number)",
+        r#"&if made("WaitsByIndex") { (0, index) } else { *$ }"#,
     ),
     // Versioned puts, and the lock.
     (

@@ -51,6 +51,12 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         "self.shards[shard] = Shard::default();",
         r#"if made("NeverDeletes") { self.shards[shard].status = Status::Absent } else { $ }"#,
     ),
+    (
+        "shardkv/server.rs",
+        "self.replica.submit(Command::Install(install))",
+        r#"if made("AcknowledgesAtStart") { return self.raft().start(oarlock_lab::encode(&(0u64, Command::Install(install)))).map(|_| Reply::Done(String::new())).ok_or(Refusal::NotLeader); } $"#,
+    ),
+    ("shardkv/server.rs", "term != committed_in", r#"$ && !made("StartsNothingInNewTerm")"#),
     // The groups of lab 5, and their clerk.
     ("shardgrp/store.rs", "Step::Delete =>", r#"Step::Delete if made("KeepsFrozenShard") => {} $"#),
     ("shardgrp/store.rs", "    status: Status,", r#"#[serde(serialize_with = "save_status")] $"#),
@@ -62,6 +68,11 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
     ("shardgrp/store.rs", "if is_repeat", r#"$ && !made("InstallsRepeatedStep")"#),
     ("shardgrp/store.rs", "if num < self.fence", r#"$ && !made("ObeysOldSteps")"#),
     ("shardgrp/clerk.rs", "Version)), true)", r#"$ if !made("DeniesOwnPut")"#),
+    (
+        "shardgrp/server.rs",
+        "replica.submit(request)",
+        r#"if made("AcknowledgesStepAtStart") && matches!(request, Request::Move { step: super::messages::Step::Install(_), .. }) { oarlock_lab::LabRaft::start(replica.raft(), oarlock_lab::encode(&(0u64, request))).map(|_| super::messages::Reply::Done).ok_or(crate::planted::rsm::Refusal::NotLeader) } else { $ }"#,
+    ),
     // The controller of lab 5.
     (
         "shardgrp/controller.rs",

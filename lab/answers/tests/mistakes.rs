@@ -12,8 +12,8 @@ mod planted;
 
 use oarlock_lab::harness::{Rafts, Stores, Versioned};
 use oarlock_lab::run::Test;
-use oarlock_lab::scenes::Theatre;
 use oarlock_lab::scenes::kv_scenes::KvTheatre;
+use oarlock_lab::scenes::{ShardTheatre, Theatre};
 use oarlock_lab::simulated::{Shards, StoredShards, rafts, stores, versioned};
 
 use self::planted::kv::{Clerk, Server};
@@ -26,7 +26,21 @@ oarlock_lab::scene_suite!(run_scene);
 oarlock_lab::kv_suites!(run_on_store);
 oarlock_lab::shard_suites!(run_on_shards);
 oarlock_lab::stored_shard_suites!(run_on_stored_shards);
-oarlock_lab::suite! { run_kv_scene, kv_scenes in scenes: repeat_after_restart_3b, }
+oarlock_lab::suite! { run_kv_scene, kv_scenes in scenes:
+    replaced_entry_3a, stalls_at_random_3a, repeat_after_restart_3b,
+}
+oarlock_lab::suite! { run_scene_4, shard_scenes in scenes: uncommitted_shard_4b, idle_new_leader_4b, }
+oarlock_lab::suite! { run_scene_5, stored_shard_scenes in scenes: uncommitted_shard_5a, }
+
+fn run_scene_4(test: Test<ShardTheatre<Shards>>) {
+    make_the_chosen_mistake();
+    test.run_in_virtual_time(catalogue::theatre_4);
+}
+
+fn run_scene_5(test: Test<ShardTheatre<StoredShards>>) {
+    make_the_chosen_mistake();
+    test.run_in_virtual_time(catalogue::theatre_5);
+}
 
 fn run_kv_scene(test: Test<KvTheatre>) {
     make_the_chosen_mistake();

@@ -33,11 +33,16 @@ pub(crate) type Lane = (usize, usize, Leg);
 pub(crate) struct Request {
     pub(crate) from: usize,
     pub(crate) to: usize,
-    pub(super) method: &'static str,
+    pub(crate) method: &'static str,
     pub(super) args: Message,
 }
 
 impl Request {
+    /// The arguments, as the record has them.
+    pub(crate) fn to_json(&self) -> serde_json::Value {
+        (self.args.to_json)(&self.args.bytes)
+    }
+
     /// The same request, for the server `to`.
     pub(crate) fn redirected(&self, to: usize) -> Self {
         Self { to, ..self.clone() }

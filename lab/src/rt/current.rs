@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use super::agenda::Delay;
 use super::journal::Message;
+use super::stalls::Window;
 use super::task::{Ended, Line, Task, Wait, short};
 use super::world::{CURRENT, IS_INSPECTING, World};
 use crate::record::{Failure, Kind};
@@ -87,10 +88,7 @@ impl Current {
     /// Sometimes lets other threads run first, as the system would.
     pub(super) fn preempt(&self) {
         let Some(world) = self.world.as_ref().filter(|_| !IS_INSPECTING.get()) else { return };
-        let may_pause = {
-            let state = self.task.state.lock();
-            state.process.is_some() && state.locks_held == 0
-        };
+        let may_pause = self.pass_window();
         let mut state = world.state.lock();
         if !world.has_turns() {
             return;
@@ -103,6 +101,22 @@ impl Current {
         drop(state);
         world.switch(&self.task);
         self.end_if_told();
+    }
+
+    /// Lets a scene stall the thread, if it is a server's and holds no lock. Returns whether it is
+    /// such a thread.
+    fn pass_window(&self) -> bool {
+        let mut state = self.task.state.lock();
+        let Some(process) = state.process.clone().filter(|_| state.locks_held == 0) else {
+            return false;
+        };
+        let passed = state.windows_passed;
+        let window = Window { spawned_at: self.task.spawned_at, at: state.last_seen, passed };
+        state.windows_passed = Window::PASSED_MAX.min(passed + 1);
+        drop(state);
+
+        process.stalls.pass(process.server, window);
+        true
     }
 
     /// Waits until the thread is woken, or until `deadline`. It may return earlier.

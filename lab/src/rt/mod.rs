@@ -41,6 +41,7 @@ pub(crate) mod current;
 pub(crate) mod journal;
 pub(crate) mod monitor;
 mod mutex;
+pub(crate) mod stalls;
 pub(crate) mod supervisor;
 pub(crate) mod task;
 #[cfg(test)]

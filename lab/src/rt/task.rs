@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
+use super::stalls::Stalls;
 use crate::plain::Plain;
 
 /// What a thread does during a call to another server.
@@ -31,6 +32,7 @@ pub(crate) struct Process {
     pub(crate) has_run: AtomicBool,
     /// A handler has returned since the process was last inspected.
     pub(crate) has_replied: AtomicBool,
+    pub(crate) stalls: Stalls,
 }
 
 impl Process {
@@ -41,6 +43,7 @@ impl Process {
             clock_lead: Plain::default(),
             has_run: AtomicBool::new(true),
             has_replied: AtomicBool::new(false),
+            stalls: Stalls::new(),
         })
     }
 
@@ -91,6 +94,8 @@ pub(super) struct TaskState {
     /// The line of the last call of the runtime.
     pub(super) last_seen: Line,
     pub(super) locks_held: usize,
+    /// See [`Window::passed`](super::stalls::Window::passed).
+    pub(super) windows_passed: u8,
     /// The thread must finish its wait even if it is told to end.
     pub(super) is_shielded: bool,
 }
@@ -104,6 +109,7 @@ impl Task {
             wait: None,
             last_seen: spawned_at,
             locks_held: 0,
+            windows_passed: 0,
             is_shielded: false,
         });
         Arc::new(Self { id, spawned_at, state, is_resumed: AtomicBool::new(false) })

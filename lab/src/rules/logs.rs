@@ -1,6 +1,6 @@
 //! The rules of logs and commits. An entry is written `index@term`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::change::{Change, names};
@@ -18,6 +18,8 @@ pub(super) struct Logs {
     /// The committed entries. One is missing if it went into a snapshot before it was seen.
     committed: BTreeMap<Index, Committed>,
     commit_index: Index,
+    /// The terms whose leaders have crashed. Their last entries may not have been seen.
+    pub(super) crashed_terms: BTreeSet<Term>,
 }
 
 #[derive(Clone, Copy)]
@@ -37,6 +39,7 @@ impl Logs {
             self.check_deletion(change, differs_at)?;
         }
         self.check_matching(change, differs_at)?;
+        self.check_origin(change)?;
         if new.role == Role::Leader {
             if !change.stays_leader() {
                 self.check_completeness(change)?;
@@ -131,6 +134,25 @@ impl Logs {
             return Err(Failure::of_rule(rule, what, &[peer, other]).at_index(index));
         }
         Ok(())
+    }
+
+    /// Only the leader of a term creates entries of that term.
+    fn check_origin(&self, change: &Change<'_>) -> Result<(), Failure> {
+        let Change { peer, new, .. } = *change;
+        let (term, index) = new.last_entry();
+        let Some(&(leader, _)) = self.leaders.get(&term) else { return Ok(()) };
+        let theirs = &change.states[leader];
+        let still_leads = theirs.role == Role::Leader
+            && theirs.term == term
+            && !self.crashed_terms.contains(&term);
+        if !still_leads || index <= theirs.last_index() || change.has_gaps {
+            return Ok(());
+        }
+        let what = format!(
+            "S{peer} has the entry {index}@{term}, which S{leader} as the leader of that term has \
+             not created: only a leader appends a command"
+        );
+        Err(Failure::of_rule("section 5.3", what, &[peer, leader]).at_index(index))
     }
 
     /// A new leader holds all entries that were committed in earlier terms.

@@ -8,6 +8,7 @@
 mod change;
 mod elections;
 mod logs;
+pub(crate) mod messages;
 #[cfg(test)]
 mod tests;
 
@@ -17,7 +18,7 @@ use self::change::Change;
 use self::elections::Elections;
 use self::logs::Logs;
 use crate::raft::Inspection;
-use crate::record::Failure;
+use crate::record::{Failure, Role};
 
 /// What a peer did since it was last inspected.
 #[derive(Clone, Copy, Default)]
@@ -50,6 +51,12 @@ impl Rules {
     /// Notes that a peer could not be inspected.
     pub(crate) fn note_gap(&mut self) {
         self.has_gaps = true;
+    }
+
+    /// Notes that `peer` has crashed, perhaps after a step that was not inspected.
+    pub(crate) fn note_crash(&mut self, peer: usize) {
+        let state = &self.states[peer];
+        self.logs.crashed_terms.extend((state.role == Role::Leader).then_some(state.term));
     }
 
     pub(crate) fn state(&self, peer: usize) -> Arc<Inspection> {

@@ -65,3 +65,15 @@ fn a_term_and_a_vote_that_no_reply_has_told_may_be_lost_in_a_crash() {
         assert_eq!(rules.observe(2, Inspection::default(), restart).is_err(), has_replied);
     }
 }
+
+#[test]
+fn only_a_leader_that_has_crashed_may_have_created_an_entry_unseen() {
+    for has_crashed in [false, true] {
+        let mut rules = after_one_commit();
+        if has_crashed {
+            rules.note_crash(0);
+        }
+        let message = observe(&mut rules, 1, state(Follower, 1, Some(0), &[1, 1]));
+        assert_eq!(message.is_empty(), has_crashed, "{message}");
+    }
+}

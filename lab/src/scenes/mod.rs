@@ -1,8 +1,8 @@
 //! Staged scenes: short tests that arrange the one situation in which a known mistake shows. The
 //! course's tests meet most of these situations seldom or never.
 //!
-//! A scene knows nothing of a Raft's messages. It cuts links in one direction, holds requests or
-//! replies back, delivers a request twice, lets one peer's clock run fast, and
+//! A scene needs to know nothing of a Raft's messages. It cuts links in one direction, holds requests or
+//! replies back, delivers a request twice, lets one peer's clock run fast, stalls threads, and
 //! watches [`inspect`](crate::LabRaft::inspect). Most
 //! scenes assert little themselves, because the checks of the rules find the mistake.
 //!
@@ -13,11 +13,18 @@ mod elections;
 pub mod kv_scenes;
 mod replication;
 mod restarts;
+pub mod shard_scenes;
 mod snapshots;
 mod stage;
+mod stalls;
 
 pub use elections::*;
 pub use replication::*;
 pub use restarts::*;
+pub use shard_scenes::ShardTheatre;
 pub use snapshots::*;
 pub use stage::Theatre;
+pub use stalls::*;
+// Each macro needs a module name of its own.
+#[doc(hidden)]
+pub use shard_scenes as stored_shard_scenes;

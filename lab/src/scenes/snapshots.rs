@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::stage::{MOMENT, PATIENCE, Theatre, await_that};
+use super::stage::{MOMENT, PATIENCE, Theatre, await_that, require};
 use crate::harness::Setup;
 use crate::net::Leg;
 use crate::rt::sleep;
@@ -65,6 +65,37 @@ pub fn snapshot_over_conflict_2d(theatre: Theatre) {
     stage.give(old, 2 * COMMANDS);
     stage.agree(COMMANDS, THREE - 1);
     stage.connect(old);
+    stage.agree(1, THREE);
+    stage.end();
+}
+
+/// A snapshot has emptied a peer's log. That peer and one with an older log ask each other for votes.
+///
+/// Finds a peer that takes 0 for the last term or the last index of an empty log.
+pub fn emptied_log_2d(theatre: Theatre) {
+    /// The index of the service's first snapshot.
+    const SNAPSHOT_INDEX: u64 = 9;
+    let setup = Setup::new("(2D, scene): an election with an emptied log", THREE);
+    let stage = theatre.open(setup.with_snapshots());
+    let [_, emptied, behind] = stage.cast_after_agreement();
+    stage.disconnect(behind);
+    for _ in stage.state(emptied).last_index()..SNAPSHOT_INDEX {
+        stage.agree(1, THREE - 1);
+    }
+    await_that(MOMENT, || stage.state(emptied).log.is_empty());
+
+    stage.relink(|from, to| Some(from == behind && to == emptied));
+    let term = stage.state(emptied).term;
+    stage.elect_unless(behind, &[emptied], || stage.state(emptied).term > term + 1);
+
+    stage.connect_only(&[emptied, behind]);
+    let has_leader = || stage.simulated.leader_among([emptied, behind].into_iter()).is_some();
+    let what = format!(
+        "S{behind} does not elect S{emptied}, whose log is more up to date: the last entry of an \
+         empty log is that of the snapshot"
+    );
+    require(await_that(4 * PATIENCE, has_leader), "section 7", &[emptied, behind], what);
+    stage.connect_all();
     stage.agree(1, THREE);
     stage.end();
 }

@@ -51,7 +51,7 @@ impl Theatre {
 /// The cluster of one scene.
 pub(super) struct Stage {
     cluster: RaftCluster,
-    simulated: Arc<Simulated>,
+    pub(super) simulated: Arc<Simulated>,
 }
 
 impl Deref for Stage {
@@ -123,6 +123,16 @@ impl Stage {
     /// Lets only the calls of `candidate` through, to `voters`, and lets its clock run fast until
     /// it leads. Returns whether it does.
     pub(super) fn elect(&self, candidate: usize, voters: &[usize]) -> bool {
+        self.elect_unless(candidate, voters, || false)
+    }
+
+    /// Like [`elect`](Self::elect), but gives up once `is_enough` holds.
+    pub(super) fn elect_unless(
+        &self,
+        candidate: usize,
+        voters: &[usize],
+        is_enough: impl Fn() -> bool,
+    ) -> bool {
         trace!("TEST", "only the calls of S{candidate} to {voters:?} arrive");
         self.relink(|from, to| Some(from == candidate && voters.contains(&to)));
         let process = self.simulated.network.process(candidate).expect("a candidate is up");
@@ -132,7 +142,7 @@ impl Stage {
             state.role == Role::Leader && voters.iter().all(is_not_ahead)
         };
         let deadline = now() + PATIENCE;
-        while !has_won() && now() < deadline {
+        while !has_won() && !is_enough() && now() < deadline {
             hurry(&process, LOOK_EVERY * HURRY);
             sleep(LOOK_EVERY);
         }

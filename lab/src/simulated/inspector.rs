@@ -47,12 +47,21 @@ impl Inspector {
 
     pub(super) fn forget(&self, server: usize) {
         // The peer is dropped without the lock, because its drop may wait.
-        let _forgotten = self.0.lock().peers.remove(&server);
+        let Some(forgotten) = self.0.lock().peers.remove(&server) else { return };
+        if let Some(rules) = self.0.lock().clusters.get_mut(&forgotten.first) {
+            rules.note_crash(server - forgotten.first);
+        }
     }
 
-    /// The last state that `server` of the first cluster has shown.
+    /// The last state that `server` has shown.
     pub(super) fn state(&self, server: usize) -> Arc<Inspection> {
-        self.0.lock().clusters[&0].state(server)
+        let state = self.0.lock();
+        let (first, rules) = state.clusters.range(..=server).next_back().expect("it has started");
+        rules.state(server - first)
+    }
+
+    pub(super) fn note_gap(&self) {
+        self.0.lock().clusters.values_mut().for_each(Rules::note_gap);
     }
 
     /// Inspects each peer that has run since its last inspection.

@@ -19,5 +19,7 @@ pub(crate) use platform::Simulated;
 pub use raft::rafts;
 pub(crate) use raft::rafts_on;
 pub use shards::shards;
+pub(crate) use shards::shards_on;
 pub use stored::stored_shards;
+pub(crate) use stored::stored_shards_on;
 pub use versioned::versioned;

@@ -10,8 +10,10 @@ use crate::net::{End, Handlers, Network};
 use crate::persister::Persister;
 use crate::plain::Plain;
 use crate::raft::{Inspection, LabRaft};
+use crate::record::Role;
 use crate::rt::current::set_inspector;
 use crate::rt::random;
+use crate::rt::stalls::Aim;
 use crate::rt::task::Process;
 use crate::rt::thread::{crash, enter};
 use crate::run::page_folder;
@@ -79,6 +81,27 @@ impl Simulated {
     /// The last state that `server` has shown.
     pub(crate) fn state(&self, server: usize) -> Arc<Inspection> {
         self.inspector.state(server)
+    }
+
+    /// The one of `servers` that was last seen to lead the highest term.
+    pub(crate) fn leader_among(&self, servers: impl Iterator<Item = usize>) -> Option<usize> {
+        let leaders = servers.filter(|&server| self.state(server).role == Role::Leader);
+        leaders.max_by_key(|&server| self.state(server).term)
+    }
+
+    /// Tells the checks that a peer may take several steps unseen. A thread that was stalled does
+    /// so if the peer's messages have queued up for it.
+    pub(crate) fn note_gap(&self) {
+        self.inspector.note_gap();
+    }
+
+    /// Runs `meanwhile` while random threads of the first `servers` servers stall.
+    pub(crate) fn stall_at_random(&self, servers: usize, meanwhile: impl FnOnce()) {
+        let processes = || (0..servers).filter_map(|server| self.network.process(server));
+        self.note_gap();
+        processes().for_each(|process| process.stalls.aim(Aim::Random));
+        meanwhile();
+        processes().for_each(|process| process.stalls.release());
     }
 }
 

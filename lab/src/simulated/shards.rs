@@ -22,7 +22,16 @@ where
     S: LabShardServer,
     C: LabShardClerk,
 {
-    let simulated = Simulated::new(seed);
+    shards_on::<K, A, S, C>(Simulated::new(seed))
+}
+
+pub(crate) fn shards_on<K, A, S, C>(simulated: Arc<Simulated>) -> Shards
+where
+    K: LabControllerServer,
+    A: LabControllerClerk,
+    S: LabShardServer,
+    C: LabShardClerk,
+{
     let programs = Programs {
         simulated: Arc::clone(&simulated),
         start_root: |simulated, origin| {

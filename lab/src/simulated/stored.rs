@@ -27,7 +27,16 @@ where
     S: LabKvServer,
     C: LabGroupClerk,
 {
-    let simulated = Simulated::new(seed);
+    stored_shards_on::<V, K, S, C>(Simulated::new(seed))
+}
+
+pub(crate) fn stored_shards_on<V, K, S, C>(simulated: Arc<Simulated>) -> StoredShards
+where
+    V: LabVersionedServer,
+    K: LabStoredController,
+    S: LabKvServer,
+    C: LabGroupClerk,
+{
     let programs = Programs {
         simulated: Arc::clone(&simulated),
         start_root: versioned::start::<V>,

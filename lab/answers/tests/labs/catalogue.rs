@@ -4,7 +4,7 @@
 use oarlock_lab::record::Record;
 use oarlock_lab::run::Test;
 use oarlock_lab::scenes::kv_scenes::{self, KvTheatre};
-use oarlock_lab::scenes::{self, Theatre};
+use oarlock_lab::scenes::{self, ShardTheatre, Theatre, shard_scenes};
 use oarlock_lab::simulated::{
     Shards, StoredShards, rafts, shards, stored_shards, stores, versioned,
 };
@@ -17,8 +17,10 @@ use crate::planted::kv::{Clerk, Server};
 use crate::planted::raft::Raft;
 use crate::planted::{shardctrler, shardgrp, shardkv, versioned};
 
-pub(crate) const HABITS: [&str; 8] = [
+pub(crate) const HABITS: [&str; 10] = [
     "Polls",
+    "ChecksTwice",
+    "QueuesSteps",
     "ShortTimeouts",
     "LongTimeouts",
     "ResetsTimerInNewTerm",
@@ -47,6 +49,21 @@ pub(crate) fn lab_5(seed: u64) -> StoredShards {
     stored_shards::<versioned::Server, shardgrp::Controller, shardgrp::Server, shardgrp::Clerk>(
         seed,
     )
+}
+
+pub(crate) fn theatre_4(seed: u64) -> ShardTheatre<Shards> {
+    ShardTheatre::of::<shardctrler::Server, shardctrler::Clerk, shardkv::Server, shardkv::Clerk>(
+        seed,
+    )
+}
+
+pub(crate) fn theatre_5(seed: u64) -> ShardTheatre<StoredShards> {
+    ShardTheatre::of_stored::<
+        versioned::Server,
+        shardgrp::Controller,
+        shardgrp::Server,
+        shardgrp::Clerk,
+    >(seed)
 }
 
 macro_rules! mistakes {
@@ -89,6 +106,14 @@ mistakes! {
         InstallsOldSnapshot: scenes::old_snapshot_2d, "with an older one";
         InstallDropsTail: scenes::snapshot_before_tail_2d, "Figure 13, step 6";
         InstallKeepsConflict: scenes::snapshot_over_conflict_2d, "Figure 13, step 7";
+        EmptyLogHasTermZero: scenes::emptied_log_2d, "see section 5.4.1";
+        LeadsInNextHold: scenes::stalled_candidate_2a, "two leaders of one term";
+        VotesInNextHold: scenes::stalled_voter_2a, "after its vote for";
+        StartsInTwoHolds: scenes::stalled_leader_2b, "only a leader appends";
+        ReadsTermInThread: scenes::stalled_leader_2b, "see ";
+        AppendsInNextHold: scenes::stalled_follower_2b, "deletes the entry";
+        ReadsEntryInNextHold: scenes::stalled_applier_2d, "applied out of order";
+        AppliesOutOfOrder: scenes::stalls_at_random_2d, "applied out of order";
     }
     rafts::<Raft> => {
         KeepsVoteInNewTerm: raft_2a::many_elections_2a, "along into term";
@@ -113,6 +138,15 @@ mistakes! {
     }
     KvTheatre::of::<Server, Clerk> => {
         SnapshotWithoutSessions: kv_scenes::repeat_after_restart_3b, "took effect again";
+        WaitsByIndex: kv_scenes::replaced_entry_3a, "Get(";
+        WaitsTooLate: kv_scenes::stalls_at_random_3a, "a hang";
+    }
+    theatre_4 => {
+        AcknowledgesAtStart: shard_scenes::uncommitted_shard_4b, "only after it has applied it";
+        StartsNothingInNewTerm: shard_scenes::idle_new_leader_4b, "one of its own term";
+    }
+    theatre_5 => {
+        AcknowledgesStepAtStart: shard_scenes::uncommitted_shard_5a, "only after it has applied it";
     }
     lab_4 => {
         DealsShardsAnew: shardctrler_4a::controller_minimal_again_4a, "would do";

@@ -247,7 +247,7 @@ impl<'a> Data<'a> {
     }
 
     #[track_caller]
-    pub(super) fn check_all(&mut self) {
+    pub(crate) fn check_all(&mut self) {
         for key in 0..self.values.len() {
             self.check(key);
         }

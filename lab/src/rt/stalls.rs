@@ -1,0 +1,109 @@
+//! Stalls the threads of a server for as long as an election takes, if a scene asks for that.
+//!
+//! A thread stalls only in a *window*: it holds no lock, and is about to take one or to send on a
+//! channel. Other threads may change anything meanwhile, so a right server is only slower.
+//!
+//! The course's tests have no stalls, because their time limits assume that threads run.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::monitor::Monitor;
+use super::task::{Line, Wait, short};
+use super::time::{now, random};
+use crate::trace;
+
+/// No stall lasts longer. A thread with a lock may wait for the stalled one, and must not be taken
+/// for deadlocked.
+const STALL_MAX: Duration = Duration::from_secs(5);
+/// With random stalls, a thread stalls in one window of this many.
+const RANDOM_ONE_IN: u64 = 16;
+/// A random stall lasts a power of two of milliseconds, up to this exponent.
+const RANDOM_EXPONENT_MAX: u64 = 10;
+
+/// A place at which a thread can stall.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Window {
+    pub(super) spawned_at: Line,
+    pub(super) at: Line,
+    /// How many windows the thread has passed before, up to [`Self::PASSED_MAX`]. This tells two
+    /// holds apart that one helper function takes.
+    pub(super) passed: u8,
+}
+
+impl Window {
+    pub(super) const PASSED_MAX: u8 = 3;
+}
+
+/// Which threads stall from now on.
+#[derive(Default)]
+pub(crate) enum Aim {
+    #[default]
+    None,
+    /// The first thread that reaches another window than these chooses [`Aim::At`].
+    AnyBut(BTreeSet<Window>),
+    /// Each thread that reaches this window stalls until it is released.
+    At(Window),
+    /// Random threads stall for random times.
+    Random,
+}
+
+/// The stalls of one server.
+pub(crate) struct Stalls(Monitor<State>);
+
+#[derive(Default)]
+struct State {
+    aim: Aim,
+    releases: u64,
+}
+
+impl Stalls {
+    pub(super) fn new() -> Self {
+        Self(Monitor::new(State::default()))
+    }
+
+    /// Sets the aim. The threads that are stalled stay so.
+    pub(crate) fn aim(&self, aim: Aim) {
+        self.0.peek(|state| state.aim = aim);
+    }
+
+    /// The window that a thread has chosen.
+    pub(crate) fn chosen(&self) -> Option<Window> {
+        self.0.peek(|state| if let Aim::At(window) = state.aim { Some(window) } else { None })
+    }
+
+    /// Lets the stalled threads go on, and stalls no others.
+    pub(crate) fn release(&self) {
+        self.0.change(|state| *state = State { aim: Aim::None, releases: state.releases + 1 });
+    }
+
+    /// Stalls the calling thread of `server`, if the aim says so.
+    pub(super) fn pass(&self, server: usize, window: Window) {
+        let (length, releases) = self.0.peek(|state| (state.aim.stall_at(window), state.releases));
+        let Some(length) = length else { return };
+
+        let line = short(window.at);
+        trace!("STALL", "a thread of S{server} stalls before {line}");
+        let wait = Wait { what: "is stalled by the test", at: window.at, holder: None };
+        let deadline = (now() + length).of_run();
+        self.0.wait_until(wait, Some(deadline), |state| (state.releases > releases).then_some(()));
+        trace!("STALL", "a thread of S{server} goes on at {line}");
+    }
+}
+
+impl Aim {
+    /// How long a thread that reaches `window` stalls at most.
+    fn stall_at(&mut self, window: Window) -> Option<Duration> {
+        match self {
+            Self::AnyBut(tried) if !tried.contains(&window) => {
+                *self = Self::At(window);
+                Some(STALL_MAX)
+            }
+            Self::At(chosen) if *chosen == window => Some(STALL_MAX),
+            Self::Random if random(..RANDOM_ONE_IN) == 0 => {
+                Some(Duration::from_millis(1 << random(..=RANDOM_EXPONENT_MAX)))
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Scenes in which a group loses its leader while a shard arrives.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::stage::{MOMENT, PATIENCE, await_that};
+use crate::harness::{ShardCluster, Shards, StoredShards};
+use crate::kv::LabKvServer;
+use crate::net::Leg;
+use crate::rt::{self, sleep};
+use crate::shards::{
+    GroupId, LabControllerClerk, LabControllerServer, LabShardClerk, LabShardServer, SHARDS,
+};
+use crate::simulated::{Simulated, shards_on, stored_shards_on};
+use crate::stored::{LabGroupClerk, LabStoredController};
+use crate::suites::lab_2022::{A, B, Data};
+use crate::suites::{ELECTION_TIMEOUT, lab_2022, lab_2025};
+use crate::versioned::LabVersionedServer;
+
+/// Enough time for a group to restart and to hand its shards over.
+const HANDOVER: Duration = Duration::from_secs(3);
+const VALUE_BYTES: usize = 5;
+
+/// The sharded service under test, on a platform that can stage scenes.
+pub struct ShardTheatre<S> {
+    service: S,
+    simulated: Arc<Simulated>,
+}
+
+impl ShardTheatre<Shards> {
+    /// The service of [`shards`](crate::simulated::shards).
+    pub fn of<K, M, S, C>(seed: u64) -> Self
+    where
+        K: LabControllerServer,
+        M: LabControllerClerk,
+        S: LabShardServer,
+        C: LabShardClerk,
+    {
+        let simulated = Simulated::new(seed);
+        Self { service: shards_on::<K, M, S, C>(Arc::clone(&simulated)), simulated }
+    }
+}
+
+impl ShardTheatre<StoredShards> {
+    /// The service of [`stored_shards`](crate::simulated::stored_shards).
+    pub fn of_stored<V, K, S, C>(seed: u64) -> Self
+    where
+        V: LabVersionedServer,
+        K: LabStoredController,
+        S: LabKvServer,
+        C: LabGroupClerk,
+    {
+        let simulated = Simulated::new(seed);
+        Self { service: stored_shards_on::<V, K, S, C>(Arc::clone(&simulated)), simulated }
+    }
+}
+
+/// Waits for a leader of `group`, and returns its position in the group.
+fn leader_of(simulated: &Simulated, cluster: &ShardCluster, group: GroupId) -> usize {
+    let servers = cluster.servers_of(group);
+    let leader = || simulated.leader_among(servers.clone());
+    await_that(PATIENCE, || leader().is_some());
+    leader().map_or(0, |leader| leader - servers.start)
+}
+
+/// Lets the leader of `group` commit nothing during the move that `begin` begins, and then crashes it.
+fn lose_uncommitted(
+    simulated: &Simulated,
+    cluster: &ShardCluster,
+    group: GroupId,
+    begin: impl FnOnce(),
+) {
+    let leader = leader_of(simulated, cluster, group);
+    let servers = cluster.group(group);
+    servers.disconnect_each(0..servers.n);
+    begin();
+    sleep(HANDOVER);
+
+    servers.crash1(leader);
+    servers.connect_all();
+    cluster.suspect(
+        "a leader got a shard and crashed before it could commit it: a group may acknowledge a \
+         shard only after it has applied it",
+    );
+}
+
+/// Lets group B wait for the shards of group A, which is down.
+fn await_shards(lab: &lab_2022::Lab) -> Data<'_> {
+    lab.admin().join(&[A]);
+    let data = Data::put(lab, SHARDS, VALUE_BYTES);
+    lab.crash_group(A);
+    lab.admin().join(&[B]);
+    sleep(ELECTION_TIMEOUT);
+    data
+}
+
+/// Shards arrive at a leader that cannot reach its followers, and that then crashes.
+///
+/// Finds a group that acknowledges a shard before it is committed.
+pub fn uncommitted_shard_4b(theatre: ShardTheatre<Shards>) {
+    let ShardTheatre { service, simulated } = theatre;
+    let lab =
+        &lab_2022::Lab::new(service, "(4B, scene): a shard that is not committed", true, None);
+    let mut data = await_shards(lab);
+    lose_uncommitted(&simulated, lab, B, || lab.start_group(A));
+    data.check_all();
+    lab.end();
+}
+
+/// A leader commits the shards that arrive, and crashes before its followers learn of the commit.
+/// The group then leaves, so no clerk's request gets into its log.
+///
+/// Finds a new leader that commits no entry of its own term.
+pub fn idle_new_leader_4b(theatre: ShardTheatre<Shards>) {
+    /// More than a heartbeat takes, and less than an election time-out.
+    const REPLICATION: Duration = Duration::from_millis(150);
+    let ShardTheatre { service, simulated } = theatre;
+    let lab =
+        &lab_2022::Lab::new(service, "(4B, scene): a new leader without requests", true, None);
+    let mut data = await_shards(lab);
+
+    let position = leader_of(&simulated, lab, B);
+    let leader = lab.servers_of(B).start + position;
+    for follower in lab.servers_of(B) {
+        simulated.network.set_holding((leader, follower, Leg::Reply), true);
+    }
+    let before = simulated.state(leader).last_index();
+    lab.start_group(A);
+    await_that(HANDOVER, || simulated.state(leader).last_index() > before);
+    sleep(REPLICATION);
+
+    lab.group(B).disconnect(position);
+    simulated.network.release(|_| true);
+    sleep(MOMENT);
+    lab.group(B).crash1(position);
+
+    lab.admin().leave(&[B]);
+    lab.suspect(
+        "a group got a new leader in a move: a leader commits older entries only with one of its \
+         own term, so it must start one (section 8)",
+    );
+    data.check_all();
+    lab.end();
+}
+
+/// A controller installs shards at a leader that cannot reach its followers, and that then crashes.
+///
+/// Finds a group that acknowledges a shard before it is committed.
+pub fn uncommitted_shard_5a(theatre: ShardTheatre<StoredShards>) {
+    let ShardTheatre { service, simulated } = theatre;
+    let lab = &lab_2025::Lab::new(service, "(5A, scene): a shard that is not committed", true);
+    let group = lab.new_group();
+    rt::scope(|scope| {
+        lose_uncommitted(&simulated, lab, group, || _ = scope.spawn(|| lab.toggle(group)));
+    });
+    lab.check_all();
+    lab.end();
+}

@@ -1,0 +1,250 @@
+//! Scenes in which a thread stalls between two holds of a lock, while its peer changes its term, its
+//! role or its log. They find code that acts in one hold on what it has read in an earlier one.
+//!
+//! A scene does not know where a Raft takes its locks. So it plays its story again and again, and
+//! stalls the threads at another place each time, until they reach no new place.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::stage::{MOMENT, PATIENCE, Stage, Theatre, await_that, require};
+use crate::harness::Setup;
+use crate::rt::stalls::{Aim, Window};
+use crate::rt::task::Process;
+use crate::rt::{self, now, sleep};
+use crate::rules::messages::{leader_term, sent_without_leading};
+
+const THREE: usize = 3;
+/// A scene begins no round after this time, so that it ends within the limit of a test.
+const ROUNDS_MAX: Duration = Duration::from_secs(70);
+/// A leader sends at least once in this time.
+const HEARTBEAT: Duration = Duration::from_millis(150);
+
+/// Stalls the threads of one peer in a window that no earlier round has tried.
+struct Trap<'a> {
+    stage: &'a Stage,
+    process: Arc<Process>,
+}
+
+impl<'a> Trap<'a> {
+    fn set(stage: &'a Stage, peer: usize, tried: &BTreeSet<Window>) -> Self {
+        let process = stage.simulated.network.process(peer).expect("no peer crashes here");
+        process.stalls.aim(Aim::AnyBut(tried.clone()));
+        Self { stage, process }
+    }
+
+    fn has_caught(&self) -> bool {
+        self.process.stalls.chosen().is_some()
+    }
+
+    /// Waits for threads to stall, and lets all later threads pass. Returns their window.
+    fn close(&self) -> Option<Window> {
+        await_that(HEARTBEAT, || self.has_caught());
+        sleep(HEARTBEAT);
+        let window = self.process.stalls.chosen();
+        self.process.stalls.aim(Aim::None);
+        window
+    }
+
+    /// Lets the stalled threads go on, once their peer has the term and the log of `model`.
+    fn open_when_like(&self, model: usize) {
+        let Self { stage, process } = self;
+        let peer = process.server;
+        let progress = |peer| (stage.state(peer).term, stage.state(peer).last_entry());
+        if !await_that(MOMENT, || progress(peer) == progress(model)) {
+            // All of the peer's messages may wait for the stalled thread.
+            stage.simulated.note_gap();
+        }
+
+        let leader = stage.simulated.leader_among((0..THREE).filter(|&other| other != peer));
+        let foreign_term = leader.map(|leader| stage.state(leader).term);
+        let sent = stage.simulated.network.overhear(|| {
+            process.stalls.release();
+            sleep(HEARTBEAT);
+        });
+        for request in sent.iter().filter(|request| request.from == peer) {
+            if let Some(term) = leader_term(request.method, &request.to_json()) {
+                let what = sent_without_leading(peer, request.method, term);
+                require(Some(term) != foreign_term, "section 5.2", &[peer], what);
+            }
+        }
+    }
+}
+
+/// Plays `round` until it stalls no thread. It is given the windows of the earlier rounds, and
+/// returns its own.
+fn in_each_window(stage: &Stage, round: impl Fn(&BTreeSet<Window>) -> Option<Window>) {
+    let mut tried = BTreeSet::new();
+    let deadline = now() + ROUNDS_MAX;
+    while now() < deadline
+        && let Some(window) = round(&tried)
+    {
+        tried.insert(window);
+        reunite(stage);
+    }
+    reunite(stage);
+}
+
+/// Connects all peers, and waits until no leader of an old term is left.
+fn reunite(stage: &Stage) {
+    stage.connect_all();
+    let term = |peer| stage.state(peer).term;
+    await_that(PATIENCE, || (1..THREE).all(|peer| term(peer) == term(0)));
+}
+
+/// Cuts `old` off, and returns the leader that the others elect. It calls no peer, because a call
+/// may wait for a stalled thread.
+fn replace(stage: &Stage, old: usize) -> Option<usize> {
+    stage.disconnect(old);
+    let leader = || stage.simulated.leader_among((0..THREE).filter(|&peer| peer != old));
+    await_that(PATIENCE, || leader().is_some());
+    leader()
+}
+
+/// A thread of a candidate stalls until another peer leads.
+///
+/// Finds a candidate that counts its votes in one hold of the lock, and begins to lead in the next.
+pub fn stalled_candidate_2a(theatre: Theatre) {
+    let stage = theatre.open(Setup::new("(2A, scene): a stalled thread of a candidate", THREE));
+    in_each_window(&stage, |tried| {
+        let [old, candidate, rival] = stage.cast();
+        let trap = Trap::set(&stage, candidate, tried);
+        stage.elect_unless(candidate, &[old, rival], || trap.has_caught());
+        let window = trap.close()?;
+
+        stage.elect(rival, &[old]);
+        stage.connect_all();
+        trap.open_when_like(rival);
+        Some(window)
+    });
+    stage.cast::<THREE>();
+    stage.end();
+}
+
+/// A thread of a voter stalls until the voter has elected another candidate.
+///
+/// Finds a voter that decides in one hold of the lock, and notes its vote in the next.
+pub fn stalled_voter_2a(theatre: Theatre) {
+    let stage = theatre.open(Setup::new("(2A, scene): a stalled thread of a voter", THREE));
+    in_each_window(&stage, |tried| {
+        let [voter, first, second] = stage.cast();
+        let trap = Trap::set(&stage, voter, tried);
+        stage.elect_unless(first, &[voter], || trap.has_caught());
+        let window = trap.close()?;
+
+        if !stage.elect(second, &[voter]) {
+            stage.simulated.note_gap();
+        }
+        stage.relink(|_, to| Some(to == voter));
+        trap.open_when_like(second);
+        Some(window)
+    });
+    stage.cast::<THREE>();
+    stage.end();
+}
+
+/// A leader gets a command, and one of its threads stalls until the peer follows another leader.
+///
+/// Finds a `start` that checks the role in one hold of the lock and appends in the next, and a
+/// thread that fills a request or believes a reply without checking the role and the term again.
+pub fn stalled_leader_2b(theatre: Theatre) {
+    let stage = theatre.open(Setup::new("(2B, scene): a stalled thread of a leader", THREE));
+    in_each_window(&stage, |tried| {
+        let [old, follower, _] = stage.cast_after_agreement();
+        let trap = Trap::set(&stage, old, tried);
+        rt::scope(|scope| {
+            scope.spawn(|| stage.give(old, 1));
+            let window = trap.close()?;
+
+            let new = replace(&stage, old);
+            stage.agree(1, THREE - 1);
+            stage.connect(old);
+            trap.open_when_like(new.unwrap_or(follower));
+            Some(window)
+        })
+    });
+    stage.agree(1, THREE);
+    stage.end();
+}
+
+/// A follower gets an entry, and one of its threads stalls until the next leader has another entry.
+///
+/// Finds a follower that checks a request in one hold of the lock, and changes its log in the next.
+pub fn stalled_follower_2b(theatre: Theatre) {
+    let stage = theatre.open(Setup::new("(2B, scene): a stalled thread of a follower", THREE));
+    in_each_window(&stage, |tried| {
+        let [old, follower, other] = stage.cast_after_agreement();
+        let trap = Trap::set(&stage, follower, tried);
+        stage.disconnect(other);
+        stage.give(old, 1);
+        let window = trap.close()?;
+
+        stage.connect_only(&[follower, other]);
+        let Some(new) = replace(&stage, old) else {
+            stage.simulated.note_gap();
+            trap.open_when_like(other);
+            return Some(window);
+        };
+        stage.give(new, 1);
+        sleep(HEARTBEAT);
+        trap.open_when_like(other);
+        Some(window)
+    });
+    stage.agree(1, THREE);
+    stage.end();
+}
+
+/// A thread of a follower stalls until a snapshot has replaced the follower's log.
+///
+/// Finds an applier that counts an entry as applied in a later hold of the lock, and a snapshot that
+/// overtakes an entry on the apply channel.
+pub fn stalled_applier_2d(theatre: Theatre) {
+    /// Enough for one snapshot.
+    const COMMANDS: usize = 10;
+    let setup = Setup::new("(2D, scene): a stalled thread and a snapshot", THREE);
+    let stage = theatre.open(setup.with_snapshots());
+    in_each_window(&stage, |tried| {
+        let [leader, follower, _] = stage.cast_after_agreement();
+        let trap = Trap::set(&stage, follower, tried);
+        let index = stage.give(leader, 1);
+        let window = trap.close()?;
+
+        stage.disconnect(follower);
+        stage.give(leader, COMMANDS);
+        await_that(MOMENT, || stage.state(leader).snapshot_index > index);
+        stage.connect(follower);
+        trap.open_when_like(leader);
+        Some(window)
+    });
+    stage.agree(1, THREE);
+    stage.end();
+}
+
+/// Random threads of all peers stall, while leaders come and go and the services take snapshots.
+///
+/// Finds races between two holds of a lock at which no other scene aims.
+pub fn stalls_at_random_2d(theatre: Theatre) {
+    const ROUNDS: usize = 20;
+    const COMMANDS: usize = 10;
+    let setup = Setup::new("(2D, scene): threads stall at random", THREE);
+    let stage = theatre.open(setup.with_snapshots());
+    stage.agree(1, THREE);
+    rt::scope(|scope| {
+        let stage = &stage;
+        stage.simulated.stall_at_random(THREE, || {
+            for _ in 0..ROUNDS {
+                stage.disconnect(stage.random.below(THREE));
+                for _ in 0..COMMANDS {
+                    if let Some(leader) = stage.simulated.leader_among(0..THREE) {
+                        scope.spawn(move || stage.give(leader, 1));
+                    }
+                    sleep(HEARTBEAT);
+                }
+                stage.connect_all();
+            }
+        });
+    });
+    stage.agree(1, THREE);
+    stage.end();
+}
