@@ -20,7 +20,7 @@
 //! |---|---|
 //! | `OARLOCK_SEED=7` | repeats the run with that seed; without it, each test draws a fresh one |
 //! | `OARLOCK_SEEDS=1..100` | runs all these seeds, and reports the shortest run that fails |
-//! | `OARLOCK_TWICE=1` | runs each seed twice, and fails if the two runs differ |
+//! | `OARLOCK_TWICE=1` | runs each seed twice, and fails if the two runs differ; otherwise only a run's beginning is repeated, for a warning |
 //! | `OARLOCK_TIME=real` | runs in real time, without the checks of [`LabRaft::inspect`] |
 //! | `OARLOCK_TRACE=VOTE,TEST` | prints the lines of [`trace!`] with these topics, or `all` |
 //! | `OARLOCK_PAGE` | when a run's [record] and [page] are written: at a `failure` (the default), `always`, or `never` |
@@ -32,6 +32,7 @@
 //! [`Platform`](harness::Platform). The [`simulated`] platform runs your code; Oarlock's own tests
 //! bring another one. [`run`] makes the runs of a test, and reports a failure.
 
+mod causes;
 mod codec;
 pub mod harness;
 mod kv;

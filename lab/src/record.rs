@@ -16,7 +16,8 @@ pub struct Record {
     pub test: String,
     /// The seed that repeats the run.
     pub seed: u64,
-    /// Why the run failed, if it did. The run stopped there, so its last events are the cause.
+    /// Why the run failed, if it did. The run stopped there. Its last events are the cause, unless
+    /// an earlier one is a [`Kind::Cause`].
     pub failure: Option<Failure>,
     /// All events, oldest first.
     pub events: Vec<Event>,
@@ -103,6 +104,10 @@ pub enum Kind {
     Links { reach: Vec<Vec<usize>> },
     /// A server starts.
     Boot { server: usize },
+    /// A server that starts finds this many bytes in its persister.
+    Restore { server: usize, raft_state_bytes: usize, snapshot_bytes: usize },
+    /// The run's failure goes back to this moment, and its page opens here.
+    Cause { text: String },
     /// A server crashes.
     Crash { server: usize },
     /// A leader has accepted a command from the test.

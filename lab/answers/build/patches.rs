@@ -46,12 +46,17 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
     (
         "raft/replication.rs",
         "let matches =",
-        r#"$ made("ChecksIndexOnly") && prev <= self.log.last_index() ||"#,
+        r#"$ made("HeartbeatsSkipChecks") && args.entries.is_empty() || made("ChecksIndexOnly") && prev <= self.log.last_index() ||"#,
     ),
     (
         "raft/replication.rs",
         "let mut has_changed = false;",
         r#"$ if made("TruncatesOnOldAppend") && prev >= self.log.base_index { self.log.truncate(prev + 1); }"#,
+    ),
+    (
+        "raft/replication.rs",
+        "let prev = args.prev_log_index;",
+        r#"$ if made("HeartbeatsReturnEarly") && args.entries.is_empty() { return AppendEntriesReply { term, success: is_current, try_from: prev + 1 }; }"#,
     ),
     // This one shows only in a Raft whose heartbeats are empty.
     (
@@ -156,6 +161,11 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         "raft/log.rs",
         "map_or(self.base_term,",
         r#"map_or(if made("EmptyLogHasTermZero") { 0 } else { self.base_term },"#,
+    ),
+    (
+        "raft/snapshots.rs",
+        "self.persister.save(self.encode(), snapshot);",
+        r#"if made("KeepsFirstSnapshot") && self.persister.snapshot_size() > 0 { self.persist() } else { $ }"#,
     ),
     // Two holds of the lock in place of one.
     (

@@ -18,6 +18,8 @@ const ABORTED: [&str; 3] =
     ["aborted by the watchdog", "has overflowed its stack", "memory allocation of "];
 /// A run in virtual time names its HTML page on a line that begins so.
 const PAGE: &str = "page: ";
+/// A piece of the warning about a run that its seed does not repeat.
+const DOES_NOT_REPEAT: &str = " does not repeat with seed ";
 /// libtest prints this if it really ran the test, and the test passed.
 const RESULT: &str = "test result: ok. 1 passed";
 
@@ -58,6 +60,8 @@ pub(crate) struct Output {
     pub(crate) why: Option<String>,
     /// The HTML page that the run wrote of itself.
     pub(crate) page: Option<PathBuf>,
+    /// The warning that the seed does not repeat the run.
+    pub(crate) warning: Option<String>,
     /// Whether libtest says that one test ran, and passed.
     pub(crate) passed: bool,
 }
@@ -94,6 +98,9 @@ impl Output {
         }
         if let Some(page) = line.trim().strip_prefix(PAGE) {
             self.page = Some(page.into());
+        }
+        if line.contains(DOES_NOT_REPEAT) {
+            self.warning = Some(line.to_owned());
         }
         self.undecided += u32::from(line.contains(UNKNOWN));
         self.passed |= line.starts_with(RESULT);
@@ -202,6 +209,12 @@ test result: FAILED. 0 passed; 1 failed; 0 ignored
         assert_eq!(output.why.as_deref(), Some("one(7) failed to reach agreement"));
         assert_eq!(output.figures, None);
         assert!(!output.passed);
+    }
+
+    #[test]
+    fn a_test_that_its_seed_does_not_repeat() {
+        let warning = "warning: raft_2a::x_2a does not repeat with seed 7. Something escapes";
+        assert_eq!(read(warning).warning.as_deref(), Some(warning));
     }
 
     #[test]

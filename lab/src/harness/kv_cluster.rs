@@ -215,7 +215,12 @@ impl KvClient<'_> {
     /// Checks the value of `key`.
     #[track_caller]
     pub fn check(&mut self, key: &str, expected: &str) {
-        assert_eq!(self.get(key), expected, "Get({key:?})");
+        let found = self.get(key);
+        assert!(
+            found == expected,
+            "Get({key:?}) returned {found:?}, not {expected:?}: a get must see each write that was \
+             answered before it, once"
+        );
     }
 
     fn record(&self, key: &str, action: Action, called: Duration) {

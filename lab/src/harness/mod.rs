@@ -30,9 +30,9 @@ pub use raft_cluster::{RaftCluster, RaftPeer, Rafts, Setup, Start};
 pub use random::Random;
 pub use report::{Counters, Report};
 pub use servers::{Peer, Servers};
-pub(crate) use shard_cluster::CONTROLLERS;
 #[doc(hidden)]
 pub use shard_cluster::ShardCluster;
+pub(crate) use shard_cluster::{CONTROLLERS, NOT_RETURNED};
 #[doc(hidden)]
 pub use shard_services::{
     ChangeResult, Overheard, ShardAdmin, ShardClients, ShardController, ShardServers,

@@ -25,6 +25,8 @@ pub(crate) const CONTROLLERS: usize = 3;
 const GROUP_SERVERS: usize = 3;
 /// A call that takes this long fails the test. No test keeps a shard away for half as long.
 const CALL_MAX: Duration = Duration::from_secs(45);
+/// The words by which the failure of such a call is known.
+pub(crate) const NOT_RETURNED: &str = "has not returned after";
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 /// The time between two requests that are delivered again, so that they arrive in order.
 const REPEAT_GAP: Duration = Duration::from_millis(5);
@@ -192,7 +194,7 @@ fn watch(calls: &Plain<Calls>) {
         let oldest = calls.lock().pending.values().next().cloned();
         if let Some((_, what)) = oldest.filter(|(began, _)| began.elapsed() > CALL_MAX) {
             let suspicion = calls.lock().suspicion.clone();
-            panic!("{what} has not returned after {CALL_MAX:?}{suspicion}");
+            panic!("{what} {NOT_RETURNED} {CALL_MAX:?}{suspicion}");
         }
     }
 }

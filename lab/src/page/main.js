@@ -1,4 +1,5 @@
-// Opens the page at the failure, and lets buttons, keys and the mouse move the cursor and the view.
+// Opens the page at the failure, or at its earlier cause. Lets buttons, keys and the mouse move the
+// cursor and the view.
 
 const ZOOM_MAX = 4;
 const ZOOM_STEP = 1.5;

@@ -7,10 +7,15 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+
 use crate::record::{Event, Kind, Record};
 
 /// How many events of calls and of the student's trace a page holds. The oldest are left out.
 const DETAILS_MAX: usize = 100_000;
+
+/// For how long after the cause of a failure a page holds all events.
+const AFTERMATH_MICROS: u64 = 3_000_000;
 
 /// Forbids the page to load anything.
 const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'";
@@ -27,7 +32,8 @@ const SCRIPT: &str = concat!(
 /// The page of `record`, as the text of an HTML file.
 pub fn render(record: &Record) -> String {
     // JSON has `<` only inside strings. Without it, no text can end the element that holds it.
-    let lines = shortened(record, DETAILS_MAX).to_json_lines().replace('<', "\\u003c");
+    let lines =
+        shortened(&without_aftermath(record), DETAILS_MAX).to_json_lines().replace('<', "\\u003c");
     format!(
         "<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n\
          <meta http-equiv=\"Content-Security-Policy\" content=\"{POLICY}\">\n\
@@ -36,6 +42,34 @@ pub fn render(record: &Record) -> String {
          <script id=\"record\" type=\"application/jsonl\">\n{lines}</script>\n\
          <script>\n'use strict';\n{SCRIPT}</script>\n</body></html>\n"
     )
+}
+
+/// The record without the messages and the states that come long after the cause of its failure.
+/// The last state of each server stays.
+fn without_aftermath(record: &Record) -> Record {
+    let mut record = record.clone();
+    let cause = record.events.iter().find(|event| matches!(event.kind, Kind::Cause { .. }));
+    let end = cause.map_or(u64::MAX, |cause| cause.t + AFTERMATH_MICROS);
+    let aftermath = record.events.split_off(record.events.partition_point(|event| event.t <= end));
+    let Some(last) = aftermath.last().map(|event| event.t) else { return record };
+
+    let text = "later messages and changes are left out".to_owned();
+    let kind = Kind::Log { server: None, topic: "TEST".to_owned(), text };
+    record.events.push(Event { t: end, kind });
+
+    let mut last_states = BTreeMap::new();
+    for event in aftermath.into_iter().filter(|event| !is_detail(event)) {
+        if let Kind::State { server, .. } = event.kind {
+            last_states.insert(server, Event { t: last, ..event });
+            continue;
+        }
+        if let Kind::Crash { server } = event.kind {
+            last_states.remove(&server);
+        }
+        record.events.push(event);
+    }
+    record.events.extend(last_states.into_values());
+    record
 }
 
 /// The record with only its last `details_max` details, and a line that says where they begin.

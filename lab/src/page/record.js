@@ -248,6 +248,11 @@ class Reader {
     this.add(line, 'test', line.server, `S${line.server} starts`, isRestart ? 'restarts' : '');
   }
 
+  restore(line) {
+    const found = `${line.raft_state_bytes} bytes of Raft state and ${line.snapshot_bytes} of snapshot`;
+    this.add(line, 'test', line.server, `S${line.server} finds ${found}`);
+  }
+
   crash(line) {
     const event = this.add(line, 'test', line.server, `S${line.server} crashes`);
     this.enter(event, { ...(this.lanes[line.server].states.at(-1) ?? FIRST_STATE), role: 'down' });
@@ -308,9 +313,22 @@ class Reader {
     event.cause = cause;
   }
 
+  // Follows the event to which the failure goes back.
+  cause(line) {
+    const event = this.events.at(-1);
+    if (event.message) reveal(event.message.request ?? event.message);
+    this.culprit = event;
+    this.causeEvent = this.add(line, 'failure', null, line.text, 'it begins here');
+  }
+
   // The checks stop a run at the change that breaks a rule. Marks that change, and the message that
   // led to it.
   markCause(failure) {
+    if (this.culprit) {
+      this.culprit.isWrong = Boolean(failure.rule);
+      if (this.culprit.message) this.culprit.message.isWrong = this.culprit.isWrong;
+      return;
+    }
     const event = this.events.findLast(event => event.kind === 'state');
     if (!failure.rule || event?.at !== failure.t || !failure.servers.includes(event.lane)) return;
     event.isWrong = true;
@@ -335,7 +353,9 @@ class Reader {
       'the test fails',
     );
     event.blame = { lanes: failure.servers, index: failure.index };
-    return { ...run, verdict: failure.message, failure: event };
+    const cause = this.causeEvent ?? event;
+    cause.blame = event.blame;
+    return { ...run, verdict: failure.message, failure: cause };
   }
 }
 

@@ -5,8 +5,8 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::{render, shortened};
-use crate::record::{Failure, Kind, Record};
+use super::{AFTERMATH_MICROS, render, shortened, without_aftermath};
+use crate::record::{Event, Failure, Kind, Record};
 
 const MARKUP: &str = "</script><!--<img src=x onerror=alert(1)>";
 
@@ -63,6 +63,18 @@ fn a_long_run_loses_its_oldest_messages_and_no_state() {
     let events = shortened(&record, 4).events;
     assert!(matches!(&events[1].kind, Kind::Log { text, .. } if text.contains("left out")));
     assert_eq!(events[2..], record.events[5..]);
+}
+
+#[test]
+fn long_after_the_cause_only_the_last_states_stay() {
+    let mut record = wrong_vote();
+    record.events[1..].iter_mut().for_each(|event| event.t += AFTERMATH_MICROS);
+    assert_eq!(without_aftermath(&record), record);
+
+    record.events[0] = Event { t: 0, kind: Kind::Cause { text: String::new() } };
+    let events = without_aftermath(&record).events;
+    let kinds: Vec<_> = events[2..].iter().map(|event| &event.kind).collect();
+    assert_eq!(kinds, [&record.events[6].kind, &record.events[11].kind]);
 }
 
 #[test]

@@ -15,6 +15,9 @@ const STEPS_WITH_PAUSES: u64 = 1000;
 /// After this many steps without a time-out, the threads are in a busy loop.
 const STEPS_MAX: u64 = 200_000;
 
+/// The *beginning* of a run has this many turns. It is cheap enough to repeat in every test.
+const BEGINNING_TURNS: u64 = 4000;
+
 /// A deadline, and a serial number that orders equal deadlines.
 type TimerKey = (Duration, u64);
 
@@ -32,6 +35,9 @@ pub(super) struct Agenda {
     pub(super) clock: Duration,
     /// A digest of all decisions so far. Two runs that went the same way have the same digest.
     pub(super) fingerprint: u64,
+    /// The fingerprint at the end of the run's beginning.
+    pub(super) early_fingerprint: Option<u64>,
+    turns: u64,
     ready: Vec<u64>,
     waiting: BTreeMap<u64, Option<TimerKey>>,
     /// For each deadline the thread, and whether the deadline only ends a pause.
@@ -46,6 +52,8 @@ impl Agenda {
             random: fastrand::Rng::with_seed(seed),
             clock: Duration::ZERO,
             fingerprint: 0,
+            early_fingerprint: None,
+            turns: 0,
             ready: Vec::new(),
             waiting: BTreeMap::new(),
             timers: BTreeMap::new(),
@@ -103,6 +111,10 @@ impl Agenda {
         let chosen = self.random.u64(..self.ready.len() as u64);
         let thread = self.ready.swap_remove(chosen as usize);
         self.digest(thread ^ self.clock.as_nanos() as u64);
+        self.turns += 1;
+        if self.turns == BEGINNING_TURNS {
+            self.early_fingerprint = Some(self.fingerprint);
+        }
         Some(thread)
     }
 

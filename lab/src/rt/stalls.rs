@@ -55,6 +55,7 @@ pub(crate) struct Stalls(Monitor<State>);
 struct State {
     aim: Aim,
     releases: u64,
+    has_timed_out: bool,
 }
 
 impl Stalls {
@@ -72,9 +73,17 @@ impl Stalls {
         self.0.peek(|state| if let Aim::At(window) = state.aim { Some(window) } else { None })
     }
 
+    /// Whether a stall has ended by itself. Messages may have queued up for that thread.
+    pub(crate) fn has_timed_out(&self) -> bool {
+        self.0.peek(|state| state.has_timed_out)
+    }
+
     /// Lets the stalled threads go on, and stalls no others.
     pub(crate) fn release(&self) {
-        self.0.change(|state| *state = State { aim: Aim::None, releases: state.releases + 1 });
+        self.0.change(|state| {
+            state.aim = Aim::None;
+            state.releases += 1;
+        });
     }
 
     /// Stalls the calling thread of `server`, if the aim says so.
@@ -86,7 +95,10 @@ impl Stalls {
         trace!("STALL", "a thread of S{server} stalls before {line}");
         let wait = Wait { what: "is stalled by the test", at: window.at, holder: None };
         let deadline = (now() + length).of_run();
-        self.0.wait_until(wait, Some(deadline), |state| (state.releases > releases).then_some(()));
+        let ended = self
+            .0
+            .wait_until(wait, Some(deadline), |state| (state.releases > releases).then_some(()));
+        self.0.peek(|state| state.has_timed_out |= ended.is_none());
         trace!("STALL", "a thread of S{server} goes on at {line}");
     }
 }

@@ -23,6 +23,8 @@ pub(crate) struct Outcome {
     pub(crate) journal: Journal,
     /// The same for two runs that went the same way. `None` if real time had a part in the run.
     pub(crate) fingerprint: Option<u64>,
+    /// The same for two runs that began the same way.
+    pub(crate) early_fingerprint: Option<u64>,
 }
 
 /// Runs `test` in a thread of a new run, until it returns or the run fails.
@@ -55,7 +57,8 @@ pub(crate) fn supervise(settings: Settings, test: impl FnOnce() + Send + 'static
                             Start every thread with `rt::spawn`.";
     }
     let fingerprint = is_repeatable.then_some(state.agenda.fingerprint);
-    Outcome { failure, journal: std::mem::take(&mut state.journal), fingerprint }
+    let early_fingerprint = fingerprint.map(|last| state.agenda.early_fingerprint.unwrap_or(last));
+    Outcome { failure, journal: std::mem::take(&mut state.journal), fingerprint, early_fingerprint }
 }
 
 /// Waits until the run is over. Returns whether it ended because a thread escaped the scheduler.

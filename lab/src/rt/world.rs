@@ -34,6 +34,8 @@ pub(crate) struct Settings {
     pub(crate) topics: Vec<String>,
     /// The harness prints nothing.
     pub(crate) is_quiet: bool,
+    /// The run ends as soon as it has its early fingerprint.
+    pub(crate) ends_early: bool,
 }
 
 /// One run.
@@ -308,6 +310,12 @@ impl World {
             state = self.state.lock();
         }
         if !self.has_turns() {
+            return None;
+        }
+
+        if self.settings.ends_early && state.agenda.early_fingerprint.is_some() {
+            drop(state);
+            self.end(None);
             return None;
         }
 

@@ -96,6 +96,15 @@ impl Logs {
         if !leader_has_it || change.has_gaps {
             return Ok(());
         }
+        if *leader == peer {
+            let what = format!(
+                "S{peer} deletes the entry {index}@{term} in term {}, which it has led itself: it \
+                 has obeyed a request that no leader of that term has sent",
+                new.term
+            );
+            let rule = "Figure 3, Leader Append-Only";
+            return Err(Failure::of_rule(rule, what, &[peer]).at_index(index));
+        }
         let (how, rule) = if new.snapshot_index > old.snapshot_index {
             (" with a snapshot that ends before it", "Figure 13, step 6".to_owned())
         } else {

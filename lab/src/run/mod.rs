@@ -1,16 +1,19 @@
 //! Makes the runs of one test that the environment asks for, and reports a failure.
 //!
 //! A run that fails is made again with the same seed. If it then goes another way, the code under
-//! test has a source of chance that the seed does not control, and the report says so.
+//! test has a source of chance that the seed does not control, and the report says so. Of a
+//! run that passes, only the beginning is made again, and a difference gives a warning.
 
 mod choices;
 mod files;
 
-use std::sync::{PoisonError, RwLock};
+use std::io::{self, Write as _};
+use std::sync::{Once, PoisonError, RwLock};
 
 use self::choices::{Choices, Page};
 pub(crate) use self::files::page_folder;
 use self::files::write_files;
+use crate::causes::explain;
 use crate::mapreduce::{LabMapReduce, Programs};
 use crate::record::Record;
 use crate::rt::supervisor::{Outcome, supervise};
@@ -76,8 +79,11 @@ impl<S: 'static> Test<S> {
         for seed in choices.seeds.clone() {
             let outcome = self.judge(choices, subject, seed, !is_one_seed);
             let Some(failed_at) = outcome.failure.as_ref().map(|failure| failure.t) else {
+                if seed == *choices.seeds.start() && !self.begins_alike(subject, seed, &outcome) {
+                    self.warn_once(seed);
+                }
                 if choices.page == Page::Always {
-                    println!("{}", self.write_page(seed, outcome));
+                    println!("{}", write_page(&self.record_of(seed, outcome)));
                 }
                 continue;
             };
@@ -94,8 +100,9 @@ impl<S: 'static> Test<S> {
             }
             return;
         };
+        let record = self.record_of(seed, outcome);
         let mut lines: Vec<_> =
-            outcome.failure.iter().map(|failure| failure.message.clone()).collect();
+            record.failure.iter().map(|failure| failure.message.clone()).collect();
         if !is_one_seed {
             let count = failed_seeds.len();
             failed_seeds.truncate(SEEDS_LISTED_MAX);
@@ -105,7 +112,7 @@ impl<S: 'static> Test<S> {
             ));
         }
         if choices.page != Page::Never {
-            lines.push(self.write_page(seed, outcome));
+            lines.push(write_page(&record));
         }
         let time = if choices.is_real_time { "OARLOCK_TIME=real " } else { "" };
         lines.push(format!(
@@ -124,8 +131,10 @@ impl<S: 'static> Test<S> {
         is_quiet: bool,
     ) -> Outcome {
         let Choices { is_real_time, ref topics, .. } = *choices;
-        let mut outcome =
-            self.once(subject, Settings { seed, is_real_time, topics: topics.clone(), is_quiet });
+        let mut outcome = self.once(
+            subject,
+            Settings { seed, is_real_time, topics: topics.clone(), is_quiet, ends_early: false },
+        );
         if outcome.fingerprint.is_some() && (outcome.failure.is_some() || choices.runs_twice) {
             let again =
                 self.once(subject, Settings { seed, is_quiet: true, ..Settings::default() });
@@ -138,6 +147,25 @@ impl<S: 'static> Test<S> {
         outcome
     }
 
+    /// Whether another run of `seed` begins as the one with `outcome` did.
+    fn begins_alike(&self, subject: fn(u64) -> S, seed: u64, outcome: &Outcome) -> bool {
+        let settings = Settings { seed, is_quiet: true, ends_early: true, ..Settings::default() };
+        outcome.early_fingerprint.is_none()
+            || self.once(subject, settings).early_fingerprint == outcome.early_fingerprint
+    }
+
+    fn warn_once(&self, seed: u64) {
+        static WARNED: Once = Once::new();
+        // The test framework would hide what `eprintln!` prints in a test that passes.
+        WARNED.call_once(|| {
+            let line = format!(
+                "warning: {} does not repeat with seed {seed}. {DOES_NOT_REPEAT}\n",
+                self.name
+            );
+            _ = io::stderr().write_all(line.as_bytes());
+        });
+    }
+
     fn once(&self, subject: fn(u64) -> S, settings: Settings) -> Outcome {
         let body = self.body;
         let seed = settings.seed;
@@ -146,19 +174,22 @@ impl<S: 'static> Test<S> {
 
     fn record_of(&self, seed: u64, outcome: Outcome) -> Record {
         let events = outcome.journal.into_events();
-        Record { test: self.name.to_owned(), seed, failure: outcome.failure, events }
+        let mut record =
+            Record { test: self.name.to_owned(), seed, failure: outcome.failure, events };
+        explain(&mut record);
+        record
     }
+}
 
-    /// Writes the files of a run, and returns the line that tells where they are.
-    fn write_page(&self, seed: u64, outcome: Outcome) -> String {
-        match write_files(&self.record_of(seed, outcome)) {
-            Ok(path) => format!("page: {}", path.display()),
-            Err(error) => format!(
-                "no page, because {} cannot be written ({error}); choose another folder with \
+/// Writes the files of a run, and returns the line that tells where they are.
+fn write_page(record: &Record) -> String {
+    match write_files(record) {
+        Ok(path) => format!("page: {}", path.display()),
+        Err(error) => format!(
+            "no page, because {} cannot be written ({error}); choose another folder with \
                  OARLOCK_PAGE_DIR",
-                page_folder().display()
-            ),
-        }
+            page_folder().display()
+        ),
     }
 }
 
@@ -202,6 +233,21 @@ mod tests {
         };
         let test = Test { name: "a::b", runs_alone: false, body };
         test.judge(&choices, |_| (), 1, true).failure.unwrap().message
+    }
+
+    #[test]
+    fn a_passing_run_that_does_not_repeat_is_noticed_in_its_beginning() {
+        static RUNS: AtomicU64 = AtomicU64::new(1);
+        fn idle(micros: u64) {
+            (0..10_000).for_each(|_| sleep(Duration::from_micros(micros)));
+        }
+        let repeats = |body: fn(())| {
+            let test = Test { name: "a::b", runs_alone: false, body };
+            test.begins_alike(|_| (), 0, &test.once(|_| (), Settings::default()))
+        };
+        assert!(repeats(|()| ()));
+        assert!(repeats(|()| idle(1)));
+        assert!(!repeats(|()| idle(RUNS.fetch_add(1, Ordering::SeqCst))));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use super::stage::{MOMENT, PATIENCE, Stage, Theatre, await_that, require};
 use crate::harness::Setup;
+use crate::record::Role;
 use crate::rt::stalls::{Aim, Window};
 use crate::rt::task::Process;
 use crate::rt::{self, now, sleep};
@@ -52,7 +53,9 @@ impl<'a> Trap<'a> {
         let Self { stage, process } = self;
         let peer = process.server;
         let progress = |peer| (stage.state(peer).term, stage.state(peer).last_entry());
-        if !await_that(MOMENT, || progress(peer) == progress(model)) {
+        let has_caught_up =
+            || progress(peer) == progress(model) && stage.state(peer).role != Role::Candidate;
+        if !await_that(MOMENT, has_caught_up) {
             // All of the peer's messages may wait for the stalled thread.
             stage.simulated.note_gap();
         }

@@ -72,6 +72,9 @@ impl Inspector {
                 continue;
             }
             let rules = clusters.get_mut(first).expect("`watch` has added the cluster");
+            if process.stalls.has_timed_out() {
+                rules.note_gap();
+            }
             let Some(state) = try_inspect(inspect) else {
                 rules.note_gap();
                 continue;

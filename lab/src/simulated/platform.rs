@@ -10,8 +10,8 @@ use crate::net::{End, Handlers, Network};
 use crate::persister::Persister;
 use crate::plain::Plain;
 use crate::raft::{Inspection, LabRaft};
-use crate::record::Role;
-use crate::rt::current::set_inspector;
+use crate::record::{Kind, Role};
+use crate::rt::current::{record, set_inspector};
 use crate::rt::random;
 use crate::rt::stalls::Aim;
 use crate::rt::task::Process;
@@ -65,6 +65,11 @@ impl Simulated {
     ) -> Running<S> {
         let process = Process::new(origin.server);
         let persister = self.persisters.lock().entry(origin.server).or_default().clone();
+        if origin.incarnation > 1 {
+            let raft_state_bytes = persister.raft_state_size();
+            let snapshot_bytes = persister.snapshot_size();
+            record(Kind::Restore { server: origin.server, raft_state_bytes, snapshot_bytes }, None);
+        }
         let mut handlers = Handlers::default();
         let server = enter(&process, || start(self.ends(origin.ends), persister, &mut handlers));
         let server = server.expect("no other thread knows the process, so none has crashed it");

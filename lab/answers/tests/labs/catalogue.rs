@@ -93,6 +93,7 @@ mistakes! {
         VotesForAnyLog: scenes::longer_stale_log_2b, "see section 5.4.1";
         ComparesLogsByLength: scenes::longer_stale_log_2b, "see section 5.4.1";
         ChecksIndexOnly: scenes::stale_tail_2b, "steps 2 and 5";
+        HeartbeatsSkipChecks: scenes::stale_tail_2b, "also in one without entries";
         CommitsBeyondMatch: scenes::stale_tail_2b, "steps 2 and 5";
         TruncatesOnOldAppend: scenes::late_append_2b, "AppendEntries, step 3";
         BelievesOldAppendReplies: scenes::late_append_reply_2b, "which no majority holds";
@@ -110,7 +111,7 @@ mistakes! {
         LeadsInNextHold: scenes::stalled_candidate_2a, "two leaders of one term";
         VotesInNextHold: scenes::stalled_voter_2a, "after its vote for";
         StartsInTwoHolds: scenes::stalled_leader_2b, "only a leader appends";
-        ReadsTermInThread: scenes::stalled_leader_2b, "see ";
+        ReadsTermInThread: scenes::stalled_leader_2b, "which it does not lead";
         AppendsInNextHold: scenes::stalled_follower_2b, "deletes the entry";
         ReadsEntryInNextHold: scenes::stalled_applier_2d, "applied out of order";
         AppliesOutOfOrder: scenes::stalls_at_random_2d, "applied out of order";
@@ -119,11 +120,13 @@ mistakes! {
         KeepsVoteInNewTerm: raft_2a::many_elections_2a, "along into term";
         CallsUnderLock: raft_2a::re_election_2a, "which waits for the reply to a call";
         CommitsWithoutMajority: raft_2b::fail_no_agree_2b, "which no majority holds";
+        HeartbeatsReturnEarly: raft_2b::basic_agree_2b, "takes the same steps";
         SendsAllAgain: raft_2b::rpc_bytes_2b, "bytes of messages";
         AppliesOutOfOrder: raft_2d::snapshot_basic_2d, "applied out of order";
         AppliesUnderLock: raft_2d::snapshot_basic_2d, "which sends on a full channel";
         NeverCompacts: raft_2d::snapshot_basic_2d, "bytes of log";
-        PersistLosesSnapshot: raft_2d::snapshot_init_2d, "applied out of order";
+        PersistLosesSnapshot: raft_2d::snapshot_init_2d, "its restart finds no snapshot";
+        KeepsFirstSnapshot: raft_2d::snapshot_all_crash_2d, "finds an older snapshot";
     }
     stores::<Server, Clerk> => {
         AppliesDuplicates: kv_3a::unreliable_one_key_3a, "took effect twice";
@@ -138,7 +141,7 @@ mistakes! {
     }
     KvTheatre::of::<Server, Clerk> => {
         SnapshotWithoutSessions: kv_scenes::repeat_after_restart_3b, "took effect again";
-        WaitsByIndex: kv_scenes::replaced_entry_3a, "Get(";
+        WaitsByIndex: kv_scenes::replaced_entry_3a, "has replaced its entry";
         WaitsTooLate: kv_scenes::stalls_at_random_3a, "a hang";
     }
     theatre_4 => {
@@ -154,7 +157,7 @@ mistakes! {
         BalancesByChance: shardctrler_4a::controller_multi_4a, "compute the same configurations";
         RepeatsChanges: shardctrler_4a::controller_unreliable_4a, "exactly one configuration";
         ServesAnyShard: shardkv_4b::rejection_4b, "a key of group 2";
-        DeletesTooEarly: shardkv_4b::join_leave_4b, "has not returned";
+        DeletesTooEarly: shardkv_4b::join_leave_4b, "Group 2 has fetched configuration";
         SkipsConfigs: shardkv_4b::missed_configs_4b, "one by one";
         LeavesSessions: shardkv_4b::repeat_after_move_4b, "must move with its shard";
         InstallsTwice: shardkv_4b::late_handover_4b, "must change nothing";

@@ -1,0 +1,69 @@
+//! Searches the record of a failed run for the earlier event that explains the failure.
+//!
+//! The searches guess what a student's messages mean from the names of their fields. So they only
+//! explain a run that has failed, and never fail one.
+
+mod raft;
+mod requests;
+mod shards;
+
+use crate::raft::Inspection;
+use crate::record::{Event, Failure, Kind, Record};
+
+/// A mistake, and the position of the event that shows it.
+struct Cause {
+    position: usize,
+    mistake: Failure,
+}
+
+/// Puts the cause of the record's failure before its message, and marks the cause's event.
+pub(crate) fn explain(record: &mut Record) {
+    let Record { failure: Some(failure), events, .. } = record else { return };
+    let cause = raft::lost_snapshot(events, failure)
+        .or_else(|| raft::request_of_a_follower(events))
+        .or_else(|| raft::unchecked_heartbeat(events, failure))
+        .or_else(|| requests::answer_for_a_replaced_entry(events, failure));
+
+    let (position, text) = if let Some(Cause { position, mistake }) = cause {
+        let text = mistake.message;
+        let message = if failure.message.starts_with(&text) {
+            failure.message.clone()
+        } else {
+            format!("{text}\nand then: {}", failure.message)
+        };
+        *failure = Failure { t: failure.t, message, ..mistake };
+        (position, text)
+    } else if let Some((position, groups)) = shards::last_progress(events, failure) {
+        failure.message = format!("{}\n{groups}", failure.message);
+        (position, groups)
+    } else {
+        return;
+    };
+    events.insert(position + 1, Event { t: events[position].t, kind: Kind::Cause { text } });
+}
+
+/// The state that `event` shows of `wanted`.
+fn state_in(event: &Event, wanted: usize) -> Option<Inspection> {
+    let Kind::State {
+        server,
+        term,
+        voted_for,
+        role,
+        commit_index,
+        snapshot_index,
+        snapshot_term,
+        ref log,
+    } = event.kind
+    else {
+        return None;
+    };
+    (server == wanted).then(|| {
+        let log = log.iter().flat_map(|&(term, count)| (0..count).map(move |_| term)).collect();
+        Inspection { term, voted_for, role, commit_index, snapshot_index, snapshot_term, log }
+    })
+}
+
+/// The last state of `server` in `events`.
+fn last_state(events: &[Event], server: usize) -> Option<Inspection> {
+    events.iter().rev().find_map(|event| state_in(event, server))
+}

@@ -1,0 +1,145 @@
+//! The causes that lie in Raft's messages and in its persister.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use super::{Cause, state_in};
+use crate::raft::Inspection;
+use crate::record::{Event, Failure, Kind, Role};
+use crate::rules::messages::{leader_term, sent_without_leading};
+
+/// A follower that has not changed for this long after a heartbeat has ignored it.
+const IGNORED_MICROS: u64 = 1_000_000;
+
+/// A server restarts with a log that begins after a snapshot which it has not saved.
+pub(super) fn lost_snapshot(events: &[Event], failure: &Failure) -> Option<Cause> {
+    events.iter().enumerate().find_map(|(start, event)| {
+        let Kind::Restore { server, raft_state_bytes, snapshot_bytes } = event.kind else {
+            return None;
+        };
+        let (position, state) =
+            (start..events.len()).find_map(|at| Some((at, state_in(&events[at], server)?)))?;
+        let index = state.snapshot_index;
+        let skips_entries = failure.message.starts_with(&format!("S{server} applied out of order"))
+            && failure.index == Some(index + 1)
+            && !events[start..].iter().any(|event| {
+                let is_apply = matches!(event.kind, Kind::Apply { server: by, .. } if by == server);
+                is_apply && event.t < failure.t
+            });
+        let found = match snapshot_bytes {
+            _ if index == 0 => return None,
+            0 => "no snapshot".to_owned(),
+            _ if skips_entries => format!("an older snapshot of {snapshot_bytes} bytes"),
+            _ => return None,
+        };
+        let what = format!(
+            "S{server} saved {raft_state_bytes} bytes of Raft state without the entries up to index \
+             {index}, but its restart finds {found}: save the snapshot together with the shorter \
+             log, and keep it in each later save"
+        );
+        let mistake = Failure::of_rule("section 7", what, &[server]).at_index(index);
+        Some(Cause { position, mistake })
+    })
+}
+
+/// A deposed leader sends a leader's request in a term that it never leads.
+pub(super) fn request_of_a_follower(events: &[Event]) -> Option<Cause> {
+    let mut have_led = BTreeSet::new();
+    // The pairs of a server and a term in which it has campaigned or led.
+    let own_term = |event: &Event| match event.kind {
+        Kind::State { server, term, role, .. } if role != Role::Follower => Some((server, term)),
+        _ => None,
+    };
+    let own_terms: BTreeSet<_> = events.iter().filter_map(own_term).collect();
+    let mut terms = BTreeMap::new();
+    events.iter().enumerate().find_map(|(position, event)| match event.kind {
+        Kind::State { server, term, role, .. } => {
+            have_led.extend((role == Role::Leader).then_some(server));
+            terms.insert(server, term);
+            None
+        }
+        Kind::Call { from, ref method, ref args, .. } if have_led.contains(&from) => {
+            let term = leader_term(method, args)?;
+            (terms[&from] == term && !own_terms.contains(&(from, term))).then(|| {
+                let what = sent_without_leading(from, method, term);
+                Cause { position, mistake: Failure::of_rule("section 5.2", what, &[from]) }
+            })
+        }
+        _ => None,
+    })
+}
+
+/// A follower accepts an `AppendEntries` without entries that it must refuse, or ignores its commit
+/// index.
+pub(super) fn unchecked_heartbeat(events: &[Event], failure: &Failure) -> Option<Cause> {
+    let is_about_logs = failure.index.is_some() || failure.message.contains("no agreement");
+    if !is_about_logs {
+        return None;
+    }
+    let mut heartbeats = BTreeMap::new();
+    let mut states = BTreeMap::new();
+    // For each heartbeat that has arrived, the state in which it found its receiver.
+    let mut found = BTreeMap::new();
+    for (position, event) in events.iter().enumerate() {
+        match &event.kind {
+            Kind::State { server, .. } => _ = states.insert(server, event),
+            Kind::Call { id, from, to, args, .. }
+                if args["entries"].as_array().is_some_and(Vec::is_empty) =>
+            {
+                heartbeats.insert(id, (*from, *to, args));
+            }
+            Kind::Deliver { id } => {
+                found
+                    .extend(heartbeats.get(id).and_then(|(_, to, _)| Some((id, *states.get(to)?))));
+            }
+            Kind::Reply { id, reply, .. } if reply["success"] == true && found.contains_key(id) => {
+                let (from, to, args) = heartbeats[id];
+                let check = |event| check_heartbeat(from, to, args, &state_in(event, to)?);
+                // The state may have changed while the handler waited for the lock.
+                if let Some(mistake) = check(found[id]).and_then(|_| check(states[&to])) {
+                    return Some(Cause { position, mistake });
+                }
+                if let Some(mistake) = check_commit(to, args, states[&to], &events[position..]) {
+                    return Some(Cause { position, mistake });
+                }
+            }
+            _ => {}
+        }
+    }
+    None
+}
+
+/// The rule by which `to` must refuse a heartbeat in `state`.
+fn check_heartbeat(from: usize, to: usize, args: &Value, state: &Inspection) -> Option<Failure> {
+    let (index, term) = previous_entry(args)?;
+    if index == 0 || state.holds(index, term) {
+        return None;
+    }
+    let what = format!(
+        "S{to} accepts a heartbeat of S{from}, though it lacks the previous entry {index}@{term}: \
+         compare that entry's index and term in every AppendEntries, also in one without entries"
+    );
+    Some(Failure::of_rule("Figure 2, AppendEntries, step 2", what, &[to, from]).at_index(index))
+}
+
+/// The rule that `to` breaks if it keeps `state` in all the events that come `later` than a heartbeat.
+fn check_commit(to: usize, args: &Value, state: &Event, later: &[Event]) -> Option<Failure> {
+    let index = args["leader_commit"].as_u64()?.min(previous_entry(args)?.0);
+    let changes = |event: &Event| matches!(event.kind, Kind::State { server, .. } | Kind::Crash { server } if server == to);
+    let is_long = later.last()?.t - later.first()?.t > IGNORED_MICROS;
+    if state_in(state, to)?.commit_index >= index || !is_long || later.iter().any(changes) {
+        return None;
+    }
+    let what = format!(
+        "S{to} accepts a heartbeat that commits index {index}, and does not commit it: an \
+         AppendEntries without entries takes the same steps as any other"
+    );
+    Some(Failure::of_rule("Figure 2, AppendEntries, step 5", what, &[to]).at_index(index))
+}
+
+/// The index and the term of the entry that an `AppendEntries` follows.
+fn previous_entry(args: &Value) -> Option<(u64, u64)> {
+    let field = |names: [&str; 2]| names.iter().find_map(|name| args[name].as_u64());
+    field(["prev_log_index", "prev_index"]).zip(field(["prev_log_term", "prev_term"]))
+}
