@@ -104,10 +104,6 @@ pub enum Kind {
     Links { reach: Vec<Vec<usize>> },
     /// A server starts.
     Boot { server: usize },
-    /// A server that starts finds this many bytes in its persister.
-    Restore { server: usize, raft_state_bytes: usize, snapshot_bytes: usize },
-    /// The run's failure goes back to this moment, and its page opens here.
-    Cause { text: String },
     /// A server crashes.
     Crash { server: usize },
     /// A leader has accepted a command from the test.
@@ -130,6 +126,10 @@ pub enum Kind {
     },
     /// A line of [`trace!`](crate::trace), with the server whose thread wrote it.
     Log { server: Option<usize>, topic: String, text: String },
+    /// A server that starts finds this many bytes in its persister.
+    Restore { server: usize, raft_state_bytes: usize, snapshot_bytes: usize },
+    /// The run's failure goes back to this moment, and its page opens here.
+    Cause { text: String },
 }
 
 /// How a call ended.

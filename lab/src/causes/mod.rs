@@ -34,7 +34,8 @@ pub(crate) fn explain(record: &mut Record) {
         *failure = Failure { t: failure.t, message, ..mistake };
         (position, text)
     } else if let Some((position, groups)) = shards::last_progress(events, failure) {
-        failure.message = format!("{}\n{groups}", failure.message);
+        let end_of_line = failure.message.find('\n').unwrap_or(failure.message.len());
+        failure.message.insert_str(end_of_line, &format!("\n{groups}"));
         (position, groups)
     } else {
         return;

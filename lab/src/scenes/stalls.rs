@@ -19,6 +19,10 @@ use crate::rules::messages::{leader_term, sent_without_leading};
 const THREE: usize = 3;
 /// A scene begins no round after this time, so that it ends within the limit of a test.
 const ROUNDS_MAX: Duration = Duration::from_secs(70);
+/// How often each window is tried. An election that the scene has not planned can spoil a round.
+const SWEEPS: usize = 2;
+/// The time for a peer to catch up, even if it disturbs its leader first.
+const CATCH_UP: Duration = Duration::from_millis(1500);
 /// A leader sends at least once in this time.
 const HEARTBEAT: Duration = Duration::from_millis(150);
 
@@ -43,6 +47,10 @@ impl<'a> Trap<'a> {
     fn close(&self) -> Option<Window> {
         await_that(HEARTBEAT, || self.has_caught());
         sleep(HEARTBEAT);
+        self.close_at_once()
+    }
+
+    fn close_at_once(&self) -> Option<Window> {
         let window = self.process.stalls.chosen();
         self.process.stalls.aim(Aim::None);
         window
@@ -55,7 +63,7 @@ impl<'a> Trap<'a> {
         let progress = |peer| (stage.state(peer).term, stage.state(peer).last_entry());
         let has_caught_up =
             || progress(peer) == progress(model) && stage.state(peer).role != Role::Candidate;
-        if !await_that(MOMENT, has_caught_up) {
+        if !await_that(CATCH_UP, has_caught_up) {
             // All of the peer's messages may wait for the stalled thread.
             stage.simulated.note_gap();
         }
@@ -78,15 +86,17 @@ impl<'a> Trap<'a> {
 /// Plays `round` until it stalls no thread. It is given the windows of the earlier rounds, and
 /// returns its own.
 fn in_each_window(stage: &Stage, round: impl Fn(&BTreeSet<Window>) -> Option<Window>) {
-    let mut tried = BTreeSet::new();
     let deadline = now() + ROUNDS_MAX;
-    while now() < deadline
-        && let Some(window) = round(&tried)
-    {
-        tried.insert(window);
+    for _ in 0..SWEEPS {
+        let mut tried = BTreeSet::new();
+        while now() < deadline
+            && let Some(window) = round(&tried)
+        {
+            tried.insert(window);
+            reunite(stage);
+        }
         reunite(stage);
     }
-    reunite(stage);
 }
 
 /// Connects all peers, and waits until no leader of an old term is left.
@@ -134,7 +144,8 @@ pub fn stalled_voter_2a(theatre: Theatre) {
         let [voter, first, second] = stage.cast();
         let trap = Trap::set(&stage, voter, tried);
         stage.elect_unless(first, &[voter], || trap.has_caught());
-        let window = trap.close()?;
+        // The voter must not get the time to campaign itself.
+        let window = trap.close_at_once()?;
 
         if !stage.elect(second, &[voter]) {
             stage.simulated.note_gap();
