@@ -12,6 +12,7 @@
 //! | 3A, 3B | [`LabKvServer`], [`LabKvClerk`] | [`kv_tests!`] |
 //! | 4A, 4B | [`LabControllerServer`], [`LabControllerClerk`], [`LabShardServer`], [`LabShardClerk`] | [`shard_tests!`] |
 //! | 5A to 5C of 2025 | [`LabStoredController`], [`LabKvServer`], [`LabGroupClerk`] | [`stored_shard_tests!`] |
+//! | 6A to 6C, which are 4A to 4C of 2025 | [`LabRsm`], [`LabKvServer`], [`LabRsmClerk`] | [`rsm_tests!`] |
 //!
 //! Servers call each other through an [`End`], answer through [`Handlers`], and keep what must
 //! survive a crash in a [`Persister`].
@@ -44,6 +45,7 @@ mod persister;
 mod plain;
 mod raft;
 pub mod record;
+mod rsm;
 pub mod rt;
 mod rules;
 pub mod run;
@@ -61,6 +63,7 @@ pub use net::{Directory, End, Handlers, Rpc};
 pub use persister::Persister;
 pub use raft::{ApplyMsg, Index, Inspection, LabRaft, Term};
 pub use record::Role;
+pub use rsm::{LabMachine, LabRsm, LabRsmClerk};
 pub use shards::{
     Config, GroupId, Groups, LabControllerClerk, LabControllerServer, LabShardClerk,
     LabShardServer, Membership, SHARDS, shard_of,

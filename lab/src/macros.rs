@@ -100,6 +100,25 @@ macro_rules! stored_shard_tests {
     };
 }
 
+/// The tests of 4A to 4C of 2025, for types that implement [`LabRsm`](crate::LabRsm),
+/// [`LabKvServer`](crate::LabKvServer) and [`LabRsmClerk`](crate::LabRsmClerk):
+/// `rsm_tests!(Replica<_>, Server, Clerk);`. They are named 6A to 6C, because the shards of 2022
+/// are lab 4.
+#[macro_export]
+macro_rules! rsm_tests {
+    ($replica:ty, $server:ty, $clerk:ty) => {
+        fn run_rsm_test(test: $crate::run::Test<$crate::harness::Rsms>) {
+            test.run($crate::simulated::rsms::<$replica>);
+        }
+        $crate::rsm_suite!(run_rsm_test, 6);
+
+        fn run_kvraft_test(test: $crate::run::Test<$crate::harness::VersionedGroup>) {
+            test.run($crate::simulated::versioned_group::<$server, $clerk>);
+        }
+        $crate::kvraft_suites!(run_kvraft_test, 6);
+    };
+}
+
 /// The tests of lab 1, for a type that implements [`LabMapReduce`](crate::LabMapReduce):
 /// `mapreduce_tests!(labs::mr::MapReduce);`.
 #[macro_export]
@@ -340,22 +359,94 @@ macro_rules! stored_shard_suites {
     };
 }
 
+/// The tests of the replicated state machine, named as those of lab `4` or of lab `6`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! rsm_suite {
+    ($run:ident, $lab:tt) => {
+        $crate::renamed_suite! { $lab, $run, rsm_4a as rsm_6:
+            basic_4a as basic_6a,
+            concurrent_4a as concurrent_6a,
+            leader_failure_4a as leader_failure_6a,
+            leader_partition_4a as leader_partition_6a,
+            restart_replay_4a as restart_replay_6a,
+            shutdown_4a as shutdown_6a,
+            restart_submit_4a as restart_submit_6a,
+            snapshot_4c as snapshot_6c,
+        }
+    };
+}
+
+/// The tests of versioned puts on Raft, named as those of lab `4` or of lab `6`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! kvraft_suites {
+    ($run:ident, $lab:tt) => {
+        $crate::renamed_suite! { $lab, $run, kvraft_4b as kvraft_6b:
+            speed_4b as speed_6b alone,
+            one_partition_4b as one_partition_6b,
+            basic_4b as basic_6b,
+            concurrent_4b as concurrent_6b,
+            unreliable_4b as unreliable_6b,
+            many_partitions_one_client_4b as many_partitions_one_client_6b,
+            many_partitions_many_clients_4b as many_partitions_many_clients_6b,
+            persist_one_client_4b as persist_one_client_6b,
+            persist_concurrent_4b as persist_concurrent_6b,
+            persist_concurrent_unreliable_4b as persist_concurrent_unreliable_6b,
+            persist_partition_4b as persist_partition_6b,
+            persist_partition_unreliable_4b as persist_partition_unreliable_6b,
+            persist_partition_unreliable_linearizable_4b
+                as persist_partition_unreliable_linearizable_6b,
+        }
+        $crate::renamed_suite! { $lab, $run, kvraft_4c as kvraft_6c:
+            snapshot_rpc_4c as snapshot_rpc_6c,
+            snapshot_size_4c as snapshot_size_6c,
+            speed_4c as speed_6c alone,
+            snapshot_recover_4c as snapshot_recover_6c,
+            snapshot_recover_many_clients_4c as snapshot_recover_many_clients_6c,
+            snapshot_unreliable_4c as snapshot_unreliable_6c,
+            snapshot_unreliable_recover_4c as snapshot_unreliable_recover_6c,
+            snapshot_unreliable_recover_concurrent_partition_4c
+                as snapshot_unreliable_recover_concurrent_partition_6c,
+            snapshot_unreliable_recover_concurrent_partition_linearizable_4c
+                as snapshot_unreliable_recover_concurrent_partition_linearizable_6c,
+        }
+    };
+}
+
+/// A [`suite!`] with the names before `as` for lab `4`, and with those after it for lab `6`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! renamed_suite {
+    (4, $run:ident, $module:ident as $to:ident: $($test:ident as $name:ident $($alone:ident)?,)*) => {
+        $crate::suite! { $run, $module in suites: $($test $($alone)?,)* }
+    };
+    (6, $run:ident, $module:ident as $to:ident: $($test:ident as $name:ident $($alone:ident)?,)*) => {
+        mod $to {
+            $($crate::suite! { @test $run $name ($($alone)?) $crate::suites::$module::$test })*
+        }
+    };
+}
+
 /// A module with one `#[test]` for each function of the library's module of the same name.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! suite {
     ($run:ident, $module:ident in $parent:tt: $($test:ident $($alone:ident)?,)*) => {
         mod $module {
-            $(
-                #[test]
-                fn $test() {
-                    super::$run($crate::run::Test {
-                        name: $crate::run::without_crate(concat!(module_path!(), "::", stringify!($test))),
-                        runs_alone: !stringify!($($alone)?).is_empty(),
-                        body: $crate::suite!(@body $parent $module $test),
-                    });
-                }
-            )*
+            $($crate::suite! {
+                @test $run $test ($($alone)?) $crate::suite!(@body $parent $module $test)
+            })*
+        }
+    };
+    (@test $run:ident $test:ident ($($alone:ident)?) $body:expr) => {
+        #[test]
+        fn $test() {
+            super::$run($crate::run::Test {
+                name: $crate::run::without_crate(concat!(module_path!(), "::", stringify!($test))),
+                runs_alone: !stringify!($($alone)?).is_empty(),
+                body: $body,
+            });
         }
     };
     (@body self $module:ident $test:ident) => { $crate::$module::$test };

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oarlock_kvserver::KvOptions;
-use oarlock_lab::harness::{Origin, Peer};
-use oarlock_raft::{Cluster, PeerId, ReplicatedOptions, StateMachine as _, Term};
+use oarlock_lab::harness::{KvPeer, Origin, Peer};
+use oarlock_raft::{Cluster, PeerId, ReplicatedOptions, StateMachine as _};
 use oarlock_rpc::{End, Service};
 use oarlock_shards::{Group, GroupServer};
 
@@ -31,16 +31,17 @@ impl GroupMember {
         })
     }
 
-    /// The term that the server believes it leads.
-    pub(super) fn leading_term(&self) -> Option<Term> {
-        let (term, leads) = self.0.replicated().raft().get_state();
-        leads.then_some(term)
-    }
-
     /// The size in bytes that a snapshot of the group would have now, if this server leads it.
     pub(super) fn state_size(&self) -> Option<usize> {
         self.leading_term()?;
         self.0.replicated().read(|state| state.snapshot().len()).ok()
+    }
+}
+
+impl KvPeer for GroupMember {
+    fn leading_term(&self) -> Option<u64> {
+        let (term, leads) = self.0.replicated().raft().get_state();
+        leads.then_some(term)
     }
 }
 

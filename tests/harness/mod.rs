@@ -1,13 +1,10 @@
-//! Puts Oarlock under the harness of `oarlock-lab`, and adds the clusters of the suites that test
-//! only Oarlock.
+//! Puts Oarlock under the harness of `oarlock-lab`.
 //!
 //! - [`bench`] is the platform: `oarlock-labrpc`, and real time. [`durable`] keeps a server's state
 //!   across a crash, in memory or on disk.
-//! - [`mapreduce`], [`rafts`], [`stores`], [`versioned`] and [`shards`] are Oarlock's parts as the
-//!   subjects of the library's suites.
-//! - [`rsm_cluster`] runs counters that are replicated through the `StateMachine` interface.
-//! - [`standalone`] runs one group with versioned puts. [`group_member`] starts a server of any group,
-//!   and [`client_ends`] connects a client to the groups.
+//! - [`mapreduce`], [`rafts`], [`rsms`], [`stores`], [`versioned`] and [`shards`] are Oarlock's parts
+//!   as the subjects of the library's suites.
+//! - [`group_member`] starts a server of any group, and [`client_ends`] connects a client to the groups.
 //! - [`own_process`] gives each test a process, and [`seed`] repeats its random choices.
 //!   [`watchdog`] ends a test that hangs, and [`threads`] finds leaked threads. [`trace`] and
 //!   [`cpu`] tell what the test did and what it cost.
@@ -20,10 +17,9 @@ mod group_member;
 mod mapreduce;
 mod own_process;
 mod rafts;
-mod rsm_cluster;
+mod rsms;
 mod seed;
 pub(crate) mod shards;
-pub(crate) mod standalone;
 mod stores;
 mod threads;
 mod trace;
@@ -32,9 +28,8 @@ mod versioned;
 mod watchdog;
 
 pub(crate) use mapreduce::OarlockMapReduce;
-pub(crate) use oarlock_lab::harness::KvSetup;
-pub(crate) use own_process::{Company, in_own_process, is_own_process, own_process, run_again};
+pub(crate) use own_process::{in_own_process, is_own_process, own_process, run_again};
 pub(crate) use rafts::rafts;
-pub(crate) use rsm_cluster::{Op, RsmCluster};
+pub(crate) use rsms::rsms;
 pub(crate) use stores::stores;
-pub(crate) use versioned::versioned;
+pub(crate) use versioned::{versioned, versioned_group};

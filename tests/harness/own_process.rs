@@ -19,26 +19,20 @@ static MACHINE: RwLock<()> = RwLock::new(());
 
 /// Whether other tests may run at the same time.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Company {
+enum Company {
     Welcome,
     /// The test measures latency, so it must run alone.
     Disturbs,
 }
 
-/// Runs the rest of the test in a process of its own. This is the first line of every lab test.
-/// With `alone`, no other lab test runs meanwhile.
+/// Runs the rest of the test in a process of its own. This is the first line of every lab test that
+/// is not the library's.
 macro_rules! own_process {
-    () => {
-        own_process!(@ Welcome)
-    };
-    (alone) => {
-        own_process!(@ Disturbs)
-    };
-    (@ $company:ident) => {{
+    () => {{
         fn here() {}
         if !$crate::harness::is_own_process() {
             let here = std::any::type_name_of_val(&here);
-            $crate::harness::run_again(here, $crate::harness::Company::$company);
+            $crate::harness::run_again(here);
             return;
         }
     }};
@@ -52,10 +46,10 @@ pub(crate) fn is_own_process() -> bool {
 
 /// Starts this test binary again for the test that contains the function `here`. Fails if that
 /// process fails.
-pub(crate) fn run_again(here: &str, company: Company) {
+pub(crate) fn run_again(here: &str) {
     let test = here.strip_suffix("::here").and_then(|path| path.split_once("::"));
     let (_, test) = test.expect("a function in a module of this program");
-    run_by_name(test, company);
+    run_by_name(test, Company::Welcome);
 }
 
 /// Runs a test of the library's suites on `subject`, in a process of its own.

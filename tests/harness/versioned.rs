@@ -1,10 +1,12 @@
-//! One standalone group of `oarlock-shards`, with a single server, as the subject of lab 2 of 2025.
+//! One standalone group of `oarlock-shards` as the subject of labs 2, 4B and 4C of 2025.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use oarlock_lab::PutError;
-use oarlock_lab::harness::{Contender, Origin, Versioned, VersionedClerk};
+use oarlock_lab::harness::{
+    Contender, KvPeer as _, Origin, Versioned, VersionedClerk, VersionedGroup,
+};
 use oarlock_shards::{Clerk, Error, Group, GroupId, Lock};
 
 use super::bench::{Bench, PATIENCE, wait_for};
@@ -32,6 +34,24 @@ pub(crate) fn versioned() -> Versioned {
                 fence: 0,
             })
         }),
+    }
+}
+
+/// Oarlock's replicated servers and their clerks, on a new [`Bench`].
+pub(crate) fn versioned_group() -> VersionedGroup {
+    let bench = Bench::new();
+    let deadline = Instant::now() + PATIENCE;
+    let for_clerks = Arc::clone(&bench);
+    VersionedGroup {
+        platform: Arc::clone(&bench) as _,
+        start: Box::new(move |origin, maxraftstate| {
+            let group = Group::standalone(GroupId(0));
+            Arc::new(GroupMember::start(&bench, origin, group, maxraftstate))
+        }),
+        make_clerk: Box::new(move |ends| {
+            Box::new(OarlockClerk { clerk: Clerk::standalone(for_clerks.ends(ends)), deadline })
+        }),
+        may_doubt_refusals: false,
     }
 }
 

@@ -18,21 +18,20 @@
 
 #[path = "../harness/mod.rs"]
 mod harness;
-mod rsm_4a;
 mod shards;
 mod versioned;
 
 use std::env;
 use std::thread::sleep;
 
-use oarlock_lab::harness::{Rafts, Stores};
+use oarlock_lab::harness::{Rafts, Rsms, Stores};
 use oarlock_lab::run::Test;
-use oarlock_lab::suites::{ELECTION_TIMEOUT, StopOnDrop, kv_scenario};
 use oarlock_lab::{Programs, simulated};
 
 oarlock_lab::mapreduce_suite!(run_on_mapreduce);
 oarlock_lab::raft_suites!(run_on_raft);
 oarlock_lab::kv_suites!(run_on_store);
+oarlock_lab::rsm_suite!(run_on_rsm, 4);
 
 fn run_on_mapreduce(test: Test<Programs>) {
     let programs = match env::var("OARLOCK_MAPREDUCE").as_deref() {
@@ -59,4 +58,8 @@ fn run_on_raft(test: Test<Rafts>) {
 
 fn run_on_store(test: Test<Stores>) {
     harness::in_own_process(test, harness::stores);
+}
+
+fn run_on_rsm(test: Test<Rsms>) {
+    harness::in_own_process(test, harness::rsms);
 }

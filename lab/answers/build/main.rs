@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 /// The folders of `src` that are copied.
-const MODULES: [&str; 8] =
-    ["kv", "mr", "raft", "rsm", "shardctrler", "shardgrp", "shardkv", "versioned"];
+const MODULES: [&str; 9] =
+    ["kv", "mr", "raft", "rsm", "rsmkv", "shardctrler", "shardgrp", "shardkv", "versioned"];
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=src");

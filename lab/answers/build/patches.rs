@@ -294,6 +294,31 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         "if holder.is_empty() {",
         r#"if holder.is_empty() || made("StealsLock") {"#,
     ),
+    // The replicated state machine, and versioned puts on it.
+    ("rsm/lab_6.rs", "== (term, true)", r#"$ || made("WaitsInAnyTerm")"#),
+    (
+        "rsm/lab_6.rs",
+        "return Some(output);\n        }",
+        r#"$ if made("GivesUpWhileLeading") { break; }"#,
+    ),
+    (
+        "rsm/replica.rs",
+        "rt::random(..)",
+        r#"if made("ReusesTickets") { self.state.lock().waiters.len() as u64 } else { $ }"#,
+    ),
+    ("rsm/replica.rs", "if snapshot.is_empty()", r#"$ || made("StartsWithoutSnapshot")"#),
+    (
+        "rsm/replica.rs",
+        "state.machine = decode(&snapshot)",
+        r#"if !made("IgnoresLeadersSnapshot") { $ }"#,
+    ),
+    ("rsm/replica.rs", "if is_log_long()", r#"$ && !made("TakesNoSnapshot")"#),
+    ("rsmkv/clerk.rs", "if is_repeat", r#"$ && !made("DeniesRepeatedPut")"#),
+    (
+        "rsmkv/server.rs",
+        "LabRsm::submit(",
+        r#"if let Request::Get { key } = &request && made("ReadsWithoutLog") && oarlock_lab::LabRaft::get_state(self.raft()).1 { return Some(Ok(self.replica.peek(|store| store.data.get(key).cloned()))); } $"#,
+    ),
     // MapReduce.
     (
         "mr/worker.rs",

@@ -10,20 +10,24 @@ mod catalogue;
 #[path = "labs/planted.rs"]
 mod planted;
 
-use oarlock_lab::harness::{Rafts, Stores, Versioned};
+use oarlock_lab::harness::{Rafts, Rsms, Stores, Versioned, VersionedGroup};
 use oarlock_lab::run::Test;
 use oarlock_lab::scenes::kv_scenes::KvTheatre;
 use oarlock_lab::scenes::{ShardTheatre, Theatre};
-use oarlock_lab::simulated::{Shards, StoredShards, rafts, stores, versioned};
+use oarlock_lab::simulated::{
+    Shards, StoredShards, rafts, rsms, stores, versioned, versioned_group,
+};
 
 use self::planted::kv::{Clerk, Server};
 use self::planted::raft::Raft;
-use self::planted::versioned;
+use self::planted::{rsm, rsmkv, versioned};
 
 oarlock_lab::versioned_suite!(run_on_versioned);
 oarlock_lab::raft_suites!(run_on_raft);
 oarlock_lab::scene_suite!(run_scene);
 oarlock_lab::kv_suites!(run_on_store);
+oarlock_lab::rsm_suite!(run_on_rsm, 6);
+oarlock_lab::kvraft_suites!(run_on_group, 6);
 oarlock_lab::shard_suites!(run_on_shards);
 oarlock_lab::stored_shard_suites!(run_on_stored_shards);
 oarlock_lab::suite! { run_kv_scene, kv_scenes in scenes:
@@ -65,6 +69,16 @@ fn run_scene(test: Test<Theatre>) {
 fn run_on_store(test: Test<Stores>) {
     make_the_chosen_mistake();
     test.run(stores::<Server, Clerk>);
+}
+
+fn run_on_rsm(test: Test<Rsms>) {
+    make_the_chosen_mistake();
+    test.run(rsms::<rsm::Replica<_>>);
+}
+
+fn run_on_group(test: Test<VersionedGroup>) {
+    make_the_chosen_mistake();
+    test.run(versioned_group::<rsmkv::Server, rsmkv::Clerk>);
 }
 
 fn run_on_shards(test: Test<Shards>) {

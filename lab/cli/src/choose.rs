@@ -13,6 +13,13 @@ pub(crate) struct Part {
     letter: Option<u8>,
 }
 
+impl Part {
+    /// Whether this is one of 6A to 6C, which the crates of older versions lack.
+    pub(crate) fn is_of_lab_6(self) -> bool {
+        self.lab == 6
+    }
+}
+
 impl FromStr for Part {
     type Err = ();
 
@@ -91,7 +98,7 @@ pub(crate) fn choose(all: &[Test], wanted: &[String]) -> anyhow::Result<Vec<Test
             bail!(
                 "no test is meant by {pattern:?}; there are\n{}\nIn place of {pattern:?}, name parts \
                  or pieces of these names, with spaces between them. Raft's 3A to 3D of 2025 are 2A \
-                 to 2D here.",
+                 to 2D here, and in your own crate 4A to 4C of 2025 are 6A to 6C.",
                 list_by_part(all)
             );
         }

@@ -21,6 +21,7 @@ pub mod kv;
 pub mod mr;
 pub mod raft;
 pub mod rsm;
+pub mod rsmkv;
 pub mod shardctrler;
 pub mod shardgrp;
 pub mod shardkv;

@@ -13,12 +13,13 @@ oarlock_lab::stored_shard_tests!(
     shardgrp::Server,
     shardgrp::Clerk
 );
+oarlock_lab::rsm_tests!(labs::rsm::Replica<_>, labs::rsmkv::Server, labs::rsmkv::Clerk);
 
 /// `cargo test 2A` would select no other test, and so pass.
 #[test]
 #[allow(non_snake_case)]
-fn the_parts_2A_2B_2C_2D_3A_3B_4A_4B_5A_5B_5C_are_typed_in_lower_case() {
-    let is_part = |word: &String| matches!(word.as_bytes(), [b'2'..=b'5', b'A'..=b'D']);
+fn the_parts_2A_2B_2C_2D_3A_3B_4A_4B_5A_5B_5C_6A_6B_6C_are_typed_in_lower_case() {
+    let is_part = |word: &String| matches!(word.as_bytes(), [b'2'..=b'6', b'A'..=b'D']);
     if let Some(part) = std::env::args().find(is_part) {
         panic!("no test of {part} has run; type `cargo test {}`", part.to_lowercase());
     }

@@ -4,10 +4,12 @@
 //! [`Servers`] starts, crashes and connects the servers of a [`Platform`]. [`RaftCluster`] adds the
 //! readers of the apply channels, and [`KvCluster`] adds clerks and the history of their calls.
 //! [`VersionedCluster`] does the same for one server with versioned puts, and `ShardCluster` runs
-//! several groups with their controller.
+//! several groups with their controller. Lab 4 of 2025 has `RsmCluster` and `GroupCluster`.
 
 mod applied;
 mod command;
+mod group_client;
+mod group_cluster;
 mod kv_cluster;
 pub mod linearizable;
 mod platform;
@@ -15,6 +17,7 @@ mod raft_checks;
 mod raft_cluster;
 mod random;
 mod report;
+mod rsm_cluster;
 mod servers;
 mod shard_cluster;
 mod shard_services;
@@ -23,12 +26,19 @@ mod versioned_history;
 
 pub use applied::Applier;
 pub use command::Command;
+pub(crate) use group_client::{Client, PutCounts};
+pub(crate) use group_cluster::GroupCluster;
+#[doc(hidden)]
+pub use group_cluster::VersionedGroup;
 pub use kv_cluster::{KvClerk, KvClient, KvCluster, KvPeer, KvSetup, Stores};
 pub use platform::{Describe, EndId, Origin, Platform};
 pub use raft_checks::{Retry, wait_pauses};
 pub use raft_cluster::{RaftCluster, RaftPeer, Rafts, Setup, Start};
 pub use random::Random;
 pub use report::{Counters, Report};
+pub(crate) use rsm_cluster::RsmCluster;
+#[doc(hidden)]
+pub use rsm_cluster::{Op, RsmPeer, Rsms};
 pub use servers::{Peer, Servers};
 #[doc(hidden)]
 pub use shard_cluster::ShardCluster;

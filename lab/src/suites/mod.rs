@@ -5,12 +5,16 @@ mod common;
 pub mod kv_3a;
 pub mod kv_3b;
 pub mod kv_scenario;
+pub mod kvraft_4b;
+pub mod kvraft_4c;
+mod kvraft_scenario;
 pub mod kvsrv_2;
 pub mod mapreduce_1;
 pub mod raft_2a;
 pub mod raft_2b;
 pub mod raft_2c;
 pub mod raft_2d;
+pub mod rsm_4a;
 mod shards;
 
 pub use common::{ELECTION_TIMEOUT, StopOnDrop};

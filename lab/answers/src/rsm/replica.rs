@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oarlock_lab::rt::{self, Mutex, Receiver, Sender};
-use oarlock_lab::{ApplyMsg, End, LabRaft, Persister, decode, encode};
+use oarlock_lab::{ApplyMsg, End, LabRaft, Persister, Term, decode, encode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -82,14 +82,23 @@ impl<M: Machine> Replica<M> {
         &self.raft
     }
 
-    /// Puts `command` into the log, and waits until it is applied.
+    /// Puts `command` into the log, and waits a while for it to be applied.
     pub fn submit(&self, command: M::Command) -> Result<M::Output, Refusal> {
+        self.submit_with(command, |_, answer| answer.recv_timeout(PATIENCE).ok())
+    }
+
+    /// Puts `command` into the log. `wait` gets the entry's term, and the channel for its output.
+    pub(super) fn submit_with(
+        &self,
+        command: M::Command,
+        wait: impl FnOnce(Term, Receiver<M::Output>) -> Option<M::Output>,
+    ) -> Result<M::Output, Refusal> {
         let ticket: u64 = rt::random(..);
         let (sender, answer) = rt::channel();
         // Registered first, because the command may be applied before `start` has returned.
         self.state.lock().waiters.insert(ticket, sender);
         let output = match self.raft.start(encode(&(ticket, command))) {
-            Some(_) => answer.recv_timeout(PATIENCE).map_err(|_| Refusal::TimedOut),
+            Some((_, term)) => wait(term, answer).ok_or(Refusal::TimedOut),
             None => Err(Refusal::NotLeader),
         };
         self.state.lock().waiters.remove(&ticket);

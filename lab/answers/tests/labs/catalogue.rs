@@ -6,16 +6,16 @@ use oarlock_lab::run::Test;
 use oarlock_lab::scenes::kv_scenes::{self, KvTheatre};
 use oarlock_lab::scenes::{self, ShardTheatre, Theatre, shard_scenes};
 use oarlock_lab::simulated::{
-    Shards, StoredShards, rafts, shards, stored_shards, stores, versioned,
+    Shards, StoredShards, rafts, rsms, shards, stored_shards, stores, versioned, versioned_group,
 };
 use oarlock_lab::suites::{
-    kv_3a, kvsrv_2, raft_2a, raft_2b, raft_2d, shardctrler_4a, shardkv_4b, shardkv_5a, shardkv_5b,
-    shardkv_5c,
+    kv_3a, kvraft_4b, kvraft_4c, kvsrv_2, raft_2a, raft_2b, raft_2d, rsm_4a, shardctrler_4a,
+    shardkv_4b, shardkv_5a, shardkv_5b, shardkv_5c,
 };
 
 use crate::planted::kv::{Clerk, Server};
 use crate::planted::raft::Raft;
-use crate::planted::{shardctrler, shardgrp, shardkv, versioned};
+use crate::planted::{rsm, rsmkv, shardctrler, shardgrp, shardkv, versioned};
 
 pub(crate) const HABITS: [&str; 10] = [
     "Polls",
@@ -150,6 +150,19 @@ mistakes! {
     }
     theatre_5 => {
         AcknowledgesStepAtStart: shard_scenes::uncommitted_shard_5a, "only after it has applied it";
+    }
+    rsms::<rsm::Replica<_>> => {
+        WaitsInAnyTerm: rsm_4a::leader_partition_4a, "return when the term changes";
+        GivesUpWhileLeading: rsm_4a::leader_partition_4a, "wait while its replica leads";
+        ReusesTickets: rsm_4a::restart_replay_4a, "the output of its own command";
+        StartsWithoutSnapshot: rsm_4a::snapshot_4c, "also after a restart";
+        TakesNoSnapshot: rsm_4a::snapshot_4c, "no server has persisted a snapshot";
+    }
+    versioned_group::<rsmkv::Server, rsmkv::Clerk> => {
+        DeniesRepeatedPut: kvraft_4b::unreliable_4b, "is `Maybe`";
+        ReadsWithoutLog: kvraft_4b::one_partition_4b, "a call in the minority has completed";
+        IgnoresLeadersSnapshot: kvraft_4c::snapshot_unreliable_recover_concurrent_partition_linearizable_4c,
+            "not linearizable";
     }
     lab_4 => {
         DealsShardsAnew: shardctrler_4a::controller_minimal_again_4a, "would do";

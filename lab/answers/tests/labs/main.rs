@@ -16,7 +16,7 @@ use oarlock_lab::{LabApplication, LabMapReduce, Programs};
 use oarlock_lab_answers::kv::{Clerk, Server};
 use oarlock_lab_answers::mr::MapReduce;
 use oarlock_lab_answers::raft::Raft;
-use oarlock_lab_answers::{shardctrler, shardgrp, shardkv, versioned};
+use oarlock_lab_answers::{rsm, rsmkv, shardctrler, shardgrp, shardkv, versioned};
 
 oarlock_lab::raft_tests!(Raft);
 oarlock_lab::kv_tests!(Server, Clerk);
@@ -28,6 +28,7 @@ oarlock_lab::stored_shard_tests!(
     shardgrp::Server,
     shardgrp::Clerk
 );
+oarlock_lab::rsm_tests!(rsm::Replica<_>, rsmkv::Server, rsmkv::Clerk);
 
 // The other checks of lab 1 wait for minutes. `OARLOCK_MAPREDUCE=toy` runs them in the root package.
 oarlock_lab::suite! { run_mapreduce_test, mapreduce_1 in suites: indexer_1, crash_in_output_1, }

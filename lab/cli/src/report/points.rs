@@ -43,6 +43,11 @@ impl Points {
         self.0.iter().map(|(&part, &most)| (part, most))
     }
 
+    /// The points of all parts but 6A to 6C.
+    pub(crate) fn without_lab_6(&self) -> Self {
+        Self(self.parts().filter(|(part, _)| !part.is_of_lab_6()).collect())
+    }
+
     /// Checks that each part has a test among `tests`, so that its points can be earned.
     pub(crate) fn check(&self, tests: &[Test]) -> anyhow::Result<()> {
         for (part, _) in self.parts() {

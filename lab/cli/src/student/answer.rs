@@ -1,12 +1,14 @@
 //! `oarlock lab answer`: writes the answer to a lab beside the student's own code.
 
+use std::path::Path;
+
 use anyhow::{Context as _, ensure};
 use oarlock_cli::output;
 
 use super::files;
 
 /// Each module of the answers, and the parts that it solves.
-const MODULES: [(&str, &[&str]); 7] = [
+const MODULES: [(&str, &[&str]); 9] = [
     ("mr", &["1"]),
     ("versioned", &["2"]),
     ("raft", &["2A", "2B", "2C", "2D"]),
@@ -14,6 +16,8 @@ const MODULES: [(&str, &[&str]); 7] = [
     ("shardctrler", &["4A"]),
     ("shardkv", &["4B"]),
     ("shardgrp", &["5A", "5B", "5C"]),
+    ("rsm", &["6A", "6C"]),
+    ("rsmkv", &["6B"]),
 ];
 
 /// The module that the answers to shards share. Those are the modules whose names begin with `shard`.
@@ -39,12 +43,17 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let root =
         files::current_crate().context("run this in a crate that `oarlock lab new` wrote")?;
 
+    ensure!(
+        has_lab_6(&root) || !part.starts_with('6'),
+        "this crate has no suites for {part}; write a new one with `oarlock lab new`"
+    );
+
     let folder = format!("answers/{module}");
     ensure!(
         root.join(&folder).symlink_metadata().is_err(),
         "{folder} exists, and nothing was written; move it away to get a fresh copy"
     );
-    files::write(&root.join(&folder), files::below(&folder))?;
+    write(&root, &folder)?;
 
     output::say(format_args!(
         "The answer to {} is in {folder}. To build on it, put your own code aside:\n\n    \
@@ -54,11 +63,27 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
 
     let shared = format!("answers/{SHARED}");
     if module.starts_with("shard") && root.join(&shared).symlink_metadata().is_err() {
-        files::write(&root.join(&shared), files::below(&shared))?;
+        write(&root, &shared)?;
         output::say(format_args!(
             "\nThe answers to shards build on {shared}, so take that too:\n\n    \
              mv src/{SHARED} my-{SHARED} && cp -r {shared} src/{SHARED}"
         ))?;
     }
     Ok(())
+}
+
+/// Whether the crate's suites have the traits of lab 6. Those of older versions lack them.
+fn has_lab_6(root: &Path) -> bool {
+    root.join("suites/lab/src/rsm.rs").exists()
+}
+
+/// Writes the answer in `folder`, as far as the crate's suites can compile it.
+fn write(root: &Path, folder: &str) -> anyhow::Result<()> {
+    let target = root.join(folder);
+    if has_lab_6(root) {
+        return files::write(&target, files::below(folder));
+    }
+    files::below(folder).filter(|&(path, _)| path != "lab_6.rs").try_for_each(|(path, text)| {
+        files::write(&target, [(path, files::without_lines(text, "mod lab_6;").as_str())])
+    })
 }

@@ -2,25 +2,23 @@
 //! share.
 
 use std::iter::Sum;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use oarlock_lab::harness::{CallKind, VersionedCall};
-use oarlock_shards::{Clerk, Error};
-
-use super::cluster::GroupCluster;
-use crate::harness::client_ends::ClientEnds;
-
-static NEXT_CLIENT_NUMBER: AtomicUsize = AtomicUsize::new(0);
+use super::group_cluster::GroupCluster;
+use super::platform::EndId;
+use super::versioned_cluster::VersionedClerk;
+use super::versioned_history::{CallKind, VersionedCall};
+use crate::record::FIRST_CLERK;
+use crate::versioned::PutError;
 
 /// A client in a test. Its methods panic on any error that the test does not expect.
 pub(crate) struct Client<'a> {
     cluster: &'a GroupCluster,
-    pub(crate) number: usize,
-    /// Calls that a test makes directly on the clerk are not recorded.
-    pub(crate) clerk: Clerk,
-    pub(crate) ends: Arc<ClientEnds>,
+    number: usize,
+    clerk: Box<dyn VersionedClerk>,
+    /// The clerk's ends, indexed by server.
+    pub(crate) ends: Vec<EndId>,
 }
 
 /// How many versioned puts certainly took effect, and how many have an unknown result.
@@ -41,23 +39,24 @@ impl Sum for PutCounts {
 
 impl<'a> Client<'a> {
     pub(crate) fn new(cluster: &'a GroupCluster) -> Self {
-        let ends = cluster.new_client_ends();
-        let clerk = Clerk::standalone(cluster.ends_to_all(&ends));
-        let number = NEXT_CLIENT_NUMBER.fetch_add(1, Ordering::SeqCst);
+        let number = cluster.clients_made.fetch_add(1, Ordering::SeqCst);
+        let ends: Vec<_> =
+            (0..cluster.n).map(|i| cluster.make_end(FIRST_CLERK + number, i)).collect();
+        cluster.reach_all(&ends);
+
+        let mut rotated = ends.clone();
+        rotated.rotate_left(cluster.random.below(cluster.n));
+        let clerk = (cluster.group.make_clerk)(&rotated);
         Self { cluster, number, clerk, ends }
     }
 
     /// The value and the version of `key`; the empty string and 0 if the key does not exist.
     pub(crate) fn get_versioned(&mut self, key: &str) -> (String, u64) {
         let called = self.begin_call();
-        let found = self
-            .clerk
-            .get_versioned(key.as_bytes(), self.cluster.deadline())
-            .unwrap_or_else(|error| panic!("Get({key:?}): {error}"));
+        let found = self.clerk.get(key);
         assert!(!matches!(found, Some((_, 0))), "Get({key:?}) found a key of version 0");
         let (value, version) = found.unwrap_or_default();
 
-        let value = into_text(value);
         self.record(key, CallKind::Get, &value, version, called);
         (value, version)
     }
@@ -67,18 +66,16 @@ impl<'a> Client<'a> {
         key: &str,
         value: &str,
         version: u64,
-    ) -> Result<(), Error> {
-        let deadline = self.cluster.deadline();
+    ) -> Result<(), PutError> {
         let called = self.begin_call();
-        let result = self.clerk.put_versioned(key.as_bytes(), value.as_bytes(), version, deadline);
+        let result = self.clerk.put(key, value, version);
 
         let kind = match &result {
             Ok(()) => CallKind::Put,
-            Err(Error::UnknownResult) if Instant::now() < deadline => CallKind::MaybePut,
-            Err(Error::WrongVersion | Error::NoKey) => CallKind::RefusedPut,
-            Err(error) => panic!("Put({key:?}, {version}): {error}"),
+            Err(PutError::Maybe) => CallKind::MaybePut,
+            Err(PutError::Version | PutError::NoKey) => CallKind::RefusedPut,
         };
-        if kind == CallKind::MaybePut {
+        if kind == CallKind::MaybePut && !self.cluster.group.may_doubt_refusals {
             self.cluster.check_doubt(key, self.cluster.began.elapsed().saturating_sub(called));
         }
         self.record(key, kind, value, version, called);
@@ -87,7 +84,9 @@ impl<'a> Client<'a> {
 
     #[track_caller]
     pub(crate) fn check_versioned(&mut self, key: &str, value: &str, version: u64) {
-        assert_eq!(self.get_versioned(key), (value.to_owned(), version), "Get({key:?})");
+        let found = self.get_versioned(key);
+        let expected = (value.to_owned(), version);
+        assert!(found == expected, "Get({key:?}) returned {found:?}, not {expected:?}");
     }
 
     /// A put that no other put competes with, so it has taken effect even if its reply was lost.
@@ -95,7 +94,7 @@ impl<'a> Client<'a> {
     pub(crate) fn put_uncontended(&mut self, key: &str, value: &str, version: u64) {
         let result = self.put_versioned(key, value, version);
         assert!(
-            matches!(result, Ok(()) | Err(Error::UnknownResult)),
+            matches!(result, Ok(()) | Err(PutError::Maybe)),
             "Put({key:?}, {version}): {result:?}"
         );
     }
@@ -110,11 +109,17 @@ impl<'a> Client<'a> {
     }
 
     /// Competes with other clients until `done` is set. Each round puts a random one of `keys` at
-    /// the version that this client read last, and reads the key again.
-    pub(crate) fn race(&mut self, keys: &[String], done: &AtomicBool) -> PutCounts {
+    /// the version that this client read last, and reads the key again. It begins with `pause`.
+    pub(crate) fn race(
+        &mut self,
+        keys: &[String],
+        done: &AtomicBool,
+        pause: impl Fn(),
+    ) -> PutCounts {
         let mut counts = PutCounts::default();
         let mut versions = vec![0; keys.len()];
         while !done.load(Ordering::SeqCst) {
+            pause();
             let chosen = self.cluster.random.below(keys.len());
             let key = &keys[chosen];
             let version = versions[chosen];
@@ -122,8 +127,8 @@ impl<'a> Client<'a> {
             let value = format!("client {} at {version}", self.number);
             match self.put_versioned(key, &value, version) {
                 Ok(()) => counts.certain += 1,
-                Err(Error::UnknownResult) => counts.unknown += 1,
-                Err(error) => assert_eq!(error, Error::WrongVersion),
+                Err(PutError::Maybe) => counts.unknown += 1,
+                Err(error) => assert_eq!(error, PutError::Version, "a put that lost the race"),
             }
 
             (_, versions[chosen]) = self.get_versioned(key);
@@ -135,8 +140,12 @@ impl<'a> Client<'a> {
     #[track_caller]
     pub(crate) fn check_puts(&mut self, keys: &[String], counts: PutCounts) {
         let sum: u64 = keys.iter().map(|key| self.get_versioned(key).1).sum();
-        let possible = counts.certain..=counts.certain + counts.unknown;
-        assert!(possible.contains(&sum), "the versions add up to {sum} after {counts:?}");
+        let PutCounts { certain, unknown } = counts;
+        assert!(
+            (certain..=certain + unknown).contains(&sum),
+            "the versions add up to {sum} after {certain} puts that took effect, and {unknown} that \
+             may have: no put may be lost, and a repeat that finds another version is `Maybe`"
+        );
     }
 
     /// Counts a call, and returns the time at which it begins.
@@ -150,8 +159,4 @@ impl<'a> Client<'a> {
         let call = VersionedCall { kind, value: value.to_owned(), version, called, returned };
         self.cluster.history.lock().push(key, call);
     }
-}
-
-fn into_text(value: Vec<u8>) -> String {
-    String::from_utf8(value).expect("the suites write only text")
 }

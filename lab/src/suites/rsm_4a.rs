@@ -1,14 +1,11 @@
 //! Lab 4A of the 2025 edition: clients submit operations to a state machine on Raft. The tests use
 //! three servers, a reliable network, and a counter.
 
-use std::time::{Duration, Instant};
-use std::{iter, thread};
+use std::iter;
+use std::time::Duration;
 
-use crossbeam_channel::{Receiver, unbounded};
-use oarlock_raft::SubmitError;
-
-use crate::harness::{Op, RsmCluster, own_process};
-use crate::sleep;
+use crate::harness::{Op, RsmCluster, Rsms};
+use crate::rt::{self, Instant, Receiver, RecvTimeoutError, sleep};
 
 const SERVERS: usize = 3;
 const MAJORITY: usize = 2;
@@ -43,12 +40,11 @@ const SNAPSHOT_INCS: u64 = 100;
 ///
 /// Goal: what is submitted is answered by the state machine, and executed by all of them.
 /// Method: count, and look at every server's count.
-#[test]
-fn basic_4a() {
-    own_process!();
-    let cluster = RsmCluster::new("(4A): Submit() returns correct value", SERVERS, None);
+pub fn basic_4a(rsms: Rsms) {
+    let cluster =
+        RsmCluster::new(rsms, "(4A of 2025): Submit() returns correct value", SERVERS, None);
     for i in 0..BASIC_INCS {
-        assert_eq!(cluster.inc(), i + 1);
+        cluster.inc_to(i + 1);
         cluster.check_counter(i + 1, SERVERS);
     }
     cluster.end();
@@ -58,11 +54,9 @@ fn basic_4a() {
 ///
 /// Goal: every concurrent caller gets an answer, and each operation is executed once.
 /// Method: count from many threads, and look at every server's count.
-#[test]
-fn concurrent_4a() {
-    own_process!();
-    let cluster = RsmCluster::new("(4A): concurrent submit", SERVERS, None);
-    thread::scope(|scope| {
+pub fn concurrent_4a(rsms: Rsms) {
+    let cluster = RsmCluster::new(rsms, "(4A of 2025): concurrent submit", SERVERS, None);
+    rt::scope(|scope| {
         for _ in 0..CONCURRENT_INCS {
             scope.spawn(|| cluster.inc());
         }
@@ -75,10 +69,8 @@ fn concurrent_4a() {
 ///
 /// Goal: a majority goes on without its leader, which catches up when it comes back.
 /// Method: disconnect the leader and count.
-#[test]
-fn leader_failure_4a() {
-    own_process!();
-    let cluster = RsmCluster::new("(4A): submit after leader failure", SERVERS, None);
+pub fn leader_failure_4a(rsms: Rsms) {
+    let cluster = RsmCluster::new(rsms, "(4A of 2025): submit after leader failure", SERVERS, None);
     cluster.inc();
     let leader = cluster.last_leader();
     cluster.disconnect(leader);
@@ -94,15 +86,14 @@ fn leader_failure_4a() {
 /// Goal: a leader that is cut off answers none of its callers. Once reconnected, it tells them all
 /// that their operations had no effect, even though the log never grows to those indexes again.
 /// Method: submit many operations to it that must not be executed, and one to the majority.
-#[test]
-fn leader_partition_4a() {
-    own_process!();
-    let cluster = RsmCluster::new("(4A): submit on a leader in a minority", SERVERS, None);
+pub fn leader_partition_4a(rsms: Rsms) {
+    let cluster =
+        RsmCluster::new(rsms, "(4A of 2025): submit on a leader in a minority", SERVERS, None);
     cluster.inc();
     let leader = cluster.last_leader();
     cluster.disconnect(leader);
-    let (answered, answers) = unbounded();
-    thread::scope(|scope| {
+    let (answered, answers) = rt::channel();
+    rt::scope(|scope| {
         for _ in 0..SUBMITS {
             let answered = answered.clone();
             let cluster = &cluster;
@@ -114,37 +105,39 @@ fn leader_partition_4a() {
         sleep(SUBMITTED);
         let count = cluster.inc();
         let early = refusals(&answers, SUBMITS, NO_PROGRESS);
-        assert!(early < SUBMITS, "all who submitted to the minority were answered");
+        assert!(
+            early < SUBMITS || cluster.peer(leader).is_some_and(|peer| peer.may_give_up()),
+            "S{leader} has sent all its callers away: `submit` must wait while its replica leads"
+        );
 
         cluster.connect(leader);
         let late = refusals(&answers, SUBMITS - early, ANSWERED_MAX);
-        assert_eq!(early + late, SUBMITS, "how many were answered {ANSWERED_MAX:?} later");
+        let waiting = SUBMITS - early - late;
+        assert!(
+            waiting == 0,
+            "{waiting} callers still wait {ANSWERED_MAX:?} after S{leader} came back: `submit` must \
+             return when the term changes, even if nothing is applied at its index"
+        );
         cluster.check_counter(count, SERVERS);
     });
     cluster.end();
 }
 
 /// How many of the next `most` answers come within `patience`; none of them may be a count.
-fn refusals(
-    answers: &Receiver<Result<u64, SubmitError>>,
-    most: usize,
-    patience: Duration,
-) -> usize {
+fn refusals(answers: &Receiver<Option<u64>>, most: usize, patience: Duration) -> usize {
     let deadline = Instant::now() + patience;
-    let next = || answers.recv_deadline(deadline).ok();
+    let next = || answers.recv_timeout(deadline - Instant::now()).ok();
     let came: Vec<_> = iter::from_fn(next).take(most).collect();
-    assert!(came.iter().all(Result::is_err), "a Dec in the minority was answered: {came:?}");
+    assert!(came.iter().all(Option::is_none), "a Dec in the minority was answered: {came:?}");
     came.len()
 }
 
 /// `TestRestartReplay4A` (2025)
 ///
 /// Goal: after a restart the operations in the log are executed again, each once.
-/// Method: see [`count_and_restart`].
-#[test]
-fn restart_replay_4a() {
-    own_process!();
-    let cluster = RsmCluster::new("(4A): restart of all servers", SERVERS, None);
+/// Method: see `count_and_restart`.
+pub fn restart_replay_4a(rsms: Rsms) {
+    let cluster = RsmCluster::new(rsms, "(4A of 2025): restart of all servers", SERVERS, None);
     count_and_restart(&cluster);
     cluster.end();
 }
@@ -152,11 +145,10 @@ fn restart_replay_4a() {
 /// `TestShutdown4A` (2025)
 ///
 /// Goal: a server that is shut down leaves no caller waiting.
-/// Method: see [`shut_down_under_way`].
-#[test]
-fn shutdown_4a() {
-    own_process!();
-    let cluster = RsmCluster::new("(4A): shutdown while submits are under way", SERVERS, None);
+/// Method: see `shut_down_under_way`.
+pub fn shutdown_4a(rsms: Rsms) {
+    let cluster =
+        RsmCluster::new(rsms, "(4A of 2025): shutdown while submits are under way", SERVERS, None);
     // Without a leader no caller would wait for an answer.
     cluster.inc();
     shut_down_under_way(&cluster);
@@ -166,11 +158,10 @@ fn shutdown_4a() {
 /// `TestRestartSubmit4A` (2025)
 ///
 /// Goal: servers that were shut down in the middle of much work start and go on.
-/// Method: see [`count_and_restart`] and [`shut_down_under_way`]; then count once more.
-#[test]
-fn restart_submit_4a() {
-    own_process!();
-    let cluster = RsmCluster::new("(4A): restart of servers with much to do", SERVERS, None);
+/// Method: see `count_and_restart` and `shut_down_under_way`; then count once more.
+pub fn restart_submit_4a(rsms: Rsms) {
+    let cluster =
+        RsmCluster::new(rsms, "(4A of 2025): restart of servers with much to do", SERVERS, None);
     count_and_restart(&cluster);
     shut_down_under_way(&cluster);
     cluster.start_all();
@@ -183,10 +174,9 @@ fn restart_submit_4a() {
 ///
 /// Goal: snapshots keep the Raft state small, and stand for the operations they cover.
 /// Method: count, look at the size, restart all servers, and count on.
-#[test]
-fn snapshot_4c() {
-    own_process!();
-    let cluster = RsmCluster::new("(4C): rsm with snapshots", SERVERS, Some(MAXRAFTSTATE));
+pub fn snapshot_4c(rsms: Rsms) {
+    let cluster =
+        RsmCluster::new(rsms, "(4C of 2025): rsm with snapshots", SERVERS, Some(MAXRAFTSTATE));
     for _ in 0..SNAPSHOT_INCS {
         cluster.inc();
     }
@@ -196,7 +186,7 @@ fn snapshot_4c() {
     assert!(cluster.snapshot_size() > 0, "no server has persisted a snapshot");
     cluster.shutdown_all();
     cluster.start_all();
-    assert_eq!(cluster.inc(), SNAPSHOT_INCS + 1);
+    cluster.inc_to(SNAPSHOT_INCS + 1);
     cluster.check_counter(SNAPSHOT_INCS + 1, SERVERS);
     cluster.end();
 }
@@ -210,15 +200,15 @@ fn count_and_restart(cluster: &RsmCluster) {
     cluster.shutdown_all();
     sleep(PAUSE);
     cluster.start_all();
-    assert_eq!(cluster.inc(), REPLAYED_INCS + 1);
+    cluster.inc_to(REPLAYED_INCS + 1);
     sleep(PAUSE);
     cluster.check_counter(REPLAYED_INCS + 1, SERVERS);
 }
 
 /// Shuts all servers down while many threads submit. All the threads must give up in time.
 fn shut_down_under_way(cluster: &RsmCluster) {
-    let (gone, others) = unbounded::<()>();
-    thread::scope(|scope| {
+    let (gone, others) = rt::channel::<()>();
+    rt::scope(|scope| {
         for _ in 0..SUBMITS {
             let gone = gone.clone();
             scope.spawn(move || {
@@ -236,5 +226,5 @@ fn shut_down_under_way(cluster: &RsmCluster) {
 
 /// Waits until all threads have dropped their senders of `others`.
 fn all_gone(others: &Receiver<()>, patience: Duration) -> bool {
-    others.recv_timeout(patience).is_err_and(|error| error.is_disconnected())
+    others.recv_timeout(patience) == Err(RecvTimeoutError::Disconnected)
 }

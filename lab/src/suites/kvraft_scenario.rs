@@ -2,13 +2,12 @@
 //! while the test injects faults.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::harness::KvSetup;
-use crate::harness::standalone::{Client, GroupCluster, PutCounts};
-use crate::kv_scenario::{SPEED_CALL_MAX, SPEED_CALLS, Scenario, check_sizes, partition_at_random};
-use crate::{ELECTION_TIMEOUT, StopOnDrop, sleep};
+use super::common::{ELECTION_TIMEOUT, StopOnDrop, await_beat};
+use super::kv_scenario::{SPEED_CALL_MAX, SPEED_CALLS, Scenario, check_sizes, partition_at_random};
+use crate::harness::{Client, GroupCluster, KvSetup, PutCounts, VersionedGroup};
+use crate::rt::{self, Instant, sleep};
 
 const ITERATIONS: usize = 3;
 /// How long the clients race in each iteration. With partitions, they first race that long without
@@ -30,22 +29,23 @@ fn race(
     meanwhile: impl FnOnce(&AtomicBool),
 ) -> PutCounts {
     let done = &AtomicBool::new(false);
-    thread::scope(|scope| {
+    rt::scope(|scope| {
         let stop = StopOnDrop(done);
-        let spawn_client = |_| scope.spawn(move || Client::new(cluster).race(keys, done));
+        let pause = move || _ = await_beat(clients);
+        let spawn_client = |_| scope.spawn(move || Client::new(cluster).race(keys, done, pause));
         let clients: Vec<_> = (0..clients).map(spawn_client).collect();
 
         meanwhile(done);
         drop(stop);
 
-        clients.into_iter().map(|client| client.join().expect("no client has panicked")).sum()
+        clients.into_iter().map(rt::JoinHandle::join).sum()
     })
 }
 
 /// The generic test of 2025.
-pub(super) fn run(scenario: Scenario) {
+pub(super) fn run(group: VersionedGroup, scenario: Scenario) {
     let Scenario { name, servers, reliable, maxraftstate, .. } = scenario;
-    let cluster = &GroupCluster::new(KvSetup { name, servers, reliable, maxraftstate });
+    let cluster = &GroupCluster::new(group, KvSetup { name, servers, reliable, maxraftstate });
     let keys = keys(if scenario.random_keys { RANDOM_KEYS } else { 1 });
     let mut checker = Client::new(cluster);
     let mut puts = Vec::new();
@@ -56,7 +56,7 @@ pub(super) fn run(scenario: Scenario) {
         puts.push(race(cluster, scenario.clients, &keys, |done| {
             sleep(RACE_TIME);
             if scenario.partitions {
-                thread::scope(|scope| {
+                rt::scope(|scope| {
                     scope.spawn(|| partition_at_random(cluster, servers, done));
                     sleep(RACE_TIME);
                     done.store(true, Ordering::SeqCst);
@@ -82,14 +82,18 @@ pub(super) fn run(scenario: Scenario) {
 }
 
 /// Starts three servers on a reliable network.
-pub(super) fn three_servers(name: &'static str, maxraftstate: Option<u64>) -> GroupCluster {
-    GroupCluster::new(KvSetup { name, servers: 3, reliable: true, maxraftstate })
+pub(super) fn three_servers(
+    group: VersionedGroup,
+    name: &'static str,
+    maxraftstate: Option<u64>,
+) -> GroupCluster {
+    GroupCluster::new(group, KvSetup { name, servers: 3, reliable: true, maxraftstate })
 }
 
 /// One thousand puts, one after the other, must complete at a rate of at least three for each
 /// heartbeat interval.
-pub(super) fn speed(name: &'static str, maxraftstate: Option<u64>) {
-    let cluster = &three_servers(name, maxraftstate);
+pub(super) fn speed(group: VersionedGroup, name: &'static str, maxraftstate: Option<u64>) {
+    let cluster = &three_servers(group, name, maxraftstate);
     let mut client = Client::new(cluster);
     client.get_versioned("k");
 
