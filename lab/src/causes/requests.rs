@@ -12,7 +12,8 @@ const REPEAT_MICROS_MAX: u64 = 400_000;
 
 /// A leader appends a clerk's request, loses that entry, and answers the request all the same.
 pub(super) fn answer_for_a_replaced_entry(events: &[Event], failure: &Failure) -> Option<Cause> {
-    if !WRONG_VALUES.iter().any(|piece| failure.message.contains(piece)) {
+    let headline = failure.message.lines().next()?;
+    if failure.rule.is_some() || !WRONG_VALUES.iter().any(|piece| headline.contains(piece)) {
         return None;
     }
     let mut calls = BTreeMap::new();
@@ -57,8 +58,10 @@ fn check_call(
     let mut soon = events[returned..].iter().take_while(|event| event.t <= deadline);
     let is_own_failure = failure.t == events[returned].t;
     let has_gone_on =
-        soon.clone().any(|event| matches!(event.kind, Kind::Call { from, .. } if from == clerk));
-    if soon.any(is_repeat) || !(is_own_failure || has_gone_on || failure.t > deadline) {
+        soon.any(|event| matches!(event.kind, Kind::Call { from, .. } if from == clerk));
+    if events[called + 1..].iter().any(is_repeat)
+        || !(is_own_failure || has_gone_on || failure.t > deadline)
+    {
         return None;
     }
 

@@ -80,7 +80,7 @@ fn lose_uncommitted(
     servers.connect_all();
     cluster.suspect(
         "a leader got a shard and crashed before it could commit it: a group may acknowledge a \
-         shard only after it has applied it",
+         shard only after it has applied it, and a sender must try each server until one answers",
     );
 }
 
@@ -137,7 +137,7 @@ pub fn idle_new_leader_4b(theatre: ShardTheatre<Shards>) {
     lab.admin().leave(&[B]);
     lab.suspect(
         "a group got a new leader in a move: a leader commits older entries only with one of its \
-         own term, so it must start one (section 8)",
+         own term, so it must start one (section 8); and other groups must find that leader",
     );
     data.check_all();
     lab.end();
