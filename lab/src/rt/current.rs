@@ -12,8 +12,7 @@ use std::time::{Duration, Instant};
 
 use super::agenda::Delay;
 use super::journal::Message;
-use super::stalls::Window;
-use super::task::{Ended, Line, Task, Wait, short};
+use super::task::{Ended, Line, Task, Wait, Window, short};
 use super::world::{CURRENT, IS_INSPECTING, World};
 use crate::record::{Failure, Kind};
 
@@ -115,7 +114,9 @@ impl Current {
         state.windows_passed = Window::PASSED_MAX.min(passed + 1);
         drop(state);
 
-        process.stalls.pass(process.server, window);
+        if let Some(hook) = process.window_hook.get() {
+            hook.pass(process.server, window);
+        }
         true
     }
 

@@ -5,11 +5,12 @@
 //!
 //! The course's tests have no stalls, because their time limits assume that threads run.
 
+use std::any::Any;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::monitor::Monitor;
-use super::task::{Line, Wait, short};
+use super::task::{Process, Wait, Window, WindowHook, short};
 use super::time::{now, random};
 use crate::trace;
 
@@ -20,20 +21,6 @@ const STALL_MAX: Duration = Duration::from_secs(5);
 const RANDOM_ONE_IN: u64 = 16;
 /// A random stall lasts a power of two of milliseconds, up to this exponent.
 const RANDOM_EXPONENT_MAX: u64 = 10;
-
-/// A place at which a thread can stall.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Window {
-    pub(super) spawned_at: Line,
-    pub(super) at: Line,
-    /// How many windows the thread has passed before, up to [`Self::PASSED_MAX`]. This tells two
-    /// holds apart that one helper function takes.
-    pub(super) passed: u8,
-}
-
-impl Window {
-    pub(super) const PASSED_MAX: u8 = 3;
-}
 
 /// Which threads stall from now on.
 #[derive(Default)]
@@ -59,8 +46,10 @@ struct State {
 }
 
 impl Stalls {
-    pub(super) fn new() -> Self {
-        Self(Monitor::new(State::default()))
+    pub(crate) fn of(process: &Process) -> &Self {
+        let hook: &dyn Any =
+            &**process.window_hook.get_or_init(|| Box::new(Self(Monitor::new(State::default()))));
+        hook.downcast_ref().expect("there is no other hook")
     }
 
     /// Sets the aim. The threads that are stalled stay so.
@@ -74,8 +63,8 @@ impl Stalls {
     }
 
     /// Whether a stall has ended by itself. Messages may have queued up for that thread.
-    pub(crate) fn has_timed_out(&self) -> bool {
-        self.0.peek(|state| state.has_timed_out)
+    pub(crate) fn has_timed_out(process: &Process) -> bool {
+        process.window_hook.get().is_some() && Self::of(process).0.peek(|state| state.has_timed_out)
     }
 
     /// Lets the stalled threads go on, and stalls no others.
@@ -85,9 +74,11 @@ impl Stalls {
             state.releases += 1;
         });
     }
+}
 
+impl WindowHook for Stalls {
     /// Stalls the calling thread of `server`, if the aim says so.
-    pub(super) fn pass(&self, server: usize, window: Window) {
+    fn pass(&self, server: usize, window: Window) {
         let (length, releases) = self.0.peek(|state| (state.aim.stall_at(window), state.releases));
         let Some(length) = length else { return };
 

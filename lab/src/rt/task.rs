@@ -1,13 +1,13 @@
 //! What the runtime knows of one thread: its server, its wait, and the signal that resumes it.
 
+use std::any::Any;
 use std::fmt;
 use std::panic::Location;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use super::stalls::Stalls;
 use crate::plain::Plain;
 
 /// What a thread does during a call to another server.
@@ -22,6 +22,25 @@ pub(super) type Body = Box<dyn FnOnce() + Send>;
 /// The payload with which a thread unwinds when its server has crashed or its run is over.
 pub(super) struct Ended;
 
+/// A place at which a thread can stall.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Window {
+    pub(super) spawned_at: Line,
+    pub(super) at: Line,
+    /// How many windows the thread has passed before, up to [`Self::PASSED_MAX`]. This tells two
+    /// holds apart that one helper function takes.
+    pub(super) passed: u8,
+}
+
+impl Window {
+    pub(super) const PASSED_MAX: u8 = 3;
+}
+
+/// Decides what a thread does in a window.
+pub(super) trait WindowHook: Any + Send + Sync {
+    fn pass(&self, server: usize, window: Window);
+}
+
 /// One incarnation of a server, to which threads belong.
 pub(crate) struct Process {
     pub(crate) server: usize,
@@ -32,7 +51,8 @@ pub(crate) struct Process {
     pub(crate) has_run: AtomicBool,
     /// A handler has returned since the process was last inspected.
     pub(crate) has_replied: AtomicBool,
-    pub(crate) stalls: Stalls,
+    /// Set once a scene asks for the stalls of this process.
+    pub(super) window_hook: OnceLock<Box<dyn WindowHook>>,
 }
 
 impl Process {
@@ -43,7 +63,7 @@ impl Process {
             clock_lead: Plain::default(),
             has_run: AtomicBool::new(true),
             has_replied: AtomicBool::new(false),
-            stalls: Stalls::new(),
+            window_hook: OnceLock::new(),
         })
     }
 

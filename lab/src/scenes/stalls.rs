@@ -11,8 +11,8 @@ use std::time::Duration;
 use super::stage::{MOMENT, PATIENCE, Stage, Theatre, await_that, require};
 use crate::harness::Setup;
 use crate::record::Role;
-use crate::rt::stalls::{Aim, Window};
-use crate::rt::task::Process;
+use crate::rt::stalls::{Aim, Stalls};
+use crate::rt::task::{Process, Window};
 use crate::rt::{self, now, sleep};
 use crate::rules::messages::{leader_term, sent_without_leading};
 
@@ -35,12 +35,12 @@ struct Trap<'a> {
 impl<'a> Trap<'a> {
     fn set(stage: &'a Stage, peer: usize, tried: &BTreeSet<Window>) -> Self {
         let process = stage.simulated.network.process(peer).expect("no peer crashes here");
-        process.stalls.aim(Aim::AnyBut(tried.clone()));
+        Stalls::of(&process).aim(Aim::AnyBut(tried.clone()));
         Self { stage, process }
     }
 
     fn has_caught(&self) -> bool {
-        self.process.stalls.chosen().is_some()
+        Stalls::of(&self.process).chosen().is_some()
     }
 
     /// Waits for threads to stall, and lets all later threads pass. Returns their window.
@@ -51,8 +51,8 @@ impl<'a> Trap<'a> {
     }
 
     fn close_at_once(&self) -> Option<Window> {
-        let window = self.process.stalls.chosen();
-        self.process.stalls.aim(Aim::None);
+        let window = Stalls::of(&self.process).chosen();
+        Stalls::of(&self.process).aim(Aim::None);
         window
     }
 
@@ -71,7 +71,7 @@ impl<'a> Trap<'a> {
         let leader = stage.simulated.leader_among((0..THREE).filter(|&other| other != peer));
         let foreign_term = leader.map(|leader| stage.state(leader).term);
         let sent = stage.simulated.network.overhear(|| {
-            process.stalls.release();
+            Stalls::of(process).release();
             sleep(HEARTBEAT);
         });
         for request in sent.iter().filter(|request| request.from == peer) {

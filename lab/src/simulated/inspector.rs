@@ -10,6 +10,7 @@ use crate::plain::Plain;
 use crate::raft::{Inspection, Term};
 use crate::record::{Failure, Kind};
 use crate::rt::current::{fail, record};
+use crate::rt::stalls::Stalls;
 use crate::rt::task::Process;
 use crate::rt::thread::try_inspect;
 use crate::rules::{Circumstances, Rules};
@@ -72,7 +73,7 @@ impl Inspector {
                 continue;
             }
             let rules = clusters.get_mut(first).expect("`watch` has added the cluster");
-            if process.stalls.has_timed_out() {
+            if Stalls::has_timed_out(process) {
                 rules.note_gap();
             }
             let Some(state) = try_inspect(inspect) else {

@@ -13,7 +13,7 @@ use crate::raft::{Inspection, LabRaft};
 use crate::record::{Kind, Role};
 use crate::rt::current::{record, set_inspector};
 use crate::rt::random;
-use crate::rt::stalls::Aim;
+use crate::rt::stalls::{Aim, Stalls};
 use crate::rt::task::Process;
 use crate::rt::thread::{crash, enter};
 use crate::run::page_folder;
@@ -104,9 +104,9 @@ impl Simulated {
     pub(crate) fn stall_at_random(&self, servers: usize, meanwhile: impl FnOnce()) {
         let processes = || (0..servers).filter_map(|server| self.network.process(server));
         self.note_gap();
-        processes().for_each(|process| process.stalls.aim(Aim::Random));
+        processes().for_each(|process| Stalls::of(&process).aim(Aim::Random));
         meanwhile();
-        processes().for_each(|process| process.stalls.release());
+        processes().for_each(|process| Stalls::of(&process).release());
     }
 }
 
