@@ -43,9 +43,7 @@ impl Roles {
 fn start_with(args: &[&str]) -> (Nodes, Links) {
     let start =
         Start { args: args.iter().map(|&arg| arg.to_owned()).collect(), ..Start::default() };
-    let (nodes, links) = Links::start_in(tempfile::tempdir().unwrap(), start);
-    nodes.leader();
-    (nodes, links)
+    Links::start_in(tempfile::tempdir().unwrap(), start)
 }
 
 fn log_in(nodes: &Nodes, id: usize) -> Connection {

@@ -41,11 +41,12 @@ impl Links {
         Self::start_in(tempfile::tempdir().expect("a temporary directory"), Start::default())
     }
 
-    /// Starts three new nodes behind proxies, with their directories in `dir`.
+    /// Starts three new nodes behind proxies, with their directories in `dir`, and waits until each has the log.
     pub(crate) fn start_in(dir: tempfile::TempDir, start: Start) -> (Nodes, Self) {
         let nodes = Nodes::start_on(Some(NODE_HOST), dir, start);
         let mut links = Self { faults: Arc::default(), proxies: Vec::new() };
         (1..=3).for_each(|id| links.add_proxy(&nodes, id));
+        nodes.wait_for_bootstrap();
         (nodes, links)
     }
 

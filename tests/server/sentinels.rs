@@ -31,7 +31,6 @@ impl Scene {
         let start = Start { through, ..Start::default() };
         let (nodes, links) = Links::start_in(tempfile::tempdir().unwrap(), start);
         let scene = Self { nodes, links, sentinel_ports };
-        scene.nodes.wait_for_bootstrap();
         (1..=3).for_each(|id| scene.wait_until_all_are_fit(id));
 
         let master = scene.master_at(1);
