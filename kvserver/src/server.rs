@@ -189,7 +189,7 @@ impl KvServer {
         extras: KvExtras,
     ) -> Result<Self, OpenError> {
         let mut machine = KvMachine::new(options.limits);
-        let level_keeper = LevelKeeper::new(extras.level_source(), &machine);
+        let level_keeper = LevelKeeper::new(me, extras.level_source(), &machine);
         if let Some(shard_state) = extras.shard_state {
             machine.set_shard_state(shard_state);
         }
@@ -327,7 +327,7 @@ impl KvServer {
     #[doc(hidden)]
     pub fn check_level_afresh(&self, needed: Level) -> Result<(), String> {
         let node = &self.inner.node;
-        node.level_keeper.check_afresh(needed, node.me, node.replicated.raft())
+        node.level_keeper.check_afresh(needed, node.replicated.raft())
     }
 
     /// The level that a new member must [offer](LevelReport::offer): that of this node's state, or

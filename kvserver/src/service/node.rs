@@ -133,7 +133,7 @@ impl Node {
     /// The body of the level thread: see [`LevelKeeper::run`].
     pub(crate) fn keep_level(self: &Arc<Self>, was_empty: bool) {
         let resume = |(request, done): QueuedCall| self.execute_here(request, done);
-        self.level_keeper.run(self.me, was_empty, &self.replicated, resume, || {
+        self.level_keeper.run(was_empty, &self.replicated, resume, || {
             let deadline = Instant::now() + FIRST_LIMITS_WAIT_MAX;
             for entry in self.due_limits() {
                 let (promise, applied) = promise();

@@ -48,6 +48,7 @@ pub(crate) enum LevelSource {
 
 /// The state that the level thread shares with the threads that handle requests.
 pub(crate) struct LevelKeeper {
+    me: PeerId,
     source: LevelSource,
     level: Arc<PublishedLevel>,
     pub(crate) known: Arc<KnownLevel>,
@@ -70,10 +71,17 @@ struct State {
 }
 
 impl LevelKeeper {
-    pub(crate) fn new(source: LevelSource, machine: &KvMachine) -> Arc<Self> {
+    pub(crate) fn new(me: PeerId, source: LevelSource, machine: &KvMachine) -> Arc<Self> {
         let level = Arc::clone(&machine.published_level);
         let known = KnownLevel::new(Arc::clone(&level));
-        Arc::new(Self { source, level, known, gauges: machine.gauges(), state: Mutex::default() })
+        Arc::new(Self {
+            me,
+            source,
+            level,
+            known,
+            gauges: machine.gauges(),
+            state: Mutex::default(),
+        })
     }
 
     /// This node's report.
@@ -113,7 +121,12 @@ impl LevelKeeper {
 
     /// See [`Store::check_level`](crate::resp::Store::check_level).
     pub(crate) fn check(&self, needed: Level) -> Result<(), String> {
-        self.check_by(needed, || self.obstacles(needed, self.state.lock().reports.as_ref()?))
+        self.check_by(needed, || match &self.state.lock().reports {
+            Some(reports) => self.obstacles(needed, reports),
+            None if self.is_unused() => None,
+            // A node that is held at its level executes requests before its first round.
+            None => self.obstacles(needed, &[(self.me, Some(self.report()))].into()),
+        })
     }
 
     /// Whether the store has the level `needed`, or nothing is known to keep it from rising to that.
@@ -123,13 +136,8 @@ impl LevelKeeper {
 
     /// Like [`check`](Self::check), but asks the members now, and waits for their answers. A member that
     /// has missed the last round may have started since.
-    pub(crate) fn check_afresh(
-        &self,
-        needed: Level,
-        me: PeerId,
-        raft: &Raft,
-    ) -> Result<(), String> {
-        self.check_by(needed, || self.obstacles(needed, &self.ask_members(me, raft)))
+    pub(crate) fn check_afresh(&self, needed: Level, raft: &Raft) -> Result<(), String> {
+        self.check_by(needed, || self.obstacles(needed, &self.ask_members(raft)))
     }
 
     fn check_by(
@@ -179,12 +187,11 @@ impl LevelKeeper {
         self.gauges.sessions.load(Ordering::Relaxed) == 0
     }
 
-    /// The body of the level thread of the node `me`, whose log `was_empty` at its start. Returns
+    /// The body of the level thread of a node whose log `was_empty` at its start. Returns
     /// when the state has reached the highest level, or the peer has stopped. `resume` executes a
     /// request that was delayed. `before_end` runs before the last of these.
     pub(crate) fn run(
         &self,
-        me: PeerId,
         was_empty: bool,
         replicated: &Replicated<KvMachine>,
         resume: impl Fn(QueuedCall),
@@ -199,7 +206,7 @@ impl LevelKeeper {
         let mut known = (0, None);
         let mut first_leader = None;
         while self.level.get() < Level::HIGHEST && replicated.raft().stopped().is_none() {
-            let is_delaying = known.1 == Some(me) && self.delays_requests();
+            let is_delaying = known.1 == Some(self.me) && self.delays_requests();
             if !is_delaying {
                 resume_all();
             }
@@ -210,7 +217,7 @@ impl LevelKeeper {
                 LevelSource::FirstGroup { .. } => FOLLOWING_INTERVAL,
             };
             let (term, leader) = replicated.wait_for_leader(known, Instant::now() + interval);
-            let leads = leader == Some(me);
+            let leads = leader == Some(self.me);
 
             // A new leader's log may hold a raise that it has not applied yet. If the read fails, the
             // raise may be repeated, which changes nothing.
@@ -224,9 +231,9 @@ impl LevelKeeper {
                 break;
             }
             if leads {
-                self.lead_round(me, term, was_empty && first_leader == Some(me), replicated);
+                self.lead_round(term, was_empty && first_leader == Some(self.me), replicated);
             } else if leader.is_some() {
-                let reports = self.ask_members(me, replicated.raft());
+                let reports = self.ask_members(replicated.raft());
                 self.state.lock().reports = Some(reports);
             }
         }
@@ -238,16 +245,10 @@ impl LevelKeeper {
 
     /// Runs a round as the leader of `term`, and raises the level if the round decides so.
     /// `is_founder` tells whether this process has bootstrapped the group.
-    fn lead_round(
-        &self,
-        me: PeerId,
-        term: Term,
-        is_founder: bool,
-        replicated: &Replicated<KvMachine>,
-    ) {
+    fn lead_round(&self, term: Term, is_founder: bool, replicated: &Replicated<KvMachine>) {
         let began = Instant::now();
         let mut round = LevelRound::begin(term, Duration::ZERO);
-        let reports = self.ask_members(me, replicated.raft());
+        let reports = self.ask_members(replicated.raft());
         let status = replicated.status();
 
         match &self.source {
@@ -277,7 +278,7 @@ impl LevelKeeper {
             }
         }
 
-        let leads_in = (status.leader == Some(me)).then_some(status.term);
+        let leads_in = (status.leader == Some(self.me)).then_some(status.term);
         let raise =
             round.decide(leads_in, &status.configuration, self.level.get(), began.elapsed());
         self.state.lock().proposed = raise.unwrap_or(Level::ONE);
@@ -287,7 +288,9 @@ impl LevelKeeper {
                 Ok(_) => {
                     log::info!(target: "CONF", "raised the level of the data and its commands to {level}");
                 }
-                Err(error) => log::debug!(target: "CLNT", "S{me} raises to level {level}: {error}"),
+                Err(error) => {
+                    log::debug!(target: "CLNT", "S{} raises to level {level}: {error}", self.me);
+                }
             }
         }
 
@@ -297,19 +300,19 @@ impl LevelKeeper {
     }
 
     /// Asks all members at once, and waits for their answers.
-    fn ask_members(&self, me: PeerId, raft: &Raft) -> Reports {
+    fn ask_members(&self, raft: &Raft) -> Reports {
         if matches!(self.source, LevelSource::FirstGroup { .. }) {
             return Reports::new();
         }
 
         let deadline = Instant::now() + WAIT_MAX;
         let ends = raft.ends();
-        let others = ends.iter().filter(|(member, _)| **member != me);
+        let others = ends.iter().filter(|(member, _)| **member != self.me);
         let mut questions: BTreeMap<PeerId, LevelQuestion> =
             others.map(|(member, end)| (*member, LevelQuestion::ask(&**end))).collect();
 
         let mut report_of = |member| {
-            if member == me {
+            if member == self.me {
                 return Some(self.report());
             }
             questions.remove(&member)?.wait_until(deadline).inspect(|it| self.known.hear(it.level))
