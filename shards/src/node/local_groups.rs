@@ -196,6 +196,15 @@ impl LocalGroups {
         self.clients.read().get(&group).map(|client| Arc::clone(&client.calls))
     }
 
+    /// `None` also if the group was founded anew, and the surveyor has yet to replace its client. The new client will
+    /// bring all the group's messages, so no subscription may begin before it.
+    fn current_client(&self, view: &View, group: GroupId) -> Option<Arc<GroupClient>> {
+        let clients = self.clients.read();
+        let client =
+            clients.get(&group).filter(|it| it.first_generation == view.first_generation(group))?;
+        Some(Arc::clone(&client.calls))
+    }
+
     /// See [`Store::catch_up`]. The first group goes first, since it knows which other groups there are.
     pub(super) fn catch_up(self: &Arc<Self>, done: CaughtUp) {
         let groups = Arc::downgrade(self);
@@ -205,7 +214,8 @@ impl LocalGroups {
             };
             let view = groups.view.get();
             let others = view.open_groups().into_iter().skip(1);
-            if let Some(clients) = others.map(|group| groups.client(group)).collect() {
+            if let Some(clients) = others.map(|group| groups.current_client(&view, group)).collect()
+            {
                 let leaving = groups.leaving_clients(&view.groups());
                 return drain_in_turn(leaving, Box::new(|| catch_up_in_turn(clients, done)));
             }

@@ -114,7 +114,7 @@ impl Surveyor {
         let now = Instant::now();
         let groups = view.groups();
         let is_outdated = |group: &GroupId, client: &mut Client| {
-            !groups.contains(group) || client.first_generation != first_generation(view, *group)
+            !groups.contains(group) || client.first_generation != view.first_generation(*group)
         };
         let mut clients = self.groups.clients.write();
         let mut departed = self.groups.departed.lock();
@@ -160,7 +160,7 @@ impl Surveyor {
         let links = Arc::clone(&self.links);
         let end_to = Box::new(move |replica| links.end_to(group, replica));
         let calls = Arc::new(GroupClient::start(group.0, &self.groups.first_client, end_to)?);
-        let first_generation = first_generation(view, group);
+        let first_generation = view.first_generation(group);
         Ok(Client { calls, first_generation, standing: Standing::Doubtful })
     }
 
@@ -199,10 +199,6 @@ impl Surveyor {
         }
         self.groups.clients.write().insert(group, client);
     }
-}
-
-fn first_generation(view: &View, group: GroupId) -> u16 {
-    view.replica_set(group).map_or(0, |replica_set| replica_set.first_generation)
 }
 
 fn standing(view: &View, group: GroupId, member: &Member) -> Standing {

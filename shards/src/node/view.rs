@@ -52,6 +52,11 @@ impl View {
         self.controller.desired().groups.get(&group)
     }
 
+    /// The generation with which the latest bootstrap of `group` began.
+    pub(super) fn first_generation(&self, group: GroupId) -> u16 {
+        self.replica_set(group).map_or(0, |replica_set| replica_set.first_generation)
+    }
+
     /// The group that is asked for the settings and users. Every group that has slots has all changes
     /// that were answered, so another one serves while this node knows no leader of the first.
     pub(super) fn source_of_settings(&self) -> GroupId {
