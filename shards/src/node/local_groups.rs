@@ -245,12 +245,22 @@ impl LocalGroups {
         {
             return Vec::new();
         }
+        self.prepare_drains(present);
         let clients = self.clients.read();
         let departed = self.departed.lock();
         let unnoticed = clients.iter().filter(|(group, _)| !present.contains(group));
         let leaving =
             unnoticed.map(|(_, client)| client).chain(departed.iter().map(|(_, client)| client));
         leaving.map(|client| Arc::clone(&client.calls)).collect()
+    }
+
+    /// A node that lags may see a group leave that it never saw open. Its subscribers are owed that group's messages.
+    pub(super) fn prepare_drains(&self, present: &[GroupId]) {
+        let mut gone = self.clients.read().clone();
+        gone.retain(|group, _| !present.contains(group));
+        for client in gone.values() {
+            client.calls.count_subscribers();
+        }
     }
 
     /// Sends `command` to `group`, and returns without waiting.

@@ -113,6 +113,7 @@ impl Surveyor {
     fn tend_clients(&mut self, view: &View) {
         let now = Instant::now();
         let groups = view.groups();
+        self.groups.prepare_drains(&groups);
         let is_outdated = |group: &GroupId, client: &mut Client| {
             !groups.contains(group) || client.first_generation != view.first_generation(*group)
         };

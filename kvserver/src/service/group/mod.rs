@@ -100,6 +100,12 @@ impl GroupClient {
         });
     }
 
+    /// Makes a [drain](Self::drain) fetch the news for this node's subscribers, even if the client was never tended.
+    #[doc(hidden)]
+    pub fn count_subscribers(&self) {
+        self.relay.count_subscribers();
+    }
+
     /// Tells the client that its group has left the cluster. The listeners get the group's last news, or
     /// else are told that they have missed some. They get none after `done` was called, which must not block.
     pub fn drain(&self, done: impl FnOnce() + Send + 'static) {

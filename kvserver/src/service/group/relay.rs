@@ -162,6 +162,13 @@ impl Relay {
         self.follow(now);
     }
 
+    /// Lets the present subscribers count as followers of the group, even if it was never tended.
+    pub(super) fn count_subscribers(&self) {
+        if self.listeners.feeds.are_open() {
+            self.state.lock().used_at.get_or_insert_with(Instant::now);
+        }
+    }
+
     /// Returns `None` if the relay is closed, or closes it at once because no listener has followed the group.
     pub(super) fn begin_drain(self: &Arc<Self>) -> Option<Drain> {
         let mut state = self.state.lock();
