@@ -128,7 +128,7 @@ impl Rules {
         entries
     }
 
-    /// Lets the applier, which is the caller, take the next entries as soon as they are committed.
+    /// Lets the applier, which must not be waiting for the pause to end, take the next entries as soon as they are committed.
     pub(crate) fn end_applier_pause(&mut self) {
         self.applied.paused_until = None;
     }

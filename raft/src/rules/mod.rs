@@ -348,6 +348,11 @@ impl Rules {
     /// peer that steps down within a term must not vote again in that term.
     fn become_follower(&mut self, leader: Option<PeerId>, now: Instant) {
         let was_leader = self.is_leader();
+        // A leader's applier sleeps without a deadline, so it would not wake at the end of a pause.
+        if was_leader {
+            self.end_applier_pause();
+        }
+
         // A follower that only learns of a higher term keeps its election deadline.
         let leader_changes = self.raw_leader() != leader;
         let needs_new_timeout =

@@ -24,6 +24,12 @@ fn the_right_bank_passes_although_faults_reach_it() {
     }
 }
 
+/// In this run the successor commits an entry within the pause of the former leader's applier.
+#[test]
+fn a_leader_that_steps_down_applies_the_next_entry() {
+    tester(Mistake::None).retries(Retries::Plain).seeds(1145..=1145).run();
+}
+
 #[test]
 fn a_seed_gives_the_same_run() {
     let summary = || tester(Mistake::None).retries(Retries::Once).seeds(7..=27).check().unwrap();
