@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{RecvError, RecvTimeoutError, SendError, TryRecvError};
 use std::time::Duration;
 
+use super::current::Current;
 use super::monitor::Monitor;
 use super::task::Wait;
 use super::time::now;
@@ -109,6 +110,7 @@ impl<T> Receiver<T> {
             }
             None => (queue.senders == 0).then_some(Err(RecvTimeoutError::Disconnected)),
         };
+        Current::get().end_round();
         let taken = self.0.wait_until(Wait::new("receives from an empty channel"), deadline, take);
         let value = taken.unwrap_or(Err(RecvTimeoutError::Timeout))?;
         // A sender may wait for the room.

@@ -109,15 +109,21 @@ impl Current {
         let Some(process) = state.process.clone().filter(|_| state.locks_held == 0) else {
             return false;
         };
-        let passed = state.windows_passed;
-        let window = Window { spawned_at: self.task.spawned_at, at: state.last_seen, passed };
-        state.windows_passed = Window::PASSED_MAX.min(passed + 1);
+        let at = state.last_seen;
+        let passed = state.windows_passed.entry(at).or_default();
+        let window = Window { spawned_at: self.task.spawned_at, at, passed: *passed };
+        *passed = Window::PASSED_MAX.min(*passed + 1);
         drop(state);
 
         if let Some(hook) = process.window_hook.get() {
             hook.pass(process.server, window);
         }
         true
+    }
+
+    /// Notes that the thread waits for its next work: it sleeps, or waits for a condition or a message.
+    pub(super) fn end_round(&self) {
+        self.task.state.lock().windows_passed.clear();
     }
 
     /// Waits until the thread is woken, or until `deadline`. It may return earlier.

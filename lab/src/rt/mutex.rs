@@ -169,6 +169,7 @@ impl Condvar {
         self.waiting.peek(|waiting| waiting.push_back(me));
         drop(guard);
 
+        Current::get().end_round();
         let wait = Wait::new("waits for a condition variable");
         let is_notified = |waiting: &mut VecDeque<u64>| (!waiting.contains(&me)).then_some(());
         if self.waiting.wait_until(wait, deadline, is_notified).is_none() {

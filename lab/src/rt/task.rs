@@ -1,6 +1,7 @@
 //! What the runtime knows of one thread: its server, its wait, and the signal that resumes it.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::Location;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,8 +28,8 @@ pub(super) struct Ended;
 pub(crate) struct Window {
     pub(super) spawned_at: Line,
     pub(super) at: Line,
-    /// How many windows the thread has passed before, up to [`Self::PASSED_MAX`]. This tells two
-    /// holds apart that one helper function takes.
+    /// How often the thread has passed this line in the present round of its work, up to
+    /// [`Self::PASSED_MAX`]. This tells two holds apart that one helper function takes.
     pub(super) passed: u8,
 }
 
@@ -114,8 +115,8 @@ pub(super) struct TaskState {
     /// The line of the last call of the runtime.
     pub(super) last_seen: Line,
     pub(super) locks_held: usize,
-    /// See [`Window::passed`](super::stalls::Window::passed).
-    pub(super) windows_passed: u8,
+    /// [`Window::passed`] for each line.
+    pub(super) windows_passed: BTreeMap<Line, u8>,
     /// The thread must finish its wait even if it is told to end.
     pub(super) is_shielded: bool,
 }
@@ -129,7 +130,7 @@ impl Task {
             wait: None,
             last_seen: spawned_at,
             locks_held: 0,
-            windows_passed: 0,
+            windows_passed: BTreeMap::new(),
             is_shielded: false,
         });
         Arc::new(Self { id, spawned_at, state, is_resumed: AtomicBool::new(false) })

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::monitor::Monitor;
 use super::supervisor::supervise;
-use super::task::{FOR_REPLY, Process, Wait};
+use super::task::{FOR_REPLY, Process, Wait, Window, WindowHook};
 use super::thread::{crash, enter};
 use super::world::Settings;
 use super::*;
@@ -244,4 +244,33 @@ fn a_crash_ends_the_threads_of_its_server_and_no_others() {
         });
         assert_eq!(failure, "");
     }
+}
+
+#[test]
+fn two_holds_that_one_helper_takes_are_two_windows_in_each_round() {
+    struct Recorder(Arc<Plain<Vec<Window>>>);
+    impl WindowHook for Recorder {
+        fn pass(&self, _: usize, window: Window) {
+            self.0.lock().push(window);
+        }
+    }
+
+    let windows = Arc::new(Plain::new(Vec::new()));
+    let recorder = Recorder(Arc::clone(&windows));
+    let failure = run(1, false, move || {
+        let process = Process::new(0);
+        process.window_hook.get_or_init(|| Box::new(recorder));
+        let state = Mutex::new(());
+        let helper = || drop(state.lock());
+        enter(&process, || {
+            for _ in 0..5 {
+                helper();
+                helper();
+                sleep(MILLISECOND);
+            }
+        });
+    });
+    assert_eq!(failure, "");
+    let windows = windows.lock();
+    assert!(windows[0] != windows[1] && *windows == windows[..2].repeat(5));
 }

@@ -82,6 +82,7 @@ pub fn now() -> Instant {
 #[track_caller]
 pub fn sleep(duration: Duration) {
     let deadline = (now() + duration).of_run();
+    Current::get().end_round();
     Monitor::new(()).wait_until(Wait::new("sleeps"), Some(deadline), |()| None::<()>);
 }
 
