@@ -151,6 +151,13 @@ impl Listeners {
         self.feeds.send(&Broadcast::Gap(why));
     }
 
+    /// Tells waiters and subscribers that this node may lack news of a further group, and `why`.
+    #[doc(hidden)]
+    pub fn on_missed_news(&self, why: &'static str) {
+        self.wake_all();
+        self.on_gap(why);
+    }
+
     /// Wakes the waiters of the keys that an entry has written.
     ///
     /// A waiter that joins too late for this call misses nothing: the entry is committed, so the

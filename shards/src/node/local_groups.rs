@@ -17,7 +17,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::host::Host;
 use super::messages::{ShardCommand, ShardOutput};
-use super::view::{SharedView, View};
+use super::view::{Departure, SharedView, View};
 use crate::config::{FIRST, GroupId};
 use crate::replicas::observed::{Figures, ObservedPlacement};
 use crate::replicas::plan::Plan;
@@ -199,9 +199,16 @@ impl LocalGroups {
     /// `None` also if the group was founded anew, and the surveyor has yet to replace its client. The new client will
     /// bring all the group's messages, so no subscription may begin before it.
     fn current_client(&self, view: &View, group: GroupId) -> Option<Arc<GroupClient>> {
+        self.client_of_founding(group, view.first_generation(group))
+    }
+
+    fn client_of_founding(
+        &self,
+        group: GroupId,
+        first_generation: u16,
+    ) -> Option<Arc<GroupClient>> {
         let clients = self.clients.read();
-        let client =
-            clients.get(&group).filter(|it| it.first_generation == view.first_generation(group))?;
+        let client = clients.get(&group).filter(|it| it.first_generation == first_generation)?;
         Some(Arc::clone(&client.calls))
     }
 
@@ -229,7 +236,7 @@ impl LocalGroups {
         let view = self.view.get();
         let mut owners = slots.iter().map(|slot| view.likely_owner(*slot));
         let only = owners.next().filter(|first| owners.all(|owner| owner == *first));
-        match only.and_then(|group| self.client(group)) {
+        match only.and_then(|group| self.current_client(&view, group)) {
             _ if only == Some(FIRST) => self.first_client.catch_up(done),
             Some(client) => client.catch_up(done),
             None => self.catch_up(done),
@@ -245,7 +252,7 @@ impl LocalGroups {
         {
             return Vec::new();
         }
-        self.prepare_drains(present);
+        self.prepare_drains();
         let clients = self.clients.read();
         let departed = self.departed.lock();
         let unnoticed = clients.iter().filter(|(group, _)| !present.contains(group));
@@ -254,12 +261,21 @@ impl LocalGroups {
         leaving.map(|client| Arc::clone(&client.calls)).collect()
     }
 
-    /// A node that lags may see a group leave that it never saw open. Its subscribers are owed that group's messages.
-    pub(super) fn prepare_drains(&self, present: &[GroupId]) {
-        let mut gone = self.clients.read().clone();
-        gone.retain(|group, _| !present.contains(group));
-        for client in gone.values() {
-            client.calls.count_subscribers();
+    /// The subscribers are owed the messages of each group that was open, even if the surveyor never saw it so. They
+    /// get them by the drain of the group's client. Without a client of the right founding they are cut off.
+    pub(super) fn prepare_drains(&self) {
+        self.view.take_departures(|Departure { group, first_generation }| {
+            match self.client_of_founding(group, first_generation) {
+                Some(client) => client.count_subscribers(),
+                None => self.on_missed_news("a group has come and gone while this node was behind"),
+            }
+        });
+    }
+
+    /// Cuts this node's subscribers off, and lets its waiters ask again.
+    pub(super) fn on_missed_news(&self, why: &'static str) {
+        if let Some(listeners) = Store::listeners(&*self.first_client) {
+            listeners.on_missed_news(why);
         }
     }
 

@@ -352,8 +352,7 @@ impl GroupShardState {
             });
         }
         if ownership.group == FIRST && *view.controller != *controller {
-            self.view.update(|view| view.controller = Arc::new(controller.clone()));
-            self.view.wake_watchers();
+            self.view.set_controller(controller.clone());
         }
     }
 }

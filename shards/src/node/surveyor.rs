@@ -113,7 +113,7 @@ impl Surveyor {
     fn tend_clients(&mut self, view: &View) {
         let now = Instant::now();
         let groups = view.groups();
-        self.groups.prepare_drains(&groups);
+        self.groups.prepare_drains();
         let is_outdated = |group: &GroupId, client: &mut Client| {
             !groups.contains(group) || client.first_generation != view.first_generation(*group)
         };
@@ -141,7 +141,12 @@ impl Surveyor {
         for group in groups.into_iter().skip(1) {
             match self.client(view, group) {
                 Ok(client) => self.tend(view, group, client, now),
-                Err(error) => log::warn!(target: "MOVE", "no client of {group}: {error}"),
+                Err(error) => {
+                    log::warn!(target: "MOVE", "no client of {group}: {error}");
+                    if view.is_open(group) {
+                        self.groups.on_missed_news("this node cannot start its client of a group");
+                    }
+                }
             }
         }
     }
@@ -195,10 +200,12 @@ impl Surveyor {
         {
             self.groups.view.update(|view| _ = view.owned.insert(group, owned.clone()));
         }
-        if view.is_open(group) {
+
+        // A client that a subscriber could not find when its group left must bring that subscriber no old messages.
+        self.groups.clients.write().insert(group, client.clone());
+        if view.is_open(group) && !self.groups.view.get().controller.has_left(group) {
             client.calls.tend(now);
         }
-        self.groups.clients.write().insert(group, client);
     }
 }
 

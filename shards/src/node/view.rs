@@ -140,6 +140,13 @@ impl Pace {
     }
 }
 
+/// A group that was open, and has left the cluster.
+#[derive(Debug)]
+pub(super) struct Departure {
+    pub(super) group: GroupId,
+    pub(super) first_generation: u16,
+}
+
 /// The current [`View`]. The groups' appliers update it, and all other threads read it.
 #[derive(Debug)]
 pub(super) struct SharedView {
@@ -149,6 +156,9 @@ pub(super) struct SharedView {
     is_sharded: AtomicBool,
     /// Whether the view has a leader of another group, but none of the first.
     lacks_first_leader: AtomicBool,
+    /// The departures that no thread has acted on. A node that catches up may apply a group's whole life
+    /// between two looks at the view.
+    departures: Mutex<Vec<Departure>>,
     /// The threads that act on the controller's state.
     watchers: Vec<Sender<()>>,
 }
@@ -157,7 +167,13 @@ impl SharedView {
     pub(super) fn new(watchers: Vec<Sender<()>>) -> Arc<Self> {
         let is_sharded = AtomicBool::new(false);
         let lacks_first_leader = AtomicBool::new(false);
-        Arc::new(Self { view: Mutex::default(), is_sharded, lacks_first_leader, watchers })
+        Arc::new(Self {
+            view: Mutex::default(),
+            departures: Mutex::default(),
+            is_sharded,
+            lacks_first_leader,
+            watchers,
+        })
     }
 
     /// A view without a supervisor, for a state machine that runs outside a node.
@@ -194,6 +210,23 @@ impl SharedView {
         changed.slot_counts.take();
         self.is_sharded.store(view.groups().len() > 1, Ordering::Relaxed);
         self.lacks_first_leader.store(view.source_of_settings() != FIRST, Ordering::Release);
+    }
+
+    /// Takes the next state of the controller. Only the first group's applier calls this.
+    pub(super) fn set_controller(&self, controller: ClusterController) {
+        let before = self.get();
+        let left = before.open_groups().into_iter().filter(|group| controller.has_left(*group));
+        let departure =
+            |group| Departure { group, first_generation: before.first_generation(group) };
+        self.departures.lock().unwrap_or_else(PoisonError::into_inner).extend(left.map(departure));
+
+        self.update(|view| view.controller = Arc::new(controller));
+        self.wake_watchers();
+    }
+
+    /// Gives each departure to `act` once. A call returns only after all earlier departures were acted on.
+    pub(super) fn take_departures(&self, act: impl FnMut(Departure)) {
+        self.departures.lock().unwrap_or_else(PoisonError::into_inner).drain(..).for_each(act);
     }
 
     /// Tells the supervisor and the surveyor to look at once. Never blocks.

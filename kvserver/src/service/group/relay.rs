@@ -119,13 +119,24 @@ struct State {
     waits: u64,
     /// The question that waits for news, and when it was asked.
     question: Option<(Source, Instant)>,
-    /// When a member last answered, until the listeners are cut off.
-    heard_at: Option<Instant>,
+    silence: Silence,
     /// Whether the last bulletin came from another node.
     is_distant: bool,
     /// Whether the group has left.
     is_draining: bool,
     is_closed: bool,
+}
+
+/// For how long no member has answered.
+#[derive(Clone, Copy, Default)]
+enum Silence {
+    /// Nothing is read.
+    #[default]
+    Unmeasured,
+    /// The time of the last answer, or else of the first question.
+    Since(Instant),
+    /// The listeners were cut off.
+    Reported,
 }
 
 impl Relay {
@@ -154,9 +165,13 @@ impl Relay {
             *state = State { waits, is_closed: state.is_closed, ..State::default() };
             return;
         }
-        if state.heard_at.take_if(|at| now.duration_since(*at) > self.silence_max).is_some() {
-            self.listeners.wake_all();
-            self.listeners.on_gap("this node reaches no leader of one of the groups");
+        match state.silence {
+            Silence::Unmeasured => state.silence = Silence::Since(now),
+            Silence::Since(at) if now.duration_since(at) > self.silence_max => {
+                state.silence = Silence::Reported;
+                self.listeners.on_missed_news("this node reaches no leader of one of the groups");
+            }
+            Silence::Since(_) | Silence::Reported => {}
         }
         drop(state);
         self.follow(now);
@@ -181,8 +196,8 @@ impl Relay {
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         if !std::mem::replace(&mut state.is_closed, true) && state.is_draining {
-            self.listeners.wake_all();
-            self.listeners.on_gap("this node has not got the last news of a group that has left");
+            self.listeners
+                .on_missed_news("this node has not got the last news of a group that has left");
         }
     }
 
@@ -267,7 +282,7 @@ impl Relay {
         }
         let is_distant = matches!(source, Source::Other(_));
         let was_distant = std::mem::replace(&mut state.is_distant, is_distant);
-        state.heard_at = Some(Instant::now());
+        state.silence = Silence::Since(Instant::now());
 
         match state.cursor {
             Some(cursor) if bulletin.after <= cursor => {

@@ -9,6 +9,7 @@ mod level_two;
 mod nodes;
 mod roll_calls;
 pub(super) mod single_node;
+mod subscribers;
 mod supervisor;
 mod surveyor;
 mod unreadable;

@@ -1,0 +1,92 @@
+//! The subscribers of a node whose surveyor misses states of the controller, as after a lag.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::sync::mpsc;
+
+use oarlock_kvserver::ExecuteError;
+use oarlock_kvserver::resp::{FrontEnd, RespListener, RespOptions};
+
+use super::nodes::{Node, Nodes, PATIENCE, SECOND};
+use crate::controller::cluster::ClusterController;
+
+struct Subscriber {
+    stream: BufReader<TcpStream>,
+    _listener: RespListener,
+}
+
+impl Subscriber {
+    fn at(node: &Node) -> Self {
+        let front = FrontEnd::new(node.groups.first_client.clone(), RespOptions::default());
+        let port = oarlock_rpc::tcp::Listener::bind("127.0.0.1:0").unwrap();
+        let listener = RespListener::start(port, front, None).unwrap();
+        let stream = TcpStream::connect(listener.local_addr()).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+
+        let mut subscriber = Self { stream: BufReader::new(stream), _listener: listener };
+        assert!(subscriber.is_answered("SUBSCRIBE news", ":1"));
+        subscriber
+    }
+
+    fn is_answered(&mut self, command: &str, wanted: &str) -> bool {
+        self.stream.get_mut().write_all(format!("{command}\r\n").as_bytes()).is_ok()
+            && (&mut self.stream).lines().map_while(Result::ok).any(|line| line == wanted)
+    }
+}
+
+/// Tells `node` that [`SECOND`] is open, after the founding that began with `first_generation`.
+fn open(node: &Node, first_generation: u16) {
+    let mut controller = ClusterController::clone(&node.groups.view.get().controller);
+    controller.oversight.roster.groups.entry(SECOND).or_default().first_generation =
+        first_generation;
+    node.groups.view.set_controller(controller);
+}
+
+/// Whether a subscriber stays connected if `story` happens to the new group, and the group then leaves with no answer.
+fn stays_connected(story: impl FnOnce(&mut Node)) -> bool {
+    let mut nodes = Nodes::start();
+    let mut subscriber = Subscriber::at(nodes.node(1));
+    nodes.want_second_group(1);
+    let node = nodes.node(1);
+    story(node);
+
+    let without_group = ClusterController { last_group: SECOND.0, ..ClusterController::new() };
+    node.groups.view.set_controller(without_group);
+    node.survey();
+    for (_, client) in node.groups.departed.lock().iter() {
+        client.calls.close();
+    }
+    subscriber.is_answered("PING", "pong")
+}
+
+#[test]
+fn a_group_that_never_opened_disconnects_no_subscriber() {
+    assert!(stays_connected(Node::survey));
+}
+
+#[test]
+fn subscribers_are_told_of_a_group_that_came_and_went_between_two_surveys() {
+    assert!(!stays_connected(|node| open(node, 0)));
+}
+
+#[test]
+fn subscribers_are_told_of_a_group_that_opened_and_went_between_two_surveys() {
+    for first_generation in [0, 1] {
+        assert!(!stays_connected(|node| {
+            node.survey();
+            open(node, first_generation);
+        }));
+    }
+}
+
+#[test]
+fn no_subscription_begins_with_the_client_of_an_earlier_founding() {
+    let mut nodes = Nodes::with_second_group(1);
+    let node = nodes.node(1);
+    node.groups.clients.write().get_mut(&SECOND).unwrap().first_generation += 1;
+
+    let (sender, results) = mpsc::channel();
+    node.groups.catch_up(Box::new(move |result| _ = sender.send(result)));
+    let result = results.recv_timeout(PATIENCE).unwrap();
+    assert!(matches!(result, Err(ExecuteError::NoLeader { .. })), "{result:?}");
+}
