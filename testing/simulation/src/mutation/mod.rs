@@ -20,13 +20,8 @@ const TABLE_BEGINS: &str = "<!-- mutants -->";
 const TABLE_ENDS: &str = "<!-- end of mutants -->";
 
 /// The mutants that fewer than one seed in a hundred finds. They take most of the time.
-const RARE: [&str; 5] = [
-    "ChangesInOneStep",
-    "CommitsAnyEntryThere",
-    "ForgetsWhatLeadersHad",
-    "InstallDropsTail",
-    "SubscribesBeforeDrain",
-];
+const RARE: [&str; 4] =
+    ["ChangesInOneStep", "CommitsAnyEntryThere", "ForgetsWhatLeadersHad", "InstallDropsTail"];
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use oarlock_kernel::{Disk, Host, cut, elapsed, mend};
 use oarlock_server::health::assessment::Health;
+use oarlock_shards::GroupId;
 use oarlock_shards::node::GroupChange;
 use parking_lot::Mutex;
 
@@ -93,6 +94,10 @@ impl Faults {
 
         let favoured: &[Fault] = match plan.theme {
             Theme::Jobs => &[FullDisk(node), Vanishing(node), EmptyDirectory(node)],
+            Theme::Messages if plan.changes_groups => {
+                let removal = Fault::CutLinkUnderRemoval(node);
+                &[link, FullDisk(node), removal, removal, removal]
+            }
             Theme::Users | Theme::Messages => &[link, FullDisk(node)],
             Theme::Expiry => &[clock, Kill(node)],
             Theme::Groups if is_first => return CutLinkUnderMove(node, other),
@@ -135,6 +140,7 @@ impl Faults {
         match fault {
             Fault::CutLink(node, other) => while_cut(node, &[other], || self.stutter(node)),
             Fault::CutLinkUnderMove(node, other) => self.move_past_cut_link(node, other),
+            Fault::CutLinkUnderRemoval(node) => self.remove_past_cut_link(node),
             Fault::Isolation(node) => {
                 let others = self.world.plan.nodes.iter().copied().filter(|&other| other != node);
                 while_cut(node, &others.collect::<Vec<_>>(), last);
@@ -236,6 +242,33 @@ impl Faults {
         sleep(secs(5));
     }
 
+    /// So `node` learns that a group has left before it has the last messages of that group.
+    fn remove_past_cut_link(&self, node: Host) {
+        let Ok(Health { groups, .. }) = Operator::at(node).health() else { return };
+        let mut led =
+            groups.iter().filter_map(|it| Some((it.id, self.machines.host_of(it.leader?)?)));
+        let Some((_, controller)) = led.next() else { return };
+        let Some((group, leader)) = led.find(|(_, leader)| ![node, controller].contains(leader))
+        else {
+            return;
+        };
+        let operator = Operator::at(controller);
+        let Some(before) = operator.groups().ok().filter(|it| it.moving.is_none()) else { return };
+
+        while_cut(node, &[leader], || {
+            sleep(millis(200));
+            if operator.begin(&before, GroupChange::Remove(GroupId(group))).is_err() {
+                return;
+            }
+            self.world.count(Counter::GroupChanges);
+            let end = elapsed() + LENGTH.end;
+            while elapsed() < end && operator.groups().is_ok_and(|it| it.moving.is_some()) {
+                sleep(millis(100));
+            }
+            self.world.pause(Duration::ZERO..secs(1));
+        });
+    }
+
     /// Only a cluster that was well, and stays so but for the link, must move the slots.
     fn move_past_cut_link(&self, node: Host, other: Host) {
         let third = self.world.plan.nodes.iter().find(|third| ![node, other].contains(third));
@@ -293,7 +326,10 @@ fn slow_down_snapshots(disk: &mut Disk) {
 
 fn counter_of(fault: Fault) -> Counter {
     match fault {
-        Fault::CutLink(..) | Fault::CutLinkUnderMove(..) | Fault::Isolation(_) => Counter::LinksCut,
+        Fault::CutLink(..)
+        | Fault::CutLinkUnderMove(..)
+        | Fault::CutLinkUnderRemoval(_)
+        | Fault::Isolation(_) => Counter::LinksCut,
         Fault::Pause(_) | Fault::Overload(_) => Counter::NodesHeldUp,
         Fault::Kill(_) | Fault::Vanishing(_) => Counter::Crashes,
         Fault::Stop(_) => Counter::NodesStopped,

@@ -39,6 +39,8 @@ pub(super) enum Fault {
     CutLink(Host, Host),
     /// A link between two leaders is cut, and stays so until slots have moved.
     CutLinkUnderMove(Host, Host),
+    /// The node's link to the leader of a further group is cut, and stays so until that group has left.
+    CutLinkUnderRemoval(Host),
     /// The node reaches no other node, but its clients reach it.
     Isolation(Host),
     Pause(Host),

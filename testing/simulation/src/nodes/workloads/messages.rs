@@ -90,13 +90,23 @@ impl Messages {
     }
 
     fn subscribe_again_and_again(&self, node: Host, is_brief: bool) {
-        while self.world.is_before(Phase::Healed) {
+        let subscribe_once = || {
             let mut client = Client::new(self.world, node);
             if let Some(subscription) = self.subscribe(&mut client) {
                 self.follow(&mut client, subscription, is_brief);
             }
-            self.world.pause(millis(100)..millis(500));
-        }
+        };
+        thread::scope(|scope| {
+            while self.world.is_before(Phase::Healed) {
+                // New subscribers keep coming while a node that lags holds the earlier ones up.
+                if is_brief {
+                    scope.spawn(subscribe_once);
+                } else {
+                    subscribe_once();
+                }
+                self.world.pause(millis(100)..millis(500));
+            }
+        });
     }
 
     fn subscribe(&self, client: &mut Client) -> Option<Subscription> {
