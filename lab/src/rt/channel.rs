@@ -110,7 +110,9 @@ impl<T> Receiver<T> {
             }
             None => (queue.senders == 0).then_some(Err(RecvTimeoutError::Disconnected)),
         };
-        Current::get().end_round();
+        if deadline != Some(Duration::ZERO) {
+            Current::get().end_round();
+        }
         let taken = self.0.wait_until(Wait::new("receives from an empty channel"), deadline, take);
         let value = taken.unwrap_or(Err(RecvTimeoutError::Timeout))?;
         // A sender may wait for the room.

@@ -109,9 +109,10 @@ impl Current {
         let Some(process) = state.process.clone().filter(|_| state.locks_held == 0) else {
             return false;
         };
-        let at = state.last_seen;
+        let (at, round_began_at) = (state.last_seen, state.round_began_at);
         let passed = state.windows_passed.entry(at).or_default();
-        let window = Window { spawned_at: self.task.spawned_at, at, passed: *passed };
+        let window =
+            Window { spawned_at: self.task.spawned_at, at, round_began_at, passed: *passed };
         *passed = Window::PASSED_MAX.min(*passed + 1);
         drop(state);
 
@@ -122,8 +123,11 @@ impl Current {
     }
 
     /// Notes that the thread waits for its next work: it sleeps, or waits for a condition or a message.
+    #[track_caller]
     pub(super) fn end_round(&self) {
-        self.task.state.lock().windows_passed.clear();
+        let mut state = self.task.state.lock();
+        state.round_began_at = Location::caller();
+        state.windows_passed.clear();
     }
 
     /// Waits until the thread is woken, or until `deadline`. It may return earlier.

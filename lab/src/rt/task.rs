@@ -28,7 +28,9 @@ pub(super) struct Ended;
 pub(crate) struct Window {
     pub(super) spawned_at: Line,
     pub(super) at: Line,
-    /// How often the thread has passed this line in the present round of its work, up to
+    /// Where the thread has last waited for work.
+    pub(super) round_began_at: Line,
+    /// How often the thread has passed this line since then, up to
     /// [`Self::PASSED_MAX`]. This tells two holds apart that one helper function takes.
     pub(super) passed: u8,
 }
@@ -115,6 +117,8 @@ pub(super) struct TaskState {
     /// The line of the last call of the runtime.
     pub(super) last_seen: Line,
     pub(super) locks_held: usize,
+    /// See [`Window::round_began_at`].
+    pub(super) round_began_at: Line,
     /// [`Window::passed`] for each line.
     pub(super) windows_passed: BTreeMap<Line, u8>,
     /// The thread must finish its wait even if it is told to end.
@@ -130,6 +134,7 @@ impl Task {
             wait: None,
             last_seen: spawned_at,
             locks_held: 0,
+            round_began_at: spawned_at,
             windows_passed: BTreeMap::new(),
             is_shielded: false,
         });

@@ -247,7 +247,7 @@ fn a_crash_ends_the_threads_of_its_server_and_no_others() {
 }
 
 #[test]
-fn two_holds_that_one_helper_takes_are_two_windows_in_each_round() {
+fn each_hold_that_one_helper_takes_in_a_loop_is_a_window_of_its_own() {
     struct Recorder(Arc<Plain<Vec<Window>>>);
     impl WindowHook for Recorder {
         fn pass(&self, _: usize, window: Window) {
@@ -264,13 +264,17 @@ fn two_holds_that_one_helper_takes_are_two_windows_in_each_round() {
         let helper = || drop(state.lock());
         enter(&process, || {
             for _ in 0..5 {
+                sleep(MILLISECOND);
                 helper();
                 helper();
                 sleep(MILLISECOND);
+                helper();
             }
         });
     });
     assert_eq!(failure, "");
     let windows = windows.lock();
-    assert!(windows[0] != windows[1] && *windows == windows[..2].repeat(5));
+    assert!(
+        windows.iter().collect::<BTreeSet<_>>().len() == 3 && *windows == windows[..3].repeat(5)
+    );
 }
