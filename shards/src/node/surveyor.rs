@@ -203,8 +203,12 @@ impl Surveyor {
 
         // A client that a subscriber could not find when its group left must bring that subscriber no old messages.
         self.groups.clients.write().insert(group, client.clone());
-        if view.is_open(group) && !self.groups.view.get().controller.has_left(group) {
+        // At level 1 a group is open before its first election, whose time must not count as silence.
+        let has_begun = replica_set.is_some() || leader.is_some() || view.slot_counts()[&group] > 0;
+        if view.is_open(group) && has_begun && !self.groups.view.get().controller.has_left(group) {
             client.calls.tend(now);
+        } else {
+            client.calls.tend_for_others(now);
         }
     }
 }

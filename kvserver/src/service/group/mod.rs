@@ -76,6 +76,12 @@ impl GroupClient {
         self.relay.tend(now);
     }
 
+    /// The part of [`tend`](Self::tend) that other nodes need, for a group that this node does not follow yet.
+    #[doc(hidden)]
+    pub fn tend_for_others(&self, now: Instant) {
+        self.relay.answer_held_questions(now);
+    }
+
     /// Like [`LocalClient::execute_shared`], or without a `batch` like [`LocalClient::execute_with`].
     pub fn execute(&self, ops: Vec<Op>, batch: Option<Batch>, done: Done) {
         self.requester.attempts.execute(ops, batch, done);

@@ -119,24 +119,13 @@ struct State {
     waits: u64,
     /// The question that waits for news, and when it was asked.
     question: Option<(Source, Instant)>,
-    silence: Silence,
+    /// When the reading began, a member answered, or the listeners were cut off; whichever was last.
+    silent_since: Option<Instant>,
     /// Whether the last bulletin came from another node.
     is_distant: bool,
     /// Whether the group has left.
     is_draining: bool,
     is_closed: bool,
-}
-
-/// For how long no member has answered.
-#[derive(Clone, Copy, Default)]
-enum Silence {
-    /// Nothing is read.
-    #[default]
-    Unmeasured,
-    /// The time of the last answer, or else of the first question.
-    Since(Instant),
-    /// The listeners were cut off.
-    Reported,
 }
 
 impl Relay {
@@ -149,12 +138,17 @@ impl Relay {
         Arc::new(Self { leader_cache, listeners, silence_max, state: Mutex::default() })
     }
 
-    /// Begins or ends reading, changes the source, and notices when the group falls silent.
-    pub(super) fn tend(self: &Arc<Self>, now: Instant) {
+    /// Lets this node's member answer the questions that it has held for long enough.
+    pub(super) fn answer_held_questions(&self, now: Instant) {
         if let Some(journal) = self.leader_cache.member().and_then(|(node, _)| node.journal.clone())
         {
             journal.expire(now);
         }
+    }
+
+    /// Begins or ends reading, changes the source, and notices when the group falls silent.
+    pub(super) fn tend(self: &Arc<Self>, now: Instant) {
+        self.answer_held_questions(now);
 
         let mut state = self.state.lock();
         let waits = self.listeners.waits();
@@ -165,13 +159,10 @@ impl Relay {
             *state = State { waits, is_closed: state.is_closed, ..State::default() };
             return;
         }
-        match state.silence {
-            Silence::Unmeasured => state.silence = Silence::Since(now),
-            Silence::Since(at) if now.duration_since(at) > self.silence_max => {
-                state.silence = Silence::Reported;
-                self.listeners.on_missed_news("this node reaches no leader of one of the groups");
-            }
-            Silence::Since(_) | Silence::Reported => {}
+        // The gap is repeated, because a subscription that was under way at the first may be confirmed later.
+        if now.duration_since(*state.silent_since.get_or_insert(now)) > self.silence_max {
+            state.silent_since = Some(now);
+            self.listeners.on_missed_news("this node reaches no leader of one of the groups");
         }
         drop(state);
         self.follow(now);
@@ -282,7 +273,7 @@ impl Relay {
         }
         let is_distant = matches!(source, Source::Other(_));
         let was_distant = std::mem::replace(&mut state.is_distant, is_distant);
-        state.silence = Silence::Since(Instant::now());
+        state.silent_since = Some(Instant::now());
 
         match state.cursor {
             Some(cursor) if bulletin.after <= cursor => {

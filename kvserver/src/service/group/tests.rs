@@ -144,14 +144,14 @@ fn subscribers_are_cut_off_if_the_client_is_closed_before_its_drain_has_ended() 
 }
 
 #[test]
-fn subscribers_are_cut_off_once_if_a_new_group_never_answers() {
+fn subscribers_are_cut_off_for_as_long_as_a_new_group_does_not_answer() {
     let scene = Scene::new(LONG);
     let first = scene.node.servers[0].client();
     let unreachable = GroupClient::start(3, &first, Box::new(|_| None)).unwrap();
     let began = Instant::now();
-    let gaps = [0, 1, 2, 4].map(|timeouts| {
+    let gaps = [0, 1, 2, 3, 4].map(|timeouts| {
         unreachable.tend(began + LONG * timeouts);
         scene.heard.try_iter().count()
     });
-    assert_eq!(gaps, [0, 0, 1, 0]);
+    assert_eq!(gaps, [0, 0, 1, 0, 1]);
 }

@@ -1,6 +1,6 @@
 //! The subscribers of a node whose surveyor misses states of the controller, as after a lag.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::net::TcpStream;
 use std::sync::mpsc;
 
@@ -28,10 +28,34 @@ impl Subscriber {
         subscriber
     }
 
+    /// False if the node has ended the connection.
     fn is_answered(&mut self, command: &str, wanted: &str) -> bool {
-        self.stream.get_mut().write_all(format!("{command}\r\n").as_bytes()).is_ok()
-            && (&mut self.stream).lines().map_while(Result::ok).any(|line| line == wanted)
+        // A connection that the node has closed shows in the replies.
+        _ = self.stream.get_mut().write_all(format!("{command}\r\n").as_bytes());
+        for line in (&mut self.stream).lines() {
+            match line {
+                Err(error) if error.kind() == ErrorKind::ConnectionReset => break,
+                line => {
+                    if line.unwrap() == wanted {
+                        return true;
+                    }
+                }
+            }
+        }
+        false
     }
+}
+
+fn leave(node: &Node) {
+    node.groups
+        .view
+        .set_controller(ClusterController { last_group: SECOND.0, ..ClusterController::new() });
+}
+
+fn catch_up(node: &Node) -> Result<(), ExecuteError> {
+    let (sender, results) = mpsc::channel();
+    node.groups.catch_up(Box::new(move |result| _ = sender.send(result)));
+    results.recv_timeout(PATIENCE).unwrap()
 }
 
 /// Tells `node` that [`SECOND`] is open, after the founding that began with `first_generation`.
@@ -50,8 +74,7 @@ fn stays_connected(story: impl FnOnce(&mut Node)) -> bool {
     let node = nodes.node(1);
     story(node);
 
-    let without_group = ClusterController { last_group: SECOND.0, ..ClusterController::new() };
-    node.groups.view.set_controller(without_group);
+    leave(node);
     node.survey();
     for (_, client) in node.groups.departed.lock().iter() {
         client.calls.close();
@@ -85,8 +108,20 @@ fn no_subscription_begins_with_the_client_of_an_earlier_founding() {
     let node = nodes.node(1);
     node.groups.clients.write().get_mut(&SECOND).unwrap().first_generation += 1;
 
-    let (sender, results) = mpsc::channel();
-    node.groups.catch_up(Box::new(move |result| _ = sender.send(result)));
-    let result = results.recv_timeout(PATIENCE).unwrap();
+    let result = catch_up(node);
     assert!(matches!(result, Err(ExecuteError::NoLeader { .. })), "{result:?}");
+}
+
+#[test]
+fn a_group_that_left_before_a_subscription_does_not_end_it() {
+    let mut nodes = Nodes::start();
+    nodes.want_second_group(1);
+    let node = nodes.node(1);
+    open(node, 0);
+    leave(node);
+
+    catch_up(node).unwrap();
+    let mut subscriber = Subscriber::at(node);
+    node.survey();
+    assert!(subscriber.is_answered("PING", "pong"));
 }
