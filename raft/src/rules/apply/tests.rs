@@ -113,6 +113,22 @@ fn a_pause_ends_when_many_entries_wait_or_at_an_election() {
     rules.on_vote_reply(PeerId(2), &args, &reply, now);
     assert!(rules.is_leader());
     takes(&mut rules, 2 + PAUSE_ENTRIES_MAX, 1, now);
+
+    // A leader's applier has no deadline, so the first commit of the next leader must wake it.
+    assert_eq!(sleeps(&mut rules, 3 + PAUSE_ENTRIES_MAX, now), None);
+    rules.take_wake();
+    let prev_log = rules.log().last();
+    let id = EntryId::new(prev_log.index + 1, args.term + 1);
+    let entries = vec![Entry { id, ..entry(id.index) }];
+    let args = AppendEntriesArgs {
+        term: id.term,
+        leader_id: PeerId(1),
+        prev_log,
+        leader_commit: id.index,
+        entries,
+    };
+    drop(rules.handle_append_entries(args, now));
+    assert!(rules.take_wake().committed);
 }
 
 #[test]
