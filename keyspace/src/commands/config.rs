@@ -38,6 +38,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         arity: AtLeast(4),
         flags: &[Admin, NoScript, Loading, Stale, MayReplicate],
         routing: Routing::Settings,
+        to_operation: Some(without_secrets),
         handler: config_set,
         ..DEFAULTS
     },
@@ -102,6 +103,22 @@ pub fn parameter_filter(patterns: &[Bytes]) -> CommandResult<impl Fn(&str) -> bo
     let patterns: Vec<_> =
         patterns.map(|pattern| Pattern::new(&pattern.to_ascii_lowercase())).collect();
     Ok(move |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes())))
+}
+
+/// Empties the words that follow an unknown name. The command fails at that name, and its value may be a password,
+/// as that of `requirepass` is, which must not reach the log.
+#[expect(clippy::unnecessary_wraps, reason = "the command's row needs this type")]
+fn without_secrets(words: &mut [Bytes]) -> CommandResult<Option<Op>> {
+    let is_known = |name: &[u8]| {
+        let settings = SETTINGS.iter().map(|setting| setting.name);
+        let mut all =
+            settings.chain(FIXED_PARAMETERS).chain(ENCODING_PARAMETERS.map(|(name, _)| name));
+        all.any(|known| known.as_bytes().eq_ignore_ascii_case(name))
+    };
+    if let Some(unknown) = (2..words.len()).step_by(2).find(|at| !is_known(&words[*at])) {
+        words[unknown + 1..].fill("".into());
+    }
+    Ok(None)
 }
 
 /// `CONFIG SET name value [name value …]`

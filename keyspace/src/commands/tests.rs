@@ -158,8 +158,10 @@ fn room_for_a_value_is_reserved_only_if_the_reply_can_have_one() {
 #[test]
 fn only_five_commands_travel_as_typed_operations() {
     let typed = DATA_COMMANDS.rows().iter().filter(|command| command.to_operation.is_some());
-    let names: Vec<_> =
-        typed.map(|command| command.name).filter(|name| *name != "acl|setuser").collect();
+    let names: Vec<_> = typed
+        .map(|command| command.name)
+        .filter(|name| !["acl|setuser", "config|set"].contains(name))
+        .collect();
     assert_eq!(names, ["dbsize", "get", "keys", "scan", "set"]);
 
     let op = |line, db| plan(line, db).map(|planned| planned.op);
