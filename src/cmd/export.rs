@@ -11,13 +11,13 @@ use anyhow::{Context as _, ensure};
 use oarlock::storage::inspect::Salvage;
 use oarlock_cli::output::{remark, say};
 use oarlock_cli::progress::{ProgressReporter, Stream, clock};
-use oarlock_keyspace::rdb_file::{self, Exported, RdbWriter};
+use oarlock_keyspace::rdb_file::{self, Destination, Exported, RdbWriter};
 use oarlock_server::backup::NO_NODE;
 use oarlock_shards::node::{FIRST, Replayed, group_dir};
 
 use super::backup::{Attempt, NodeArgs, groups};
 
-/// Write the keys of a running cluster, or of a backup, to an RDB file for Redis 7.2 or later, or for
+/// Write the keys of a running cluster, or of a backup, to an RDB file for Redis 7.0 or later, or for
 /// Valkey.
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -26,6 +26,10 @@ pub(crate) struct Args {
     /// Export this backup, and ask no cluster.
     #[arg(long, value_name = "DIR")]
     from: Option<PathBuf>,
+    /// The server that will load the file, such as redis-7.0 or valkey-9.1. Only some streams need this, and the
+    /// command then says so.
+    #[arg(long = "for", value_name = "SERVER")]
+    destination: Option<Destination>,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -38,7 +42,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         };
 
         let built = attempt.incomplete.join("export.rdb");
-        let result = export(&dir, &built).with_context(|| format!("no {}", args.file.display()))?;
+        let result = export(&dir, &built, args.destination)
+            .with_context(|| format!("no {}", args.file.display()))?;
         Ok((built, result))
     })?;
 
@@ -48,12 +53,28 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
              may not finish them, stop the workers, and export again",
         );
     }
+    if exported.misfits.newest {
+        remark(
+            "warning: Redis 8.8, Valkey 9.1 and later ones crash on a stream in this file, because they store strings \
+             of its length differently. For such a server, export again with `--for redis-8.8` or `--for valkey-9.1`",
+        );
+    }
+    if exported.misfits.redis_7_0 {
+        remark(
+            "note: the consumers of a stream in this file need Redis 7.2 or later. For Redis 7.0, export again with \
+             `--for redis-7.0`",
+        );
+    }
     let moment = if groups == 1 { "of one moment" } else { "of one moment for each group" };
     Ok(say(format_args!("{}: {} keys, {moment}", args.file.display(), exported.keys))?)
 }
 
 /// Writes the keys of the backup in `dir` to the new file `path`. Also returns the number of groups.
-fn export(dir: &Path, path: &Path) -> anyhow::Result<(Exported, usize)> {
+fn export(
+    dir: &Path,
+    path: &Path,
+    destination: Option<Destination>,
+) -> anyhow::Result<(Exported, usize)> {
     let scratch = groups::scratch_beside(path);
     let first = Salvage::read(dir)?;
     // The groups of a node may be in the middle of a move.
@@ -67,7 +88,7 @@ fn export(dir: &Path, path: &Path) -> anyhow::Result<(Exported, usize)> {
     drop(first);
 
     let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
-    let mut writer = RdbWriter::begin(&file, false)?;
+    let mut writer = RdbWriter::begin(&file, false)?.for_server(destination);
     let mut exported = Exported::default();
     let progress = ProgressReporter::new(Stream::Stderr);
     for (&group, slots) in &groups {

@@ -31,6 +31,7 @@ pub(super) const RULES: Rules = Rules {
     names_exceeded_work: false,
     names_unknown_command: false,
     restores_only_strings: true,
+    restores_all_dialects: false,
     value_too_long: Some("string exceeds maximum allowed size (proto-max-bulk-len)"),
 };
 

@@ -63,6 +63,9 @@ pub struct Rules {
     pub(crate) names_unknown_command: bool,
     /// Whether `RESTORE` refuses all other types, and checks a compressed string less strictly.
     pub(crate) restores_only_strings: bool,
+    /// Whether `RESTORE` reads both forms of a listpack's back-lengths, and a stream of the first version whose
+    /// length is wrong.
+    pub(crate) restores_all_dialects: bool,
     /// The message for a value that is too long, if it is not that of the `OpError`.
     pub(crate) value_too_long: Option<&'static str>,
 }
@@ -93,5 +96,6 @@ pub(super) const RULES: Rules = Rules {
     names_exceeded_work: true,
     names_unknown_command: true,
     restores_only_strings: false,
+    restores_all_dialects: true,
     value_too_long: None,
 };

@@ -23,5 +23,6 @@ pub(super) const RULES: Rules = Rules {
     reads_streams_in_portions: false,
     refreshes_consumers: false,
     wakes_at_every_write: true,
+    restores_all_dialects: false,
     ..rules::RULES
 };

@@ -1,5 +1,6 @@
 //! Encodes a collection. Any but a stream becomes the number of its elements, and the elements.
 
+use super::dialect::Dialect;
 use super::format::value_type;
 use super::stream;
 use super::writer::Writer;
@@ -13,14 +14,15 @@ use crate::key::Kind;
 use crate::operation::OpError;
 
 /// The type in which values of this kind are written.
-pub(super) fn type_of(kind: Kind) -> u8 {
+pub(super) fn type_of(kind: Kind, dialect: Dialect) -> u8 {
     match kind {
         Kind::String => value_type::STRING,
         Kind::List => value_type::LIST,
         Kind::Set => value_type::SET,
         Kind::Hash => value_type::HASH,
         Kind::SortedSet => value_type::SORTED_SET,
-        Kind::Stream => value_type::STREAM_3,
+        Kind::Stream if dialect.has_active_times => value_type::STREAM_3,
+        Kind::Stream => value_type::STREAM_2,
     }
 }
 

@@ -7,6 +7,7 @@
 //! u8   255
 //! ```
 
+use super::dialect::BackLength;
 use super::format::{DecodeError, require};
 use super::item::{Block, Item};
 use super::reader::Reader;
@@ -76,31 +77,31 @@ impl<'a> Block<'a> for Listpack<'a> {
             INTEGER_64_BITS => Item::Integer(reader.integer(8)?),
             _ => return Err(DecodeError::Damaged),
         };
-        reader.bytes(back_length_bytes(len_before - reader.rest.len()))?;
+        let is_shortest =
+            reader.budget.rules.restores_all_dialects && reader.rest.first() != Some(&0);
+        let form = if is_shortest { BackLength::Shortest } else { BackLength::Padded };
+        reader.bytes(form.bytes_for(len_before - reader.rest.len()))?;
         Ok(Some(item))
     }
 }
 
-/// How many bytes follow an item of `len` bytes. Each has seven bits of `len`. From two bytes on,
-/// Redis takes one more for the highest length that would still fit.
-fn back_length_bytes(len: usize) -> usize {
-    match len {
-        ..=0x7f => 1,
-        0x80..0x3fff => 2,
-        0x3fff..0x1f_ffff => 3,
-        0x1f_ffff..0xfff_ffff => 4,
-        _ => 5,
-    }
+/// Whether the servers write the back-length of `string` differently.
+pub(super) fn is_disputed(string: &[u8]) -> bool {
+    BackLength::is_disputed(size_of_val(&STRING_32_BITS) + size_of::<u32>() + string.len())
 }
 
 /// Items for a new listpack.
-#[derive(Default)]
 pub(super) struct Items {
     bytes: Vec<u8>,
     count: usize,
+    back_length: BackLength,
 }
 
 impl Items {
+    pub(super) fn new(back_length: BackLength) -> Self {
+        Self { bytes: Vec::new(), count: 0, back_length }
+    }
+
     pub(super) fn byte_len(&self) -> usize {
         self.bytes.len()
     }
@@ -146,7 +147,7 @@ impl Items {
         self.bytes.extend_from_slice(data);
 
         let len = encoding.len() + data.len();
-        let highest = back_length_bytes(len) - 1;
+        let highest = self.back_length.bytes_for(len) - 1;
         self.bytes.push((len >> (7 * highest)) as u8);
         self.bytes.extend((0..highest).rev().map(|nth| (len >> (7 * nth)) as u8 | CONTINUES));
     }

@@ -5,6 +5,7 @@
 //!
 //! From the bottom up:
 //! - `format`: the numbers of the types and of the encodings, and the error of decoding.
+//! - `dialect`: where the servers differ.
 //! - `lzf`: decompresses strings.
 //! - `reader`, `writer`: lengths, strings and numbers.
 //! - `item`, `listpack`, `ziplist`: the blocks into which Redis packs short elements.
@@ -15,6 +16,7 @@
 //! - `file`: whole files.
 
 mod decode;
+mod dialect;
 mod encode;
 pub mod file;
 mod format;

@@ -44,7 +44,7 @@ pub(crate) fn dump(data: &Database<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, O
         encode_string(&value)
     } else {
         let mut writer = Writer::new(&data.budget);
-        writer.bytes(&[encode::type_of(kind)])?;
+        writer.bytes(&[encode::type_of(kind, writer.dialect)])?;
         encode::content(data, key, kind, &mut writer)?;
         data.budget.charge_reply(writer.out.len())?;
         data.budget.charge(Work::Dump { len: writer.out.len() })?;

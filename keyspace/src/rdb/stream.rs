@@ -69,7 +69,7 @@ pub(super) fn decode(
     }
 
     let len = stream.len() as u64;
-    require(reader.length()? == len)?;
+    take_length(reader, version, len)?;
     let history = take_history(reader, version, len)?;
     require(history.last_id >= stream.body.history.last_id)?;
     stream.body.history = history;
@@ -113,6 +113,17 @@ fn decode_group(
 
 pub(super) fn take_master_id<'b>(reader: &mut impl Source<'b>) -> Result<StreamId, DecodeError> {
     (*reader.string()?).try_into().map(StreamId::from_bytes).map_err(|_| DecodeError::Damaged)
+}
+
+/// Takes the number of entries, which must be `len`. Redis before 5.0 has written wrong ones.
+pub(super) fn take_length<'b>(
+    reader: &mut impl Source<'b>,
+    version: u8,
+    len: u64,
+) -> Result<(), DecodeError> {
+    let may_be_wrong =
+        version == value_type::STREAM_1 && reader.budget().rules.restores_all_dialects;
+    require(reader.length()? == len || may_be_wrong)
 }
 
 /// Takes what follows the number of entries, which is `len`.
@@ -211,7 +222,7 @@ fn take_time<'b>(reader: &mut impl Source<'b>) -> Result<Option<u64>, DecodeErro
     Ok(i64::from_le_bytes(reader.array()?).try_into().ok())
 }
 
-/// Appends the content of `stream`, in version 3.
+/// Appends the content of `stream`, in version 2 or 3.
 pub(super) fn encode(stream: &Stream<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
     stream_node::encode_all(stream, writer)?;
 
@@ -289,7 +300,10 @@ pub(super) fn write_consumer(
 ) -> Result<(), OpError> {
     writer.string(name)?;
     writer.bytes(&seen_millis.to_le_bytes())?;
-    writer.bytes(&active_millis.unwrap_or(UNKNOWN).to_le_bytes())
+    if writer.dialect.has_active_times {
+        writer.bytes(&active_millis.unwrap_or(UNKNOWN).to_le_bytes())?;
+    }
+    Ok(())
 }
 
 fn write_id(id: StreamId, writer: &mut Writer<'_>) -> Result<(), OpError> {

@@ -12,6 +12,7 @@
 
 use std::borrow::Cow;
 
+use super::dialect::BackLength;
 use super::format::{DecodeError, require};
 use super::item::{Block, Item};
 use super::listpack::{Items, Listpack};
@@ -104,17 +105,18 @@ pub(super) fn encode_all(stream: &Stream<'_>, writer: &mut Writer<'_>) -> Result
     // The number comes first. A file may get more nodes than fit into memory, so they are made twice.
     let discard = |_: &[u8]| Ok(());
     let sink = writer.sink.map(|_| &discard as Sink<'_>);
-    let mut nodes = Writer { sink, ..Writer::new(writer.budget) };
+    let mut nodes = Writer { sink, dialect: writer.dialect, ..Writer::new(writer.budget) };
     writer.count(encode_nodes(stream, &mut nodes)?)?;
     if sink.is_some() { encode_nodes(stream, writer).map(drop) } else { writer.bytes(&nodes.out) }
 }
 
 /// Appends the nodes, and returns their number.
 fn encode_nodes(stream: &Stream<'_>, writer: &mut Writer<'_>) -> Result<usize, OpError> {
+    let back_length = writer.dialect.back_length;
     let mut node_count = 0;
     let mut entries = stream.entries(0..stream.len());
     while let Some(master) = entries.next().transpose()? {
-        let mut body = Items::default();
+        let mut body = Items::new(back_length);
         push_entry(&mut body, master, master, writer.budget)?;
         let mut entry_count = 1;
         while entry_count < ENTRIES_MAX
@@ -126,14 +128,14 @@ fn encode_nodes(stream: &Stream<'_>, writer: &mut Writer<'_>) -> Result<usize, O
         }
 
         writer.string(&master.id.to_bytes())?;
-        writer.string(&head(master, entry_count).into_listpack_with(&body))?;
+        writer.string(&head(master, entry_count, back_length).into_listpack_with(&body))?;
         node_count += 1;
     }
     Ok(node_count)
 }
 
-fn head(master: Entry<'_>, entry_count: usize) -> Items {
-    let mut head = Items::default();
+fn head(master: Entry<'_>, entry_count: usize, back_length: BackLength) -> Items {
+    let mut head = Items::new(back_length);
     for count in [entry_count, 0, fields_of(master).len()] {
         head.push_count(count);
     }

@@ -1,8 +1,12 @@
 //! Payloads that Redis and Valkey have made, payloads of our own, and damaged ones.
 
+use std::io::Cursor;
+
+use super::file::{Obstacle, RdbReader, RdbWriter, Record};
 use super::payload::{CRC, dump};
 use crate::collection::tests::TestStore;
 use crate::keyspace::Keyspace;
+use crate::level::Level;
 
 const BAD_FORMAT: &str = "-ERR Bad data format";
 
@@ -217,4 +221,49 @@ fn level_one_restores_only_strings_and_ignores_the_compressed_length() {
     assert!(
         restore(&mut store, &sealed(b"\x01\x01\x01a")).ends_with("only strings can be restored")
     );
+}
+
+/// A list of a string whose item has 16,383 bytes, and of `A`.
+fn list_with_back_length(back_length: &[u8]) -> Vec<u8> {
+    let items = [
+        &[0xf0][..],
+        &16_378_u32.to_le_bytes(),
+        &vec![b'x'; 16_378],
+        back_length,
+        b"\x81A\x02\xff",
+    ]
+    .concat();
+    let len = items.len() as u32 + 6;
+    sealed(
+        &[&[18, 1, 2, 0x80][..], &len.to_be_bytes(), &len.to_le_bytes(), &[2, 0], &items].concat(),
+    )
+}
+
+#[test]
+fn both_forms_of_a_back_length_are_restored_and_level_2_replays_its_wrong_value() {
+    for (level, back_length, last) in [
+        (Level::HIGHEST, &b"\x00\xff\xff"[..], "$1 A"),
+        (Level::HIGHEST, b"\x7f\xff", "$1 A"),
+        (Level::TWO, b"\x00\xff\xff", "$1 A"),
+        (Level::TWO, b"\x7f\xff", "$2 65"),
+    ] {
+        let mut store = TestStore::at(level);
+        assert_eq!(restore(&mut store, &list_with_back_length(back_length)), "+OK");
+        store.check(&format!("LINDEX k 1 => {last}"));
+    }
+}
+
+#[test]
+fn a_copied_payload_of_an_unknown_type_is_named_and_the_next_key_is_read() {
+    let mut writer = RdbWriter::begin(Vec::new(), false).unwrap();
+    for payload in [sealed(b"\x63anything"), sealed(b"\x00\x01v")] {
+        writer.copy_payload((0, b"k"), None, &payload[..], payload.len() as u64).unwrap();
+    }
+
+    let mut reader = RdbReader::open(Cursor::new(writer.finish().unwrap())).unwrap();
+    let mut obstacles = Vec::new();
+    while let Some(Record::Key(record)) = reader.next_record().unwrap() {
+        obstacles.push(reader.obstacle(&record).unwrap());
+    }
+    assert_eq!(obstacles, [Some(Obstacle::UnknownType(99)), None]);
 }

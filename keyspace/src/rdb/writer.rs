@@ -1,5 +1,6 @@
 //! Appends lengths, strings and numbers to a reply that is being made, or to a file.
 
+use super::dialect::Dialect;
 use super::format::{LENGTH_14_BITS, LENGTH_32_BITS, LENGTH_64_BITS};
 use crate::budget::Budget;
 use crate::level::prices::Work;
@@ -14,11 +15,12 @@ pub(super) struct Writer<'a> {
     pub(super) budget: &'a Budget,
     /// If there is one, it gets the bytes, and `out` stays empty.
     pub(super) sink: Option<Sink<'a>>,
+    pub(super) dialect: Dialect,
 }
 
 impl<'a> Writer<'a> {
     pub(super) fn new(budget: &'a Budget) -> Self {
-        Self { out: Vec::new(), budget, sink: None }
+        Self { out: Vec::new(), budget, sink: None, dialect: Dialect::OF_DUMP }
     }
 
     pub(super) fn bytes(&mut self, bytes: &[u8]) -> Result<(), OpError> {

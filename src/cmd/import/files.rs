@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use oarlock_cli::progress::{ProgressReporter, clock};
 use oarlock_keyspace::key::Kind;
 use oarlock_keyspace::rdb_file::{FileError, KeyRecord, RdbReader, Record};
+
+use super::append_only;
 
 pub(super) type Reader = RdbReader<File>;
 
@@ -50,16 +52,17 @@ impl Files {
 
     fn check_file(&mut self, path: &Path, progress: &ProgressReporter) -> anyhow::Result<()> {
         let metadata = path.metadata()?;
+        append_only::refuse_directory(path)?;
         ensure!(metadata.is_file(), "it must be a regular file, since it is read several times");
 
         let mut reader = match RdbReader::open(File::open(path)?) {
             Err(error @ FileError::NoRdbFile) => bail!(
-                "{error}. Unpack a compressed file first. For an append-only file, let Redis load it, \
-                 and import from that Redis"
+                "{error}. Unpack a compressed file first. An append-only file is not read. {}",
+                append_only::CURE
             ),
             opened => opened?.for_values_of(self.value_bytes_max),
         };
-        while let Some(record) = reader.next_record()? {
+        while let Some(record) = reader.next_record().map_err(with_cure)? {
             if let Record::Key(record) = record
                 && self.wants(&record)
             {
@@ -72,6 +75,10 @@ impl Files {
             });
         }
         self.checksums.push(reader.verify_checksum()?);
+        if reader.is_append_only_base() {
+            progress.erase();
+            append_only::check_base(path)?;
+        }
         Ok(())
     }
 
@@ -110,6 +117,15 @@ impl Files {
             }
         }
         Ok(())
+    }
+}
+
+fn with_cure(error: FileError) -> anyhow::Error {
+    match error {
+        FileError::UnknownType { .. } => anyhow!(
+            "{error}. From a running server, an import with --scan names such keys, and takes the others"
+        ),
+        _ => error.into(),
     }
 }
 

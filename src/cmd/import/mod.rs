@@ -1,7 +1,8 @@
 //! `oarlock import`: copies the keys of Redis or Valkey into a cluster.
 //!
 //! 1. `source`, `url`, `server`: a running source is copied into RDB files.
-//! 2. `files`: the files are read to their ends, so a damaged one changes nothing.
+//! 2. `files`: the files are read to their ends, so a damaged one changes nothing. `append_only` refuses one
+//!    that lacks later writes.
 //! 3. `transfer` writes the keys: small ones in `batches`, and `large` ones in `pieces`. A bookmark in
 //!    `state` lets an interrupted import go on.
 //! 4. `compare` reads all keys back.
@@ -9,6 +10,7 @@
 //! `target` talks to the cluster, and `report` to the user. `room` serves `--check`, and `time` says
 //! which keys have expired.
 
+mod append_only;
 mod batches;
 mod compare;
 mod files;

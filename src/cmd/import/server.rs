@@ -3,6 +3,7 @@
 //! The import then has one path for all sources, and can go on without asking the source again.
 //! `SYNC` gives a copy of one moment. A server that refuses it is read key by key.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufWriter, Read as _, Write as _};
 use std::time::Duration;
@@ -43,8 +44,28 @@ impl Info {
         self.fields().find(|field| field.0 == name).map(|field| field.1)
     }
 
-    fn databases(&self) -> Vec<u64> {
-        self.fields().filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok()).collect()
+    /// Database 0 is always among them, since a proxy may list none.
+    fn databases(&self) -> BTreeSet<u64> {
+        self.fields()
+            .filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok())
+            .chain([0])
+            .collect()
+    }
+
+    /// Fails if the server says that it may lack keys or writes.
+    fn check_is_current(&self) -> anyhow::Result<()> {
+        ensure!(
+            self.get("loading") != Some("1"),
+            "it is still loading its data; try again when it has done so"
+        );
+        ensure!(
+            self.get("master_link_status").is_none_or(|status| status == "up"),
+            "it is a replica without a link to its master {}:{}, so it may lack writes. Import from that master. If \
+             the master is gone for good, type `REPLICAOF NO ONE` at the replica first",
+            self.get("master_host").unwrap_or_default(),
+            self.get("master_port").unwrap_or_default()
+        );
+        Ok(())
     }
 }
 
@@ -107,6 +128,7 @@ impl<'a> Server<'a> {
         let addr = &self.addr;
         if tries_sync {
             let (mut connection, info) = self.connect()?;
+            info.check_is_current()?;
             progress.print(&format!("asking {addr} for a snapshot"));
             match begin_sync(&mut connection, &info) {
                 Ok(line) => return self.receive(&mut connection, &line, file, progress),
@@ -117,6 +139,7 @@ impl<'a> Server<'a> {
         }
 
         let (mut connection, info) = self.connect()?;
+        info.check_is_current()?;
         let mut writer = RdbWriter::begin(file, info.get("valkey_version").is_some())?;
         // A server without functions refuses this, and its reply has no items.
         for library in connection.ask("FUNCTION LIST WITHCODE")?.items() {
@@ -133,6 +156,7 @@ impl<'a> Server<'a> {
                 });
             })?;
         }
+        self.connect()?.1.check_is_current()?;
         Ok(writer.finish().map(drop)?)
     }
 

@@ -1,12 +1,13 @@
-//! From a running Redis of version 7.0 or later.
+//! From and to a running Redis of version 7.0 or later.
 
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
 use oarlock_processes::Process;
 
 use super::{LEFT_OUT, check_common_keys, file_of, import_at, outcome, query};
-use crate::processes::{Nodes, free_ports, wait_for};
+use crate::processes::{Nodes, free_ports, oarlock, wait_for};
 
 /// A Redis that has loaded a file. Dropping this value kills it.
 struct Redis {
@@ -55,4 +56,34 @@ fn a_running_redis_is_imported_with_or_without_sync() {
     let (code, said) =
         outcome(&mut import_at(&nodes, 1, format!("redis://127.0.0.1:{}/99", source.port)));
     assert!(code == 1 && said.contains("database 99 of the source has no keys"), "{said}");
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn redis_loads_an_export_and_is_refused_as_a_replica_without_its_master() {
+    let nodes = Nodes::start();
+    assert_eq!(outcome(&mut import_at(&nodes, 1, file_of("redis-6.2"))).0, 0);
+    query::<()>(&mut nodes.redis(1), "XGROUP CREATECONSUMER stream workers idle");
+    let export = |args: &[&str]| {
+        outcome(
+            oarlock(["export", "--addr", &nodes.client_addr(1)])
+                .args(args)
+                .current_dir(nodes.path()),
+        )
+    };
+    assert!(export(&["any.rdb"]).1.contains("--for redis-7.0"));
+    assert_eq!(export(&["old.rdb", "--for", "redis-7.0"]).0, 0);
+    let (source, mut theirs) = Redis::load(nodes.path(), "old.rdb");
+    check_common_keys(&mut theirs);
+
+    let silent_master = TcpListener::bind("127.0.0.1:0").unwrap();
+    query::<()>(
+        &mut theirs,
+        &format!("REPLICAOF 127.0.0.1 {}", silent_master.local_addr().unwrap().port()),
+    );
+    for flags in [&["--replace"][..], &["--replace", "--scan"]] {
+        let (code, said) =
+            outcome(import_at(&nodes, 1, format!("redis://127.0.0.1:{}", source.port)).args(flags));
+        assert!(code == 1 && said.contains("REPLICAOF NO ONE"), "{said}");
+    }
 }

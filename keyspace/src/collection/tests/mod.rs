@@ -24,8 +24,12 @@ pub(crate) struct TestStore {
 
 impl TestStore {
     pub(crate) fn new() -> Self {
+        Self::at(Level::HIGHEST)
+    }
+
+    pub(crate) fn at(level: Level) -> Self {
         let mut keyspace = Keyspace::default();
-        keyspace.raise_level(Level::HIGHEST);
+        keyspace.raise_level(level);
         Self { keyspace, db: 0, protocol: Protocol::Resp2, index: 0 }
     }
 

@@ -6,19 +6,22 @@ use std::ops::Range;
 
 use crc::{Digest, Table};
 
-use super::opcode;
+use super::destination::{Destination, Misfits};
+use super::{opcode, values};
 use crate::budget::Budget;
+use crate::commands::stream::value::Stream;
 use crate::database::Database;
-use crate::key::{DATABASES, slot_positions};
+use crate::key::{DATABASES, Kind, slot_positions};
 use crate::keyspace::Keyspace;
 use crate::operation::OpError;
+use crate::rdb::dialect::Dialect;
 use crate::rdb::encode;
 use crate::rdb::format::value_type;
 use crate::rdb::payload::{CRC, TRAILER_BYTES};
 use crate::rdb::writer::Writer;
 
-/// The format of Redis 7.2, which later versions of Redis and of Valkey read too.
-const REDIS_HEADER: &[u8] = b"REDIS0011";
+/// The format of Redis 7.0. A later server reads its own types under this header too.
+const REDIS_HEADER: &[u8] = b"REDIS0010";
 const VALKEY_HEADER: &[u8] = b"VALKEY080";
 
 const BUFFER_BYTES: usize = 256 << 10;
@@ -27,6 +30,8 @@ const BUFFER_BYTES: usize = 256 << 10;
 pub struct RdbWriter<W: Write> {
     out: BufWriter<Summed<W>>,
     db: Option<u64>,
+    is_valkey: bool,
+    destination: Option<Destination>,
 }
 
 /// Computes the checksum of all that is written.
@@ -52,10 +57,17 @@ impl<W: Write> RdbWriter<W> {
     pub fn begin(out: W, is_valkey: bool) -> io::Result<Self> {
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, Summed { out, digest: CRC.digest() });
         out.write_all(if is_valkey { VALKEY_HEADER } else { REDIS_HEADER })?;
-        Ok(Self { out, db: None })
+        Ok(Self { out, db: None, is_valkey, destination: None })
     }
 
-    /// Writes a key whose value is in `payload`, and reads all `payload_len` bytes of that.
+    /// The same writer, with which [`export`] writes streams as `destination` reads them.
+    #[must_use]
+    pub fn for_server(self, destination: Option<Destination>) -> Self {
+        Self { destination, ..self }
+    }
+
+    /// Writes a key whose value is in `payload`, and reads all `payload_len` bytes of that. Of a value
+    /// with an unknown type, whose end a reader could not find, only that type is written.
     pub fn copy_payload(
         &mut self,
         (db, key): (u64, &[u8]),
@@ -68,8 +80,15 @@ impl<W: Write> RdbWriter<W> {
         let mut value_type = [0];
         payload.read_exact(&mut value_type)?;
 
-        self.begin_key((db, key), expiry_millis, value_type[0])?;
-        io::copy(&mut payload.by_ref().take(value_len), &mut self.out)?;
+        let mut value = payload.by_ref().take(value_len);
+        if values::is_known(value_type[0], self.is_valkey) {
+            self.begin_key((db, key), expiry_millis, value_type[0])?;
+            io::copy(&mut value, &mut self.out)?;
+        } else {
+            self.begin_key((db, key), expiry_millis, values::STAND_IN)?;
+            self.out.write_all(&value_type)?;
+            io::copy(&mut value, &mut io::sink())?;
+        }
         payload.read_exact(&mut [0; TRAILER_BYTES])
     }
 
@@ -139,6 +158,8 @@ pub struct Exported {
     pub keys: u64,
     /// Whether pops had taken elements that no client had confirmed yet. The file lacks those.
     pub lacks_deliveries: bool,
+    /// The servers that cannot use the file.
+    pub misfits: Misfits,
 }
 
 /// Writes the keys that `keyspace` has in `slots` to `file`, and adds them to `exported`. `on_key` is
@@ -162,11 +183,21 @@ pub fn export(
         data.db = record.key.space();
 
         let expiry_millis = value.deadline.map(|deadline| keyspace.clock.unix_millis_of(deadline));
-        let value_type = encode::type_of(value.kind);
+        let dialect = match file.destination {
+            Some(Destination(dialect)) => dialect,
+            None if value.kind == Kind::Stream => Stream::open_or_new(&data, key)
+                .and_then(|stream| exported.misfits.choose_dialect(&stream))
+                .map_err(|error| io::Error::other(error.to_string()))?,
+            None => Dialect::OF_DUMP,
+        };
+        let value_type = encode::type_of(value.kind, dialect);
         file.begin_key((data.db.into(), key), expiry_millis, value_type)?;
-        file.encode(&data.budget, |writer| match value_type {
-            value_type::STRING => writer.string(value.bytes),
-            _ => encode::content(&data, key, value.kind, writer),
+        file.encode(&data.budget, |writer| {
+            writer.dialect = dialect;
+            match value_type {
+                value_type::STRING => writer.string(value.bytes),
+                _ => encode::content(&data, key, value.kind, writer),
+            }
         })?;
         exported.keys += 1;
         on_key(exported.keys);

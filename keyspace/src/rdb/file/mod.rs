@@ -13,11 +13,14 @@
 //! - `opcode`: the numbers that begin a record which is no key.
 //! - `window`: the bytes of a file, a piece at a time.
 //! - `part`: the parts of a value, and the reasons why a store cannot hold one.
+//! - `zipmap`: an encoding of hashes that only old files have.
 //! - `values`: finds the end of a value, or takes it apart.
 //! - `records`: the reader of a file.
 //! - `stream_head`: the groups of a stream without its entries, as a payload of `RESTORE`.
+//! - `destination`: the server for which a file is written.
 //! - `export`: the writer of a file.
 
+mod destination;
 mod export;
 mod opcode;
 mod part;
@@ -25,7 +28,9 @@ mod records;
 mod stream_head;
 mod values;
 mod window;
+mod zipmap;
 
+pub use destination::{Destination, Misfits, UnknownDestination};
 pub use export::{Exported, RdbWriter, export};
 pub use part::{EntryId, Obstacle, Part};
 pub use records::{FileError, KeyRecord, RdbReader, Record};

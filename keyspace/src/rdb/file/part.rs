@@ -83,7 +83,7 @@ pub enum Obstacle {
     /// The value is an array.
     #[error("it is an array, a type that Oarlock does not have")]
     Array,
-    /// The value is a hash in the encoding of Redis 2.4.
+    /// The reader takes zipmaps, and never returns this.
     #[error("it has an encoding of Redis 2.4; load and save the file with a later Redis")]
     Zipmap,
     /// The value is a hash, and some of its fields expire.
@@ -92,4 +92,9 @@ pub enum Obstacle {
     /// The value is a stream with pending entries that belong to no consumer.
     #[error("XNACK has left pending entries without a consumer; XAUTOCLAIM them at the source")]
     ReleasedEntries,
+    /// A running server has given a value with this number for its type.
+    #[error(
+        "it has the RDB type {0}, which this version of Oarlock does not know; copy it by commands"
+    )]
+    UnknownType(u8),
 }

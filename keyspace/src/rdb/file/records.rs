@@ -5,10 +5,11 @@ use std::ops::Range;
 
 use super::opcode;
 use super::part::{Obstacle, Part};
-use super::values::kind_in_file;
+use super::values::{STAND_IN, is_known, kind_in_file};
 use super::window::{Input, WINDOW_BYTES, Window};
 use crate::budget::Budget;
 use crate::key::Kind;
+use crate::level::Level;
 use crate::operation::{KEY_BYTES_MAX, OpError, VALUE_BYTES_MAX};
 use crate::rdb::decode::kind_of;
 use crate::rdb::format::{DecodeError, require, value_type};
@@ -20,6 +21,9 @@ const HEADER_BYTES: usize = 9;
 
 /// Files end with a checksum from this version on.
 const CHECKSUM_VERSION: u32 = 5;
+
+/// A server ends a snapshot that it streams with so many random hexadecimal digits. `redis-cli --rdb -` passes them on.
+const MARK_BYTES: usize = 40;
 
 /// Why a file cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -129,6 +133,7 @@ pub struct RdbReader<R> {
     budget: Budget,
     is_valkey: bool,
     has_checksum: bool,
+    is_append_only_base: bool,
     db: u64,
     /// Where the next record begins.
     next: u64,
@@ -161,8 +166,17 @@ impl<R: Read + Seek> RdbReader<R> {
 
     fn new(file: R) -> io::Result<Self> {
         let window = Window::new(file)?;
-        let budget = Budget::unlimited();
-        Ok(Self { window, budget, is_valkey: false, has_checksum: false, db: 0, next: 0 })
+        let mut budget = Budget::unlimited();
+        budget.rules = Level::HIGHEST.rules();
+        Ok(Self {
+            window,
+            budget,
+            is_valkey: false,
+            has_checksum: false,
+            is_append_only_base: false,
+            db: 0,
+            next: 0,
+        })
     }
 
     fn input(&mut self) -> Input<'_, R> {
@@ -172,6 +186,12 @@ impl<R: Read + Seek> RdbReader<R> {
     /// How many bytes of the file are before the next record.
     pub fn position(&self) -> u64 {
         self.next
+    }
+
+    /// Whether a record so far has said that the file is the base of an append-only directory. Other files then
+    /// have the later writes.
+    pub fn is_append_only_base(&self) -> bool {
+        self.is_append_only_base
     }
 
     /// The next record, or `None` at the end of the file.
@@ -213,7 +233,13 @@ impl<R: Read + Seek> RdbReader<R> {
             opcode::EXPIRY_SECONDS => {
                 *expiry_millis = Some(1000 * u64::from(u32::from_le_bytes(input.array()?)));
             }
-            opcode::PROPERTY => input.skip_strings(2)?,
+            opcode::PROPERTY => {
+                if *input.string()? == *b"aof-base" {
+                    self.is_append_only_base = *input.string()? == *b"1";
+                } else {
+                    input.skip_strings(1)?;
+                }
+            }
             opcode::FREQUENCY => input.window.skip(1)?,
             opcode::IDLE_TIME => _ = input.length()?,
             opcode::DATABASE_SIZES => (0..2).try_for_each(|_| input.length().map(drop))?,
@@ -236,10 +262,7 @@ impl<R: Read + Seek> RdbReader<R> {
         offset: u64,
         expiry_millis: Option<u64>,
     ) -> Result<Record, DecodeError> {
-        // Valkey and Redis number their types differently from those of Redis 7.2 on.
-        let is_shared = value_type <= value_type::STREAM_3;
-        let is_of_valkey = value_type == value_type::STREAM_3 + 1;
-        if !is_shared && is_of_valkey != self.is_valkey {
+        if value_type != STAND_IN && !is_known(value_type, self.is_valkey) {
             return Err(DecodeError::UnknownType(value_type));
         }
 
@@ -276,8 +299,11 @@ impl<R: Read + Seek> RdbReader<R> {
                 return Err(FileError::Checksum(end));
             }
         }
-        if self.window.position < self.window.len {
-            return Err(FileError::Trailing(self.window.position));
+        let after_checksum = self.window.position;
+        let has_mark = self.window.len - after_checksum == MARK_BYTES as u64
+            && self.window.take(MARK_BYTES).is_ok_and(|it| it.iter().all(u8::is_ascii_hexdigit));
+        if after_checksum < self.window.len && !has_mark {
+            return Err(FileError::Trailing(after_checksum));
         }
         Ok(computed)
     }

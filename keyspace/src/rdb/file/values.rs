@@ -4,6 +4,7 @@ use std::io::{Read, Seek};
 
 use super::part::{EntryId, Obstacle, Part};
 use super::window::Input;
+use super::zipmap;
 use crate::commands::stream::id::StreamId;
 use crate::commands::stream::value::History;
 use crate::key::Kind;
@@ -11,7 +12,7 @@ use crate::rdb::decode::{Packing, kind_of, unpack_scored};
 use crate::rdb::format::{DecodeError, require, value_type};
 use crate::rdb::item::Block as _;
 use crate::rdb::listpack::Listpack;
-use crate::rdb::reader::Source as _;
+use crate::rdb::reader::{Reader, Source as _};
 use crate::rdb::{stream, stream_node};
 
 /// A function that takes the next part of a value.
@@ -27,10 +28,23 @@ const ARRAY: u8 = 28;
 /// Valkey has this number for its hashes with expiring fields. No release of Redis writes it.
 const HASH_EXPIRING_VALKEY: u8 = 22;
 
+/// Our own type, in the copy of a running server. Its value is one byte: a type that we do not know.
+pub(super) const STAND_IN: u8 = 200;
+
+/// Whether the end of such a value can be found. Valkey and Redis number their types differently from those of
+/// Redis 7.2 on.
+pub(super) fn is_known(value_type: u8, is_valkey: bool) -> bool {
+    let is_of_server =
+        value_type <= value_type::STREAM_3 || (value_type == HASH_EXPIRING_VALKEY) == is_valkey;
+    is_of_server && (kind_in_file(value_type).is_some() || [MODULE, ARRAY].contains(&value_type))
+}
+
 /// The kind of the values of this type, if a store has that kind.
 pub(super) fn kind_in_file(value_type: u8) -> Option<Kind> {
     match value_type {
-        HASH_EXPIRING | HASH_EXPIRING_LISTPACK | HASH_EXPIRING_VALKEY => Some(Kind::Hash),
+        HASH_EXPIRING | HASH_EXPIRING_LISTPACK | HASH_EXPIRING_VALKEY | HASH_ZIPMAP => {
+            Some(Kind::Hash)
+        }
         _ => kind_of(value_type),
     }
 }
@@ -69,6 +83,7 @@ impl<R: Read + Seek> Input<'_, R> {
             }
             MODULE => self.skip_module().map(drop),
             ARRAY => self.skip_array(),
+            STAND_IN => self.window.skip(1),
             _ if kind_of(value_type) == Some(Kind::Stream) => {
                 self.repeat(|input| input.skip_strings(2))?;
                 self.length()?;
@@ -156,7 +171,14 @@ impl<R: Read + Seek> Input<'_, R> {
         match (value_type, kind_of(value_type), Packing::of(value_type)) {
             (MODULE, ..) => return Ok(Some(Obstacle::Module(self.skip_module()?))),
             (ARRAY, ..) => return Ok(Some(Obstacle::Array)),
-            (HASH_ZIPMAP, ..) => return Ok(Some(Obstacle::Zipmap)),
+            (STAND_IN, ..) => return self.array().map(|[it]| Some(Obstacle::UnknownType(it))),
+            (HASH_ZIPMAP, ..) => {
+                let budget = self.budget;
+                let block = self.string()?;
+                zipmap::unpack(Reader::new(&block, budget), |field, value| {
+                    visit(Part::Field(field, value))
+                })?;
+            }
             (HASH_EXPIRING | HASH_EXPIRING_LISTPACK | HASH_EXPIRING_VALKEY, ..) => {
                 let expires = self.visit_expiring_hash(value_type, visit)?;
                 return Ok(expires.then_some(Obstacle::ExpiringFields));
@@ -229,7 +251,7 @@ impl<R: Read + Seek> Input<'_, R> {
             })
         })?;
 
-        require(self.length()? == len)?;
+        stream::take_length(self, version, len)?;
         let History { last_id, max_deleted_id, entries_added } =
             stream::take_history(self, version, len)?;
         require(last_id >= top_id)?;

@@ -1,0 +1,69 @@
+//! The server for which a file is written, and the form that each stream gets for it.
+
+use std::str::FromStr;
+
+use crate::commands::stream::value::Stream;
+use crate::operation::OpError;
+use crate::rdb::dialect::{BackLength, Dialect};
+use crate::rdb::listpack;
+
+/// A version of Redis or Valkey, parsed from a text such as `redis-7.0` or `valkey-9.1.0`.
+#[derive(Clone, Copy, Debug)]
+pub struct Destination(pub(super) Dialect);
+
+/// The text names no server that loads an export.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+#[error("name Redis 7.0 or later, or Valkey, with its version, such as redis-7.0 or valkey-9.1")]
+pub struct UnknownDestination;
+
+impl FromStr for Destination {
+    type Err = UnknownDestination;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (server, version) = text.split_once(['-', ' ']).ok_or(UnknownDestination)?;
+        let numbers: Result<Vec<u32>, _> = version.split('.').map(str::parse).collect();
+        let Ok(&[major @ (7..), minor, ..]) = numbers.as_deref() else {
+            return Err(UnknownDestination);
+        };
+        let shortest_since = match server.to_ascii_lowercase().as_str() {
+            "redis" => (8, 8),
+            "valkey" => (9, 1),
+            _ => return Err(UnknownDestination),
+        };
+
+        let version = (major, minor);
+        let back_length =
+            if version >= shortest_since { BackLength::Shortest } else { BackLength::Padded };
+        Ok(Self(Dialect { has_active_times: version >= (7, 2), back_length }))
+    }
+}
+
+/// The servers that cannot use a file which was written for no [`Destination`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Misfits {
+    /// Redis 7.0 refuses the file, because a consumer has an active time that differs from its seen time.
+    pub redis_7_0: bool,
+    /// Redis 8.8, Valkey 9.1 and later ones crash on a stream of the file.
+    pub newest: bool,
+}
+
+impl Misfits {
+    /// The oldest form that holds all of `stream`. Notes the servers that cannot use it.
+    pub(super) fn choose_dialect(&mut self, stream: &Stream<'_>) -> Result<Dialect, OpError> {
+        for entry in stream.entries(0..stream.len()) {
+            self.newest |= entry?.items().any(listpack::is_disputed);
+        }
+
+        let mut has_active_times = false;
+        for group in stream.groups()? {
+            for consumer in stream.consumers(&group?)? {
+                let consumer = consumer?;
+                has_active_times |= consumer.active_millis != Some(consumer.seen_millis);
+            }
+        }
+        self.redis_7_0 |= has_active_times;
+        Ok(Dialect { has_active_times, ..Dialect::OF_DUMP })
+    }
+}
