@@ -2,7 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use super::finding::{Finding, Kind, capitalized};
+use oarlock_rpc::tcp::TlsError;
+
+use super::finding::{Finding, Kind, Severity, capitalized};
 use super::monitor::{Gauge, Notes};
 
 /// From this long before an [`Expiry`], the health and the log warn of it.
@@ -55,16 +57,32 @@ pub(crate) fn note(me: u64, expiry: Expiry, now: SystemTime, notes: &mut Notes) 
         value: expires_at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64(),
     });
 
-    let (kind, verb) = match expires_at.duration_since(now) {
+    let (kind, severity, verb) = match expires_at.duration_since(now) {
         Ok(left) if left > WARNING_PERIOD => return,
-        Ok(_) => (Kind::CertificateExpires, "expires"),
-        Err(_) => (Kind::CertificateExpired, "has expired"),
+        Ok(_) => (Kind::CertificateExpires, Severity::Warning, "expires"),
+        // A chain may have a spare authority, which clients do without.
+        Err(_) if expiry.of == Holder::Intermediate => {
+            (Kind::CertificateExpired, Severity::Warning, "has expired")
+        }
+        Err(_) => (Kind::CertificateExpired, Severity::Critical, "has expired"),
     };
     let end = humantime::format_rfc3339_seconds(expires_at.max(SystemTime::UNIX_EPOCH));
     let sentence = format!("The {} of node {me} {verb} at {end}.", expiry.of.noun());
     let cure =
         format!("{}. The node takes new files without a restart.", capitalized(expiry.of.cure()));
-    notes.findings.push(Finding::new(kind, sentence, cure));
+    notes.findings.push(Finding { severity, ..Finding::new(kind, sentence, cure) });
+}
+
+/// The finding that node `me` cannot use the files that are on its disk now.
+pub(crate) fn renewal_refused(me: u64, error: &TlsError) -> Finding {
+    let sentence = format!(
+        "Node {me} keeps its earlier files for TLS, and could not start with the new ones: {error}."
+    );
+    Finding::new(
+        Kind::RenewalRefused,
+        sentence,
+        "Correct those files before the node is restarted.",
+    )
 }
 
 /// The finding that the certificate of node `me` does not name the `host` that its clients are told.
@@ -87,11 +105,11 @@ mod tests {
         let kind_at = |now| {
             let mut notes = Notes::default();
             note(1, Expiry { at: end, of: Holder::Node }, now, &mut notes);
-            notes.findings.first().map(|finding| finding.kind)
+            notes.findings.first().map(|finding| (finding.kind, finding.severity))
         };
         let second = Duration::from_secs(1);
         assert_eq!(kind_at(end - WARNING_PERIOD - second), None);
-        assert_eq!(kind_at(end - second), Some(Kind::CertificateExpires));
-        assert_eq!(kind_at(end + second), Some(Kind::CertificateExpired));
+        assert_eq!(kind_at(end - second), Some((Kind::CertificateExpires, Severity::Warning)));
+        assert_eq!(kind_at(end + second), Some((Kind::CertificateExpired, Severity::Critical)));
     }
 }

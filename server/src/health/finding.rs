@@ -36,6 +36,7 @@ pub enum Kind {
     CertificateExpired,
     CertificateExpires,
     CertificateLacksHost,
+    RenewalRefused,
     BackupFailed,
     /// A finding of a later version.
     #[serde(other)]
@@ -52,7 +53,7 @@ impl Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// Some keys cannot be read or cannot be written, or a replica's data is wrong.
+    /// Some keys cannot be read or cannot be written, a node's clients cannot connect, or a replica's data is wrong.
     Critical,
     /// All keys are served.
     Warning,
@@ -85,6 +86,14 @@ impl Finding {
             cure: cure.into(),
             command: None,
         }
+    }
+
+    /// Whether the finding's node would not serve again after a restart.
+    pub(crate) fn prevents_start(&self) -> bool {
+        matches!(
+            (self.kind, self.severity),
+            (Kind::CertificateExpired, Severity::Critical) | (Kind::RenewalRefused, _)
+        )
     }
 
     /// The same finding, with a command to type.

@@ -14,15 +14,22 @@ use crate::health::certificate::{Expiry, WARNING_PERIOD};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// The expiry of the files that are in use.
+/// The expiry of the files that are in use, and whether those on the disk could be used.
 pub(super) struct Validity {
     authorities: Option<PathBuf>,
     expiry: Mutex<Expiry>,
+    refusal: Mutex<Option<TlsError>>,
 }
 
 impl Validity {
     pub(super) fn new(server: &TlsServer, authorities: Option<PathBuf>) -> Self {
-        Self { expiry: Mutex::new(expiry::of(server, authorities.as_deref())), authorities }
+        let expiry = Mutex::new(expiry::of(server, authorities.as_deref()));
+        Self { authorities, expiry, refusal: Mutex::default() }
+    }
+
+    /// Why the files on the disk were not taken at the last look.
+    pub(super) fn refusal(&self) -> Option<TlsError> {
+        self.refusal.lock().clone()
     }
 
     pub(super) fn expiry(&self) -> Expiry {
@@ -39,8 +46,8 @@ pub(super) struct Renewal {
     server: Arc<TlsServer>,
     validity: Arc<Validity>,
     host: Option<Arc<Host>>,
-    /// The last error that was logged, if the files have not changed since.
-    logged: Option<TlsError>,
+    /// Whether the last look has refused the files.
+    was_refused: bool,
     /// No warning of the certificate's end is due before this time.
     warns_at: SystemTime,
 }
@@ -60,7 +67,7 @@ impl Renewal {
             server,
             validity,
             host,
-            logged: None,
+            was_refused: false,
         }
     }
 
@@ -75,7 +82,14 @@ impl Renewal {
 
     /// Reads the files, and logs what has changed.
     pub(super) fn look(&mut self, now: SystemTime) {
-        match self.server.renew() {
+        let renewed = self.server.renew();
+        let earlier = self.validity.refusal();
+        // Files that have just changed are judged only at the next look.
+        let was_refused = std::mem::replace(&mut self.was_refused, renewed.is_err());
+        if renewed != Ok(false) || !was_refused {
+            *self.validity.refusal.lock() = renewed.clone().err();
+        }
+        match renewed {
             Ok(true) => {
                 self.validity.update(&self.server);
                 *self = Self::new(
@@ -85,12 +99,10 @@ impl Renewal {
                 );
                 log::info!("took the renewed files for TLS; {}", self.validity());
             }
-            Err(error) if self.logged.as_ref() != Some(&error) => {
+            Err(error) if earlier.as_ref() != Some(&error) => {
                 log::warn!("the earlier files for TLS stay in use: {error}");
-                self.logged = Some(error);
             }
-            Err(_) => {}
-            Ok(false) => self.logged = None,
+            Ok(false) | Err(_) => {}
         }
 
         if now < self.warns_at {

@@ -12,6 +12,7 @@ use rcgen::date_time_ymd;
 use super::assert_denied;
 use super::certificates::{Authority, Pair};
 use super::secured::{Node, ask, connect, run_line, serve_line};
+use crate::processes::wait_for;
 
 #[test]
 fn a_wrong_file_is_named_with_its_cure_and_nothing_is_written() {
@@ -95,9 +96,18 @@ fn renewed_files_are_taken_without_a_restart_and_a_mismatched_pair_is_not() {
     fs::copy(&renewed.key, link.join("node.key")).unwrap();
     node.wait_for_log("the earlier files for TLS stay in use");
     connect(&node.addr, first.files(None)).unwrap();
+    let wait_for_health = |authority: &Authority, words: &str| {
+        let command =
+            format!("health --tls-ca {}", authority.files(None).authorities.unwrap().display());
+        wait_for(words, || {
+            String::from_utf8_lossy(&node.tool(&command).stdout).contains(words).then_some(())
+        });
+    };
+    wait_for_health(&first, "could not start with the new ones");
 
     swap("second");
     node.wait_for_log("took the renewed files");
+    wait_for_health(&second, "All is well");
     connect(&node.addr, second.files(None)).unwrap();
     assert!(connect(&node.addr, first.files(None)).is_err());
     assert_eq!(ask(&mut early, &["SET", "k", "v"]), redis::Value::Okay);

@@ -131,7 +131,7 @@ impl PemFile {
 
     fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
         if self.text.contains("BEGIN ENCRYPTED") || self.text.contains("Proc-Type: 4,ENCRYPTED") {
-            return Err(self.error("has a key with a pass phrase; remove that with `openssl pkey`"));
+            return Err(self.error(format_args!("has a key with a pass phrase; write one without by `openssl pkey -in {} -out NEW.key`", self.path.display())));
         }
         PrivateKeyDer::from_pem_slice(self.text.as_bytes()).map_err(|error| match error {
             pem::Error::NoItemsFound => self.error(

@@ -19,7 +19,7 @@ use oarlock_kvserver::{MemberRole, NodeStatus};
 use oarlock_raft::PeerId;
 
 use super::assessment::{Group, Health, Member, Node, Readiness, State, Verdict};
-use super::finding::{Finding, Severity, listed};
+use super::finding::{Finding, Kind, Severity, listed};
 use super::picture::{FIRST, Picture, Resources};
 
 /// A node that has not answered for this long is dead. It has then missed two questions.
@@ -195,8 +195,14 @@ fn summary(findings: &[Finding], nodes: &[Node], groups: &[Group]) -> String {
         _ => format!("{count} {noun}s"),
     };
     let unsound = unsound_among(nodes);
-    if findings.iter().any(|it| it.severity == Severity::Critical && !it.kind.is_damage()) {
+    let is_outage = |it: &&Finding| it.severity == Severity::Critical && !it.kind.is_damage();
+    let (expired, outages): (Vec<_>, Vec<_>) =
+        findings.iter().filter(is_outage).partition(|it| it.kind == Kind::CertificateExpired);
+    if !outages.is_empty() {
         "Not all keys are served.".to_owned()
+    } else if !expired.is_empty() {
+        let nodes: Vec<u64> = expired.iter().filter_map(|it| it.node).collect();
+        format!("Clients cannot connect to {} with TLS.", listed("node", &nodes))
     } else if findings.iter().any(|finding| finding.kind.is_damage()) {
         "All keys are served, but not every copy of them is sound.".to_owned()
     } else if findings.is_empty() && !unsound.is_empty() {
@@ -222,8 +228,12 @@ fn verdict(picture: &Picture, nodes: &[Node], groups: &[Group]) -> Verdict {
         };
         group.member(node).is_none() || (group.leader.is_some() && group.has_majority(stays))
     };
-    let (spare, needed): (Vec<&Node>, Vec<&Node>) =
-        nodes.iter().partition(|node| groups.iter().all(|group| does_without(group, node.id)));
+    let cannot_start =
+        picture.reports().filter(|(_, it)| it.findings.iter().any(Finding::prevents_start));
+    let cannot_start: Vec<u64> = cannot_start.map(|(node, _)| node).collect();
+    let (spare, needed): (Vec<&Node>, Vec<&Node>) = nodes.iter().partition(|node| {
+        !cannot_start.contains(&node.id) && groups.iter().all(|group| does_without(group, node.id))
+    });
     let running = |nodes: &[&Node]| -> Vec<u64> {
         let is_running = |node: &&&Node| !matches!(node.state, State::Dead | State::Unknown);
         nodes.iter().filter(is_running).map(|node| node.id).collect()
@@ -234,6 +244,11 @@ fn verdict(picture: &Picture, nodes: &[Node], groups: &[Group]) -> Verdict {
     let unsound: Vec<u64> = nodes.iter().filter(is_unsound).map(|node| node.id).collect();
     let why = if groups.iter().any(|group| group.leader.is_none()) {
         "a group has no leader".to_owned()
+    } else if unsound.is_empty() && !cannot_start.is_empty() {
+        format!(
+            "{} could not serve again with the present files for TLS",
+            listed("node", &cannot_start)
+        )
     } else if unsound.is_empty() {
         "it takes three voters to do without one".to_owned()
     } else {

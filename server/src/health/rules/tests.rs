@@ -565,3 +565,16 @@ fn neither_a_member_that_lags_nor_an_earlier_version_makes_slots_look_ownerless(
     *tenure(&mut mixed, 3, 2) = None;
     assert_eq!(ownerless_after(&[&mixed; 4]), None);
 }
+
+#[test]
+fn a_node_that_could_not_start_again_may_not_be_stopped() {
+    let mut picture = cluster(&[&[1, 2, 3]]);
+    report(&mut picture, 2).findings.push(Finding::new(Kind::RenewalRefused, "", ""));
+    assert_eq!(assess(&picture).verdict.may_stop, [1, 3]);
+
+    let expired = Finding::new(Kind::CertificateExpired, "", "");
+    report(&mut picture, 3).findings.push(Finding { severity: Severity::Critical, ..expired });
+    let health = assess(&picture);
+    assert_eq!(health.verdict.may_stop, [1]);
+    assert_eq!(health.summary, "Clients cannot connect to node 3 with TLS.");
+}
