@@ -41,6 +41,13 @@ groups:
           summary: "Not every copy of the data is sound: {{ $labels.kind }}."
           description: "Run `oarlock health`, which says what to do."
 
+      - alert: OarlockCertificateExpired
+        expr: max by (job, node) (oarlock_finding{kind="certificate_expired", severity="critical"})
+        labels: { severity: critical }
+        annotations:
+          summary: "Clients cannot connect to node {{ $labels.node }} with TLS."
+          description: "Renew its certificate. The node takes the new files without a restart."
+
       - alert: OarlockNoNodeStarted
         expr: max by (job) (oarlock_starting) unless on (job) oarlock_node_info
         for: 1m
@@ -152,6 +159,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is near its limit of clients."
           description: "Spread the clients over the nodes, or look for leaked connections with CLIENT LIST."
+
+      - alert: OarlockFailedLogins
+        expr: sum by (job) (increase(oarlock_failed_logins_total[10m])) > 20
+        labels: { severity: warning }
+        annotations:
+          summary: "More than 20 logins have failed in ten minutes."
+          description: "The nodes' logs name the addresses, and ACL LOG the users."
 
       - alert: OarlockBackupOverdue
         expr: time() - max by (job) (oarlock_backup_last_success_timestamp_seconds) > 2 * max by (job) (oarlock_backup_period_seconds)

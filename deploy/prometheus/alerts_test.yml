@@ -343,3 +343,26 @@ tests:
             exp_annotations:
               summary: "One more fault may cost the cluster its majority."
               description: "Run `oarlock health`, which says what to do."
+
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_failed_logins_total{job="oarlock",instance="a"}'
+        values: 0+1x10 50x5
+      - series: 'oarlock_finding{job="oarlock",instance="a",kind="certificate_expired",severity="critical",node="2"}'
+        values: 1x5
+    alert_rule_test:
+      - { alertname: OarlockFailedLogins, eval_time: 10m }
+      - alertname: OarlockFailedLogins
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "warning" }
+            exp_annotations:
+              summary: "More than 20 logins have failed in ten minutes."
+              description: "The nodes' logs name the addresses, and ACL LOG the users."
+      - alertname: OarlockCertificateExpired
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "critical", node: "2" }
+            exp_annotations:
+              summary: "Clients cannot connect to node 2 with TLS."
+              description: "Renew its certificate. The node takes the new files without a restart."

@@ -317,6 +317,7 @@ impl FrontEnd {
             resident_bytes: figures::resident_bytes() as u64,
             connections: stats.connections.load(Ordering::Relaxed),
             dropped_clients: DropReason::ALL.iter().map(|reason| stats.drops.count(*reason)).sum(),
+            failed_logins: self.denials.count(denials::LOGIN),
             commands: calls.sum(),
             errors: stats.errors.lock().values().sum(),
             hits: stats.requests.hits(),

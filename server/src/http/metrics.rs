@@ -247,6 +247,11 @@ impl Scrape {
             "The clients refused or disconnected",
             front.dropped_clients,
         )?;
+        out.counter(
+            "failed_logins",
+            "The logins with a wrong user or password",
+            front.failed_logins,
+        )?;
         out.counter("commands", "The commands executed for this node's clients", front.commands)?;
         out.counter("command_errors", "The replies that were errors", front.errors)?;
         out.counter(

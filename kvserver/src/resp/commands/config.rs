@@ -144,5 +144,6 @@ fn config_rewrite(_: &mut Context<'_>, _: Args<'_>) -> CommandResult {
 /// `CONFIG RESETSTAT`
 fn config_resetstat(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     context.front.stats.reset();
+    context.front.denials.reset_counts();
     Ok(Reply::ok())
 }

@@ -1,7 +1,7 @@
-//! The commands and logins that this node has refused, for `ACL LOG`.
+//! The commands and logins that this node has refused, for `ACL LOG`, the counters and the log.
 
-use std::collections::VecDeque;
-use std::time::{Duration, SystemTime};
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant, SystemTime};
 
 use oarlock_keyspace::users::Denial;
 use parking_lot::Mutex;
@@ -14,6 +14,12 @@ const GROUPING_TIME: Duration = Duration::from_secs(60);
 
 /// An entry keeps this many bytes of a name that a client has sent.
 const NAME_BYTES_MAX: usize = 256;
+
+/// The node's log tells of at most one failed login in this time, so that guessing cannot fill it.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The reason of a failed login.
+pub(in crate::resp) const LOGIN: &str = "auth";
 
 /// One kind of refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +34,7 @@ pub(in crate::resp) struct Refusal {
 impl Refusal {
     pub(in crate::resp) fn of_login(user: &[u8]) -> Self {
         Self {
-            reason: "auth",
+            reason: LOGIN,
             is_in_transaction: false,
             object: b"AUTH".into(),
             user: shortened(user),
@@ -70,6 +76,10 @@ struct Log {
     /// The newest is first.
     entries: VecDeque<Entry>,
     next_id: u64,
+    /// By [`Refusal::reason`].
+    counts: BTreeMap<&'static str, u64>,
+    /// When a failed login was last written to the node's log.
+    warned_at: Option<Instant>,
 }
 
 impl Denials {
@@ -78,6 +88,7 @@ impl Denials {
         let is_recent =
             |entry: &Entry| now.duration_since(entry.last_at).unwrap_or_default() < GROUPING_TIME;
 
+        self.add_to_count(refusal.reason, &client);
         let log = &mut *self.0.lock();
         let position =
             log.entries.iter().position(|entry| entry.refusal == refusal && is_recent(entry));
@@ -91,6 +102,32 @@ impl Denials {
         };
         log.entries.push_front(entry);
         log.entries.truncate(ENTRIES_MAX);
+    }
+
+    /// The warning leaves the user out, because a password is often typed in its place.
+    fn add_to_count(&self, reason: &'static str, client: &str) {
+        let mut log = self.0.lock();
+        let count = *log.counts.entry(reason).and_modify(|count| *count += 1).or_insert(1);
+        if reason != LOGIN || log.warned_at.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
+            return;
+        }
+        log.warned_at = Some(Instant::now());
+        drop(log);
+
+        let address =
+            client.split(' ').find_map(|field| field.strip_prefix("addr=")).unwrap_or_default();
+        log::warn!(
+            "{address} has given a wrong user or password; failed logins so far: {count}. ACL LOG names the users"
+        );
+    }
+
+    /// How many refusals have had this `reason`.
+    pub(in crate::resp) fn count(&self, reason: &str) -> u64 {
+        self.0.lock().counts.get(reason).copied().unwrap_or(0)
+    }
+
+    pub(in crate::resp) fn reset_counts(&self) {
+        self.0.lock().counts.clear();
     }
 
     /// The last `count` entries, the newest first.

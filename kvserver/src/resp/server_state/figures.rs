@@ -26,6 +26,8 @@ pub struct FrontEndFigures {
     pub connections: u64,
     /// How many connections were turned away or closed by the node.
     pub dropped_clients: u64,
+    /// How many logins had a wrong user or password.
+    pub failed_logins: u64,
     /// How many commands were executed.
     pub commands: u64,
     /// How many replies were errors.
