@@ -314,6 +314,7 @@ fn new_cluster(dir: &Path, first: &Member, survivors: &SurvivorArgs) -> anyhow::
     let Some(client_addr) = &first.client_addr else {
         bail!("give the node's client address as well: {first}/HOST:PORT");
     };
+    refuse_nested_backup(dir)?;
     let mut salvage = Salvage::read(dir)?;
     let scratch = scratch_beside(salvage.dir());
     let groups = survivors.merge_groups(&mut salvage, &scratch)?;
@@ -365,6 +366,26 @@ fn new_cluster(dir: &Path, first: &Member, survivors: &SurvivorArgs) -> anyhow::
             "No node of the old cluster must be started again."
         },
     ))?)
+}
+
+/// `cp -r BACKUP DIR` puts a backup into a directory that exists, and not in its place.
+fn refuse_nested_backup(dir: &Path) -> anyhow::Result<()> {
+    let groups = group_dirs(dir);
+    let is_backup = |path: &PathBuf| {
+        let identity = DiskPersister::read_identity(path);
+        matches!(identity, Ok(Some(it)) if it.node_id == backup::NO_NODE)
+            && groups.values().all(|it| it != path)
+    };
+    let mut inside =
+        std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    if let Some(backup) = inside.find(is_backup) {
+        let [dir, backup] = [dir, &backup].map(Path::display);
+        bail!(
+            "the backup {backup} lies inside {dir}, and would not be used; nothing was changed. To restore it, move \
+             {dir} aside, and put the backup in its place. To go on from the directory's own data, move the backup out"
+        );
+    }
+    Ok(())
 }
 
 /// An id for the new cluster. It depends on the time, so that two clusters started from copies of

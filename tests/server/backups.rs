@@ -4,9 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
+use oarlock_processes::{Addrs, Process, Serve};
 use redis::Commands as _;
 
-use crate::processes::{Nodes, Start, oarlock, run_err, run_ok, wait_for};
+use crate::processes::{Nodes, Start, oarlock, redis_at, run_err, run_ok, wait_for};
 
 #[test]
 fn a_backup_has_every_write_that_was_answered_before_it_and_none_without_those_before() {
@@ -150,4 +151,38 @@ fn one_node_makes_each_scheduled_backup_and_only_old_scheduled_ones_are_removed(
         let log = fs::read_to_string(nodes.log_of(id)).unwrap();
         assert!(!log.contains("is there already") && !log.contains("is in use"), "{log}");
     }
+}
+
+#[test]
+fn a_backup_is_not_passed_over_by_a_roll_back_or_by_a_new_bootstrap() {
+    let mut nodes = Nodes::start();
+    let shelf = nodes.path().join("backups");
+    let backup = shelf.join("scheduled-2020-01-01T00-00-00Z");
+    fs::create_dir(&shelf).unwrap();
+    run_ok(&["backup", backup.to_str().unwrap(), "--addr", &nodes.client_addr(1)]);
+
+    // The second start with an id finds the directory of the first.
+    for (nth, name) in ["listed", "with-id", "with-id"].into_iter().enumerate() {
+        let (dir, addrs) = (nodes.path().join(name), Addrs::free());
+        let serve = match name {
+            "listed" => Serve::without_id(&dir, addrs).flag("--members", addrs.peer),
+            _ => Serve::new(1, &dir, addrs).flag("--cluster-id", 7),
+        };
+        let mut command = serve.flag("--backup-dir", shelf.display()).command(oarlock::<&str>([]));
+        let empty =
+            Process::start(&mut command, nodes.path().join(format!("empty-{nth}.log"))).unwrap();
+        empty.log().wait_for("bootstraps no new cluster beside the backup");
+        if name == "with-id" {
+            empty.log().wait_for("serves clients on");
+            let refusal = redis_at(addrs.client).set::<_, _, ()>("k", "v").unwrap_err();
+            assert_eq!(refusal.code(), Some("CLUSTERDOWN"), "{refusal}");
+        }
+    }
+
+    nodes.kill(1);
+    fs::rename(backup, nodes.dir_of(1).join("monday")).unwrap();
+    let new = nodes.new_place();
+    let error =
+        run_err(&["log", "new-cluster", nodes.dir_of(1).to_str().unwrap(), &nodes.member(new)]);
+    assert!(error.contains("monday lies inside"), "{error}");
 }

@@ -8,6 +8,7 @@ use super::record::Record;
 use super::report::{Place, Report, peer_of};
 use super::rules::{Circumstances, Obstacle, Step, stays_out, step_of_empty};
 use super::survey::{ReportService, Survey};
+use crate::backup::schedule::objection_to_bootstrap;
 use crate::config::{Config, ListedMembers};
 use crate::error::Error;
 use crate::handle::Handle;
@@ -33,6 +34,8 @@ impl Newcomer<'_> {
     pub(super) fn find_place(mut self) -> Result<Option<Place>, Error> {
         let mut notice = Notice::default();
         let mut stepped_at = Instant::now();
+        let objection = objection_to_bootstrap(self.config);
+        let may_bootstrap = self.config.may_bootstrap && objection.is_none();
         let mut leaders = BTreeSet::new();
         loop {
             let look_up_error = self.reports.refresh_list(self.members);
@@ -43,8 +46,7 @@ impl Newcomer<'_> {
             self.reports.update(|report| report.stays_out = stays_out(&own, &answers));
 
             let is_plan_overdue = stepped_at.elapsed() >= self.members.remove_after;
-            let circumstances =
-                Circumstances { may_bootstrap: self.config.may_bootstrap, is_plan_overdue };
+            let circumstances = Circumstances { may_bootstrap, is_plan_overdue };
             let step = step_of_empty(&own, &answers, circumstances);
             if !matches!(step, Step::Wait(_)) {
                 self.startup.set_advancing();
@@ -63,7 +65,12 @@ impl Newcomer<'_> {
                 }
                 Step::Wait(obstacle) => {
                     if let Some((obstacle, error)) = notice.due(Some((obstacle, look_up_error))) {
-                        let why = error.clone().unwrap_or_else(|| self.explain(obstacle, &own));
+                        let objection =
+                            objection.clone().filter(|_| *obstacle == Obstacle::NoCluster);
+                        let why = error
+                            .clone()
+                            .or(objection)
+                            .unwrap_or_else(|| self.explain(obstacle, &own));
                         log::warn!("this node is empty, and waits: {why}");
                         self.startup.set_waiting(obstacle.name(), &why);
                     }

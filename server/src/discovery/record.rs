@@ -3,8 +3,9 @@
 //! The directory itself may be a mount point, so it is never renamed. Its files move into a
 //! subdirectory instead.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use oarlock_node::StartError;
@@ -119,7 +120,12 @@ impl Record {
         let path = self.dir.join(DISCOVERY_FILE);
         let write = || -> io::Result<()> {
             let temporary = path.with_extension("tmp");
-            let mut file = File::create(&temporary)?;
+            let mut file = File::options()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o600)
+                .open(&temporary)?;
             file.write_all(&serde_json::to_vec(&self.content)?)?;
             file.sync_all()?;
             fs::rename(&temporary, &path)?;
@@ -141,7 +147,8 @@ impl Drop for Record {
 fn create_durably(dir: &Path) -> io::Result<()> {
     let dir = std::path::absolute(dir)?;
     let missing = dir.ancestors().take_while(|ancestor| !ancestor.exists()).count();
-    fs::create_dir_all(&dir)?;
+    dir.parent().map_or(Ok(()), fs::create_dir_all)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
     dir.ancestors().skip(1).take(missing).try_for_each(|parent| File::open(parent)?.sync_all())
 }
 
@@ -171,7 +178,7 @@ fn random_id() -> Result<u64, Error> {
 fn set_aside(dir: &Path, standing: &Standing) -> io::Result<()> {
     let node = standing.place.map_or(0, |place| place.node);
     let aside = dir.join(format!("{SET_ASIDE_PREFIX}node-{node}-{:08x}", standing.directory >> 32));
-    fs::create_dir_all(&aside)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(&aside)?;
 
     let entries: Vec<_> = fs::read_dir(dir)?.collect::<Result<_, _>>()?;
     for entry in entries {

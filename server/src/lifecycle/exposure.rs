@@ -1,6 +1,10 @@
-//! Warns at a node's start if programs on other machines could use it without a password or a secret.
+//! Warns at a node's start if programs on other machines could use it without a password or a secret,
+//! and keeps the other users of its own machine out of its directory.
 
+use std::fs::{self, Permissions};
 use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +21,24 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The first of the `bound` addresses that other machines may reach.
 fn exposed(bound: &[SocketAddr]) -> Option<SocketAddr> {
     bound.iter().copied().find(|addr| !addr.ip().to_canonical().is_loopback())
+}
+
+/// Takes all rights to `dir` from users outside its group, since older files in it may be readable for all. The group
+/// keeps its rights, because a container may have its volume only through those.
+pub(super) fn close_to_others(dir: &Path) {
+    const OTHERS: u32 = 0o007;
+
+    let mode = dir.metadata().map_or(0, |metadata| metadata.permissions().mode());
+    if mode & OTHERS == 0 {
+        return;
+    }
+    let name = dir.display();
+    match fs::set_permissions(dir, Permissions::from_mode(mode & !OTHERS)) {
+        Ok(()) => log::info!("closed {name} to all users but its owner and its group"),
+        Err(error) => log::warn!(
+            "all users of this machine may enter {name}, and `chmod o=` fails there: {error}"
+        ),
+    }
 }
 
 /// Warns if a node without a secret is `bound` to a peer address that other machines may reach.

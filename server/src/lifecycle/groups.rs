@@ -11,6 +11,7 @@ use oarlock_storage::{DiskOptions, DiskPersister};
 
 use super::member_list::MemberList;
 use crate::admin::join::{self, Caller};
+use crate::backup::schedule::objection_to_bootstrap;
 use crate::capacity::Meter;
 use crate::config::{Config, FixedMembers};
 use crate::error::Error;
@@ -52,7 +53,7 @@ impl Groups {
         persister: DiskPersister,
     ) -> Result<Self, Error> {
         let options = KvOptions {
-            raft: Options { may_found: config.may_bootstrap, ..Options::default() },
+            raft: Options { may_found: may_found(config, own, &persister), ..Options::default() },
             client_addrs: list.client_addrs(own.id, &own.client_addr),
             forward: true,
             snapshot_log_bytes: Some(config.snapshot_log_bytes),
@@ -81,6 +82,16 @@ impl Groups {
         );
         Ok(Self(Arc::new(node.map_err(StartError::from)?)))
     }
+}
+
+/// A node with a list of members has decided that before it got its id.
+fn may_found(config: &Config, own: &FixedMembers, persister: &DiskPersister) -> bool {
+    let is_founder = persister.is_blank() && own.join.is_none() && !config.has_listed_members();
+    if is_founder && let Some(why) = objection_to_bootstrap(config) {
+        log::warn!("this node is empty, and waits: {why}");
+        return false;
+    }
+    config.may_bootstrap
 }
 
 impl Deref for Groups {

@@ -77,6 +77,7 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     tls.bind(config.listen_host.as_deref())?;
     let (mut cluster, persister, peer_listener) = Site::prepare(&site)?.split();
     discovery.as_mut().map_or(Ok(()), |discovery| discovery.complete(&mut cluster))?;
+    exposure::close_to_others(&config.dir);
     let _memory_log = memory::log_limits();
     handle.enter(Stage::Starting);
 

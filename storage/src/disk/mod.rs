@@ -175,6 +175,12 @@ impl DiskPersister {
         self.identity.cluster_id
     }
 
+    /// Whether [`load`](Persister::load), which was not called yet, will find no entry and no snapshot.
+    #[doc(hidden)]
+    pub fn is_blank(&self) -> bool {
+        self.recovered.as_ref().is_some_and(|it| it.snapshot.is_none() && it.entries.is_empty())
+    }
+
     /// Runs `change`, which may write, unless an earlier call failed. The persister counts as
     /// failed while `change` runs, so that a panic also blocks further writes.
     fn latched<T>(

@@ -3,9 +3,9 @@
 //!
 //! On macOS `fsync` leaves data in the drive's cache. There both syncs of the standard library are `F_FULLFSYNC`.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt, MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -13,33 +13,22 @@ use super::direct_io::{DirectFile, DirectReader};
 use super::{Fs, FsFile, LockGuard, OpenMode, mmap};
 use crate::SnapshotBytes;
 
+/// Only the owner may read what a peer stores.
+const DIR_MODE: u32 = 0o700;
+const FILE_MODE: u32 = 0o600;
+
 /// The operating system's file system.
 #[derive(Clone, Copy)]
 pub(crate) struct RealFs;
 
 impl Fs for RealFs {
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        if dir.is_dir() {
-            return Ok(());
-        }
-
-        // An empty parent means the working directory.
-        let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
-        let parent = parent.unwrap_or_else(|| Path::new("."));
-        if parent != dir {
-            self.create_dir(parent)?;
-        }
-
-        match fs::create_dir(dir) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-            _ => {}
-        }
-        self.sync_dir(parent)
+        create_durably(dir, DIR_MODE)
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn FsFile>> {
         let mut options = OpenOptions::new();
-        options.read(true);
+        options.read(true).mode(FILE_MODE);
         match mode {
             OpenMode::Read => {}
             OpenMode::Write | OpenMode::WriteLog => _ = options.write(true),
@@ -92,6 +81,7 @@ impl Fs for RealFs {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
         // Do not truncate: until the lock is taken, the file's text is the current owner's.
         let mut options = OpenOptions::new();
+        options.mode(FILE_MODE);
         let file = options.read(true).write(true).create(true).truncate(false).open(path)?;
         locked(file, File::try_lock)
     }
@@ -102,6 +92,25 @@ impl Fs for RealFs {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
+    }
+}
+
+/// Creates `dir` with this `mode`. Missing parents get the usual one, since they may hold other things too.
+fn create_durably(dir: &Path, mode: u32) -> io::Result<()> {
+    if dir.is_dir() {
+        return Ok(());
+    }
+
+    // An empty parent means the working directory.
+    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let parent = parent.unwrap_or_else(|| Path::new("."));
+    if parent != dir {
+        create_durably(parent, 0o777)?;
+    }
+
+    match DirBuilder::new().mode(mode).create(dir) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => RealFs.sync_dir(parent),
     }
 }
 

@@ -27,18 +27,13 @@ impl BackupDirectory {
 
     /// The times of this cluster's scheduled backups up to `latest`, the newest first.
     pub(super) fn times(&self, latest: u64) -> impl Iterator<Item = u64> {
-        let mut times: Vec<_> = self.names().filter_map(|name| time_of(&name)).collect();
+        let mut times: Vec<_> = names_in(&self.dir).filter_map(|name| time_of(&name)).collect();
         times.sort_unstable();
         let ours = Some(Identity { cluster_id: self.cluster_id, node_id: NO_NODE });
         times.into_iter().rev().filter(move |&time| {
             time <= latest
                 && DiskPersister::read_identity(&self.path_at(time)).is_ok_and(|it| it == ours)
         })
-    }
-
-    fn names(&self) -> impl Iterator<Item = String> {
-        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
-        entries.filter_map(|entry| entry.file_name().into_string().ok())
     }
 
     /// Removes what killed nodes have left, and checks that a backup cannot fill the disk of the node's
@@ -50,7 +45,7 @@ impl BackupDirectory {
             Error::io(format!("cannot use {dir}; create it, or mount its disk"), reason)
         })?;
         for name in
-            self.names().filter(|name| name.strip_suffix(SUFFIX).and_then(time_of).is_some())
+            names_in(&self.dir).filter(|name| name.strip_suffix(SUFFIX).and_then(time_of).is_some())
         {
             _ = incomplete::remove_if_abandoned(&self.dir.join(name));
         }
@@ -85,6 +80,17 @@ impl BackupDirectory {
         }
         Ok(())
     }
+}
+
+/// The newest scheduled backup in `dir`, of any cluster.
+pub(super) fn newest_in(dir: &Path) -> Option<PathBuf> {
+    let paths = names_in(dir).filter(|name| time_of(name).is_some()).map(|name| dir.join(name));
+    paths.filter(|path| !matches!(DiskPersister::read_identity(path), Ok(None))).max()
+}
+
+fn names_in(dir: &Path) -> impl Iterator<Item = String> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().into_string().ok())
 }
 
 /// The Unix time in the name of a scheduled backup.

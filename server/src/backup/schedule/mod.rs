@@ -130,6 +130,19 @@ impl Schedule {
     }
 }
 
+/// Why an empty node must not bootstrap, if there are scheduled backups. They show that a cluster has existed, whose
+/// disks may only be unmounted. A new one would have no data and no users, and its backups would be the newest.
+pub(crate) fn objection_to_bootstrap(config: &Config) -> Option<String> {
+    let backup = directory::newest_in(&config.backups.as_ref()?.dir)?;
+    Some(format!(
+        "it bootstraps no new cluster beside the backup {}. Start the nodes that have their directories. If all \
+         are lost, restore a copy of that backup with `{} log new-cluster`. To begin empty on purpose, restart with an \
+         empty --backup-dir",
+        backup.display(),
+        config.program
+    ))
+}
+
 /// An end to this node's own services.
 struct OwnEnd<S>(S);
 
