@@ -11,7 +11,7 @@ use std::process::Command;
 use anyhow::{Context as _, anyhow};
 use oarlock_cli::exit::UselessToRestart;
 use oarlock_cli::open_files;
-use oarlock_server::{Error, Handle, Server};
+use oarlock_server::{Config, Error, Handle, Server};
 use oarlock_shards::node::group_dirs;
 
 pub(crate) use self::args::Args;
@@ -30,6 +30,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
             "--lease-reads has no effect: a leader always asks the other nodes before it answers a read"
         );
     }
+    warn_of_ignored_variables(&config);
     open_files::raise();
 
     logging::name_node(handle.clone(), !group_dirs(&args.dir).is_empty());
@@ -48,6 +49,20 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         Err(Error::MustRejoin) if handle.has_pending_stop() => Ok(()),
         Err(Error::MustRejoin) => Err(start_again()),
         ended => ended.map_err(with_exit_code),
+    }
+}
+
+/// The tools take a password from the environment, so it is natural to expect that of a node too.
+fn warn_of_ignored_variables(config: &Config) {
+    let secrets = [("password", config.password.is_some()), ("secret", config.secret.is_some())];
+    for (what, is_given) in secrets {
+        let variable = format!("OARLOCK_{}", what.to_uppercase());
+        if !is_given && std::env::var_os(&variable).is_some_and(|value| !value.is_empty()) {
+            log::warn!(
+                "{variable} is set, but gives this node no {what}; put the {what} into a file, and name that with \
+                 --{what}-file or {variable}_FILE"
+            );
+        }
     }
 }
 

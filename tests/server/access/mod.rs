@@ -5,6 +5,7 @@ mod console;
 mod denials;
 mod files;
 mod passwords;
+mod secrets;
 mod secured;
 mod tls;
 mod users;

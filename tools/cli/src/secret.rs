@@ -2,8 +2,10 @@
 
 use std::path::Path;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, ensure};
 use oarlock_rpc::tcp::Secret;
+
+use crate::output::remark;
 
 pub fn read_secret(file: &Path) -> anyhow::Result<Secret> {
     let line = first_line_of(file, "secret")?;
@@ -12,17 +14,28 @@ pub fn read_secret(file: &Path) -> anyhow::Result<Secret> {
         .with_context(|| format!("{} has no secret in its first line", file.display()))
 }
 
+/// Blanks belong to the password, since clients may have been given it so. They get a warning.
 pub fn read_password(file: &Path) -> anyhow::Result<String> {
-    match first_line_of(file, "password")? {
-        line if line.is_empty() => bail!("{} has no password in its first line", file.display()),
-        password => Ok(password),
+    let password = first_line_of(file, "password")?;
+    ensure!(!password.is_empty(), "{} has no password in its first line", file.display());
+    if password.trim() != password || password.contains(char::is_control) {
+        remark(format_args!(
+            "warning: the first line of {} begins or ends with a blank, or has an invisible character such as a \
+             carriage return. That is part of the password; if it should not be, save the file without it",
+            file.display()
+        ));
     }
+    Ok(password)
 }
 
 /// The file's first line. `what` names the file's content in the error.
 pub fn first_line_of(file: &Path, what: &str) -> anyhow::Result<String> {
-    let text = std::fs::read_to_string(file)
-        .with_context(|| format!("cannot read the {what} in {}", file.display()))?;
+    let unreadable = || format!("cannot read the {what} in {}", file.display());
+    let bytes = std::fs::read(file).with_context(unreadable)?;
+    let text = String::from_utf8(bytes)
+        .ok()
+        .context("save that file as UTF-8")
+        .with_context(unreadable)?;
     let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
     Ok(text.lines().next().unwrap_or_default().to_owned())
 }

@@ -222,7 +222,8 @@ fn arguments_of(Setting { flag, values, .. }: &Setting<'_>) -> Result<Vec<OsStri
 
     let alone =
         Arg::new("value").long(name.to_owned()).value_parser(flag.get_value_parser().clone());
-    let alone = alone.value_delimiter(flag.get_value_delimiter());
+    let alone =
+        alone.value_delimiter(flag.get_value_delimiter()).ignore_case(flag.is_ignore_case_set());
     let parser = Command::new("serve").no_binary_name(true).arg(alone);
     let argument_of = |value: &OsString| {
         let mut argument = OsString::from(format!("--{name}="));

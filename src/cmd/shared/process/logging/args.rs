@@ -9,10 +9,10 @@ const TRACE_TOPICS: [&str; 9] =
 #[derive(Clone, Default, clap::Args)]
 pub(crate) struct LogArgs {
     /// How a node writes its log to standard error [default: text].
-    #[arg(long, value_name = "FORMAT")]
+    #[arg(long, value_name = "FORMAT", ignore_case = true)]
     pub(super) log_format: Option<Format>,
     /// How much a node logs. Without this flag, `RUST_LOG` decides [default: info].
-    #[arg(long, value_name = "LEVEL")]
+    #[arg(long, value_name = "LEVEL", ignore_case = true)]
     log_level: Option<LogLevel>,
 }
 
