@@ -83,7 +83,10 @@ impl Test {
         let wanted = wanted.to_ascii_lowercase();
         // The name of the course's Go test, in lower case.
         let original = format!("test{}", self.short().replace('_', ""));
-        self.name.to_ascii_lowercase().contains(&wanted) || original.contains(&wanted)
+        let is_of_lab_6 = self.part().is_some_and(Part::is_of_lab_6);
+        self.name.to_ascii_lowercase().contains(&wanted)
+            || original.contains(&wanted)
+            || (is_of_lab_6 && original.replace('6', "4") == wanted)
     }
 }
 
@@ -129,6 +132,11 @@ mod tests {
         "raft_2c::figure_8_unreliable_2c",
         "raft_2c::persist_1_2c",
     ];
+
+    #[test]
+    fn a_test_of_lab_6_is_found_by_its_name_in_the_course() {
+        assert!(Test::new("kvraft_6c::snapshot_rpc_6c").matches("TestSnapshotRPC4C"));
+    }
 
     fn chosen(wanted: &[&str]) -> Result<Vec<String>, String> {
         let all = NAMES.map(Test::new);

@@ -271,15 +271,10 @@ pub(super) fn run_cases(
     let total = rounds.saturating_mul(cases.len() as u32);
     let progress = ProgressReporter::new(Stream::Stdout);
     let mut tally = Tally::new(cases.clone());
-    let mut has_warned = false;
     let ended = run_all(settings, &cases, &schedule, jobs, stop_requests, |next, run| {
         tally.add(next, run);
         if let Some(message) = failure_message(&cases[next.case], next.round, run) {
             progress.print(&message);
-        }
-        if let Some(warning) = run.output.warning.as_ref().filter(|_| !has_warned) {
-            progress.print(warning);
-            has_warned = true;
         }
         show_progress(&progress, &tally, total);
     })?;

@@ -41,8 +41,9 @@ pub(crate) fn summary(tally: &Tally, elapsed: Duration, options: &str) -> String
     let passed = tally.passed();
     let runs = tally.runs();
     let logs = logs(tally, options);
+    let warning = tally.warning.as_ref().map(|it| format!("\n{it}\n")).unwrap_or_default();
     format!(
-        "\n{}\n{parts}{passed} of {runs} runs passed, in {}\n{logs}",
+        "\n{}\n{parts}{passed} of {runs} runs passed, in {}\n{logs}{warning}",
         tests(tally),
         clock(elapsed)
     )

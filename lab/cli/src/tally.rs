@@ -48,6 +48,8 @@ pub(crate) struct Tally {
     /// One tally for each of `cases`, in the same order.
     pub(crate) of_case: Vec<CaseTally>,
     pub(crate) failures: Vec<Failure>,
+    /// Names the first run that its seed did not repeat.
+    pub(crate) warning: Option<String>,
 }
 
 /// The runs of one part on one persister.
@@ -108,12 +110,13 @@ fn count(number: u64) -> f64 {
 impl Tally {
     pub(crate) fn new(cases: Vec<Case>) -> Self {
         let of_case = cases.iter().map(|_| CaseTally::default()).collect();
-        Self { cases, of_case, failures: Vec::new() }
+        Self { cases, of_case, failures: Vec::new(), warning: None }
     }
 
     /// Counts a run.
     pub(crate) fn add(&mut self, ScheduledRun { case, round }: ScheduledRun, run: &Run) {
         self.of_case[case].add(round, run);
+        self.warning = self.warning.take().or_else(|| run.output.warning.clone());
         if let Verdict::Failed { why, log } = &run.verdict {
             self.failures.push(Failure {
                 case,

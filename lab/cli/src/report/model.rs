@@ -12,6 +12,8 @@ pub(crate) struct Report {
     pub(super) outcome: Outcome,
     /// The compiler's messages, if the outcome is [`Outcome::DoesNotCompile`].
     pub(super) error: Option<String>,
+    /// Names the first run that its seed did not repeat.
+    pub(super) warning: Option<String>,
     pub(super) points: f64,
     pub(super) points_max: u64,
     /// The parts that have points.
@@ -85,7 +87,7 @@ impl Report {
             Ended::Done => Outcome::Finished,
             Ended::Interrupted => Outcome::Interrupted,
         };
-        Self::scored(outcome, tests, all, points)
+        Self { warning: tally.warning.clone(), ..Self::scored(outcome, tests, all, points) }
     }
 
     /// The report of a submission that the compiler refused with `messages`. It earns no points.
@@ -99,6 +101,7 @@ impl Report {
         Self {
             outcome,
             error: None,
+            warning: None,
             points: hundredths(parts.iter().fold(0.0, |sum, part| sum + part.points)),
             points_max: parts.iter().map(|part| u64::from(part.points_max)).sum(),
             parts,
