@@ -116,6 +116,19 @@ macro_rules! rsm_tests {
             test.run($crate::simulated::versioned_group::<$server, $clerk>);
         }
         $crate::kvraft_suites!(run_kvraft_test, 6);
+
+        fn run_rsm_scene(test: $crate::run::Test<$crate::scenes::rsm_scenes::RsmTheatre>) {
+            test.run_in_virtual_time(
+                $crate::scenes::rsm_scenes::RsmTheatre::of::<$replica, $server, $clerk>,
+            );
+        }
+        $crate::suite! { run_rsm_scene, rsm_scenes in scenes:
+            stalls_at_random_6a,
+            refused_puts_6b,
+            put_of_a_deposed_leader_6b,
+            lagging_replica_6c,
+            stalls_at_random_6c,
+        }
     };
 }
 

@@ -313,7 +313,18 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         r#"if !made("IgnoresLeadersSnapshot") { $ }"#,
     ),
     ("rsm/replica.rs", "if is_log_long()", r#"$ && !made("TakesNoSnapshot")"#),
-    ("rsmkv/clerk.rs", "if is_repeat", r#"$ && !made("DeniesRepeatedPut")"#),
+    (
+        "rsmkv/clerk.rs",
+        "if is_repeat",
+        r#"$ && !made("DeniesRepeatedPut") || made("DoubtsEveryPut")"#,
+    ),
+    ("rsmkv/clerk.rs", "None => is_repeat = true,", r#"None if made("TrustsRefusals") => {} $"#),
+    ("rsmkv/server.rs", "None if version != 0", r#"$ && !made("CreatesAtAnyVersion")"#),
+    (
+        "rsm/replica.rs",
+        "self.raft.snapshot(index, encode(&state.machine));",
+        r#"if made("SnapshotsInNextHold") { let it = self.clone(); rt::spawn(move || { let bytes = encode(&it.state.lock().machine); it.raft.snapshot(index, bytes); }); } else { $ }"#,
+    ),
     (
         "rsmkv/server.rs",
         "LabRsm::submit(",

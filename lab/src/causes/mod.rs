@@ -19,6 +19,7 @@ struct Cause {
 /// Puts the cause of the record's failure before its message, and marks the cause's event.
 pub(crate) fn explain(record: &mut Record) {
     let Record { failure: Some(failure), events, .. } = record else { return };
+    name_last_stall(events, failure);
     let cause = raft::lost_snapshot(events, failure)
         .or_else(|| raft::request_of_a_follower(events))
         .or_else(|| raft::unchecked_heartbeat(events, failure))
@@ -41,6 +42,26 @@ pub(crate) fn explain(record: &mut Record) {
         return;
     };
     events.insert(position + 1, Event { t: events[position].t, kind: Kind::Cause { text } });
+}
+
+/// Adds the stall that has ended just before `failure`, if there is one.
+fn name_last_stall(events: &[Event], failure: &mut Failure) {
+    const RECENT_MICROS: u64 = 1_000_000;
+
+    let mut recent = events.iter().rev().take_while(|event| event.t + RECENT_MICROS >= failure.t);
+    let stall = recent.find_map(|event| match &event.kind {
+        Kind::Log { topic, text, .. } if topic == "STALL" && text.contains(" goes on ") => {
+            Some(text)
+        }
+        _ => None,
+    });
+    if let Some(stall) = stall {
+        failure.message = format!(
+            "{}\nJust before, {stall} after a stall. What it has read in an earlier hold of a lock may be outdated. \
+             If that line is in a helper, give the helper `#[track_caller]`.",
+            failure.message
+        );
+    }
 }
 
 /// The state that `event` shows of `wanted`.

@@ -39,9 +39,17 @@ impl Sum for PutCounts {
 
 impl<'a> Client<'a> {
     pub(crate) fn new(cluster: &'a GroupCluster) -> Self {
+        Self::with_ends_to(cluster, 0..cluster.n)
+    }
+
+    /// A client whose ends lead to these `servers`, which need not differ.
+    pub(crate) fn with_ends_to(
+        cluster: &'a GroupCluster,
+        servers: impl IntoIterator<Item = usize>,
+    ) -> Self {
         let number = cluster.clients_made.fetch_add(1, Ordering::SeqCst);
         let ends: Vec<_> =
-            (0..cluster.n).map(|i| cluster.make_end(FIRST_CLERK + number, i)).collect();
+            servers.into_iter().map(|i| cluster.make_end(FIRST_CLERK + number, i)).collect();
         cluster.reach_all(&ends);
 
         let mut rotated = ends.clone();
@@ -141,6 +149,9 @@ impl<'a> Client<'a> {
     pub(crate) fn check_puts(&mut self, keys: &[String], counts: PutCounts) {
         let sum: u64 = keys.iter().map(|key| self.get_versioned(key).1).sum();
         let PutCounts { certain, unknown } = counts;
+        if sum < certain {
+            self.cluster.check_history();
+        }
         assert!(
             (certain..=certain + unknown).contains(&sum),
             "the versions add up to {sum} after {certain} puts that took effect, and {unknown} that \

@@ -68,14 +68,20 @@ impl GroupCluster {
     /// Ends the test. It passes if the history of its clients is linearizable.
     #[track_caller]
     pub(crate) fn end(&self) {
-        if let Err(reason) = self.history.lock().check() {
-            panic!("the history is not linearizable: {reason}");
-        }
+        self.check_history();
 
         let rpcs = self.platform.traffic().0;
         let ops = self.operations.load(Ordering::SeqCst);
         self.servers.end();
         self.report.kv_passed(Counters { rpcs, ops, ..Counters::default() });
+    }
+
+    /// Fails unless the calls so far are linearizable. None may be under way.
+    #[track_caller]
+    pub(super) fn check_history(&self) {
+        if let Err(reason) = self.history.lock().check() {
+            panic!("the history is not linearizable: {reason}");
+        }
     }
 
     /// Starts each server from its persisted state, and connects it to the network.

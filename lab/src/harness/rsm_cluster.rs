@@ -139,10 +139,14 @@ impl RsmCluster {
     #[track_caller]
     pub(crate) fn inc_to(&self, expected: u64) {
         let count = self.inc();
+        let from = self.maxraftstate.map_or(
+            "",
+            |_| " from a snapshot, which must hold exactly the commands up to its index",
+        );
         assert!(
             count == expected,
             "submit(Inc) returned {count}, not {expected}: each command counts once, and a caller \
-             gets the output of its own command, also after a restart"
+             gets the output of its own command, also after a restart{from}"
         );
     }
 
@@ -157,11 +161,16 @@ impl RsmCluster {
             }
             sleep(pause);
         }
-        assert!(there(), "{expected} servers should have counted to {count}: {:?}", counts());
+        assert!(
+            there(),
+            "{expected} servers should have counted to {count}: {:?}. Each replica applies each command once, \
+            and `submit` returns the output of its own command",
+            counts()
+        );
     }
 
     /// How far server `i` has counted, if it is up.
-    fn count(&self, i: usize) -> Option<u64> {
+    pub(crate) fn count(&self, i: usize) -> Option<u64> {
         self.peer(i)?.count()
     }
 

@@ -8,6 +8,7 @@
 //! the case for a version that a get has returned.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 /// The creation time of a version that was never created.
@@ -42,6 +43,32 @@ pub struct VersionedCall {
     pub called: Duration,
     /// When the call returned.
     pub returned: Duration,
+}
+
+impl fmt::Display for VersionedCall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kind, value, version, called, returned } = self;
+        let what = match kind {
+            CallKind::Get => "a get finds",
+            CallKind::Put => "a put succeeds with",
+            CallKind::MaybePut => "a put is in doubt with",
+            CallKind::RefusedPut => "a put is refused with",
+        };
+        write!(f, "{called:.3?} to {returned:.3?}: {what} {value:?} at version {version}")
+    }
+}
+
+/// `sentence`, and a line for each of the first and last `calls`.
+fn with_calls<'a>(sentence: String, calls: impl IntoIterator<Item = &'a VersionedCall>) -> String {
+    const AT_EACH_END: usize = 6;
+
+    let mut calls: Vec<_> = calls.into_iter().collect();
+    calls.sort_by_key(|call| call.called);
+    let mut lines: Vec<_> = calls.iter().map(ToString::to_string).collect();
+    if lines.len() > 2 * AT_EACH_END {
+        lines.splice(AT_EACH_END..lines.len() - AT_EACH_END, ["…".to_owned()]);
+    }
+    sentence + "\n  " + &lines.join("\n  ")
 }
 
 /// The calls on each key, indexed by the version that they name.
@@ -85,8 +112,20 @@ fn check_key(by_version: &[Vec<VersionedCall>]) -> Result<(), String> {
         let possible_creators = match successful_puts.len() {
             0 => calls(previous, MaybePut).collect(),
             1 => successful_puts,
-            _ => return Err(format!("several puts made version {version}: {successful_puts:?}")),
+            _ => {
+                return Err(with_calls(
+                    format!("several puts made version {version}"),
+                    successful_puts,
+                ));
+            }
         };
+
+        let mut with_value = calls(previous, Put).chain(calls(version, Get));
+        if let Some(first) = with_value.next()
+            && let Some(other) = with_value.find(|call| call.value != first.value)
+        {
+            return Err(with_calls(format!("version {version} has two values"), [first, other]));
+        }
 
         // The version was created after a put with the right value began, and after the last get
         // began that still found the previous version.
@@ -104,8 +143,12 @@ fn check_key(by_version: &[Vec<VersionedCall>]) -> Result<(), String> {
         latest = witnesses.map(|call| call.returned).min().unwrap_or(NEVER);
 
         if earliest > latest {
-            let around = &by_version[previous..=version];
-            return Err(format!("version {version} is seen at {latest:?}, too early: {around:?}"));
+            let but = match earliest {
+                NEVER => "no put can have made it".to_owned(),
+                _ => format!("cannot have existed before {earliest:.3?}"),
+            };
+            let sentence = format!("version {version} is seen by {latest:.3?}, but {but}");
+            return Err(with_calls(sentence, by_version[previous..=version].iter().flatten()));
         }
     }
     Ok(())

@@ -13,6 +13,7 @@ mod elections;
 pub mod kv_scenes;
 mod replication;
 mod restarts;
+pub mod rsm_scenes;
 pub mod shard_scenes;
 mod snapshots;
 mod stage;

@@ -20,6 +20,7 @@ pub(crate) use platform::Simulated;
 pub use raft::rafts;
 pub(crate) use raft::rafts_on;
 pub use rsm::{Counter, rsms, versioned_group};
+pub(crate) use rsm::{rsms_on, versioned_group_on};
 pub use shards::shards;
 pub(crate) use shards::shards_on;
 pub use stored::stored_shards;

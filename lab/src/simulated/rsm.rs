@@ -32,7 +32,10 @@ impl LabMachine for Counter {
 
 /// Replicas of the type `R`, for the run with this seed.
 pub fn rsms<R: LabRsm<Counter>>(seed: u64) -> Rsms {
-    let simulated = Simulated::new(seed);
+    rsms_on::<R>(Simulated::new(seed))
+}
+
+pub(crate) fn rsms_on<R: LabRsm<Counter>>(simulated: Arc<Simulated>) -> Rsms {
     Rsms {
         platform: Arc::clone(&simulated) as _,
         start: Box::new(move |origin, maxraftstate| start::<R>(&simulated, origin, maxraftstate)),
@@ -83,7 +86,12 @@ impl<R: LabRsm<Counter>> RsmPeer for Replica<R> {
 
 /// Servers of the type `S` and clerks of the type `C`, for the run with this seed.
 pub fn versioned_group<S: LabKvServer, C: LabRsmClerk>(seed: u64) -> VersionedGroup {
-    let simulated = Simulated::new(seed);
+    versioned_group_on::<S, C>(Simulated::new(seed))
+}
+
+pub(crate) fn versioned_group_on<S: LabKvServer, C: LabRsmClerk>(
+    simulated: Arc<Simulated>,
+) -> VersionedGroup {
     let for_clerks = Arc::clone(&simulated);
     VersionedGroup {
         platform: Arc::clone(&simulated) as _,

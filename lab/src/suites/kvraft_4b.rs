@@ -39,9 +39,10 @@ pub fn one_partition_4b(group: VersionedGroup) {
         scope.spawn(move || put_done.send(putter.put_until_certain("1", "15", version)));
         scope.spawn(move || get_done.send(getter.get_versioned("1")));
         sleep(ELECTION_TIMEOUT);
+        assert!(put.try_recv().is_err(), "a put in the minority has completed");
         assert!(
-            put.try_recv().is_err() && get.try_recv().is_err(),
-            "a call in the minority has completed"
+            get.try_recv().is_err(),
+            "a get in the minority has completed: submit each get too"
         );
         client.check_versioned("1", "14", version);
         let version = client.put_until_certain("1", "16", version);

@@ -128,7 +128,10 @@ fn refusals(answers: &Receiver<Option<u64>>, most: usize, patience: Duration) ->
     let deadline = Instant::now() + patience;
     let next = || answers.recv_timeout(deadline - Instant::now()).ok();
     let came: Vec<_> = iter::from_fn(next).take(most).collect();
-    assert!(came.iter().all(Option::is_none), "a Dec in the minority was answered: {came:?}");
+    assert!(
+        came.iter().all(Option::is_none),
+        "a command that a leader in a minority took got an output: a caller must not get that of another command at its index"
+    );
     came.len()
 }
 

@@ -4,6 +4,7 @@
 use oarlock_lab::record::Record;
 use oarlock_lab::run::Test;
 use oarlock_lab::scenes::kv_scenes::{self, KvTheatre};
+use oarlock_lab::scenes::rsm_scenes::{self, RsmTheatre};
 use oarlock_lab::scenes::{self, ShardTheatre, Theatre, shard_scenes};
 use oarlock_lab::simulated::{
     Shards, StoredShards, rafts, rsms, shards, stored_shards, stores, versioned, versioned_group,
@@ -109,6 +110,7 @@ mistakes! {
         InstallKeepsConflict: scenes::snapshot_over_conflict_2d, "Figure 13, step 7";
         EmptyLogHasTermZero: scenes::emptied_log_2d, "see section 5.4.1";
         LeadsInNextHold: scenes::stalled_candidate_2a, "two leaders of one term";
+        LeadsInNextHold: scenes::stalled_candidate_2a, "after a stall";
         VotesInNextHold: scenes::stalled_voter_2a, "after its vote for";
         StartsInTwoHolds: scenes::stalled_leader_2b, "only a leader appends";
         ReadsTermInThread: scenes::stalled_leader_2b, "which it does not lead";
@@ -160,9 +162,16 @@ mistakes! {
     }
     versioned_group::<rsmkv::Server, rsmkv::Clerk> => {
         DeniesRepeatedPut: kvraft_4b::unreliable_4b, "is `Maybe`";
-        ReadsWithoutLog: kvraft_4b::one_partition_4b, "a call in the minority has completed";
+        ReadsWithoutLog: kvraft_4b::one_partition_4b, "a get in the minority has completed";
         IgnoresLeadersSnapshot: kvraft_4c::snapshot_unreliable_recover_concurrent_partition_linearizable_4c,
             "not linearizable";
+    }
+    RsmTheatre::of::<rsm::Replica<_>, rsmkv::Server, rsmkv::Clerk> => {
+        DoubtsEveryPut: rsm_scenes::refused_puts_6b, "it must be `Version`";
+        CreatesAtAnyVersion: rsm_scenes::refused_puts_6b, "it must be `NoKey`";
+        TrustsRefusals: rsm_scenes::put_of_a_deposed_leader_6b, "may have left it in the log";
+        IgnoresLeadersSnapshot: rsm_scenes::lagging_replica_6c, "replace the machine";
+        SnapshotsInNextHold: rsm_scenes::stalls_at_random_6c, "exactly the commands up to its index";
     }
     lab_4 => {
         DealsShardsAnew: shardctrler_4a::controller_minimal_again_4a, "would do";

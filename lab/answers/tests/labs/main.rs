@@ -90,7 +90,9 @@ fn no_scene_takes_a_harmless_habit_for_a_mistake() {
     let _alone = RECORDS.lock();
     let mut scenes: Vec<_> = catalogue::MISTAKES
         .iter()
-        .filter(|mistake| mistake.test_name.starts_with("scenes"))
+        .filter(|mistake| {
+            ["scenes", "rsm_scenes"].iter().any(|it| mistake.test_name.starts_with(it))
+        })
         .collect();
     scenes.dedup_by_key(|scene| scene.test_name);
     for habit in catalogue::HABITS {
