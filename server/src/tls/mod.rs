@@ -21,7 +21,7 @@ use self::host::Host;
 use self::renewal::{Renewal, Validity};
 use crate::config::TlsConfig;
 use crate::error::Error;
-use crate::health::certificate::{self, Expiry, Holder};
+use crate::health::certificate::{self, Expiry, Holder, WARNING_PERIOD};
 use crate::health::monitor::Monitor;
 
 /// How often the files are read.
@@ -92,7 +92,10 @@ impl Tls {
             // An intermediate authority that has ended must not hide the end of the node's own certificate.
             let now = SystemTime::now();
             let own = Expiry { at: server.expires_at(), of: Holder::Node };
-            certificate::note(me, if own.at < now { own } else { validity.expiry() }, now, notes);
+            let first = validity.expiry();
+            let is_hidden =
+                first.of == Holder::Intermediate && first.at < now && own.at < now + WARNING_PERIOD;
+            certificate::note(me, if is_hidden { own } else { first }, now, notes);
             notes
                 .findings
                 .extend(validity.refusal().map(|it| certificate::renewal_refused(me, &it)));
