@@ -48,9 +48,12 @@ pub(crate) fn explain(record: &mut Record) {
 fn name_last_stall(events: &[Event], failure: &mut Failure) {
     const RECENT_MICROS: u64 = 1_000_000;
 
+    let is_involved = |server| failure.servers.is_empty() || failure.servers.contains(server);
     let mut recent = events.iter().rev().take_while(|event| event.t + RECENT_MICROS >= failure.t);
     let stall = recent.find_map(|event| match &event.kind {
-        Kind::Log { topic, text, .. } if topic == "STALL" && text.contains(" goes on ") => {
+        Kind::Log { server: Some(server), topic, text }
+            if topic == "STALL" && is_involved(server) && text.contains(" goes on ") =>
+        {
             Some(text)
         }
         _ => None,

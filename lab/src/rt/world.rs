@@ -196,7 +196,7 @@ impl World {
     /// Fails the run, and tells where every thread waits.
     pub(super) fn fail_as_hung(self: &Arc<Self>, why: &str) {
         let threads = waits::of_all(&self.state.lock().tasks);
-        let cure = "A method that the test calls, such as `make`, must return: give each loop a thread. A caller \
+        let cure = "A method that the test calls, such as `make`, must return: give each loop a thread. In a service on Raft, a caller \
              that still waits for an applied command has missed its output, which can come before `start` returns.";
         self.end(Some(Failure::new(format!("a hang: {why}{threads}\n{cure}"))));
     }

@@ -8,6 +8,7 @@ use super::stage::{MOMENT, PATIENCE, await_that, require};
 use crate::harness::{Client, GroupCluster, KvSetup, Op, RsmCluster, Rsms, VersionedGroup};
 use crate::kv::LabKvServer;
 use crate::net::Leg;
+use crate::record::FIRST_CLERK;
 use crate::rsm::{LabRsm, LabRsmClerk};
 use crate::rt::{self, now, sleep};
 use crate::simulated::{Counter, Simulated, rsms_on, versioned_group_on};
@@ -57,7 +58,7 @@ pub fn stalls_at_random_6a(theatre: RsmTheatre) {
         }
         simulated.stall_at_random(SERVERS, || sleep(2 * PATIENCE));
     });
-    cluster.check_counter(cluster.inc(), SERVERS);
+    require_count(&cluster, cluster.inc(), "each replica must apply each command once");
     cluster.end();
 }
 
@@ -78,9 +79,12 @@ pub fn refused_puts_6b(theatre: RsmTheatre) {
     for (key, version, expected) in
         [("k", 0, PutError::Version), ("k", 2, PutError::Version), ("missing", 1, PutError::NoKey)]
     {
-        let result = client.put_versioned(key, "b", version);
+        let mut result = Ok(());
+        let sent =
+            theatre.simulated.network.overhear(|| result = client.put_versioned(key, "b", version));
+        let is_repeated = sent.iter().filter(|request| request.from >= FIRST_CLERK).count() > 1;
         assert!(
-            result == Err(expected),
+            result == Err(expected) || (is_repeated && result == Err(PutError::Maybe)),
             "Put({key:?}, {version}) went straight to the leader, and returned {result:?}: it must be \
              `{expected:?}`, as in lab 2"
         );
@@ -189,12 +193,19 @@ pub fn stalls_at_random_6c(theatre: RsmTheatre) {
 }
 
 fn require_count(cluster: &RsmCluster, expected: u64, cure: &str) {
+    const ROUNDS: usize = 10;
     for server in 0..SERVERS {
-        let has_count = await_that(PATIENCE, || cluster.count(server) == Some(expected));
+        // A new leader commits the entries of earlier terms only together with one of its own.
+        let has_count = (0..ROUNDS).any(|round| {
+            if round > 0 {
+                cluster.try_submit(Op::Null);
+            }
+            await_that(MOMENT, || cluster.count(server) == Some(expected))
+        });
         let count = cluster.count(server).unwrap_or_default();
         require(
             has_count,
-            "section 7",
+            "sections 2 and 7",
             &[server],
             format!("S{server} has counted to {count}, not {expected}: {cure}"),
         );

@@ -96,6 +96,9 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let rounds = args.seeds.count.get();
     let runs = run_cases(&settings, cases, rounds, jobs_or_cores(args.jobs)?, &stop_requests)?;
     ensure!(runs.ended == Ended::Done, "interrupted, so there is no grade");
+    if let Some(warning) = &runs.tally.warning {
+        output::remark(warning);
+    }
     publish(&Report::new(&runs.tally, rounds, runs.ended, &all, &points), &args.files)
 }
 
