@@ -1,5 +1,6 @@
 //! Scenes of the replicated state machine, and of versioned puts on it.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
@@ -165,11 +166,16 @@ pub fn stalls_at_random_6c(theatre: RsmTheatre) {
     let read = || cluster.try_submit(Op::Null).expect("no replica has answered in 10 s");
     read();
 
-    let snapshots =
-        || (0..SERVERS).map(|server| simulated.state(server).snapshot_index).collect::<Vec<_>>();
+    // Only a snapshot with commands behind it can hold too many.
+    let seen = [(); SERVERS].map(|()| Cell::new(0));
+    let has_new_snapshot = |server: usize| {
+        let state = simulated.state(server);
+        seen[server].replace(state.snapshot_index) != state.snapshot_index
+            && state.snapshot_index < state.commit_index
+    };
     let end = now() + ROUNDS_MAX;
     while now() < end {
-        let before = snapshots();
+        (0..SERVERS).for_each(|server| seen[server].set(simulated.state(server).snapshot_index));
         let is_over = AtomicBool::new(false);
         rt::scope(|scope| {
             for _ in 0..CALLERS {
@@ -177,7 +183,7 @@ pub fn stalls_at_random_6c(theatre: RsmTheatre) {
             }
             // The next snapshot would replace a wrong one.
             simulated.stall_at_random(SERVERS, || {
-                await_that(PATIENCE, || snapshots() != before);
+                await_that(PATIENCE, || (0..SERVERS).any(has_new_snapshot));
                 is_over.store(true, SeqCst);
                 cluster.shutdown_all();
             });
