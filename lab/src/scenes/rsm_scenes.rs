@@ -16,7 +16,7 @@ use crate::simulated::{Counter, Simulated, rsms_on, versioned_group_on};
 use crate::versioned::PutError;
 
 const SERVERS: usize = 3;
-const CALLERS: usize = 6;
+const CALLERS: usize = 12;
 const MAXRAFTSTATE: u64 = 1000;
 
 /// The replicas and the service under test, on a platform that can stage scenes. A scene starts one of the two.
