@@ -42,6 +42,7 @@ enum Command {
     Append(cmd::kv::AppendArgs),
     Lock(cmd::lock::Args),
     Backup(cmd::backup::Args),
+    Restore(cmd::restore::Args),
     Import(cmd::import::Args),
     Export(cmd::export::Args),
     #[cfg(feature = "bench")]
@@ -85,6 +86,7 @@ fn main() -> ExitCode {
             Err(error) => Err(error),
         },
         Command::Backup(args) => cmd::backup::run(&args),
+        Command::Restore(args) => cmd::restore::run(&args),
         Command::Import(args) => cmd::import::run(&args),
         Command::Export(args) => cmd::export::run(&args),
         #[cfg(feature = "bench")]

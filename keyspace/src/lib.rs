@@ -65,6 +65,8 @@ mod rdb;
 #[doc(hidden)]
 pub mod reply;
 mod settings;
+#[doc(hidden)]
+pub mod shown;
 mod size_limits;
 #[doc(hidden)]
 pub mod snapshot;

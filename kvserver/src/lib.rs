@@ -65,9 +65,11 @@ pub use status::{MemberRole, MemberStatus, NodeRole, NodeStatus};
 pub mod sharding {
     pub use crate::error::{BatchDone, BatchResult};
     pub use crate::machine::sharded::{CommandCheck, ShardState};
+    pub use crate::machine::tap::LogTap;
     #[doc(hidden)]
     pub use crate::service::group::LeaderHint as Sighting;
     pub use crate::service::group::{GroupClient, LeaderHint, Standing};
+    pub use crate::service::logged::{LoggedRequest, RequestReader};
     pub use crate::service::messages::{KV_LONG_REQUEST, with_batch};
     pub use crate::service::request::may_have_long_answer;
     pub use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall};

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 
 use crate::machine::KvMachine;
 use crate::machine::sharded::ShardState;
+use crate::machine::tap::LogTap;
 use crate::service::capacity::{Capacity, CapacityKeeper, Host};
 use crate::service::client::LocalClient;
 use crate::service::handler::KvService;
@@ -110,6 +111,9 @@ pub struct KvExtras {
     /// For the first group: where the other groups are. Groups without a common node do not share turns.
     #[doc(hidden)]
     pub nodes_of_group: Option<NodesOfGroup>,
+    /// Gets the entries that the node applies.
+    #[doc(hidden)]
+    pub log_tap: Option<Arc<dyn LogTap>>,
 }
 
 impl KvExtras {
@@ -208,11 +212,8 @@ impl KvServer {
         let host =
             first.map_or_else(|| Host::new(extras.capacity), |it| Arc::clone(&it.capacity.host));
         let capacity = CapacityKeeper::new(host, Arc::clone(&machine.published_upkeep));
-        let timekeeper = Timekeeper::new(first.is_none());
-        machine.on_timing({
-            let timekeeper = Arc::clone(&timekeeper);
-            move |timing| timekeeper.observe(timing)
-        });
+        machine.tap = extras.log_tap.map(|tap| (tap, extras.group_number + 1));
+        let timekeeper = Timekeeper::of(&mut machine, first.is_none());
 
         let replicated_options = ReplicatedOptions {
             raft: options.raft,

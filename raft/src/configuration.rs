@@ -317,7 +317,8 @@ impl Configuration {
     }
 
     /// Decodes a configuration, and checks the type's numbered invariants.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+    #[doc(hidden)]
+    pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let decoded: Self = if bytes.first() == Some(&ConfigurationV2::SCHEMA) {
             codec::decode::<ConfigurationV2>(bytes)?.into()
         } else {

@@ -13,6 +13,7 @@ use oarlock_cli::output::{remark, say};
 use oarlock_cli::progress::{ProgressReporter, Stream, clock};
 use oarlock_keyspace::rdb_file::{self, Destination, Exported, RdbWriter};
 use oarlock_server::backup::NO_NODE;
+use oarlock_server::backup::incomplete::Incomplete;
 use oarlock_shards::node::{FIRST, Replayed, group_dir};
 
 use super::backup::{Attempt, NodeArgs, groups};
@@ -35,17 +36,20 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
-    let (exported, groups) = Attempt::run(&args.file, |attempt| {
-        let dir = match &args.from {
-            Some(dir) => dir.clone(),
-            None => args.node.back_up(attempt)?.dir,
-        };
+    let (exported, groups) = Attempt::run(
+        || Incomplete::begin(&args.file),
+        |attempt| {
+            let dir = match &args.from {
+                Some(dir) => dir.clone(),
+                None => args.node.back_up(attempt)?.dir,
+            };
 
-        let built = attempt.incomplete.join("export.rdb");
-        let result = export(&dir, &built, args.destination)
-            .with_context(|| format!("no {}", args.file.display()))?;
-        Ok((built, result))
-    })?;
+            let built = attempt.incomplete.join("export.rdb");
+            let result = export(&dir, &built, args.destination)
+                .with_context(|| format!("no {}", args.file.display()))?;
+            Ok((built, result))
+        },
+    )?;
 
     if exported.lacks_deliveries {
         remark(

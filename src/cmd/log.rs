@@ -1,26 +1,27 @@
 //! `oarlock log`: works on the data directory of a stopped node. It verifies, dumps or repairs the
 //! directory, or bootstraps a new cluster from it. Each command covers all groups in the directory.
 
-use std::io::{BufWriter, ErrorKind, Write, stdout};
-use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+mod dump;
+mod each_group;
+mod search;
 
-use anyhow::{anyhow, bail};
-use oarlock::storage::inspect::{self, Record, Repaired, Salvage};
+use std::path::{Path, PathBuf};
+
+use anyhow::bail;
+use oarlock::storage::inspect::{self, Repaired, Salvage};
 use oarlock::storage::{DiskPersister, Identity, StorageError};
-use oarlock_cli::output::program;
-use oarlock_cli::output::{self, remark, say};
-use oarlock_kvserver::{Level, Op, Request};
-use oarlock_raft::{EntryKind, PeerId, adopt_history, first_of_new_cluster};
-use oarlock_rpc::codec;
+use oarlock_cli::output::{remark, say};
+use oarlock_raft::{PeerId, adopt_history, first_of_new_cluster};
 use oarlock_server::Member;
 use oarlock_server::backup;
-use oarlock_shards::GroupId;
-use oarlock_shards::node::{FIRST, group_dirs};
+use oarlock_server::backup::restore::new_cluster_id;
+use oarlock_shards::node::group_dirs;
 
+use self::each_group::for_each_group;
 use super::backup::for_tool;
 use super::backup::groups::{MissingGroups, of_backup, scratch_beside};
 use super::backup::survivors::SurvivorArgs;
+use crate::cmd::shared::first_start::how_to_start;
 use crate::cmd::shared::member::parse_member;
 
 /// Inspect or repair the directory of a stopped node, or start a new cluster from it.
@@ -40,14 +41,7 @@ enum Command {
         #[arg(long, hide = true)]
         only_files: bool,
     },
-    /// Print the whole directory, record by record. Changes nothing.
-    Dump {
-        /// The node's directory.
-        dir: PathBuf,
-        /// Print one JSON object for each record.
-        #[arg(long)]
-        json: bool,
-    },
+    Dump(dump::Args),
     /// Salvage the readable part of a damaged directory, for a node with a new id. The damaged
     /// directory is kept beside the new one. If only a further group is damaged, say what to do.
     Repair {
@@ -83,36 +77,12 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
             })?;
             if *only_files { Ok(()) } else { verify_groups(dir) }
         }
-        Command::Dump { dir, json } => for_each_group(dir, |group, it| dump(group, it, *json)),
+        Command::Dump(args) => dump::run(args),
         Command::Repair { dir, as_node } => repair(dir, *as_node).map_err(for_tool),
         Command::NewCluster { dir, first, survivors } => {
             new_cluster(dir, first, survivors).map_err(for_tool)
         }
     }
-}
-
-/// Runs `work` on the folder of each group in `dir`, also after a failure. It gets no group if there is
-/// only the first.
-fn for_each_group(
-    dir: &Path,
-    work: impl Fn(Option<GroupId>, &Path) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    let others = group_dirs(dir);
-    if others.is_empty() {
-        return work(None, dir);
-    }
-
-    let mut failures = Vec::new();
-    for (group, folder) in [(FIRST, dir.to_owned())].into_iter().chain(others) {
-        match work(Some(group), &folder) {
-            Ok(()) => {}
-            Err(error) if matches!(error.downcast_ref(), Some(StorageError::InUse { .. })) => {
-                return Err(error);
-            }
-            Err(error) => failures.push(format!("{group}: {error:#}")),
-        }
-    }
-    if failures.is_empty() { Ok(()) } else { Err(anyhow!(failures.join("\n"))) }
 }
 
 fn verify(dir: &Path) -> anyhow::Result<()> {
@@ -172,71 +142,6 @@ fn verify_groups(dir: &Path) -> anyhow::Result<()> {
             Ok(())
         }
         checked => checked,
-    }
-}
-
-fn dump(group: Option<GroupId>, dir: &Path, json: bool) -> anyhow::Result<()> {
-    let mut out = BufWriter::new(stdout().lock());
-    let mut written = group.filter(|_| !json).map_or(Ok(()), |group| writeln!(out, "{group}:"));
-    inspect::dump_with_data(dir, &mut |record, data| {
-        if written.is_ok() {
-            let raised_level = raised_level(record, data);
-            written = write_record(&mut out, (group, &with_node_ids(record)), raised_level, json);
-        }
-    })?;
-
-    match written.and_then(|()| out.flush()) {
-        // The pipe's reader has ended, as `head` does.
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
-        result => Ok(result?),
-    }
-}
-
-/// `record` with the ids of nodes, where it has those of their replicas.
-fn with_node_ids(record: &Record) -> Record {
-    let mut record = record.clone();
-    if let Record::Identity { node_id: id, .. }
-    | Record::Vote { voted_for: Some(id), .. }
-    | Record::Batch { voted_for: Some(id), .. } = &mut record
-    {
-        *id = PeerId(*id).node().0;
-    }
-    record
-}
-
-/// The level to which `record` raises its group, if it is such an entry.
-fn raised_level(record: &Record, data: &[u8]) -> Option<Level> {
-    if !matches!(record, Record::Entry { tag, .. } if *tag == EntryKind::Command.tag()) {
-        return None;
-    }
-    match codec::decode::<Request>(data).ok()? {
-        Request { seq: 0, ops, .. } if ops.len() == 1 => match ops[0] {
-            Op::RaiseLevel { level, .. } => Some(level),
-            _ => None,
-        },
-        _ => None,
-    }
-}
-
-fn write_record(
-    out: &mut impl Write,
-    (group, record): (Option<GroupId>, &Record),
-    raised_level: Option<Level>,
-    json: bool,
-) -> std::io::Result<()> {
-    if json {
-        let mut json = output::json(record)?;
-        if let Some(group) = group {
-            json["group"] = group.0.into();
-        }
-        if let Some(level) = raised_level {
-            json["raises_level_to"] = level.number().into();
-        }
-        return writeln!(out, "{json}");
-    }
-    match raised_level {
-        Some(level) => writeln!(out, "{record}: raises the level to {level}"),
-        None => writeln!(out, "{record}"),
     }
 }
 
@@ -347,19 +252,8 @@ fn new_cluster(dir: &Path, first: &Member, survivors: &SurvivorArgs) -> anyhow::
         ))?;
     }
     Ok(say(format_args!(
-        "{} is node {}'s now, the only one of cluster {}. Start it:\n\n  {} serve --id {} --dir {} --client-addr \
-         {client_addr} --peer-addr {} --join {client_addr}\n\nAdd the flags for TLS, the secret and \
-         --password-file, if the nodes had them. That password is not in the data: without the flag, clients \
-         need none. A node with --members starts with its usual command line instead.\n\nDo this on one machine \
-         only, because each run makes another cluster. Stop the nodes that are to join this one, empty their \
-         directories, and then let them join. {}",
-        dir.display(),
-        first.id,
-        identity.cluster_id,
-        program(),
-        first.id,
-        dir.display(),
-        first.peer_addr,
+        "{} {}",
+        how_to_start(dir, identity, &first.peer_addr, client_addr),
         if is_backup {
             "The cluster that the backup is of may go on."
         } else {
@@ -386,13 +280,6 @@ fn refuse_nested_backup(dir: &Path) -> anyhow::Result<()> {
         );
     }
     Ok(())
-}
-
-/// An id for the new cluster. It depends on the time, so that two clusters started from copies of
-/// one directory get different ids.
-fn new_cluster_id(cluster_id: u64) -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    oarlock::cluster_id_of(format!("{cluster_id}, {now:?}").as_bytes())
 }
 
 /// Prints what was salvaged, what was lost, and where the old directory is kept.

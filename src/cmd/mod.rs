@@ -11,6 +11,7 @@ pub(crate) mod lock;
 pub(crate) mod log;
 pub(crate) mod manual;
 pub(crate) mod member;
+pub(crate) mod restore;
 pub(crate) mod serve;
 pub(crate) mod shared;
 pub(crate) mod snapshot;

@@ -226,7 +226,7 @@ fn a_node_verifies_its_backups_without_the_program() {
 
     let backup = wait_for("a backup", || {
         let mut paths = backups.path().read_dir().unwrap().map(|entry| entry.unwrap().path());
-        paths.find(|path| path.extension().is_none())
+        paths.find(|path| path.to_string_lossy().ends_with('Z'))
     });
     let mut on_backup = lone(dir.path());
     on_backup.dir = backup;
@@ -253,6 +253,7 @@ fn a_backup_that_is_under_way_at_the_shutdown_is_discarded() {
     let mut schedule = BackupConfig::new(backups.path());
     schedule.every = Duration::from_secs(1);
     schedule.verifier = Some(verifier);
+    schedule.archives_log = false;
     let mut config = lone(dir.path());
     config.backups = Some(schedule);
     let server = Server::start(config).unwrap();

@@ -20,6 +20,7 @@
 //! - `discovery`: nodes with `--members`, and settings from a file or the environment.
 //! - `cluster`: `oarlock cluster`, from its start to its shutdown.
 //! - `backups`: `oarlock backup`, of a store that is written to; and backups on a schedule.
+//! - `restores`: the archived log, `oarlock backup list`, searches of the log, and `oarlock restore`.
 //! - `migration`: `oarlock import` and `oarlock export`.
 //! - `bench`: `oarlock bench`, on a cluster, and on a store that forgets.
 //! - `garbage`: arbitrary bytes on a node's ports.
@@ -72,6 +73,7 @@ mod migration;
 mod mistakes;
 mod placement;
 mod processes;
+mod restores;
 mod scripts;
 mod sentinels;
 mod verify;

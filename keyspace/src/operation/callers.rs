@@ -97,6 +97,11 @@ impl Callers {
         callers.any(|caller| caller.settings_changes < changes)
     }
 
+    /// The name of each operation's user.
+    pub fn names(&self) -> impl Iterator<Item = Option<&[u8]>> {
+        self.of_each().map(|caller| Some(caller?.name.as_ref()))
+    }
+
     /// The caller of each operation.
     pub(crate) fn of_each(&self) -> impl Iterator<Item = Option<&Caller>> {
         self.runs.iter().flat_map(|run| repeat_n(run.caller.as_ref(), run.ops as usize))

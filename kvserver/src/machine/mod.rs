@@ -9,6 +9,7 @@ mod long_answers;
 mod reclaim;
 pub(crate) mod sharded;
 mod snapshot;
+pub(crate) mod tap;
 mod upkeep;
 mod version_4;
 mod view;
@@ -26,8 +27,8 @@ use oarlock_keyspace::{
     execute_in_batch,
 };
 use oarlock_raft::{
-    EntryId, Frozen, RestoreError, Room, Snapshot, SnapshotMeta, Spill, StateMachine, StateView,
-    memory,
+    Entry, EntryId, Frozen, RestoreError, Room, Snapshot, SnapshotMeta, Spill, StateMachine,
+    StateView, memory,
 };
 use oarlock_rpc::codec::{self, CodecError};
 use oarlock_sessions::table::{Admission, Limits, Refused, SessionTable};
@@ -49,6 +50,7 @@ use crate::service::upkeep::Upkeep;
 use audience::Audience;
 use long_answers::LongAnswers;
 use snapshot::Head;
+use tap::LogTap;
 use view::KvView;
 
 /// The applier writes the snapshot of a state of up to this many bytes itself. That takes less time
@@ -103,6 +105,8 @@ pub struct KvMachine {
     pub(crate) published_upkeep: Arc<PublishedUpkeep>,
     timing_observer: Option<TimingObserver>,
     audience: Audience,
+    /// With the number of this group.
+    pub(crate) tap: Option<(Arc<dyn LogTap>, u64)>,
 }
 
 impl Default for KvMachine {
@@ -133,6 +137,7 @@ impl KvMachine {
             published_upkeep: Arc::default(),
             timing_observer: None,
             audience: Audience::default(),
+            tap: None,
         }
     }
 
@@ -548,6 +553,10 @@ impl StateMachine for KvMachine {
     }
 
     fn freeze(&mut self, current: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>> {
+        if let Some((tap, _)) = &self.tap {
+            tap.hurry();
+        }
+
         // If an earlier frozen state is still unpublished, writing it has failed.
         self.has_frozen = false;
         self.keyspace.tree.set_counting(true);
@@ -576,6 +585,12 @@ impl StateMachine for KvMachine {
 
     fn restore_from(&mut self, snapshot: &Snapshot) -> Result<(), RestoreError> {
         self.replace_by_snapshot(snapshot).map_err(RestoreError)
+    }
+
+    fn observe_applied_entries(&self, entries: &[Entry]) {
+        if let Some((tap, group)) = &self.tap {
+            tap.take(*group, entries);
+        }
     }
 
     fn take_news(&mut self) -> bool {

@@ -63,6 +63,8 @@ pub struct NodeClock {
     /// current age is that value plus the current monotonic time.
     last: Reading,
     walls: Walls,
+    /// Whether the log gets stamps and ticks even if no key has a deadline.
+    pub(crate) dates_log: bool,
 }
 
 impl NodeClock {
@@ -76,7 +78,7 @@ impl NodeClock {
     /// Whether the entry with `ops` needs a stamp. It does if an operation uses the time, or if any
     /// key has a deadline. So a store without expiry pays nothing for the clock.
     pub fn must_stamp(&self, ops: &[Op]) -> bool {
-        self.timing.next_deadline.is_some() || ops.iter().any(Op::needs_time)
+        self.dates_log || self.timing.next_deadline.is_some() || ops.iter().any(Op::needs_time)
     }
 
     /// Whether a [`stamp`](Self::stamp) is safe from this node's wall clock. It is not if it would be the
@@ -110,6 +112,11 @@ impl NodeClock {
     /// [tick](crate::Request::tick). Returns `None` if no tick is needed.
     pub fn next_tick(&self, term: Term, now: Now) -> Option<Duration> {
         let Timing { clock, next_deadline } = self.timing;
+        if self.dates_log && clock.term == 0 {
+            return Some(Duration::ZERO);
+        }
+        let next_deadline = next_deadline.or(self.dates_log.then_some(u64::MAX));
+
         // A key expires in the first millisecond after its deadline.
         let expires_at = micros(Duration::from_millis(next_deadline?.saturating_add(1)));
         let interval = (expires_at - clock.micros).clamp(TICK_MICROS_MIN, TICK_MICROS_MAX);

@@ -28,6 +28,7 @@ pub(crate) mod group;
 pub(crate) mod handler;
 pub(crate) mod level;
 pub(crate) mod lock;
+pub(crate) mod logged;
 pub(crate) mod messages;
 pub(crate) mod node;
 mod pending;

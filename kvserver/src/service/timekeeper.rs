@@ -180,9 +180,19 @@ impl State {
 }
 
 impl Timekeeper {
-    pub(crate) fn new(is_first_group: bool) -> Arc<Self> {
-        let state = Mutex::new(State { is_first_group, ..State::default() });
-        Arc::new(Self { started: Instant::now(), state, changed: Condvar::new() })
+    /// The timekeeper that follows the clock of `machine`.
+    pub(crate) fn of(machine: &mut KvMachine, is_first_group: bool) -> Arc<Self> {
+        let mut state = State { is_first_group, ..State::default() };
+        state.clock.dates_log = machine.tap.is_some();
+        let timekeeper = Arc::new(Self {
+            started: Instant::now(),
+            state: Mutex::new(state),
+            changed: Condvar::new(),
+        });
+
+        let observer = Arc::clone(&timekeeper);
+        machine.on_timing(move |timing| observer.observe(timing));
+        timekeeper
     }
 
     /// Records the state machine's clock and its next expiry, after an entry has changed them.

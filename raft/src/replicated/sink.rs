@@ -184,6 +184,9 @@ impl<M: StateMachine> MachineSink<M> {
             }
         }
         cost.work = self.work_meter.count(busy);
+
+        let count = entries.partition_point(|entry| entry.id.index <= applied);
+        self.served.machine.observe_applied_entries(&entries[..count]);
         Ok((applied, cost))
     }
 

@@ -10,7 +10,7 @@ use oarlock_storage::{PartMerge, Payload, Spill};
 
 use crate::digest::StateView;
 use crate::error::RestoreError;
-use crate::types::{EntryId, Index, Part, Snapshot};
+use crate::types::{Entry, EntryId, Index, Part, Snapshot};
 
 /// The advice in the error for a command that serde can encode but not decode.
 #[doc(hidden)]
@@ -202,6 +202,12 @@ pub trait StateMachine: Send + 'static {
     /// leader truncates the log. The default does nothing.
     fn set_replaying(&mut self, replaying: bool) {
         let _ = replaying;
+    }
+
+    /// Is shown the entries that were just applied, also those without a command.
+    #[doc(hidden)]
+    fn observe_applied_entries(&self, entries: &[Entry]) {
+        let _ = entries;
     }
 
     /// Whether clients of other peers may be waiting for the commands that were applied since the last

@@ -31,6 +31,12 @@ impl Incomplete {
         if destination.exists() {
             return Err(Error::Failed(format!("{shown} is there already; give a new name")));
         }
+        Self::begin_over(destination)
+    }
+
+    /// Like [`begin`](Self::begin), for a `destination` that may be an empty directory.
+    pub fn begin_over(destination: &Path) -> Result<Self, Error> {
+        let shown = destination.display();
         let name =
             destination.file_name().ok_or_else(|| Error::Failed(format!("{shown} has no name")))?;
         let path = destination.with_file_name(format!("{}{SUFFIX}", name.display()));

@@ -2,8 +2,7 @@
 //! `oarlock backup`, or the node's own schedule.
 //!
 //! A backup is a data directory with node id 0, which no member can have. So it cannot be started
-//! by mistake as a member that has forgotten its later writes. `oarlock log new-cluster` restores
-//! it.
+//! by mistake as a member that has forgotten its later writes. `oarlock restore` makes a node of it.
 //!
 //! | file | job |
 //! |---|---|
@@ -13,7 +12,10 @@
 //! | `copy`, `incomplete` | all groups, and the directory in which they are gathered |
 //! | `error`, `disk_error` | why a backup has failed |
 //! | `schedule` | the thread that makes backups at a node |
+//! | `archive` | the logs between the backups |
+//! | `restore` | makes a node of backups and the archive |
 
+pub(crate) mod archive;
 pub mod copy;
 mod coverage;
 mod cut;
@@ -21,6 +23,7 @@ pub mod disk_error;
 mod error;
 pub mod incomplete;
 mod message;
+pub mod restore;
 pub(crate) mod schedule;
 mod serving;
 pub mod source;

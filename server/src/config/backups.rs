@@ -13,6 +13,8 @@ pub struct BackupConfig {
     pub every: Duration,
     /// How many scheduled backups stay in the directory, from 1. Default: 24.
     pub keep: u32,
+    /// Whether the log is archived in the directory too, so that any moment can be restored. Default: `true`.
+    pub archives_log: bool,
     /// The program `oarlock`, which then verifies each backup in a process of its own. Without it the node
     /// verifies them itself. That maps their files, so a failing disk for backups can end the node's process.
     pub verifier: Option<PathBuf>,
@@ -21,7 +23,13 @@ pub struct BackupConfig {
 impl BackupConfig {
     /// Hourly backups in `dir`.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
-        Self { dir: dir.into(), every: Duration::from_secs(3600), keep: 24, verifier: None }
+        Self {
+            dir: dir.into(),
+            every: Duration::from_secs(3600),
+            keep: 24,
+            archives_log: true,
+            verifier: None,
+        }
     }
 
     /// Whether `period` is allowed as [`every`](Self::every).

@@ -1,8 +1,13 @@
-//! The finding and the metrics of scheduled backups.
+//! The findings and the metrics of scheduled backups, and of the archive.
 
-use super::finding::{Finding, Kind};
+use std::time::Duration;
+
+use super::finding::{Finding, Kind, listed};
 use super::monitor::{Gauge, Notes};
 use crate::backup::schedule::Schedule;
+
+/// An archive that is further behind hangs at its disk.
+const ARCHIVE_LAG_MAX: Duration = Duration::from_secs(30);
 
 /// Adds what node `me` knows of its `schedule`, if it makes backups.
 #[expect(clippy::cast_precision_loss, reason = "a Unix time in seconds has far fewer than 52 bits")]
@@ -27,6 +32,7 @@ pub(crate) fn note(me: u64, schedule: &Schedule, notes: &mut Notes) {
         },
     ]);
 
+    note_archive(me, schedule, every, notes);
     if let Some(error) = standing.error {
         let sentence = format!("A scheduled backup has failed at node {me}: {error}.");
         let cure = "The node tries again by itself, and other nodes stand in. If its disk is the \
@@ -34,5 +40,59 @@ pub(crate) fn note(me: u64, schedule: &Schedule, notes: &mut Notes) {
         notes
             .findings
             .push(Finding { node: Some(me), ..Finding::new(Kind::BackupFailed, sentence, cure) });
+    }
+}
+
+fn note_archive(me: u64, schedule: &Schedule, period: Duration, notes: &mut Notes) {
+    let Some(queue) = &schedule.archive else { return };
+    let status = queue.status.lock().clone();
+    let lag = queue.lag();
+    notes.gauges.push(Gauge {
+        name: "archive_lag_seconds",
+        help: "For how long the oldest entry that this node has not archived yet has waited",
+        value: lag.as_secs_f64(),
+    });
+    let mut find = |kind, sentence: String, cure: &str| {
+        notes.findings.push(Finding { node: Some(me), ..Finding::new(kind, sentence, cure) })
+    };
+
+    if status.is_full || status.shortened_at.is_some_and(|at| at.elapsed() < period) {
+        let effect = if status.is_full {
+            "archives no log"
+        } else {
+            "removes archived log that old backups need"
+        };
+        let reserve_mib = status.reserve_bytes >> 20;
+        let sentence = format!(
+            "Node {me} {effect}, to keep more than {reserve_mib} MiB free for the next backup."
+        );
+        find(
+            Kind::ArchiveFull,
+            sentence,
+            "Make room on the disk of its --backup-dir, or lower --backup-keep.",
+        );
+    }
+    let hang = (lag > ARCHIVE_LAG_MAX && !status.is_full)
+        .then(|| "its disk for backups does not answer".to_owned());
+    if let Some(error) = status.error.or(hang) {
+        let sentence = format!("Node {me} archives no log: {error}.");
+        find(
+            Kind::ArchiveFailed,
+            sentence,
+            "The node tries again by itself. Look at its --backup-dir.",
+        );
+    }
+
+    let gaps = schedule.archive_gaps();
+    if !gaps.is_empty() {
+        let sentence = format!(
+            "The archive of {} has a gap, so the latest writes could not be restored.",
+            listed("group", &gaps)
+        );
+        find(
+            Kind::ArchiveGap,
+            sentence,
+            "The next scheduled backup ends that. One in each period is made at once for it.",
+        );
     }
 }

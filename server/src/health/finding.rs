@@ -38,6 +38,9 @@ pub enum Kind {
     CertificateLacksHost,
     RenewalRefused,
     BackupFailed,
+    ArchiveFailed,
+    ArchiveFull,
+    ArchiveGap,
     /// A finding of a later version.
     #[serde(other)]
     Other,

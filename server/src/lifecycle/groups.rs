@@ -11,7 +11,7 @@ use oarlock_storage::{DiskOptions, DiskPersister};
 
 use super::member_list::MemberList;
 use crate::admin::join::{self, Caller};
-use crate::backup::schedule::objection_to_bootstrap;
+use crate::backup::schedule::{Schedule, objection_to_bootstrap};
 use crate::capacity::Meter;
 use crate::config::{Config, FixedMembers};
 use crate::error::Error;
@@ -51,6 +51,7 @@ impl Groups {
         list: &MemberList,
         cluster: Cluster,
         persister: DiskPersister,
+        schedule: &Schedule,
     ) -> Result<Self, Error> {
         let options = KvOptions {
             raft: Options { may_found: may_found(config, own, &persister), ..Options::default() },
@@ -67,6 +68,7 @@ impl Groups {
         let mut extras = KvExtras::default();
         extras.hold_level = config.hold_level;
         extras.capacity = Some(Meter::new(config).measure());
+        extras.log_tap = schedule.archive.clone().map(|queue| queue as _);
         extras.verify_every = config.verify_every;
 
         let persister = Box::new(persister);

@@ -90,14 +90,15 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
         peer_addrs: peer_listener.local_addrs().map_err(unreadable)?,
     };
 
-    let groups = Groups::open(config, &own, &list, cluster, persister)?;
+    let schedule = Arc::new(Schedule::new(config));
+    let archiving = schedule.start_archive(config, identity.cluster_id, own.id);
+    let archiving =
+        archiving.map_err(|reason| Error::io("cannot start the thread for the archive", reason))?;
+    let groups = Groups::open(config, &own, &list, cluster, persister, &schedule)?;
     let rounds = Arc::new(Rounds::default());
     let monitor = Monitor::new(own.id, Arc::clone(&groups), Arc::clone(&rounds));
-    let reporter = Arc::new(Reporter {
-        monitor: Arc::clone(&monitor),
-        schedule: Arc::new(Schedule::new(config)),
-        tls_address: tls.address(),
-    });
+    let reporter =
+        Arc::new(Reporter { monitor: Arc::clone(&monitor), schedule, tls_address: tls.address() });
     let prober = Prober { identity, secret: config.secret.clone() };
     let node =
         Arc::new(NodeService::new(site.id, Arc::clone(&groups), prober, Arc::clone(&reporter)));
@@ -167,7 +168,7 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     rpc_server.shutdown();
     peer_server.shutdown();
     groups.kill();
-    drop((reports, exchange, naming_thread));
+    drop((reports, exchange, naming_thread, archiving));
     reporter.schedule.wait_until_idle();
 
     if let Some(reason) = reason {

@@ -7,6 +7,7 @@
 use oarlock_rpc::Method;
 use serde::{Deserialize, Serialize};
 
+use crate::backup::archive::gaps::ArchiveReport;
 use crate::backup::schedule::turn::Standing;
 use crate::health::picture::NodeReport;
 use crate::tls::address::TlsAddress;
@@ -26,6 +27,8 @@ pub(super) struct Sections {
     pub(super) tls: TlsAddress,
     /// `None` if the node makes no backups.
     pub(super) backups: Option<Standing>,
+    #[serde(default)]
+    pub(super) archive: ArchiveReport,
 }
 
 /// Encodes a report.

@@ -188,7 +188,8 @@ impl Poller {
         if let Some(sections) = report.and_then(message::sections_of) {
             self.with_sections.insert(node);
             self.take_tls_address(node, Some(sections.tls));
-            self.take_standing(round, node, sections.backups);
+            let standing = sections.backups.map(|it| Standing { archive: sections.archive, ..it });
+            self.take_standing(round, node, standing);
         } else {
             // The node may have come back with an earlier version, and be making a backup.
             self.with_sections.remove(&node);

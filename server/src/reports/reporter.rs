@@ -21,7 +21,7 @@ impl Reporter {
     /// backup must be heard by every node that asks afterwards.
     pub(super) fn sections(&self) -> Sections {
         let backups = self.schedule.every.map(|_| self.schedule.standing());
-        Sections { tls: self.tls_address.clone(), backups }
+        Sections { tls: self.tls_address.clone(), backups, archive: self.schedule.archive_report() }
     }
 }
 

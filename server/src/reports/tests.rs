@@ -53,7 +53,11 @@ impl OtherNode {
             (Version::WithoutSections, "Node.Report") => Some(PLAIN_REPORT.to_vec()),
             (Version::WithSections, "Node.Report") => {
                 let backups = Some(Standing { activity: Activity::Working, ..Standing::default() });
-                let sections = Sections { tls: TlsAddress(Some(":7".to_owned())), backups };
+                let sections = Sections {
+                    tls: TlsAddress(Some(":7".to_owned())),
+                    backups,
+                    archive: Standing::default().archive,
+                };
                 Some(message::encode(&message::health_of(PLAIN_REPORT)?, &sections))
             }
             (_, "Tls.Address") => Some(ADDRESS_BYTES.to_vec()),

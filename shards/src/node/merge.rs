@@ -11,6 +11,7 @@
 //! snapshot whenever the changes fill their share of the memory, and read on from that snapshot.
 //! These snapshots are in [`Scratch`] files.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -104,10 +105,20 @@ impl Replayed {
         entries: &[Entry],
         scratch: &Arc<Scratch>,
     ) -> Result<Self, String> {
-        let mut replayed = Self::replay(group, snapshot, entries, Some(scratch))?;
+        Self::of_stream(group, snapshot, entries, scratch)
+    }
 
+    /// Like [`on_disk`](Self::on_disk), for more entries than fit in memory.
+    #[doc(hidden)]
+    pub fn of_stream(
+        group: GroupId,
+        snapshot: Option<&Snapshot>,
+        entries: impl IntoIterator<Item: Borrow<Entry>>,
+        scratch: &Arc<Scratch>,
+    ) -> Result<Self, String> {
+        let mut replayed = Self::replay(group, snapshot, entries, Some(scratch))?;
         // Up to 64 groups wait for the merge, so none may keep changes or entries in memory.
-        if !entries.is_empty() {
+        if replayed.index() > snapshot.map_or(0, |it| it.meta.last_included.index) {
             replayed.save(scratch)?;
         }
         Ok(replayed)
@@ -137,6 +148,31 @@ impl Replayed {
         self.state.controller.groups().len() > 1
     }
 
+    /// The further groups that may have slots, according to the controller in this first group.
+    #[doc(hidden)]
+    pub fn open_groups(&self) -> Vec<GroupId> {
+        let controller = &self.state.controller;
+        controller.groups().into_iter().skip(1).filter(|group| controller.is_open(*group)).collect()
+    }
+
+    /// Whether the group serves `slot`.
+    #[doc(hidden)]
+    pub fn serves(&self, slot: u16) -> bool {
+        self.state.group.ownership.owned.contains(slot)
+    }
+
+    /// Whether the group has all keys of `slot`.
+    #[doc(hidden)]
+    pub fn has_whole(&self, slot: u16) -> bool {
+        self.state.group.ownership.claim_to(slot).is_some()
+    }
+
+    /// Lets the fencing numbers of the merged group go on above `number`.
+    #[doc(hidden)]
+    pub fn skip_fencing_numbers(&mut self, number: u64) {
+        self.state.index_offset = self.state.index_offset.max(number.saturating_sub(self.index()));
+    }
+
     /// The group's keys.
     pub fn keyspace(&self) -> &Keyspace {
         self.store.keyspace()
@@ -145,7 +181,7 @@ impl Replayed {
     fn replay(
         group: GroupId,
         snapshot: Option<&Snapshot>,
-        entries: &[Entry],
+        entries: impl IntoIterator<Item: Borrow<Entry>>,
         scratch: Option<&Arc<Scratch>>,
     ) -> Result<Self, String> {
         let mut store = KvMachine::default();
@@ -162,7 +198,8 @@ impl Replayed {
 
         let state = NodeGroupState::from_extension(&store.current_extension())?;
         let mut replayed = Self { store, state, meta, base: snapshot.cloned() };
-        for Entry { id, tag, data } in entries {
+        for entry in entries {
+            let Entry { id, tag, data } = entry.borrow();
             match EntryKind::from_tag(*tag) {
                 Some(EntryKind::Command) => {
                     let applied = replayed.store.apply_encoded(*id, data);
@@ -325,7 +362,8 @@ impl Replayed {
     }
 
     /// The index of the last applied entry.
-    fn index(&self) -> Index {
+    #[doc(hidden)]
+    pub fn index(&self) -> Index {
         self.meta.last_included.index
     }
 

@@ -52,6 +52,9 @@ pub(super) enum ShardCommand<Ops = Vec<(u16, Op)>> {
     Script(Bytes),
 }
 
+/// A command whose keys and values are not copied out of its bytes.
+pub(super) type InPlace<'a> = ShardCommand<Vec<(u16, Op<&'a [u8]>)>>;
+
 impl ShardCommand {
     /// The command for an `action` that was planned from the state `controller`; `None` if the action is
     /// a change of the first group's members.

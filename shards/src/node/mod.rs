@@ -25,6 +25,7 @@
 //! | `operator_service` | answers `oarlock group` |
 //! | `roll_call` | asks nodes whether they are up now |
 //! | `merge` | merges the groups of a backup into one, for a new cluster |
+//! | `logged` | what a request in a log asks for, for a restore or a person |
 //! | `stepped` | groups without a node, for the simulation |
 
 mod command_check;
@@ -32,6 +33,8 @@ mod host;
 mod level_one;
 mod links;
 mod local_groups;
+#[doc(hidden)]
+pub mod logged;
 mod merge;
 mod messages;
 mod node_changes;

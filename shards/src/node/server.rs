@@ -85,6 +85,7 @@ impl ShardedNode {
         extras.shard_state = Some(GroupShardState::new(FIRST, Arc::clone(&view)));
         extras.nodes_of_group = Some(view.nodes_of_group());
         let verify_every = extras.verify_every;
+        let log_tap = extras.log_tap.clone();
         let open = || KvServer::open_with(me, cluster, persister, options.clone(), extras);
         let first = oarlock_sync::log_scope::within(Some(FIRST.0), open)?;
         let groups = Arc::new(LocalGroups::new(me, Host::new(placement), first, view));
@@ -99,7 +100,8 @@ impl ShardedNode {
         let (reasons, failures) = bounded(1);
         let alarm = Arc::new(Alarm { reasons, is_lasting: false.into() });
         let surveyor = Surveyor::new(Arc::clone(&groups), Arc::clone(&links));
-        let factory = ReplicaFactory { links, dir: dir.to_owned(), disk, options, verify_every };
+        let factory =
+            ReplicaFactory { links, dir: dir.to_owned(), disk, options, verify_every, log_tap };
         let hosting = Hosting::new(Arc::clone(&groups), factory, Arc::clone(&alarm));
 
         let (stop_sender, stop) = bounded(0);

@@ -21,7 +21,7 @@ use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
 
 use super::command_check::check_command;
-use super::messages::{ShardCommand, ShardOutput};
+use super::messages::{InPlace, ShardCommand, ShardOutput};
 use super::view::SharedView;
 use crate::config::{FIRST, GroupId};
 use crate::controller::cluster::{ClusterController, ControllerState};
@@ -243,9 +243,6 @@ impl NodeGroupState {
         }
     }
 }
-
-/// A command whose keys and values are not copied out of its bytes.
-type InPlace<'a> = ShardCommand<Vec<(u16, Op<&'a [u8]>)>>;
 
 /// The command in `call`, without the operations that their callers have lost the right to.
 fn command_of(call: ShardCall<'_>, store: &KvMachine) -> Option<ShardCommand> {

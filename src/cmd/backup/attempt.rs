@@ -1,15 +1,15 @@
-//! One run of `oarlock backup` or `oarlock export`. A request to stop leaves nothing of it behind,
+//! One run of `oarlock backup`, `export` or `restore`. A request to stop leaves nothing of it behind,
 //! neither on the disk nor at the node.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
 use oarlock_cli::signals;
 use oarlock_rpc::End;
-use oarlock_server::backup::disk_error;
 use oarlock_server::backup::incomplete::Incomplete;
 use oarlock_server::backup::source::release;
+use oarlock_server::backup::{self, disk_error};
 use oarlock_sync::threads::Thread;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::{Handle, Signals};
@@ -22,14 +22,14 @@ pub(crate) struct Attempt {
 
 impl Attempt {
     /// Lets `build` make a file or a directory, which `build` returns beside its result, and renames that
-    /// to `destination`.
+    /// to the destination of the directory that `begin` makes.
     pub(crate) fn run<T>(
-        destination: &Path,
+        begin: impl FnOnce() -> Result<Incomplete, backup::Error>,
         build: impl FnOnce(&Self) -> anyhow::Result<(PathBuf, T)>,
     ) -> anyhow::Result<T> {
         let heeded = [SIGINT, SIGTERM, SIGHUP].into_iter().filter(|&it| !signals::ignores(it));
         let mut requests = Signals::new(heeded).context("cannot listen for signals")?;
-        let incomplete = Incomplete::begin(destination).map_err(|error| for_tool(error.into()))?;
+        let incomplete = begin().map_err(|error| for_tool(error.into()))?;
         let attempt = Self { incomplete, node: OnceLock::new() };
 
         // After a request the scope does not end, so the error that `build` then gets is never shown.

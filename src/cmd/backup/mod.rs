@@ -2,6 +2,8 @@
 
 mod attempt;
 pub(crate) mod groups;
+mod list;
+pub(crate) mod observer;
 pub(crate) mod survivors;
 
 use std::path::PathBuf;
@@ -19,19 +21,33 @@ use oarlock_rpc::End;
 use oarlock_rpc::tcp::{self, TcpEnd};
 use oarlock_server::admin::messages::{self, ClusterStatus};
 use oarlock_server::backup::copy::{self, Copied};
-use oarlock_server::backup::restore_command;
+use oarlock_server::backup::incomplete::Incomplete;
 use oarlock_server::backup::source::{PIECE_TIMEOUT, STATUS_TIMEOUT, Source, TIME_LIMIT};
 
 pub(crate) use self::attempt::{Attempt, for_tool};
 
 /// Copy a running cluster's data into a new directory. The backup contains every write that was
-/// answered before it began. `oarlock log new-cluster` restores it.
+/// answered before it began. `oarlock restore` makes a node of it.
 #[derive(clap::Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    subcommand_negates_reqs = true,
+    disable_help_subcommand = true
+)]
 pub(crate) struct Args {
+    #[command(subcommand)]
+    command: Option<Command>,
+
     /// The directory to create; it must not exist yet.
-    dir: PathBuf,
+    #[arg(required = true)]
+    dir: Option<PathBuf>,
     #[command(flatten)]
     node: NodeArgs,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    List(list::Args),
 }
 
 // The node that is copied.
@@ -76,15 +92,21 @@ impl NodeArgs {
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
-    let dir = &args.dir;
-    let description = Attempt::run(dir, |attempt| {
-        args.node.back_up(attempt).map(|copied| (copied.dir, copied.description))
-    })?;
+    if let Some(Command::List(args)) = &args.command {
+        return list::run(args);
+    }
+
+    let dir = args.dir.as_ref().expect("clap requires it without a subcommand");
+    let description = Attempt::run(
+        || Incomplete::begin(dir),
+        |attempt| args.node.back_up(attempt).map(|copied| (copied.dir, copied.description)),
+    )?;
 
     say(format_args!("{}: {description}, read again and whole", dir.display()))?;
     Ok(say(format_args!(
-        "To make a store of it, or of a copy, on any machine: {}",
-        restore_command(&program(), dir)
+        "To make a store of it on any machine: {} restore {} --dir NEW_DIRECTORY",
+        program(),
+        dir.display()
     ))?)
 }
 

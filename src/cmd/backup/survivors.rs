@@ -14,6 +14,7 @@ use oarlock_cli::output::remark;
 use oarlock_kvserver::Level;
 use oarlock_raft::{NewClusterError, PeerId, first_of_new_cluster};
 use oarlock_server::backup::NO_NODE;
+use oarlock_server::backup::restore::fencing_floor;
 use oarlock_shards::node::{FIRST, Replayed, group_dirs};
 use oarlock_shards::{GroupId, Slots};
 
@@ -46,24 +47,24 @@ impl SurvivorArgs {
         let folders = self.folders(first.dir());
         if is_backup && self.with.is_empty() && !self.allow_missing_groups {
             of_backup(first, scratch)?;
-            if folders.is_empty() {
-                return Ok(1);
-            }
         }
         self.take_furthest_first_group(first)?;
 
         let read_first = Replayed::groups_in(first.snapshot.as_ref(), &first.entries, scratch)
             .and_then(|groups| Ok((groups, replay(FIRST, first, scratch)?)));
-        let (mut missing, replayed) = match read_first {
+        let (mut missing, mut replayed) = match read_first {
             Err(why) if folders.is_empty() => {
                 remark(format_args!("note: whether the node lacks a group is not known: {why}"));
                 return Ok(1);
             }
             read => read.map_err(|why| failed(first.dir(), &why))?,
         };
-        if folders.is_empty() && !replayed.knows_further_groups() {
+        // Any other directory may be of a program's own state machine.
+        let is_of_store = is_backup || replayed.keyspace().level() >= Level::TWO;
+        if folders.is_empty() && !replayed.knows_further_groups() && !is_of_store {
             return Ok(1);
         }
+        replayed.skip_fencing_numbers(fencing_floor());
         missing.retain(|group, slots| *group != FIRST && !slots.is_empty());
 
         let mut others = Vec::new();

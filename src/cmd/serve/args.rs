@@ -219,7 +219,6 @@ impl ListArgs {
 }
 
 #[derive(clap::Args)]
-#[expect(clippy::struct_field_names, reason = "they are the names of the flags")]
 struct BackupArgs {
     /// Make backups in this directory, which must exist. Give all nodes the same flags: one of them
     /// makes each backup.
@@ -232,6 +231,10 @@ struct BackupArgs {
     #[arg(long, value_name = "COUNT", help_heading = "Backups", requires = "backup_dir",
           value_parser = clap::value_parser!(u32).range(1..))]
     backup_keep: Option<u32>,
+
+    /// Do not archive the log beside the backups. Only the moments of the backups can be restored then.
+    #[arg(long, help_heading = "Backups", requires = "backup_dir")]
+    no_archive: bool,
 }
 
 impl BackupArgs {
@@ -239,6 +242,7 @@ impl BackupArgs {
         let mut config = BackupConfig::new(self.backup_dir.as_ref()?);
         config.every = self.backup_every.unwrap_or(config.every);
         config.keep = self.backup_keep.unwrap_or(config.keep);
+        config.archives_log = !self.no_archive;
         // An upgrade may replace the program's file while the node runs.
         let running = Some(PathBuf::from("/proc/self/exe")).filter(|path| path.exists());
         config.verifier = running.or_else(|| std::env::current_exe().ok());

@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster_access;
 pub(crate) mod cluster_file;
+pub(crate) mod first_start;
 pub(crate) mod level;
 pub(crate) mod lost_directories;
 pub(crate) mod member;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use crate::fs::{Fs, RealFs};
 use crate::{
-    Batch, Entry, HardState, Identity, Persister, SnapshotMeta, SnapshotWriter, StorageError,
+    Batch, Entry, HardState, Identity, Persister, Snapshot, SnapshotMeta, SnapshotWriter,
+    StorageError,
 };
 use crate::{DiskOptions, DiskPersister};
 
@@ -52,6 +53,15 @@ impl Copy {
     /// Completes the snapshot.
     pub fn keep(&mut self, snapshot: Box<dyn SnapshotWriter>) -> Result<(), StorageError> {
         self.0.save_state_and_snapshot(&Batch::default(), snapshot.finish()?).map(drop)
+    }
+
+    /// Writes and completes a copy of `snapshot`.
+    pub fn write_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), StorageError> {
+        let mut writer = self.snapshot(snapshot.meta.clone())?;
+        for part in snapshot.parts() {
+            writer.write(part)?;
+        }
+        self.keep(writer)
     }
 
     /// Appends entries to the log.

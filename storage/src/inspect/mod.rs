@@ -10,6 +10,7 @@
 mod copy;
 mod defect;
 mod dump;
+mod history;
 mod repair;
 mod salvage;
 mod scratch;
@@ -24,6 +25,8 @@ use std::sync::Arc;
 pub use copy::Copy;
 pub use defect::Defect;
 pub use dump::{Record, dump, dump_with_data};
+#[doc(hidden)]
+pub use history::History;
 pub use repair::repair;
 #[cfg(test)]
 pub(crate) use repair::repair_on;

@@ -64,7 +64,7 @@ impl Salvage {
         let reading = LockedDirectory::begin_on(Arc::clone(fs), staging.old())?;
         let is_damaged = verify_in(&reading)?.refusal.is_some();
         let identity = reading.identity()?;
-        let Saved { current_term, snapshot, entries } = save(&reading.files, identity)?;
+        let Saved { current_term, snapshot, entries } = save(&reading.files, identity, u64::MAX)?;
         let mut salvage = Self {
             identity,
             current_term,
@@ -132,11 +132,7 @@ impl Salvage {
         let new_dir = &self.staging.new_dir;
         let mut copy = Copy::begin_on(fs, new_dir, options, self.current_term)?;
         if let Some(snapshot) = &self.snapshot {
-            let mut writer = copy.snapshot(snapshot.meta.clone())?;
-            for part in snapshot.parts() {
-                writer.write(part)?;
-            }
-            copy.keep(writer)?;
+            copy.write_snapshot(snapshot)?;
         }
         copy.append(&self.entries)
     }
@@ -158,19 +154,23 @@ pub(super) fn place_of(dir: &Path) -> Result<PathBuf, StorageError> {
     Ok(place)
 }
 
-struct Saved {
+pub(super) struct Saved {
     current_term: u64,
-    snapshot: Option<Snapshot>,
-    entries: Vec<Entry>,
+    pub(super) snapshot: Option<Snapshot>,
+    pub(super) entries: Vec<Entry>,
 }
 
-/// Reads the newest intact snapshot, and the entries that continue it up to the first defect.
-fn save(files: &Files, identity: Identity) -> Result<Saved, StorageError> {
+/// Reads the newest intact snapshot up to `index_max`, and the entries that continue it up to the first defect.
+pub(super) fn save(
+    files: &Files,
+    identity: Identity,
+    index_max: u64,
+) -> Result<Saved, StorageError> {
     let mut ids: Vec<EntryId> =
         files.list()?.iter().filter_map(|name| snapshot::id_of(name)).collect();
     ids.sort_unstable_by_key(|id| id.index);
     let mut newest = None;
-    for id in ids.into_iter().rev() {
+    for id in ids.into_iter().rev().filter(|id| id.index <= index_max) {
         match snapshot::open_alone(files, id, identity.cluster_id) {
             Ok(found) => {
                 newest = Some(found);

@@ -8,7 +8,8 @@ use std::process::Command;
 use super::watched::{LoneNode, get};
 
 /// A node has these only with the flags for their features.
-const OPTIONAL: [&str; 4] = [
+const OPTIONAL: [&str; 5] = [
+    "oarlock_archive_lag_seconds",
     "oarlock_backup_failed",
     "oarlock_backup_last_success_timestamp_seconds",
     "oarlock_backup_period_seconds",

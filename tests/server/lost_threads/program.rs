@@ -33,6 +33,7 @@ enum Cue {
 }
 
 const NEEDED_THREADS: &[(&str, Cue)] = &[
+    ("backup-archive", Cue::Time),
     ("backup-schedule", Cue::Start),
     ("discovery", Cue::Time),
     ("group2-requests", Cue::NewGroup),

@@ -66,6 +66,12 @@ impl BackupDirectory {
         Ok(())
     }
 
+    /// The room that the archive must leave for the next backup, and for the node if it has the same disk.
+    pub(super) fn reserve_bytes(&self, data: &Path, times_larger: u64) -> u64 {
+        let [own, of_data] = [&*self.dir, data].map(|path| path.metadata().map(|it| it.dev()).ok());
+        times_larger * bytes_in(data) * if own == of_data { 3 } else { 1 }
+    }
+
     /// Removes the backups up to the one of the time `newest`, except for the last `keep`.
     pub(super) fn remove_old(&self, newest: u64, keep: usize) -> Result<(), Error> {
         for time in self.times(newest).skip(keep) {
@@ -94,14 +100,14 @@ fn names_in(dir: &Path) -> impl Iterator<Item = String> {
 }
 
 /// The Unix time in the name of a scheduled backup.
-fn time_of(name: &str) -> Option<u64> {
+pub(in crate::backup) fn time_of(name: &str) -> Option<u64> {
     let (day, time) = name.strip_prefix(PREFIX)?.split_once('T')?;
     let time = humantime::parse_rfc3339(&format!("{day}T{}", time.replace('-', ":"))).ok()?;
     Some(time.duration_since(UNIX_EPOCH).ok()?.as_secs())
 }
 
 /// The length of all files in `dir` and below it.
-fn bytes_in(dir: &Path) -> u64 {
+pub(in crate::backup) fn bytes_in(dir: &Path) -> u64 {
     let bytes_of = |entry: fs::DirEntry| match entry.metadata() {
         Ok(metadata) if metadata.is_dir() => bytes_in(&entry.path()),
         metadata => metadata.map_or(0, |metadata| metadata.len()),

@@ -1,10 +1,11 @@
 //! Backups on a schedule: the thread that makes them.
 //!
 //! The thread copies the cluster from its own node, through the calls that `oarlock backup` uses, without a connection.
-//! No other thread touches the backups' disk, and a stopping node waits only briefly for this one. So a disk
+//! Only it and the archive's writer touch the backups' disk, and a stopping node waits only briefly for them. So a disk
 //! that is full, gone or hanging does not stop the node. A stopped node completes no backup.
 
-mod directory;
+mod archive_care;
+pub(super) mod directory;
 mod others;
 pub(crate) mod turn;
 
@@ -13,7 +14,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use oarlock_raft::PeerId;
 use oarlock_rpc::{Completion, End, Method, Service};
@@ -21,9 +22,14 @@ use oarlock_shards::node::ShardedNode;
 use oarlock_sync::threads::Thread;
 use parking_lot::{Condvar, Mutex};
 
+use self::archive_care::ArchiveCare;
 use self::directory::BackupDirectory;
 use self::others::Others;
 use self::turn::{Activity, Standing};
+use super::archive::gaps::ArchiveReport;
+use super::archive::names::{archive_of, unix_time};
+use super::archive::queue::Queue;
+use super::archive::writer::Writer;
 use super::copy::{copy, verify};
 use super::disk_error::for_tool;
 use super::error::Error;
@@ -44,10 +50,15 @@ const CHECK_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a stopping node waits for the thread to remove the backup that it has begun.
 const END_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// How long a stopping node waits for the archive's last sync.
+const ARCHIVE_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// What the thread shares with the node: it answers the other nodes, and the node's metrics.
 pub(crate) struct Schedule {
     /// The length of a period; `None` if the node makes no backups.
     pub(crate) every: Option<Duration>,
+    /// `None` if the node archives no log.
+    pub(crate) archive: Option<Arc<Queue>>,
     state: Mutex<State>,
     /// Predicate: the thread's activity is not [`Activity::Working`].
     announced: Condvar,
@@ -65,7 +76,33 @@ impl Schedule {
         let every = config.backups.as_ref().map(|backups| backups.every);
         let state =
             State { standing: Standing::default(), expected_by: Instant::now() + CHECK_TIME_MAX };
-        Self { every, state: Mutex::new(state), announced: Condvar::new() }
+        let archive = config.backups.as_ref().filter(|it| it.archives_log).map(|_| Arc::default());
+        Self { every, archive, state: Mutex::new(state), announced: Condvar::new() }
+    }
+
+    /// Starts the archive's writer for node `me`, if there is an archive. It ends when the result is dropped.
+    pub(crate) fn start_archive(
+        &self,
+        config: &Config,
+        cluster_id: u64,
+        me: u64,
+    ) -> io::Result<Option<Archiving>> {
+        let Some((queue, backups)) = self.archive.as_ref().zip(config.backups.as_ref()) else {
+            return Ok(None);
+        };
+        let writer =
+            Writer::new(Arc::clone(queue), archive_of(&backups.dir, cluster_id), me, backups.every);
+        Thread::needed("backup-archive").spawn_detached(move || writer.run())?;
+        Ok(Some(Archiving(Arc::clone(queue))))
+    }
+
+    pub(crate) fn archive_report(&self) -> ArchiveReport {
+        self.archive.as_ref().map(|queue| queue.runs.lock().report()).unwrap_or_default()
+    }
+
+    /// The groups whose archive has a gap since the newest backup.
+    pub(crate) fn archive_gaps(&self) -> Vec<u64> {
+        self.archive.as_ref().map(|queue| queue.runs.lock().gaps()).unwrap_or_default()
     }
 
     /// Starts the thread, if the `config` has backups. `services` are those of the client address.
@@ -77,18 +114,24 @@ impl Schedule {
         rounds: &Arc<Rounds>,
         services: impl Service,
     ) -> io::Result<()> {
-        let Some(BackupConfig { dir, every, keep, verifier }) = config.backups.clone() else {
+        let Some(BackupConfig { dir, every, keep, verifier, .. }) = config.backups.clone() else {
             return Ok(());
         };
 
+        let me = groups.first().replicated().raft().status().id.0;
         let maker = Maker {
+            archive: self
+                .archive
+                .clone()
+                .map(|queue| ArchiveCare::new(queue, archive_of(&dir, cluster_id), me)),
+            extra_backup: None,
             schedule: Arc::clone(self),
             groups: Arc::clone(groups),
             own_end: Arc::new(OwnEnd(services)),
             directory: BackupDirectory { dir, cluster_id },
             data: config.dir.clone(),
             every,
-            keep: keep as usize,
+            keep,
             verifier,
             others: Others::new(Arc::clone(rounds)),
             failed_at: None,
@@ -103,7 +146,7 @@ impl Schedule {
             return state.standing.clone();
         }
         let error = Some("the disk for backups does not answer".to_owned());
-        Standing { error, activity: Activity::Aside, ..state.standing }
+        Standing { error, activity: Activity::Aside, ..state.standing.clone() }
     }
 
     /// Waits until the thread has given up the backup that it makes, if any. Call this after the first group
@@ -130,13 +173,24 @@ impl Schedule {
     }
 }
 
+/// Dropping this value lets the archive's writer write its last entries.
+pub(crate) struct Archiving(Arc<Queue>);
+
+impl Drop for Archiving {
+    fn drop(&mut self) {
+        if !self.0.close(ARCHIVE_WAIT_MAX) {
+            log::warn!("the archive still waits for its disk; the node ends without it");
+        }
+    }
+}
+
 /// Why an empty node must not bootstrap, if there are scheduled backups. They show that a cluster has existed, whose
 /// disks may only be unmounted. A new one would have no data and no users, and its backups would be the newest.
 pub(crate) fn objection_to_bootstrap(config: &Config) -> Option<String> {
     let backup = directory::newest_in(&config.backups.as_ref()?.dir)?;
     Some(format!(
         "it bootstraps no new cluster beside the backup {}. Start the nodes that have their directories. If all \
-         are lost, restore a copy of that backup with `{} log new-cluster`. To begin empty on purpose, restart with an \
+         are lost, make a node of the backups with `{} restore`. To begin empty on purpose, restart with an \
          empty --backup-dir",
         backup.display(),
         config.program
@@ -161,10 +215,14 @@ struct Maker {
     directory: BackupDirectory,
     data: PathBuf,
     every: Duration,
-    keep: usize,
+    keep: u32,
     verifier: Option<PathBuf>,
     others: Others,
     failed_at: Option<Instant>,
+    archive: Option<ArchiveCare>,
+    /// The Unix time of the last backup that this node has made for the archive's sake. A period gets only one, since
+    /// each pushes an old backup out.
+    extra_backup: Option<u64>,
 }
 
 impl Maker {
@@ -190,6 +248,13 @@ impl Maker {
                 .announce(if is_ready { Activity::Ready } else { Activity::Aside }, interval);
             if self.is_own_turn(me) && is_ready {
                 self.take_turn(me);
+            }
+
+            let newest = self.schedule.state.lock().standing.newest.unwrap_or(0);
+            if let Some(archive) = &mut self.archive {
+                let reserve_bytes =
+                    || self.directory.reserve_bytes(&self.data, times_larger(&self.groups));
+                archive.prune(&self.directory, newest, (self.every, self.keep), reserve_bytes);
             }
         }
     }
@@ -219,9 +284,9 @@ impl Maker {
         let Some(standings) = self.others.check() else { return false };
 
         // A backup from the future is of a wrong clock, and must not hold up the next ones.
-        let now = unix_seconds();
+        let now = unix_time().as_secs();
         let latest = now + self.every.as_secs();
-        let heard = standings.into_iter().filter_map(|standing| standing.newest);
+        let heard = standings.iter().filter_map(|standing| standing.newest);
         let found = self.directory.times(latest).next();
 
         let mut state = self.schedule.state.lock();
@@ -234,18 +299,23 @@ impl Maker {
             standing.error = None;
         }
 
-        is_due && turn::falls_to(me.0, &self.others.activities())
+        let newest = standing.newest;
+        drop(state);
+
+        let is_needed = self
+            .archive
+            .as_ref()
+            .zip(newest)
+            .is_some_and(|(archive, newest)| archive.needs_backup(newest, standings));
+        let is_extra_due = is_needed && turn::is_due(self.extra_backup, now, self.every.as_secs());
+        (is_due || is_extra_due) && turn::falls_to(me.0, &self.others.activities())
     }
 
-    fn make(&self, time_max: Duration) -> Result<(), Error> {
+    fn make(&mut self, time_max: Duration) -> Result<(), Error> {
         let began = Instant::now();
-        let time = unix_seconds();
+        let time = unix_time().as_secs();
         let path = self.directory.path_at(time);
-        let groups = self.groups.slot_counts();
-        let with_slots = groups.iter().filter(|(_, slots)| **slots > 0);
-        let here = with_slots.clone().filter(|(it, _)| self.groups.member_of(**it).is_some());
-        let times_larger = with_slots.count().div_ceil(here.count().max(1));
-        self.directory.prepare(&self.data, times_larger.max(1) as u64)?;
+        self.directory.prepare(&self.data, times_larger(&self.groups))?;
 
         let warned_at = Cell::new(began);
         let tell = |doing: &str| {
@@ -267,7 +337,10 @@ impl Maker {
         }
         source.check_not_stopped()?;
         incomplete.put_in_place(&copied.dir)?;
-        self.schedule.state.lock().standing.newest = Some(time);
+        let before = self.schedule.state.lock().standing.newest.replace(time);
+        if !turn::is_due(before, time, self.every.as_secs()) {
+            self.extra_backup = Some(time);
+        }
 
         log::info!(
             "made the backup {} in {:.1?}: {}",
@@ -278,7 +351,7 @@ impl Maker {
         if let Some(no_cut) = copied.no_cut {
             log::warn!("{}: {}", path.display(), no_cut.warning());
         }
-        self.directory.remove_old(time, self.keep)
+        self.directory.remove_old(time, self.keep as usize)
     }
 }
 
@@ -302,6 +375,10 @@ fn verify_apart(program: &Path, dir: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-fn unix_seconds() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+/// About how many times larger all groups are than those of this `node`.
+fn times_larger(node: &ShardedNode) -> u64 {
+    let groups = node.slot_counts();
+    let with_slots = groups.iter().filter(|(_, slots)| **slots > 0);
+    let here = with_slots.clone().filter(|(it, _)| node.member_of(**it).is_some());
+    with_slots.count().div_ceil(here.count().max(1)).max(1) as u64
 }

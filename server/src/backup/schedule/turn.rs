@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
+use crate::backup::archive::gaps::ArchiveReport;
+
 /// What a node tells the others of its schedule.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Standing {
@@ -17,6 +19,9 @@ pub(crate) struct Standing {
     /// Why this node's last attempt has failed, if that still matters.
     pub(crate) error: Option<String>,
     pub(crate) activity: Activity,
+    /// A report has this as a section of its own, since earlier versions read the other fields by their position.
+    #[serde(skip)]
+    pub(crate) archive: ArchiveReport,
 }
 
 impl Wire for Standing {}

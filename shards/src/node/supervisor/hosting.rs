@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
+use oarlock_kvserver::sharding::LogTap;
 use oarlock_kvserver::{KvExtras, KvOptions, KvServer};
 use oarlock_raft::{Cluster, Configuration, OpenError, PeerId, Stopped, TakeSnapshotError};
 use oarlock_storage::{DiskOptions, DiskPersister, StorageError};
@@ -72,6 +73,7 @@ pub(in crate::node) struct ReplicaFactory {
     pub(in crate::node) disk: DiskOptions,
     pub(in crate::node) options: KvOptions,
     pub(in crate::node) verify_every: Option<Duration>,
+    pub(in crate::node) log_tap: Option<Arc<dyn LogTap>>,
 }
 
 pub(in crate::node) struct Hosting {
@@ -222,7 +224,7 @@ impl Hosting {
         initial: Configuration,
         may_found: bool,
     ) -> Result<KvServer, StartError> {
-        let ReplicaFactory { links, dir, disk, options, verify_every } = &self.factory;
+        let ReplicaFactory { links, dir, disk, options, verify_every, log_tap } = &self.factory;
         let connect = Arc::new(GroupLinks { links: Arc::clone(links), group });
         let cluster = Cluster { initial, connect };
 
@@ -239,6 +241,7 @@ impl Hosting {
         let mut extras = KvExtras::default();
         extras.shard_state = Some(GroupShardState::new(group, Arc::clone(&self.groups.view)));
         extras.verify_every = *verify_every;
+        extras.log_tap.clone_from(log_tap);
         extras.group_number = group.0.saturating_sub(1);
         extras.first_group = Some(self.groups.first.clone());
 

@@ -134,7 +134,14 @@ impl Node {
         let alarm = Arc::new(Alarm { reasons, is_lasting: false.into() });
         let surveyor = Surveyor::new(Arc::clone(&groups), Arc::clone(&links));
         let disk = DiskOptions { segment_bytes: 1 << 20, ..DiskOptions::new(me.0) };
-        let factory = ReplicaFactory { links, dir: dir.clone(), disk, options, verify_every: None };
+        let factory = ReplicaFactory {
+            links,
+            dir: dir.clone(),
+            disk,
+            options,
+            verify_every: None,
+            log_tap: None,
+        };
         let hosting = Hosting::new(Arc::clone(&groups), factory, Arc::clone(&alarm));
         Self { groups, wire, hosting, alarm, failures, surveyor, dir }
     }

@@ -1,0 +1,154 @@
+//! Reads one group's log from an archive, and changes to another file wherever one ends or is damaged.
+//!
+//! An archive may hold two histories of one group: after an abandoned bootstrap, or if all nodes were set back to
+//! earlier copies. So each file begins with the last entry of its writer's previous one, and the chain goes on only in
+//! a file that has the same entry as it has. A file that merely begins with the next index is the last choice.
+
+use std::cmp::Reverse;
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+
+use oarlock_storage::{Entry, EntryId, Payload};
+
+use super::blocks::Reader;
+use super::names::ArchiveFile;
+
+/// Running nodes rename and remove files. The folders are listed this often for one entry.
+const LISTINGS_MAX: usize = 3;
+
+pub(in crate::backup) struct Chain {
+    /// Empty if the chain keeps to the files that it was given.
+    folders: Vec<PathBuf>,
+    files: Vec<ArchiveFile>,
+    reader: Option<Reader>,
+    last: EntryId,
+    /// The data of the last entry, unless only a snapshot had that.
+    last_data: Option<Payload>,
+    /// Why a file that should go on from the last entry does not.
+    defect: Option<String>,
+}
+
+impl Chain {
+    /// The entries in `folders` that follow the entry `last`.
+    pub(in crate::backup) fn after(
+        folders: Vec<PathBuf>,
+        last: EntryId,
+        last_data: Option<Payload>,
+    ) -> Self {
+        Self { folders, files: Vec::new(), reader: None, last, last_data, defect: None }
+    }
+
+    /// The entries in `files` from the index `first` on.
+    pub(super) fn within(files: Vec<ArchiveFile>, first: u64) -> Self {
+        Self { files, ..Self::at(Vec::new(), first) }
+    }
+
+    /// The entries in `folders` from the index `first` on.
+    pub(in crate::backup) fn at(folders: Vec<PathBuf>, first: u64) -> Self {
+        Self::after(folders, EntryId::new(first - 1, 0), None)
+    }
+
+    /// After the chain has ended: the index at which the next later file begins.
+    pub(in crate::backup) fn resumes_at(&self) -> Option<u64> {
+        self.files.iter().map(|file| file.first).find(|first| *first > self.last.index + 1)
+    }
+
+    /// After the chain has ended: why, unless the archive has no later entries.
+    pub(in crate::backup) fn obstacle(&self) -> Option<String> {
+        let lacking =
+            |next| format!("the archive lacks the entries {} to {}", self.last.index + 1, next - 1);
+        self.defect.clone().or_else(|| self.resumes_at().map(lacking))
+    }
+
+    /// After the chain has ended: whether a file or a folder could not be read.
+    pub(in crate::backup) fn is_defective(&self) -> bool {
+        self.defect.is_some()
+    }
+
+    fn change_file(&mut self) -> Option<Entry> {
+        let mut found = self.try_files();
+        for _ in 0..LISTINGS_MAX {
+            if found.is_some() || self.folders.is_empty() {
+                break;
+            }
+            match ArchiveFile::list(&self.folders) {
+                Ok(files) if files == self.files => break,
+                Ok(files) => self.files = files,
+                Err(error) => {
+                    self.defect = Some(error.to_string());
+                    break;
+                }
+            }
+            found = self.try_files();
+        }
+        found
+    }
+
+    fn try_files(&mut self) -> Option<Entry> {
+        let next = self.last.index + 1;
+        let may_have_next =
+            |file: &&ArchiveFile| file.first <= next && file.last.is_none_or(|last| last >= next);
+        let mut files: Vec<_> = self.files.iter().filter(may_have_next).collect();
+        files.sort_by_key(|file| (file.first == next, Reverse(file.time)));
+
+        // An open file that was followed by another may end with the torn write of a crash.
+        let is_abandoned = |file: &ArchiveFile| {
+            file.last.is_none()
+                && self.files.iter().any(|it| it.node == file.node && it.time > file.time)
+        };
+        let mut defect = None;
+        for file in files {
+            match self.try_file(file) {
+                Ok(Some((reader, entry))) => {
+                    self.reader = Some(reader);
+                    self.defect = None;
+                    return Some(entry);
+                }
+                Err(error) if !is_abandoned(file) => {
+                    defect = Some(format!("{}: {error}", file.path().display()))
+                }
+                _ => {}
+            }
+        }
+        self.defect = defect;
+        None
+    }
+
+    /// The next entry, if `file` has it and is of the same history.
+    fn try_file(&self, file: &ArchiveFile) -> io::Result<Option<(Reader, Entry)>> {
+        let mut reader = Reader::open(&file.path())?;
+        let mut entry_at = |index| match reader.entry_at(index)? {
+            None if file.last.is_some() => {
+                Err(io::Error::new(ErrorKind::UnexpectedEof, "it is cut off"))
+            }
+            entry => Ok(entry),
+        };
+
+        // No entry has the term 0, which stands for an unknown one.
+        if file.first <= self.last.index && self.last.term != 0 {
+            let is_same = |entry: Entry| {
+                entry.id == self.last
+                    && self.last_data.as_ref().is_none_or(|data| *data == entry.data)
+            };
+            if !entry_at(self.last.index)?.is_some_and(is_same) {
+                return Ok(None);
+            }
+        }
+        let next = entry_at(self.last.index + 1)?.filter(|entry| entry.id.term >= self.last.term);
+        Ok(next.map(|entry| (reader, entry)))
+    }
+}
+
+impl Iterator for Chain {
+    type Item = Entry;
+
+    fn next(&mut self) -> Option<Entry> {
+        // After an error the same file is tried again among the others, and its defect is noted then.
+        let in_same_file =
+            self.reader.as_mut().and_then(|reader| reader.entry_at(self.last.index + 1).ok()?);
+        let entry = in_same_file.or_else(|| self.change_file())?;
+        self.last = entry.id;
+        self.last_data = Some(entry.data.clone());
+        Some(entry)
+    }
+}

@@ -1,0 +1,163 @@
+//! Finds the entries since the newest backup that no node has archived.
+//!
+//! A node archives a group in *runs* of consecutive entries. A new run begins after a start, after a received snapshot,
+//! and after dropped entries. That leaves a *gap*, unless the directory has the entries before the run, or another node
+//! reports a run that has them. A gap matters until a backup has begun after it.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::blocks::Reader;
+use super::names::{ArchiveFile, folder_of, unix_time};
+
+/// The other nodes have this long to archive the entries before a run, and to report that.
+pub(in crate::backup) const GRACE: Duration = Duration::from_secs(5);
+
+/// This many beginnings of runs wait for their check at most. Further ones are not checked.
+const SUSPECTS_MAX: usize = 256;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Run {
+    first: u64,
+    last: u64,
+    /// The Unix time of its first sync, in seconds.
+    began: u64,
+}
+
+/// What a node tells the others of its archive.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct ArchiveReport {
+    /// The latest run of each group.
+    runs: BTreeMap<u64, Run>,
+    /// The archive can go on only from a backup that begins after this Unix time.
+    pub(crate) needs_backup_after: Option<u64>,
+}
+
+/// The beginning of a run, before which entries may be missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Suspect {
+    group: u64,
+    run: Run,
+    since: Instant,
+    /// Whether this process has archived earlier entries of the group.
+    has_predecessor: bool,
+    verdict: Option<Verdict>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Covered,
+    /// The archive begins with this run.
+    Beginning,
+    Gap,
+}
+
+/// This node's runs.
+#[derive(Debug, Default)]
+pub(crate) struct Runs {
+    /// `None` if the group's files are lost.
+    latest: BTreeMap<u64, Option<Run>>,
+    suspects: Vec<Suspect>,
+}
+
+impl Runs {
+    /// Notes that the entries from `first` to `last` are synced.
+    pub(super) fn add(&mut self, group: u64, first: u64, last: u64) {
+        if let Some(Some(run)) = self.latest.get_mut(&group)
+            && run.last + 1 == first
+        {
+            run.last = last;
+            return;
+        }
+        let run = Run { first, last, began: unix_time().as_secs() };
+        let has_predecessor = self.latest.insert(group, Some(run)).is_some();
+        if first > 1 && self.suspects.len() < SUSPECTS_MAX {
+            self.suspects.push(Suspect {
+                group,
+                run,
+                since: Instant::now(),
+                has_predecessor,
+                verdict: None,
+            });
+        }
+    }
+
+    /// Notes that the files of `group` may be gone.
+    pub(super) fn lose(&mut self, group: u64) {
+        self.latest.insert(group, None);
+    }
+
+    pub(in crate::backup) fn report(&self) -> ArchiveReport {
+        let judged = self.suspects.iter().filter(|it| it.verdict.is_some());
+        ArchiveReport {
+            runs: self.latest.iter().filter_map(|(group, run)| Some((*group, (*run)?))).collect(),
+            needs_backup_after: judged.map(|it| it.run.began).max(),
+        }
+    }
+
+    /// The groups with a gap.
+    pub(in crate::backup) fn gaps(&self) -> Vec<u64> {
+        let has_gap = |group: &u64| {
+            self.suspects.iter().any(|it| it.group == *group && it.verdict == Some(Verdict::Gap))
+        };
+        self.latest.keys().copied().filter(has_gap).collect()
+    }
+}
+
+/// Judges the beginnings of this node's `runs`. The `newest` backup began at this Unix time.
+pub(in crate::backup) fn review(
+    runs: &Mutex<Runs>,
+    archive: &Path,
+    newest: u64,
+    others: &[ArchiveReport],
+    grace: Duration,
+) {
+    runs.lock().suspects.retain(|it| it.run.began >= newest);
+    let suspects = runs.lock().suspects.clone();
+
+    // Only this thread removes suspects, so each keeps its position.
+    for (nth, suspect) in suspects.iter().enumerate().rev() {
+        let verdict = suspect.judge(archive, newest, others);
+        if verdict == Verdict::Covered {
+            runs.lock().suspects.remove(nth);
+        } else if suspect.verdict.is_none() && suspect.since.elapsed() >= grace {
+            if verdict == Verdict::Gap {
+                log::warn!(
+                    "the archive of group {} has a gap before entry {}",
+                    suspect.group,
+                    suspect.run.first
+                );
+            }
+            runs.lock().suspects[nth].verdict = Some(verdict);
+        }
+    }
+}
+
+impl Suspect {
+    fn judge(&self, archive: &Path, newest: u64, others: &[ArchiveReport]) -> Verdict {
+        let needed = self.run.first - 1;
+        let files = ArchiveFile::list(&[folder_of(archive, self.group)]).unwrap_or_default();
+        let last_of = |file: &ArchiveFile| {
+            file.last.or_else(|| Reader::open(&file.path()).ok()?.last_index())
+        };
+        // A file that begins with the needed entry may only repeat it from a lost one.
+        let present =
+            files.iter().filter(|file| file.first < needed.max(2)).filter_map(last_of).max();
+
+        let first_missing = present.map_or(needed, |last| last + 1);
+        let covers =
+            |run: &Run| run.last >= needed && (run.first <= first_missing || run.began < newest);
+        let mut elsewhere = others.iter().filter_map(|report| report.runs.get(&self.group));
+        if first_missing > needed || elsewhere.any(covers) {
+            Verdict::Covered
+        } else if present.is_some() || self.has_predecessor {
+            Verdict::Gap
+        } else {
+            Verdict::Beginning
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Removes the files of an archive that no backup needs, that are there twice, or that the disk has no room for.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use super::chain::Chain;
+use super::names::{ArchiveFile, folder_of, groups_in};
+
+/// Beyond its reserve the archive leaves this fraction of its disk free, and at most [`MARGIN_BYTES_MAX`].
+const MARGIN_FRACTION: u64 = 20;
+const MARGIN_BYTES_MAX: u64 = 1 << 30;
+
+/// After this time a pass compares no further files.
+const COMPARING_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// How much room an archive has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Room {
+    Enough,
+    /// Its oldest files must go.
+    Short,
+    /// It must not grow.
+    None,
+}
+
+impl Room {
+    pub(super) fn at(archive: &Path, reserve_bytes: u64) -> Self {
+        let system = archive.parent().and_then(|backups| rustix::fs::statvfs(backups).ok());
+        let Some(system) = system.filter(|it| it.f_blocks > 0) else { return Self::Enough };
+        let margin = (system.f_blocks.saturating_mul(system.f_frsize) / MARGIN_FRACTION)
+            .min(MARGIN_BYTES_MAX);
+        match system.f_bavail.saturating_mul(system.f_frsize).saturating_sub(reserve_bytes) {
+            spare if spare < margin => Self::None,
+            spare if spare < 2 * margin => Self::Short,
+            _ => Self::Enough,
+        }
+    }
+}
+
+/// What an archive must keep. The times are Unix times.
+#[derive(Clone, Copy)]
+pub(in crate::backup) struct Retention {
+    /// No backup needs the entries from before this time.
+    pub(in crate::backup) oldest: Duration,
+    /// The entries since this time stay even if room is short.
+    pub(in crate::backup) newest: Duration,
+    pub(in crate::backup) reserve_bytes: u64,
+}
+
+pub(in crate::backup) struct Pruner {
+    archive: PathBuf,
+    node: u64,
+    /// This node's files that other nodes have only by their names.
+    unmatched: BTreeSet<ArchiveFile>,
+}
+
+impl Pruner {
+    pub(in crate::backup) fn new(archive: PathBuf, node: u64) -> Self {
+        Self { archive, node, unmatched: BTreeSet::new() }
+    }
+
+    /// Makes one pass. Returns whether it has removed files that a backup needs, for lack of room.
+    pub(in crate::backup) fn prune(&mut self, retention: Retention) -> io::Result<bool> {
+        let deadline = Instant::now() + COMPARING_TIME_MAX;
+        let mut groups = groups_in(&self.archive)?;
+        fastrand::shuffle(&mut groups);
+
+        let mut dispensable = Vec::new();
+        for group in groups {
+            let files = ArchiveFile::list(&[folder_of(&self.archive, group)])?;
+            let (old, files): (Vec<_>, Vec<_>) =
+                files.into_iter().partition(|it| it.committed_by() < retention.oldest);
+            old.iter().try_for_each(remove)?;
+            self.remove_doubles(&files, deadline)?;
+            dispensable.extend(files.into_iter().filter(|it| it.committed_by() < retention.newest));
+        }
+
+        dispensable.sort_by_key(ArchiveFile::committed_by);
+        let is_short =
+            |_: &&ArchiveFile| Room::at(&self.archive, retention.reserve_bytes) != Room::Enough;
+        dispensable
+            .iter()
+            .take_while(is_short)
+            .try_fold(false, |_, file| remove(file).map(|()| true))
+    }
+
+    /// Removes this node's files whose entries are also in closed files of lower nodes. So two nodes never rely on
+    /// each other's copies.
+    fn remove_doubles(&mut self, files: &[ArchiveFile], deadline: Instant) -> io::Result<()> {
+        let lower: Vec<_> =
+            files.iter().filter(|it| it.node < self.node && it.last.is_some()).cloned().collect();
+        let covered = ranges_of(&lower);
+
+        for file in
+            files.iter().filter(|it| it.node == self.node).take_while(|_| Instant::now() < deadline)
+        {
+            let Some(last) = file.last else { continue };
+            let is_covered =
+                covered.iter().any(|range| range.contains(&file.first) && range.contains(&last));
+            if !is_covered || self.unmatched.contains(file) {
+                continue;
+            }
+
+            let count = (file.first..=last).count();
+            let [own, others] =
+                [vec![file.clone()], lower.clone()].map(|files| Chain::within(files, file.first));
+            if own.zip(others).take(count).take_while(|(own, other)| own == other).count() == count
+            {
+                remove(file)?;
+            } else if lower.iter().all(|it| it.path().exists()) {
+                self.unmatched.insert(file.clone());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The indexes in closed `files`, which are sorted.
+fn ranges_of(files: &[ArchiveFile]) -> Vec<RangeInclusive<u64>> {
+    let mut ranges: Vec<RangeInclusive<u64>> = Vec::new();
+    for (first, last) in files.iter().filter_map(|file| Some((file.first, file.last?))) {
+        match ranges.last_mut() {
+            Some(range) if first - 1 <= *range.end() => {
+                *range = *range.start()..=last.max(*range.end())
+            }
+            _ => ranges.push(first..=last),
+        }
+    }
+    ranges
+}
+
+/// Another node may have been quicker.
+fn remove(file: &ArchiveFile) -> io::Result<()> {
+    match fs::remove_file(file.path()) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}

@@ -1,0 +1,139 @@
+//! The entries between the appliers and the archive's writer, and what that writer tells of itself.
+//!
+//! An applier never waits for the archive. If the queue is full, its entries are dropped.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use oarlock_kvserver::sharding::LogTap;
+use oarlock_raft::memory;
+use oarlock_storage::Entry;
+use parking_lot::{Condvar, Mutex};
+
+use super::gaps::Runs;
+
+/// The queue may take this fraction of the process's memory, and at most [`BYTES_MAX`]. While the writer keeps up, the
+/// logs hold the same bytes anyway.
+const MEMORY_FRACTION: u64 = 16;
+const BYTES_MAX: u64 = 256 << 20;
+
+/// This many bytes wake the writer before its time.
+const WAKING_BYTES: u64 = 4 << 20;
+
+/// About how much memory an entry takes besides its data.
+const ENTRY_OVERHEAD_BYTES: u64 = 128;
+
+/// Mapped data takes no memory, but keeps a file. It counts by this fraction.
+const MAPPED_FRACTION: u64 = 16;
+
+/// The entries of each group.
+pub(super) type Entries = BTreeMap<u64, Vec<Entry>>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Queue {
+    state: Mutex<State>,
+    /// Predicate: the writer is to hurry or to end, or has ended.
+    changed: Condvar,
+    pub(in crate::backup) runs: Mutex<Runs>,
+    pub(crate) status: Mutex<Status>,
+}
+
+/// What the node's health shows of the archive.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Status {
+    /// Why the writer's last round has failed.
+    pub(crate) error: Option<String>,
+    /// The archive leaves this many bytes of its disk free, for the next backup and for the node.
+    pub(crate) reserve_bytes: u64,
+    /// Whether the writer pauses because of that.
+    pub(crate) is_full: bool,
+    /// When files were last removed before their time because of that.
+    pub(crate) shortened_at: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    entries: Entries,
+    bytes: u64,
+    /// When the first of those entries came.
+    since: Option<Instant>,
+    /// The same for the entries that the writer has taken, and has not synced.
+    taken_bytes: u64,
+    taken_since: Option<Instant>,
+    must_hurry: bool,
+    is_closed: bool,
+    has_ended: bool,
+}
+
+fn bytes_of(entry: &Entry) -> u64 {
+    let len = entry.data.len() as u64;
+    ENTRY_OVERHEAD_BYTES + if entry.data.is_mapped() { len / MAPPED_FRACTION } else { len }
+}
+
+impl LogTap for Queue {
+    fn take(&self, group: u64, entries: &[Entry]) {
+        let bytes_max = (memory::limit().bytes / MEMORY_FRACTION).min(BYTES_MAX);
+        let mut state = self.state.lock();
+        if state.bytes + state.taken_bytes >= bytes_max {
+            return;
+        }
+
+        state.entries.entry(group).or_default().extend_from_slice(entries);
+        state.bytes += entries.iter().map(bytes_of).sum::<u64>();
+        state.since.get_or_insert_with(Instant::now);
+        if state.bytes >= WAKING_BYTES.min(bytes_max / 4) && !state.must_hurry {
+            drop(state);
+            self.hurry();
+        }
+    }
+
+    fn hurry(&self) {
+        self.state.lock().must_hurry = true;
+        self.changed.notify_all();
+    }
+}
+
+impl Queue {
+    /// For how long the oldest entry has waited for its sync.
+    pub(crate) fn lag(&self) -> Duration {
+        let state = self.state.lock();
+        state.taken_since.or(state.since).map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Waits until the `deadline` at most, and adds all entries to those that are `unwritten`. Returns whether these
+    /// are the last.
+    pub(super) fn wait_for_entries(&self, unwritten: &mut Entries, deadline: Instant) -> bool {
+        let mut state = self.state.lock();
+        self.changed.wait_while_until(&mut state, |it| !it.must_hurry && !it.is_closed, deadline);
+        state.must_hurry = false;
+        state.taken_bytes += std::mem::take(&mut state.bytes);
+        state.taken_since = state.taken_since.or(state.since.take());
+        let entries = std::mem::take(&mut state.entries);
+        let is_closed = state.is_closed;
+        drop(state);
+
+        for (group, entries) in entries {
+            unwritten.entry(group).or_default().extend(entries);
+        }
+        is_closed
+    }
+
+    /// Notes that the writer holds only the entries that are `unwritten`.
+    pub(super) fn end_round(&self, unwritten: &Entries, is_last: bool) {
+        let bytes = unwritten.values().flatten().map(bytes_of).sum();
+        let mut state = self.state.lock();
+        state.taken_bytes = bytes;
+        state.taken_since = state.taken_since.filter(|_| bytes > 0);
+        state.has_ended = is_last;
+        self.changed.notify_all();
+    }
+
+    /// Lets the writer end, and returns whether it has done so within `time_max`.
+    pub(in crate::backup) fn close(&self, time_max: Duration) -> bool {
+        let mut state = self.state.lock();
+        state.is_closed = true;
+        self.changed.notify_all();
+        self.changed.wait_while_for(&mut state, |it| !it.has_ended, time_max);
+        state.has_ended
+    }
+}

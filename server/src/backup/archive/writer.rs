@@ -1,0 +1,192 @@
+//! The thread that appends a node's entries to the archive, and syncs them once a second.
+//!
+//! After an error it keeps the entries, and tries them again in a new file.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use oarlock_storage::Entry;
+use oarlock_sync::threads::Thread;
+
+use super::blocks;
+use super::names::{ArchiveFile, FILE_AGE_MAX, folder_of, unix_time};
+use super::pruner::Room;
+use super::queue::{Entries, Queue};
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A file is closed when it has this size.
+const FILE_BYTES: u64 = 64 << 20;
+
+pub(in crate::backup) struct Writer {
+    queue: Arc<Queue>,
+    archive: PathBuf,
+    node: u64,
+    /// A file is closed at this age, so that it can go with the backup of its period.
+    file_age: Duration,
+    open: BTreeMap<u64, OpenFile>,
+    /// The last entry of each group's closed file, until the next file has repeated it.
+    links: BTreeMap<u64, Entry>,
+}
+
+struct OpenFile {
+    name: ArchiveFile,
+    file: File,
+    began: Instant,
+    bytes: u64,
+    /// The last entry that is synced.
+    last: Option<Entry>,
+}
+
+impl Writer {
+    pub(in crate::backup) fn new(
+        queue: Arc<Queue>,
+        archive: PathBuf,
+        node: u64,
+        period: Duration,
+    ) -> Self {
+        let file_age = period.min(FILE_AGE_MAX / 2);
+        Self { queue, archive, node, file_age, open: BTreeMap::new(), links: BTreeMap::new() }
+    }
+
+    pub(in crate::backup) fn run(mut self) {
+        let mut unwritten = Entries::new();
+        let mut deadline = Instant::now();
+        loop {
+            Thread::checkpoint();
+            let is_last = self.queue.wait_for_entries(&mut unwritten, deadline);
+            deadline = Instant::now() + ROUND_INTERVAL;
+
+            self.round(&mut unwritten, is_last);
+            self.queue.end_round(&unwritten, is_last);
+            if is_last {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn round(&mut self, unwritten: &mut Entries, is_last: bool) {
+        let reserve_bytes = self.queue.status.lock().reserve_bytes;
+        let is_full = Room::at(&self.archive, reserve_bytes) == Room::None;
+
+        let mut outcome = self.close_files(false);
+        for (&group, entries) in unwritten.iter_mut().filter(|_| !is_full) {
+            outcome = outcome.and(self.write(group, entries));
+        }
+        unwritten.retain(|_, entries| !entries.is_empty());
+        if is_last {
+            outcome = outcome.and(self.close_files(true));
+        }
+
+        let error = outcome
+            .err()
+            .map(|error| format!("cannot write in {}: {error}", self.archive.display()));
+        let mut status = self.queue.status.lock();
+        match (&error, &status.error) {
+            (Some(error), None) => log::error!("the log is not archived: {error}"),
+            (None, Some(_)) if !is_full => log::info!("the log is archived again"),
+            _ if is_full && !status.is_full => {
+                log::error!("the log is not archived: the disk for backups is nearly full")
+            }
+            _ => {}
+        }
+        status.error = error;
+        status.is_full = is_full;
+    }
+
+    /// Writes the `entries` of `group`, and removes those that are synced.
+    fn write(&mut self, group: u64, entries: &mut Vec<Entry>) -> io::Result<()> {
+        // Bytes that the node's disk has corrupted must not get a new checksum.
+        entries.retain(|entry| entry.data.check().is_ok());
+
+        while let Some(run) = entries.chunk_by(is_followed_by).next() {
+            if let Err(error) = self.append(group, run) {
+                self.abandon(group);
+                return Err(error);
+            }
+            let count = run.len();
+            self.queue.runs.lock().add(group, run[0].id.index, run[count - 1].id.index);
+            entries.drain(..count);
+        }
+        Ok(())
+    }
+
+    fn append(&mut self, group: u64, run: &[Entry]) -> io::Result<()> {
+        let last = self.open.get(&group).and_then(|open| open.last.as_ref());
+        if !last.is_some_and(|last| is_followed_by(last, &run[0])) {
+            self.close(group)?;
+        }
+        let link = self.links.get(&group).filter(|link| is_followed_by(link, &run[0])).cloned();
+        if !self.open.contains_key(&group) {
+            let first = link.as_ref().unwrap_or(&run[0]).id.index;
+            self.open.insert(group, self.create(group, first)?);
+        }
+
+        let open = self.open.get_mut(&group).expect("the file is open");
+        open.bytes +=
+            blocks::write(&mut open.file, link.as_slice())? + blocks::write(&mut open.file, run)?;
+        open.file.sync_data()?;
+        if open.last.is_none() {
+            open.name.folder.ancestors().take(3).try_for_each(|dir| File::open(dir)?.sync_all())?;
+        }
+        // Writes to a file that was removed or moved away would still succeed.
+        if let Err(error) = open.name.path().metadata() {
+            self.queue.runs.lock().lose(group);
+            return Err(error);
+        }
+        open.last = run.last().cloned();
+        self.links.remove(&group);
+        Ok(())
+    }
+
+    fn create(&self, group: u64, first: u64) -> io::Result<OpenFile> {
+        let folder = folder_of(&self.archive, group);
+        // The directory for backups is never made, since that could hide that its disk is not mounted.
+        make_dir(&self.archive).and_then(|()| make_dir(&folder))?;
+
+        let name = ArchiveFile { first, last: None, time: unix_time(), node: self.node, folder };
+        let file = File::options().write(true).create_new(true).mode(0o600).open(name.path())?;
+        Ok(OpenFile { name, file, began: Instant::now(), bytes: 0, last: None })
+    }
+
+    /// Closes the files that are old or large, or `all`.
+    fn close_files(&mut self, all: bool) -> io::Result<()> {
+        let is_due = |open: &OpenFile| {
+            all || open.bytes >= FILE_BYTES || open.began.elapsed() >= self.file_age
+        };
+        let due: Vec<u64> =
+            self.open.iter().filter(|(_, open)| is_due(open)).map(|(group, _)| *group).collect();
+        due.into_iter().try_for_each(|group| self.close(group))
+    }
+
+    fn close(&mut self, group: u64) -> io::Result<()> {
+        let Some(OpenFile { name, last, .. }) = self.open.remove(&group) else { return Ok(()) };
+        let Some(last) = last else { return fs::remove_file(name.path()) };
+
+        let closed = ArchiveFile { last: Some(last.id.index), time: unix_time(), ..name.clone() };
+        // A copy, so that a replica that has left keeps no mapped file.
+        self.links.insert(group, Entry { data: (*last.data).into(), ..last });
+        fs::rename(name.path(), closed.path()).inspect_err(|_| self.queue.runs.lock().lose(group))
+    }
+
+    /// Ends the file after a failed write. If that fails too, a reader still finds the synced blocks.
+    fn abandon(&mut self, group: u64) {
+        _ = self.close(group);
+    }
+}
+
+fn is_followed_by(entry: &Entry, next: &Entry) -> bool {
+    entry.id.index + 1 == next.id.index
+}
+
+fn make_dir(path: &Path) -> io::Result<()> {
+    match DirBuilder::new().mode(0o700).create(path) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+        made => made,
+    }
+}

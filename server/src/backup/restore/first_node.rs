@@ -1,0 +1,71 @@
+//! Writes the directory of a new cluster's first node.
+
+use std::path::Path;
+
+use oarlock_raft::{Configuration, PeerId, adopt_history, first_of_new_cluster};
+use oarlock_storage::Identity;
+use oarlock_storage::inspect::Copy;
+
+use super::replay::Restored;
+use crate::backup::archive::names::unix_time;
+use crate::backup::copy::verify;
+use crate::backup::error::Error;
+use crate::backup::source::NO_NODE;
+use crate::config::Member;
+
+/// The node that is to serve the restored data.
+pub struct FirstNode {
+    /// By default the lowest id above those of the old cluster.
+    pub id: Option<u64>,
+    pub peer_addr: String,
+    pub client_addr: String,
+}
+
+impl FirstNode {
+    /// Writes `restored` into the new directory `dir`, and reads it again.
+    pub fn write(
+        &self,
+        restored: &Restored,
+        old_cluster_id: u64,
+        dir: &Path,
+    ) -> Result<Identity, Error> {
+        let mut snapshot = restored.snapshot.clone();
+        let unused =
+            Configuration::decode(&snapshot.meta.configuration).map(|old| old.unused_id().0);
+        let unused = unused.map_err(|_| {
+            Error::Failed("the cluster had no members yet; choose a later moment".to_owned())
+        })?;
+        let member =
+            Member::new(self.id.unwrap_or(unused), &self.peer_addr, Some(self.client_addr.clone()));
+
+        let former = (PeerId(NO_NODE), snapshot.meta.last_included.term);
+        let entry = first_of_new_cluster(
+            former,
+            Some(&snapshot.meta),
+            &[],
+            (PeerId(member.id), member.address()),
+        );
+        let entry = entry.map_err(|error| Error::Failed(error.to_string()))?;
+        adopt_history(&entry, Some(&mut snapshot.meta), &mut []);
+
+        let identity = Identity { cluster_id: new_cluster_id(old_cluster_id), node_id: member.id };
+        let mut copy = Copy::begin(dir, identity, entry.id.term)?;
+        copy.write_snapshot(&snapshot)?;
+        copy.append(&[entry])?;
+        drop(copy);
+        verify(dir).map(|()| identity)
+    }
+}
+
+/// An id for the successor of a cluster. It depends on the time, so that two restores of one backup get different ids.
+pub fn new_cluster_id(old: u64) -> u64 {
+    oarlock_node::cluster_id_of(format!("{old}, {:?}", unix_time()).as_bytes())
+}
+
+/// A number above all fencing numbers that any cluster has given so far: the microseconds since 1970.
+///
+/// The old cluster has gone on beyond what is restored, and no source need know how far. But its numbers began at 0
+/// or at an earlier floor, and a group commits fewer than a million entries a second.
+pub fn fencing_floor() -> u64 {
+    unix_time().as_micros() as u64
+}

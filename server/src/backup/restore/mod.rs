@@ -1,0 +1,26 @@
+//! Makes the first node of a new cluster from backups, archives and the directories of stopped nodes, as the old
+//! cluster was at any moment. These sources are only read.
+//!
+//! | file | job |
+//! |---|---|
+//! | `until` | the moment that the operator names |
+//! | `sources` | what the named directories hold |
+//! | `scan` | finds the last entry before that moment in one log |
+//! | `route` | chooses the snapshot from which one group is replayed |
+//! | `replay` | replays all groups, and checks that they fit together |
+//! | `first_node` | writes the new node's directory |
+//! | `survey` | what can be restored, and the entries of all logs, for a person |
+
+mod first_node;
+mod replay;
+mod route;
+mod scan;
+mod sources;
+pub mod survey;
+mod until;
+
+pub use first_node::{FirstNode, fencing_floor, new_cluster_id};
+pub use replay::{Restored, replay};
+pub use route::Observer;
+pub use sources::Sources;
+pub use until::{Moment, Until};

@@ -1,0 +1,257 @@
+//! Replays all groups up to one moment, and merges them. Fails unless the result has each slot as it was then.
+
+use std::sync::Arc;
+
+use oarlock_kvserver::{DATABASES, SLOTS};
+use oarlock_shards::GroupId;
+use oarlock_shards::node::{FIRST, Replayed};
+use oarlock_storage::inspect::Scratch;
+use oarlock_storage::{Entry, Snapshot};
+
+use super::first_node::fencing_floor;
+use super::route::{Observer, Route};
+use super::scan::Goal;
+use super::sources::Sources;
+use super::until::Until;
+use crate::backup::error::Error;
+
+/// The archives of running groups end within this many seconds of each other.
+const UNEVEN_SECONDS_MAX: i64 = 10;
+
+const CURE: &str = "If other machines have backups or an archive, name copies of those with --with DIR. \
+                    `oarlock backup list` shows what can be restored";
+
+/// The state of a cluster as one group.
+pub struct Restored {
+    pub(super) snapshot: Snapshot,
+    pub keys: u64,
+    /// For each group, where it is from and where it ends.
+    pub descriptions: Vec<String>,
+    /// Whether a group ends where the log of a node does, which may have lagged.
+    pub may_lack_writes: bool,
+}
+
+struct Group<'a> {
+    route: Route<'a>,
+    state: Replayed,
+}
+
+/// The groups as they were at one moment. The first is group 1.
+pub(super) struct Groups<'a>(Vec<Group<'a>>);
+
+/// Restores the cluster of `sources` as it was at `until`.
+pub fn replay(
+    sources: &Sources,
+    until: Until,
+    scratch: &Arc<Scratch>,
+    observer: &dyn Observer,
+) -> Result<Restored, Error> {
+    let Groups(groups) = Groups::replay(sources, until, scratch, observer)?;
+    let describe = |Group { route, .. }: &Group<'_>| {
+        let base =
+            route.base.map_or("the archive".to_owned(), |base| base.path.display().to_string());
+        format!("{}: from {base}, up to {}", route.group, route.describe_end())
+    };
+    let descriptions = groups.iter().map(describe).collect();
+    let may_lack_writes =
+        groups.iter().any(|it| it.route.is_from_node() && !it.route.scan.is_reached);
+
+    observer.progress(&|| "writing the data".to_owned());
+    // The routes keep nodes away from the files that the states read.
+    let (_routes, mut states): (Vec<_>, Vec<_>) =
+        groups.into_iter().map(|it| (it.route, it.state)).unzip();
+    let mut first = states.remove(0);
+    first.skip_fencing_numbers(fencing_floor());
+    let snapshot = first.merge_on_disk(states, scratch).map_err(Error::Failed)?.snapshot;
+
+    let keys = keys_of(&Replayed::new(FIRST, Some(&snapshot), &[]).map_err(Error::Failed)?);
+    Ok(Restored { snapshot, keys, descriptions, may_lack_writes })
+}
+
+fn keys_of(state: &Replayed) -> u64 {
+    state.keyspace().tree.totals().sum(0..DATABASES).records
+}
+
+impl<'a> Groups<'a> {
+    pub(super) fn replay(
+        sources: &'a Sources,
+        until: Until,
+        scratch: &Arc<Scratch>,
+        observer: &dyn Observer,
+    ) -> Result<Self, Error> {
+        let mut named = None;
+        let goal = match until {
+            Until::Latest | Until::End => Goal::End,
+            Until::Time(moment) => Goal::Time(moment),
+            Until::Entry(group, index) => {
+                let route = Route::choose(sources, group, Goal::Index(index), observer)?;
+                let route = named.insert(route.ok_or_else(|| missing(group, until))?);
+                if !route.scan.is_reached {
+                    return Err(too_short(route));
+                }
+                route.scan.of_others.or(route.scan.end.time.map(Goal::Time)).unwrap_or(Goal::End)
+            }
+        };
+        let mut replay = |group| {
+            let route = match named.take_if(|it| it.group == group) {
+                None => Route::choose(sources, group, goal, observer)?
+                    .map(|it| check_dated(it, goal))
+                    .transpose()?,
+                named => named,
+            };
+            route
+                .map(|route| {
+                    Ok::<_, Error>(Group { state: replay_route(&route, scratch, observer)?, route })
+                })
+                .transpose()
+        };
+
+        let mut groups = vec![replay(FIRST)?.ok_or_else(|| missing(FIRST, until))?];
+        let mut absent = None;
+        for group in groups[0].state.open_groups() {
+            match replay(group)? {
+                Some(replayed) => groups.push(replayed),
+                None => absent = Some(group),
+            }
+        }
+
+        let mut groups = Self(groups);
+        let are_all_served = (0..SLOTS).all(|slot| groups.0.iter().any(|it| it.state.serves(slot)));
+        if let Some(group) = absent.filter(|_| !are_all_served) {
+            return Err(missing(group, until));
+        }
+        groups.check_ends(sources, until, are_all_served)?;
+        groups.undo_early_deletions(scratch, observer)?;
+        Ok(groups)
+    }
+
+    /// Fails if a group that may have keys ends too early.
+    fn check_ends(
+        &self,
+        sources: &Sources,
+        until: Until,
+        are_all_served: bool,
+    ) -> Result<(), Error> {
+        let ends = self
+            .0
+            .iter()
+            .filter(|_| !sources.archives.is_empty())
+            .filter_map(|it| it.route.complete_until());
+        let expected =
+            ends.max().map(|end| end.plus_seconds(-UNEVEN_SECONDS_MAX)).max(sources.newest());
+
+        for Group { route, state } in &self.0 {
+            let is_short = match until {
+                Until::End => false,
+                _ if route.obstacle.is_some() => true,
+                // An idle node's log tells no time.
+                _ if route.is_from_node() && sources.archives.is_empty() => false,
+                Until::Latest => route.complete_until() < expected && !route.is_undated_backup(),
+                Until::Time(_) | Until::Entry(..) => !route.scan.is_reached,
+            };
+            let matters = route.group == FIRST
+                || !are_all_served
+                || (0..SLOTS).any(|slot| state.serves(slot));
+            if is_short && matters {
+                return Err(too_short(route));
+            }
+        }
+        Ok(())
+    }
+
+    /// The leaders' clocks differ a little, and so do the ends of the logs. So an old group may have begun to delete
+    /// slots that their new group has not taken over. The old group then ends before that deletion, which in truth
+    /// came after the new group's end.
+    fn undo_early_deletions(
+        &mut self,
+        scratch: &Arc<Scratch>,
+        observer: &dyn Observer,
+    ) -> Result<(), Error> {
+        while let Some(slot) =
+            (0..SLOTS).find(|slot| !self.0.iter().any(|it| it.state.has_whole(*slot)))
+        {
+            let deletions = self.0.iter().enumerate().flat_map(|(nth, Group { route, state })| {
+                let of_slot = route.scan.deletions.iter().filter(|(it, place)| {
+                    it.slots.contains(&slot) && place.last.index < state.index()
+                });
+                of_slot.map(move |(it, place)| (it.num, nth, *place))
+            });
+            let Some((_, nth, place)) = deletions.max_by_key(|(num, ..)| *num) else {
+                return Err(Error::Failed(format!(
+                    "no group has all keys of slot {slot}, which has moved. {CURE}"
+                )));
+            };
+
+            let group = &mut self.0[nth];
+            group.route.scan.end = place;
+            group.state = replay_route(&group.route, scratch, observer)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn routes(&self) -> impl Iterator<Item = &Route<'a>> {
+        self.0.iter().map(|it| &it.route)
+    }
+
+    /// The keys of all groups. A key that is moving may count twice.
+    pub(super) fn keys(&self) -> u64 {
+        self.0.iter().map(|it| keys_of(&it.state)).sum()
+    }
+}
+
+fn replay_route(
+    route: &Route<'_>,
+    scratch: &Arc<Scratch>,
+    observer: &dyn Observer,
+) -> Result<Replayed, Error> {
+    let Route { group, log, scan, .. } = route;
+    let last = scan.end.last.index;
+    let tell = |entry: &Entry| {
+        observer.progress(&|| format!("replaying {group}: entry {} of {last}", entry.id.index))
+    };
+
+    let mut chain = log.chain();
+    let entries = log.entries(&mut chain).take_while(|entry| entry.id.index <= last).inspect(tell);
+    let state = Replayed::of_stream(*group, log.history.snapshot.as_ref(), entries, scratch);
+    let state = state.map_err(|why| Error::Failed(format!("{group}: {why}")))?;
+    if state.index() < last {
+        return Err(Error::Failed(format!(
+            "files of {group} were removed during the restore; stop the nodes, or restore from a copy"
+        )));
+    }
+    Ok(state)
+}
+
+/// Fails if it is not known whether the last writes of `route` came before the `goal`.
+fn check_dated(route: Route<'_>, goal: Goal) -> Result<Route<'_>, Error> {
+    if goal.moment().is_some()
+        && route.scan.end.time.is_none()
+        && route.scan.end.undated.is_none()
+        && route.group == FIRST
+    {
+        return Err(Error::Failed(format!(
+            "that moment is before the cluster's first write. {CURE}"
+        )));
+    }
+    let Some((first, moment)) = route.scan.end.undated.zip(goal.moment()) else { return Ok(route) };
+    Err(Error::Failed(format!(
+        "the entries {first} to {} of {} have no time, because their leader kept no archive; they may be from before or \
+         after {moment}. Find the last good one with `oarlock log dump`, and give its index to --until",
+        route.scan.end.last.index, route.group
+    )))
+}
+
+fn missing(group: GroupId, until: Until) -> Error {
+    let when =
+        if matches!(until, Until::Latest | Until::End) { "" } else { " from before that moment" };
+    Error::Failed(format!("there is no copy of {group}{when}. {CURE}"))
+}
+
+fn too_short(route: &Route<'_>) -> Error {
+    let why = route.obstacle.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
+    Error::Failed(format!(
+        "the log of {} ends too early, with {}{why}. {CURE}, and `--until end` takes all that there is",
+        route.group,
+        route.describe_end()
+    ))
+}

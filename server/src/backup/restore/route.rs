@@ -1,0 +1,164 @@
+//! Chooses the snapshot from which one group is replayed: the newest that is not beyond the goal.
+
+use std::path::PathBuf;
+
+use oarlock_shards::GroupId;
+use oarlock_storage::inspect::History;
+use oarlock_storage::{Entry, EntryId, StorageError};
+
+use super::scan::{Goal, Scan, scan};
+use super::sources::{Base, Origin, Sources};
+use super::until::Moment;
+use crate::backup::archive::chain::Chain;
+use crate::backup::error::Error;
+use crate::backup::source::folder_of;
+
+/// Is told how long work goes on.
+pub trait Observer {
+    /// Is called many times a second, and calls `line` if it wants to show the progress.
+    fn progress(&self, line: &dyn Fn() -> String);
+
+    /// Shows a defect that the work may get around.
+    fn warn(&self, warning: &str);
+}
+
+/// A snapshot of a group, and the log behind it in its directory and in the archives.
+pub(super) struct Log {
+    pub(super) history: History,
+    pub(super) folders: Vec<PathBuf>,
+}
+
+impl Log {
+    pub(super) fn base(&self) -> EntryId {
+        self.history.snapshot.as_ref().map(|it| it.meta.last_included).unwrap_or_default()
+    }
+
+    /// The entries that follow those in the directory.
+    pub(super) fn chain(&self) -> Chain {
+        let last = self.history.entries.last();
+        Chain::after(
+            self.folders.clone(),
+            last.map_or(self.base(), |it| it.id),
+            last.map(|it| it.data.clone()),
+        )
+    }
+
+    pub(super) fn entries(&self, chain: &mut Chain) -> impl Iterator<Item = Entry> {
+        self.history.entries.iter().cloned().chain(chain)
+    }
+}
+
+/// How one group gets to its goal, or as near as it can.
+pub(super) struct Route<'a> {
+    pub(super) group: GroupId,
+    /// `None` if the archive has the log from its first entry on.
+    pub(super) base: Option<&'a Base>,
+    pub(super) log: Log,
+    pub(super) scan: Scan,
+    /// Why the log ends before later entries.
+    pub(super) obstacle: Option<String>,
+}
+
+impl<'a> Route<'a> {
+    /// The first route that reaches the `goal`, or else the one that gets furthest.
+    pub(super) fn choose(
+        sources: &'a Sources,
+        group: GroupId,
+        goal: Goal,
+        observer: &dyn Observer,
+    ) -> Result<Option<Self>, Error> {
+        let mut best: Option<Self> = None;
+        let mut damage = None;
+        for base in &sources.bases {
+            // An older backup of the schedule would end at the same gap.
+            let is_in_vain = base
+                .began()
+                .is_some_and(|began| best.is_some() || goal.moment().is_some_and(|it| began > it));
+            if is_in_vain || !folder_of(group, &base.path).is_dir() {
+                continue;
+            }
+            match Self::from_base(sources, base, group, goal, observer) {
+                Ok(Some(route)) if route.scan.is_reached => return Ok(Some(route)),
+                Ok(route) => best = route.into_iter().chain(best).max_by_key(|it| it.scan.end.last),
+                Err(error @ StorageError::InUse { .. }) => return Err(error.into()),
+                Err(error) => {
+                    observer.warn(&format!("{} is passed over: {error}", base.path.display()));
+                    damage.get_or_insert(error);
+                }
+            }
+        }
+
+        match (best.or_else(|| Self::from_start(sources, group, goal, observer)), damage) {
+            (None, Some(damage)) => Err(damage.into()),
+            (route, _) => Ok(route),
+        }
+    }
+
+    pub(super) fn from_base(
+        sources: &Sources,
+        base: &'a Base,
+        group: GroupId,
+        goal: Goal,
+        observer: &dyn Observer,
+    ) -> Result<Option<Self>, StorageError> {
+        let folder = folder_of(group, &base.path);
+        let mut index_max = Some(if let Goal::Index(index) = goal { index } else { u64::MAX });
+        while let Some(index) = index_max {
+            observer.progress(&|| format!("reading {}", folder.display()));
+            let Some(history) = History::read(&folder, index)? else { break };
+            let log = Log { history, folders: sources.folders(group) };
+            index_max = log.base().index.checked_sub(1);
+            if let Some(route) = Self::along(log, Some(base), group, goal, observer) {
+                return Ok(Some(route));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) fn from_start(
+        sources: &Sources,
+        group: GroupId,
+        goal: Goal,
+        observer: &dyn Observer,
+    ) -> Option<Self> {
+        let log = Log { history: History::default(), folders: sources.folders(group) };
+        Self::along(log, None, group, goal, observer)
+    }
+
+    fn along(
+        log: Log,
+        base: Option<&'a Base>,
+        group: GroupId,
+        goal: Goal,
+        observer: &dyn Observer,
+    ) -> Option<Self> {
+        let mut chain = log.chain();
+        let tell = |entry: &Entry| {
+            observer.progress(&|| format!("reading the log of {group}: entry {}", entry.id.index))
+        };
+        let scan = scan(log.base(), log.entries(&mut chain).inspect(tell), goal)?;
+        let obstacle = chain.obstacle().filter(|_| !scan.is_reached);
+        (scan.end.last.index > 0).then_some(Self { group, base, log, scan, obstacle })
+    }
+
+    /// The route has every write that was answered before this moment.
+    pub(super) fn complete_until(&self) -> Option<Moment> {
+        self.scan.end.time.max(self.base.and_then(Base::began))
+    }
+
+    pub(super) fn is_from_node(&self) -> bool {
+        self.base.is_some_and(|base| base.origin == Origin::Node)
+    }
+
+    /// Whether the route ends with a backup that was made by hand, and whose time is therefore not known.
+    pub(super) fn is_undated_backup(&self) -> bool {
+        self.log.folders.is_empty() && self.base.is_some_and(|base| base.origin == Origin::Hand)
+    }
+
+    /// Names the end of the route in a sentence.
+    pub(super) fn describe_end(&self) -> String {
+        let time = self.scan.end.time.filter(|_| self.scan.end.undated.is_none());
+        let time = time.map_or_else(String::new, |time| format!(", at {time}"));
+        format!("entry {}{time}", self.scan.end.last.index)
+    }
+}

@@ -1,0 +1,133 @@
+//! Finds where a restore ends in the log of one group, without executing an entry.
+//!
+//! A leader stamps a request after it has begun, and before it or any later entry is answered. So the entries before
+//! the first stamp beyond a moment have every write that was answered by then, and none that began later.
+
+use std::collections::BTreeMap;
+
+use oarlock_kvserver::sharding::RequestReader;
+use oarlock_shards::node::logged::{Tie, is_undated_write, tie_of};
+use oarlock_shards::{GroupId, Move};
+use oarlock_storage::{Entry, EntryId};
+
+use super::until::Moment;
+
+/// All groups get one flush within this many seconds.
+const FLUSH_SECONDS_MAX: i64 = 30;
+
+/// Where one group is to end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Goal {
+    End,
+    Index(u64),
+    Time(Moment),
+    /// Before the flush that another group has got at this moment. This one may have got it earlier.
+    Flush(Moment),
+}
+
+impl Goal {
+    pub(super) fn moment(self) -> Option<Moment> {
+        if let Self::Time(moment) | Self::Flush(moment) = self { Some(moment) } else { None }
+    }
+}
+
+/// A place in a log.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Place {
+    pub(super) last: EntryId,
+    /// The last stamp up to there.
+    pub(super) time: Option<Moment>,
+    /// The first write after that stamp, if there is one.
+    pub(super) undated: Option<u64>,
+}
+
+/// What a scan has found.
+#[derive(Debug, Default)]
+pub(super) struct Scan {
+    pub(super) end: Place,
+    /// Whether the log reaches the goal.
+    pub(super) is_reached: bool,
+    pub(super) first_time: Option<Moment>,
+    /// The goal that brings other groups to the same moment.
+    pub(super) of_others: Option<Goal>,
+    /// The place before the first deletion of each move.
+    pub(super) deletions: Vec<(Move, Place)>,
+    /// In the first group's log: when other groups were opened, and when their removal began.
+    pub(super) openings: BTreeMap<GroupId, Moment>,
+    pub(super) removals: BTreeMap<GroupId, Moment>,
+}
+
+/// Scans the `entries` that follow the snapshot at `base`. Returns `None` if that snapshot may be beyond the `goal`.
+pub(super) fn scan(
+    base: EntryId,
+    entries: impl Iterator<Item = Entry>,
+    goal: Goal,
+) -> Option<Scan> {
+    let mut found = Scan::default();
+    let mut place = Place { last: base, ..Place::default() };
+    let mut end = None;
+    let mut flushes = Vec::new();
+    let mut reader = RequestReader::default();
+
+    for entry in entries {
+        let request = reader.read(&entry);
+        let time = request.as_ref().and_then(|it| it.wall_micros).map(Moment);
+        let link = request.as_ref().and_then(tie_of);
+        found.first_time = found.first_time.or(time);
+
+        if goal == Goal::Index(place.last.index)
+            || goal.moment().is_some_and(|moment| time > Some(moment))
+        {
+            end.get_or_insert(place);
+        }
+        match (goal, time) {
+            (Goal::Flush(moment), Some(time)) if time <= moment.plus_seconds(FLUSH_SECONDS_MAX) => {
+            }
+            (_, Some(time)) if end.is_some() => {
+                let is_flush = matches!(link, Some(Tie::Flush));
+                found.of_others =
+                    Some(if is_flush { Goal::Flush(time) } else { Goal::Time(time.just_before()) });
+                break;
+            }
+            _ => {}
+        }
+
+        match (link, time.zip(request.as_ref())) {
+            (Some(Tie::Deletion(it)), _)
+                if found.deletions.iter().rev().all(|(seen, _)| *seen != it) =>
+            {
+                found.deletions.push((it, place))
+            }
+            (Some(Tie::Flush), Some((time, request))) => flushes.push((time, request.id, place)),
+            (Some(Tie::Opening(group)), Some((time, _))) => _ = found.openings.insert(group, time),
+            (Some(Tie::Removal(group)), Some((time, _))) => _ = found.removals.insert(group, time),
+            _ => {}
+        }
+        let undated = request.is_some_and(|it| is_undated_write(&it)).then_some(entry.id.index);
+        place = Place {
+            last: entry.id,
+            time: time.or(place.time),
+            undated: place.undated.or(undated).filter(|_| time.is_none()),
+        };
+    }
+
+    let mut must_begin_by = goal.moment();
+    if let Goal::Flush(moment) = goal {
+        let earliest = moment.plus_seconds(-FLUSH_SECONDS_MAX);
+        let nearest = flushes
+            .iter()
+            .filter(|(time, ..)| *time >= earliest)
+            .min_by_key(|(time, ..)| time.0.abs_diff(moment.0));
+        // Of a request that was sent twice, the first entry takes effect.
+        match nearest.and_then(|(_, id, _)| flushes.iter().find(|(_, other, _)| other == id)) {
+            Some((.., before)) => end = Some(*before),
+            None => must_begin_by = Some(earliest),
+        }
+    }
+    found.is_reached = end.is_some() || goal == Goal::Index(place.last.index);
+    found.end = end.unwrap_or(place);
+
+    let begins_in_time =
+        must_begin_by.is_none_or(|moment| found.first_time.is_some_and(|first| first <= moment));
+    (begins_in_time || base.index == 0).then_some(found)
+}

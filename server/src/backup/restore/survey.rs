@@ -1,0 +1,147 @@
+//! What the sources hold, for a person: the backups, the times that can be restored, and the archived entries.
+
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use oarlock_shards::GroupId;
+use oarlock_shards::node::{FIRST, group_dirs};
+use oarlock_storage::Entry;
+use oarlock_storage::inspect::Scratch;
+
+use super::replay::Groups;
+use super::route::{Observer, Route};
+use super::scan::Goal;
+use super::sources::{Base, Sources};
+use super::until::{Moment, Until};
+use crate::backup::archive::chain::Chain;
+use crate::backup::schedule::directory::bytes_in;
+
+/// One backup, or the directory of a node.
+pub struct Backup {
+    pub path: PathBuf,
+    pub bytes: u64,
+    /// When a scheduled backup began, or else the last time in its log.
+    pub time: Option<Moment>,
+    /// The number of its keys, or why it cannot be restored.
+    pub keys: Result<u64, String>,
+}
+
+pub struct Survey {
+    /// The oldest first.
+    pub backups: Vec<Backup>,
+    /// `None` if there is no archive.
+    pub archive_bytes: Option<u64>,
+    /// The times in which each moment can be restored.
+    pub spans: Vec<RangeInclusive<Moment>>,
+}
+
+/// Reads all backups and the whole archive.
+pub fn survey(sources: &Sources, scratch: &Arc<Scratch>, observer: &dyn Observer) -> Survey {
+    let mut backups: Vec<_> =
+        sources.bases.iter().map(|base| (base, read(base, scratch, observer))).collect();
+    // Running nodes remove old backups.
+    backups.retain(|(base, _)| base.path.exists());
+    backups.sort_by_key(|(_, backup)| backup.time);
+
+    let mut spans: Vec<RangeInclusive<Moment>> = Vec::new();
+    for (base, backup) in
+        backups.iter().filter(|(_, it)| it.keys.is_ok() && !sources.archives.is_empty())
+    {
+        if spans.last().is_none_or(|span| backup.time > Some(*span.end())) {
+            spans.extend(span_from(sources, base, observer));
+        }
+    }
+
+    let archive_bytes =
+        sources.archives.iter().map(|it| bytes_in(it)).reduce(|sum, more| sum + more);
+    Survey {
+        backups: backups.into_iter().map(|(_, backup)| backup).collect(),
+        archive_bytes,
+        spans,
+    }
+}
+
+fn read(base: &Base, scratch: &Arc<Scratch>, observer: &dyn Observer) -> Backup {
+    let alone = Sources { bases: [base.clone()].into(), ..Sources::default() };
+    let groups = Groups::replay(&alone, Until::End, scratch, observer);
+    let ended =
+        groups.iter().flat_map(Groups::routes).filter_map(|route| route.scan.end.time).max();
+    Backup {
+        path: base.path.clone(),
+        bytes: bytes_in(&base.path),
+        time: base.began().or(ended.map(Moment::second)),
+        keys: groups.map(|groups| groups.keys()).map_err(|error| error.to_string()),
+    }
+}
+
+/// The whole seconds for which the logs of all groups go on from `base`.
+fn span_from(
+    sources: &Sources,
+    base: &Base,
+    observer: &dyn Observer,
+) -> Option<RangeInclusive<Moment>> {
+    let from_base = |group| Route::from_base(sources, base, group, Goal::End, observer).ok()?;
+    let first = from_base(FIRST)?;
+    let end_of = |route: &Route<'_>| {
+        if let Some(why) = &route.obstacle {
+            observer.warn(&format!(
+                "the log of {} breaks off after {}: {why}",
+                route.group,
+                route.describe_end()
+            ));
+        }
+        let was_removed = first
+            .scan
+            .removals
+            .get(&route.group)
+            .is_some_and(|at| route.scan.end.time >= Some(*at));
+        if was_removed && route.obstacle.is_none() {
+            first.scan.end.time
+        } else {
+            route.scan.end.time
+        }
+    };
+
+    let mut begin = first.scan.first_time.max(base.began());
+    let mut end = end_of(&first);
+    let in_base = group_dirs(&base.path);
+    for &group in in_base.keys() {
+        let route = from_base(group)?;
+        begin = begin.max(route.scan.first_time.filter(|_| route.log.base().index > 0));
+        end = end.min(end_of(&route));
+    }
+    for (&group, &opened) in
+        first.scan.openings.iter().filter(|(group, _)| !in_base.contains_key(group))
+    {
+        let is_older = first.scan.removals.get(&group).is_some_and(|at| Some(*at) < begin);
+        if !is_older {
+            let route = Route::from_start(sources, group, Goal::End, observer);
+            end = end.min(route.as_ref().and_then(end_of).max(Some(opened)));
+        }
+    }
+    Some(begin?.second().plus_seconds(1)..=end?.just_before().second())
+        .filter(|span| !span.is_empty())
+}
+
+/// All archived entries of `group`. The `observer` is warned where some are missing.
+pub fn archived_entries(
+    sources: &Sources,
+    group: GroupId,
+    observer: &dyn Observer,
+) -> impl Iterator<Item = Entry> {
+    let mut chain = Chain::at(sources.folders(group), 1);
+    let mut has_begun = false;
+    std::iter::from_fn(move || {
+        loop {
+            if let Some(entry) = chain.next() {
+                has_begun = true;
+                return Some(entry);
+            }
+            if let Some(why) = chain.obstacle().filter(|_| has_begun || chain.is_defective()) {
+                observer.warn(&format!("{group}: {why}"));
+            }
+            chain = Chain::at(sources.folders(group), chain.resumes_at()?);
+        }
+    })
+}

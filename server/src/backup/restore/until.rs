@@ -1,0 +1,130 @@
+//! The moment up to which a cluster is restored.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::{Duration, UNIX_EPOCH};
+
+use oarlock_shards::GroupId;
+
+const MICROS_PER_SECOND: i64 = 1_000_000;
+
+/// The last moment that can be printed: the end of the year 9999.
+const MICROS_MAX: i64 = 253_402_300_799 * MICROS_PER_SECOND;
+
+/// Microseconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Moment(pub i64);
+
+impl Moment {
+    pub(super) fn of_seconds(seconds: u64) -> Self {
+        Self(0).plus_seconds(seconds.cast_signed())
+    }
+
+    pub(super) fn plus_seconds(self, seconds: i64) -> Self {
+        Self(self.0.saturating_add(seconds.saturating_mul(MICROS_PER_SECOND)))
+    }
+
+    /// The beginning of this moment's second.
+    pub(super) fn second(self) -> Self {
+        Self(self.0 - self.0 % MICROS_PER_SECOND)
+    }
+
+    pub(super) fn just_before(self) -> Self {
+        Self(self.0.saturating_sub(1))
+    }
+}
+
+impl fmt::Display for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let time = UNIX_EPOCH + Duration::from_micros(self.0.clamp(0, MICROS_MAX).unsigned_abs());
+        if self.0 % MICROS_PER_SECOND == 0 {
+            humantime::format_rfc3339_seconds(time).fmt(f)
+        } else {
+            humantime::format_rfc3339_micros(time).fmt(f)
+        }
+    }
+}
+
+/// A time without a zone is refused, since a wrong guess would restore another hour.
+impl FromStr for Moment {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parse = |text: &str| {
+            let (local, zone) = text.split_at(text.rfind(['Z', '+', '-'])?);
+            let time = humantime::parse_rfc3339_weak(local.trim())
+                .ok()?
+                .duration_since(UNIX_EPOCH)
+                .ok()?;
+            Some(Self(time.as_micros().try_into().ok()?).plus_seconds(-offset_seconds(zone)?))
+        };
+        parse(&text.trim().to_ascii_uppercase().replace("UTC", "Z").replace(',', "."))
+            .ok_or_else(|| "expected a time with seconds and zone, such as 2027-01-04T13:20:05Z or 2027-01-04T14:20:05+01:00".to_owned())
+    }
+}
+
+/// How far `Z`, `+01`, `+0100` or `+01:00` is ahead of UTC.
+fn offset_seconds(zone: &str) -> Option<i64> {
+    if zone == "Z" {
+        return Some(0);
+    }
+    let digits = zone.strip_prefix(['+', '-'])?.replace(':', "");
+    let (hours, minutes) = digits.split_at_checked(2)?;
+    let minutes: i64 =
+        if minutes.is_empty() { 0 } else { minutes.parse().ok().filter(|it| *it < 60)? };
+    let hours: i64 = hours.parse().ok().filter(|it| *it < 24)?;
+    Some((hours * 60 + minutes) * if zone.starts_with('-') { -60 } else { 60 })
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Until {
+    /// The end of the sources, provided that they lack nothing before it.
+    Latest,
+    /// Each group as far as the sources have it without a gap.
+    End,
+    Time(Moment),
+    /// This entry of a group. The other groups go up to the moment of that group's next request.
+    Entry(GroupId, u64),
+}
+
+impl FromStr for Until {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let text = text.trim();
+        // `oarlock log dump` shows an entry's term after an `@`.
+        let entry = text.split_once('@').map_or(text, |(entry, _)| entry);
+        let (group, index) = entry.split_once(':').unwrap_or(("1", entry));
+        match (group.parse(), index.parse()) {
+            (Ok(group @ 1..), Ok(index @ 1..)) => Ok(Self::Entry(GroupId(group), index)),
+            _ if text == "end" => Ok(Self::End),
+            _ => text
+                .parse()
+                .map(Self::Time)
+                .map_err(|why| format!("{why}; an entry, such as 4711 or 2:4711; or `end`")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_needs_its_zone_and_an_entry_may_have_its_group() {
+        let time = Ok(Until::Time(Moment(86_400_500_000)));
+        for text in [
+            "1970-01-02T00:00:00.5Z",
+            "1970-01-02 00:00:00.5 UTC",
+            "1970-01-02T05:30:00,5+05:30",
+            "1970-01-01 16:00:00.5 -0800",
+        ] {
+            assert_eq!(text.parse(), time, "{text}");
+        }
+        assert_eq!("17@3".parse(), Ok(Until::Entry(GroupId(1), 17)));
+        assert_eq!("2:17".parse(), Ok(Until::Entry(GroupId(2), 17)));
+        for wrong in ["1970-01-02T00:00:00", "1970-01-02", "13:20:05", "0", "", "é-é"] {
+            assert!(wrong.parse::<Until>().is_err(), "{wrong}");
+        }
+    }
+}

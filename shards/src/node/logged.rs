@@ -1,0 +1,75 @@
+//! What a request in a group's log asks for, whether or not it has come through a router.
+
+use oarlock_keyspace::shown::ShownCommand;
+use oarlock_kvserver::Op;
+use oarlock_kvserver::sharding::{Action, Callers, LoggedRequest};
+use oarlock_rpc::codec;
+
+use super::messages::{InPlace, ShardCommand};
+use crate::config::GroupId;
+use crate::controller::cluster::GroupChange;
+use crate::group::messages::Step;
+use crate::placement::Move;
+use crate::replicas::desired::PlacementStep;
+
+/// A request in one group that is tied to requests in others.
+#[derive(Debug)]
+pub enum Tie {
+    /// A flush, which each group has in its log.
+    Flush,
+    /// The old group deletes the slots of this move, which the new group has taken over before.
+    Deletion(Move),
+    /// The first group lets this new group get slots.
+    Opening(GroupId),
+    /// The first group begins to remove this group.
+    Removal(GroupId),
+}
+
+/// How `request` is tied to other groups, if it is.
+pub fn tie_of(request: &LoggedRequest<'_>) -> Option<Tie> {
+    match shard_command_of(request)? {
+        ShardCommand::Broadcast(op) => ShownCommand::of(&op)?.is_flush().then_some(Tie::Flush),
+        ShardCommand::Step(slot_move, Step::Delete { .. }) => Some(Tie::Deletion(slot_move)),
+        ShardCommand::Reconcile { step: PlacementStep::Open(group), .. } => {
+            Some(Tie::Opening(group))
+        }
+        ShardCommand::Change { change: GroupChange::Remove(group), .. } => {
+            Some(Tie::Removal(group))
+        }
+        _ => None,
+    }
+}
+
+/// Calls `visit` with each command of a client in `request`, and with its user if the log names that.
+pub fn visit_commands(
+    request: &LoggedRequest<'_>,
+    mut visit: impl FnMut(ShownCommand<'_>, Option<&[u8]>),
+) {
+    let mut users = request.callers.iter().flat_map(Callers::names);
+    let mut take = |command: Option<ShownCommand<'_>>| {
+        let user = users.next().flatten();
+        if let Some(command) = command {
+            visit(command, user);
+        }
+    };
+
+    match (&request.action, shard_command_of(request)) {
+        (Action::Execute(ops), _) => ops.iter().map(ShownCommand::of).for_each(take),
+        (_, Some(ShardCommand::Ops { ops, .. })) => {
+            ops.iter().map(|(_, op)| ShownCommand::of(op)).for_each(take)
+        }
+        (_, Some(ShardCommand::Broadcast(op))) => take(ShownCommand::of(&op)),
+        _ => {}
+    }
+}
+
+/// Whether `request` may change keys, and has no time.
+pub fn is_undated_write(request: &LoggedRequest<'_>) -> bool {
+    request.wall_micros.is_none()
+        && matches!(&request.action, Action::Execute(ops) if !ops.iter().all(Op::is_read))
+}
+
+fn shard_command_of<'a>(request: &LoggedRequest<'a>) -> Option<InPlace<'a>> {
+    let Action::CallShard { command, .. } = request.action else { return None };
+    codec::decode_as::<ShardCommand, _>(command).ok()
+}

@@ -1,0 +1,86 @@
+//! `oarlock backup list`: shows what can be restored.
+
+use std::path::PathBuf;
+
+use anyhow::ensure;
+use oarlock_cli::output::say;
+use oarlock_cli::table::aligned;
+use oarlock_server::backup::restore::Sources;
+use oarlock_server::backup::restore::survey::{Backup, Survey, survey};
+use serde_json::json;
+
+use super::groups::scratch_beside;
+use super::observer::OnTerminal;
+
+/// Read all backups and the archived log, and show what can be restored. Changes nothing.
+#[derive(clap::Args)]
+pub(super) struct Args {
+    /// The nodes' --backup-dir. Name several if the machines do not share one.
+    #[arg(required = true, value_name = "DIR", env = "OARLOCK_BACKUP_DIR")]
+    dirs: Vec<PathBuf>,
+
+    /// Print one JSON object for each cluster.
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn run(args: &Args) -> anyhow::Result<()> {
+    // The backups' own disk may be read-only.
+    let scratch = scratch_beside(&std::env::temp_dir().join("oarlock"));
+    let mut defects = Vec::new();
+    for sources in Sources::of_all_clusters(&args.dirs)? {
+        let survey = survey(&sources, &scratch, &OnTerminal::new());
+        say(if args.json {
+            as_json(sources.cluster_id, &survey)
+        } else {
+            as_text(sources.cluster_id, &survey)
+        })?;
+
+        let defect_of = |it: Backup| {
+            Some(format!("{} cannot be restored: {}", it.path.display(), it.keys.err()?))
+        };
+        defects.extend(survey.backups.into_iter().filter_map(defect_of));
+    }
+    ensure!(defects.is_empty(), defects.join("\n"));
+    Ok(())
+}
+
+fn as_text(cluster_id: u64, Survey { backups, archive_bytes, spans }: &Survey) -> String {
+    let mib = |bytes: u64| format!("{} MiB", bytes.div_ceil(1 << 20));
+    let row = |Backup { path, bytes, time, keys }: &Backup| {
+        let time = time.map_or("unknown".to_owned(), |time| time.to_string());
+        [
+            time,
+            keys.as_ref().map_or("unusable".to_owned(), u64::to_string),
+            mib(*bytes),
+            path.display().to_string(),
+        ]
+    };
+    let rows: Vec<_> = backups.iter().map(row).collect();
+
+    let table = aligned(["time", "keys", "size", "backup"], &rows).trim_end().to_owned();
+    let mut lines = vec![format!("cluster {cluster_id}"), table];
+    lines.extend(archive_bytes.map(|bytes| format!("The archived log takes {}.", mib(bytes))));
+    lines.extend(
+        spans
+            .iter()
+            .map(|it| format!("Any moment from {} to {} can be restored.", it.start(), it.end())),
+    );
+    if spans.is_empty() {
+        lines.push("No archived log goes on from a backup here.".to_owned());
+    }
+    lines.join("\n")
+}
+
+fn as_json(cluster_id: u64, Survey { backups, archive_bytes, spans }: &Survey) -> String {
+    let backup = |Backup { path, bytes, time, keys }: &Backup| {
+        let time = time.map(|time| time.to_string());
+        json!({ "path": path.to_string_lossy(), "time": time, "bytes": bytes, "keys": keys.as_ref().ok() })
+    };
+    let backups: Vec<_> = backups.iter().map(backup).collect();
+    let spans: Vec<_> = spans
+        .iter()
+        .map(|it| json!({ "from": it.start().to_string(), "to": it.end().to_string() }))
+        .collect();
+    json!({ "cluster_id_text": cluster_id.to_string(), "backups": backups, "archive_bytes": archive_bytes, "spans": spans }).to_string()
+}

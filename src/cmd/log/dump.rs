@@ -1,0 +1,206 @@
+//! `oarlock log dump`: prints the records of a directory, or the commands in a directory or an archive.
+
+use std::io::{self, BufWriter, ErrorKind, StdoutLock, Write as _, stdout};
+use std::path::{Path, PathBuf};
+
+use anyhow::ensure;
+use oarlock::storage::inspect::{self, Record};
+use oarlock::storage::{DiskPersister, Entry};
+use oarlock_cli::output::{self, program, remark};
+use oarlock_kvserver::sharding::{Action, RequestReader};
+use oarlock_raft::PeerId;
+use oarlock_server::backup::restore::survey::archived_entries;
+use oarlock_server::backup::restore::{Observer as _, Sources};
+use oarlock_shards::GroupId;
+
+use super::each_group::for_each_group;
+use super::search::{Search, name_of_entry};
+use crate::cmd::backup::observer::OnTerminal;
+
+/// Print a node's directory record by record, or search the commands in it or in the archived log. Changes nothing.
+#[derive(clap::Args)]
+pub(super) struct Args {
+    /// The directory of a stopped node, a backup, or the nodes' --backup-dir.
+    dir: PathBuf,
+
+    /// Print one JSON object for each record or command.
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    search: Search,
+}
+
+struct Dump<'a> {
+    args: &'a Args,
+    out: BufWriter<StdoutLock<'static>>,
+    observer: OnTerminal,
+    reader: RequestReader,
+    /// The cluster that is printed, if there are several.
+    cluster_id: Option<u64>,
+    /// The time of the earliest match, and the flags that restore up to the entry before it.
+    first_match: Option<(Option<i64>, String)>,
+}
+
+pub(super) fn run(args: &Args) -> anyhow::Result<()> {
+    let out = BufWriter::new(stdout().lock());
+    let mut dump = Dump {
+        args,
+        out,
+        observer: OnTerminal::new(),
+        reader: RequestReader::default(),
+        cluster_id: None,
+        first_match: None,
+    };
+
+    let has_no_log = matches!(DiskPersister::read_identity(&args.dir), Ok(None));
+    match has_no_log.then(|| Sources::of_all_clusters(std::slice::from_ref(&args.dir))) {
+        Some(Ok(clusters)) => dump.archives(&clusters)?,
+        _ => for_each_group(&args.dir, |group, folder| dump.directory(group, folder))?,
+    }
+    unless_unread(dump.out.flush())?;
+
+    drop(dump.observer);
+    match (&args.search.find, dump.first_match) {
+        (None, _) => {}
+        (Some(text), None) => remark(format_args!("no command in this log contains {text:?}")),
+        (Some(_), Some((_, flags))) => remark(format_args!(
+            "To go back to just before the earliest of these: {} restore {} {flags} --dir NEW_DIRECTORY",
+            program(),
+            args.dir.display()
+        )),
+    }
+    Ok(())
+}
+
+/// It is no error if the pipe's reader has ended, as `head` does.
+fn unless_unread(written: io::Result<()>) -> io::Result<()> {
+    match written {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+        written => written,
+    }
+}
+
+impl Dump<'_> {
+    fn archives(&mut self, clusters: &[Sources]) -> anyhow::Result<()> {
+        ensure!(
+            clusters.iter().any(Sources::has_archive),
+            "{} has no archived log; name one backup, or the directory of a stopped node",
+            self.args.dir.display()
+        );
+        for sources in clusters {
+            self.cluster_id = (clusters.len() > 1).then_some(sources.cluster_id);
+            if let Some(id) = self.cluster_id.filter(|_| !self.args.json) {
+                unless_unread(writeln!(self.out, "cluster {id}:"))?;
+            }
+
+            let groups = sources.groups()?;
+            for &group in &groups {
+                let named = (groups.len() > 1).then_some(group);
+                unless_unread(
+                    archived_entries(sources, group, &OnTerminal::new())
+                        .try_for_each(|entry| self.commands(named, &entry)),
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    fn directory(&mut self, group: Option<GroupId>, dir: &Path) -> anyhow::Result<()> {
+        let shows_records = self.args.search == Search::default();
+        let heading = group.filter(|_| shows_records && !self.args.json);
+        let mut written = heading.map_or(Ok(()), |group| writeln!(self.out, "{group}:"));
+
+        inspect::dump_with_data(dir, &mut |record, data| {
+            let entry = match *record {
+                _ if written.is_err() => return,
+                Record::Entry { id, tag, .. } => Some(Entry { id, tag, data: data.into() }),
+                _ => None,
+            };
+            if shows_records {
+                written = self.record(group, &with_node_ids(record), entry.as_ref());
+            } else if let Some(entry) = entry {
+                written = self.commands(group, &entry);
+            } else if matches!(record, Record::Defect { .. }) {
+                self.observer.warn(&record.to_string());
+            }
+        })?;
+        Ok(unless_unread(written)?)
+    }
+
+    /// Prints the commands of `entry` that match.
+    fn commands(&mut self, group: Option<GroupId>, entry: &Entry) -> io::Result<()> {
+        let index = entry.id.index;
+        let Some(request) = self.reader.read(entry) else { return Ok(()) };
+        let lines = self.args.search.lines(&request);
+        if lines.is_empty() {
+            self.observer.progress(&|| format!("searching: entry {}", name_of_entry(group, index)));
+            return Ok(());
+        }
+
+        if self
+            .first_match
+            .as_ref()
+            .is_none_or(|(time, _)| request.wall_micros.is_some() && request.wall_micros < *time)
+        {
+            let cluster =
+                self.cluster_id.map_or_else(String::new, |id| format!(" --cluster-id {id}"));
+            self.first_match = Some((
+                request.wall_micros,
+                format!("--until {}{cluster}", name_of_entry(group, index - 1)),
+            ));
+        }
+        self.observer.0.erase();
+        lines
+            .iter()
+            .try_for_each(|line| line.write(&mut self.out, (group, index), self.args.json))?;
+        self.out.flush()
+    }
+
+    /// Prints `record`, and all commands if it is an `entry`.
+    fn record(
+        &mut self,
+        group: Option<GroupId>,
+        record: &Record,
+        entry: Option<&Entry>,
+    ) -> io::Result<()> {
+        let request = entry.and_then(|entry| self.reader.read(entry));
+        let lines =
+            request.as_ref().map(|request| self.args.search.lines(request)).unwrap_or_default();
+        let raised_level = match request.map(|request| request.action) {
+            Some(Action::RaiseLevel { level, .. }) => Some(level),
+            _ => None,
+        };
+
+        if self.args.json {
+            let mut json = output::json(record)?;
+            if let Some(group) = group {
+                json["group"] = group.0.into();
+            }
+            if let Some(level) = raised_level {
+                json["raises_level_to"] = level.number().into();
+            }
+            if !lines.is_empty() {
+                json["commands"] = serde_json::to_value(lines)?;
+            }
+            return writeln!(self.out, "{json}");
+        }
+
+        let raise =
+            raised_level.map_or_else(String::new, |level| format!(": raises the level to {level}"));
+        writeln!(self.out, "{record}{raise}")?;
+        lines.iter().try_for_each(|line| writeln!(self.out, "              {}", line.text()))
+    }
+}
+
+/// `record` with the ids of nodes, where it has those of their replicas.
+fn with_node_ids(record: &Record) -> Record {
+    let mut record = record.clone();
+    if let Record::Identity { node_id: id, .. }
+    | Record::Vote { voted_for: Some(id), .. }
+    | Record::Batch { voted_for: Some(id), .. } = &mut record
+    {
+        *id = PeerId(*id).node().0;
+    }
+    record
+}

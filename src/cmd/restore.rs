@@ -1,0 +1,125 @@
+//! `oarlock restore`: makes the first node of a new cluster from backups and the archived log.
+
+use std::io::ErrorKind;
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+use oarlock_cli::address::check_address;
+use oarlock_cli::output::{remark, say};
+use oarlock_server::backup::incomplete::Incomplete;
+use oarlock_server::backup::restore::{FirstNode, Sources, Until, replay};
+
+use super::backup::Attempt;
+use super::backup::groups::scratch_beside;
+use super::backup::observer::OnTerminal;
+use super::shared::first_start::how_to_start;
+
+/// Make the first node of a new cluster, with the data as it was at any moment. The source is only read.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// The nodes' --backup-dir, one backup, or the directory of a stopped node.
+    source: PathBuf,
+
+    /// The new node's directory. It must be empty, or not exist.
+    #[arg(long)]
+    dir: PathBuf,
+
+    /// The last moment to restore: a time such as 2027-01-04T13:20:05Z, or an entry as `oarlock log dump` names it. With
+    /// `end`, each group goes as far as it can, even if later writes are missing [default: the source's last write].
+    #[arg(long, value_name = "TIME|INDEX")]
+    until: Option<Until>,
+
+    /// A further source, such as a copy of another machine's --backup-dir. May be repeated.
+    #[arg(long, value_name = "DIR")]
+    with: Vec<PathBuf>,
+
+    /// The cluster to restore, if the source has backups of several.
+    #[arg(long)]
+    cluster_id: Option<u64>,
+
+    /// The new node's id [default: one above those of the old cluster].
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    id: Option<u64>,
+
+    /// The new node's address for other nodes.
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7101", value_parser = check_address)]
+    peer_addr: String,
+
+    /// The new node's address for clients.
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7001", value_parser = check_address)]
+    client_addr: String,
+}
+
+pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
+    let until = args.until.unwrap_or(Until::Latest);
+    let paths: Vec<_> = [&args.source].into_iter().chain(&args.with).cloned().collect();
+    let sources = Sources::choose(&paths, args.cluster_id, until)?;
+    let dir = unused(&args.dir)?;
+    if let Some(source) = sources.around(&dir) {
+        bail!("{} lies within the source {}; name another --dir", dir.display(), source.display());
+    }
+
+    let node = FirstNode {
+        id: args.id,
+        peer_addr: args.peer_addr.clone(),
+        client_addr: args.client_addr.clone(),
+    };
+    let build = |attempt: &Attempt| {
+        let built = attempt.incomplete.join("data");
+        let observer = OnTerminal::new();
+        let restored = replay(&sources, until, &scratch_beside(&built), &observer)?;
+        let identity = node.write(&restored, sources.cluster_id, &built)?;
+        hand_over(&built, &dir).context("cannot give the new files to the directory's owner")?;
+        Ok((built, (restored, identity)))
+    };
+    let (restored, identity) =
+        Attempt::run(|| Incomplete::begin_over(&dir), build).context("nothing was restored")?;
+
+    restored.descriptions.iter().try_for_each(say)?;
+    say(format_args!("restored: {} keys", restored.keys))?;
+    if restored.descriptions.len() > 1 {
+        say("the groups are one now; `oarlock group add` makes more again")?;
+    }
+    if restored.keys == 0 {
+        remark(
+            "warning: the store was empty then; `oarlock log dump SOURCE --find flush` shows when it was flushed",
+        );
+    }
+    if restored.may_lack_writes {
+        remark(
+            "warning: if the stopped node has lagged, its last writes are missing; name other nodes with --with",
+        );
+    }
+    Ok(say(how_to_start(&args.dir, identity, &node.peer_addr, &node.client_addr))?)
+}
+
+/// The place of `dir`, if the restored directory can be renamed to it.
+fn unused(dir: &Path) -> anyhow::Result<PathBuf> {
+    let name = dir.display();
+    let mut entries = match dir.read_dir() {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(std::path::absolute(dir)?),
+        entries => entries.with_context(|| format!("cannot use {name} as --dir"))?,
+    };
+
+    let place = dir.canonicalize()?;
+    let is_mount_point = place.join("..").metadata()?.dev() != place.metadata()?.dev();
+    ensure!(!is_mount_point, "a file system is mounted at {name}; name a directory within it");
+    ensure!(
+        entries.next().is_none(),
+        "{name} is not empty, and nothing was changed. Stop its node and move it aside, or name another --dir"
+    );
+    Ok(place)
+}
+
+/// Under `sudo`, gives the files in `built` to the owner of `dir`, or of the directory above, as whom the node will run.
+fn hand_over(built: &Path, dir: &Path) -> std::io::Result<()> {
+    let is_root = built.metadata()?.uid() == 0;
+    let owner =
+        dir.ancestors().find_map(|it| it.metadata().ok()).filter(|it| is_root && it.uid() != 0);
+    let Some(owner) = owner else { return Ok(()) };
+
+    let give = |path: &Path| chown(path, Some(owner.uid()), Some(owner.gid()));
+    built.read_dir()?.try_for_each(|entry| give(&entry?.path()))?;
+    give(built)
+}
