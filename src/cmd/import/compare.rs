@@ -1,8 +1,9 @@
-//! Reads every imported key back, and compares it with the file.
+//! Reads every imported key back, and compares it with the file, and with a running source.
 //!
 //! A small key is dumped, and both values are reduced to a digest that does not depend on their
 //! encodings. A large one is read in the same pieces in which it was written.
 
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use oarlock_cli::progress::clock;
@@ -12,8 +13,11 @@ use oarlock_keyspace::rdb_file::{FileError, KeyRecord, Part, RdbReader, Record};
 
 use super::batches::{self, Item};
 use super::files::{Files, Reader, is_small};
+use super::live::{Comparison, Key, Side};
 use super::pieces::{self, Element, Piece, commands_for};
 use super::report::{Report, name_of};
+use super::server::SourceSession;
+use super::source::Source;
 use super::target::{Session, Target};
 
 /// The cluster's Unix time follows the wall clocks of its nodes, which may differ by this much.
@@ -229,4 +233,45 @@ fn has_elements(
         }
     };
     Ok(reply.items().len() == elements.len() && elements.iter().zip(reply.items()).all(is_same))
+}
+
+/// The keys whose values differ between the running `source` and the cluster. One that has expired does not count.
+pub(super) fn with_source(
+    source: &Source,
+    target: &Target,
+    report: &Report<'_>,
+) -> anyhow::Result<Vec<Key>> {
+    let mut different = Vec::new();
+    let mut count = 0;
+    for master in source.masters()? {
+        let (connection, info) = master.connect()?;
+        let mut live = Comparison {
+            source: SourceSession(connection),
+            cluster: target.session(),
+            clock: None,
+            different: BTreeSet::new(),
+        };
+        let is_imported =
+            |db: &u64| source.only_db().is_none_or(|only| only == *db) && report.has_database(*db);
+        for db in info.databases().into_iter().filter(is_imported) {
+            live.all_of(Side::Source, db, &mut |more| {
+                count += more;
+                report.progress.update(|| {
+                    format!(
+                        "comparing with the source: {count} keys, {}",
+                        clock(report.progress.elapsed())
+                    )
+                });
+                Ok(())
+            })?;
+        }
+
+        for (db, key) in live.different {
+            let left = live.source.execute(db, &[Command::new(&[b"PTTL", &key])])?.swap_remove(0);
+            if left == Reply::Integer(-1) || left.count() > Some(CLOCK_ERROR_MILLIS) {
+                different.push((db, key));
+            }
+        }
+    }
+    Ok(different)
 }

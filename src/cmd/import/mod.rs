@@ -5,7 +5,9 @@
 //!    that lacks later writes.
 //! 3. `transfer` writes the keys: small ones in `batches`, and `large` ones in `pieces`. A bookmark in
 //!    `state` lets an interrupted import go on.
-//! 4. `compare` reads all keys back.
+//! 4. `compare` reads all keys back, and `live` reads them at a running source too.
+//!
+//! With `--follow`, `follow` applies the later writes of the source as well.
 //!
 //! `target` talks to the cluster, and `report` to the user. `room` serves `--check`, and `time` says
 //! which keys have expired.
@@ -14,7 +16,9 @@ mod append_only;
 mod batches;
 mod compare;
 mod files;
+mod follow;
 mod large;
+mod live;
 mod pieces;
 mod report;
 mod room;
@@ -28,7 +32,7 @@ mod url;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use oarlock_cli::exit::{Failure, LEFT_OUT};
@@ -55,10 +59,15 @@ pub(crate) struct Args {
     /// Only read the source, name what would be left out, and see whether the keys fit into maxmemory. Changes nothing.
     #[arg(long)]
     check: bool,
+    /// Follow a running source as its replica, so that its clients may go on writing. Stop them for a few seconds at
+    /// the end, and press Ctrl-C: the import then compares both sides.
+    #[arg(long, conflicts_with_all = ["replace", "check", "scan"])]
+    follow: bool,
+
     /// Where the import keeps its progress, and its copy of a running source, until it has ended.
     #[arg(long, value_name = "DIR", default_value = "oarlock-import")]
     state_dir: PathBuf,
-    /// Give up when the cluster has taken nothing for this long.
+    /// Give up when the cluster has taken nothing for this long, or a followed source has not answered.
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = humantime::parse_duration)]
     timeout: Duration,
     #[command(flatten)]
@@ -85,6 +94,9 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     } else {
         "this import has not begun"
     })?;
+    if args.follow {
+        return follow::run(&source, &target, state, args.timeout, progress);
+    }
     let unix_clock = target.clock()?;
     let (files, write_counts) =
         read(&source, (&state, earlier.as_ref()), &target, unix_clock, progress)?;
@@ -113,31 +125,30 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     }
 
     let old_copy_at = earlier.as_ref().filter(|_| source.is_running()).map(|it| it.began.clone());
-    let mut bookmark = earlier.unwrap_or_else(|| Bookmark {
-        source: source.name(),
-        cluster_id: target.cluster_id,
-        began: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
-        checksums: files.checksums.clone(),
-        keys_done: 0,
+    let mut bookmark = earlier.unwrap_or_else(|| {
+        Bookmark::new(source.name(), target.cluster_id, files.checksums.clone())
     });
     if with_keys.is_none() {
         // The cluster may have been flushed since the interruption.
         bookmark.keys_done = 0;
     }
     state.save(&bookmark)?;
-    transfer::run(&files, &target, (&state, bookmark.clone()), &report)
-        .and_then(|()| state.save(&Bookmark { keys_done: files.key_count(), ..bookmark }))
+    let save = |keys_done| state.save(&Bookmark { keys_done, ..bookmark.clone() });
+    transfer::run(&files, &target, bookmark.keys_done, save, &report)
+        .and_then(|()| save(files.key_count()))
         .and_then(|()| compare::run(&files, &target, &report))
         .context("the import has not ended, and the same command goes on with it")?;
     state.finish()?;
 
+    let was_written =
+        old_copy_at.is_none() && check_source(&source, &write_counts, &target, &report);
     let counts = report.counts();
     progress.erase();
     say(summary(counts, progress.elapsed()))?;
-    if source.was_written(&write_counts) {
+    if was_written {
         remark(
             "warning: clients have written to the source since it was copied, and the cluster lacks \
-             those writes. Stop the clients, and import again",
+             those writes. Stop the clients and import again, or use --follow",
         );
     }
     if let Some(time) = old_copy_at {
@@ -147,6 +158,25 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
         ));
     }
     verdict(counts)
+}
+
+/// Returns whether a running `source` was written to since it was copied. If not, compares the cluster with it.
+fn check_source(
+    source: &Source,
+    before: &WriteCounts,
+    target: &Target,
+    report: &Report<'_>,
+) -> bool {
+    if report.counts().different == 0 && !source.was_written(before) {
+        match compare::with_source(source, target, report) {
+            Ok(_) if source.was_written(before) => return true,
+            Ok(keys) => keys.iter().for_each(|key| report.differs_from_source(key)),
+            Err(error) => report.progress.print(&format!(
+                "note: the keys were compared only with the source's copy: {error:#}"
+            )),
+        }
+    }
+    source.was_written(before)
 }
 
 /// Names what would be left out, and returns the room that the other keys need.
@@ -182,6 +212,10 @@ fn read(
     let dir = state.path.display();
     let Bookmark { began, keys_done, .. } = earlier;
     let cure = format!("To begin anew, remove {dir} and give --replace");
+    ensure!(
+        earlier.following.is_none(),
+        "{dir} holds an import that goes on only with --follow. {cure}"
+    );
     ensure!(
         earlier.source == source.name() && earlier.cluster_id == target.cluster_id,
         "{dir} holds an interrupted import of {} into cluster {}. {cure}, or name another --state-dir",

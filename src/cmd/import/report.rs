@@ -25,6 +25,8 @@ pub(super) struct Report<'a> {
     counts: Mutex<Counts>,
     /// The keys that the cluster has refused, by their numbers.
     refused: Mutex<BTreeSet<u64>>,
+    /// The databases and names of the keys that are left out, unless their whole database is.
+    left_out: Mutex<BTreeSet<(u64, Vec<u8>)>>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -48,6 +50,7 @@ impl<'a> Report<'a> {
             missing_databases,
             counts: Mutex::default(),
             refused: Mutex::default(),
+            left_out: Mutex::default(),
         }
     }
 
@@ -73,6 +76,9 @@ impl<'a> Report<'a> {
 
     pub(super) fn leave_out(&self, record: &KeyRecord, why: impl Display) {
         self.counts.lock().left_out_keys += 1;
+        if self.has_database(record.db) {
+            self.left_out.lock().insert((record.db, record.key.clone()));
+        }
         self.print(format_args!("left out: {}: {why}", name_of(record)));
     }
 
@@ -104,6 +110,23 @@ impl<'a> Report<'a> {
         self.print(format_args!("differs: {}: {difference}", name_of(record)));
     }
 
+    pub(super) fn has_database(&self, db: u64) -> bool {
+        !self.missing_databases.contains_key(&db)
+    }
+
+    /// Notes that the running source has another value for `key`, unless that is left out.
+    pub(super) fn differs_from_source(&self, key: &(u64, Vec<u8>)) {
+        if !self.left_out.lock().contains(key) {
+            let mut counts = self.counts.lock();
+            counts.same = counts.same.saturating_sub(1);
+            counts.different += 1;
+            self.print(format_args!(
+                "differs: {}: the running source has another value",
+                name_of_key(key.0, &key.1)
+            ));
+        }
+    }
+
     /// Prints a line on standard output. If that fails, the exit code still tells.
     pub(super) fn print(&self, line: impl Display) {
         self.progress.erase();
@@ -112,8 +135,11 @@ impl<'a> Report<'a> {
 }
 
 pub(super) fn name_of(record: &KeyRecord) -> String {
-    let key = &record.key;
+    name_of_key(record.db, &record.key)
+}
+
+pub(super) fn name_of_key(db: u64, key: &[u8]) -> String {
     let shown = key[..key.len().min(KEY_BYTES_SHOWN)].escape_ascii();
     let rest = if key.len() > KEY_BYTES_SHOWN { "…" } else { "" };
-    format!("key \"{shown}{rest}\" of database {}", record.db)
+    format!("key \"{shown}{rest}\" of database {db}")
 }

@@ -18,7 +18,7 @@ use oarlock_keyspace::rdb_file::RdbWriter;
 use super::time::UnixClock;
 
 /// A server that prepares a snapshot sends a line break every second.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The source holds the payloads of so many keys for this client at a time.
 const SCAN_COUNT: usize = 200;
@@ -33,19 +33,81 @@ pub(super) struct Server<'a> {
 }
 
 /// The reply to `INFO`.
-struct Info(String);
+pub(super) struct Info(String);
+
+/// The source has not answered, or cannot do so now.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct SourceLost(pub(super) String);
+
+impl From<io::Error> for SourceLost {
+    fn from(error: io::Error) -> Self {
+        Self(error.to_string())
+    }
+}
+
+/// A connection to the source for commands that read.
+pub(super) struct SourceSession(pub(super) Connection);
+
+impl SourceSession {
+    /// An error among the replies means that a key has changed since an earlier command.
+    pub(super) fn execute(&mut self, db: u64, commands: &[Command]) -> anyhow::Result<Vec<Reply>> {
+        if commands.is_empty() {
+            return Ok(Vec::new());
+        }
+        let select = Command::of_text(&format!("SELECT {db}"));
+        self.0.send([&select].into_iter().chain(commands)).map_err(SourceLost::from)?;
+        let replies: io::Result<Vec<_>> = (0..=commands.len()).map(|_| self.0.reply()).collect();
+        let mut replies = replies.map_err(SourceLost::from)?;
+
+        let is_of_key = |error: &&str| {
+            ["WRONGTYPE", "NOGROUP", "ERR no such key"].iter().any(|it| error.starts_with(it))
+        };
+        if let Some(error) = replies.iter().filter_map(Reply::error).find(|error| !is_of_key(error))
+        {
+            return Err(refusal(error));
+        }
+        replies.remove(0);
+        Ok(replies)
+    }
+
+    pub(super) fn info(&mut self, section: &str) -> anyhow::Result<Info> {
+        Ok(Info::of(&self.execute(0, &[Command::of_text(&format!("INFO {section}"))])?[0]))
+    }
+}
+
+/// The source has replied with this `error`.
+pub(super) fn refusal(error: &str) -> anyhow::Error {
+    let text = format!("the source has replied: {error}");
+    if ["LOADING", "BUSY"].iter().any(|it| error.starts_with(it)) {
+        SourceLost(text).into()
+    } else {
+        anyhow::Error::msg(text)
+    }
+}
 
 impl Info {
+    pub(super) fn of(reply: &Reply) -> Self {
+        Self(String::from_utf8_lossy(reply.bytes().unwrap_or_default()).into())
+    }
+
+    /// How many bytes of commands the server has made for its replicas.
+    pub(super) fn offset(&self) -> anyhow::Result<u64> {
+        self.get("master_repl_offset")
+            .and_then(|it| it.parse().ok())
+            .context("the source's INFO has no master_repl_offset")
+    }
+
     fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.lines().filter_map(|line| line.split_once(':'))
     }
 
-    fn get(&self, name: &str) -> Option<&str> {
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.fields().find(|field| field.0 == name).map(|field| field.1)
     }
 
     /// Database 0 is always among them, since a proxy may list none.
-    fn databases(&self) -> BTreeSet<u64> {
+    pub(super) fn databases(&self) -> BTreeSet<u64> {
         self.fields()
             .filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok())
             .chain([0])
@@ -99,12 +161,12 @@ impl<'a> Server<'a> {
         Ok(addrs.into_iter().map(|addr| Self { connector, addr }).collect())
     }
 
-    fn connect(&self) -> anyhow::Result<(Connection, Info)> {
+    pub(super) fn connect(&self) -> anyhow::Result<(Connection, Info)> {
         let addr = &self.addr;
         let mut connection = self.connector.redis_connection(addr, SILENCE_MAX)?;
         let reply = connection.ask("INFO");
         match reply.with_context(|| format!("no answer from {addr}; does it need rediss://?"))? {
-            Reply::Bulk(text) => Ok((connection, Info(String::from_utf8_lossy(&text).into()))),
+            text @ Reply::Bulk(_) => Ok((connection, Info::of(&text))),
             Reply::Error(error) if error.starts_with("NOAUTH") => {
                 bail!("{addr} needs a password; give it with --source-password-file")
             }
@@ -161,7 +223,7 @@ impl<'a> Server<'a> {
     }
 
     /// Copies the snapshot that `line` announces: with its length, or with the mark at its end.
-    fn receive(
+    pub(super) fn receive(
         &self,
         connection: &mut Connection,
         line: &str,
@@ -179,10 +241,14 @@ impl<'a> Server<'a> {
         let mut received = 0;
         let mut tail = Vec::new();
 
-        // The server sends nothing after the mark, since this client acknowledges nothing.
+        // The server sends nothing after the mark, until this client acknowledges it.
         while received < len && mark != Some(&tail) {
-            let bytes = input.fill_buf().map_err(resp::name_silence)?;
-            ensure!(!bytes.is_empty(), "{} after {received} bytes", resp::closed());
+            let bytes =
+                input.fill_buf().map_err(|error| SourceLost::from(resp::name_silence(error)))?;
+            ensure!(
+                !bytes.is_empty(),
+                SourceLost(format!("{} after {received} bytes", resp::closed()))
+            );
             out.write_all(bytes)?;
             tail.extend_from_slice(&bytes[bytes.len().saturating_sub(MARK_BYTES)..]);
             tail.drain(..tail.len().saturating_sub(MARK_BYTES));
@@ -213,21 +279,34 @@ fn master_of(range: &Reply, asked: &str) -> Option<(u64, String)> {
 
 /// Asks for a snapshot, and returns the line that announces it, without its `$`.
 fn begin_sync(connection: &mut Connection, info: &Info) -> io::Result<String> {
-    // A server that knows these sends the snapshot without a file, and keeps no writes for this
-    // client. Valkey sends its own types only to a client that names a version which has them.
-    connection.ask("REPLCONF capa eof")?;
+    // A server that knows this keeps no writes for this client.
     connection.ask("REPLCONF rdb-only 1")?;
+    introduce_replica(connection, info)?;
+    connection.send([&Command::of_text("SYNC")])?;
+    line_after(connection, "$")?.map_err(io::Error::other)
+}
+
+/// A server that knows these sends the snapshot without a file. Valkey sends its own types only to a client that names
+/// a version which has them.
+pub(super) fn introduce_replica(connection: &mut Connection, info: &Info) -> io::Result<()> {
+    connection.ask("REPLCONF capa eof capa psync2")?;
     if info.get("valkey_version").is_some() {
         connection.ask("REPLCONF version 9.0.0")?;
     }
+    Ok(())
+}
 
-    connection.send([&Command::of_text("SYNC")])?;
+/// The rest of the next line that is not empty, which must begin with `sign` or be the server's error.
+pub(super) fn line_after(
+    connection: &mut Connection,
+    sign: &str,
+) -> io::Result<Result<String, String>> {
     loop {
         let line = connection.line()?;
         match line.split_at_checked(1) {
             None if line.is_empty() => {}
-            Some(("$", announcement)) => return Ok(announcement.to_owned()),
-            Some(("-", error)) => return Err(io::Error::other(error.to_owned())),
+            Some((first, rest)) if first == sign => return Ok(Ok(rest.to_owned())),
+            Some(("-", error)) => return Ok(Err(error.to_owned())),
             _ => return Err(resp::unexpected(&line)),
         }
     }
@@ -257,7 +336,7 @@ fn scan(
         let of_key = |key: &&[u8]| [Command::new(&[b"PTTL", key]), Command::new(&[b"DUMP", key])];
         connection.send(&keys.iter().flat_map(of_key).collect::<Vec<_>>())?;
         for key in &keys {
-            copy_key(connection, (db, key), unix_clock, writer)
+            copy_key(connection, (db, key), unix_clock.millis(), writer)
                 .with_context(|| format!("at the key \"{}\"", key.escape_ascii()))?;
         }
 
@@ -269,18 +348,19 @@ fn scan(
     }
 }
 
-/// Takes the replies to `PTTL` and `DUMP`. The payload goes to the file as it arrives.
-fn copy_key(
+/// Takes a reply with the key's expiry, counted from the Unix time `origin_millis`, and the reply to `DUMP`. The payload
+/// goes to the file as it arrives.
+pub(super) fn copy_key(
     connection: &mut Connection,
     key: (u64, &[u8]),
-    unix_clock: UnixClock,
+    origin_millis: u64,
     writer: &mut RdbWriter<&File>,
 ) -> anyhow::Result<()> {
     let time_left = connection.reply()?;
     if let Some(error) = time_left.error() {
         bail!("it refuses PTTL: {error}");
     }
-    let expiry_millis = time_left.count().map(|left| unix_clock.millis().saturating_add(left));
+    let expiry_millis = time_left.count().map(|left| origin_millis.saturating_add(left));
 
     let line = connection.line()?;
     let len = match Header::parse(&line) {

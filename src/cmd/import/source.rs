@@ -153,6 +153,12 @@ impl Source {
         }
     }
 
+    /// The servers of a running source.
+    pub(super) fn masters(&self) -> anyhow::Result<Vec<Server<'_>>> {
+        let Self::Running { url, connector, hint, .. } = self else { return Ok(Vec::new()) };
+        Server::masters(connector, &url.addr).map_err(|error| explain(error, *hint))
+    }
+
     /// Copies a running source into `state`, and returns the files to import.
     pub(super) fn fetch(
         &self,
@@ -160,12 +166,11 @@ impl Source {
         unix_clock: UnixClock,
         progress: &ProgressReporter,
     ) -> anyhow::Result<(Vec<PathBuf>, WriteCounts)> {
-        let Self::Running { url, connector, tries_sync, hint } = self else {
+        let Self::Running { url, tries_sync, .. } = self else {
             return Ok((self.paths(state, 1), WriteCounts::default()));
         };
 
-        let masters =
-            Server::masters(connector, &url.addr).map_err(|error| explain(error, *hint))?;
+        let masters = self.masters()?;
         let counts = WriteCounts(masters.iter().map(Server::unsaved_writes).collect());
         let paths = self.paths(state, masters.len());
         for (master, path) in masters.iter().zip(&paths) {

@@ -7,6 +7,7 @@ use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use anyhow::{Context as _, bail};
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,34 @@ pub(super) struct Bookmark {
     pub(super) checksums: Vec<u64>,
     /// So many keys from the beginning of the files need not be sent again.
     pub(super) keys_done: u64,
+    /// Present if the import follows its source.
+    #[serde(default)]
+    pub(super) following: Option<Following>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Following {
+    /// `None` until a copy is whole.
+    pub(super) position: Option<Position>,
+    /// When the source was last known to be in use.
+    pub(super) active_at: SystemTime,
+}
+
+/// A place in the stream of commands that a source sends to its replicas.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Position {
+    pub(super) replication_id: String,
+    /// The bytes before this place.
+    pub(super) offset: u64,
+    /// The database that is selected there.
+    pub(super) db: u64,
+}
+
+impl Bookmark {
+    pub(super) fn new(source: String, cluster_id: u64, checksums: Vec<u64>) -> Self {
+        let began = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+        Self { source, cluster_id, began, checksums, keys_done: 0, following: None }
+    }
 }
 
 /// The directory, which no other import uses meanwhile. Without a bookmark it goes with this value.

@@ -8,6 +8,9 @@ use std::time::{Duration, Instant, SystemTime};
 use oarlock_cli::resp::Reply;
 use oarlock_keyspace::rdb_file::KeyRecord;
 
+/// Two servers agree on a time of expiry if they differ by at most this.
+pub(super) const EXPIRY_ERROR_MILLIS: u64 = 1000;
+
 /// A Unix time, which runs on by this machine's monotonic clock.
 #[derive(Clone, Copy)]
 pub(super) struct UnixClock {
@@ -31,6 +34,21 @@ impl UnixClock {
 
     pub(super) fn millis(self) -> u64 {
         (self.unix + self.read_at.elapsed()).as_millis() as u64
+    }
+
+    /// Whether two replies to `PEXPIRETIME` agree. `None` if both keys are gone or about to go, one of which may have
+    /// been there a moment ago.
+    pub(super) fn compare_expiries(self, replies: &[Reply; 2]) -> Option<bool> {
+        const NO_KEY: Reply = Reply::Integer(-2);
+
+        let is_due = |reply: &Reply| {
+            reply.count().is_some_and(|at| at <= self.millis() + EXPIRY_ERROR_MILLIS)
+        };
+        match replies.each_ref().map(Reply::count) {
+            [Some(theirs), Some(ours)] => Some(theirs.abs_diff(ours) <= EXPIRY_ERROR_MILLIS),
+            _ if replies.iter().all(|reply| *reply == NO_KEY || is_due(reply)) => None,
+            _ => Some(replies[0] == replies[1]),
+        }
     }
 
     pub(super) fn has_expired(self, record: &KeyRecord) -> bool {

@@ -12,19 +12,19 @@ use super::batches::{self, Item};
 use super::files::{Files, Reader, is_small};
 use super::large::{LargeKey, Refused};
 use super::report::Report;
-use super::state::{Bookmark, StateDir};
 use super::target::{Session, Target};
 
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Writes the keys from the bookmark on. Names all that is left out, also before the bookmark.
+/// Writes the keys from the number `first` on, and lets `save` note how many are done. Names all that is left out, also
+/// before `first`.
 pub(super) fn run(
     files: &Files,
     target: &Target,
-    (state, mut bookmark): (&StateDir, Bookmark),
+    first: u64,
+    save: impl Fn(u64) -> anyhow::Result<()>,
     report: &Report<'_>,
 ) -> anyhow::Result<()> {
-    let first = bookmark.keys_done;
     let mut session = target.session();
     let mut saved_at = Instant::now();
 
@@ -35,8 +35,7 @@ pub(super) fn run(
                 return Ok(());
             }
             if saved_at.elapsed() >= SAVE_INTERVAL {
-                bookmark.keys_done = batches.first_open().unwrap_or(number);
-                state.save(&bookmark)?;
+                save(batches.first_open().unwrap_or(number))?;
                 saved_at = Instant::now();
             }
 

@@ -2,6 +2,7 @@
 //!
 //! The servers after which the RDB files in `files` are named have written them, by `files/make`.
 
+mod following;
 mod forms;
 mod interruptions;
 mod obstacles;

@@ -10,14 +10,17 @@ use super::{LEFT_OUT, check_common_keys, file_of, import_at, outcome, query};
 use crate::processes::{Nodes, free_ports, oarlock, wait_for};
 
 /// A Redis that has loaded a file. Dropping this value kills it.
-struct Redis {
+pub(super) struct Redis {
     _process: Process,
-    port: u16,
+    pub(super) port: u16,
 }
 
 impl Redis {
     fn load(dir: &Path, file: &str) -> (Self, redis::Connection) {
-        let port = free_ports(1)[0];
+        Self::load_at(free_ports(1)[0], dir, file)
+    }
+
+    pub(super) fn load_at(port: u16, dir: &Path, file: &str) -> (Self, redis::Connection) {
         let mut command = Command::new("redis-server");
         command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--dbfilename", file]);
         command.args(["--save", "", "--repl-diskless-sync-delay", "0"]).current_dir(dir);
@@ -50,6 +53,7 @@ fn a_running_redis_is_imported_with_or_without_sync() {
         let (code, said) = outcome(&mut import_at(&nodes, 1, url));
         assert!(code == LEFT_OUT && said.contains("name=library"), "{said}");
         assert_eq!(said.contains("key by key"), is_scanned, "{said}");
+        assert!(!said.contains("compared only"), "{said}");
         check_common_keys(&mut ours);
     }
 

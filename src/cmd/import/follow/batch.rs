@@ -1,0 +1,132 @@
+//! Turns the commands of the source's stream into those for the cluster, and sends each at most once.
+
+use std::ops::Range;
+
+use anyhow::Context as _;
+use oarlock_cli::resp::{Command, Reply};
+use oarlock_keyspace::Bytes;
+use oarlock_keyspace::commands::DATA_COMMANDS;
+
+use crate::cmd::import::live::Key;
+use crate::cmd::import::target::{Session, passing_error};
+
+/// What a command of the stream means for the import.
+pub(super) enum Effect {
+    /// It changes no key. No client reads the cluster yet, so the bounds of transactions do not matter either.
+    None,
+    Select(u64),
+    /// It empties this database, or all.
+    Flush(Option<u64>),
+    SwapDatabases,
+    /// It changes these keys, which may be of two databases.
+    Crossing(Vec<Key>),
+    /// It changes keys of the selected database.
+    Write,
+}
+
+impl Effect {
+    pub(super) fn of(words: &[Bytes], db: u64) -> anyhow::Result<Self> {
+        let number = |word: &Bytes| {
+            str::from_utf8(word)
+                .ok()
+                .and_then(|it| it.parse().ok())
+                .context("the source names no database")
+        };
+        Ok(match (&words[0].to_ascii_lowercase()[..], &words[1..]) {
+            (
+                b"ping" | b"replconf" | b"multi" | b"exec" | b"publish" | b"spublish" | b"script",
+                _,
+            ) => Self::None,
+            (b"select", [db]) => Self::Select(number(db)?),
+            (b"flushall", _) => Self::Flush(None),
+            (b"flushdb", _) => Self::Flush(Some(db)),
+            (b"swapdb", _) => Self::SwapDatabases,
+            (b"move", [key, to, ..]) => {
+                Self::Crossing(vec![(db, key.to_vec()), (number(to)?, key.to_vec())])
+            }
+            (b"copy", [_, key, options @ ..]) => {
+                let to = options.windows(2).rfind(|pair| pair[0].eq_ignore_ascii_case(b"db"));
+                Self::Crossing(vec![(to.map_or(Ok(db), |pair| number(&pair[1]))?, key.to_vec())])
+            }
+            _ => Self::Write,
+        })
+    }
+}
+
+/// A command on keys of one database.
+pub(super) struct Write {
+    /// As in the table of commands.
+    name: &'static str,
+    pub(super) keys: Vec<Key>,
+    command: Command,
+}
+
+impl Write {
+    /// Fails if Oarlock lacks the command.
+    pub(super) fn new(words: &[Bytes], db: u64) -> anyhow::Result<Self> {
+        let row = DATA_COMMANDS.resolve(words).ok().filter(|row| row.is_supported()).with_context(|| {
+            format!(
+                "the source's clients use {}, which Oarlock does not have. Let them do without it; then run FLUSHALL in Oarlock, and import again",
+                words[0].to_ascii_uppercase().escape_ascii()
+            )
+        })?;
+        let keys = row.keys_in(words).map(|key| (db, key.to_vec())).collect();
+        Ok(Self {
+            name: row.name,
+            keys,
+            command: Command::new(&words.iter().map(|word| &**word).collect::<Vec<_>>()),
+        })
+    }
+
+    /// Whether the source makes such commands by itself, for keys that expire.
+    pub(super) fn may_be_expiry(&self) -> bool {
+        matches!(self.name, "del" | "unlink")
+    }
+
+    /// The source sends only commands that have succeeded there.
+    fn has_failed(&self, replies: &[Reply]) -> bool {
+        let has_missed_key =
+            matches!(self.name, "pexpireat" | "persist") && replies == [Reply::Integer(0)];
+        has_missed_key || replies.iter().any(|reply| reply.error().is_some())
+    }
+}
+
+/// The keys of the writes that may not have had their effect.
+#[derive(Default)]
+pub(super) struct Missed {
+    pub(super) keys: Vec<Key>,
+    /// Whether the cluster has not answered some, which may then take effect later.
+    pub(super) is_in_doubt: bool,
+}
+
+/// Sends `writes` of the database `db` once.
+pub(super) fn send(session: &mut Session<'_>, db: u64, writes: &[Write]) -> anyhow::Result<Missed> {
+    let [multi, exec] = ["MULTI", "EXEC"].map(Command::of_text);
+    let mut commands = Vec::new();
+    let mut places: Vec<Range<usize>> = Vec::new();
+    for write in writes {
+        let first = commands.len();
+        // Outside a transaction, a popped element would return to its key if the connection broke.
+        if write.name.contains("pop") {
+            commands.extend([&multi, &write.command, &exec]);
+        } else {
+            commands.push(&write.command);
+        }
+        places.push(first..commands.len());
+    }
+
+    let replies = session.attempt(db, &commands)?;
+    let passing = replies.iter().flatten().find_map(passing_error);
+    match passing {
+        Some(why) => session.pause(why)?,
+        None if replies.is_some() => session.note_progress(),
+        None => {}
+    }
+    let failed = writes.iter().zip(places).filter(|(write, place)| {
+        replies.as_ref().is_none_or(|it| write.has_failed(&it[place.clone()]))
+    });
+    Ok(Missed {
+        keys: failed.flat_map(|(write, _)| write.keys.clone()).collect(),
+        is_in_doubt: replies.is_none() || passing.is_some(),
+    })
+}

@@ -1,0 +1,71 @@
+//! The thread that compares keys while the stream is applied.
+//!
+//! The two sides are read at different moments. That is sound for a key which the stream does not write afterwards,
+//! and any other key is compared again.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use anyhow::ensure;
+use crossbeam_channel::{Receiver, Sender, TryRecvError};
+
+use crate::cmd::import::live::{Comparison, Key, Side};
+
+/// The thread sees whether it is still wanted after this many keys.
+const KEYS_PER_STEP: usize = 10_000;
+
+/// The result of one round.
+pub(super) struct Checked {
+    pub(super) different: BTreeSet<Key>,
+    /// The round has seen no write beyond this offset of the stream.
+    pub(super) offset: u64,
+}
+
+/// Compares all keys of the `databases`, and then the keys of each of the `rounds`. Counts the first in `done`.
+pub(super) fn run(
+    mut live: Comparison<'_>,
+    databases: &[u64],
+    done: &AtomicUsize,
+    rounds: &Receiver<BTreeSet<Key>>,
+    results: &Sender<anyhow::Result<Checked>>,
+) {
+    // No round is sent before the result of the previous one.
+    let mut go_on = |count| {
+        done.fetch_add(count, Ordering::Relaxed);
+        ensure!(rounds.try_recv() != Err(TryRecvError::Disconnected), "the follower has ended");
+        Ok(())
+    };
+
+    let mut compared = all(&mut live, databases, &mut go_on);
+    loop {
+        let offset = compared.and_then(|()| live.source.info("replication")?.offset());
+        _ = results.send(
+            offset.map(|offset| Checked { different: std::mem::take(&mut live.different), offset }),
+        );
+
+        let Ok(keys) = rounds.recv().map(Vec::from_iter) else { return };
+        let mut steps = keys
+            .chunk_by(|left, right| left.0 == right.0)
+            .flat_map(|of_db| of_db.chunks(KEYS_PER_STEP));
+        compared = steps.try_for_each(|keys| {
+            live.keys(keys[0].0, keys.iter().map(|(_, key)| &key[..]).collect())
+                .and_then(|()| go_on(0))
+        });
+    }
+}
+
+fn all(
+    live: &mut Comparison<'_>,
+    databases: &[u64],
+    go_on: &mut dyn FnMut(usize) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    // The source may have fewer databases than the cluster.
+    let with_keys = live.source.info("keyspace")?.databases();
+    for &db in databases {
+        if with_keys.contains(&db) {
+            live.all_of(Side::Source, db, go_on)?;
+        }
+        live.all_of(Side::Cluster, db, &mut |_| go_on(0))?;
+    }
+    Ok(())
+}

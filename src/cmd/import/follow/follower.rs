@@ -1,0 +1,364 @@
+//! Applies the stream of one connection, copies stale keys anew, and decides when the import has ended.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem::take;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::{bail, ensure};
+use crossbeam_channel::{Receiver, Sender, TryRecvError, unbounded};
+use oarlock_sync::threads::Thread;
+
+use super::batch::{self, Effect, Write};
+use super::checker::{self, Checked};
+use super::link::{self, Link};
+use super::recopy::{Copier, Recopy};
+use crate::cmd::import::live::{Comparison, Key};
+use crate::cmd::import::server::{Server, SourceLost, SourceSession};
+use crate::cmd::import::state::Following;
+use crate::cmd::import::target::Session;
+
+/// How long one turn waits for the stream.
+const TURN_WAIT: Duration = Duration::from_millis(20);
+
+/// How often the lag is measured.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often the position is saved, and the written keys are compared.
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The writers count as stopped after this time without a write.
+const QUIET_MIN: Duration = Duration::from_secs(1);
+
+/// The switch is quick once the lag and a round of the comparison are this short.
+const READY_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The source is held up for the dumps of at most this many keys.
+const RECOPY_KEYS_MAX: usize = 1000;
+
+/// The import fails once keys have differed in this many rounds after the last write.
+const FAILED_ROUNDS_MAX: usize = 3;
+
+type Save<'a> = &'a dyn Fn(Following) -> anyhow::Result<()>;
+
+/// What all connections of one import have in common.
+pub(super) struct Sides<'a> {
+    pub(super) server: Server<'a>,
+    pub(super) copier: Copier<'a>,
+    /// The followed databases that the cluster has.
+    pub(super) databases: Vec<u64>,
+    pub(super) is_ending: &'a AtomicBool,
+}
+
+impl Sides<'_> {
+    fn follows(&self, db: u64) -> bool {
+        self.copier.only_db.is_none_or(|only| only == db)
+    }
+
+    pub(super) fn check_database(&self, db: u64) -> anyhow::Result<()> {
+        ensure!(
+            self.databases.contains(&db),
+            "the source uses database {db}, which the cluster does not have; end the URL with /0 to follow only that one"
+        );
+        Ok(())
+    }
+
+    /// Empties the database `only` in the cluster, or all followed ones.
+    pub(super) fn flush(&self, only: Option<u64>) -> anyhow::Result<()> {
+        let mut session = self.copier.target.session();
+        for &db in self.databases.iter().filter(|db| only.is_none_or(|only| only == **db)) {
+            if let Some(error) = session.execute_one(db, &[b"FLUSHDB"])?.error() {
+                bail!("the cluster has replied: {error}");
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The keys that are not known to be the same at both sides, beside those that the checker has.
+#[derive(Default)]
+struct OpenKeys {
+    /// Written since the checker's present round began.
+    unchecked: BTreeSet<Key>,
+    stale: BTreeSet<Key>,
+    /// Waits for the stream to reach its offset.
+    recopy: Option<Recopy>,
+    /// A write to these has got no answer, and may take effect late. They are compared once more at the end.
+    doubted: BTreeSet<Key>,
+}
+
+/// The follower's side of the checker.
+struct Rounds<'a> {
+    keys: Sender<BTreeSet<Key>>,
+    results: Receiver<anyhow::Result<Checked>>,
+    /// How many keys the first round has compared, until it has ended.
+    first: Option<&'a AtomicUsize>,
+    began: Instant,
+    /// Whether the present round has all keys that were open when the end was asked for.
+    may_be_last: bool,
+    /// Waits for the stream to reach its offset.
+    result: Option<Checked>,
+    failed: usize,
+    is_ready: bool,
+}
+
+pub(super) struct Follower<'a> {
+    sides: &'a Sides<'a>,
+    link: Link,
+    source: SourceSession,
+    is_valkey: bool,
+    session: Session<'a>,
+    /// An earlier connection may have applied the commands up to this offset.
+    doubtful_until: u64,
+    open: OpenKeys,
+    /// When the source had offsets that the cluster has not reached.
+    samples: VecDeque<(Instant, u64)>,
+    /// When the last write of a client was applied.
+    written_at: Instant,
+    active_at: SystemTime,
+}
+
+impl<'a> Follower<'a> {
+    pub(super) fn new(
+        sides: &'a Sides<'a>,
+        link: Link,
+        active_at: SystemTime,
+    ) -> anyhow::Result<Self> {
+        let (connection, info) = link::connect(&sides.server)?;
+        ensure!(
+            info.get("master_replid") == Some(&link.position.replication_id),
+            SourceLost("it was restarted".to_owned())
+        );
+        Ok(Self {
+            sides,
+            source: SourceSession(connection),
+            is_valkey: info.get("valkey_version").is_some(),
+            session: sides.copier.target.session(),
+            doubtful_until: if link.has_snapshot { 0 } else { info.offset()? },
+            link,
+            open: OpenKeys::default(),
+            samples: VecDeque::new(),
+            written_at: Instant::now(),
+            active_at,
+        })
+    }
+
+    /// Returns once the end was asked for, the writers have stopped, and both sides are the same.
+    pub(super) fn run(mut self, save: Save<'_>) -> anyhow::Result<()> {
+        let Sides { server, copier, databases, .. } = self.sides;
+        let source = SourceSession(link::connect(server)?.0);
+        let live = Comparison {
+            source,
+            cluster: copier.target.session(),
+            clock: Some(copier.report.clock),
+            different: BTreeSet::new(),
+        };
+        let done = &AtomicUsize::new(0);
+
+        Thread::scope(|scope| {
+            let (keys, of_rounds) = unbounded();
+            let (to_follower, results) = unbounded();
+            Thread::optional("import-checker").spawn_scoped(scope, move || {
+                checker::run(live, databases, done, &of_rounds, &to_follower)
+            })?;
+            let mut rounds = Rounds {
+                keys,
+                results,
+                first: Some(done),
+                began: Instant::now(),
+                may_be_last: false,
+                result: None,
+                failed: 0,
+                is_ready: false,
+            };
+
+            let [mut samples_at, mut saves_at] = [Instant::now(); 2];
+            loop {
+                if Instant::now() >= saves_at {
+                    save(Following {
+                        position: Some(self.link.position.clone()),
+                        active_at: self.active_at,
+                    })?;
+                    saves_at = Instant::now() + ROUND_INTERVAL;
+                }
+                if Instant::now() >= samples_at {
+                    self.samples
+                        .push_back((Instant::now(), self.source.info("replication")?.offset()?));
+                    samples_at = Instant::now() + SAMPLE_INTERVAL;
+                }
+                self.apply(save)?;
+                self.copy_stale_keys()?;
+                if self.take_round(&mut rounds)? {
+                    return Ok(());
+                }
+                copier.report.progress.update(|| self.describe(&rounds));
+            }
+        })
+    }
+
+    /// Applies the commands that have arrived, up to the offset of a waiting copy.
+    fn apply(&mut self, save: Save<'_>) -> anyhow::Result<()> {
+        let limit = self.open.recopy.as_ref().map_or(u64::MAX, |it| it.offset);
+        self.link.wait(if self.link.position.offset < limit {
+            TURN_WAIT
+        } else {
+            Duration::ZERO
+        })?;
+
+        // Commands of different databases do not depend on each other.
+        let mut writes: BTreeMap<u64, Vec<Write>> = BTreeMap::new();
+        while self.link.position.offset < limit
+            && let Some(words) = self.link.take()?
+        {
+            let db = self.link.position.db;
+            match Effect::of(&words, db)? {
+                Effect::Select(db) => self.link.position.db = db,
+                Effect::Flush(only) => {
+                    self.send(take(&mut writes))?;
+                    self.sides.flush(only)?;
+                }
+                Effect::SwapDatabases => {
+                    save(Following { position: None, active_at: SystemTime::now() })?;
+                    bail!(SourceLost("it has swapped two databases".to_owned()));
+                }
+                Effect::Crossing(keys) => {
+                    for key in keys.into_iter().filter(|(db, _)| self.sides.follows(*db)) {
+                        self.sides.check_database(key.0)?;
+                        self.open.stale.insert(key);
+                        self.note_write();
+                    }
+                }
+                Effect::Write if self.sides.follows(db) => {
+                    self.sides.check_database(db)?;
+                    let write = Write::new(&words, db)?;
+                    if !write.may_be_expiry() {
+                        self.note_write();
+                    }
+                    if self.link.position.offset <= self.doubtful_until {
+                        self.open.stale.extend(write.keys);
+                    } else {
+                        writes.entry(db).or_default().push(write);
+                    }
+                }
+                Effect::Write | Effect::None => {}
+            }
+        }
+        self.send(writes)?;
+        self.samples.retain(|(_, offset)| *offset > self.link.position.offset);
+        Ok(())
+    }
+
+    fn note_write(&mut self) {
+        self.written_at = Instant::now();
+        self.active_at = SystemTime::now();
+    }
+
+    fn send(&mut self, writes: BTreeMap<u64, Vec<Write>>) -> anyhow::Result<()> {
+        for (db, writes) in writes {
+            let missed = batch::send(&mut self.session, db, &writes)?;
+            if missed.is_in_doubt {
+                self.open.doubted.extend(missed.keys.iter().cloned());
+            }
+            self.open.stale.extend(missed.keys);
+            self.open.unchecked.extend(writes.into_iter().flat_map(|write| write.keys));
+        }
+        Ok(())
+    }
+
+    fn copy_stale_keys(&mut self) -> anyhow::Result<()> {
+        let OpenKeys { unchecked, stale, recopy, .. } = &mut self.open;
+        if let Some(due) = recopy.take_if(|it| it.offset <= self.link.position.offset) {
+            self.sides.copier.install(&mut self.session, &due)?;
+            for key in due.keys {
+                stale.remove(&key);
+                unchecked.insert(key);
+            }
+        }
+        if recopy.is_none()
+            && let Some((db, _)) = stale.first()
+        {
+            let keys = stale
+                .iter()
+                .take_while(|key| key.0 == *db)
+                .take(RECOPY_KEYS_MAX)
+                .cloned()
+                .collect();
+            *recopy = Some(self.sides.copier.fetch(&mut self.source.0, self.is_valkey, keys)?);
+        }
+        Ok(())
+    }
+
+    /// Takes the result of the checker's round, if that is due, and begins the next. Returns whether it was the last.
+    fn take_round(&mut self, rounds: &mut Rounds<'_>) -> anyhow::Result<bool> {
+        match rounds.results.try_recv() {
+            Ok(result) => rounds.result = Some(result?),
+            Err(TryRecvError::Empty) => {}
+            Err(TryRecvError::Disconnected) => bail!("the comparison has broken off"),
+        }
+        let is_ending = self.sides.is_ending.load(Ordering::Relaxed);
+        let is_due =
+            rounds.began.elapsed() >= if is_ending { SAMPLE_INTERVAL } else { ROUND_INTERVAL };
+        let Some(Checked { mut different, .. }) =
+            rounds.result.take_if(|it| is_due && it.offset <= self.link.position.offset)
+        else {
+            return Ok(false);
+        };
+
+        let is_quiet = rounds.began >= self.written_at + QUIET_MIN;
+        if rounds.may_be_last && is_quiet && different.is_empty() && self.open.stale.is_empty() {
+            return Ok(true);
+        }
+        different
+            .retain(|key| !self.open.unchecked.contains(key) && !self.open.stale.contains(key));
+        let report = self.sides.copier.report;
+        rounds.failed = if is_quiet {
+            rounds.failed + usize::from(rounds.may_be_last && !different.is_empty())
+        } else {
+            0
+        };
+        if rounds.failed == FAILED_ROUNDS_MAX {
+            different.iter().for_each(|key| report.differs_from_source(key));
+            bail!(
+                "{} keys differ from the source; if a client writes to the cluster, stop it. The same command goes on",
+                different.len()
+            );
+        }
+
+        self.open.stale.append(&mut different);
+        let is_quick = rounds.began.elapsed().max(self.lag()) <= READY_TIME_MAX
+            && self.open.stale.len() < RECOPY_KEYS_MAX;
+        if is_quick && !is_ending && !std::mem::replace(&mut rounds.is_ready, true) {
+            report.print("ready: all keys are copied and compared. To switch, stop the clients that write, and press Ctrl-C here");
+        }
+
+        if is_ending {
+            self.open.unchecked.append(&mut self.open.doubted);
+        }
+        rounds.first = None;
+        rounds.began = Instant::now();
+        rounds.may_be_last = is_ending && self.open.stale.is_empty();
+        rounds.keys.send(take(&mut self.open.unchecked))?;
+        Ok(false)
+    }
+
+    fn lag(&self) -> Duration {
+        self.samples.front().map_or(Duration::ZERO, |(at, _)| at.elapsed())
+    }
+
+    fn describe(&self, rounds: &Rounds<'_>) -> String {
+        let work = match rounds.first {
+            Some(done) => format!("{} keys compared so far", done.load(Ordering::Relaxed)),
+            None => {
+                format!("{} keys to compare", self.open.unchecked.len() + self.open.stale.len())
+            }
+        };
+        let doing = match self.sides.is_ending.load(Ordering::Relaxed) {
+            false => "following",
+            true if self.written_at.elapsed() < QUIET_MIN => {
+                "waiting for the source's writers to stop (Ctrl-C again gives up)"
+            }
+            true => "ending",
+        };
+        format!("{doing}: lag {:.1} s, {work}", self.lag().as_secs_f64())
+    }
+}

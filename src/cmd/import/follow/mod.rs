@@ -1,0 +1,191 @@
+//! `oarlock import --follow`: follows a running Redis or Valkey as its replica.
+//!
+//! The import copies a snapshot, and then sends the source's stream of commands to the cluster. That alone would not
+//! be exact: a command's reply may be lost, and a key may expire here before its renewal arrives. So no command is
+//! ever sent twice. Instead a key in doubt is *stale*, and is copied anew at an exact place of the stream. Beside that,
+//! every key is compared after its last write, and is stale if it differs. At the end only the last writes remain to be
+//! compared.
+//!
+//! | file | job |
+//! |---|---|
+//! | `link`, `spool` | the connection as a replica, and the stream on the disk |
+//! | `batch` | turns commands of the stream into those for the cluster |
+//! | `recopy` | copies stale keys |
+//! | `checker` | the thread that compares |
+//! | `follower` | does these in turn, until the end |
+
+mod batch;
+mod checker;
+mod follower;
+mod link;
+mod recopy;
+mod spool;
+
+use std::fs::File;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context as _, bail, ensure};
+use oarlock_cli::exit::{Failure, LEFT_OUT, NoAnswer};
+use oarlock_cli::output::say;
+use oarlock_cli::progress::{ProgressReporter, clock};
+use oarlock_keyspace::DATABASES;
+use oarlock_server::admin::retry::Retry;
+use signal_hook::consts::SIGINT;
+use signal_hook::flag;
+
+use self::follower::{Follower, Sides};
+use self::link::Link;
+use self::recopy::Copier;
+use super::report::Report;
+use super::server::SourceLost;
+use super::source::Source;
+use super::state::{Bookmark, Following, StateDir};
+use super::target::Target;
+
+/// After this time without a write at the source, its clients may have moved to the cluster. Following the source
+/// anew would then undo their writes.
+const IDLE_MAX: Duration = Duration::from_secs(600);
+
+const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
+
+/// Follows `source` until the user asks for the end. It may fail to answer for the time `patience`.
+pub(super) fn run(
+    source: &Source,
+    target: &Target,
+    state: StateDir,
+    patience: Duration,
+    progress: &ProgressReporter,
+) -> anyhow::Result<()> {
+    ensure!(source.is_running(), "--follow needs a running source: redis://HOST:PORT");
+    let server = source.masters()?.swap_remove(0);
+
+    // The first Ctrl-C asks for the end, and the second ends the process.
+    let is_ending = Arc::new(AtomicBool::new(false));
+    flag::register_conditional_default(SIGINT, Arc::clone(&is_ending))?;
+    flag::register(SIGINT, Arc::clone(&is_ending))?;
+
+    let report = Report::new(progress, target.clock()?, [].into());
+    let only_db = source.only_db();
+    let copier = Copier {
+        target,
+        report: &report,
+        path: state.copy_path(0),
+        only_db,
+        value_bytes_max: target.value_bytes_max()?,
+    };
+    let databases = key_counts(target, only_db)?.into_iter().map(|(db, _)| db).collect();
+    let sides = Sides { server, copier, databases, is_ending: &is_ending };
+
+    let mut retry = None;
+    loop {
+        match follow(&sides, source, &state, &mut retry) {
+            Ok(()) => break,
+            Err(error) if error.is::<SourceLost>() => {
+                if retry.is_none() {
+                    progress
+                        .print(&format!("connecting to {} again: {error:#}", sides.server.addr));
+                }
+                let may_go_on = retry
+                    .get_or_insert_with(|| Retry::new(patience).with_pause(RECONNECT_PAUSE))
+                    .wait_for_next();
+                ensure!(
+                    may_go_on && !is_ending.load(Ordering::Relaxed),
+                    NoAnswer(format!(
+                        "the source is lost ({error:#}), and the cluster may lack writes. The same command goes on"
+                    ))
+                );
+            }
+            Err(error) => return Err(error),
+        }
+    }
+
+    state.finish()?;
+    progress.erase();
+    say(format_args!(
+        "{} keys are imported, and the same as in the source ({}). Start the clients with Oarlock's addresses",
+        key_count(target, only_db)?,
+        clock(progress.elapsed())
+    ))?;
+    ensure!(
+        report.counts().left_out_libraries == 0,
+        Failure(LEFT_OUT, "the source's functions are left out".to_owned())
+    );
+    Ok(())
+}
+
+/// Follows the source on one connection. `retry` ends once that is made.
+fn follow(
+    sides: &Sides<'_>,
+    source: &Source,
+    state: &StateDir,
+    retry: &mut Option<Retry>,
+) -> anyhow::Result<()> {
+    let Sides { server, copier, .. } = sides;
+    let Copier { target, report, .. } = copier;
+    let has_keys = key_count(target, source.only_db())? > 0;
+    let earlier = if has_keys { Some(earlier_state(source, target, state)?) } else { None };
+    let bookmark = Bookmark::new(source.name(), target.cluster_id, Vec::new());
+    let save = |following| state.save(&Bookmark { following: Some(following), ..bookmark.clone() });
+
+    link::check_source(server, report.clock)?;
+    let from = earlier.as_ref().and_then(|it| it.position.as_ref());
+    let link =
+        Link::open(server, from, &File::create(&copier.path)?, &state.path, report.progress)?;
+    *retry = None;
+
+    let mut active_at = earlier.map_or_else(SystemTime::now, |it| it.active_at);
+    if link.has_snapshot {
+        let files = copier.read()?;
+        ensure!(
+            files.key_count() > 0 || !has_keys,
+            "the source has come back empty, so the cluster keeps the keys that it has. To follow the empty source, run FLUSHALL in Oarlock first"
+        );
+        files.key_counts.keys().try_for_each(|db| sides.check_database(*db))?;
+        save(Following { position: None, active_at })?;
+        if has_keys {
+            report.progress.print(
+                "the source no longer has the missed writes in its backlog; copying all keys again",
+            );
+            sides.flush(None)?;
+        }
+        copier.write(&files)?;
+        active_at = SystemTime::now();
+    }
+
+    Follower::new(sides, link, active_at)?.run(&save)
+}
+
+/// How far the import has come that has written the cluster's keys. Fails if they may be those of clients.
+fn earlier_state(source: &Source, target: &Target, state: &StateDir) -> anyhow::Result<Following> {
+    let cure =
+        "If no client uses the cluster yet, run FLUSHALL in Oarlock, and start the import again";
+    let bookmark = state
+        .bookmark()?
+        .filter(|it| it.source == source.name() && it.cluster_id == target.cluster_id);
+    let following = bookmark.and_then(|it| it.following).with_context(|| {
+        format!("the cluster has keys that --follow would delete, and {} has no such import of this source. {cure}", state.path.display())
+    })?;
+    if following.active_at.elapsed().is_ok_and(|idle| idle > IDLE_MAX) {
+        let since = humantime::format_rfc3339_seconds(following.active_at);
+        bail!(
+            "this import has seen no write since {since}; going on would undo what clients have written to the cluster. {cure}"
+        );
+    }
+    Ok(following)
+}
+
+/// The followed databases that the cluster has, and their numbers of keys.
+fn key_counts(target: &Target, only_db: Option<u64>) -> anyhow::Result<Vec<(u64, u64)>> {
+    let mut session = target.session();
+    let mut counts = Vec::new();
+    for db in (0..u64::from(DATABASES)).filter(|db| only_db.is_none_or(|only| only == *db)) {
+        counts.extend(session.execute_one(db, &[b"DBSIZE"])?.count().map(|count| (db, count)));
+    }
+    Ok(counts)
+}
+
+fn key_count(target: &Target, only_db: Option<u64>) -> anyhow::Result<u64> {
+    Ok(key_counts(target, only_db)?.iter().map(|(_, count)| count).sum())
+}

@@ -1,0 +1,99 @@
+//! Copies the source's snapshot to the cluster, and single keys anew.
+
+use std::fs::File;
+use std::io;
+use std::path::PathBuf;
+
+use anyhow::{bail, ensure};
+use oarlock_cli::resp::{Command, Connection};
+use oarlock_keyspace::rdb_file::RdbWriter;
+
+use crate::cmd::import::files::Files;
+use crate::cmd::import::live::Key;
+use crate::cmd::import::report::Report;
+use crate::cmd::import::server::{Info, SourceLost, copy_key, line_after, refusal};
+use crate::cmd::import::target::{Session, Target};
+use crate::cmd::import::transfer;
+
+pub(super) struct Copier<'a> {
+    pub(super) target: &'a Target,
+    pub(super) report: &'a Report<'a>,
+    /// The file with the snapshot, and later with the keys of one [`Recopy`].
+    pub(super) path: PathBuf,
+    pub(super) only_db: Option<u64>,
+    pub(super) value_bytes_max: usize,
+}
+
+/// Keys of one database, as they were when the source's stream had this `offset`.
+pub(super) struct Recopy {
+    pub(super) keys: Vec<Key>,
+    pub(super) offset: u64,
+}
+
+impl Copier<'_> {
+    pub(super) fn read(&self) -> anyhow::Result<Files> {
+        Files::check(
+            vec![self.path.clone()],
+            self.only_db,
+            self.value_bytes_max,
+            self.report.progress,
+        )
+    }
+
+    /// Fails if a key is left out, since the stream could make a part of it.
+    pub(super) fn write(&self, files: &Files) -> anyhow::Result<()> {
+        transfer::run(files, self.target, 0, |_| Ok(()), self.report)?;
+        ensure!(
+            self.report.counts().left_out_keys == 0,
+            "--follow leaves out no key; change or delete those at the source, and run the same command again"
+        );
+        Ok(())
+    }
+
+    /// Dumps `keys` to the file, in one transaction with the question for the offset.
+    pub(super) fn fetch(
+        &self,
+        source: &mut Connection,
+        is_valkey: bool,
+        keys: Vec<Key>,
+    ) -> anyhow::Result<Recopy> {
+        let mut commands = Vec::from(
+            [&format!("SELECT {}", keys[0].0), "MULTI", "INFO replication"].map(Command::of_text),
+        );
+        commands.extend(keys.iter().flat_map(|(_, key)| {
+            [&b"PEXPIRETIME"[..], b"DUMP"].map(|name| Command::new(&[name, key]))
+        }));
+        source
+            .send(commands.iter().chain([&Command::of_text("EXEC")]))
+            .map_err(SourceLost::from)?;
+        for sign in commands.iter().map(|_| "+").chain(["*"]) {
+            line_after(source, sign).map_err(SourceLost::from)?.map_err(|error| refusal(&error))?;
+        }
+        let offset = Info::of(&source.reply().map_err(SourceLost::from)?).offset()?;
+
+        let file = File::create(&self.path)?;
+        let mut writer = RdbWriter::begin(&file, is_valkey)?;
+        for (db, key) in &keys {
+            match copy_key(source, (*db, key), 0, &mut writer)
+                .map_err(anyhow::Error::downcast::<io::Error>)
+            {
+                Ok(()) => {}
+                Err(Ok(error)) if error.kind() == io::ErrorKind::StorageFull => {
+                    bail!("cannot write {}: {error}", self.path.display())
+                }
+                Err(Ok(error)) => bail!(SourceLost::from(error)),
+                Err(Err(error)) => return Err(error),
+            }
+        }
+        writer.finish()?;
+        Ok(Recopy { keys, offset })
+    }
+
+    /// Replaces the keys of `recopy`. The cluster must have the stream up to its offset, and no more.
+    pub(super) fn install(&self, session: &mut Session<'_>, recopy: &Recopy) -> anyhow::Result<()> {
+        let deletions: Vec<_> =
+            recopy.keys.iter().map(|(_, key)| Command::new(&[b"DEL", key])).collect();
+        session.execute(recopy.keys[0].0, &deletions)?;
+        self.write(&self.read()?)
+    }
+}

@@ -1,0 +1,79 @@
+//! The stream's bytes between the source and the follower, in a file without a name. A source disconnects a replica
+//! that reads slowly, and the stream goes on while the snapshot is imported.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+
+/// The most bytes that are taken at once.
+const READ_BYTES_MAX: u64 = 256 << 10;
+
+pub(super) struct Spool {
+    file: File,
+    state: Mutex<State>,
+    /// Predicate: there are unread bytes, or the stream has ended.
+    arrived: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    read: u64,
+    written: u64,
+    end: Option<anyhow::Error>,
+}
+
+impl Spool {
+    pub(super) fn within(dir: &Path) -> io::Result<Self> {
+        let path = dir.join("oarlock-stream");
+        let file =
+            File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
+        fs::remove_file(path)?;
+        Ok(Self { file, state: Mutex::default(), arrived: Condvar::new() })
+    }
+
+    /// Only one thread may write.
+    pub(super) fn write(&self, bytes: &[u8]) -> io::Result<()> {
+        let mut state = self.state.lock();
+        if state.read == state.written {
+            *state = State::default();
+        }
+        let at = state.written;
+        drop(state);
+
+        self.file.write_all_at(bytes, at)?;
+        self.state.lock().written += bytes.len() as u64;
+        self.arrived.notify_one();
+        Ok(())
+    }
+
+    pub(super) fn end(&self, why: anyhow::Error) {
+        self.state.lock().end = Some(why);
+        self.arrived.notify_one();
+    }
+
+    /// Appends the next bytes to `buffer`, if some come within `time_max`. Fails after the last ones.
+    pub(super) fn read(&self, buffer: &mut Vec<u8>, time_max: Duration) -> anyhow::Result<()> {
+        let mut state = self.state.lock();
+        self.arrived.wait_while_for(
+            &mut state,
+            |it| it.read == it.written && it.end.is_none(),
+            time_max,
+        );
+        let at = state.read;
+        let len = (state.written - at).min(READ_BYTES_MAX);
+        if len == 0 {
+            return state.end.take().map_or(Ok(()), Err);
+        }
+        drop(state);
+
+        let before = buffer.len();
+        buffer.resize(before + len as usize, 0);
+        self.file.read_exact_at(&mut buffer[before..], at)?;
+        self.state.lock().read += len;
+        Ok(())
+    }
+}

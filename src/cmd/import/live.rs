@@ -1,0 +1,312 @@
+//! Compares keys of a running source with those of the cluster, as an application would: it sends the same reading
+//! commands to both. No RDB code takes part, so a mistake in that cannot hide itself.
+
+use std::collections::BTreeSet;
+
+use anyhow::bail;
+use oarlock_cli::resp::{Command, Reply};
+use oarlock_keyspace::key_slot;
+
+use super::server::SourceSession;
+use super::target::Session;
+use super::time::UnixClock;
+
+/// So many keys are looked at together, and so many elements of one key.
+const KEYS_MAX: usize = 1000;
+const PAGE_LEN: u64 = 500;
+
+/// This many bytes of a string count as one element.
+const ELEMENT_BYTES: u64 = 2048;
+
+/// One exchange reads about this many elements of all its keys.
+const ELEMENTS_MAX: u64 = 4000;
+
+/// A database and a key in it.
+pub(super) type Key = (u64, Vec<u8>);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Side {
+    Source,
+    Cluster,
+}
+
+pub(super) struct Comparison<'a> {
+    pub(super) source: SourceSession,
+    pub(super) cluster: Session<'a>,
+    /// `None` if the times of expiry are not compared.
+    pub(super) clock: Option<UnixClock>,
+    /// The keys that have differed so far.
+    pub(super) different: BTreeSet<Key>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    String,
+    List,
+    Set,
+    Hash,
+    SortedSet,
+    Stream,
+}
+
+impl Kind {
+    /// The kind with this `name` from `TYPE`, and the command for its length.
+    fn named(name: &Reply) -> Option<(Self, &'static str)> {
+        let Reply::Status(name) = name else { return None };
+        Some(match name.as_str() {
+            "string" => (Self::String, "STRLEN"),
+            "list" => (Self::List, "LLEN"),
+            "set" => (Self::Set, "SCARD"),
+            "hash" => (Self::Hash, "HLEN"),
+            "zset" => (Self::SortedSet, "ZCARD"),
+            "stream" => (Self::Stream, "XLEN"),
+            _ => return None,
+        })
+    }
+
+    /// The command that reads a page from the element `first` on. Of a set or a hash it reads all.
+    fn page(self, key: &[u8], first: u64) -> Command {
+        let range = |unit: u64| format!("{} {}", first * unit, (first + PAGE_LEN) * unit - 1);
+        match self {
+            Self::String => command("GETRANGE", &[key], &range(ELEMENT_BYTES)),
+            Self::List => command("LRANGE", &[key], &range(1)),
+            Self::SortedSet => command("ZRANGE", &[key], &(range(1) + " WITHSCORES")),
+            Self::Set => command("SMEMBERS", &[key], ""),
+            Self::Hash => command("HGETALL", &[key], ""),
+            Self::Stream => unreachable!("a stream is read by its ids"),
+        }
+    }
+
+    /// Whether two replies to that command mean the same.
+    fn are_same(self, [theirs, ours]: &[Reply; 2]) -> bool {
+        fn unordered(reply: &Reply, width: usize) -> BTreeSet<Vec<Option<&[u8]>>> {
+            reply
+                .items()
+                .chunks(width)
+                .map(|items| items.iter().map(Reply::bytes).collect())
+                .collect()
+        }
+        fn scored(reply: &Reply) -> impl Iterator<Item = (&Reply, Option<f64>)> {
+            reply.items().chunks_exact(2).map(|pair| (&pair[0], text_of(&pair[1]).parse().ok()))
+        }
+        match self {
+            Self::Set => unordered(theirs, 1) == unordered(ours, 1),
+            Self::Hash => unordered(theirs, 2) == unordered(ours, 2),
+            Self::SortedSet => scored(theirs).eq(scored(ours)),
+            _ => theirs == ours,
+        }
+    }
+}
+
+/// The command with the words of `name`, then `names`, which may be any bytes, and then the words of `rest`.
+fn command(name: &str, names: &[&[u8]], rest: &str) -> Command {
+    let [name, rest] = [name, rest].map(|text| text.split_whitespace().map(str::as_bytes));
+    Command::new(&name.chain(names.iter().copied()).chain(rest).collect::<Vec<_>>())
+}
+
+fn text_of(reply: &Reply) -> &str {
+    reply.bytes().and_then(|bytes| str::from_utf8(bytes).ok()).unwrap_or_default()
+}
+
+impl Comparison<'_> {
+    /// Compares all keys that one `side` has in `db`. Of the cluster's keys, it only checks that the source has them.
+    /// `on_page` is told how many more are done, and may end the work with an error.
+    pub(super) fn all_of(
+        &mut self,
+        side: Side,
+        db: u64,
+        on_page: &mut dyn FnMut(usize) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let mut cursor = "0".to_owned();
+        loop {
+            let scan = [Command::of_text(&format!("SCAN {cursor} COUNT {KEYS_MAX}"))];
+            let page = if side == Side::Source {
+                self.source.execute(db, &scan)?
+            } else {
+                self.cluster.execute(db, &scan)?
+            };
+            let [next, keys] = page[0].items() else {
+                bail!("SCAN is refused: {}", page[0].error().unwrap_or("its reply is no page"))
+            };
+
+            let mut keys: Vec<_> = keys.items().iter().filter_map(Reply::bytes).collect();
+            let count = keys.len();
+            if side == Side::Cluster {
+                let commands: Vec<_> =
+                    keys.iter().map(|key| command("EXISTS", &[key], "")).collect();
+                let mut replies = self.source.execute(db, &commands)?.into_iter();
+                keys.retain(|_| replies.next() != Some(Reply::Integer(1)));
+            }
+            self.keys(db, keys)?;
+            on_page(count)?;
+
+            text_of(next).clone_into(&mut cursor);
+            if cursor == "0" {
+                return Ok(());
+            }
+        }
+    }
+
+    pub(super) fn keys(&mut self, db: u64, mut keys: Vec<&[u8]>) -> anyhow::Result<()> {
+        // A node executes one connection's commands in order, so each change of group would wait.
+        keys.sort_by_cached_key(|key| key_slot(key));
+        for keys in keys.chunks(KEYS_MAX) {
+            let mut different = self.differing_values(db, keys)?;
+            if let Some(clock) = self.clock {
+                let expiries =
+                    self.ask_both(db, keys.iter().map(|key| command("PEXPIRETIME", &[key], "")))?;
+                for (&key, expiries) in keys.iter().zip(&expiries) {
+                    match clock.compare_expiries(expiries) {
+                        None => _ = different.remove(key),
+                        Some(false) => _ = different.insert(key),
+                        Some(true) => {}
+                    }
+                }
+            }
+            self.different.extend(different.into_iter().map(|key| (db, key.to_vec())));
+        }
+        Ok(())
+    }
+
+    fn differing_values<'k>(
+        &mut self,
+        db: u64,
+        keys: &[&'k [u8]],
+    ) -> anyhow::Result<BTreeSet<&'k [u8]>> {
+        let mut different = BTreeSet::new();
+        let mut present = Vec::new();
+        for (&key, [theirs, ours]) in
+            keys.iter().zip(self.ask_both(db, keys.iter().map(|key| command("TYPE", &[key], "")))?)
+        {
+            if theirs == ours {
+                present.extend(Kind::named(&theirs).map(|kind| (key, kind)));
+            } else {
+                different.insert(key);
+            }
+        }
+
+        let lens =
+            self.ask_both(db, present.iter().map(|(key, (_, len))| command(len, &[key], "")))?;
+        let mut pages = Vec::new();
+        let mut elements = 0;
+        for ((key, (kind, _)), [theirs, ours]) in present.into_iter().zip(lens) {
+            let len = theirs.count().unwrap_or(0).div_ceil(if kind == Kind::String {
+                ELEMENT_BYTES
+            } else {
+                1
+            });
+            let may_be_same = match kind {
+                _ if theirs != ours => false,
+                Kind::Stream => self.is_stream_same(db, key)?,
+                Kind::Set if len > PAGE_LEN => self.has_all(db, key, ["SSCAN", "SMISMEMBER"], 1)?,
+                Kind::Hash if len > PAGE_LEN => self.has_all(db, key, ["HSCAN", "HMGET"], 2)?,
+                _ => {
+                    for first in (0..len).step_by(PAGE_LEN as usize) {
+                        elements += PAGE_LEN.min(len - first);
+                        pages.push((elements / ELEMENTS_MAX, key, kind, first));
+                    }
+                    true
+                }
+            };
+            different.extend((!may_be_same).then_some(key));
+        }
+
+        for exchange in pages.chunk_by(|left, right| left.0 == right.0) {
+            let open: Vec<_> =
+                exchange.iter().filter(|(_, key, ..)| !different.contains(key)).collect();
+            let replies =
+                self.ask_both(db, open.iter().map(|(_, key, kind, first)| kind.page(key, *first)))?;
+            for ((_, key, kind, _), replies) in open.into_iter().zip(&replies) {
+                different.extend((!kind.are_same(replies)).then_some(*key));
+            }
+        }
+        Ok(different)
+    }
+
+    /// Whether the cluster has all elements of a large set or hash, each of which is `width` items of a scan.
+    fn has_all(
+        &mut self,
+        db: u64,
+        key: &[u8],
+        [scan, get]: [&str; 2],
+        width: usize,
+    ) -> anyhow::Result<bool> {
+        let mut cursor = "0".to_owned();
+        loop {
+            let page = self
+                .source
+                .execute(db, &[command(scan, &[key], &format!("{cursor} COUNT {PAGE_LEN}"))])?;
+            let [next, items] = page[0].items() else { return Ok(false) };
+            let elements = items.items().chunks_exact(width);
+
+            let names: Vec<_> =
+                [key].into_iter().chain(elements.clone().filter_map(|it| it[0].bytes())).collect();
+            let expected = elements.map(|it| it.get(1).unwrap_or(&Reply::Integer(1)));
+            if names.len() > 1
+                && !expected.eq(self.cluster.execute(db, &[command(get, &names, "")])?[0].items())
+            {
+                return Ok(false);
+            }
+            text_of(next).clone_into(&mut cursor);
+            if cursor == "0" {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Compares the entries, the last ids, and who holds each pending entry.
+    fn is_stream_same(&mut self, db: u64, key: &[u8]) -> anyhow::Result<bool> {
+        fn positions(groups: &Reply) -> BTreeSet<[&[u8]; 2]> {
+            let fields = |group| {
+                ["name", "last-delivered-id"].map(|name| {
+                    Reply::field(group, name).and_then(Reply::bytes).unwrap_or_default()
+                })
+            };
+            groups.items().iter().map(fields).collect()
+        }
+
+        let infos = self.ask_both(
+            db,
+            ["XINFO STREAM", "XINFO GROUPS"].into_iter().map(|name| command(name, &[key], "")),
+        )?;
+        let [their_id, our_id] = infos[0].each_ref().map(|info| info.field("last-generated-id"));
+        let [groups, our_groups] = infos[1].each_ref().map(positions);
+
+        let entries = |from: &str| command("XRANGE", &[key], &format!("{from} + COUNT {PAGE_LEN}"));
+        let mut is_same =
+            their_id == our_id && groups == our_groups && self.are_rows_same(db, entries)?;
+        for [group, _] in groups {
+            is_same = is_same
+                && self.are_rows_same(db, |from| {
+                    command("XPENDING", &[key, group], &format!("{from} + {PAGE_LEN}"))
+                })?;
+        }
+        Ok(is_same)
+    }
+
+    /// Compares the first two items of each row that `page` reads. The first is an id.
+    fn are_rows_same(&mut self, db: u64, page: impl Fn(&str) -> Command) -> anyhow::Result<bool> {
+        let mut from = "-".to_owned();
+        loop {
+            let replies = self.ask_both(db, [page(&from)].into_iter())?;
+            let [theirs, ours] = replies[0].each_ref().map(|reply| {
+                reply.items().iter().filter_map(|row| row.items().get(..2)).collect::<Vec<_>>()
+            });
+            match theirs.get(PAGE_LEN as usize - 1) {
+                Some(last) if theirs == ours => from = format!("({}", text_of(&last[0])),
+                _ => return Ok(theirs == ours),
+            }
+        }
+    }
+
+    /// The reply of the source and that of the cluster, for each command.
+    fn ask_both(
+        &mut self,
+        db: u64,
+        commands: impl Iterator<Item = Command>,
+    ) -> anyhow::Result<Vec<[Reply; 2]>> {
+        let commands: Vec<_> = commands.collect();
+        let theirs = self.source.execute(db, &commands)?;
+        Ok(theirs.into_iter().zip(self.cluster.execute(db, &commands)?).map(Into::into).collect())
+    }
+}

@@ -1,0 +1,171 @@
+//! `oarlock import --follow`, from a running Redis of version 7.0 or later.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use oarlock_processes::{PATIENCE, Process};
+use rustix::process::Signal;
+
+use super::running::Redis;
+use super::{import_at, outcome, query};
+use crate::processes::{Nodes, free_ports, run_ok, wait_for};
+
+/// One step of an application. Applying any of these twice, or not at all, would show.
+const STEP: &str = "local n = redis.call('INCR', 'steps')
+    redis.call('RPUSH', 'jobs', n, -n) redis.call('LPOP', 'jobs') redis.call('LMOVE', 'jobs', 'jobs', 'LEFT', 'RIGHT')
+    redis.call('HINCRBY', 'session:' .. n % 50, 'hits', 1) redis.call('EXPIRE', 'session:' .. n % 50, 1000)
+    redis.call('SET', 'new', n) redis.call('RENAME', 'new', 'old:' .. n % 7)
+    redis.call('ZINCRBY', 'scores', 0.5, n % 900) redis.call('SADD', 'seen', n) redis.call('HSET', 'wide', n, n)
+    redis.call('XADD', 'events', '*', 'n', n) redis.call('XREADGROUP', 'GROUP', 'workers', 'ann', 'STREAMS', 'events', '>')";
+
+fn follow(nodes: &Nodes, id: usize, port: u16, log: &str) -> Process {
+    let mut command = import_at(nodes, id, format!("redis://127.0.0.1:{port}"));
+    let process = Process::start(command.arg("--follow"), nodes.path().join(log)).unwrap();
+    process.log().wait_for("ready:");
+    process
+}
+
+#[track_caller]
+fn assert_ends(import: &mut Process, code: i32, words: &str) {
+    let status = import.wait_within(PATIENCE).and_then(|status| status.code());
+    let said = import.log().text();
+    assert!(status == Some(code) && said.contains(words), "{status:?}: {said}");
+}
+
+fn contents(redis: &mut redis::Connection) -> BTreeMap<String, String> {
+    let keys: Vec<String> = query(redis, "KEYS *");
+    let mut value_of = |key: &str| {
+        let read = match &*query::<String>(redis, &format!("TYPE {key}")) {
+            "string" => "GET ?",
+            "list" => "LRANGE ? 0 -1",
+            "set" => "SORT ?",
+            "zset" => "ZRANGE ? 0 -1 WITHSCORES",
+            "stream" => "XRANGE ? - +",
+            _ => {
+                return format!(
+                    "{:?}",
+                    query::<BTreeMap<String, String>>(redis, &format!("HGETALL {key}"))
+                );
+            }
+        };
+        format!("{:?}", query::<redis::Value>(redis, &read.replace('?', key)))
+    };
+    keys.into_iter().map(|key| (key.clone(), value_of(&key))).collect()
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn both_sides_end_equal_although_the_source_the_import_and_the_leader_are_killed() {
+    let mut nodes = Nodes::start();
+    run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
+    let port = free_ports(1)[0];
+    let (source, mut theirs) = Redis::load_at(port, nodes.path(), "source.rdb");
+    query::<()>(&mut theirs, "XGROUP CREATE events workers $ MKSTREAM");
+
+    let is_over = Arc::new(AtomicBool::new(false));
+    let writer = std::thread::spawn({
+        let (client, is_over) =
+            (redis::Client::open(format!("redis://127.0.0.1:{port}")).unwrap(), is_over.clone());
+        move || {
+            while !is_over.load(Ordering::SeqCst) {
+                let mut redis = wait_for("the source", || client.get_connection().ok());
+                while !is_over.load(Ordering::SeqCst)
+                    && redis::cmd("EVAL").arg(STEP).arg(0).exec(&mut redis).is_ok()
+                {
+                    std::thread::sleep(Duration::from_millis(5));
+                }
+            }
+        }
+    });
+
+    let leader = nodes.leader();
+    let mut import = follow(&nodes, leader, port, "first.log");
+    query::<()>(&mut theirs, "SAVE");
+    query::<()>(&mut theirs, "SET unsaved v");
+    wait_for("a followed write", || {
+        query::<Option<String>>(&mut nodes.redis(leader), "GET unsaved")
+    });
+    drop(source);
+    let (_source, mut theirs) = Redis::load_at(port, nodes.path(), "source.rdb");
+    query::<()>(&mut theirs, "CONFIG SET repl-backlog-size 100mb");
+    wait_for("a second copy", || {
+        (import.log().text().matches("ready:").count() == 2).then_some(())
+    });
+
+    import.kill();
+    let mut import = follow(&nodes, leader, port, "second.log");
+    assert!(!import.log().text().contains("copying all keys again"));
+    nodes.kill(leader);
+    import.signal(Signal::INT);
+    import.log().wait_for("waiting for the source's writers");
+
+    is_over.store(true, Ordering::SeqCst);
+    writer.join().unwrap();
+    assert_ends(&mut import, 0, "the same as in the source");
+    let mut ours = nodes.redis(leader % 3 + 1);
+    assert!(contents(&mut ours) == contents(&mut theirs));
+    assert_eq!(
+        query::<redis::Value>(&mut ours, "XPENDING events workers"),
+        query(&mut theirs, "XPENDING events workers")
+    );
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn a_key_that_has_expired_before_its_renewal_or_differs_in_any_way_is_copied_anew() {
+    let nodes = Nodes::start();
+    let mut ours = nodes.redis(1);
+    let (source, mut theirs) = Redis::load_at(free_ports(1)[0], nodes.path(), "source.rdb");
+    query::<()>(&mut theirs, "XGROUP CREATE events workers $ MKSTREAM");
+    (0..600).for_each(|_| redis::cmd("EVAL").arg(STEP).arg(0).exec(&mut theirs).unwrap());
+    drop(follow(&nodes, 1, source.port, "first.log"));
+
+    let changes = "SET steps 601,LSET jobs 599 x,HSET session:1 hits 0,PERSIST session:2,ZINCRBY scores 1 99,SREM seen 1,SADD seen 0,\
+                   HSET wide 9 x,XAUTOCLAIM events workers bob 0 0 COUNT 1,SET extra v,DEL old:1";
+    changes.split(',').for_each(|change| query::<()>(&mut ours, change));
+    let mut import = follow(&nodes, 1, source.port, "second.log");
+
+    for (is_ours, command) in [
+        (true, "PEXPIREAT session:3 1"),
+        (false, "HSET session:3 cart 1"),
+        (false, "EXPIRE session:3 2000"),
+    ] {
+        query::<()>(if is_ours { &mut ours } else { &mut theirs }, command);
+    }
+    import.signal(Signal::INT);
+    assert_ends(&mut import, 0, "the same as in the source");
+    assert!(!import.log().text().contains("copying all keys again"));
+    assert!(
+        contents(&mut ours) == contents(&mut theirs)
+            && query::<i64>(&mut ours, "TTL session:2") > 0
+    );
+    assert_eq!(
+        query::<redis::Value>(&mut ours, "XPENDING events workers"),
+        query(&mut theirs, "XPENDING events workers")
+    );
+
+    let (code, said) =
+        outcome(import_at(&nodes, 1, format!("redis://127.0.0.1:{}", source.port)).arg("--follow"));
+    assert!(code == 1 && said.contains("keys that --follow would delete"), "{said}");
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn a_command_that_oarlock_lacks_and_a_source_that_has_lost_its_keys_stop_the_import() {
+    let nodes = Nodes::start();
+    let port = free_ports(1)[0];
+    let (source, mut theirs) = Redis::load_at(port, nodes.path(), "source.rdb");
+    query::<()>(&mut theirs, "PFADD visitors ann");
+    let mut import = follow(&nodes, 1, port, "first.log");
+    query::<()>(&mut theirs, "PFDEBUG TODENSE visitors");
+    assert_ends(&mut import, 1, "use PFDEBUG");
+
+    drop(source);
+    let _source = Redis::load_at(port, nodes.path(), "source.rdb");
+    let (code, said) =
+        outcome(import_at(&nodes, 1, format!("redis://127.0.0.1:{port}")).arg("--follow"));
+    assert!(code == 1 && said.contains("come back empty"), "{said}");
+    assert_eq!(query::<u64>(&mut nodes.redis(1), "PFCOUNT visitors"), 1);
+}
