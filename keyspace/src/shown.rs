@@ -51,8 +51,16 @@ impl<'a> ShownCommand<'a> {
         Some(Self { db: 0, words })
     }
 
-    /// The command with these `words`.
-    pub fn of_words<B: AsRef<[u8]>>(db: u8, words: &'a [B]) -> Self {
+    /// The command of `op`, if it changes users or settings, or replaces a whole database.
+    pub fn of_admin<B: AsRef<[u8]>>(op: &'a Op<B>) -> Option<Self> {
+        let name = op.words()?.first()?.as_ref();
+        let is_of_admin = ["acl", "config", "flushall", "flushdb", "swapdb"]
+            .iter()
+            .any(|it| name.eq_ignore_ascii_case(it.as_bytes()));
+        (is_of_admin && !op.is_read()).then(|| Self::of(op))?
+    }
+
+    fn of_words<B: AsRef<[u8]>>(db: u8, words: &'a [B]) -> Self {
         let mut command =
             Self { db, words: words.iter().map(|word| word.as_ref().into()).collect() };
         if let Some(name) = command.words.first_mut() {

@@ -92,6 +92,9 @@ fn sentences(health: &Health) -> String {
     if !health.findings.is_empty() {
         text.push('\n');
     }
+    for sentence in &health.advice {
+        _ = writeln!(text, "advice: {sentence}");
+    }
     for sentence in &health.under_way {
         _ = writeln!(text, "under way: {sentence}");
     }

@@ -223,7 +223,7 @@ impl Conversation {
         let InFlight { sent, takes_turn } =
             self.in_flight.take().expect("the store answers only requests in flight");
         let answers = result.unwrap_or_default();
-        self.observer.on_answered(&sent, answers, took, &self.front, &self.state.client);
+        self.observer.on_answered(&sent, answers, took, &self.front, &self.state);
         if !matches!(sent, Sent::Users(_)) {
             self.habits.on_result(result.err());
         }

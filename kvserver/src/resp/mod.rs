@@ -41,6 +41,7 @@ mod conversation;
 mod event_loop;
 mod event_queue;
 mod exchange;
+mod first_users;
 mod listener;
 mod naming;
 mod parse;
@@ -59,6 +60,8 @@ pub use blocking::{Connection, Flow};
 pub(crate) use commands::table::front_end_command_of;
 #[doc(hidden)]
 pub use exchange::Exchange;
+#[doc(hidden)]
+pub use first_users::FirstUsers;
 pub use listener::{RespListener, RespTls};
 #[doc(hidden)]
 pub use naming::MasterNaming;
@@ -68,6 +71,8 @@ pub use parse::{ParseLimits, Parser, ProtocolError};
 pub use released_reply::{Reply, Writer};
 #[doc(hidden)]
 pub use server_state::admin_right::AdminRight;
+#[doc(hidden)]
+pub use server_state::audit::AUDIT_TARGET;
 pub use server_state::figures::FrontEndFigures;
 pub use server_state::health::{HealthSummary, NodeHealth};
 pub use server_state::slow_log::SlowCommand;

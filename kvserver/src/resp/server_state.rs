@@ -4,6 +4,7 @@
 pub(super) mod account;
 pub(super) mod admin_right;
 pub(super) mod announcer;
+pub(super) mod audit;
 pub(super) mod awaited;
 mod channel_pattern;
 pub(super) mod clients;
@@ -33,6 +34,7 @@ use oarlock_raft::{PeerId, memory};
 use parking_lot::Mutex;
 
 use self::account::{MemoryAccount, UNIT_BYTES};
+use self::audit::Audit;
 use self::awaited::{AwaitedKeys, Barrier};
 use self::clients::{Client, Clients};
 use self::denials::Denials;
@@ -109,6 +111,7 @@ pub struct FrontEnd {
     pub(super) clients: Clients,
     pub(super) users: Arc<KnownUsers>,
     pub(super) denials: Denials,
+    pub(super) audit: Audit,
     pub(super) subscriptions: Arc<Subscriptions>,
     /// Those at the Sentinel address, which get no message that a client publishes.
     sentinel_subscriptions: Arc<Subscriptions>,
@@ -129,6 +132,7 @@ impl FrontEnd {
             listeners: store.listeners(),
             users: KnownUsers::new(Arc::clone(&store), options.password.as_deref()),
             denials: Denials::default(),
+            audit: Audit::default(),
             store,
             memory: Arc::new(MemoryAccount::new(options.clients_bytes_max)),
             clients_max: AtomicUsize::new(options.affordable_clients()),

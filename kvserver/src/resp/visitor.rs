@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::commands::DATA_COMMANDS;
+use oarlock_keyspace::shown::ShownCommand;
 use oarlock_keyspace::users::{DEFAULT_USER, Denial, PasswordHash};
 use oarlock_keyspace::{Callers, Op};
 use oarlock_rpc::codec;
@@ -102,6 +103,12 @@ impl Visitor {
         self.decide(|login| login.user.check(&right.row(), &[]))
     }
 
+    /// Logs this `deed` with the visitor's user and address.
+    #[doc(hidden)]
+    pub fn log_deed(&self, deed: &str) {
+        self.front.audit.record(&self.name, &self.address, deed);
+    }
+
     /// Checks a call of a clerk, and returns the arguments to pass on. Only a user with all rights may make
     /// a call that clerks do not make.
     pub fn check_call<'a>(
@@ -126,6 +133,9 @@ impl Visitor {
                     Err(_) => return Err(unknown()),
                 };
                 call.request.ops.iter_mut().try_for_each(|op| user.authorize(op))?;
+                for change in call.request.ops.iter().filter_map(ShownCommand::of_admin) {
+                    self.log_deed(&format!("has sent `{change}`"));
+                }
                 let callers = Callers::of(call.request.ops.len(), login.caller());
                 if has_room && !call.request.ops.is_empty() && !callers.is_empty() {
                     call.request.ops.push(Op::Callers(callers));
@@ -218,7 +228,20 @@ impl Visitor {
 impl FrontEnd {
     /// Whether `ACL SETUSER` has made or changed a user, as far as this node knows.
     pub fn has_users(&self) -> bool {
-        !self.users.stored().is_empty()
+        self.users.lacks_first() || !self.users.stored().is_empty()
+    }
+
+    /// Whether a client without a password may do everything, as far as this node is sure of the users.
+    #[doc(hidden)]
+    pub fn is_open(&self) -> bool {
+        self.users.are_current()
+            && self.users.log_in_anonymously().is_some_and(|login| login.user.is_unrestricted())
+    }
+
+    /// The latest changes by admins at this node, the newest first.
+    #[doc(hidden)]
+    pub fn recent_changes(&self) -> Vec<(Instant, String)> {
+        self.audit.recent()
     }
 
     /// Lets the user `oarlock-rescue` in at this node with `password`, and gives it all rights.

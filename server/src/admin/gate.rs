@@ -8,10 +8,13 @@ use oarlock_kvserver::{KV_REQUEST, KV_STATUS, KvReply};
 use oarlock_raft::{ChangeError, VerifyState};
 use oarlock_rpc::tcp::{Admission, Caller};
 use oarlock_rpc::{Denial, Method, ReplySlot, Service, UnknownMethod, codec};
-use oarlock_shards::node::{GROUPS_CALL, GROUPS_OVERVIEW, GroupsCall, GroupsReply};
+use oarlock_shards::node::{GROUPS_CALL, GROUPS_OVERVIEW, GroupChange, GroupsCall, GroupsReply};
+use parking_lot::Mutex;
 
 use crate::admin::admission::ADMIT;
-use crate::admin::messages::{CHANGE, CLUSTER, CLUSTER_LEVELS, ChangeReply, GROUP, LEVELS};
+use crate::admin::messages::{
+    CHANGE, CLUSTER, CLUSTER_LEVELS, ChangeReply, ChangeRequest, GROUP, LEVELS,
+};
 use crate::admin::reach::{REACH, ReachReply, Unreachable};
 use crate::admin::verify::VERIFY;
 use crate::backup;
@@ -50,8 +53,13 @@ pub(crate) fn admit(
     let login = visitor.check_login();
 
     let is_trusted_without_users = caller.is_local && caller.credentials.is_none();
-    let guarded =
-        Arc::new(Guarded { all, visitor, front: Arc::clone(front), is_trusted_without_users });
+    let guarded = Arc::new(Guarded {
+        all,
+        visitor,
+        front: Arc::clone(front),
+        is_trusted_without_users,
+        last_deed: Mutex::default(),
+    });
     match login {
         Err(wrong @ NotAllowed::WrongPassword) => Err(explain(&wrong)),
         Err(NotAllowed::NeedsPassword) if !guarded.is_trusted() => {
@@ -71,14 +79,16 @@ struct Guarded {
     front: Arc<FrontEnd>,
     /// `--password-file` alone does not protect a node from its own machine.
     is_trusted_without_users: bool,
+    /// A tool repeats its request until the change is done.
+    last_deed: Mutex<String>,
 }
 
 impl Service for Guarded {
     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
         match self.check(method, args) {
-            Ok(args) => return self.all.handle(method, &args, reply),
+            Ok(args) => return self.pass_on(method, &args, reply),
             Err(NotAllowed::NeedsPassword) if self.is_trusted() => {
-                return self.all.handle(method, args, reply);
+                return self.pass_on(method, args, reply);
             }
             Err(NotAllowed::UsersUnknown) => reply.complete(reply_without_leader(method)),
             Err(refusal) => reply.deny(explain(&refusal)),
@@ -88,6 +98,15 @@ impl Service for Guarded {
 }
 
 impl Guarded {
+    fn pass_on(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+        if let Some(change) = change_in(method, args)
+            && std::mem::replace(&mut *self.last_deed.lock(), change.clone()) != change
+        {
+            self.visitor.log_deed(&format!("has asked to {change}"));
+        }
+        self.all.handle(method, args, reply)
+    }
+
     fn is_trusted(&self) -> bool {
         self.is_trusted_without_users && !self.front.has_users()
     }
@@ -104,6 +123,38 @@ impl Guarded {
             None => self.visitor.check_call(method, args),
         }
     }
+}
+
+/// What a call is to do, if it changes members or groups, or copies all data.
+fn change_in(method: &str, args: &[u8]) -> Option<String> {
+    if method == CHANGE.name {
+        let ChangeRequest { change, .. } = codec::decode(args).ok()?;
+        let added = change
+            .add
+            .iter()
+            .map(|(id, address)| format!("add node {id} at {}", address.escape_debug()));
+        let removed = change.remove.iter().map(|id| format!("remove node {id}"));
+        let moved = change
+            .relocate
+            .iter()
+            .map(|(id, address)| format!("move node {id} to {}", address.escape_debug()));
+        return added.chain(removed).chain(moved).reduce(|all, next| format!("{all}, and {next}"));
+    }
+    if method != GROUPS_CALL.name {
+        return (method == backup::BEGIN.name).then(|| "make a backup".to_owned());
+    }
+    Some(match codec::decode::<GroupsCall>(args).ok()?.0?.1 {
+        GroupChange::Add(1) => "add a group".to_owned(),
+        GroupChange::Add(count) => format!("add {count} groups"),
+        GroupChange::Remove(group) => format!("remove {group}"),
+        GroupChange::Move(slots, group) => {
+            format!("move the slots {}-{} to {group}", slots.start, slots.end.saturating_sub(1))
+        }
+        GroupChange::Replicas(Some(count)) => format!("give each group {count} replicas"),
+        GroupChange::Replicas(None) => "give each group a replica on every node".to_owned(),
+        GroupChange::Cancel => "cancel the change of groups".to_owned(),
+        _ => "change the groups".to_owned(),
+    })
 }
 
 /// The reply that tells the caller that nothing was done, and that it may try again.

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use oarlock_kvserver::Level;
+use oarlock_kvserver::resp::FirstUsers;
 use oarlock_rpc::tcp::{Secret, parse_lone_host};
 use oarlock_shards::node::PlacementOptions;
 
@@ -50,6 +51,8 @@ pub struct Config {
     pub hold_level: Option<Level>,
     /// The password that clients must give, until `ACL SETUSER` gives the default user others.
     pub password: Option<String>,
+    /// The text of a file like Redis's `aclfile`. A cluster without users gets these, and the node serves no client before.
+    pub first_users: Option<String>,
     /// A password for the user `oarlock-rescue`, which then has all rights at this node.
     pub rescue_password: Option<String>,
     /// The nodes' shared secret. With it they encrypt their connections, and reject nodes without it.
@@ -93,6 +96,7 @@ impl Config {
             may_bootstrap: true,
             hold_level: None,
             password: None,
+            first_users: None,
             rescue_password: None,
             secret: None,
             tls: None,
@@ -139,6 +143,7 @@ impl Config {
                 Level::HIGHEST
             ));
         }
+        self.parsed_first_users()?;
         for password in [&self.password, &self.rescue_password].into_iter().flatten() {
             if password.is_empty() {
                 return Err("a password cannot be empty; give `None` for no password".to_owned());
@@ -159,6 +164,16 @@ impl Config {
             }
         }
         Ok(())
+    }
+
+    pub(crate) fn parsed_first_users(&self) -> Result<Option<FirstUsers>, String> {
+        let Some(text) = &self.first_users else { return Ok(None) };
+        if self.hold_level == Some(Level::ONE) {
+            return Err("--users-file needs level 2; leave out --hold-level 1".to_owned());
+        }
+        FirstUsers::parse(text, self.password.is_some())
+            .map(Some)
+            .map_err(|why| format!("--users-file: {why}"))
     }
 
     /// Whether the node finds its id and its cluster by itself.

@@ -1,6 +1,8 @@
 //! The health of a cluster as one node judges it. `oarlock health --json` prints this, and the metrics,
 //! the console, `/readyz`, `INFO` and `CLUSTER` all show parts of it.
 
+use std::collections::BTreeSet;
+
 use oarlock_kvserver::MemberRole;
 use oarlock_kvserver::resp::{HealthSummary, NodeHealth};
 use oarlock_raft::PeerId;
@@ -20,6 +22,9 @@ pub struct Health {
     /// What the controller is doing with replicas, or waits for. None of that is a fault.
     #[serde(default)]
     pub under_way: Vec<String>,
+    /// What the operator should know, and may have chosen. It changes no exit code, on which rollouts wait.
+    #[serde(default)]
+    pub advice: BTreeSet<String>,
     pub verdict: Verdict,
     pub readiness: Readiness,
     pub nodes: Vec<Node>,

@@ -53,7 +53,7 @@ fn note_archive(me: u64, schedule: &Schedule, period: Duration, notes: &mut Note
         value: lag.as_secs_f64(),
     });
     let mut find = |kind, sentence: String, cure: &str| {
-        notes.findings.push(Finding { node: Some(me), ..Finding::new(kind, sentence, cure) })
+        notes.findings.push(Finding { node: Some(me), ..Finding::new(kind, sentence, cure) });
     };
 
     if status.is_full || status.shortened_at.is_some_and(|at| at.elapsed() < period) {

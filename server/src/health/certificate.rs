@@ -51,6 +51,8 @@ impl Holder {
 /// Adds to the `notes` of node `me`, whose TLS has this `expiry`.
 pub(crate) fn note(me: u64, expiry: Expiry, now: SystemTime, notes: &mut Notes) {
     let expires_at = expiry.at;
+    notes.resources.certificate_expires_at =
+        expires_at.duration_since(SystemTime::UNIX_EPOCH).ok().map(|it| it.as_secs());
     notes.gauges.push(Gauge {
         name: "certificate_expiry_timestamp_seconds",
         help: "When the certificate for TLS expires, or its authority if that is earlier",

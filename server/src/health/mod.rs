@@ -20,4 +20,5 @@ pub(crate) mod monitor;
 pub(crate) mod peers;
 pub(crate) mod picture;
 mod rules;
+mod set_aside;
 mod trends;

@@ -23,6 +23,7 @@ use super::finding::Finding;
 use super::peers::Peers;
 use super::picture::{Contact, Integrity, Listing, MemberReport, NodeReport, Picture, Resources};
 use super::rules::assess;
+use super::set_aside;
 use super::trends::Trends;
 use crate::capacity::Meter;
 use crate::reports::rounds::Rounds;
@@ -35,6 +36,7 @@ const ASKERS_MAX: usize = 64;
 pub(crate) struct Notes {
     /// All nodes show these.
     pub(crate) findings: Vec<Finding>,
+    pub(crate) advice: Vec<String>,
     /// This node's `/metrics` shows these.
     pub(crate) gauges: Vec<Gauge>,
     pub(crate) resources: Resources,
@@ -91,6 +93,7 @@ impl Monitor {
         let monitor = Arc::clone(self);
         front.show_health_of(move || monitor.health().for_redis_clients());
 
+        self.add_source(set_aside::source(self.me, &dir));
         let front = Arc::downgrade(front);
         self.add_source(move |notes| {
             let figures = front.upgrade().map(|front| front.figures()).unwrap_or_default();
@@ -183,7 +186,8 @@ impl Monitor {
         let member = |(group, server): (u64, KvServer)| {
             (group, report_of(&server, self.groups.tenure(GroupId(group))))
         };
-        let Notes { findings, resources, listing, replace_after, lacks_zone, .. } = self.notes();
+        let Notes { findings, advice, resources, listing, replace_after, lacks_zone, .. } =
+            self.notes();
         NodeReport {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             is_stopping: self.is_stopping.load(Ordering::Relaxed),
@@ -191,6 +195,7 @@ impl Monitor {
             members: self.local_members().into_iter().map(member).collect(),
             resources: Some(resources),
             findings,
+            advice,
             maxmemory: self.maxmemory(),
             listing,
             replace_after,

@@ -29,6 +29,7 @@ pub(crate) struct NodeReport {
     pub(crate) resources: Option<Resources>,
     /// What only this node can find.
     pub(crate) findings: Vec<Finding>,
+    pub(crate) advice: Vec<String>,
     /// The setting `maxmemory`, as far as the node has applied it. 0 means no limit.
     pub(crate) maxmemory: u64,
     /// `None` if the node runs without `--members`.
@@ -135,6 +136,8 @@ pub struct Resources {
     /// The size of the file system that holds the node's directory.
     pub(crate) disk_bytes: u64,
     pub(crate) disk_free_bytes: u64,
+    /// The Unix time at which its certificate or its authority expires.
+    pub(crate) certificate_expires_at: Option<u64>,
 }
 
 /// The outcome of the latest question to a node.

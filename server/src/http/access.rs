@@ -1,6 +1,6 @@
 //! Who may see the console and its data, which show keys and commands.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use oarlock_kvserver::resp::{AdminRight, Claim, FrontEnd, NotAllowed, Visitor};
@@ -27,6 +27,20 @@ pub(super) fn check(
         None => certificate_name.map_or(Claim::None, Claim::Certificate),
     };
     Visitor::new(Arc::clone(front), claim, client.to_string()).check(AdminRight::Console)
+}
+
+/// Whether `host` may be the name of another's website, which its owner has pointed at this node so that the site's
+/// script can read the console. The node's `own` addresses are not, nor are names that cannot be registered.
+pub(super) fn is_foreign<'a>(host: &str, mut own: impl Iterator<Item = &'a str>) -> bool {
+    const PRIVATE_ENDINGS: [&str; 5] = ["localhost", "local", "internal", "svc", "arpa"];
+
+    let name_of = |address: &str| {
+        address.split(':').next().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase()
+    };
+    let name = name_of(host);
+    let is_public =
+        name.rsplit_once('.').is_some_and(|(_, ending)| !PRIVATE_ENDINGS.contains(&ending));
+    is_public && name.parse::<Ipv4Addr>().is_err() && own.all(|address| name_of(address) != name)
 }
 
 impl Login {
@@ -64,6 +78,22 @@ fn decode_base64(text: &[u8]) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_public_name_that_is_not_the_nodes_own_is_foreign() {
+        let is_foreign = |host| is_foreign(host, ["db.example.com:7001"].into_iter());
+        for host in [
+            "",
+            "10.0.0.1:80",
+            "[::ffff:10.0.0.1]:80",
+            "node-1",
+            "oarlock.prod.svc",
+            "DB.example.com.:7201",
+        ] {
+            assert!(!is_foreign(host), "{host}");
+        }
+        assert!(is_foreign("example.com:7201") && is_foreign("10.0.0.1.example.com."));
+    }
 
     #[test]
     fn a_password_may_have_colons_and_any_letters() {

@@ -1,18 +1,24 @@
 //! The console: its embedded files, and the data that its script asks for.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::time::{Instant, UNIX_EPOCH};
 
 use oarlock_keyspace::Queue;
-use oarlock_kvserver::resp::SlowCommand;
+use oarlock_kvserver::resp::{FrontEnd, SlowCommand};
 use serde_json::{Value, json};
 
-use super::history::Sample;
+use super::events::EVENTS_MAX;
+use super::history::History;
 use super::message::Response;
 use super::queues::Longest;
-use crate::health::assessment::Health;
+use crate::health::finding::capitalized;
+use crate::health::monitor::Monitor;
 
-/// The page shows this many entries of the slow log.
-pub(super) const SLOW_COMMANDS_MAX: usize = 10;
+/// The page shows this many requests, out of this many entries of the slow log.
+const SLOW_REQUESTS_MAX: usize = 10;
+const SLOW_COMMANDS_MAX: usize = 128;
 
 /// The page shows this many bytes of a key or of an argument.
 const TEXT_BYTES_MAX: usize = 200;
@@ -29,8 +35,32 @@ pub(super) fn file(path: &str) -> Option<Response> {
     Some(Response::ok(content_type, text.as_bytes()))
 }
 
-/// All that the page shows, except for the queues. `slow` is `None` if the visitor may see no key.
-pub(super) fn state(health: &Health, history: &[Sample], slow: Option<&[SlowCommand]>) -> Response {
+/// All that the page shows, except for the queues. `front` is the reason if the visitor may see no key and no user.
+pub(super) fn state(
+    monitor: &Monitor,
+    history: &History,
+    front: Result<&FrontEnd, &str>,
+) -> Response {
+    let mut events = Vec::from(history.events.lock().recent.clone());
+    events.extend(front.into_iter().flat_map(FrontEnd::recent_changes));
+    events.sort_by_key(|(at, _)| Reverse(*at));
+    let describe = |(at, sentence): &(Instant, String)| json!({ "age": at.elapsed().as_secs(), "sentence": capitalized(sentence) });
+
+    let gauges: BTreeMap<_, _> =
+        monitor.notes().gauges.iter().map(|gauge| (gauge.name, gauge.value)).collect();
+    json_response(&json!({
+        "health": monitor.health(),
+        "history": history.samples(),
+        "slow": front.ok().map(slow_requests),
+        "withheld": front.err(),
+        "events": events.iter().take(EVENTS_MAX).map(describe).collect::<Value>(),
+        "gauges": gauges,
+        "now": UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
+    }))
+}
+
+/// The first command of each slow request. The commands of one pipeline have the same client and time.
+fn slow_requests(front: &FrontEnd) -> Value {
     let describe = |entry: &SlowCommand| {
         json!({
             "age": entry.at.elapsed().unwrap_or_default().as_secs(),
@@ -40,8 +70,10 @@ pub(super) fn state(health: &Health, history: &[Sample], slow: Option<&[SlowComm
             "address": entry.client_addr,
         })
     };
-    let slow: Option<Value> = slow.map(|slow| slow.iter().map(describe).collect());
-    json_response(&json!({ "health": health, "history": history, "slow": slow }))
+    let slow = front.slow_commands(SLOW_COMMANDS_MAX);
+    let requests = slow
+        .chunk_by(|left, right| left.took == right.took && left.client_addr == right.client_addr);
+    requests.filter_map(<[_]>::last).take(SLOW_REQUESTS_MAX).map(describe).collect()
 }
 
 /// The `longest` queues of this node's groups. Those of the groups `elsewhere` are not known here.

@@ -11,13 +11,17 @@ use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 use serde::Serialize;
 
+use super::events::Events;
 use crate::health::monitor::Monitor;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const SAMPLES_MAX: usize = 300;
 
 #[derive(Debug, Default)]
-pub(super) struct History(Mutex<VecDeque<(Instant, Sample)>>);
+pub(super) struct History {
+    samples: Mutex<VecDeque<(Instant, Sample)>>,
+    pub(super) events: Mutex<Events>,
+}
 
 /// What has happened between two readings. A quantile is `None` if nothing has.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -50,8 +54,11 @@ impl History {
         let mut earlier = Reading::now(front, monitor);
         while stopped.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             Thread::checkpoint();
+            let health = monitor.health();
+            self.events.lock().observe(&health);
+
             let reading = Reading::now(front, monitor);
-            let mut samples = self.0.lock();
+            let mut samples = self.samples.lock();
             if samples.len() == SAMPLES_MAX {
                 samples.pop_front();
             }
@@ -66,7 +73,7 @@ impl History {
             age: at.elapsed().as_secs_f32(),
             ..*sample
         };
-        self.0.lock().iter().map(aged).collect()
+        self.samples.lock().iter().map(aged).collect()
     }
 }
 

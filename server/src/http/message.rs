@@ -19,6 +19,7 @@ pub(super) struct Request {
     /// The part of the target after the question mark.
     pub(super) query: String,
     pub(super) authorization: Option<Vec<u8>>,
+    pub(super) host: String,
     /// Whether the client wants only the headers of the response.
     is_head: bool,
 }
@@ -118,12 +119,14 @@ fn request_of(parsed: &httparse::Request<'_, '_>) -> Result<Request, Response> {
 
     let target = parsed.path.unwrap_or_default();
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let authorization =
-        parsed.headers.iter().find(|it| it.name.eq_ignore_ascii_case("authorization"));
+    let header = |name| {
+        parsed.headers.iter().find(|it| it.name.eq_ignore_ascii_case(name)).map(|it| it.value)
+    };
     Ok(Request {
         path: path.to_owned(),
         query: query.to_owned(),
-        authorization: authorization.map(|header| header.value.to_vec()),
+        authorization: header("authorization").map(<[u8]>::to_vec),
+        host: String::from_utf8_lossy(header("host").unwrap_or_default()).into_owned(),
         is_head: parsed.method == Some("HEAD"),
     })
 }

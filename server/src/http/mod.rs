@@ -7,12 +7,13 @@
 //! | `startup` | what a node waits for before it serves |
 //! | `metrics` | the numbers for Prometheus |
 //! | `console`, `page` | the console's data and files |
-//! | `history`, `queues` | the charts' samples, and the search for the longest queues |
+//! | `history`, `events`, `queues` | the charts' samples, the latest changes, and the search for the longest queues |
 
 mod access;
 mod connections;
 mod console;
 mod encrypted;
+mod events;
 mod history;
 mod message;
 mod metrics;
@@ -54,7 +55,7 @@ fn serve(socket: &mut TimedSocket, routes: &Routes, tls: Option<&TlsServer>) -> 
 
     let client = socket.client_addr()?;
     let Some(tls) = tls else {
-        return exchange(socket, |request| routes.respond(request, client, None));
+        return exchange(socket, |request| routes.respond_in_plaintext(request, client));
     };
     if socket.peek_byte()? != HANDSHAKE {
         return exchange(socket, |request| routes.respond_without_console(request));
@@ -100,7 +101,11 @@ impl HttpServer {
             .map_err(|reason| Error::io(format!("cannot listen on {address}"), reason))?;
         log::info!("the console and the metrics are at {scheme}://{bound}/");
 
-        let routes = Arc::new(Routes { startup: Arc::clone(startup), ..Routes::default() });
+        let routes = Arc::new(Routes {
+            startup: Arc::clone(startup),
+            address: address.to_owned(),
+            ..Routes::default()
+        });
         let served = Arc::clone(&routes);
         let accepting =
             connections::accept(listener, move |socket| serve(socket, &served, tls.as_deref()));

@@ -10,6 +10,7 @@ use super::message::{Request, Response};
 use super::queues::QueueFinder;
 use super::startup::Startup;
 use super::{access, console, metrics};
+use crate::health::assessment::Node;
 use crate::health::monitor::Monitor;
 
 const UNAVAILABLE: &str = "503 Service Unavailable";
@@ -19,6 +20,8 @@ pub(super) struct Routes {
     /// Empty while the node starts.
     pub(super) node: OnceLock<Arc<RunningNode>>,
     pub(super) startup: Arc<Startup>,
+    /// The HTTP address, as the operator has given it.
+    pub(super) address: String,
 }
 
 /// All that the paths show.
@@ -45,10 +48,33 @@ impl Routes {
                 client,
             ) {
                 Ok(()) => node.console(&request.path),
-                Err(NotAllowed::UsersUnknown) => node.console_without_keys(&request.path),
+                Err(NotAllowed::UsersUnknown) => node.console_without_keys(
+                    &request.path,
+                    "The node cannot check users before it has found a leader.",
+                ),
                 Err(refusal) => ask_for_login(&refusal),
             }
         })
+    }
+
+    /// For a node without a certificate. If it needs no password either, it shows keys only under its own names.
+    pub(super) fn respond_in_plaintext(&self, request: &Request, client: SocketAddr) -> Response {
+        let is_foreign = |node: &Arc<RunningNode>| {
+            let is_foreign_to = |nodes: &[Node]| {
+                access::is_foreign(
+                    &request.host,
+                    nodes.iter().filter_map(|it| it.client_addr.as_deref()).chain([&*self.address]),
+                )
+            };
+            !node.front.needs_password()
+                && is_foreign_to(&[])
+                && is_foreign_to(&node.monitor.health().nodes)
+        };
+        if !self.node.get().is_some_and(is_foreign) {
+            return self.respond(request, client, None);
+        }
+        let why = "A cluster without a password shows keys only under its own names. Open the console by the node's address.";
+        self.respond_with(request, |node| node.console_without_keys(&request.path, why))
     }
 
     /// For a request in plaintext to a node with a certificate. It makes no browser send a password.
@@ -89,10 +115,7 @@ impl RunningNode {
 
     fn console(&self, path: &str) -> Response {
         match path {
-            "/api/state" => {
-                let slow = self.front.slow_commands(console::SLOW_COMMANDS_MAX);
-                console::state(&self.monitor.health(), &self.history.samples(), Some(&slow))
-            }
+            "/api/state" => console::state(&self.monitor, &self.history, Ok(&self.front)),
             "/api/queues" => {
                 let longest = self.queues.longest(self.monitor.local_members());
                 console::queues(&longest, &self.monitor.groups_elsewhere())
@@ -105,15 +128,10 @@ impl RunningNode {
 
     /// A node that has had no leader since its start cannot check a user, and the console is needed most
     /// then. So it shows what `oarlock health` and `/metrics` tell without a password too.
-    fn console_without_keys(&self, path: &str) -> Response {
+    fn console_without_keys(&self, path: &str, why: &str) -> Response {
         match path {
-            "/api/state" => console::state(&self.monitor.health(), &self.history.samples(), None),
-            _ => console::file(path).unwrap_or_else(|| {
-                Response::text(
-                    UNAVAILABLE,
-                    "The node cannot check users before it has found a leader.",
-                )
-            }),
+            "/api/state" => console::state(&self.monitor, &self.history, Err(why)),
+            _ => console::file(path).unwrap_or_else(|| Response::text(UNAVAILABLE, why)),
         }
     }
 }

@@ -14,6 +14,7 @@ use oarlock_kvserver::resp::{Claim, FrontEnd, NotAllowed, Visitor};
 use oarlock_sync::threads::Thread;
 
 use crate::error::Error;
+use crate::health::monitor::Monitor;
 
 /// The pause between two attempts to learn the users from a leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -84,4 +85,20 @@ pub(super) fn warn_if_open(
     Thread::optional("exposure")
         .spawn_detached(check)
         .map_err(|reason| Error::io("cannot start the thread that checks for a password", reason))
+}
+
+/// Lets the health say the same, for as long as it holds.
+pub(super) fn advise_if_open(bound: &[SocketAddr], front: &Arc<FrontEnd>, monitor: &Monitor) {
+    if exposed(bound).is_none() {
+        return;
+    }
+    let front = Arc::downgrade(front);
+    monitor.add_source(move |notes| {
+        if front.upgrade().is_some_and(|front| front.is_open()) {
+            notes.advice.push(
+                "The cluster is open: programs on other machines may do everything without a password. Type \
+                 `ACL SETUSER admin on >PASSWORD ~* &* +@all`, and then `ACL SETUSER default off`.".to_owned(),
+            );
+        }
+    });
 }

@@ -5,6 +5,7 @@
 //! | `checks`, `memory`, `open_files` | what the process and the directory allow |
 //! | `identity`, `member_list` | who the node and the other members are |
 //! | `groups`, `clients`, `monitoring` | start the replicas, the client address, and health and HTTP |
+//! | `first_users` | the users of a new cluster |
 //! | `exposure`, `hints` | the warnings at the start |
 //! | `end`, `saved_users` | what a running node waits for, and does meanwhile |
 
@@ -12,6 +13,7 @@ mod checks;
 mod clients;
 mod end;
 mod exposure;
+mod first_users;
 mod groups;
 mod hints;
 mod identity;
@@ -111,6 +113,7 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
         bytes_per_client: tls.bytes_per_client(),
     };
     let front = FrontEnd::new(groups.store(), limits.resp_options(config.password.clone()));
+    first_users::start(config, &front, groups.first())?;
     let exchange = Exchange::new(site.id, Arc::clone(&front));
     let sentinel_addr = config.sentinel_addr.as_deref().and_then(address_or_port);
     let naming = MasterNaming::new(site.id, Arc::clone(&front), sentinel_addr);
@@ -146,6 +149,7 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
 
     log_start(config, &serving);
     exposure::warn_if_open(&unguarded, &front, groups.first())?;
+    exposure::advise_if_open(&unguarded, &front, &monitor);
     warn_of_differences(config, own.id, &list, &groups);
     handle.enter(Stage::Serving(serving));
 

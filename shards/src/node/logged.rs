@@ -56,7 +56,7 @@ pub fn visit_commands(
     match (&request.action, shard_command_of(request)) {
         (Action::Execute(ops), _) => ops.iter().map(ShownCommand::of).for_each(take),
         (_, Some(ShardCommand::Ops { ops, .. })) => {
-            ops.iter().map(|(_, op)| ShownCommand::of(op)).for_each(take)
+            ops.iter().map(|(_, op)| ShownCommand::of(op)).for_each(take);
         }
         (_, Some(ShardCommand::Broadcast(op))) => take(ShownCommand::of(&op)),
         _ => {}

@@ -99,15 +99,24 @@ pub(crate) struct Args {
     /// on this machine while the cluster has no users; `oarlock status` does not.
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
+    /// A file with lines such as `user admin on >PASSWORD ~* &* +@all`, like Redis's aclfile. A cluster without users
+    /// gets these before it serves a client. Later changes of the file have no effect.
+    #[arg(long, value_name = "FILE")]
+    users_file: Option<PathBuf>,
+
     /// A file with a password for the user oarlock-rescue, which then has all rights at this node. Use it
     /// when the passwords of all administrators are lost.
     #[arg(long, value_name = "FILE")]
     rescue_password_file: Option<PathBuf>,
     /// A file whose first line is the nodes' shared secret: 64 hexadecimal digits, as from `openssl
     /// rand -hex 32`. Nodes then encrypt their connections, and reject nodes without the secret.
-    /// Give all nodes the same secret or none, and stop all of them before you change it.
+    /// Give all nodes the same secret or none.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
+
+    /// A second secret, with which other nodes may connect too. It lets you change the secret one node at a time.
+    #[arg(long, value_name = "FILE", requires = "secret_file")]
+    other_secret_file: Option<PathBuf>,
     /// Keep the cluster from rising above this level, so that its nodes can go back to an earlier
     /// version: 1 is the level of 0.1.0. The cluster rises once no node has this flag.
     #[arg(long, value_name = "LEVEL", value_parser = level::parse)]
@@ -147,6 +156,11 @@ impl Args {
         config.rescue_password =
             self.rescue_password_file.as_deref().map(read_password).transpose()?;
         config.secret = self.secret_file.as_deref().map(read_secret).transpose()?;
+        if let Some(other) = self.other_secret_file.as_deref().map(read_secret).transpose()? {
+            config.secret = config.secret.map(|own| own.also_accepting(&other));
+        }
+        config.first_users =
+            self.users_file.as_deref().map(oarlock_server::text::read).transpose()?;
         config.tls = self.tls.config();
         if let Some(tls) = &mut config.tls {
             tls.addr.clone_from(&self.tls_addr);

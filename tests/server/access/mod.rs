@@ -4,6 +4,7 @@ pub(crate) mod certificates;
 mod console;
 mod denials;
 mod files;
+mod first_start;
 mod passwords;
 mod secrets;
 mod secured;

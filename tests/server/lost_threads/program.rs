@@ -36,6 +36,7 @@ const NEEDED_THREADS: &[(&str, Cue)] = &[
     ("backup-archive", Cue::Time),
     ("backup-schedule", Cue::Start),
     ("discovery", Cue::Time),
+    ("first-users", Cue::Start),
     ("group2-requests", Cue::NewGroup),
     ("groups-catch-up", Cue::Start),
     ("groups-migrator", Cue::NewGroup),
@@ -105,6 +106,10 @@ impl Node {
         } else {
             Serve::without_id(&data, addrs).flag("--members", addrs.peer)
         };
+        let users = dir.path().join("users.acl");
+        fs::write(&users, "user default on nopass ~* &* +@all").unwrap();
+        let has_users = doomed == Some("first-users") || (doomed.is_none() && !has_peer);
+        let serve = if has_users { serve.flag("--users-file", users.display()) } else { serve };
         let certificate = Authority::new(dir.path(), "authority").sign("node");
         let serve = serve
             .flag("--tls-cert", certificate.cert)
@@ -119,7 +124,10 @@ impl Node {
         command.env("OARLOCK_THREAD_FAULTS", faults);
         let process = Process::start(&mut command, dir.path().join("log")).unwrap();
         let node = Self { process, addrs, http_addr, group_add: None, dir };
-        wait_for("it serves", || redis::cmd("PING").exec(&mut node.redis()?).ok());
+        wait_for("it serves", || {
+            let error = redis::cmd("PING").exec(&mut node.redis()?).err();
+            error.is_none_or(|error| has_users && error.code().is_some()).then_some(())
+        });
         node
     }
 

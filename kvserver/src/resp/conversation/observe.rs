@@ -1,19 +1,22 @@
-//! Counts each answered request for monitoring: its latency, its hits and misses, and its slow commands.
+//! Counts each answered request for monitoring: its latency, its hits and misses, its slow commands, and the
+//! changes by admins.
 //!
 //! The event loop has measured the request already, so nothing here reads the clock unless the request
 //! was slow.
 
 use std::time::Duration;
 
-use oarlock_keyspace::commands::CommandId;
+use oarlock_keyspace::commands::{CommandId, Routing};
+use oarlock_keyspace::shown::ShownCommand;
 use oarlock_keyspace::{Answer, Op};
 
 use super::in_flight::Sent;
 use super::lookups::hits_and_misses;
-use crate::resp::commands::context::Queued;
+use crate::resp::commands::context::{ClientState, Queued};
+use crate::resp::commands::table::COMMANDS;
 use crate::resp::commands::transactions::SentTransaction;
+use crate::resp::pipeline::error_code_of;
 use crate::resp::server_state::FrontEnd;
-use crate::resp::server_state::clients::Client;
 use crate::resp::server_state::slow_log::{WORD_BYTES_MAX, Word};
 
 /// At most this many commands of one request enter the slow log, so that a long pipeline does not
@@ -49,13 +52,17 @@ impl Observer {
         answers: &[Answer],
         took: Duration,
         front: &FrontEnd,
-        client: &Client,
+        state: &ClientState,
     ) {
+        let client = &state.client;
         let mut tally = Tally::default();
         match sent {
             Sent::Pipeline(pipeline) => {
                 for (nth, command) in pipeline.commands_in_flight().enumerate() {
                     tally.add(command, answers.get(nth), || pipeline.copy_of(nth));
+                    if COMMANDS.rows()[usize::from(command)].routing != Routing::ByKeys {
+                        audit(pipeline.copy_of(nth), answers.get(nth), front, state);
+                    }
                 }
             }
             Sent::Transaction(copy) => {
@@ -68,6 +75,7 @@ impl Observer {
                 });
                 for (nth, command) in (usize::from(*is_guarded)..).zip(on_data) {
                     tally.add(command, answers.get(nth), || copy.request.ops.get(nth));
+                    audit(copy.request.ops.get(nth), answers.get(nth), front, state);
                 }
             }
             Sent::Attempt(_) => {
@@ -106,6 +114,24 @@ impl Observer {
             }
         }
     }
+}
+
+/// Logs `op` if it is a change by an admin that may have taken effect.
+fn audit(op: Option<&Op>, answer: Option<&Answer>, front: &FrontEnd, state: &ClientState) {
+    let Some(command) = op.and_then(ShownCommand::of_admin) else { return };
+    let verb = match answer {
+        Some(answer) if answer.is_postponed() => return,
+        Some(answer) => match error_code_of(answer) {
+            None => "has run",
+            Some("UNKNOWNRESULT" | "TRYAGAIN" | "CLUSTERDOWN") => "may have run",
+            Some(_) => return,
+        },
+        None => "may have run",
+    };
+    let user = state.login.as_ref().map_or("(deleted)", |login| login.user.name());
+    let db =
+        if command.is("FLUSHDB") { format!(" on database {}", command.db) } else { String::new() };
+    front.audit.record(user, &state.client.addr, format_args!("{verb} `{command}`{db}"));
 }
 
 /// The sums of one request.

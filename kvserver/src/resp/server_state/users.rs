@@ -9,7 +9,7 @@
 //! it is *confirmed*: by a read that began after it, or, if it needs no password, by a request that passes
 //! the store's check.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
@@ -39,6 +39,8 @@ pub(in crate::resp) struct KnownUsers {
     /// The number of changes of `read.users`.
     read_changes: AtomicU64,
     read: Mutex<ReadUsers>,
+    /// Whether a store without users counts as one whose users are not known yet.
+    awaits_first: AtomicBool,
 }
 
 /// What the leader has told this node.
@@ -130,6 +132,7 @@ impl KnownUsers {
             caught_up_after: AtomicU64::new(0),
             read_changes: AtomicU64::new(0),
             read: Mutex::default(),
+            awaits_first: false.into(),
         });
         this.catch_up();
         this
@@ -145,6 +148,18 @@ impl KnownUsers {
         self.own_password
     }
 
+    pub(in crate::resp) fn await_first(&self) {
+        self.awaits_first.store(true, Ordering::Release);
+    }
+
+    /// Whether the node was given first users, and knows of none in the store.
+    pub(in crate::resp) fn lacks_first(&self) -> bool {
+        if self.awaits_first.load(Ordering::Acquire) && !self.stored().is_empty() {
+            self.awaits_first.store(false, Ordering::Release);
+        }
+        self.awaits_first.load(Ordering::Acquire)
+    }
+
     /// The users that the store has.
     pub(in crate::resp) fn stored(&self) -> Users {
         let own = self.store.settings();
@@ -157,6 +172,9 @@ impl KnownUsers {
     pub(in crate::resp) fn get(&self, name: &[u8]) -> Option<Arc<User>> {
         if name == RESCUE_USER.as_bytes() {
             return self.rescuer.lock().clone();
+        }
+        if self.own_password.is_none() && self.lacks_first() {
+            return None;
         }
         let stored = self.stored().get(name).cloned();
         if name != DEFAULT_USER.as_bytes() {
@@ -227,6 +245,9 @@ impl KnownUsers {
 
     /// Whether this node has no reason to think that its users are old.
     pub(in crate::resp) fn are_current(&self) -> bool {
+        if self.lacks_first() {
+            return false;
+        }
         let doubts = self.doubts.load(Ordering::Acquire);
         let is_recent =
             |(read, at): (Read, Instant)| read.doubts == doubts && at.elapsed() < READ_LIFETIME;
@@ -251,6 +272,11 @@ impl KnownUsers {
 
     /// Takes the leader's answer. Returns false if that does not tell the users.
     pub(in crate::resp) fn end_read(&self, read: Read, answer: &Answer) -> bool {
+        self.take_answer(read, answer) && !self.lacks_first()
+    }
+
+    /// Like [`end_read`](Self::end_read), and true also while the first users are missing.
+    pub(in crate::resp) fn take_answer(&self, read: Read, answer: &Answer) -> bool {
         let Answer::Reply(reply) = answer else { return false };
         let newer = parse_users(reply);
         // A store of level 1 does not know the command, and has no users.

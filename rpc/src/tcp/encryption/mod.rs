@@ -31,7 +31,11 @@ const OVERHEAD: usize = 32 + 16;
 
 /// The secret of a cluster's nodes: 32 random bytes, written as 64 hexadecimal digits.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret([u8; SECRET_LEN]);
+pub struct Secret {
+    key: [u8; SECRET_LEN],
+    /// A second key, which only a listener uses.
+    other_key: Option<[u8; SECRET_LEN]>,
+}
 
 /// The text is not a valid [`Secret`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -48,7 +52,7 @@ impl FromStr for Secret {
         }
         let byte = |nth: usize| u8::from_str_radix(&digits[2 * nth..][..2], 16);
         let secret = std::array::from_fn(|nth| byte(nth).expect("two hexadecimal digits"));
-        Ok(Self(secret))
+        Ok(Self::of(secret))
     }
 }
 
@@ -60,9 +64,19 @@ impl fmt::Debug for Secret {
 }
 
 impl Secret {
+    fn of(key: [u8; SECRET_LEN]) -> Self {
+        Self { key, other_key: None }
+    }
+
+    /// This secret for a node that also accepts connections with the `other`, while a cluster changes from one to the other.
+    #[must_use]
+    pub fn also_accepting(self, other: &Self) -> Self {
+        Self { other_key: Some(other.key), ..self }
+    }
+
     fn builder(&self) -> Builder<'_> {
         let builder = Builder::new(PATTERN.parse().expect("a pattern that is known"));
-        builder.psk(0, &self.0).and_then(|b| b.prologue(PROLOGUE)).expect("each is set once")
+        builder.psk(0, &self.key).and_then(|b| b.prologue(PROLOGUE)).expect("each is set once")
     }
 
     /// Starts the handshake as the dialer. Returns its state and the first message, which carries
@@ -77,8 +91,10 @@ impl Secret {
     /// Returns `None` if the dialer has another secret.
     pub(crate) fn respond(&self, message: &[u8]) -> Option<(HandshakeState, Vec<u8>)> {
         let mut state = self.builder().build_responder().expect("the pattern needs no more");
-        let hello = read_message(&mut state, message)?;
-        Some((state, hello))
+        match read_message(&mut state, message) {
+            Some(hello) => Some((state, hello)),
+            None => Self::of(self.other_key?).respond(message),
+        }
     }
 }
 
@@ -131,7 +147,7 @@ impl Keys {
     /// The keys of both sides of a connection.
     #[cfg(test)]
     pub(crate) fn pair() -> (Self, Self) {
-        let secret = Secret([7; SECRET_LEN]);
+        let secret = Secret::of([7; SECRET_LEN]);
         let (asking, first) = secret.initiate(b"");
         let (answering, _) = secret.respond(&first).expect("it is the same secret");
         let (far, second) = Self::for_listener(answering, b"");
@@ -151,7 +167,7 @@ mod tests {
     fn a_secret_has_64_hexadecimal_digits_and_is_not_shown() {
         let digits = "00ff".repeat(15) + "aB7c";
         let secret: Secret = digits.parse().unwrap();
-        assert_eq!((secret.0[1], secret.0[30], secret.0[31]), (0xff, 0xab, 0x7c));
+        assert_eq!((secret.key[1], secret.key[30], secret.key[31]), (0xff, 0xab, 0x7c));
         assert_eq!(format!("{secret:?}"), "Secret");
         for wrong in ["", "hunter2", &digits[1..], &format!("{digits}0"), &digits.replace('0', "ä")]
         {
@@ -161,10 +177,10 @@ mod tests {
 
     #[test]
     fn the_handshake_succeeds_only_with_the_same_secret() {
-        let secret = Secret([7; SECRET_LEN]);
+        let secret = Secret::of([7; SECRET_LEN]);
         let (asking, first) = secret.initiate(b"hello");
         assert!(!first.windows(5).any(|bytes| bytes == b"hello"));
-        assert!(Secret([8; SECRET_LEN]).respond(&first).is_none());
+        assert!(Secret::of([8; SECRET_LEN]).respond(&first).is_none());
         let (answering, hello) = secret.respond(&first).unwrap();
         assert_eq!(hello, b"hello");
         let (_, second) = Keys::for_listener(answering, b"welcome");

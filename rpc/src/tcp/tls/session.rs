@@ -145,6 +145,9 @@ fn fault(error: &CertificateError) -> String {
             "is not signed by a known authority; name the certificate of its authority with --tls-ca"
                 .to_owned()
         }
+        E::UnsupportedSignatureAlgorithmContext { .. } | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "is signed in an unsupported way, such as with P-521 or SHA-1; give its authority a key of P-256, P-384, Ed25519 or RSA, and sign with SHA-256".to_owned()
+        }
         E::Expired | E::ExpiredContext { .. } => "has expired; renew it".to_owned(),
         E::NotValidYet | E::NotValidYetContext { .. } => {
             "is not valid yet; check the clocks".to_owned()

@@ -105,7 +105,7 @@ impl Chain {
                     return Some(entry);
                 }
                 Err(error) if !is_abandoned(file) => {
-                    defect = Some(format!("{}: {error}", file.path().display()))
+                    defect = Some(format!("{}: {error}", file.path().display()));
                 }
                 _ => {}
             }

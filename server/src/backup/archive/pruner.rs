@@ -125,7 +125,7 @@ fn ranges_of(files: &[ArchiveFile]) -> Vec<RangeInclusive<u64>> {
     for (first, last) in files.iter().filter_map(|file| Some((file.first, file.last?))) {
         match ranges.last_mut() {
             Some(range) if first - 1 <= *range.end() => {
-                *range = *range.start()..=last.max(*range.end())
+                *range = *range.start()..=last.max(*range.end());
             }
             _ => ranges.push(first..=last),
         }

@@ -91,7 +91,7 @@ impl Writer {
             (Some(error), None) => log::error!("the log is not archived: {error}"),
             (None, Some(_)) if !is_full => log::info!("the log is archived again"),
             _ if is_full && !status.is_full => {
-                log::error!("the log is not archived: the disk for backups is nearly full")
+                log::error!("the log is not archived: the disk for backups is nearly full");
             }
             _ => {}
         }

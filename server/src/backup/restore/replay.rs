@@ -207,7 +207,7 @@ fn replay_route(
     let Route { group, log, scan, .. } = route;
     let last = scan.end.last.index;
     let tell = |entry: &Entry| {
-        observer.progress(&|| format!("replaying {group}: entry {} of {last}", entry.id.index))
+        observer.progress(&|| format!("replaying {group}: entry {} of {last}", entry.id.index));
     };
 
     let mut chain = log.chain();

@@ -134,7 +134,7 @@ impl<'a> Route<'a> {
     ) -> Option<Self> {
         let mut chain = log.chain();
         let tell = |entry: &Entry| {
-            observer.progress(&|| format!("reading the log of {group}: entry {}", entry.id.index))
+            observer.progress(&|| format!("reading the log of {group}: entry {}", entry.id.index));
         };
         let scan = scan(log.base(), log.entries(&mut chain).inspect(tell), goal)?;
         let obstacle = chain.obstacle().filter(|_| !scan.is_reached);

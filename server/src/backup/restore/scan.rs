@@ -96,7 +96,7 @@ pub(super) fn scan(
             (Some(Tie::Deletion(it)), _)
                 if found.deletions.iter().rev().all(|(seen, _)| *seen != it) =>
             {
-                found.deletions.push((it, place))
+                found.deletions.push((it, place));
             }
             (Some(Tie::Flush), Some((time, request))) => flushes.push((time, request.id, place)),
             (Some(Tie::Opening(group)), Some((time, _))) => _ = found.openings.insert(group, time),

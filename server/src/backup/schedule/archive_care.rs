@@ -71,7 +71,7 @@ impl ArchiveCare {
                 self.queue.status.lock().shortened_at = Some(Instant::now());
             }
             Err(error) => {
-                log::warn!("cannot remove old files of {}: {error}", self.archive.display())
+                log::warn!("cannot remove old files of {}: {error}", self.archive.display());
             }
         }
     }

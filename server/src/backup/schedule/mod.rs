@@ -119,6 +119,7 @@ impl Schedule {
         };
 
         let me = groups.first().replicated().raft().status().id.0;
+        let awaits_users = config.first_users.is_some();
         let maker = Maker {
             archive: self
                 .archive
@@ -136,7 +137,7 @@ impl Schedule {
             others: Others::new(Arc::clone(rounds)),
             failed_at: None,
         };
-        Thread::needed("backup-schedule").spawn_detached(move || maker.run())
+        Thread::needed("backup-schedule").spawn_detached(move || maker.run(awaits_users))
     }
 
     /// The newest backup of the cluster, and this node's last error.
@@ -226,7 +227,8 @@ struct Maker {
 }
 
 impl Maker {
-    fn run(mut self) {
+    /// If the node `awaits_users`, it makes no backup before those, since that would restore to an open cluster.
+    fn run(mut self, mut awaits_users: bool) {
         let raft = self.groups.first().replicated().raft().clone();
         let me = raft.status().id;
         let stopped = raft.stop_signal();
@@ -242,8 +244,11 @@ impl Maker {
         while stopped.recv_timeout(interval).is_err_and(|error| error.is_timeout()) {
             let has_rested =
                 self.failed_at.is_none_or(|at| at.elapsed() >= FAILURE_PAUSE.min(self.every));
-            let is_ready =
-                has_rested && raft.configuration().is_voter(me) && raft.status().leader.is_some();
+            awaits_users &= self.groups.first().client().settings().users().is_empty();
+            let is_ready = !awaits_users
+                && has_rested
+                && raft.configuration().is_voter(me)
+                && raft.status().leader.is_some();
             self.schedule
                 .announce(if is_ready { Activity::Ready } else { Activity::Aside }, interval);
             if self.is_own_turn(me) && is_ready {

@@ -43,6 +43,7 @@ pub(crate) fn assess(picture: &Picture) -> Health {
         verdict,
         readiness: readiness(picture, &groups),
         findings,
+        advice: picture.reports().flat_map(|(_, report)| report.advice.clone()).collect(),
         under_way: placement::under_way(picture),
         nodes,
         groups,

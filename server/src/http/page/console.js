@@ -51,6 +51,11 @@ function show(id, ...children) {
   patch(document.getElementById(id), element("div", {}, ...children));
 }
 
+/** A sentence, in which backticks enclose what is typed. */
+function prose(text) {
+  return text.split("`").map((part, position) => (position % 2 === 1 ? element("code", {}, part) : part));
+}
+
 /** Each column is its title, its classes, and a function from a row to its cell. */
 function table(columns, rows, textIfEmpty) {
   if (rows.length === 0) return element("p", { class: "empty" }, textIfEmpty);
@@ -111,15 +116,16 @@ function showHealth(health) {
   const tone = health.findings[0]?.severity ?? "good";
   const finding = ({ severity, sentence, cure, command }) =>
     element("div", { class: `finding ${severity}` },
-      element("p", {}, element("strong", {}, sentence)),
-      element("p", {}, cure),
+      element("p", {}, element("strong", {}, prose(sentence))),
+      element("p", {}, prose(cure)),
       command ? element("code", {}, command) : null);
   show("health",
     element("div", { class: "headline" },
       element("h2", { class: `dot ${tone}` }, health.summary),
       element("p", { class: "faint" }, health.verdict.sentence)),
     health.findings.map(finding),
-    health.under_way.map((sentence) => element("p", { class: "faint" }, `Under way: ${sentence}`)));
+    health.advice.map((sentence) => element("div", { class: "finding neutral" }, element("p", {}, prose(sentence)))),
+    health.under_way.map((sentence) => element("p", { class: "faint" }, prose(`Under way: ${sentence}`))));
 
   const readiness = health.readiness.is_ready ? "good" : "critical";
   show("viewpoint", element("span", { class: `dot ${readiness}` }, health.readiness.sentence));
@@ -169,6 +175,33 @@ function showGroups({ groups }) {
   ], groups, "This node knows no group yet."));
 }
 
+function showUpkeep({ health, gauges, now }) {
+  const { backup_last_success_timestamp_seconds: backup, archive_lag_seconds: lag } = gauges;
+  const lastBackup = backup > 0 ? `The last backup began ${ago(Math.max(0, now - backup))}.` : "There is no backup yet.";
+  const archive = lag === undefined ? "This node archives no log." : `This node's archive is ${lag.toFixed(1)} s behind.`;
+  const certificate = ({ resources }) => {
+    const end = resources?.certificate_expires_at;
+    if (end == null) return "–";
+    const left = end > now ? `in ${whole(Math.floor((end - now) / 86400))} days` : "expired";
+    return `${new Date(end * 1000).toISOString().slice(0, 10)}, ${left}`;
+  };
+
+  show("upkeep",
+    element("p", {}, prose(backup === undefined ? "This node makes no backups: give it `--backup-dir`." : `${lastBackup} ${archive}`)),
+    table([
+      ["Node", "", (node) => String(node.id)],
+      ["Version", "", (node) => node.version ?? "–"],
+      ["Certificate ends", "wide", certificate],
+    ], health.nodes, ""));
+}
+
+function showEvents(events) {
+  show("events", table([
+    ["Event", "wide", (event) => prose(event.sentence)],
+    ["When", "number faint", (event) => ago(event.age)],
+  ], events, "Nothing has happened yet."));
+}
+
 function showSlowLog(entries) {
   const words = (entry) => element("code", { title: entry.words.join(" ") }, entry.words.join(" "));
   const client = (entry) => element("span", { title: entry.address }, entry.client.slice(0, 24) || entry.address);
@@ -180,8 +213,7 @@ function showSlowLog(entries) {
   ], entries, "No command has been slow."));
 }
 
-function showWithheld() {
-  const why = "This node cannot check who you are before it has found a leader.";
+function showWithheld(why) {
   for (const id of ["slow", "queues"]) show(id, element("p", { class: "empty" }, why));
   show("coverage");
 }
@@ -192,7 +224,26 @@ const COVERAGES = {
   all_keys: "of all lists, sorted sets and streams",
 };
 
+/** The lengths of each shown queue in the last minute, with their times. */
+const TREND_MILLIS = 60000;
+let trends = new Map();
+const nameOf = ({ db, key }) => `${db} ${key}`;
+
+function noteLengths(queues) {
+  const now = performance.now();
+  const recent = (queue) => (trends.get(nameOf(queue)) ?? []).filter(([at]) => now - at <= TREND_MILLIS);
+  trends = new Map(queues.map((queue) => [nameOf(queue), [...recent(queue), [now, queue.len]]]));
+}
+
+function trend(queue) {
+  const points = trends.get(nameOf(queue));
+  const [[began, first], [now, last]] = [points[0], points.at(-1)];
+  if (first === last) return points.length > 1 ? "steady" : "";
+  return `${last > first ? "▲" : "▼"} ${digits((1000 * Math.abs(last - first)) / (now - began))}/s`;
+}
+
 function showQueues({ queues, coverage, elsewhere }) {
+  noteLengths(queues);
   const longest = Math.max(1, queues[0]?.len ?? 0);
   const key = ({ db, key }) => [element("code", {}, key), db > 0 ? element("small", {}, ` in database ${db}`) : null];
   const bar = ({ len }) => element("svg", { class: "bar", "aria-hidden": "true" },
@@ -204,6 +255,7 @@ function showQueues({ queues, coverage, elsewhere }) {
     ["Type", "faint", (queue) => (queue.type === "zset" ? "sorted set" : queue.type)],
     ["", "optional", bar],
     ["Length", "number", (queue) => whole(queue.len)],
+    ["Trend", "number faint", trend],
   ], queues, coverage === "all_keys" && !unseen ? "There is no queue." : "None has been found yet."));
 }
 
@@ -358,7 +410,9 @@ async function refreshState() {
   showHealth(state.health);
   showNodes(state.health);
   showGroups(state.health);
-  if (state.slow === null) showWithheld();
+  showUpkeep(state);
+  showEvents(state.events);
+  if (state.slow === null) showWithheld(state.withheld);
   else showSlowLog(state.slow);
   showCharts();
 }

@@ -159,7 +159,7 @@ impl<'a> Follower<'a> {
             let (keys, of_rounds) = unbounded();
             let (to_follower, results) = unbounded();
             Thread::optional("import-checker").spawn_scoped(scope, move || {
-                checker::run(live, databases, done, &of_rounds, &to_follower)
+                checker::run(live, databases, done, &of_rounds, &to_follower);
             })?;
             let mut rounds = Rounds {
                 keys,
@@ -317,7 +317,9 @@ impl<'a> Follower<'a> {
             0
         };
         if rounds.failed == FAILED_ROUNDS_MAX {
-            different.iter().for_each(|key| report.differs_from_source(key));
+            for key in &different {
+                report.differs_from_source(key);
+            }
             bail!(
                 "{} keys differ from the source; if a client writes to the cluster, stop it. The same command goes on",
                 different.len()

@@ -182,8 +182,10 @@ fn receive(connection: &mut Connection, spool: &Spool, acknowledged: &AtomicU64)
     SourceLost::from(error).into()
 }
 
+type Words<'a> = Vec<&'a [u8]>;
+
 /// The words and the length of the command at the beginning of `bytes`, if it is whole.
-fn parse(bytes: &[u8]) -> anyhow::Result<Option<(Vec<&[u8]>, usize)>> {
+fn parse(bytes: &[u8]) -> anyhow::Result<Option<(Words<'_>, usize)>> {
     let mut rest = bytes;
     let mut words = Vec::new();
     let mut count = None;

@@ -25,7 +25,8 @@ use oarlock_server::text;
 const PREFIX: &str = "OARLOCK_";
 
 /// The usual lines of a `redis.conf`, with what takes their place.
-const REDIS_SETTINGS: [(&str, &str); 6] = [
+const REDIS_SETTINGS: [(&str, &str); 7] = [
+    ("aclfile", "name that file as users-file"),
     ("requirepass", "put the password into a file, and name that as password-file"),
     ("port", "give host and port as client-addr"),
     ("bind", "give host and port as client-addr"),

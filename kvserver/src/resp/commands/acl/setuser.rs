@@ -20,15 +20,7 @@ pub(in crate::resp) fn prepare(
     table: &Table<Handler>,
     arguments: &mut Arguments,
 ) -> CommandResult<()> {
-    let is_password = |rule: &&Bytes| rule.starts_with(b">") || rule.starts_with(b"<");
-    let rules = arguments[3..].iter().filter(|rule| !is_password(rule));
-    for word in rules.flat_map(|rule| rule.split(|byte| *byte == b' ')) {
-        let word = String::from_utf8_lossy(word).to_lowercase();
-        let word = word.trim_matches(['(', ')']);
-        if word.strip_prefix(['+', '-']).is_some_and(|name| !is_known(table, name)) {
-            return Err(bad_rule(word.as_bytes(), "Unknown command or category name in ACL"));
-        }
-    }
+    check_names(table, arguments)?;
 
     // As with Redis's `requirepass`, a password that is added does not replace that of the node.
     let name = DEFAULT_USER.as_bytes();
@@ -38,6 +30,23 @@ pub(in crate::resp) fn prepare(
         front.users.own_password().filter(|_| *arguments[2] == *name && !has_passwords)
     {
         arguments.insert(3, format!("#{hash}").as_str().into());
+    }
+    Ok(())
+}
+
+/// Fails if a rule names a command that does not exist.
+pub(in crate::resp) fn check_names(
+    table: &Table<Handler>,
+    arguments: &Arguments,
+) -> CommandResult<()> {
+    let is_password = |rule: &&Bytes| rule.starts_with(b">") || rule.starts_with(b"<");
+    let rules = arguments[3..].iter().filter(|rule| !is_password(rule));
+    for word in rules.flat_map(|rule| rule.split(|byte| *byte == b' ')) {
+        let word = String::from_utf8_lossy(word).to_lowercase();
+        let word = word.trim_matches(['(', ')']);
+        if word.strip_prefix(['+', '-']).is_some_and(|name| !is_known(table, name)) {
+            return Err(bad_rule(word.as_bytes(), "Unknown command or category name in ACL"));
+        }
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use log::Level;
+use oarlock_kvserver::resp::AUDIT_TARGET;
 
 use super::line::{Event, Site};
 
@@ -32,7 +33,7 @@ struct Run {
 impl Repeats {
     /// Returns `event` if it is to be written now. Otherwise holds it until its period ends.
     pub(super) fn admit(&mut self, mut event: Event, now: Instant) -> Option<Event> {
-        if event.level > Level::Info {
+        if event.level > Level::Info || event.topic == AUDIT_TARGET {
             return Some(event);
         }
 

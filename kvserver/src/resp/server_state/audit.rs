@@ -1,0 +1,32 @@
+//! Who has changed users, settings or members at this node, or has flushed a database.
+
+use std::collections::VecDeque;
+use std::fmt::Display;
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+/// The target of these lines in the node's log. A logger should leave none of them out.
+pub const AUDIT_TARGET: &str = "AUDIT";
+
+/// The console shows this many.
+const RECENT_MAX: usize = 20;
+
+#[derive(Debug, Default)]
+pub(in crate::resp) struct Audit(Mutex<VecDeque<(Instant, String)>>);
+
+impl Audit {
+    /// Logs that `user` at `address` has done this `deed`.
+    pub(in crate::resp) fn record(&self, user: &str, address: impl Display, deed: impl Display) {
+        let sentence = format!("user {} at {address} {deed}", user.escape_debug());
+        log::info!(target: AUDIT_TARGET, "{sentence}");
+
+        let mut recent = self.0.lock();
+        recent.push_front((Instant::now(), sentence));
+        recent.truncate(RECENT_MAX);
+    }
+
+    pub(in crate::resp) fn recent(&self) -> Vec<(Instant, String)> {
+        self.0.lock().clone().into()
+    }
+}

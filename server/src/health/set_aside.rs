@@ -1,0 +1,26 @@
+//! The advice on old copies of the data, which a node sets aside before it joins anew.
+
+use std::path::{Path, PathBuf};
+
+use oarlock_storage::SET_ASIDE_PREFIX;
+
+use super::monitor::Notes;
+
+/// Tells of the copies in the directory `dir` of node `me`. None is added while the node runs.
+pub(super) fn source(me: u64, dir: &Path) -> impl Fn(&mut Notes) + use<> {
+    let entries = dir.read_dir().into_iter().flatten().flatten();
+    let copies =
+        entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(SET_ASIDE_PREFIX));
+    let copies: Vec<PathBuf> = copies.map(|entry| entry.path()).collect();
+    let pattern = dir.join(format!("{SET_ASIDE_PREFIX}*"));
+
+    move |notes| {
+        let count = copies.iter().filter(|copy| copy.exists()).count();
+        if count > 0 {
+            notes.advice.push(format!(
+                "Node {me} keeps old copies of its data, {count} in all. Once there is no finding, delete `{}` there.",
+                pattern.display()
+            ));
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Gives a cluster without users those of the node's configuration. The node serves no client before that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use oarlock_keyspace::users::DEFAULT_USER;
+use oarlock_kvserver::KvServer;
+use oarlock_kvserver::resp::{AUDIT_TARGET, FirstUsers, FrontEnd};
+use oarlock_sync::threads::Thread;
+
+use crate::config::Config;
+use crate::error::Error;
+
+/// The pause between two looks at the leader and the users.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Call this before `front` gets clients. The thread ends once the store has users, or the `first` group has stopped.
+pub(super) fn start(config: &Config, front: &Arc<FrontEnd>, first: &KvServer) -> Result<(), Error> {
+    let Some(users) = config.parsed_first_users().map_err(Error::Config)? else { return Ok(()) };
+    FirstUsers::close(front);
+
+    let front = Arc::clone(front);
+    let first = first.clone();
+    let make = move || {
+        let stopped = first.replicated().raft().stop_signal();
+        let mut has_begun = false;
+        Thread::checkpoint();
+        while stopped.recv_timeout(RETRY_PAUSE).is_err_and(|error| error.is_timeout()) {
+            // With several groups, an attempt may have made only some users. The default user is the last.
+            let settings = first.client().settings();
+            if !settings.users().is_empty()
+                && (!has_begun || settings.users().get(DEFAULT_USER.as_bytes()).is_some())
+            {
+                return log::info!(
+                    "the cluster has users, so --users-file changes nothing; use ACL SETUSER"
+                );
+            }
+            match FirstUsers::are_missing(&front) {
+                Some(true) => has_begun = true,
+                Some(false) if has_begun && !settings.users().is_empty() => {}
+                _ => continue,
+            }
+            if users.make(&front) {
+                return log::info!(target: AUDIT_TARGET, "made the first users, from --users-file");
+            }
+        }
+    };
+    Thread::needed("first-users")
+        .spawn_detached(make)
+        .map_err(|reason| Error::io("cannot start the thread for the first users", reason))
+}

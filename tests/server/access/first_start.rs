@@ -1,0 +1,105 @@
+//! A cluster that is closed from its first moment, logs who changes it, and changes its secret while it serves.
+
+use std::fs;
+
+use redis::Commands as _;
+
+use crate::processes::{Nodes, Start, oarlock, run, run_err, wait_for};
+
+fn login(nodes: &Nodes, id: usize, password: &str) -> redis::Connection {
+    let client =
+        redis::Client::open(format!("redis://admin:{password}@{}", nodes.client_addr(id))).unwrap();
+    wait_for("a login", || client.get_connection().ok())
+}
+
+#[test]
+fn the_users_of_the_file_come_before_any_client_and_only_once_and_changes_are_logged() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("users.acl");
+    fs::write(&file, "\u{feff}# The team\r\n\r\nuser admin on >tiger ~* &* +@all \r\nuser shop on >a (~s:* +get)").unwrap();
+    let args = vec!["--users-file".to_owned(), file.display().to_string()];
+    let mut nodes = Nodes::start_in(dir, Start { args, ..Start::default() });
+    let mut stranger = nodes.redis(3);
+    wait_for("the users", || {
+        (stranger.set::<_, _, ()>("k", "v").unwrap_err().code() == Some("NOAUTH")).then_some(())
+    });
+
+    let mut admin = login(&nodes, 1, "tiger");
+    redis::cmd("ACL").arg(&["SETUSER", "admin", "resetpass", ">lion"]).exec(&mut admin).unwrap();
+    redis::pipe().atomic().cmd("FLUSHDB").exec(&mut admin).unwrap();
+    (0..20).for_each(|_| {
+        redis::cmd("CONFIG").arg(&["SET", "maxmemory", "0"]).exec(&mut admin).unwrap();
+    });
+    redis::cmd("CONFIG").arg(&["SET", "requirepass", "lion"]).exec(&mut admin).unwrap_err();
+    nodes.wait_for_bootstrap();
+    let mut add = oarlock(["group", "add", "--user", "admin", "--addr", &nodes.client_addr(1)]);
+    assert!(add.env("OARLOCK_PASSWORD", "lion").output().unwrap().status.success());
+
+    (1..=3).for_each(|id| nodes.terminate(id));
+    let log = nodes.log(1).text();
+    let deeds = [
+        "has run `ACL SETUSER admin resetpass (redacted)`",
+        "`FLUSHDB` on database 0",
+        "`CONFIG SET",
+        "asked to add a group",
+    ];
+    let counts = deeds.map(|deed| {
+        log.lines()
+            .filter(|line| line.contains("user admin at 127.") && line.contains(deed))
+            .count()
+    });
+    assert!(
+        counts == [1, 1, 20, 1] && !log.contains("lion") && !log.contains("tiger"),
+        "{counts:?}: {log}"
+    );
+
+    (1..=3).for_each(|id| nodes.start_node(id));
+    login(&nodes, 2, "lion");
+
+    nodes.kill(1);
+    for (text, cause) in [
+        ("\nuser admin on tiger", "line 2: Syntax error"),
+        ("admin tiger", "line 1 is not of the form"),
+        ("user a on >tiger +@all\nuser a off", "line 2 repeats"),
+        ("user a on >tiger +gte", "line 1: Unknown command"),
+        ("", "no user that can run ACL SETUSER"),
+    ] {
+        fs::write(&file, text).unwrap();
+        let error = run_err(&nodes.serve_args(1).iter().map(String::as_str).collect::<Vec<_>>());
+        assert!(error.contains(cause) && !error.contains("tiger"), "{error}");
+    }
+}
+
+#[test]
+fn the_secret_changes_one_node_at_a_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = ["secret", "other"].map(|name| dir.path().join(name).display().to_string());
+    let write = |digits: [&str; 2]| {
+        files
+            .iter()
+            .zip(digits)
+            .for_each(|(file, digit)| fs::write(file, digit.repeat(64)).unwrap());
+    };
+    write(["a", "b"]);
+    let args =
+        ["--secret-file", &files[0], "--other-secret-file", &files[1]].map(str::to_owned).into();
+    let mut nodes = Nodes::start_in(dir, Start { args, ..Start::default() });
+    nodes.wait_for_bootstrap();
+
+    for digits in [["b", "a"], ["b", "b"]] {
+        write(digits);
+        for id in 1..=3 {
+            nodes.terminate(id);
+            nodes.start_node(id);
+            wait_for("a write at that node", || nodes.redis(id).set::<_, _, ()>("k", "v").ok());
+            wait_for("health", || {
+                run(&["health", "--addr", &nodes.client_addr(id)]).status.success().then_some(())
+            });
+        }
+    }
+
+    write(["a", "a"]);
+    nodes.kill(1);
+    nodes.start_node(1);
+    nodes.log(1).wait_for("expected another secret");
+}
