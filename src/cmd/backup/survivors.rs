@@ -53,8 +53,10 @@ impl SurvivorArgs {
         let read_first = Replayed::groups_in(first.snapshot.as_ref(), &first.entries, scratch)
             .and_then(|groups| Ok((groups, replay(FIRST, first, scratch)?)));
         let (mut missing, mut replayed) = match read_first {
-            Err(why) if folders.is_empty() => {
-                remark(format_args!("note: whether the node lacks a group is not known: {why}"));
+            Err(why) if folders.is_empty() && !is_backup => {
+                remark(format_args!(
+                    "note: fencing numbers may go back, and whether the node lacks a group is not known: {why}"
+                ));
                 return Ok(1);
             }
             read => read.map_err(|why| failed(first.dir(), &why))?,

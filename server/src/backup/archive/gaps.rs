@@ -17,6 +17,9 @@ use super::names::{ArchiveFile, folder_of, unix_time};
 /// The other nodes have this long to archive the entries before a run, and to report that.
 pub(in crate::backup) const GRACE: Duration = Duration::from_secs(5);
 
+/// A node may apply entries that a crash then takes from its own log, but hardly more than these.
+const UNSYNCED_ENTRIES_MAX: u64 = 16;
+
 /// This many beginnings of runs wait for their check at most. Further ones are not checked.
 const SUSPECTS_MAX: usize = 256;
 
@@ -35,6 +38,8 @@ pub(crate) struct ArchiveReport {
     runs: BTreeMap<u64, Run>,
     /// The archive can go on only from a backup that begins after this Unix time.
     pub(crate) needs_backup_after: Option<u64>,
+    /// The Unix time of the oldest backup in the node's directory, if that also has recent ones.
+    pub(crate) oldest_backup: Option<u64>,
 }
 
 /// The beginning of a run, before which entries may be missing.
@@ -62,6 +67,9 @@ pub(crate) struct Runs {
     /// `None` if the group's files are lost.
     latest: BTreeMap<u64, Option<Run>>,
     suspects: Vec<Suspect>,
+    /// The Unix time at which this node has found that its directory was set back.
+    forked_at: Option<u64>,
+    pub(in crate::backup) oldest_backup: Option<u64>,
 }
 
 impl Runs {
@@ -95,7 +103,8 @@ impl Runs {
         let judged = self.suspects.iter().filter(|it| it.verdict.is_some());
         ArchiveReport {
             runs: self.latest.iter().filter_map(|(group, run)| Some((*group, (*run)?))).collect(),
-            needs_backup_after: judged.map(|it| it.run.began).max(),
+            needs_backup_after: judged.map(|it| it.run.began).chain(self.forked_at).max(),
+            oldest_backup: self.oldest_backup,
         }
     }
 
@@ -120,11 +129,13 @@ pub(in crate::backup) fn review(
     let suspects = runs.lock().suspects.clone();
 
     // Only this thread removes suspects, so each keeps its position.
-    for (nth, suspect) in suspects.iter().enumerate().rev() {
+    for (nth, suspect) in
+        suspects.iter().enumerate().rev().filter(|(_, it)| it.since.elapsed() >= grace)
+    {
         let verdict = suspect.judge(archive, newest, others);
         if verdict == Verdict::Covered {
             runs.lock().suspects.remove(nth);
-        } else if suspect.verdict.is_none() && suspect.since.elapsed() >= grace {
+        } else if suspect.verdict.is_none() {
             if verdict == Verdict::Gap {
                 log::warn!(
                     "the archive of group {} has a gap before entry {}",
@@ -137,13 +148,31 @@ pub(in crate::backup) fn review(
     }
 }
 
+/// Asks for a backup if `node` has archived far more of group 1 than the `last_index` that its log had at the `start`. All
+/// nodes were then set back to earlier copies, and the newest backup may be of the history that they have left.
+pub(in crate::backup) fn look_for_fork(
+    runs: &Mutex<Runs>,
+    archive: &Path,
+    node: u64,
+    (start, last_index): (Duration, u64),
+) {
+    let files = ArchiveFile::list(&[folder_of(archive, 1)]).unwrap_or_default();
+    let latest =
+        files.iter().filter(|it| it.node == node && it.time < start).max_by_key(|it| it.time);
+    if latest.and_then(last_of) > Some(last_index + UNSYNCED_ENTRIES_MAX) {
+        runs.lock().forked_at = Some(start.as_secs());
+    }
+}
+
+fn last_of(file: &ArchiveFile) -> Option<u64> {
+    file.last.or_else(|| Reader::open(&file.path()).ok()?.last_index())
+}
+
 impl Suspect {
     fn judge(&self, archive: &Path, newest: u64, others: &[ArchiveReport]) -> Verdict {
         let needed = self.run.first - 1;
         let files = ArchiveFile::list(&[folder_of(archive, self.group)]).unwrap_or_default();
-        let last_of = |file: &ArchiveFile| {
-            file.last.or_else(|| Reader::open(&file.path()).ok()?.last_index())
-        };
+
         // A file that begins with the needed entry may only repeat it from a lost one.
         let present =
             files.iter().filter(|file| file.first < needed.max(2)).filter_map(last_of).max();

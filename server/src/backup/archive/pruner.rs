@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::chain::Chain;
-use super::names::{ArchiveFile, folder_of, groups_in};
+use super::names::{ArchiveFile, folder_of, groups_in, paths_in};
+use crate::backup::incomplete::{SUFFIX, bytes_in};
 
 /// Beyond its reserve the archive leaves this fraction of its disk free, and at most [`MARGIN_BYTES_MAX`].
 const MARGIN_FRACTION: u64 = 20;
@@ -33,7 +34,20 @@ impl Room {
         let Some(system) = system.filter(|it| it.f_blocks > 0) else { return Self::Enough };
         let margin = (system.f_blocks.saturating_mul(system.f_frsize) / MARGIN_FRACTION)
             .min(MARGIN_BYTES_MAX);
-        match system.f_bavail.saturating_mul(system.f_frsize).saturating_sub(reserve_bytes) {
+        let free_bytes = system.f_bavail.saturating_mul(system.f_frsize);
+        if free_bytes.saturating_sub(reserve_bytes) >= 2 * margin {
+            return Self::Enough;
+        }
+
+        // A backup that is being made takes its room out of the reserve.
+        let beside =
+            archive.parent().and_then(|backups| paths_in(backups).ok()).unwrap_or_default();
+        let taken_bytes = beside
+            .iter()
+            .filter(|it| it.to_string_lossy().ends_with(SUFFIX))
+            .map(|it| bytes_in(it))
+            .sum();
+        match free_bytes.saturating_sub(reserve_bytes.saturating_sub(taken_bytes)) {
             spare if spare < margin => Self::None,
             spare if spare < 2 * margin => Self::Short,
             _ => Self::Enough,
@@ -44,8 +58,9 @@ impl Room {
 /// What an archive must keep. The times are Unix times.
 #[derive(Clone, Copy)]
 pub(in crate::backup) struct Retention {
-    /// No backup needs the entries from before this time.
+    /// The entries from before this time go, except for those between the next two.
     pub(in crate::backup) oldest: Duration,
+    pub(in crate::backup) of_own_backups: (Duration, Duration),
     /// The entries since this time stay even if room is short.
     pub(in crate::backup) newest: Duration,
     pub(in crate::backup) reserve_bytes: u64,
@@ -69,11 +84,14 @@ impl Pruner {
         let mut groups = groups_in(&self.archive)?;
         fastrand::shuffle(&mut groups);
 
+        let (first, last) = retention.of_own_backups;
+        let is_old = |file: &ArchiveFile| {
+            file.committed_by() < retention.oldest && !(first..=last).contains(&file.committed_by())
+        };
         let mut dispensable = Vec::new();
         for group in groups {
             let files = ArchiveFile::list(&[folder_of(&self.archive, group)])?;
-            let (old, files): (Vec<_>, Vec<_>) =
-                files.into_iter().partition(|it| it.committed_by() < retention.oldest);
+            let (old, files): (Vec<_>, Vec<_>) = files.into_iter().partition(is_old);
             old.iter().try_for_each(remove)?;
             self.remove_doubles(&files, deadline)?;
             dispensable.extend(files.into_iter().filter(|it| it.committed_by() < retention.newest));

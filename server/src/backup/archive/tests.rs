@@ -9,14 +9,18 @@ use std::time::Duration;
 use oarlock_storage::{Entry, EntryId};
 
 use super::chain::Chain;
-use super::gaps::review;
+use super::gaps::{look_for_fork, review};
 use super::names::{ArchiveFile, archive_of, folder_of, unix_time};
 use super::pruner::{Pruner, Retention};
 use super::queue::{Entries, Queue};
 use super::writer::Writer;
 
-const KEEP_ALL: Retention =
-    Retention { oldest: Duration::ZERO, newest: Duration::ZERO, reserve_bytes: 0 };
+const KEEP_ALL: Retention = Retention {
+    oldest: Duration::ZERO,
+    of_own_backups: (Duration::ZERO, Duration::ZERO),
+    newest: Duration::ZERO,
+    reserve_bytes: 0,
+};
 
 fn entries(history: &str, indexes: RangeInclusive<u64>) -> Vec<Entry> {
     let entry = |index| Entry {
@@ -108,9 +112,13 @@ fn old_files_go_and_a_full_disk_spares_those_since_the_newest_backup() {
         unix_time()
     });
     let mut pruner = Pruner::new(shelf.archive(), 1);
+    pruner
+        .prune(Retention { oldest, of_own_backups: (Duration::ZERO, oldest), ..KEEP_ALL })
+        .unwrap();
+    assert_eq!(shelf.files().len(), 3);
     for (reserve_bytes, first) in [(0, 4), (u64::MAX, 7)] {
         assert_eq!(
-            pruner.prune(Retention { oldest, newest, reserve_bytes }).unwrap(),
+            pruner.prune(Retention { oldest, newest, reserve_bytes, ..KEEP_ALL }).unwrap(),
             reserve_bytes > 0
         );
         assert_eq!(shelf.files()[0].first, first);
@@ -156,5 +164,15 @@ fn skipped_entries_are_a_gap_unless_another_node_or_a_later_backup_has_them() {
         let runs = queue.runs.lock();
         assert_eq!(runs.gaps() == [1], is_gap, "{shared:?}, {others:?}");
         assert_eq!(runs.report().needs_backup_after.is_some(), is_gap);
+    }
+}
+
+#[test]
+fn a_node_that_was_set_back_asks_for_a_backup() {
+    let shelf = Shelf::new();
+    let queue = shelf.write(1, "a", &[(1, 100)]);
+    for (last_index, is_fork) in [(99, false), (50, true)] {
+        look_for_fork(&queue.runs, &shelf.archive(), 1, (unix_time(), last_index));
+        assert_eq!(queue.runs.lock().report().needs_backup_after.is_some(), is_fork);
     }
 }

@@ -146,7 +146,7 @@ impl<'a> Groups<'a> {
                 _ if route.obstacle.is_some() => true,
                 // An idle node's log tells no time.
                 _ if route.is_from_node() && sources.archives.is_empty() => false,
-                Until::Latest => route.complete_until() < expected && !route.is_undated_backup(),
+                Until::Latest => route.complete_until() < expected,
                 Until::Time(_) | Until::Entry(..) => !route.scan.is_reached,
             };
             let matters = route.group == FIRST

@@ -33,14 +33,15 @@ impl Log {
         self.history.snapshot.as_ref().map(|it| it.meta.last_included).unwrap_or_default()
     }
 
+    /// The last entry in the directory.
+    fn last(&self) -> EntryId {
+        self.history.entries.last().map_or(self.base(), |it| it.id)
+    }
+
     /// The entries that follow those in the directory.
     pub(super) fn chain(&self) -> Chain {
         let last = self.history.entries.last();
-        Chain::after(
-            self.folders.clone(),
-            last.map_or(self.base(), |it| it.id),
-            last.map(|it| it.data.clone()),
-        )
+        Chain::after(self.folders.clone(), self.last(), last.map(|it| it.data.clone()))
     }
 
     pub(super) fn entries(&self, chain: &mut Chain) -> impl Iterator<Item = Entry> {
@@ -69,6 +70,7 @@ impl<'a> Route<'a> {
     ) -> Result<Option<Self>, Error> {
         let mut best: Option<Self> = None;
         let mut damage = None;
+        let mut of_nodes = Vec::new();
         for base in &sources.bases {
             // An older backup of the schedule would end at the same gap.
             let is_in_vain = base
@@ -78,6 +80,7 @@ impl<'a> Route<'a> {
                 continue;
             }
             match Self::from_base(sources, base, group, goal, observer) {
+                Ok(Some(route)) if route.is_from_node() => of_nodes.push(route),
                 Ok(Some(route)) if route.scan.is_reached => return Ok(Some(route)),
                 Ok(route) => best = route.into_iter().chain(best).max_by_key(|it| it.scan.end.last),
                 Err(error @ StorageError::InUse { .. }) => return Err(error.into()),
@@ -88,6 +91,10 @@ impl<'a> Route<'a> {
             }
         }
 
+        // A deposed leader's log may end with entries that a later term has replaced.
+        let rank = |route: &Self| (route.scan.is_reached, route.scan.end.last);
+        let of_node = of_nodes.into_iter().max_by_key(|it| (it.log.last().term, rank(it)));
+        let best = of_node.into_iter().chain(best).max_by_key(rank);
         match (best.or_else(|| Self::from_start(sources, group, goal, observer)), damage) {
             (None, Some(damage)) => Err(damage.into()),
             (route, _) => Ok(route),
@@ -148,11 +155,6 @@ impl<'a> Route<'a> {
 
     pub(super) fn is_from_node(&self) -> bool {
         self.base.is_some_and(|base| base.origin == Origin::Node)
-    }
-
-    /// Whether the route ends with a backup that was made by hand, and whose time is therefore not known.
-    pub(super) fn is_undated_backup(&self) -> bool {
-        self.log.folders.is_empty() && self.base.is_some_and(|base| base.origin == Origin::Hand)
     }
 
     /// Names the end of the route in a sentence.

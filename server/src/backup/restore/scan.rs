@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use oarlock_kvserver::ClientId;
 use oarlock_kvserver::sharding::RequestReader;
 use oarlock_shards::node::logged::{Tie, is_undated_write, tie_of};
 use oarlock_shards::{GroupId, Move};
@@ -14,6 +15,9 @@ use super::until::Moment;
 
 /// All groups get one flush within this many seconds.
 const FLUSH_SECONDS_MAX: i64 = 30;
+
+/// The stamps of two groups' leaders differ by at most this at one moment.
+const SKEW_SECONDS_MAX: i64 = 1;
 
 /// Where one group is to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +52,8 @@ pub(super) struct Scan {
     /// Whether the log reaches the goal.
     pub(super) is_reached: bool,
     pub(super) first_time: Option<Moment>,
+    /// The first stamp after the last write without one.
+    pub(super) dated_from: Option<Moment>,
     /// The goal that brings other groups to the same moment.
     pub(super) of_others: Option<Goal>,
     /// The place before the first deletion of each move.
@@ -66,6 +72,7 @@ pub(super) fn scan(
     let mut found = Scan::default();
     let mut place = Place { last: base, ..Place::default() };
     let mut end = None;
+    let mut end_with_skew = None;
     let mut flushes = Vec::new();
     let mut reader = RequestReader::default();
 
@@ -80,13 +87,18 @@ pub(super) fn scan(
         {
             end.get_or_insert(place);
         }
+        if goal.moment().is_some_and(|moment| time > Some(moment.plus_seconds(SKEW_SECONDS_MAX))) {
+            end_with_skew.get_or_insert(place);
+        }
         match (goal, time) {
             (Goal::Flush(moment), Some(time)) if time <= moment.plus_seconds(FLUSH_SECONDS_MAX) => {
             }
             (_, Some(time)) if end.is_some() => {
+                // A long request is stamped before its first piece, and may end behind later ones.
+                let before = time.just_before().max(place.time.unwrap_or(Moment(0)));
                 let is_flush = matches!(link, Some(Tie::Flush));
                 found.of_others =
-                    Some(if is_flush { Goal::Flush(time) } else { Goal::Time(time.just_before()) });
+                    Some(if is_flush { Goal::Flush(time) } else { Goal::Time(before) });
                 break;
             }
             _ => {}
@@ -104,6 +116,7 @@ pub(super) fn scan(
             _ => {}
         }
         let undated = request.is_some_and(|it| is_undated_write(&it)).then_some(entry.id.index);
+        found.dated_from = found.dated_from.or(time).filter(|_| undated.is_none());
         place = Place {
             last: entry.id,
             time: time.or(place.time),
@@ -113,15 +126,11 @@ pub(super) fn scan(
 
     let mut must_begin_by = goal.moment();
     if let Goal::Flush(moment) = goal {
-        let earliest = moment.plus_seconds(-FLUSH_SECONDS_MAX);
-        let nearest = flushes
-            .iter()
-            .filter(|(time, ..)| *time >= earliest)
-            .min_by_key(|(time, ..)| time.0.abs_diff(moment.0));
-        // Of a request that was sent twice, the first entry takes effect.
-        match nearest.and_then(|(_, id, _)| flushes.iter().find(|(_, other, _)| other == id)) {
-            Some((.., before)) => end = Some(*before),
-            None => must_begin_by = Some(earliest),
+        match before_nearest(&flushes, moment) {
+            Some(before) => {
+                end = end_with_skew.into_iter().chain([before]).min_by_key(|it| it.last);
+            }
+            None => must_begin_by = Some(moment.plus_seconds(-FLUSH_SECONDS_MAX)),
         }
     }
     found.is_reached = end.is_some() || goal == Goal::Index(place.last.index);
@@ -130,4 +139,12 @@ pub(super) fn scan(
     let begins_in_time =
         must_begin_by.is_none_or(|moment| found.first_time.is_some_and(|first| first <= moment));
     (begins_in_time || base.index == 0).then_some(found)
+}
+
+/// The place before the one of the `flushes` that is nearest to `moment`. Of a request that was sent twice, the first
+/// entry takes effect.
+fn before_nearest(flushes: &[(Moment, (ClientId, u64), Place)], moment: Moment) -> Option<Place> {
+    let near = flushes.iter().filter(|(time, ..)| *time >= moment.plus_seconds(-FLUSH_SECONDS_MAX));
+    let (_, id, _) = near.min_by_key(|(time, ..)| time.0.abs_diff(moment.0))?;
+    flushes.iter().find(|(_, other, _)| other == id).map(|(.., before)| *before)
 }

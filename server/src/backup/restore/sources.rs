@@ -50,6 +50,7 @@ impl Sources {
     /// What `paths` have of each cluster. The cluster with the newest scheduled backup is the last.
     pub fn of_all_clusters(paths: &[PathBuf]) -> Result<Vec<Self>, Error> {
         let mut clusters = BTreeMap::new();
+        let mut unreadable = Vec::new();
         for path in paths {
             path.read_dir()
                 .map_err(|reason| Error::io(format!("cannot read {}", path.display()), reason))?;
@@ -61,14 +62,20 @@ impl Sources {
                 {
                     is_of_use |= match add(&mut clusters, inner, false) {
                         // Other things may lie beside the backups, such as `lost+found`.
-                        Err(_) if scheduled_at(inner).is_none() => false,
-                        added => added?,
+                        Err(_) => {
+                            unreadable.extend(scheduled_at(inner).map(|began| Base {
+                                origin: Origin::Schedule(Reverse(began)),
+                                path: inner.clone(),
+                            }));
+                            false
+                        }
+                        Ok(is_added) => is_added,
                     };
                 }
             }
             if !is_of_use {
                 return Err(Error::Failed(format!(
-                    "{} has no backup; name the nodes' --backup-dir, one backup, or the directory of a stopped node",
+                    "{} has no backup that can be read; name the nodes' --backup-dir, one backup, or the directory of a stopped node",
                     path.display()
                 )));
             }
@@ -76,6 +83,10 @@ impl Sources {
 
         let mut clusters: Vec<Self> = clusters.into_values().collect();
         clusters.sort_by_key(Self::newest);
+        // Each use of such a backup then names its defect.
+        if let Some(newest) = clusters.last_mut() {
+            newest.bases.extend(unreadable);
+        }
         Ok(clusters)
     }
 
@@ -98,6 +109,15 @@ impl Sources {
             let beside =
                 paths[0].canonicalize()?.parent().map(|dir| archive_of(dir, chosen.cluster_id));
             chosen.archives.extend(beside.filter(|it| it.is_dir()));
+        }
+
+        let backups: Vec<_> = chosen.bases.iter().filter(|it| it.origin != Origin::Node).collect();
+        if until == Until::Latest
+            && !chosen.has_archive()
+            && backups.len() > 1
+            && backups.iter().any(|it| it.origin == Origin::Hand)
+        {
+            return Err(Error::Failed("there are several backups, not all with a time; name one. `oarlock backup list` shows them".to_owned()));
         }
         Ok(chosen)
     }

@@ -15,7 +15,7 @@ use super::scan::Goal;
 use super::sources::{Base, Sources};
 use super::until::{Moment, Until};
 use crate::backup::archive::chain::Chain;
-use crate::backup::schedule::directory::bytes_in;
+use crate::backup::incomplete::bytes_in;
 
 /// One backup, or the directory of a node.
 pub struct Backup {
@@ -103,7 +103,7 @@ fn span_from(
         }
     };
 
-    let mut begin = first.scan.first_time.max(base.began());
+    let mut begin = Some(first.scan.dated_from?).max(base.began());
     let mut end = end_of(&first);
     let in_base = group_dirs(&base.path);
     for &group in in_base.keys() {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use super::directory::BackupDirectory;
 use super::turn::Standing;
 use crate::backup::archive::gaps::{self, GRACE};
+use crate::backup::archive::names::unix_time;
 use crate::backup::archive::pruner::{Pruner, Retention};
 use crate::backup::archive::queue::Queue;
 
@@ -19,18 +20,36 @@ const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 pub(super) struct ArchiveCare {
     queue: Arc<Queue>,
     archive: PathBuf,
+    node: u64,
+    /// The Unix time of the node's start and the last index of its log then, until the archive is compared with those.
+    start: Option<(Duration, u64)>,
+    oldest_elsewhere: Option<u64>,
     pruner: Pruner,
     pruned_at: Option<Instant>,
 }
 
 impl ArchiveCare {
-    pub(super) fn new(queue: Arc<Queue>, archive: PathBuf, node: u64) -> Self {
-        Self { queue, pruner: Pruner::new(archive.clone(), node), archive, pruned_at: None }
+    /// For a `node` that has just started, with this `last_index` in its log. Does not touch the disk.
+    pub(super) fn new(queue: Arc<Queue>, archive: PathBuf, node: u64, last_index: u64) -> Self {
+        let pruner = Pruner::new(archive.clone(), node);
+        Self {
+            queue,
+            archive,
+            node,
+            start: Some((unix_time(), last_index)),
+            oldest_elsewhere: None,
+            pruner,
+            pruned_at: None,
+        }
     }
 
     /// Whether the archive of any node cannot go on from the `newest` backup.
-    pub(super) fn needs_backup(&self, newest: u64, others: Vec<Standing>) -> bool {
+    pub(super) fn needs_backup(&mut self, newest: u64, others: Vec<Standing>) -> bool {
         let mut reports: Vec<_> = others.into_iter().map(|standing| standing.archive).collect();
+        self.oldest_elsewhere = reports.iter().filter_map(|report| report.oldest_backup).min();
+        if let Some(start) = self.start.take() {
+            gaps::look_for_fork(&self.queue.runs, &self.archive, self.node, start);
+        }
         gaps::review(&self.queue.runs, &self.archive, newest, &reports, GRACE);
         reports.push(self.queue.runs.lock().report());
         reports.iter().any(|report| report.needs_backup_after >= Some(newest))
@@ -51,17 +70,19 @@ impl ArchiveCare {
         let reserve_bytes = reserve_bytes();
         self.queue.status.lock().reserve_bytes = reserve_bytes;
 
-        // The backups may be on another machine. Those of a node that has once stood in stay for ever, so this
-        // directory counts only while it is in use.
+        // The backups may be on another machine. Those of a node that has once stood in stay for ever, so they keep
+        // the log up to the present only while their directory is in use.
         let by_schedule = newest.saturating_sub(every.as_secs() * u64::from(keep));
-        let here: Vec<u64> = directory.times(newest).collect();
-        let is_in_use = here.first().is_some_and(|time| *time >= by_schedule);
-        let oldest =
-            here.last().filter(|_| is_in_use).map_or(by_schedule, |time| by_schedule.min(*time));
+        let here = directory.possible_times();
+        let (first, last) = here.first().copied().zip(here.last().copied()).unwrap_or_default();
+        let own = (!here.is_empty() && last >= by_schedule).then_some(first);
+        self.queue.runs.lock().oldest_backup = own;
+        let oldest = own.into_iter().chain(self.oldest_elsewhere).fold(by_schedule, u64::min);
 
-        let [oldest, newest] = [oldest, newest]
+        let [oldest, newest, first] = [oldest, newest, first]
             .map(|time| Duration::from_secs(time).saturating_sub(CLOCK_MARGIN.min(every)));
-        match self.pruner.prune(Retention { oldest, newest, reserve_bytes }) {
+        let of_own_backups = (first, Duration::from_secs(last) + every);
+        match self.pruner.prune(Retention { oldest, of_own_backups, newest, reserve_bytes }) {
             Ok(false) => {}
             Ok(true) => {
                 log::warn!(

@@ -1,5 +1,6 @@
 //! The directory of scheduled backups. It may hold other things, also backups of other clusters.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -8,7 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use oarlock_storage::{DiskPersister, Identity};
 
 use crate::backup::error::Error;
-use crate::backup::incomplete::{self, SUFFIX};
+use crate::backup::incomplete::{self, SUFFIX, bytes_in};
 use crate::backup::source::NO_NODE;
 
 const PREFIX: &str = "scheduled-";
@@ -34,6 +35,15 @@ impl BackupDirectory {
             time <= latest
                 && DiskPersister::read_identity(&self.path_at(time)).is_ok_and(|it| it == ours)
         })
+    }
+
+    /// The times of the scheduled backups that are not known to be of another cluster.
+    pub(super) fn possible_times(&self) -> BTreeSet<u64> {
+        let may_be_ours = |time: &u64| {
+            DiskPersister::read_identity(&self.path_at(*time))
+                .map_or(true, |it| it.is_some_and(|it| it.cluster_id == self.cluster_id))
+        };
+        names_in(&self.dir).filter_map(|name| time_of(&name)).filter(may_be_ours).collect()
     }
 
     /// Removes what killed nodes have left, and checks that a backup cannot fill the disk of the node's
@@ -104,13 +114,4 @@ pub(in crate::backup) fn time_of(name: &str) -> Option<u64> {
     let (day, time) = name.strip_prefix(PREFIX)?.split_once('T')?;
     let time = humantime::parse_rfc3339(&format!("{day}T{}", time.replace('-', ":"))).ok()?;
     Some(time.duration_since(UNIX_EPOCH).ok()?.as_secs())
-}
-
-/// The length of all files in `dir` and below it.
-pub(in crate::backup) fn bytes_in(dir: &Path) -> u64 {
-    let bytes_of = |entry: fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => bytes_in(&entry.path()),
-        metadata => metadata.map_or(0, |metadata| metadata.len()),
-    };
-    fs::read_dir(dir).into_iter().flatten().flatten().map(bytes_of).sum()
 }

@@ -118,13 +118,17 @@ impl Schedule {
             return Ok(());
         };
 
-        let me = groups.first().replicated().raft().status().id.0;
+        let status = groups.first().status();
         let awaits_users = config.first_users.is_some();
         let maker = Maker {
-            archive: self
-                .archive
-                .clone()
-                .map(|queue| ArchiveCare::new(queue, archive_of(&dir, cluster_id), me)),
+            archive: self.archive.clone().map(|queue| {
+                ArchiveCare::new(
+                    queue,
+                    archive_of(&dir, cluster_id),
+                    status.id.0,
+                    status.last_index,
+                )
+            }),
             extra_backup: None,
             schedule: Arc::clone(self),
             groups: Arc::clone(groups),
@@ -309,7 +313,7 @@ impl Maker {
 
         let is_needed = self
             .archive
-            .as_ref()
+            .as_mut()
             .zip(newest)
             .is_some_and(|(archive, newest)| archive.needs_backup(newest, standings));
         let is_extra_due = is_needed && turn::is_due(self.extra_backup, now, self.every.as_secs());
