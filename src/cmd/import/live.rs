@@ -7,19 +7,24 @@ use anyhow::bail;
 use oarlock_cli::resp::{Command, Reply};
 use oarlock_keyspace::key_slot;
 
-use super::server::SourceSession;
+use super::server::{SourceSession, refusal_in};
 use super::target::Session;
 use super::time::UnixClock;
 
 /// So many keys are looked at together, and so many elements of one key.
 const KEYS_MAX: usize = 1000;
-const PAGE_LEN: u64 = 500;
+const PAGE_LEN_MAX: u64 = 1000;
 
-/// This many bytes of a string count as one element.
-const ELEMENT_BYTES: u64 = 2048;
+/// One page, and one exchange of pages, have about this many bytes.
+const PAGE_BYTES: u64 = 1 << 20;
 
-/// One exchange reads about this many elements of all its keys.
-const ELEMENTS_MAX: u64 = 4000;
+/// An element of a reply takes about this much memory beside its bytes.
+const ELEMENT_OVERHEAD_BYTES: u64 = 64;
+
+/// The cluster does not execute a reading command, as if its reply is too long.
+#[derive(Debug, thiserror::Error)]
+#[error("the cluster has replied: {0}")]
+struct Refused(String);
 
 /// A database and a key in it.
 pub(super) type Key = (u64, Vec<u8>);
@@ -64,13 +69,13 @@ impl Kind {
         })
     }
 
-    /// The command that reads a page from the element `first` on. Of a set or a hash it reads all.
-    fn page(self, key: &[u8], first: u64) -> Command {
-        let range = |unit: u64| format!("{} {}", first * unit, (first + PAGE_LEN) * unit - 1);
+    /// The command that reads the elements or bytes from `first` to `last`. Of a set or a hash it reads all.
+    fn page(self, key: &[u8], (first, last): (u64, u64)) -> Command {
+        let range = format!("{first} {last}");
         match self {
-            Self::String => command("GETRANGE", &[key], &range(ELEMENT_BYTES)),
-            Self::List => command("LRANGE", &[key], &range(1)),
-            Self::SortedSet => command("ZRANGE", &[key], &(range(1) + " WITHSCORES")),
+            Self::String => command("GETRANGE", &[key], &range),
+            Self::List => command("LRANGE", &[key], &range),
+            Self::SortedSet => command("ZRANGE", &[key], &(range + " WITHSCORES")),
             Self::Set => command("SMEMBERS", &[key], ""),
             Self::Hash => command("HGETALL", &[key], ""),
             Self::Stream => unreachable!("a stream is read by its ids"),
@@ -151,7 +156,11 @@ impl Comparison<'_> {
         // A node executes one connection's commands in order, so each change of group would wait.
         keys.sort_by_cached_key(|key| key_slot(key));
         for keys in keys.chunks(KEYS_MAX) {
-            let mut different = self.differing_values(db, keys)?;
+            let mut different = match self.differing_values(db, keys, PAGE_LEN_MAX) {
+                // Some elements are far longer than the others of their key.
+                Err(error) if error.is::<Refused>() => self.differing_values(db, keys, 1)?,
+                compared => compared?,
+            };
             if let Some(clock) = self.clock {
                 let expiries =
                     self.ask_both(db, keys.iter().map(|key| command("PEXPIRETIME", &[key], "")))?;
@@ -172,6 +181,7 @@ impl Comparison<'_> {
         &mut self,
         db: u64,
         keys: &[&'k [u8]],
+        page_len_max: u64,
     ) -> anyhow::Result<BTreeSet<&'k [u8]>> {
         let mut different = BTreeSet::new();
         let mut present = Vec::new();
@@ -187,23 +197,36 @@ impl Comparison<'_> {
 
         let lens =
             self.ask_both(db, present.iter().map(|(key, (_, len))| command(len, &[key], "")))?;
+        let collections = present.iter().filter(|(_, (kind, _))| *kind != Kind::String);
+        let sizes: Vec<_> =
+            collections.map(|(key, _)| command("MEMORY USAGE", &[key], "")).collect();
+        let mut sizes =
+            self.cluster.execute(db, &sizes)?.into_iter().map(|size| size.count().unwrap_or(0));
+
         let mut pages = Vec::new();
-        let mut elements = 0;
+        let mut bytes = 0;
         for ((key, (kind, _)), [theirs, ours]) in present.into_iter().zip(lens) {
-            let len = theirs.count().unwrap_or(0).div_ceil(if kind == Kind::String {
-                ELEMENT_BYTES
-            } else {
+            let len = theirs.count().unwrap_or(0);
+            let element_bytes = if kind == Kind::String {
                 1
-            });
+            } else {
+                sizes.next().unwrap_or(0) / len.max(1) + ELEMENT_OVERHEAD_BYTES
+            };
+            let page_len = if kind == Kind::String {
+                PAGE_BYTES
+            } else {
+                (PAGE_BYTES / element_bytes).clamp(1, page_len_max)
+            };
             let may_be_same = match kind {
                 _ if theirs != ours => false,
-                Kind::Stream => self.is_stream_same(db, key)?,
-                Kind::Set if len > PAGE_LEN => self.has_all(db, key, ["SSCAN", "SMISMEMBER"], 1)?,
-                Kind::Hash if len > PAGE_LEN => self.has_all(db, key, ["HSCAN", "HMGET"], 2)?,
+                Kind::Stream => self.is_stream_same(db, key, page_len)?,
+                Kind::Set | Kind::Hash if len > page_len => {
+                    self.has_all(db, key, kind, page_len)?
+                }
                 _ => {
-                    for first in (0..len).step_by(PAGE_LEN as usize) {
-                        elements += PAGE_LEN.min(len - first);
-                        pages.push((elements / ELEMENTS_MAX, key, kind, first));
+                    for first in (0..len).step_by(page_len as usize) {
+                        bytes += element_bytes * page_len.min(len - first);
+                        pages.push((bytes / PAGE_BYTES, key, kind, (first, first + page_len - 1)));
                     }
                     true
                 }
@@ -215,7 +238,7 @@ impl Comparison<'_> {
             let open: Vec<_> =
                 exchange.iter().filter(|(_, key, ..)| !different.contains(key)).collect();
             let replies =
-                self.ask_both(db, open.iter().map(|(_, key, kind, first)| kind.page(key, *first)))?;
+                self.ask_both(db, open.iter().map(|(_, key, kind, range)| kind.page(key, *range)))?;
             for ((_, key, kind, _), replies) in open.into_iter().zip(&replies) {
                 different.extend((!kind.are_same(replies)).then_some(*key));
             }
@@ -223,19 +246,15 @@ impl Comparison<'_> {
         Ok(different)
     }
 
-    /// Whether the cluster has all elements of a large set or hash, each of which is `width` items of a scan.
-    fn has_all(
-        &mut self,
-        db: u64,
-        key: &[u8],
-        [scan, get]: [&str; 2],
-        width: usize,
-    ) -> anyhow::Result<bool> {
+    /// Whether the cluster has all elements of a large set or hash.
+    fn has_all(&mut self, db: u64, key: &[u8], kind: Kind, page_len: u64) -> anyhow::Result<bool> {
+        let (scan, get, width) =
+            if kind == Kind::Set { ("SSCAN", "SMISMEMBER", 1) } else { ("HSCAN", "HMGET", 2) };
         let mut cursor = "0".to_owned();
         loop {
             let page = self
                 .source
-                .execute(db, &[command(scan, &[key], &format!("{cursor} COUNT {PAGE_LEN}"))])?;
+                .execute(db, &[command(scan, &[key], &format!("{cursor} COUNT {page_len}"))])?;
             let [next, items] = page[0].items() else { return Ok(false) };
             let elements = items.items().chunks_exact(width);
 
@@ -243,7 +262,7 @@ impl Comparison<'_> {
                 [key].into_iter().chain(elements.clone().filter_map(|it| it[0].bytes())).collect();
             let expected = elements.map(|it| it.get(1).unwrap_or(&Reply::Integer(1)));
             if names.len() > 1
-                && !expected.eq(self.cluster.execute(db, &[command(get, &names, "")])?[0].items())
+                && !expected.eq(self.ask_cluster(db, &[command(get, &names, "")])?[0].items())
             {
                 return Ok(false);
             }
@@ -255,7 +274,7 @@ impl Comparison<'_> {
     }
 
     /// Compares the entries, the last ids, and who holds each pending entry.
-    fn is_stream_same(&mut self, db: u64, key: &[u8]) -> anyhow::Result<bool> {
+    fn is_stream_same(&mut self, db: u64, key: &[u8], page_len: u64) -> anyhow::Result<bool> {
         fn positions(groups: &Reply) -> BTreeSet<[&[u8]; 2]> {
             let fields = |group| {
                 ["name", "last-delivered-id"].map(|name| {
@@ -272,30 +291,44 @@ impl Comparison<'_> {
         let [their_id, our_id] = infos[0].each_ref().map(|info| info.field("last-generated-id"));
         let [groups, our_groups] = infos[1].each_ref().map(positions);
 
-        let entries = |from: &str| command("XRANGE", &[key], &format!("{from} + COUNT {PAGE_LEN}"));
-        let mut is_same =
-            their_id == our_id && groups == our_groups && self.are_rows_same(db, entries)?;
+        let entries = |from: &str| command("XRANGE", &[key], &format!("{from} + COUNT {page_len}"));
+        let mut is_same = their_id == our_id
+            && groups == our_groups
+            && self.are_rows_same(db, page_len, entries)?;
         for [group, _] in groups {
             is_same = is_same
-                && self.are_rows_same(db, |from| {
-                    command("XPENDING", &[key, group], &format!("{from} + {PAGE_LEN}"))
+                && self.are_rows_same(db, page_len, |from| {
+                    command("XPENDING", &[key, group], &format!("{from} + {page_len}"))
                 })?;
         }
         Ok(is_same)
     }
 
     /// Compares the first two items of each row that `page` reads. The first is an id.
-    fn are_rows_same(&mut self, db: u64, page: impl Fn(&str) -> Command) -> anyhow::Result<bool> {
+    fn are_rows_same(
+        &mut self,
+        db: u64,
+        page_len: u64,
+        page: impl Fn(&str) -> Command,
+    ) -> anyhow::Result<bool> {
         let mut from = "-".to_owned();
         loop {
             let replies = self.ask_both(db, [page(&from)].into_iter())?;
             let [theirs, ours] = replies[0].each_ref().map(|reply| {
                 reply.items().iter().filter_map(|row| row.items().get(..2)).collect::<Vec<_>>()
             });
-            match theirs.get(PAGE_LEN as usize - 1) {
+            match theirs.get(page_len as usize - 1) {
                 Some(last) if theirs == ours => from = format!("({}", text_of(&last[0])),
                 _ => return Ok(theirs == ours),
             }
+        }
+    }
+
+    fn ask_cluster(&mut self, db: u64, commands: &[Command]) -> anyhow::Result<Vec<Reply>> {
+        let replies = self.cluster.execute(db, commands)?;
+        match refusal_in(&replies) {
+            Some(error) => bail!(Refused(error.to_owned())),
+            None => Ok(replies),
         }
     }
 
@@ -307,6 +340,6 @@ impl Comparison<'_> {
     ) -> anyhow::Result<Vec<[Reply; 2]>> {
         let commands: Vec<_> = commands.collect();
         let theirs = self.source.execute(db, &commands)?;
-        Ok(theirs.into_iter().zip(self.cluster.execute(db, &commands)?).map(Into::into).collect())
+        Ok(theirs.into_iter().zip(self.ask_cluster(db, &commands)?).map(Into::into).collect())
     }
 }

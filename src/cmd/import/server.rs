@@ -14,6 +14,7 @@ use oarlock_cli::progress::{ProgressReporter, clock};
 use oarlock_cli::resp::{self, Command, Connection, Header, Reply};
 use oarlock_keyspace::SLOTS;
 use oarlock_keyspace::rdb_file::RdbWriter;
+use oarlock_server::admin::retry::Retry;
 
 use super::time::UnixClock;
 
@@ -56,15 +57,20 @@ impl SourceSession {
             return Ok(Vec::new());
         }
         let select = Command::of_text(&format!("SELECT {db}"));
-        self.0.send([&select].into_iter().chain(commands)).map_err(SourceLost::from)?;
-        let replies: io::Result<Vec<_>> = (0..=commands.len()).map(|_| self.0.reply()).collect();
-        let mut replies = replies.map_err(SourceLost::from)?;
-
-        let is_of_key = |error: &&str| {
-            ["WRONGTYPE", "NOGROUP", "ERR no such key"].iter().any(|it| error.starts_with(it))
+        let retry = Retry::new(SILENCE_MAX);
+        let mut replies = loop {
+            self.0.send([&select].into_iter().chain(commands)).map_err(SourceLost::from)?;
+            let replies: io::Result<Vec<_>> =
+                (0..=commands.len()).map(|_| self.0.reply()).collect();
+            let replies = replies.map_err(SourceLost::from)?;
+            let runs_script =
+                replies.iter().filter_map(Reply::error).any(|error| error.starts_with("BUSY"));
+            if !runs_script || !retry.wait_for_next() {
+                break replies;
+            }
         };
-        if let Some(error) = replies.iter().filter_map(Reply::error).find(|error| !is_of_key(error))
-        {
+
+        if let Some(error) = refusal_in(&replies) {
             return Err(refusal(error));
         }
         replies.remove(0);
@@ -74,6 +80,14 @@ impl SourceSession {
     pub(super) fn info(&mut self, section: &str) -> anyhow::Result<Info> {
         Ok(Info::of(&self.execute(0, &[Command::of_text(&format!("INFO {section}"))])?[0]))
     }
+}
+
+/// The first error in `replies` that does not merely say that a key has changed.
+pub(super) fn refusal_in(replies: &[Reply]) -> Option<&str> {
+    let is_of_key = |error: &str| {
+        ["WRONGTYPE", "NOGROUP", "ERR no such key"].iter().any(|it| error.starts_with(it))
+    };
+    replies.iter().filter_map(Reply::error).find(|error| !is_of_key(error))
 }
 
 /// The source has replied with this `error`.

@@ -119,10 +119,10 @@ fn a_key_that_has_expired_before_its_renewal_or_differs_in_any_way_is_copied_ane
     let mut ours = nodes.redis(1);
     let (source, mut theirs) = Redis::load_at(free_ports(1)[0], nodes.path(), "source.rdb");
     query::<()>(&mut theirs, "XGROUP CREATE events workers $ MKSTREAM");
-    (0..600).for_each(|_| redis::cmd("EVAL").arg(STEP).arg(0).exec(&mut theirs).unwrap());
+    (0..1200).for_each(|_| redis::cmd("EVAL").arg(STEP).arg(0).exec(&mut theirs).unwrap());
     drop(follow(&nodes, 1, source.port, "first.log"));
 
-    let changes = "SET steps 601,LSET jobs 599 x,HSET session:1 hits 0,PERSIST session:2,ZINCRBY scores 1 99,SREM seen 1,SADD seen 0,\
+    let changes = "SET steps 1201,LSET jobs 1199 x,HSET session:1 hits 0,PERSIST session:2,ZINCRBY scores 1 99,SREM seen 1,SADD seen 0,\
                    HSET wide 9 x,XAUTOCLAIM events workers bob 0 0 COUNT 1,SET extra v,DEL old:1";
     changes.split(',').for_each(|change| query::<()>(&mut ours, change));
     let mut import = follow(&nodes, 1, source.port, "second.log");
@@ -166,6 +166,6 @@ fn a_command_that_oarlock_lacks_and_a_source_that_has_lost_its_keys_stop_the_imp
     let _source = Redis::load_at(port, nodes.path(), "source.rdb");
     let (code, said) =
         outcome(import_at(&nodes, 1, format!("redis://127.0.0.1:{port}")).arg("--follow"));
-    assert!(code == 1 && said.contains("come back empty"), "{said}");
+    assert!(code == 1 && said.contains("come back with only 0 keys"), "{said}");
     assert_eq!(query::<u64>(&mut nodes.redis(1), "PFCOUNT visitors"), 1);
 }

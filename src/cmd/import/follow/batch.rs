@@ -9,6 +9,7 @@ use oarlock_keyspace::commands::DATA_COMMANDS;
 
 use crate::cmd::import::live::Key;
 use crate::cmd::import::target::{Session, passing_error};
+use crate::cmd::import::time::EXPIRY_ERROR_MILLIS;
 
 /// What a command of the stream means for the import.
 pub(super) enum Effect {
@@ -17,7 +18,7 @@ pub(super) enum Effect {
     Select(u64),
     /// It empties this database, or all.
     Flush(Option<u64>),
-    SwapDatabases,
+    SwapDatabases([u64; 2]),
     /// It changes these keys, which may be of two databases.
     Crossing(Vec<Key>),
     /// It changes keys of the selected database.
@@ -40,7 +41,7 @@ impl Effect {
             (b"select", [db]) => Self::Select(number(db)?),
             (b"flushall", _) => Self::Flush(None),
             (b"flushdb", _) => Self::Flush(Some(db)),
-            (b"swapdb", _) => Self::SwapDatabases,
+            (b"swapdb", [one, other]) => Self::SwapDatabases([number(one)?, number(other)?]),
             (b"move", [key, to, ..]) => {
                 Self::Crossing(vec![(db, key.to_vec()), (number(to)?, key.to_vec())])
             }
@@ -79,7 +80,7 @@ impl Write {
     }
 
     /// Whether the source makes such commands by itself, for keys that expire.
-    pub(super) fn may_be_expiry(&self) -> bool {
+    fn may_be_expiry(&self) -> bool {
         matches!(self.name, "del" | "unlink")
     }
 
@@ -89,6 +90,25 @@ impl Write {
             matches!(self.name, "pexpireat" | "persist") && replies == [Reply::Integer(0)];
         has_missed_key || replies.iter().any(|reply| reply.error().is_some())
     }
+}
+
+/// Whether a client has made any of the `writes`, which have not been sent yet.
+pub(super) fn has_write_of_client(
+    session: &mut Session<'_>,
+    db: u64,
+    writes: &[Write],
+) -> anyhow::Result<bool> {
+    if !writes.iter().all(Write::may_be_expiry) {
+        return Ok(true);
+    }
+    let commands: Vec<_> = writes
+        .iter()
+        .flat_map(|it| &it.keys)
+        .map(|(_, key)| Command::new(&[b"PTTL", key]))
+        .collect();
+    let is_alive =
+        |left: &Reply| *left == Reply::Integer(-1) || left.count() > Some(EXPIRY_ERROR_MILLIS);
+    Ok(session.execute(db, &commands)?.iter().any(is_alive))
 }
 
 /// The keys of the writes that may not have had their effect.

@@ -5,14 +5,18 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use anyhow::ensure;
-use crossbeam_channel::{Receiver, Sender, TryRecvError};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError};
 
 use crate::cmd::import::live::{Comparison, Key, Side};
 
 /// The thread sees whether it is still wanted after this many keys.
 const KEYS_PER_STEP: usize = 10_000;
+
+/// A source may close idle connections.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of one round.
 pub(super) struct Checked {
@@ -43,7 +47,14 @@ pub(super) fn run(
             offset.map(|offset| Checked { different: std::mem::take(&mut live.different), offset }),
         );
 
-        let Ok(keys) = rounds.recv().map(Vec::from_iter) else { return };
+        let keys = loop {
+            match rounds.recv_timeout(KEEP_ALIVE_INTERVAL) {
+                Ok(keys) => break Vec::from_iter(keys),
+                // The next round meets an error again.
+                Err(RecvTimeoutError::Timeout) => drop(live.source.info("replication")),
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+        };
         let mut steps = keys
             .chunk_by(|left, right| left.0 == right.0)
             .flat_map(|of_db| of_db.chunks(KEYS_PER_STEP));

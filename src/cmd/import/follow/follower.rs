@@ -30,7 +30,7 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// The writers count as stopped after this time without a write.
 const QUIET_MIN: Duration = Duration::from_secs(1);
 
-/// The switch is quick once the lag and a round of the comparison are this short.
+/// The switch is quick once the lag and a round of the comparison are this short, or the rounds get no shorter.
 const READY_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The source is held up for the dumps of at most this many keys.
@@ -98,6 +98,7 @@ struct Rounds<'a> {
     may_be_last: bool,
     /// Waits for the stream to reach its offset.
     result: Option<Checked>,
+    last_took: Duration,
     failed: usize,
     is_ready: bool,
 }
@@ -110,6 +111,8 @@ pub(super) struct Follower<'a> {
     session: Session<'a>,
     /// An earlier connection may have applied the commands up to this offset.
     doubtful_until: u64,
+    /// Whether the stream has changed keys that it does not name.
+    must_copy_all: bool,
     open: OpenKeys,
     /// When the source had offsets that the cluster has not reached.
     samples: VecDeque<(Instant, u64)>,
@@ -136,6 +139,7 @@ impl<'a> Follower<'a> {
             session: sides.copier.target.session(),
             doubtful_until: if link.has_snapshot { 0 } else { info.offset()? },
             link,
+            must_copy_all: false,
             open: OpenKeys::default(),
             samples: VecDeque::new(),
             written_at: Instant::now(),
@@ -145,6 +149,25 @@ impl<'a> Follower<'a> {
 
     /// Returns once the end was asked for, the writers have stopped, and both sides are the same.
     pub(super) fn run(mut self, save: Save<'_>) -> anyhow::Result<()> {
+        let followed = self.follow(save);
+        if followed.as_ref().is_err_and(anyhow::Error::is::<SourceLost>) {
+            // The source may never send again what has arrived.
+            self.link.close();
+            self.open.recopy = None;
+            while !self.must_copy_all && self.apply().is_ok() {}
+            self.save(save)?;
+        }
+        followed
+    }
+
+    fn save(&self, save: Save<'_>) -> anyhow::Result<()> {
+        save(Following {
+            position: (!self.must_copy_all).then(|| self.link.position.clone()),
+            active_at: self.active_at,
+        })
+    }
+
+    fn follow(&mut self, save: Save<'_>) -> anyhow::Result<()> {
         let Sides { server, copier, databases, .. } = self.sides;
         let source = SourceSession(link::connect(server)?.0);
         let live = Comparison {
@@ -168,6 +191,7 @@ impl<'a> Follower<'a> {
                 began: Instant::now(),
                 may_be_last: false,
                 result: None,
+                last_took: Duration::MAX,
                 failed: 0,
                 is_ready: false,
             };
@@ -175,10 +199,7 @@ impl<'a> Follower<'a> {
             let [mut samples_at, mut saves_at] = [Instant::now(); 2];
             loop {
                 if Instant::now() >= saves_at {
-                    save(Following {
-                        position: Some(self.link.position.clone()),
-                        active_at: self.active_at,
-                    })?;
+                    self.save(save)?;
                     saves_at = Instant::now() + ROUND_INTERVAL;
                 }
                 if Instant::now() >= samples_at {
@@ -186,7 +207,7 @@ impl<'a> Follower<'a> {
                         .push_back((Instant::now(), self.source.info("replication")?.offset()?));
                     samples_at = Instant::now() + SAMPLE_INTERVAL;
                 }
-                self.apply(save)?;
+                self.apply()?;
                 self.copy_stale_keys()?;
                 if self.take_round(&mut rounds)? {
                     return Ok(());
@@ -197,7 +218,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Applies the commands that have arrived, up to the offset of a waiting copy.
-    fn apply(&mut self, save: Save<'_>) -> anyhow::Result<()> {
+    fn apply(&mut self) -> anyhow::Result<()> {
         let limit = self.open.recopy.as_ref().map_or(u64::MAX, |it| it.offset);
         self.link.wait(if self.link.position.offset < limit {
             TURN_WAIT
@@ -213,12 +234,13 @@ impl<'a> Follower<'a> {
             let db = self.link.position.db;
             match Effect::of(&words, db)? {
                 Effect::Select(db) => self.link.position.db = db,
-                Effect::Flush(only) => {
+                Effect::Flush(only) if only.is_none_or(|db| self.sides.follows(db)) => {
+                    self.note_write();
                     self.send(take(&mut writes))?;
                     self.sides.flush(only)?;
                 }
-                Effect::SwapDatabases => {
-                    save(Following { position: None, active_at: SystemTime::now() })?;
+                Effect::SwapDatabases(both) if both.iter().any(|db| self.sides.follows(*db)) => {
+                    self.must_copy_all = true;
                     bail!(SourceLost("it has swapped two databases".to_owned()));
                 }
                 Effect::Crossing(keys) => {
@@ -231,16 +253,14 @@ impl<'a> Follower<'a> {
                 Effect::Write if self.sides.follows(db) => {
                     self.sides.check_database(db)?;
                     let write = Write::new(&words, db)?;
-                    if !write.may_be_expiry() {
-                        self.note_write();
-                    }
                     if self.link.position.offset <= self.doubtful_until {
                         self.open.stale.extend(write.keys);
+                        self.note_write();
                     } else {
                         writes.entry(db).or_default().push(write);
                     }
                 }
-                Effect::Write | Effect::None => {}
+                _ => {}
             }
         }
         self.send(writes)?;
@@ -255,6 +275,9 @@ impl<'a> Follower<'a> {
 
     fn send(&mut self, writes: BTreeMap<u64, Vec<Write>>) -> anyhow::Result<()> {
         for (db, writes) in writes {
+            if batch::has_write_of_client(&mut self.session, db, &writes)? {
+                self.note_write();
+            }
             let missed = batch::send(&mut self.session, db, &writes)?;
             if missed.is_in_doubt {
                 self.open.doubted.extend(missed.keys.iter().cloned());
@@ -327,8 +350,11 @@ impl<'a> Follower<'a> {
         }
 
         self.open.stale.append(&mut different);
-        let is_quick = rounds.began.elapsed().max(self.lag()) <= READY_TIME_MAX
-            && self.open.stale.len() < RECOPY_KEYS_MAX;
+        let took = rounds.began.elapsed();
+        let is_steady =
+            took <= READY_TIME_MAX || took >= std::mem::replace(&mut rounds.last_took, took);
+        let is_quick =
+            is_steady && self.lag() <= READY_TIME_MAX && self.open.stale.len() < RECOPY_KEYS_MAX;
         if is_quick && !is_ending && !std::mem::replace(&mut rounds.is_ready, true) {
             report.print("ready: all keys are copied and compared. To switch, stop the clients that write, and press Ctrl-C here");
         }

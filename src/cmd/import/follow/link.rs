@@ -72,7 +72,7 @@ pub(super) struct Link {
     buffer: Vec<u8>,
     taken: usize,
     acknowledged: Arc<AtomicU64>,
-    _receiver: Thread,
+    receiver: Option<Thread>,
 }
 
 impl Link {
@@ -126,7 +126,7 @@ impl Link {
             buffer: Vec::new(),
             taken: 0,
             acknowledged,
-            _receiver: receiver,
+            receiver: Some(receiver),
         })
     }
 
@@ -138,6 +138,11 @@ impl Link {
         }
         self.buffer.drain(..std::mem::take(&mut self.taken));
         self.spool.read(&mut self.buffer, time_max)
+    }
+
+    /// Ends the connection. The commands that have arrived can still be taken.
+    pub(super) fn close(&mut self) {
+        self.receiver = None;
     }
 
     /// The words of the next command, if it has arrived.

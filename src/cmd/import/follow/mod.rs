@@ -124,7 +124,8 @@ fn follow(
 ) -> anyhow::Result<()> {
     let Sides { server, copier, .. } = sides;
     let Copier { target, report, .. } = copier;
-    let has_keys = key_count(target, source.only_db())? > 0;
+    let our_count = key_count(target, source.only_db())?;
+    let has_keys = our_count > 0;
     let earlier = if has_keys { Some(earlier_state(source, target, state)?) } else { None };
     let bookmark = Bookmark::new(source.name(), target.cluster_id, Vec::new());
     let save = |following| state.save(&Bookmark { following: Some(following), ..bookmark.clone() });
@@ -135,22 +136,25 @@ fn follow(
         Link::open(server, from, &File::create(&copier.path)?, &state.path, report.progress)?;
     *retry = None;
 
+    let is_same_run = from.is_some_and(|it| it.replication_id == link.position.replication_id);
     let mut active_at = earlier.map_or_else(SystemTime::now, |it| it.active_at);
     if link.has_snapshot {
         let files = copier.read()?;
         ensure!(
-            files.key_count() > 0 || !has_keys,
-            "the source has come back empty, so the cluster keeps the keys that it has. To follow the empty source, run FLUSHALL in Oarlock first"
+            is_same_run || 2 * files.key_count() >= our_count,
+            "the source has come back with only {} keys, so the cluster keeps its {our_count}. To follow that source, run FLUSHALL in Oarlock first",
+            files.key_count()
         );
         files.key_counts.keys().try_for_each(|db| sides.check_database(*db))?;
-        save(Following { position: None, active_at })?;
+        let note_copying = |_| save(Following { position: None, active_at: SystemTime::now() });
+        note_copying(0)?;
         if has_keys {
             report.progress.print(
                 "the source no longer has the missed writes in its backlog; copying all keys again",
             );
             sides.flush(None)?;
         }
-        copier.write(&files)?;
+        copier.write(&files, note_copying)?;
         active_at = SystemTime::now();
     }
 

@@ -41,8 +41,12 @@ impl Copier<'_> {
     }
 
     /// Fails if a key is left out, since the stream could make a part of it.
-    pub(super) fn write(&self, files: &Files) -> anyhow::Result<()> {
-        transfer::run(files, self.target, 0, |_| Ok(()), self.report)?;
+    pub(super) fn write(
+        &self,
+        files: &Files,
+        on_progress: impl Fn(u64) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        transfer::run(files, self.target, 0, on_progress, self.report)?;
         ensure!(
             self.report.counts().left_out_keys == 0,
             "--follow leaves out no key; change or delete those at the source, and run the same command again"
@@ -94,6 +98,6 @@ impl Copier<'_> {
         let deletions: Vec<_> =
             recopy.keys.iter().map(|(_, key)| Command::new(&[b"DEL", key])).collect();
         session.execute(recopy.keys[0].0, &deletions)?;
-        self.write(&self.read()?)
+        self.write(&self.read()?, |_| Ok(()))
     }
 }

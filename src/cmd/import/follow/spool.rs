@@ -7,7 +7,9 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::{anyhow, ensure};
 use parking_lot::{Condvar, Mutex};
+use rustix::fs::{FallocateFlags, fallocate};
 
 /// The most bytes that are taken at once.
 const READ_BYTES_MAX: u64 = 256 << 10;
@@ -23,7 +25,8 @@ pub(super) struct Spool {
 struct State {
     read: u64,
     written: u64,
-    end: Option<anyhow::Error>,
+    has_ended: bool,
+    cause: Option<anyhow::Error>,
 }
 
 impl Spool {
@@ -51,7 +54,9 @@ impl Spool {
     }
 
     pub(super) fn end(&self, why: anyhow::Error) {
-        self.state.lock().end = Some(why);
+        let mut state = self.state.lock();
+        state.has_ended = true;
+        state.cause = Some(why);
         self.arrived.notify_one();
     }
 
@@ -60,19 +65,25 @@ impl Spool {
         let mut state = self.state.lock();
         self.arrived.wait_while_for(
             &mut state,
-            |it| it.read == it.written && it.end.is_none(),
+            |it| it.read == it.written && !it.has_ended,
             time_max,
         );
         let at = state.read;
         let len = (state.written - at).min(READ_BYTES_MAX);
         if len == 0 {
-            return state.end.take().map_or(Ok(()), Err);
+            ensure!(
+                !state.has_ended,
+                state.cause.take().unwrap_or_else(|| anyhow!("the stream has ended"))
+            );
+            return Ok(());
         }
         drop(state);
 
         let before = buffer.len();
         buffer.resize(before + len as usize, 0);
         self.file.read_exact_at(&mut buffer[before..], at)?;
+        // If the file system cannot free the bytes, they are reused once the spool is empty.
+        _ = fallocate(&self.file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, 0, at);
         self.state.lock().read += len;
         Ok(())
     }
