@@ -18,9 +18,10 @@ pub struct FirstUsers(Vec<Op>);
 
 impl FirstUsers {
     /// Reads the lines `user NAME RULE…`. Unless one names the default user, that is off, or keeps the node's password if
-    /// the node `has_password`. No error repeats a word of the text, which may be a password.
-    pub fn parse(text: &str, has_password: bool) -> Result<Self, String> {
+    /// the node has a `password`. No error repeats a word of the text, which may be a password.
+    pub fn parse(text: &str, password: Option<&str>) -> Result<Self, String> {
         let text = text.replace("\r\n", "\n");
+        let of_default = password.map_or("off".to_owned(), |password| format!(">{password}"));
         let mut users: Vec<(String, &str, Vec<&str>)> = Vec::new();
         for (number, line) in (1..).zip(text.split(['\n', '\r'])) {
             match line.split_whitespace().collect::<Vec<_>>()[..] {
@@ -40,11 +41,7 @@ impl FirstUsers {
             }
         }
         if users.iter().all(|it| it.1 != DEFAULT_USER) {
-            users.push((
-                "the default user is off".to_owned(),
-                DEFAULT_USER,
-                vec![if has_password { "on" } else { "off" }],
-            ));
+            users.push(("the default user is off".to_owned(), DEFAULT_USER, vec![&of_default]));
         }
         // The store lets the default user go only once another can change users.
         users.sort_by_key(|it| it.1 == DEFAULT_USER);
@@ -78,11 +75,15 @@ impl FirstUsers {
             .then(|| front.users.stored().is_empty())
     }
 
-    /// Makes the users, and returns whether that has succeeded. It may be repeated.
-    pub fn make(&self, front: &FrontEnd) -> bool {
-        front.store.check_level(Level::TWO).is_ok()
-            && execute(front, self.0.clone())
+    /// Makes the users, and returns whether that has succeeded. It may be repeated. They come in one step, unless the
+    /// store `has_groups`; such a store is not new.
+    pub fn make(&self, front: &FrontEnd, has_groups: bool) -> bool {
+        let succeeds = |ops: &[Op]| {
+            execute(front, ops.to_vec())
                 .is_some_and(|answers| answers.iter().all(|it| error_in(it).is_none()))
+        };
+        front.store.check_level(Level::TWO).is_ok()
+            && self.0.chunks(if has_groups { 1 } else { self.0.len() }).all(succeeds)
     }
 }
 

@@ -58,7 +58,7 @@ pub(crate) fn admit(
         visitor,
         front: Arc::clone(front),
         is_trusted_without_users,
-        last_deed: Mutex::default(),
+        last_change: Mutex::default(),
     });
     match login {
         Err(wrong @ NotAllowed::WrongPassword) => Err(explain(&wrong)),
@@ -80,7 +80,7 @@ struct Guarded {
     /// `--password-file` alone does not protect a node from its own machine.
     is_trusted_without_users: bool,
     /// A tool repeats its request until the change is done.
-    last_deed: Mutex<String>,
+    last_change: Mutex<Vec<u8>>,
 }
 
 impl Service for Guarded {
@@ -100,7 +100,7 @@ impl Service for Guarded {
 impl Guarded {
     fn pass_on(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
         if let Some(change) = change_in(method, args)
-            && std::mem::replace(&mut *self.last_deed.lock(), change.clone()) != change
+            && std::mem::replace(&mut *self.last_change.lock(), args.to_vec()) != args
         {
             self.visitor.log_deed(&format!("has asked to {change}"));
         }

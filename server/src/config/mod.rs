@@ -171,7 +171,7 @@ impl Config {
         if self.hold_level == Some(Level::ONE) {
             return Err("--users-file needs level 2; leave out --hold-level 1".to_owned());
         }
-        FirstUsers::parse(text, self.password.is_some())
+        FirstUsers::parse(text, self.password.as_deref())
             .map(Some)
             .map_err(|why| format!("--users-file: {why}"))
     }

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oarlock_keyspace::users::DEFAULT_USER;
-use oarlock_kvserver::KvServer;
+use oarlock_kvserver::NodeRole;
 use oarlock_kvserver::resp::{AUDIT_TARGET, FirstUsers, FrontEnd};
+use oarlock_shards::node::ShardedNode;
 use oarlock_sync::threads::Thread;
 
 use crate::config::Config;
@@ -14,14 +15,24 @@ use crate::error::Error;
 /// The pause between two looks at the leader and the users.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Call this before `front` gets clients. The thread ends once the store has users, or the `first` group has stopped.
-pub(super) fn start(config: &Config, front: &Arc<FrontEnd>, first: &KvServer) -> Result<(), Error> {
+/// A follower leaves the users to the leader for this many looks. Its own request could come so late that it would undo
+/// an admin's first change.
+const FOLLOWER_LOOKS: u32 = 60;
+
+/// Call this before `front` gets clients. The thread ends once the store has users, or the node has stopped.
+pub(super) fn start(
+    config: &Config,
+    front: &Arc<FrontEnd>,
+    groups: &Arc<ShardedNode>,
+) -> Result<(), Error> {
     let Some(users) = config.parsed_first_users().map_err(Error::Config)? else { return Ok(()) };
     FirstUsers::close(front);
 
     let front = Arc::clone(front);
-    let first = first.clone();
+    let groups = Arc::clone(groups);
     let make = move || {
+        let first = groups.first();
+        let mut looks = 0;
         let stopped = first.replicated().raft().stop_signal();
         let mut has_begun = false;
         Thread::checkpoint();
@@ -36,11 +47,15 @@ pub(super) fn start(config: &Config, front: &Arc<FrontEnd>, first: &KvServer) ->
                 );
             }
             match FirstUsers::are_missing(&front) {
+                Some(true) if looks < FOLLOWER_LOOKS && first.status().role != NodeRole::Leader => {
+                    looks += 1;
+                    continue;
+                }
                 Some(true) => has_begun = true,
                 Some(false) if has_begun && !settings.users().is_empty() => {}
                 _ => continue,
             }
-            if users.make(&front) {
+            if users.make(&front, groups.has_other_groups()) {
                 return log::info!(target: AUDIT_TARGET, "made the first users, from --users-file");
             }
         }

@@ -113,7 +113,7 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
         bytes_per_client: tls.bytes_per_client(),
     };
     let front = FrontEnd::new(groups.store(), limits.resp_options(config.password.clone()));
-    first_users::start(config, &front, groups.first())?;
+    first_users::start(config, &front, &groups)?;
     let exchange = Exchange::new(site.id, Arc::clone(&front));
     let sentinel_addr = config.sentinel_addr.as_deref().and_then(address_or_port);
     let naming = MasterNaming::new(site.id, Arc::clone(&front), sentinel_addr);

@@ -4,7 +4,7 @@ use std::fs;
 
 use redis::Commands as _;
 
-use crate::processes::{Nodes, Start, oarlock, run, run_err, wait_for};
+use crate::processes::{Nodes, Start, oarlock, run, run_err, run_ok, wait_for};
 
 fn login(nodes: &Nodes, id: usize, password: &str) -> redis::Connection {
     let client =
@@ -102,4 +102,27 @@ fn the_secret_changes_one_node_at_a_time() {
     nodes.kill(1);
     nodes.start_node(1);
     nodes.log(1).wait_for("expected another secret");
+}
+
+#[test]
+fn an_open_cluster_of_groups_is_named_and_the_file_closes_it() {
+    let mut nodes =
+        Nodes::start_on(Some([0, 0, 0, 0].into()), tempfile::tempdir().unwrap(), Start::default());
+    nodes.wait_for_bootstrap();
+    let addr = nodes.client_addr(1);
+    run_ok(&["group", "add", "--addr", &addr]);
+    let is_open = || {
+        String::from_utf8_lossy(&run(&["health", "--addr", &addr]).stdout)
+            .contains("advice: The cluster is open")
+    };
+    wait_for("the advice", || is_open().then_some(()));
+
+    let file = nodes.path().join("users.acl");
+    fs::write(&file, "user admin on >tiger ~* &* +@all").unwrap();
+    nodes.add_args(&["--users-file", file.to_str().unwrap()]);
+    nodes.terminate(2);
+    nodes.start_node(2);
+    login(&nodes, 2, "tiger");
+    wait_for("the end of the advice", || (!is_open()).then_some(()));
+    assert_eq!(nodes.redis(1).get::<_, ()>("k").unwrap_err().code(), Some("NOAUTH"));
 }
