@@ -7,9 +7,13 @@ use redis::Commands as _;
 use crate::processes::{Nodes, Start, oarlock, run, run_err, run_ok, wait_for};
 
 fn login(nodes: &Nodes, id: usize, password: &str) -> redis::Connection {
-    let client =
-        redis::Client::open(format!("redis://admin:{password}@{}", nodes.client_addr(id))).unwrap();
-    wait_for("a login", || client.get_connection().ok())
+    connect(nodes, id, &format!("admin:{password}@"))
+}
+
+fn connect(nodes: &Nodes, id: usize, credentials: &str) -> redis::Connection {
+    let addr = nodes.client_addr(id).replace("0.0.0.0", "127.0.0.1");
+    let client = redis::Client::open(format!("redis://{credentials}{addr}")).unwrap();
+    wait_for("a connection", || client.get_connection().ok())
 }
 
 #[test]
@@ -124,5 +128,5 @@ fn an_open_cluster_of_groups_is_named_and_the_file_closes_it() {
     nodes.start_node(2);
     login(&nodes, 2, "tiger");
     wait_for("the end of the advice", || (!is_open()).then_some(()));
-    assert_eq!(nodes.redis(1).get::<_, ()>("k").unwrap_err().code(), Some("NOAUTH"));
+    assert_eq!(connect(&nodes, 1, "").get::<_, ()>("k").unwrap_err().code(), Some("NOAUTH"));
 }
