@@ -93,7 +93,8 @@ impl Monitor {
         let monitor = Arc::clone(self);
         front.show_health_of(move || monitor.health().for_redis_clients());
 
-        self.add_source(set_aside::source(self.me, &dir));
+        let advice = set_aside::advice(self.me, &dir);
+        self.add_source(move |notes| notes.advice.extend(advice()));
         let front = Arc::downgrade(front);
         self.add_source(move |notes| {
             let figures = front.upgrade().map(|front| front.figures()).unwrap_or_default();

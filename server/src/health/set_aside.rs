@@ -4,23 +4,21 @@ use std::path::{Path, PathBuf};
 
 use oarlock_storage::SET_ASIDE_PREFIX;
 
-use super::monitor::Notes;
-
 /// Tells of the copies in the directory `dir` of node `me`. None is added while the node runs.
-pub(super) fn source(me: u64, dir: &Path) -> impl Fn(&mut Notes) + use<> {
+pub(super) fn advice(me: u64, dir: &Path) -> impl Fn() -> Option<String> + use<> {
     let entries = dir.read_dir().into_iter().flatten().flatten();
     let copies =
         entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(SET_ASIDE_PREFIX));
     let copies: Vec<PathBuf> = copies.map(|entry| entry.path()).collect();
     let pattern = dir.join(format!("{SET_ASIDE_PREFIX}*"));
 
-    move |notes| {
+    move || {
         let count = copies.iter().filter(|copy| copy.exists()).count();
-        if count > 0 {
-            notes.advice.push(format!(
+        (count > 0).then(|| {
+            format!(
                 "Node {me} keeps old copies of its data, {count} in all. Once there is no finding, delete `{}` there.",
                 pattern.display()
-            ));
-        }
+            )
+        })
     }
 }

@@ -61,11 +61,3 @@ impl FirstNode {
 pub fn new_cluster_id(old: u64) -> u64 {
     oarlock_node::cluster_id_of(format!("{old}, {:?}", unix_time()).as_bytes())
 }
-
-/// A number above all fencing numbers that any cluster has given so far: the microseconds since 1970.
-///
-/// The old cluster has gone on beyond what is restored, and no source need know how far. But its numbers began at 0
-/// or at an earlier floor, and a group commits fewer than a million entries a second.
-pub fn fencing_floor() -> u64 {
-    unix_time().as_micros() as u64
-}

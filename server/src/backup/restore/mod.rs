@@ -19,8 +19,8 @@ mod sources;
 pub mod survey;
 mod until;
 
-pub use first_node::{FirstNode, fencing_floor, new_cluster_id};
-pub use replay::{Restored, replay};
+pub use first_node::{FirstNode, new_cluster_id};
+pub use replay::{Restored, fencing_floor, replay};
 pub use route::Observer;
 pub use sources::Sources;
 pub use until::{Moment, Until};

@@ -8,11 +8,11 @@ use oarlock_shards::node::{FIRST, Replayed};
 use oarlock_storage::inspect::Scratch;
 use oarlock_storage::{Entry, Snapshot};
 
-use super::first_node::fencing_floor;
 use super::route::{Observer, Route};
 use super::scan::Goal;
 use super::sources::Sources;
 use super::until::Until;
+use crate::backup::archive::names::unix_time;
 use crate::backup::error::Error;
 
 /// The archives of running groups end within this many seconds of each other.
@@ -254,4 +254,12 @@ fn too_short(route: &Route<'_>) -> Error {
         route.group,
         route.describe_end()
     ))
+}
+
+/// A number above all fencing numbers that any cluster has given so far: the microseconds since 1970.
+///
+/// The old cluster has gone on beyond what is restored, and no source need know how far. But its numbers began at 0
+/// or at an earlier floor, and a group commits fewer than a million entries a second.
+pub fn fencing_floor() -> u64 {
+    unix_time().as_micros() as u64
 }
