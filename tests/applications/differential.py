@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares Oarlock's replies on all data types with those of Redis 7.2.
+"""Compares Oarlock's replies on all data types with those of Redis 7.4.
 
 It starts three nodes and one Redis in a temporary folder. Each case sends the same random commands to a follower and to
 Redis, in RESP2 or RESP3: alone, in a transaction, or from a script. Then it compares the keys, has each server restore
@@ -237,8 +237,8 @@ def recorded_case(redis: Server, family: str, protocol: int) -> Iterator[str]:
 
 def record(redis: Server, path: str) -> int:
     version = re.findall(r"redis_version:(\d+\.\d+)", redis.pipeline([["INFO", "server"]])[0].value)[0]
-    if version != "7.2":
-        sys.exit(f"this Redis has version {version}, and Oarlock follows 7.2")
+    if version != "7.4":
+        sys.exit(f"this Redis has version {version}, and Oarlock follows 7.4")
     lines = [f"Recorded from Redis {version} by tests/applications/differential.py --record."]
     for family, protocol in itertools.product(random_commands.FAMILIES, (2, 3)):
         lines += recorded_case(redis, family, protocol)
@@ -251,7 +251,7 @@ def main():
     families = list(random_commands.FAMILIES)
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("oarlock", nargs="?", help="the program under test; not with --record")
-    parser.add_argument("redis_server", help="the program redis-server, of version 7.2")
+    parser.add_argument("redis_server", help="the program redis-server, of version 7.4")
     parser.add_argument("--seed", type=int, default=random.randrange(10**9), help="of the first case (default: a fresh one)")
     parser.add_argument("--seconds", type=float, default=60, help="how long to go on; 0 runs one case (default: 60)")
     parser.add_argument("--families", nargs="+", choices=families, default=families, help="a seed replays with the same ones only")

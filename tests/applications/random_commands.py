@@ -51,6 +51,11 @@ WORDS = {kind: usually(keys, COLLECTIONS + [TEXT_KEY]) for kind, keys in KEYS.it
     "group": usually(["g1"], ["g2"], 0.2),
     "consumer": usually(["c1", "c2"], [""]),
     "idle": usually([0], [10**9, -1, "x"], 0.2),
+    "places": usually(["g1", "g1", "g2"], [TEXT_KEY, "missing"]),
+    "longitude": usually([n / 97 for n in range(-900, 900)], [179.9, -179.9, 181, "x"]),
+    "latitude": usually([n / 89 for n in range(3600, 5000)], [-3.3, 86, "nan"]),
+    "distance": usually([0, 300, 700, 1500], [-1, "x"]),
+    "unit": usually(["km", "KM", "mi", "m", "ft"], ["x"]),
     "by": usually(["w_*"], ["h*->a", "missing_*"], 0.3),
     "get": usually(["#", "w_*", "h*->a"], ["nothing", "h*->"]),
 }
@@ -64,10 +69,13 @@ RULES = {
     "weighed": "( sources | 2 source source WEIGHTS score score ) [ AGGREGATE ( SUM | MIN | MAX ) ]",
     "zsets": "( 1 zset | 2 zset zset | count zset )",
     "limit": "[ LIMIT index index ]",
-    "scan": "0 COUNT 10000 [ MATCH pattern ]",
+    "scan": "0 COUNT 10000 [ MATCH pattern ] [ [ NOVALUES ] ]",
     "trim": "( MAXLEN [ = ] count | MINID [ = ] id )",
     "first": "( - | - | id | open_id )",
     "last": "( + | + | id | open_id )",
+    "area": "( FROMMEMBER element | FROMLONLAT longitude latitude ) ( BYRADIUS | BYBOX distance ) distance unit",
+    "nearest": "[ ASC | DESC ] [ COUNT count [ ANY ] ]",
+    "details": "nearest [ WITHDIST ] [ WITHHASH ] [ WITHCOORD ]",
     "unread": "( > | > | > | id )",
 }
 
@@ -135,7 +143,7 @@ FAMILIES = {
         XADD stream [ NOMKSTREAM ] [ trim ] new_id { element element }
         ( XLEN stream | XTRIM stream trim | XDEL stream { id } )
         ( XRANGE stream first last | XREVRANGE stream last first ) [ COUNT count ]
-        XREAD [ COUNT count ] STREAMS ( stream ( id | $ ) | stream stream id id )
+        XREAD [ COUNT count ] STREAMS ( stream ( id | $ | + ) | stream stream id id )
         XSETID stream id [ ENTRIESADDED count ] [ MAXDELETEDID id ]
         XINFO STREAM stream [ FULL [ COUNT count ] ]""",
     "groups": """
@@ -157,6 +165,13 @@ FAMILIES = {
         ( ( BZPOPMIN | BZPOPMAX ) { zset } seconds | BZMPOP seconds zsets ( MIN | MAX ) [ COUNT count ] )
         XREAD [ COUNT count ] BLOCK millis STREAMS stream ( id | $ )
         XREADGROUP GROUP group consumer [ COUNT count ] BLOCK millis STREAMS stream unread""",
+    "geo": """
+        GEOADD places { { longitude latitude element } }
+        GEOADD places [ NX | XX ] [ CH ] { longitude latitude element }
+        ( ( GEOPOS | GEOHASH ) places [ { element } ] | GEODIST places element element [ unit ] )
+        GEOSEARCH places area details
+        ( ( GEORADIUS | GEORADIUS_RO ) places longitude latitude | ( GEORADIUSBYMEMBER | GEORADIUSBYMEMBER_RO ) places element ) distance unit details
+        ( GEOSEARCHSTORE zset places area nearest | GEORADIUS places longitude latitude distance unit nearest [ WITHHASH ] STORE zset )""",
     "sort": """
         ( RPUSH list { index } | SADD set { index } | HSET hash element element )
         ( SORT | SORT_RO ) key [ BY by | ALPHA ] limit [ { GET get } ] [ ASC | DESC ]

@@ -40,9 +40,10 @@ def comparable(words: list[str], reply: Reply) -> Reply:
         return Reply(kind, AnyOrder(sorted(zip(value[::2], value[1::2]))))
     if name in ("HSCAN", "SSCAN", "ZSCAN"):
         cursor, page = value
+        has_pairs = name != "SSCAN" and "NOVALUES" not in words
         if name == "ZSCAN":
             page = without_negative_zero(page)
-        return Reply(kind, (cursor, comparable(["SMEMBERS" if name == "SSCAN" else "HGETALL"], page)))
+        return Reply(kind, (cursor, comparable(["HGETALL" if has_pairs else "SMEMBERS"], page)))
     return without_times(reply) if name in ("XINFO", "XPENDING") else reply
 
 

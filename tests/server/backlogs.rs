@@ -151,6 +151,7 @@ fn a_waiter_at_any_node_goes_before_its_producers_next_command() {
     for (wait, pipeline) in [
         ("BLPOP list 10", "RPUSH list first;DEL list"),
         ("BZPOPMIN set 10", "MULTI;ZADD set 1 first;EXEC;ZREM set first"),
+        ("BZPOPMIN set 10", "GEOADD set 1 1 first;DEL set"),
         ("XREAD BLOCK 10000 STREAMS s $", "XADD s MAXLEN 1 * a first;XADD s MAXLEN 1 * a second"),
     ] {
         for id in 1..=3 {

@@ -148,17 +148,26 @@ pub(crate) fn parse_cursor(argument: &[u8]) -> CommandResult<u64> {
     cursor.ok_or_else(|| CommandError::new("invalid cursor"))
 }
 
-/// The options of `HSCAN`, `SSCAN` and `ZSCAN`: `[MATCH pattern] [COUNT count]`.
+/// The options of `HSCAN`, `SSCAN` and `ZSCAN`: `[MATCH pattern] [COUNT count] [NOVALUES]`.
 pub(crate) struct ScanOptions {
     count: usize,
     pattern: Option<Pattern>,
+    has_values: bool,
 }
 
 impl ScanOptions {
     pub(crate) fn parse(mut args: Args<'_>, budget: &Budget) -> CommandResult<Self> {
         let mut count = SCAN_COUNT_DEFAULT;
         let mut pattern = None;
+        let mut has_values = true;
         while let Some(option) = args.take_keyword() {
+            if option == b"NOVALUES" && budget.rules.has_options_of_redis_7_4 {
+                if args.command() != "hscan" {
+                    return Err(CommandError::new("NOVALUES option can only be used in HSCAN"));
+                }
+                has_values = false;
+                continue;
+            }
             match (option.as_slice(), args.take()?) {
                 (b"MATCH", text) if text.len() > PATTERN_BYTES_MAX => Err(OpError::PatternTooLong)?,
                 (b"MATCH", text) => pattern = Some(text),
@@ -171,7 +180,7 @@ impl ScanOptions {
         }
 
         budget.charge(Work::BeginScan { pattern_len: pattern.map_or(0, |text| text.len()) })?;
-        Ok(Self { count, pattern: pattern.map(|text| Pattern::new(text)) })
+        Ok(Self { count, has_values, pattern: pattern.map(|text| Pattern::new(text)) })
     }
 
     /// Whether the client wants this field.
@@ -195,8 +204,14 @@ pub(crate) fn scan_dict(
     let mut items = Vec::new();
     for element in dict.range(chunks, ranks) {
         let element = element?;
-        if options.matches(element.key, chunks.budget())? {
+        if !options.matches(element.key, chunks.budget())? {
+            continue;
+        }
+        if options.has_values {
             add(element, &mut items)?;
+        } else {
+            chunks.budget().charge_reply(element.key.len())?;
+            items.push(Reply::bulk(element.key));
         }
     }
     Ok(scan_reply(next_cursor, items))
@@ -230,16 +245,19 @@ impl<'a> RandomRanks<'a> {
     }
 
     /// `count` different ranks below `len`, or all if there are no more. This is Floyd's algorithm.
-    pub(crate) fn distinct(
-        &mut self,
-        count: usize,
-        len: usize,
-    ) -> Result<BTreeSet<usize>, OpError> {
+    pub(crate) fn distinct(&mut self, count: usize, len: usize) -> Result<Vec<usize>, OpError> {
         let mut ranks = BTreeSet::new();
         for highest in len.saturating_sub(count)..len {
             self.data.budget.charge(Work::NewElement { len: sizes::NUMBER_BYTES })?;
             if !ranks.insert(self.below(highest + 1)?) {
                 ranks.insert(highest);
+            }
+        }
+
+        let mut ranks = Vec::from_iter(ranks);
+        if self.data.rules().shuffles_picks {
+            for last in 1..ranks.len() {
+                ranks.swap(last, self.below(last + 1)?);
             }
         }
         Ok(ranks)

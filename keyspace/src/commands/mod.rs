@@ -84,6 +84,8 @@ pub static DATA_COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
         set::write::COMMANDS,
         sorted_set::add::COMMANDS,
         sorted_set::combine::COMMANDS,
+        sorted_set::geo::members::COMMANDS,
+        sorted_set::geo::search::COMMANDS,
         sorted_set::pop::COMMANDS,
         sorted_set::range::COMMANDS,
         sorted_set::read::COMMANDS,

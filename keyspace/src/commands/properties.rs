@@ -45,6 +45,7 @@ named_enum! {
         Stream = "stream",
         String = "string",
         Transactions = "transactions",
+        Geo = "geo",
     }
 }
 
@@ -113,7 +114,6 @@ named_enum! {
         String = "@string",
         Bitmap = "@bitmap",
         HyperLogLog = "@hyperloglog",
-        /// No command is in it, but rules may name it.
         Geo = "@geo",
         Stream = "@stream",
         PubSub = "@pubsub",

@@ -94,6 +94,11 @@ pub enum Keys {
     Streams(usize),
     /// The first argument is a key, and so is the value of the last option `STORE`, as in `SORT`.
     FirstAndStored,
+    /// The first argument is a key, and so is the value of the last option `STORE` or `STOREDIST`, as in `GEORADIUS`.
+    /// The options begin at this position.
+    FirstAndStoredFrom(usize),
+    /// The first argument says how many pairs of a key and a value follow it, as in `MSETEX`.
+    CountedPairs,
 }
 
 impl Keys {
@@ -239,7 +244,7 @@ impl<H> Spec<H> {
                 self.group == Group::Generic && !self.has(Flag::NoScript) && !is_sort
             }
             Category::Read => self.has(Flag::ReadOnly) && self.group != Group::Scripting,
-            Category::Geo => false,
+            Category::Geo => self.group == Group::Geo,
             Category::Write => self.has(Flag::Write),
             Category::Set => self.group == Group::Set,
             Category::SortedSet => self.group == Group::SortedSet,
@@ -280,6 +285,10 @@ impl<H> Spec<H> {
             Keys::FirstAndStored => {
                 sort_values(arguments, "STORE").last().map_or((0, 0, 1), |at| (at, 1, 1))
             }
+            Keys::FirstAndStoredFrom(options) => {
+                last_stored(arguments, options).map_or((0, 0, 1), |at| (at, 1, 1))
+            }
+            Keys::CountedPairs => (2, usize::saturating_mul(counted_at(1).1, 2), 2),
             Keys::AllButLast => (1, arguments.len().saturating_sub(2), 1),
             Keys::Streams(_) => {
                 let first = after_streams_keyword(arguments);
@@ -287,7 +296,10 @@ impl<H> Spec<H> {
             }
         };
 
-        let has_leading = matches!(self.keys, Keys::FirstAndCounted | Keys::FirstAndStored);
+        let has_leading = matches!(
+            self.keys,
+            Keys::FirstAndCounted | Keys::FirstAndStored | Keys::FirstAndStoredFrom(_)
+        );
         let leading = arguments.get(1).filter(|_| has_leading);
         leading.into_iter().chain(arguments.iter().skip(first).take(span).step_by(step))
     }
@@ -354,6 +366,17 @@ fn after_streams_keyword(arguments: &[Bytes]) -> usize {
         }
     }
     position
+}
+
+/// The position of the value of the last `STORE` or `STOREDIST`, among the options from the position `first` on.
+fn last_stored(arguments: &[Bytes], first: usize) -> Option<usize> {
+    let stores = |at: &usize| {
+        ["STORE", "STOREDIST"]
+            .iter()
+            .any(|name| arguments[*at].eq_ignore_ascii_case(name.as_bytes()))
+    };
+    let mut positions = first..arguments.len();
+    std::iter::from_fn(|| positions.find(stores).and_then(|_| positions.next())).last()
 }
 
 /// The positions of the values of one option of `SORT`: of `BY`, `GET` or `STORE`.

@@ -198,6 +198,8 @@ fn keys_follow_from_the_row() {
     assert_eq!(keys("BLPOP a b 0"), "a b");
     assert_eq!(keys("BLMPOP 0 2 a b LEFT"), "a b");
     assert_eq!(keys("XREADGROUP COUNT 1 GROUP streams streams STREAMS a b > >"), "a b");
+    assert_eq!(keys("MSETEX 2 a 1 b 2 EX 5"), "a b");
+    assert_eq!(keys("GEORADIUSBYMEMBER a store 1 m STORE b STOREDIST store ASC"), "a store");
     assert_eq!(keys("TIME"), "");
 }
 

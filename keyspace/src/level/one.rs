@@ -32,6 +32,8 @@ pub(super) const RULES: Rules = Rules {
     names_unknown_command: false,
     restores_only_strings: true,
     restores_all_dialects: false,
+    has_options_of_redis_7_4: false,
+    shuffles_picks: false,
     value_too_long: Some("string exceeds maximum allowed size (proto-max-bulk-len)"),
 };
 

@@ -36,6 +36,10 @@ pub(crate) enum Work {
     ParseDouble { len: usize },
     /// Printing a 64-bit floating-point number.
     PrintDouble,
+    /// Printing a number with a fixed count of decimals, which may need long arithmetic.
+    PrintDecimals,
+    /// Converting between a position on the earth and its score, and measuring its distance.
+    Locate,
     /// Sorting `count` items, whose keys have `len` bytes together.
     Sort { count: usize, len: usize },
     /// Going once through so many registers, or runs of registers, of a HyperLogLog.
@@ -145,6 +149,8 @@ const SLOW_DOUBLE_STEPS: usize = 200;
 const STEPS_PER_SLOW_DIGIT: usize = 2;
 const PRINT_DOUBLE_STEPS: usize = 5;
 
+const PRINT_DECIMALS_STEPS: usize = 40;
+const LOCATE_STEPS: usize = 12;
 const FIND_KEY_STEPS: usize = 30;
 const SEARCH_GROUPS_STEPS: usize = 50;
 /// Besides the memtable, the undo log and the list of written keys each hold a written key.
@@ -192,6 +198,8 @@ pub(super) fn cost_of(work: Work) -> Cost {
         Work::ParseDouble { len } if len <= QUICK_DOUBLE_BYTES_MAX => Cost::default(),
         Work::ParseDouble { len } => time(SLOW_DOUBLE_STEPS + len * STEPS_PER_SLOW_DIGIT),
         Work::PrintDouble => time(PRINT_DOUBLE_STEPS),
+        Work::PrintDecimals => time(PRINT_DECIMALS_STEPS),
+        Work::Locate => time(LOCATE_STEPS),
         Work::Sort { count, len } => {
             let rounds = count.checked_ilog2().unwrap_or(0) as usize;
             time(rounds * (count + len / COPIED_BYTES_PER_STEP))

@@ -66,6 +66,10 @@ pub struct Rules {
     /// Whether `RESTORE` reads both forms of a listpack's back-lengths, and a stream of the first version whose
     /// length is wrong.
     pub(crate) restores_all_dialects: bool,
+    /// Whether `HSCAN` takes `NOVALUES`, and `XREAD` the id `+`.
+    pub(crate) has_options_of_redis_7_4: bool,
+    /// Whether several random members come in a random order. Otherwise they come in that of their collection.
+    pub(crate) shuffles_picks: bool,
     /// The message for a value that is too long, if it is not that of the `OpError`.
     pub(crate) value_too_long: Option<&'static str>,
 }
@@ -97,5 +101,7 @@ pub(super) const RULES: Rules = Rules {
     names_unknown_command: true,
     restores_only_strings: false,
     restores_all_dialects: true,
+    has_options_of_redis_7_4: true,
+    shuffles_picks: true,
     value_too_long: None,
 };

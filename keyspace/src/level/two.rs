@@ -24,5 +24,7 @@ pub(super) const RULES: Rules = Rules {
     refreshes_consumers: false,
     wakes_at_every_write: true,
     restores_all_dialects: false,
+    has_options_of_redis_7_4: false,
+    shuffles_picks: false,
     ..rules::RULES
 };

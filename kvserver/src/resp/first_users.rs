@@ -88,9 +88,9 @@ impl FirstUsers {
 }
 
 fn operation_for(name: &str, rules: &[&str]) -> CommandResult<Op> {
-    let arguments: Arguments =
+    let mut arguments: Arguments =
         ["ACL", "SETUSER", name].iter().chain(rules).map(|word| Bytes::from(*word)).collect();
-    check_names(&COMMANDS, &arguments)?;
+    check_names(&COMMANDS, &mut arguments)?;
     Ok(DATA_COMMANDS.resolve(&arguments)?.plan(arguments, 0, Protocol::Resp2)?.op)
 }
 

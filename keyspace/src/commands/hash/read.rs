@@ -216,7 +216,7 @@ fn hrandfield(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(if count.is_some() { items.into_array() } else { items.into_first() })
 }
 
-/// `HSCAN key cursor [MATCH pattern] [COUNT count]`
+/// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`
 fn hscan(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let data = &context.data;
     let key = args.take()?;

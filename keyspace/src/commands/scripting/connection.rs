@@ -1,7 +1,7 @@
 //! The commands that are not on data, as a script sees them.
 //!
 //! For a client the front end answers these commands. A script runs in the state machine, which has no
-//! connection and must not depend on the node. So it gets these versions of four commands, and an error
+//! connection and must not depend on the node. So it gets these versions of a few commands, and an error
 //! for the others. The replies are part of the log's format, and do not follow the front end's table.
 
 use std::sync::LazyLock;
@@ -30,6 +30,14 @@ static ANSWERED: &[DataCommand] = &[
         name: "wait",
         arity: Exactly(3),
         handler: |_, _| Ok(Reply::Integer(0)),
+        flags: &[Loading],
+        ..CONNECTION
+    },
+    DataCommand {
+        name: "waitaof",
+        arity: Exactly(4),
+        level: Level::THREE,
+        handler: |_, _| Ok(Reply::Array(vec![Reply::Integer(0), Reply::Integer(0)])),
         flags: &[Loading],
         ..CONNECTION
     },

@@ -33,12 +33,12 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
 /// The options of `ZADD`.
 #[derive(Clone, Copy, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is one keyword")]
-struct Options {
-    only_new: bool,
-    only_existing: bool,
+pub(super) struct Options {
+    pub(super) only_new: bool,
+    pub(super) only_existing: bool,
     only_greater: bool,
     only_less: bool,
-    counts_changed: bool,
+    pub(super) counts_changed: bool,
     increments: bool,
 }
 
@@ -106,7 +106,6 @@ fn zincrby(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     add(&mut context.data, args, Options { increments: true, ..Options::default() })
 }
 
-#[expect(clippy::float_cmp, reason = "only exactly the same score is no change")]
 fn add(data: &mut Database<'_>, mut args: Args<'_>, options: Options) -> CommandResult {
     let key = args.take()?;
     let options = options.take(&mut args)?;
@@ -115,11 +114,22 @@ fn add(data: &mut Database<'_>, mut args: Args<'_>, options: Options) -> Command
         pairs.push((score::parse(&data.budget, score, "value is not a valid float")?, member));
     }
 
+    add_members(data, key, &pairs, options)
+}
+
+/// Gives each member its score, as far as the `options` allow.
+#[expect(clippy::float_cmp, reason = "only exactly the same score is no change")]
+pub(super) fn add_members(
+    data: &mut Database<'_>,
+    key: &[u8],
+    pairs: &[(f64, &Bytes)],
+    options: Options,
+) -> CommandResult {
     let mut set = SortedSet::open_or_new(data, key)?;
     let mut added = 0_usize;
     let mut changed = 0_usize;
     let mut last_score = None;
-    for (given, member) in pairs {
+    for &(given, member) in pairs {
         let old = set.score(member)?;
         last_score = options.new_score(old, given)?;
         match (old, last_score) {

@@ -135,9 +135,7 @@ impl<'a> Combination<'a> {
             Operation::Difference => self.difference()?,
         };
 
-        let len = members.iter().map(|scored| scored.member.len()).sum();
-        self.budget.charge(Work::Sort { count: members.len(), len })?;
-        members.sort_unstable_by_key(|scored| (score::to_ordinal(scored.score), scored.member));
+        sort(self.budget, &mut members)?;
         Ok(members)
     }
 
@@ -214,6 +212,14 @@ pub(super) fn keep_all<'s>(
 ) -> Result<Vec<Scored<'s>>, OpError> {
     let charge = || budget.charge(Work::NewElement { len: SLOT_BYTES });
     members.map(|scored| charge().and(scored)).collect()
+}
+
+/// Brings `members` into the order of a sorted set.
+pub(super) fn sort(budget: &Budget, members: &mut [Scored<'_>]) -> Result<(), OpError> {
+    let len = members.iter().map(|scored| scored.member.len()).sum();
+    budget.charge(Work::Sort { count: members.len(), len })?;
+    members.sort_unstable_by_key(|scored| (score::to_ordinal(scored.score), scored.member));
+    Ok(())
 }
 
 /// Redis takes infinity times zero, and the sum of the two infinities, for 0.

@@ -3,6 +3,7 @@
 pub(crate) mod add;
 mod combination;
 pub(crate) mod combine;
+pub(crate) mod geo;
 pub(crate) mod pop;
 pub(crate) mod range;
 pub(crate) mod read;

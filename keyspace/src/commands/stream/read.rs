@@ -62,10 +62,15 @@ fn read(
     let mut found = Vec::new();
     for (key, id) in request.keys.iter().zip(request.ids) {
         let stream = Stream::open(data, key)?;
-        let after = parse_read_id(id, stream.as_ref())?;
+        let wants_last = &**id == b"+" && data.rules().has_options_of_redis_7_4;
+        let after = (!wants_last).then(|| parse_read_id(id, stream.as_ref())).transpose()?;
         let Some(stream) = stream else { continue };
 
-        let entries = stream.entries(stream.ranks_after(after)?).take(request.count);
+        let ranks = match after {
+            Some(after) => stream.ranks_after(after)?,
+            None => stream.len().saturating_sub(1)..stream.len(),
+        };
+        let entries = stream.entries(ranks).take(request.count);
         if entries.len() > 0 {
             found.push((data.bulk(key)?, stream.reply_of(portion.of(entries, &data.budget))?));
         }
@@ -115,7 +120,7 @@ fn read_for_group<'r>(
             Entry::Vacant(place) => place.insert(open_charged(data, key)?.ok_or_else(missing)?),
         };
         let group = stream.group(names.group)?.ok_or_else(missing)?;
-        let pending_start = parse_pending_start(id)?;
+        let pending_start = parse_pending_start(id, data.rules())?;
 
         let (consumer, event) = stream.see_consumer(&group, names.consumer, now_millis(data))?;
         events.extend(event.map(|event| (event, key)));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::id::StreamId;
 use super::value::{Stream, parse_limit};
 use crate::commands::prelude::*;
+use crate::level::Rules;
 
 /// The end of the error of `XREADGROUP` for a missing stream or group.
 pub(super) const GROUP_ERROR_SUFFIX: &str = " in XREADGROUP with GROUP option";
@@ -110,14 +111,21 @@ pub(super) fn parse_read_id(
 
 /// Parses the id after which `XREADGROUP` reads a consumer's pending entries, and returns the next
 /// id. `None` asks for new entries, and so does the highest id, as in Redis.
-pub(super) fn parse_pending_start(argument: &[u8]) -> CommandResult<Option<StreamId>> {
+pub(super) fn parse_pending_start(
+    argument: &[u8],
+    rules: &Rules,
+) -> CommandResult<Option<StreamId>> {
+    let meaningless = |id| {
+        Err(CommandError::new(format!(
+            "The {id} ID is meaningless in the context of XREADGROUP: you want to read the history of \
+             this consumer by specifying a proper ID, or use the > ID to get new messages. The {id} ID \
+             would just return an empty result set."
+        )))
+    };
     match argument {
         b">" => Ok(None),
-        b"$" => Err(CommandError::new(
-            "The $ ID is meaningless in the context of XREADGROUP: you want to read the history of \
-             this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID \
-             would just return an empty result set.",
-        )),
+        b"$" => meaningless('$'),
+        b"+" if rules.has_options_of_redis_7_4 => meaningless('+'),
         _ => Ok(StreamId::parse(argument)?.next()),
     }
 }

@@ -27,7 +27,7 @@ fn wait_of(command: &'static str, arguments: &[Bytes]) -> Option<Wait> {
     // A read of pending entries is answered at once, even if there are none.
     let may_wait = |id: &Bytes| match request.reader {
         Some(_) => &**id == b">",
-        None => parse_read_id(id, None).is_ok(),
+        None => parse_read_id(waited_for(id), None).is_ok(),
     };
     let first_id = arguments.len() - request.ids.len();
     request.ids.iter().all(may_wait).then(|| Wait {
@@ -36,6 +36,11 @@ fn wait_of(command: &'static str, arguments: &[Bytes]) -> Option<Wait> {
         takes: request.reader.map_or(0, |_| request.count),
         group: request.reader.map(|reader| reader.group_position),
     })
+}
+
+/// A read of the last entry waits only at an empty stream, and then for any new entry.
+fn waited_for(id: &[u8]) -> &[u8] {
+    if id == b"+" { b"$" } else { id }
 }
 
 fn parse_id(argument: &[u8]) -> Option<u128> {
@@ -49,14 +54,14 @@ fn last_id(data: &Database<'_>, key: &[u8]) -> Option<u128> {
 /// After `XREAD` has found nothing: replaces each `$` by the id that it stands for now.
 fn pin_ids(data: &Database<'_>, arguments: &[Bytes]) -> CommandResult<Probe> {
     let request = Request::parse(Args::of("xread", &arguments[1..]))?;
-    if !request.ids.iter().any(|id| &**id == b"$") {
+    if !request.ids.iter().any(|id| waited_for(id) == b"$") {
         return Ok(Probe::Empty);
     }
 
     let mut pinned = arguments[..arguments.len() - request.ids.len()].to_vec();
     for (key, id) in request.keys.iter().zip(request.ids) {
         let stream = Stream::open(data, key)?;
-        pinned.push(parse_read_id(id, stream.as_ref())?.to_text().into());
+        pinned.push(parse_read_id(waited_for(id), stream.as_ref())?.to_text().into());
     }
     for argument in &pinned {
         data.budget.charge_reply(argument.len())?;

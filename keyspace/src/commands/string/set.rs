@@ -2,6 +2,7 @@
 
 use std::mem;
 
+use crate::commands::elements::parse_count;
 use crate::commands::prelude::*;
 use crate::commands::time::TimeForm;
 
@@ -92,6 +93,19 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         keys: Keys::PAIRS,
         key_flags: &[Ow, Insert],
         handler: msetnx,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "msetex",
+        summary: "Sets several values as one, with an expiry and perhaps on a condition",
+        since: "8.4.0",
+        arity: AtLeast(4),
+        level: Level::THREE,
+        group: Group::String,
+        flags: &[Write, DenyOom, MovableKeys],
+        keys: Keys::CountedPairs,
+        key_flags: &[Ow, Update],
+        handler: msetex,
         ..DEFAULTS
     },
 ];
@@ -191,13 +205,25 @@ pub(crate) fn write(
     let previous = if options.returns_previous { data.get_for_reply(key)? } else { None };
 
     let is_set = data.meets(key, options.condition)?;
-    if is_set && data.set(key, value, options.expiry)? {
+    if is_set {
+        set_and_notify(data, key, value, options.expiry)?;
+    }
+    Ok(Written { is_set, previous })
+}
+
+fn set_and_notify(
+    data: &mut Database<'_>,
+    key: &[u8],
+    value: &[u8],
+    expiry: Expiry,
+) -> Result<(), OpError> {
+    if data.set(key, value, expiry)? {
         data.notify(EventClass::STRING, "set", key);
-        if !matches!(options.expiry, Expiry::Never | Expiry::Keep) {
+        if !matches!(expiry, Expiry::Never | Expiry::Keep) {
             data.notify(EventClass::Generic, "expire", key);
         }
     }
-    Ok(Written { is_set, previous })
+    Ok(())
 }
 
 /// `SETNX key value`
@@ -250,6 +276,28 @@ fn mset(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 fn msetnx(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let pairs = args.pairs()?.iter().map(|[key, value]| (&**key, &**value));
     Ok(Reply::integer(write_many_if_absent(&mut context.data, pairs)?))
+}
+
+/// `MSETEX key-count key value [key value …] [NX | XX] [EX | PX | EXAT | PXAT time | KEEPTTL]`
+fn msetex(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let count = parse_count(args.take()?, 1, "invalid numkeys value")?;
+    let words = args.take_many(count.saturating_mul(2));
+    let (pairs, _) =
+        words.map_err(|_| CommandError::new("wrong number of key-value pairs"))?.as_chunks();
+    let ParsedOptions { condition, expiry, returns_previous } = parse_options(args)?;
+    if returns_previous || matches!(condition, Condition::Equals(_) | Condition::Differs(_)) {
+        return Err(CommandError::Syntax);
+    }
+
+    let data = &mut context.data;
+    for [key, value] in pairs {
+        data.budget.check_lengths(key, value.len())?;
+        if !data.meets(key, &condition)? {
+            return Ok(Reply::Integer(0));
+        }
+    }
+    pairs.iter().try_for_each(|[key, value]| set_and_notify(data, key, value, expiry))?;
+    Ok(Reply::Integer(1))
 }
 
 /// Sets each key to its value.

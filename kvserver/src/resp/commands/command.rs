@@ -314,7 +314,9 @@ impl KeyPositions {
             Keys::Range { first, last, step } => {
                 Self { first: signed(first), last: last.map_or(-1, signed), step: signed(step) }
             }
-            Keys::FirstAndCounted | Keys::FirstAndStored => Self { first: 1, last: 1, step: 1 },
+            Keys::FirstAndCounted | Keys::FirstAndStored | Keys::FirstAndStoredFrom(_) => {
+                Self { first: 1, last: 1, step: 1 }
+            }
             Keys::AllButLast => Self { first: 1, last: -2, step: 1 },
             _ => return None,
         })

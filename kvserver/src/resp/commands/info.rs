@@ -152,6 +152,11 @@ fn memory_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
         "used_memory_peak": peak_bytes,
         "used_memory_peak_human": human(peak_bytes),
         "used_memory_rss": resident_bytes(),
+        "used_memory_rss_human": human(resident_bytes() as u64),
+        "used_memory_dataset": status.data_bytes,
+        // Without `maxmemory`, dashboards take this for the capacity. In a container that is not the whole machine's.
+        "total_system_memory": memory::limit().bytes,
+        "total_system_memory_human": human(memory::limit().bytes),
         "memory_limit": memory::limit().bytes,
         "memory_limit_human": human(memory::limit().bytes),
         "memory_limit_source": memory::limit().source,

@@ -12,6 +12,9 @@ mod config;
 pub(super) mod connection;
 pub(super) mod context;
 mod info;
+pub(super) mod missing;
+#[cfg(test)]
+mod page;
 mod prelude;
 pub(super) mod pubsub;
 pub(super) mod sentinel;

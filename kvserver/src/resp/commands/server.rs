@@ -59,6 +59,16 @@ pub(super) static COMMANDS: &[Command] = &[
         ..DEFAULTS
     },
     Command {
+        name: "waitaof",
+        summary: "Tells on how many disks every answered write is",
+        since: "7.2.0",
+        group: Group::Generic,
+        arity: Exactly(4),
+        categories: &[Category::Connection],
+        handler: Local(waitaof),
+        ..DEFAULTS
+    },
+    Command {
         name: "function",
         summary: "Accepts FLUSH; there are no functions",
         since: "7.0.0",
@@ -134,6 +144,17 @@ fn wait(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         Some(..0) => Err(CommandError::new("timeout is negative")),
         Some(_) => Ok(Reply::integer(context.front.store.status().majority() - 1)),
     }
+}
+
+/// `WAITAOF local replicas timeout`. One disk of the majority that has synced the writes counts as the local one.
+fn waitaof(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    if !matches!(args.take_integer()?, 0 | 1) {
+        return Err(CommandError::new("value is out of range, value must between 0 and 1"));
+    }
+    if parse_integer(args.clone().take()?) < Some(0) {
+        return Err(CommandError::new("value is out of range, must be positive"));
+    }
+    Ok(Reply::Array(vec![Reply::Integer(1), wait(context, args)?]))
 }
 
 /// `FUNCTION subcommand …`. There are no functions, so `FUNCTION FLUSH` has nothing to do and succeeds.

@@ -7,8 +7,8 @@ use super::admission::NotAdmitted;
 use super::input::Input;
 use super::{Conversation, subscribing};
 use crate::resp::commands::context::{ClientState, Command, Handler};
-use crate::resp::commands::sentinel;
 use crate::resp::commands::table::COMMANDS;
+use crate::resp::commands::{missing, sentinel};
 use crate::resp::parse::{Parsed, memory_bytes};
 
 impl Conversation {
@@ -37,7 +37,9 @@ impl Conversation {
     fn classify(&mut self, arguments: Arguments) -> Input {
         let command = match COMMANDS.resolve(&arguments) {
             Ok(command) => command,
-            Err(error) => return Input::unknown(&arguments[0], error),
+            Err(error) => {
+                return Input::unknown(&arguments[0], missing::explain(&arguments, error));
+            }
         };
         if self.state.client.is_at_sentinel()
             && let Err(error) = sentinel::check_is_served(command)

@@ -146,7 +146,7 @@ fn add_feed(feeds: &mut BTreeMap<u64, Fed>, position: u64, feed: Fed) {
 }
 
 fn only_adds(command: &Command) -> bool {
-    matches!(command.name, "lpush" | "rpush" | "zadd" | "zincrby")
+    matches!(command.name, "lpush" | "rpush" | "zadd" | "zincrby" | "geoadd")
 }
 
 fn is_move(command: &Command) -> bool {
@@ -162,7 +162,10 @@ fn may_feed(command: &Command) -> bool {
         && (only_adds(command)
             || is_move(command)
             || command.name.ends_with("store")
-            || matches!(command.name, "xadd" | "eval" | "evalsha" | "sort"))
+            || matches!(
+                command.name,
+                "xadd" | "eval" | "evalsha" | "sort" | "georadius" | "georadiusbymember"
+            ))
 }
 
 /// Whether `command` could remove what was `fed` to one of its keys, or see an element that a waiter should have.

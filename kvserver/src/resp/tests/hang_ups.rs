@@ -46,6 +46,7 @@ fn only_a_client_that_may_have_come_by_a_sentinel_is_sent_away() {
 }
 
 #[test]
+#[cfg(feature = "scripts")]
 fn a_write_in_doubt_gets_its_error_unless_a_worker_can_repeat_it_without_harm() {
     for (burst, is_closed) in [
         ("INCR n", false),

@@ -1,4 +1,4 @@
-//! Replays dialogues that were recorded from Redis 7.2, and compares every reply.
+//! Replays dialogues that were recorded from Redis 7.4, and compares every reply.
 //!
 //! `tests/applications/differential.py --record` writes the file. A case begins with an empty line
 //! and a title such as `[RESP3] lists`, and runs on an empty store. Each further line has an inline

@@ -209,7 +209,7 @@ mod scripts {
         let mut client = client();
         let unknown = "-ERR Unknown Redis command called from script";
         for (call, error) in [
-            ("'GEOADD', 'a'", format!("{unknown}: 'GEOADD'")),
+            ("'VADD', 'a'", format!("{unknown}: 'VADD'")),
             ("'object', 'fly'", format!("{unknown}: 'object fly'")),
             ("'config', 'set', 'maxmemory', 1", "-ERR This Redis command is not allowed".into()),
         ] {

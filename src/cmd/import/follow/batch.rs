@@ -19,8 +19,8 @@ pub(super) enum Effect {
     /// It empties this database, or all.
     Flush(Option<u64>),
     SwapDatabases([u64; 2]),
-    /// It changes these keys, which may be of two databases.
-    Crossing(Vec<Key>),
+    /// It changes these keys, which must be copied: they may be of two databases, or the result may differ here.
+    Stale(Vec<Key>),
     /// It changes keys of the selected database.
     Write,
 }
@@ -43,11 +43,16 @@ impl Effect {
             (b"flushdb", _) => Self::Flush(Some(db)),
             (b"swapdb", [one, other]) => Self::SwapDatabases([number(one)?, number(other)?]),
             (b"move", [key, to, ..]) => {
-                Self::Crossing(vec![(db, key.to_vec()), (number(to)?, key.to_vec())])
+                Self::Stale(vec![(db, key.to_vec()), (number(to)?, key.to_vec())])
             }
             (b"copy", [_, key, options @ ..]) => {
                 let to = options.windows(2).rfind(|pair| pair[0].eq_ignore_ascii_case(b"db"));
-                Self::Crossing(vec![(to.map_or(Ok(db), |pair| number(&pair[1]))?, key.to_vec())])
+                Self::Stale(vec![(to.map_or(Ok(db), |pair| number(&pair[1]))?, key.to_vec())])
+            }
+            // Which of several members at one distance a search takes is not specified.
+            (b"geosearchstore", [key, ..]) => Self::Stale(vec![(db, key.to_vec())]),
+            (b"georadius" | b"georadiusbymember", _) => {
+                Self::Stale(Write::new(words, db)?.keys.split_off(1))
             }
             _ => Self::Write,
         })

@@ -243,7 +243,7 @@ impl<'a> Follower<'a> {
                     self.must_copy_all = true;
                     bail!(SourceLost("it has swapped two databases".to_owned()));
                 }
-                Effect::Crossing(keys) => {
+                Effect::Stale(keys) => {
                     for key in keys.into_iter().filter(|(db, _)| self.sides.follows(*db)) {
                         self.sides.check_database(key.0)?;
                         self.open.stale.insert(key);

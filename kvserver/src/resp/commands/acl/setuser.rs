@@ -1,18 +1,15 @@
 //! The part of `ACL SETUSER` that the store cannot do, as it knows neither all commands nor this node.
 
-use oarlock_keyspace::Bytes;
 use oarlock_keyspace::commands::{Arguments, CommandResult, Table, bad_rule};
 use oarlock_keyspace::users::DEFAULT_USER;
 
 use crate::resp::commands::context::Handler;
+use crate::resp::commands::missing::is_missing;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::admin_right::AdminRight;
 
-/// The commands of Redis that Oarlock lacks. Rules that were written for Redis name them.
-const MISSING_COMMANDS: &str = "asking bgrewriteaof bgsave debug failover geoadd geodist geohash geopos \
-    georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore hexpire \
-    hexpireat hexpiretime hpersist hpexpire hpexpireat hpexpiretime hpttl httl lastsave latency lolwut \
-    migrate module monitor pfdebug pfselftest psync replconf replicaof save shutdown slaveof sync waitaof";
+/// Rules of Valkey and Redis 8 that change nothing here.
+const IDLE_RULES: [&str; 3] = ["alldbs", "+@array", "-@array"];
 
 /// Checks the names in the rules, and adds a rule for the node's own password.
 pub(in crate::resp) fn prepare(
@@ -34,31 +31,54 @@ pub(in crate::resp) fn prepare(
     Ok(())
 }
 
-/// Fails if a rule names a command that does not exist.
+/// Fails if a rule names a command that does not exist, and removes the [`IDLE_RULES`].
 pub(in crate::resp) fn check_names(
     table: &Table<Handler>,
-    arguments: &Arguments,
+    arguments: &mut Arguments,
 ) -> CommandResult<()> {
-    let is_password = |rule: &&Bytes| rule.starts_with(b">") || rule.starts_with(b"<");
-    let rules = arguments[3..].iter().filter(|rule| !is_password(rule));
-    for word in rules.flat_map(|rule| rule.split(|byte| *byte == b' ')) {
-        let word = String::from_utf8_lossy(word).to_lowercase();
-        let word = word.trim_matches(['(', ')']);
-        if word.strip_prefix(['+', '-']).is_some_and(|name| !is_known(table, name)) {
-            return Err(bad_rule(word.as_bytes(), "Unknown command or category name in ACL"));
-        }
+    for argument in
+        arguments[3..].iter_mut().filter(|it| !it.starts_with(b">") && !it.starts_with(b"<"))
+    {
+        // The store refuses any other bytes.
+        let Ok(text) = str::from_utf8(argument) else { continue };
+        let words =
+            text.split(' ').map(|word| checked(table, word)).collect::<CommandResult<Vec<_>>>()?;
+        *argument = words.join(" ").as_str().into();
     }
     Ok(())
+}
+
+/// One `word` as the store gets it. It may begin or end a selector.
+fn checked(table: &Table<Handler>, word: &str) -> CommandResult<String> {
+    let given = word.trim_matches(['(', ')']);
+    let rule = given.to_lowercase();
+    if IDLE_RULES.contains(&&*rule) {
+        return Ok(word.replace(given, ""));
+    }
+    if rule == "resetdbs" || rule.starts_with("db=") {
+        return Err(bad_rule(
+            rule.as_bytes(),
+            "Rights hold in all databases; limit the user by patterns of keys",
+        ));
+    }
+    if rule.strip_prefix(['+', '-']).is_some_and(|name| !is_known(table, name)) {
+        return Err(bad_rule(rule.as_bytes(), "Unknown command or category name in ACL"));
+    }
+    Ok(word.to_owned())
 }
 
 /// Whether a rule may have this name. The store checks the names of categories.
 fn is_known(table: &Table<Handler>, name: &str) -> bool {
     match name.split('|').next().unwrap_or(name) {
         "oarlock" => name == "oarlock" || AdminRight::ALL.iter().any(|right| right.name() == name),
-        command => {
-            command.starts_with('@')
-                || table.find(command.as_bytes()).is_some()
-                || MISSING_COMMANDS.split_whitespace().any(|missing| missing == command)
-        }
+        // After a command without subcommands, a rule may name any first argument.
+        command => match table.find(command.as_bytes()) {
+            Some(row) => {
+                table.subcommands(row).is_empty()
+                    || table.find(name.as_bytes()).is_some()
+                    || is_missing(name)
+            }
+            None => command.starts_with('@') || is_missing(command),
+        },
     }
 }
