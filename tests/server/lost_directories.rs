@@ -45,8 +45,9 @@ fn a_node_without_its_directory_says_so_and_is_replaced_as_it_says() {
     // Until the leader reaches the node, the node only knows that a cluster exists.
     let advice = format!("oarlock member replace {lost} 4=");
     wait_for("what to do", || trouble(&nodes, lost).filter(|said| said.contains(&advice)));
-    let log = fs::read_to_string(nodes.log_of(leader)).expect("the leader's log");
-    assert!(log.contains(&format!("node {lost} has lost what it had on disk")), "{log}");
+    // The leader learns it later than the node, from the node's reply.
+    let line = format!("node {lost} has lost what it had on disk");
+    wait_for("the leader's error", || nodes.log(leader).text().contains(&line).then_some(()));
     let new = nodes.start_joining();
     let (member, addr) = (nodes.member(new), nodes.client_addr(leader));
     let said = run_ok(&["member", "replace", &lost.to_string(), &member, "--addr", &addr]);
