@@ -99,6 +99,11 @@ impl NodeClock {
         let stamp = self.stamp_keeping_unix_time(term, now, estimate.reached);
         let clock = self.timing.clock.after(&stamp).unwrap_or(self.timing.clock);
         let unix = clock.micros.saturating_add(clock.unix_offset);
+        // After slow reports the estimate lags, and a restore would take this entry for an earlier one.
+        let own = micros(now.wall);
+        if self.dates_log && self.timing.clock.term != 0 && estimate.may_lag(own, unix) {
+            return Stamp { wall: own, ..stamp };
+        }
         Stamp { wall_error: estimate.error_for(unix), ..stamp }
     }
 

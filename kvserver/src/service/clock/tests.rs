@@ -250,3 +250,20 @@ fn slow_reports_do_not_move_unix_time() {
         assert_eq!(unix_millis(clock.after(&leader.stamp(1, now)).unwrap()), 1000 + round_trip);
     }
 }
+
+#[test]
+fn slow_reports_do_not_backdate_an_archived_entry_and_a_wrong_clock_does_not_date_it() {
+    for (own, date) in [(0, 1700), (HOUR, 1000)] {
+        let clock = led_until(0);
+        let mut leader = leader_among(2, clock, own, &[]);
+        leader.dates_log = true;
+        let report = NodeClock::default().report(at(1000, 0));
+        let now = at(1700, own);
+        for peer in 0..2 {
+            leader.hear_wall(PeerId(peer), report, at(1000, 0).monotonic, now);
+        }
+        let stamp = leader.stamp(1, now);
+        assert_eq!(stamp.wall / 1000 - UNIX, date, "{own} ms ahead");
+        assert_eq!(unix_millis(clock.after(&stamp).unwrap()), 1700);
+    }
+}

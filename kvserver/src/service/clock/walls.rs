@@ -85,12 +85,24 @@ impl Estimate {
     /// The `wall_error` for a stamp of [`reached`](Self::reached), which keeps the replicated Unix time
     /// if `unix` is plausible, and corrects it otherwise.
     pub(super) fn error_for(&self, unix: i64) -> i64 {
-        let earliest = self.plausible.start().saturating_sub(SLACK_MICROS);
-        let latest = self.plausible.end().saturating_add(SLACK_MICROS);
+        let (earliest, latest) = self.tolerated().into_inner();
         if !(earliest..=latest).contains(&unix) {
             return SLACK_MICROS;
         }
         self.reached.saturating_sub(earliest).max(latest.saturating_sub(self.reached))
+    }
+
+    /// Whether round trips explain that this node's `own` clock is later, while `unix` needs no correction.
+    pub(super) fn may_lag(&self, own: i64, unix: i64) -> bool {
+        self.evidence == Evidence::Conclusive
+            && own > self.reached
+            && self.plausible.contains(&own)
+            && self.tolerated().contains(&unix)
+    }
+
+    fn tolerated(&self) -> RangeInclusive<i64> {
+        self.plausible.start().saturating_sub(SLACK_MICROS)
+            ..=self.plausible.end().saturating_add(SLACK_MICROS)
     }
 }
 
