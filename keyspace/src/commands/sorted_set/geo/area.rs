@@ -95,12 +95,14 @@ impl Area {
         let northward = (half_height / EARTH_METRES).to_degrees() + MARGIN_DEGREES;
 
         // A metre is the most degrees at the latitude that is nearest to a pole.
-        let polar = (latitude.abs() + northward).min(LATITUDE_MAX).to_radians();
-        let sine = libm::sin((half_width / EARTH_METRES / 2.0).min(FRAC_PI_2)) / libm::cos(polar);
-        let eastward = (2.0 * libm::asin(sine.min(1.0))).to_degrees() + MARGIN_DEGREES;
+        let polar = (latitude.abs() + northward).clamp(0.0, LATITUDE_MAX).to_radians();
+        let sine =
+            libm::sin((half_width / EARTH_METRES / 2.0).clamp(0.0, FRAC_PI_2)) / libm::cos(polar);
+        let eastward = (2.0 * libm::asin(sine.clamp(0.0, 1.0))).to_degrees() + MARGIN_DEGREES;
         [
             longitude - eastward..=longitude + eastward,
-            (latitude - northward).max(-LATITUDE_MAX)..=(latitude + northward).min(LATITUDE_MAX),
+            (latitude - northward).clamp(-LATITUDE_MAX, LATITUDE_MAX)
+                ..=(latitude + northward).clamp(-LATITUDE_MAX, LATITUDE_MAX),
         ]
     }
 

@@ -47,7 +47,7 @@ impl Position {
     pub(super) fn of_score(score: f64) -> Self {
         let middle = |part: u64, max: f64| {
             let edge = |part: u64| -max + part as f64 / f64::from(1 << AXIS_BITS) * (2.0 * max);
-            f64::midpoint(edge(part), edge(part + 1)).min(max)
+            f64::midpoint(edge(part), edge(part + 1)).clamp(-max, max)
         };
         let bits = score as u64;
         Self {
@@ -89,7 +89,7 @@ impl Position {
         let northward = libm::sin((to - from) / 2.0);
         let haversine =
             northward * northward + libm::cos(from) * libm::cos(to) * eastward * eastward;
-        2.0 * EARTH_METRES * libm::asin(haversine.min(1.0).sqrt())
+        2.0 * EARTH_METRES * libm::asin(haversine.clamp(0.0, 1.0).sqrt())
     }
 
     pub(super) fn reply(self, budget: &Budget) -> Result<Reply, OpError> {

@@ -86,10 +86,10 @@ impl<'a> Query<'a> {
                 }
                 (b"STOREDIST", Form::Search(Some(_))) => query.stores_distances = true,
                 (b"FROMMEMBER" | b"FROMLONLAT", Form::Search(_)) => {
-                    query.take_centre(budget, set, &mut args, option == b"FROMMEMBER")?
+                    query.take_centre(budget, set, &mut args, option == b"FROMMEMBER")?;
                 }
                 (b"BYRADIUS" | b"BYBOX", Form::Search(_)) => {
-                    query.take_shape(budget, &mut args, option == b"BYBOX")?
+                    query.take_shape(budget, &mut args, option == b"BYBOX")?;
                 }
                 _ => return Err(CommandError::Syntax),
             }
@@ -142,7 +142,7 @@ impl<'a> Query<'a> {
             (None | Some(Shape::Box { .. }), [width, height, unit]) => {
                 let width = score::parse(budget, width, "need numeric width")?;
                 let height = score::parse(budget, height, "need numeric height")?;
-                if width.min(height) < 0.0 {
+                if width < 0.0 || height < 0.0 {
                     return Err(CommandError::new("height or width cannot be negative"));
                 }
                 self.unit_metres = parse_unit(unit)?;
