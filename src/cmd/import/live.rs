@@ -15,6 +15,10 @@ use super::time::UnixClock;
 const KEYS_MAX: usize = 1000;
 const PAGE_LEN_MAX: u64 = 1000;
 
+/// A sample has about so many keys, and reads values of up to so many bytes.
+const SAMPLE_KEYS: usize = 200;
+const SAMPLE_BYTES_MAX: u64 = 16 << 10;
+
 /// One page, and one exchange of pages, have about this many bytes.
 const PAGE_BYTES: u64 = 1 << 20;
 
@@ -30,6 +34,14 @@ struct Refused(String);
 pub(super) type Key = (u64, Vec<u8>);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depth {
+    Whole,
+    /// Takes a bounded time: of a stream or a long value only the length counts. A time of expiry may differ, since a
+    /// change of the leader can postpone it.
+    Sample,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Side {
     Source,
     Cluster,
@@ -124,41 +136,56 @@ impl Comparison<'_> {
     ) -> anyhow::Result<()> {
         let mut cursor = "0".to_owned();
         loop {
-            let scan = [Command::of_text(&format!("SCAN {cursor} COUNT {KEYS_MAX}"))];
-            let page = if side == Side::Source {
-                self.source.execute(db, &scan)?
-            } else {
-                self.cluster.execute(db, &scan)?
-            };
-            let [next, keys] = page[0].items() else {
-                bail!("SCAN is refused: {}", page[0].error().unwrap_or("its reply is no page"))
-            };
-
-            let mut keys: Vec<_> = keys.items().iter().filter_map(Reply::bytes).collect();
-            let count = keys.len();
-            if side == Side::Cluster {
-                let commands: Vec<_> =
-                    keys.iter().map(|key| command("EXISTS", &[key], "")).collect();
-                let mut replies = self.source.execute(db, &commands)?.into_iter();
-                keys.retain(|_| replies.next() != Some(Reply::Integer(1)));
-            }
-            self.keys(db, keys)?;
-            on_page(count)?;
-
-            text_of(next).clone_into(&mut cursor);
+            on_page(self.page(side, db, &mut cursor, Depth::Whole)?)?;
             if cursor == "0" {
                 return Ok(());
             }
         }
     }
 
-    pub(super) fn keys(&mut self, db: u64, mut keys: Vec<&[u8]>) -> anyhow::Result<()> {
+    /// Compares the keys at the `cursor` of one `side`, and advances that. Returns their number.
+    pub(super) fn page(
+        &mut self,
+        side: Side,
+        db: u64,
+        cursor: &mut String,
+        depth: Depth,
+    ) -> anyhow::Result<usize> {
+        let wanted = if depth == Depth::Whole { KEYS_MAX } else { SAMPLE_KEYS };
+        let scan = [Command::of_text(&format!("SCAN {cursor} COUNT {wanted}"))];
+        let page = if side == Side::Source {
+            self.source.execute(db, &scan)?
+        } else {
+            self.cluster.execute(db, &scan)?
+        };
+        let [next, keys] = page[0].items() else {
+            bail!("SCAN is refused: {}", page[0].error().unwrap_or("its reply is no page"))
+        };
+
+        let mut keys: Vec<_> = keys.items().iter().filter_map(Reply::bytes).collect();
+        let count = keys.len();
+        if side == Side::Cluster {
+            let commands: Vec<_> = keys.iter().map(|key| command("EXISTS", &[key], "")).collect();
+            let mut replies = self.source.execute(db, &commands)?.into_iter();
+            keys.retain(|_| replies.next() != Some(Reply::Integer(1)));
+        }
+        self.keys(db, keys, depth)?;
+        text_of(next).clone_into(cursor);
+        Ok(count)
+    }
+
+    pub(super) fn keys(
+        &mut self,
+        db: u64,
+        mut keys: Vec<&[u8]>,
+        depth: Depth,
+    ) -> anyhow::Result<()> {
         // A node executes one connection's commands in order, so each change of group would wait.
         keys.sort_by_cached_key(|key| key_slot(key));
         for keys in keys.chunks(KEYS_MAX) {
-            let mut different = match self.differing_values(db, keys, PAGE_LEN_MAX) {
+            let mut different = match self.differing_values(db, keys, PAGE_LEN_MAX, depth) {
                 // Some elements are far longer than the others of their key.
-                Err(error) if error.is::<Refused>() => self.differing_values(db, keys, 1)?,
+                Err(error) if error.is::<Refused>() => self.differing_values(db, keys, 1, depth)?,
                 compared => compared?,
             };
             if let Some(clock) = self.clock {
@@ -167,6 +194,9 @@ impl Comparison<'_> {
                 for (&key, expiries) in keys.iter().zip(&expiries) {
                     match clock.compare_expiries(expiries) {
                         None => _ = different.remove(key),
+                        Some(false)
+                            if depth == Depth::Sample
+                                && expiries.iter().all(|it| it.count().is_some()) => {}
                         Some(false) => _ = different.insert(key),
                         Some(true) => {}
                     }
@@ -182,6 +212,7 @@ impl Comparison<'_> {
         db: u64,
         keys: &[&'k [u8]],
         page_len_max: u64,
+        depth: Depth,
     ) -> anyhow::Result<BTreeSet<&'k [u8]>> {
         let mut different = BTreeSet::new();
         let mut present = Vec::new();
@@ -219,6 +250,11 @@ impl Comparison<'_> {
             };
             let may_be_same = match kind {
                 _ if theirs != ours => false,
+                _ if depth == Depth::Sample
+                    && (kind == Kind::Stream || len * element_bytes > SAMPLE_BYTES_MAX) =>
+                {
+                    true
+                }
                 Kind::Stream => self.is_stream_same(db, key, page_len)?,
                 Kind::Set | Kind::Hash if len > page_len => {
                     self.has_all(db, key, kind, page_len)?

@@ -169,3 +169,25 @@ fn a_command_that_oarlock_lacks_and_a_source_that_has_lost_its_keys_stop_the_imp
     assert!(code == 1 && said.contains("come back with only 0 keys"), "{said}");
     assert_eq!(query::<u64>(&mut nodes.redis(1), "PFCOUNT visitors"), 1);
 }
+
+#[test]
+#[ignore = "needs redis-server"]
+fn what_somebody_else_changes_in_the_cluster_is_mended_or_fails_the_import() {
+    let nodes = Nodes::start();
+    let mut ours = nodes.redis(1);
+    let (source, mut theirs) = Redis::load_at(free_ports(1)[0], nodes.path(), "source.rdb");
+    query::<()>(&mut theirs, "MSET a 1 b 2 c 3");
+    let mut import = follow(&nodes, 1, source.port, "few.log");
+    query::<()>(&mut ours, "MSET a 9 extra 1");
+    query::<()>(&mut ours, "DEL b");
+    import.signal(Signal::INT);
+    assert_ends(&mut import, 0, "the same as in the source");
+    assert_eq!(contents(&mut ours), contents(&mut theirs));
+
+    query::<()>(&mut ours, "FLUSHALL");
+    redis::cmd("MSET").arg((0..40_000).collect::<Vec<_>>()).exec(&mut theirs).unwrap();
+    let mut import = follow(&nodes, 1, source.port, "many.log");
+    query::<()>(&mut ours, "FLUSHALL");
+    import.signal(Signal::INT);
+    assert_ends(&mut import, 1, "keys differ from the source");
+}

@@ -3,14 +3,14 @@
 //! The two sides are read at different moments. That is sound for a key which the stream does not write afterwards,
 //! and any other key is compared again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::ensure;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError};
 
-use crate::cmd::import::live::{Comparison, Key, Side};
+use crate::cmd::import::live::{Comparison, Depth, Key, Side};
 
 /// The thread sees whether it is still wanted after this many keys.
 const KEYS_PER_STEP: usize = 10_000;
@@ -40,6 +40,7 @@ pub(super) fn run(
         Ok(())
     };
 
+    let mut cursors = BTreeMap::new();
     let mut compared = all(&mut live, databases, &mut go_on);
     loop {
         let offset = compared.and_then(|()| live.source.info("replication")?.offset());
@@ -59,9 +60,10 @@ pub(super) fn run(
             .chunk_by(|left, right| left.0 == right.0)
             .flat_map(|of_db| of_db.chunks(KEYS_PER_STEP));
         compared = steps.try_for_each(|keys| {
-            live.keys(keys[0].0, keys.iter().map(|(_, key)| &key[..]).collect())
+            live.keys(keys[0].0, keys.iter().map(|(_, key)| &key[..]).collect(), Depth::Whole)
                 .and_then(|()| go_on(0))
         });
+        compared = compared.and_then(|()| sample(&mut live, databases, &mut cursors));
     }
 }
 
@@ -77,6 +79,24 @@ fn all(
             live.all_of(Side::Source, db, go_on)?;
         }
         live.all_of(Side::Cluster, db, &mut |_| go_on(0))?;
+    }
+    Ok(())
+}
+
+/// Compares the next few keys of each side. The stream does not tell what somebody else changes in the cluster.
+fn sample(
+    live: &mut Comparison<'_>,
+    databases: &[u64],
+    cursors: &mut BTreeMap<(Side, u64), String>,
+) -> anyhow::Result<()> {
+    let with_keys = live.source.info("keyspace")?.databases();
+    for &db in databases {
+        for side in
+            with_keys.contains(&db).then_some(Side::Source).into_iter().chain([Side::Cluster])
+        {
+            let cursor = cursors.entry((side, db)).or_insert_with(|| "0".to_owned());
+            live.page(side, db, cursor, Depth::Sample)?;
+        }
     }
     Ok(())
 }

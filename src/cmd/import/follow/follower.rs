@@ -335,7 +335,7 @@ impl<'a> Follower<'a> {
             .retain(|key| !self.open.unchecked.contains(key) && !self.open.stale.contains(key));
         let report = self.sides.copier.report;
         rounds.failed = if is_quiet {
-            rounds.failed + usize::from(rounds.may_be_last && !different.is_empty())
+            rounds.failed + usize::from(is_ending && !different.is_empty())
         } else {
             0
         };

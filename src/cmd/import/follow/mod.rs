@@ -77,6 +77,12 @@ pub(super) fn run(
     };
     let databases = key_counts(target, only_db)?.into_iter().map(|(db, _)| db).collect();
     let sides = Sides { server, copier, databases, is_ending: &is_ending };
+    if let Some(db) = only_db {
+        ensure!(
+            sides.databases.contains(&db),
+            "the cluster has no database {db}; correct the end of the URL"
+        );
+    }
 
     let mut retry = None;
     loop {
