@@ -81,7 +81,12 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     if restored.descriptions.len() > 1 {
         say("the groups are one now; `oarlock group add` makes more again")?;
     }
-    if restored.keys == 0 {
+    if let Some(time) = sources.newest().filter(|_| !sources.has_archive()) {
+        remark(format_args!(
+            "warning: no archived log was read, so the writes after {time} are missing. For those, name the nodes' whole --backup-dir, with its hidden folder .archive-{}",
+            sources.cluster_id
+        ));
+    } else if restored.keys == 0 {
         remark(
             "warning: the store was empty then; `oarlock log dump SOURCE --find flush` shows when it was flushed",
         );

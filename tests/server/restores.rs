@@ -169,7 +169,9 @@ fn a_lost_archive_is_a_finding_and_gets_a_new_backup_and_its_time_is_refused() {
     wait_for("no finding", || (!health().contains("archive_")).then_some(()));
     for (until, cause) in [
         (&*lost_moment, "the archive lacks"),
-        ("2999-01-01T00:00:00Z", "ends too early"),
+        ("2999-01-01T00:00:00Z", "in the future"),
+        ("99999999", "ends too early"),
+        ("13:20", "A time is written"),
         ("2001-01-01T00:00:00Z", "before"),
     ] {
         let error = run_err(&["restore", &shelf, "--until", until, "--dir", &aside]);
@@ -209,4 +211,33 @@ fn a_stopped_node_is_restored_from_its_older_snapshot_and_stays_unchanged() {
     let new = restore(&mut nodes, &source, &before_flushes(&source)[0]);
     assert_eq!(nodes.redis(new).get::<_, String>("key").unwrap(), "v");
     assert!(files_in(source.as_ref()) == before);
+}
+
+#[test]
+fn a_part_of_a_source_does_not_pass_for_the_whole() {
+    let (mut nodes, shelf) = archiving_nodes();
+    let [backup, new] = ["backup", "new"].map(|name| format!("{shelf}-{name}"));
+    run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
+    run_ok(&["backup", &backup, "--addr", &nodes.client_addr(1)]);
+    wait_until_restorable(&shelf);
+    (1..=3).for_each(|id| nodes.kill(id));
+
+    fs::remove_file(format!("{backup}/IDENTITY")).unwrap();
+    assert!(run_err(&["restore", &backup, "--dir", &new]).contains("has no backup"));
+    assert!(
+        run_err(&["restore", &format!("{backup}/group-2"), "--dir", &new])
+            .contains("only one group")
+    );
+
+    run_ok(&["backup", "list", &shelf]);
+    let paths = |dir: &Path| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    let archive = paths(shelf.as_ref()).min().unwrap();
+    for file in paths(&archive).filter(|it| it.is_dir()).flat_map(|folder| paths(&folder)) {
+        fs::write(file, [1; 4096]).unwrap();
+    }
+    assert!(run_err(&["backup", "list", &shelf]).contains("the last writes of group 1"));
+
+    fs::remove_dir_all(archive).unwrap();
+    let said = String::from_utf8(run(&["restore", &shelf, "--dir", &new]).stderr).unwrap();
+    assert!(said.contains("no archived log was read"), "{said}");
 }

@@ -39,13 +39,13 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
         let defect_of = |it: Backup| {
             Some(format!("{} cannot be restored: {}", it.path.display(), it.keys.err()?))
         };
-        defects.extend(survey.backups.into_iter().filter_map(defect_of));
+        defects.extend(survey.backups.into_iter().filter_map(defect_of).chain(survey.breaks));
     }
     ensure!(defects.is_empty(), defects.join("\n"));
     Ok(())
 }
 
-fn as_text(cluster_id: u64, Survey { backups, archive_bytes, spans }: &Survey) -> String {
+fn as_text(cluster_id: u64, Survey { backups, archive_bytes, spans, .. }: &Survey) -> String {
     let mib = |bytes: u64| format!("{} MiB", bytes.div_ceil(1 << 20));
     let row = |Backup { path, bytes, time, keys }: &Backup| {
         let time = time.map_or("unknown".to_owned(), |time| time.to_string());
@@ -72,7 +72,7 @@ fn as_text(cluster_id: u64, Survey { backups, archive_bytes, spans }: &Survey) -
     lines.join("\n")
 }
 
-fn as_json(cluster_id: u64, Survey { backups, archive_bytes, spans }: &Survey) -> String {
+fn as_json(cluster_id: u64, Survey { backups, archive_bytes, spans, .. }: &Survey) -> String {
     let backup = |Backup { path, bytes, time, keys }: &Backup| {
         let time = time.map(|time| time.to_string());
         json!({ "path": path.to_string_lossy(), "time": time, "bytes": bytes, "keys": keys.as_ref().ok() })

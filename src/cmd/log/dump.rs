@@ -43,6 +43,7 @@ struct Dump<'a> {
 }
 
 pub(super) fn run(args: &Args) -> anyhow::Result<()> {
+    ensure!(!args.search.is_reversed(), "--since is later than --until; swap them");
     let out = BufWriter::new(stdout().lock());
     let mut dump = Dump {
         args,
@@ -65,7 +66,8 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
         (None, _) => {}
         (Some(text), None) => remark(format_args!("no command in this log contains {text:?}")),
         (Some(_), Some((_, flags))) => remark(format_args!(
-            "To go back to just before the earliest of these: {} restore {} {flags} --dir NEW_DIRECTORY",
+            "To go back to just before the earliest of these{}: {} restore {} {flags} --dir NEW_DIRECTORY",
+            if dump.cluster_id.is_some() { " in the last cluster that has any" } else { "" },
             program(),
             args.dir.display()
         )),
@@ -94,6 +96,8 @@ impl Dump<'_> {
                 unless_unread(writeln!(self.out, "cluster {id}:"))?;
             }
 
+            // An older cluster's match has been undone already.
+            let of_older = self.first_match.take();
             let groups = sources.groups()?;
             for &group in &groups {
                 let named = (groups.len() > 1).then_some(group);
@@ -102,6 +106,7 @@ impl Dump<'_> {
                         .try_for_each(|entry| self.commands(named, &entry)),
                 )?;
             }
+            self.first_match = self.first_match.take().or(of_older);
         }
         Ok(())
     }

@@ -33,6 +33,10 @@ pub(super) struct Line {
 }
 
 impl Search {
+    pub(super) fn is_reversed(&self) -> bool {
+        self.until.is_some() && self.since > self.until
+    }
+
     /// The commands of `request` that match. One without a time matches any time.
     pub(super) fn lines(&self, request: &LoggedRequest<'_>) -> Vec<Line> {
         let time = request.wall_micros.map(Moment);

@@ -11,7 +11,7 @@ use oarlock_storage::{Entry, Snapshot};
 use super::route::{Observer, Route};
 use super::scan::Goal;
 use super::sources::Sources;
-use super::until::Until;
+use super::until::{Moment, Until};
 use crate::backup::archive::names::unix_time;
 use crate::backup::error::Error;
 
@@ -82,6 +82,11 @@ impl<'a> Groups<'a> {
         let mut named = None;
         let goal = match until {
             Until::Latest | Until::End => Goal::End,
+            Until::Time(moment) if moment > Moment::of_seconds(unix_time().as_secs() + 1) => {
+                return Err(Error::Failed(format!(
+                    "{moment} is in the future; check its time zone, or leave --until out"
+                )));
+            }
             Until::Time(moment) => Goal::Time(moment),
             Until::Entry(group, index) => {
                 let route = Route::choose(sources, group, Goal::Index(index), observer)?;
@@ -244,7 +249,10 @@ fn check_dated(route: Route<'_>, goal: Goal) -> Result<Route<'_>, Error> {
 fn missing(group: GroupId, until: Until) -> Error {
     let when =
         if matches!(until, Until::Latest | Until::End) { "" } else { " from before that moment" };
-    Error::Failed(format!("there is no copy of {group}{when}. {CURE}"))
+    let may_be_time =
+        matches!(until, Until::Entry(named, ..60) if named == group && group != FIRST);
+    let hint = if may_be_time { " A time is written as 2027-01-04T13:20:05Z." } else { "" };
+    Error::Failed(format!("there is no copy of {group}{when}.{hint} {CURE}"))
 }
 
 fn too_short(route: &Route<'_>) -> Error {

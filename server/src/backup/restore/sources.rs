@@ -131,7 +131,7 @@ impl Sources {
     }
 
     /// When the newest scheduled backup began.
-    pub(super) fn newest(&self) -> Option<Moment> {
+    pub fn newest(&self) -> Option<Moment> {
         self.bases.iter().find_map(Base::began)
     }
 
@@ -167,6 +167,13 @@ fn add(clusters: &mut BTreeMap<u64, Sources>, path: &Path, is_named: bool) -> Re
     let Some(identity) = identity.filter(|it| is_named || it.node_id == NO_NODE) else {
         return Ok(false);
     };
+    let place = path.canonicalize()?;
+    if place.parent().is_some_and(|whole| group_dirs(whole).values().any(|it| *it == place)) {
+        return Err(Error::Failed(format!(
+            "{} has only one group of several; name the directory above it",
+            path.display()
+        )));
+    }
     let origin = match scheduled_at(path) {
         _ if identity.node_id != NO_NODE => Origin::Node,
         Some(began) => Origin::Schedule(Reverse(began)),

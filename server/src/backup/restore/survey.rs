@@ -34,6 +34,8 @@ pub struct Survey {
     pub archive_bytes: Option<u64>,
     /// The times in which each moment can be restored.
     pub spans: Vec<RangeInclusive<Moment>>,
+    /// Where logs break off after the newest backup, so that the last writes cannot be restored.
+    pub breaks: Vec<String>,
 }
 
 /// Reads all backups and the whole archive.
@@ -53,12 +55,20 @@ pub fn survey(sources: &Sources, scratch: &Arc<Scratch>, observer: &dyn Observer
         }
     }
 
+    let break_of = |group| {
+        let why = Route::choose(sources, group, Goal::End, observer).ok()??.obstacle?;
+        Some(format!("the last writes of {group} cannot be restored: {why}"))
+    };
+    let groups = sources.groups().into_iter().flatten().filter(|_| sources.has_archive());
+    let breaks = groups.filter_map(break_of).collect();
+
     let archive_bytes =
         sources.archives.iter().map(|it| bytes_in(it)).reduce(|sum, more| sum + more);
     Survey {
         backups: backups.into_iter().map(|(_, backup)| backup).collect(),
         archive_bytes,
         spans,
+        breaks,
     }
 }
 
