@@ -253,13 +253,13 @@ fn slow_reports_do_not_move_unix_time() {
 
 #[test]
 fn slow_reports_do_not_backdate_an_archived_entry_and_a_wrong_clock_does_not_date_it() {
-    for (own, date) in [(0, 1700), (HOUR, 1000)] {
+    for (own, heard, date) in [(0, 2, 1700), (HOUR, 2, 1000), (200, 1, 1000)] {
         let clock = led_until(0);
         let mut leader = leader_among(2, clock, own, &[]);
         leader.dates_log = true;
         let report = NodeClock::default().report(at(1000, 0));
         let now = at(1700, own);
-        for peer in 0..2 {
+        for peer in 0..heard {
             leader.hear_wall(PeerId(peer), report, at(1000, 0).monotonic, now);
         }
         let stamp = leader.stamp(1, now);

@@ -76,6 +76,8 @@ pub(super) enum Evidence {
 pub(super) struct Estimate {
     /// The latest time that a majority has reached. If fewer were heard, the earliest of their times.
     pub(super) reached: i64,
+    /// The same, if each report was made as soon as it was asked for.
+    reached_at_most: i64,
     /// The Unix times that the clocks do not refute.
     plausible: RangeInclusive<i64>,
     pub(super) evidence: Evidence,
@@ -96,7 +98,7 @@ impl Estimate {
     pub(super) fn may_lag(&self, own: i64, unix: i64) -> bool {
         self.evidence == Evidence::Conclusive
             && own > self.reached
-            && self.plausible.contains(&own)
+            && own <= self.reached_at_most
             && self.tolerated().contains(&unix)
     }
 
@@ -134,7 +136,12 @@ impl Walls {
         let majority = count / 2 + 1;
         if heard.len() < majority {
             let evidence = if heard.len() == 1 { Evidence::OwnClock } else { Evidence::Partial };
-            return Estimate { reached: earliest, plausible: i64::MIN..=i64::MAX, evidence };
+            return Estimate {
+                reached: earliest,
+                reached_at_most: earliest,
+                plausible: i64::MIN..=i64::MAX,
+                evidence,
+            };
         }
 
         let reached_by = if NodeMistake::LaterClockWins.is_made() { 1 } else { majority };
@@ -149,6 +156,7 @@ impl Walls {
         let latest = heard[count - majority].at_most;
         Estimate {
             reached,
+            reached_at_most: heard[heard.len() - majority].at_most,
             plausible: if is_agreed { reached..=latest } else { earliest..=latest },
             evidence: if is_conclusive { Evidence::Conclusive } else { Evidence::Partial },
         }
