@@ -172,7 +172,7 @@ fn a_command_that_oarlock_lacks_and_a_source_that_has_lost_its_keys_stop_the_imp
 
 #[test]
 #[ignore = "needs redis-server"]
-fn what_somebody_else_changes_in_the_cluster_is_mended_or_fails_the_import() {
+fn what_somebody_else_changes_in_the_cluster_is_mended() {
     let nodes = Nodes::start();
     let mut ours = nodes.redis(1);
     let (source, mut theirs) = Redis::load_at(free_ports(1)[0], nodes.path(), "source.rdb");
@@ -185,9 +185,10 @@ fn what_somebody_else_changes_in_the_cluster_is_mended_or_fails_the_import() {
     assert_eq!(contents(&mut ours), contents(&mut theirs));
 
     query::<()>(&mut ours, "FLUSHALL");
-    redis::cmd("MSET").arg((0..40_000).collect::<Vec<_>>()).exec(&mut theirs).unwrap();
+    redis::cmd("MSET").arg((0..10_000).collect::<Vec<_>>()).exec(&mut theirs).unwrap();
     let mut import = follow(&nodes, 1, source.port, "many.log");
     query::<()>(&mut ours, "FLUSHALL");
     import.signal(Signal::INT);
-    assert_ends(&mut import, 1, "keys differ from the source");
+    assert_ends(&mut import, 0, "Comparing all keys again");
+    assert_eq!(query::<u64>(&mut ours, "DBSIZE"), 5003);
 }

@@ -4,6 +4,7 @@
 //! and any other key is compared again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -18,19 +19,28 @@ const KEYS_PER_STEP: usize = 10_000;
 /// A source may close idle connections.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// What one round compares, beside a sample.
+#[derive(PartialEq)]
+pub(super) enum Round {
+    All,
+    Keys(BTreeSet<Key>),
+}
+
 /// The result of one round.
 pub(super) struct Checked {
     pub(super) different: BTreeSet<Key>,
+    /// Those of them that only the sample has found.
+    pub(super) of_sample: BTreeSet<Key>,
     /// The round has seen no write beyond this offset of the stream.
     pub(super) offset: u64,
 }
 
-/// Compares all keys of the `databases`, and then the keys of each of the `rounds`. Counts the first in `done`.
+/// Compares all keys of the `databases`, and then the keys of each of the `rounds`. A round of all counts in `done`.
 pub(super) fn run(
     mut live: Comparison<'_>,
     databases: &[u64],
     done: &AtomicUsize,
-    rounds: &Receiver<BTreeSet<Key>>,
+    rounds: &Receiver<Round>,
     results: &Sender<anyhow::Result<Checked>>,
 ) {
     // No round is sent before the result of the previous one.
@@ -41,30 +51,42 @@ pub(super) fn run(
     };
 
     let mut cursors = BTreeMap::new();
-    let mut compared = all(&mut live, databases, &mut go_on);
+    let mut round = Round::All;
     loop {
-        let offset = compared.and_then(|()| live.source.info("replication")?.offset());
-        _ = results.send(
-            offset.map(|offset| Checked { different: std::mem::take(&mut live.different), offset }),
-        );
+        let compared = match round {
+            Round::All => all(&mut live, databases, &mut go_on),
+            Round::Keys(keys) => some(&mut live, &Vec::from_iter(keys), &mut go_on),
+        };
+        _ = results.send(compared.and_then(|()| {
+            let mut different = take(&mut live.different);
+            sample(&mut live, databases, &mut cursors)?;
+            let of_sample = &live.different - &different;
+            different.append(&mut live.different);
+            Ok(Checked { different, of_sample, offset: live.source.info("replication")?.offset()? })
+        }));
 
-        let keys = loop {
+        round = loop {
             match rounds.recv_timeout(KEEP_ALIVE_INTERVAL) {
-                Ok(keys) => break Vec::from_iter(keys),
+                Ok(round) => break round,
                 // The next round meets an error again.
                 Err(RecvTimeoutError::Timeout) => drop(live.source.info("replication")),
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         };
-        let mut steps = keys
-            .chunk_by(|left, right| left.0 == right.0)
-            .flat_map(|of_db| of_db.chunks(KEYS_PER_STEP));
-        compared = steps.try_for_each(|keys| {
-            live.keys(keys[0].0, keys.iter().map(|(_, key)| &key[..]).collect(), Depth::Whole)
-                .and_then(|()| go_on(0))
-        });
-        compared = compared.and_then(|()| sample(&mut live, databases, &mut cursors));
     }
+}
+
+fn some(
+    live: &mut Comparison<'_>,
+    keys: &[Key],
+    go_on: &mut dyn FnMut(usize) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let of_databases = keys.chunk_by(|left, right| left.0 == right.0);
+    for keys in of_databases.flat_map(|of_db| of_db.chunks(KEYS_PER_STEP)) {
+        live.keys(keys[0].0, keys.iter().map(|(_, key)| &key[..]).collect(), Depth::Whole)?;
+        go_on(0)?;
+    }
+    Ok(())
 }
 
 fn all(

@@ -10,7 +10,7 @@ use crossbeam_channel::{Receiver, Sender, TryRecvError, unbounded};
 use oarlock_sync::threads::Thread;
 
 use super::batch::{self, Effect, Write};
-use super::checker::{self, Checked};
+use super::checker::{self, Checked, Round};
 use super::link::{self, Link};
 use super::recopy::{Copier, Recopy};
 use crate::cmd::import::live::{Comparison, Key};
@@ -89,10 +89,10 @@ struct OpenKeys {
 
 /// The follower's side of the checker.
 struct Rounds<'a> {
-    keys: Sender<BTreeSet<Key>>,
+    keys: Sender<Round>,
     results: Receiver<anyhow::Result<Checked>>,
-    /// How many keys the first round has compared, until it has ended.
-    first: Option<&'a AtomicUsize>,
+    /// How many keys the present round has compared, if it is one of all keys.
+    done: &'a AtomicUsize,
     began: Instant,
     /// Whether the present round has all keys that were open when the end was asked for.
     may_be_last: bool,
@@ -187,7 +187,7 @@ impl<'a> Follower<'a> {
             let mut rounds = Rounds {
                 keys,
                 results,
-                first: Some(done),
+                done,
                 began: Instant::now(),
                 may_be_last: false,
                 result: None,
@@ -321,7 +321,7 @@ impl<'a> Follower<'a> {
         let is_ending = self.sides.is_ending.load(Ordering::Relaxed);
         let is_due =
             rounds.began.elapsed() >= if is_ending { SAMPLE_INTERVAL } else { ROUND_INTERVAL };
-        let Some(Checked { mut different, .. }) =
+        let Some(Checked { mut different, of_sample, .. }) =
             rounds.result.take_if(|it| is_due && it.offset <= self.link.position.offset)
         else {
             return Ok(false);
@@ -349,7 +349,18 @@ impl<'a> Follower<'a> {
             );
         }
 
+        let has_other_writer = !different.is_disjoint(&of_sample);
         self.open.stale.append(&mut different);
+        rounds.done.store(0, Ordering::Relaxed);
+        if has_other_writer {
+            report.print("keys have changed in the cluster and not at the source; stop the cluster's clients. Comparing all keys again");
+            rounds.began = Instant::now();
+            rounds.may_be_last = false;
+            rounds.is_ready = false;
+            rounds.keys.send(Round::All)?;
+            return Ok(false);
+        }
+
         let took = rounds.began.elapsed();
         let is_steady =
             took <= READY_TIME_MAX || took >= std::mem::replace(&mut rounds.last_took, took);
@@ -362,10 +373,9 @@ impl<'a> Follower<'a> {
         if is_ending {
             self.open.unchecked.append(&mut self.open.doubted);
         }
-        rounds.first = None;
         rounds.began = Instant::now();
         rounds.may_be_last = is_ending && self.open.stale.is_empty();
-        rounds.keys.send(take(&mut self.open.unchecked))?;
+        rounds.keys.send(Round::Keys(take(&mut self.open.unchecked)))?;
         Ok(false)
     }
 
@@ -374,11 +384,9 @@ impl<'a> Follower<'a> {
     }
 
     fn describe(&self, rounds: &Rounds<'_>) -> String {
-        let work = match rounds.first {
-            Some(done) => format!("{} keys compared so far", done.load(Ordering::Relaxed)),
-            None => {
-                format!("{} keys to compare", self.open.unchecked.len() + self.open.stale.len())
-            }
+        let work = match rounds.done.load(Ordering::Relaxed) {
+            0 => format!("{} keys to compare", self.open.unchecked.len() + self.open.stale.len()),
+            done => format!("{done} keys compared so far"),
         };
         let doing = match self.sides.is_ending.load(Ordering::Relaxed) {
             false => "following",
