@@ -83,10 +83,11 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     }
     if let Some(time) = sources.newest().filter(|_| !sources.has_archive()) {
         remark(format_args!(
-            "warning: no archived log was read, so the writes after {time} are missing. For those, name the nodes' whole --backup-dir, with its hidden folder .archive-{}",
+            "warning: no archived log was read, so the writes after {time} may be missing. If the nodes keep one, name their whole --backup-dir, with its hidden folder .archive-{}",
             sources.cluster_id
         ));
-    } else if restored.keys == 0 {
+    }
+    if restored.keys == 0 {
         remark(
             "warning: the store was empty then; `oarlock log dump SOURCE --find flush` shows when it was flushed",
         );

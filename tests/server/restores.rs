@@ -235,7 +235,7 @@ fn a_part_of_a_source_does_not_pass_for_the_whole() {
     for file in paths(&archive).filter(|it| it.is_dir()).flat_map(|folder| paths(&folder)) {
         fs::write(file, [1; 4096]).unwrap();
     }
-    assert!(run_err(&["backup", "list", &shelf]).contains("the last writes of group 1"));
+    assert!(run_err(&["backup", "list", &shelf]).contains("the last writes cannot"));
 
     fs::remove_dir_all(archive).unwrap();
     let said = String::from_utf8(run(&["restore", &shelf, "--dir", &new]).stderr).unwrap();

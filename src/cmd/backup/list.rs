@@ -28,6 +28,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
     // The backups' own disk may be read-only.
     let scratch = scratch_beside(&std::env::temp_dir().join("oarlock"));
     let mut defects = Vec::new();
+    let mut of_newest_cluster = None;
     for sources in Sources::of_all_clusters(&args.dirs)? {
         let survey = survey(&sources, &scratch, &OnTerminal::new());
         say(if args.json {
@@ -39,8 +40,10 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
         let defect_of = |it: Backup| {
             Some(format!("{} cannot be restored: {}", it.path.display(), it.keys.err()?))
         };
-        defects.extend(survey.backups.into_iter().filter_map(defect_of).chain(survey.breaks));
+        defects.extend(survey.backups.into_iter().filter_map(defect_of));
+        of_newest_cluster = survey.defect;
     }
+    defects.extend(of_newest_cluster);
     ensure!(defects.is_empty(), defects.join("\n"));
     Ok(())
 }

@@ -79,12 +79,13 @@ impl<'a> Groups<'a> {
         scratch: &Arc<Scratch>,
         observer: &dyn Observer,
     ) -> Result<Self, Error> {
+        let now = Moment::of_seconds(unix_time().as_secs() + 1);
         let mut named = None;
         let goal = match until {
             Until::Latest | Until::End => Goal::End,
-            Until::Time(moment) if moment > Moment::of_seconds(unix_time().as_secs() + 1) => {
+            Until::Time(moment) if moment > now => {
                 return Err(Error::Failed(format!(
-                    "{moment} is in the future; check its time zone, or leave --until out"
+                    "{moment} is in the future, since it is {now}; check the time zone, and this machine's clock"
                 )));
             }
             Until::Time(moment) => Goal::Time(moment),
@@ -125,16 +126,17 @@ impl<'a> Groups<'a> {
         if let Some(group) = absent.filter(|_| !are_all_served) {
             return Err(missing(group, until));
         }
-        groups.check_ends(sources, until, are_all_served)?;
+        groups.check_ends(sources, until, now, are_all_served)?;
         groups.undo_early_deletions(scratch, observer)?;
         Ok(groups)
     }
 
-    /// Fails if a group that may have keys ends too early.
+    /// Fails if a group that may have keys ends too early. Running groups have gone on since the restore `began`.
     fn check_ends(
         &self,
         sources: &Sources,
         until: Until,
+        began: Moment,
         are_all_served: bool,
     ) -> Result<(), Error> {
         let ends = self
@@ -142,8 +144,10 @@ impl<'a> Groups<'a> {
             .iter()
             .filter(|_| !sources.archives.is_empty())
             .filter_map(|it| it.route.complete_until());
-        let expected =
-            ends.max().map(|end| end.plus_seconds(-UNEVEN_SECONDS_MAX)).max(sources.newest());
+        let expected = ends
+            .max()
+            .map(|end| end.min(began).plus_seconds(-UNEVEN_SECONDS_MAX))
+            .max(sources.newest());
 
         for Group { route, state } in &self.0 {
             let is_short = match until {

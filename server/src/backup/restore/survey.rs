@@ -34,8 +34,8 @@ pub struct Survey {
     pub archive_bytes: Option<u64>,
     /// The times in which each moment can be restored.
     pub spans: Vec<RangeInclusive<Moment>>,
-    /// Where logs break off after the newest backup, so that the last writes cannot be restored.
-    pub breaks: Vec<String>,
+    /// Why a restore up to the archive's end would fail.
+    pub defect: Option<String>,
 }
 
 /// Reads all backups and the whole archive.
@@ -55,12 +55,11 @@ pub fn survey(sources: &Sources, scratch: &Arc<Scratch>, observer: &dyn Observer
         }
     }
 
-    let break_of = |group| {
-        let why = Route::choose(sources, group, Goal::End, observer).ok()??.obstacle?;
-        Some(format!("the last writes of {group} cannot be restored: {why}"))
-    };
-    let groups = sources.groups().into_iter().flatten().filter(|_| sources.has_archive());
-    let breaks = groups.filter_map(break_of).collect();
+    let latest =
+        sources.has_archive().then(|| Groups::replay(sources, Until::Latest, scratch, observer));
+    let defect = latest
+        .and_then(Result::err)
+        .map(|why| format!("the last writes cannot be restored: {why}"));
 
     let archive_bytes =
         sources.archives.iter().map(|it| bytes_in(it)).reduce(|sum, more| sum + more);
@@ -68,7 +67,7 @@ pub fn survey(sources: &Sources, scratch: &Arc<Scratch>, observer: &dyn Observer
         backups: backups.into_iter().map(|(_, backup)| backup).collect(),
         archive_bytes,
         spans,
-        breaks,
+        defect,
     }
 }
 
