@@ -1,11 +1,12 @@
 //! Turns the commands of the source's stream into those for the cluster, and sends each at most once.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use anyhow::Context as _;
 use oarlock_cli::resp::{Command, Reply};
-use oarlock_keyspace::Bytes;
 use oarlock_keyspace::commands::DATA_COMMANDS;
+use oarlock_keyspace::{Bytes, key_slot};
 
 use crate::cmd::import::live::Key;
 use crate::cmd::import::target::{Session, passing_error};
@@ -124,6 +125,18 @@ pub(super) struct Missed {
     pub(super) is_in_doubt: bool,
 }
 
+/// Puts the writes of each group together, since a node waits for a commit wherever a pipeline changes the group.
+/// Writes that may depend on each other keep their order.
+pub(super) fn sort_by_slot(writes: &mut [Write]) {
+    let slots_of =
+        |write: &Write| write.keys.iter().map(|(_, key)| key_slot(key)).collect::<BTreeSet<_>>();
+    let tied: BTreeSet<_> =
+        writes.iter().map(slots_of).filter(|slots| slots.len() > 1).flatten().collect();
+    writes.sort_by_cached_key(|write| {
+        slots_of(write).pop_first().filter(|slot| !tied.contains(slot))
+    });
+}
+
 /// Sends `writes` of the database `db` once.
 pub(super) fn send(session: &mut Session<'_>, db: u64, writes: &[Write]) -> anyhow::Result<Missed> {
     let [multi, exec] = ["MULTI", "EXEC"].map(Command::of_text);
@@ -154,4 +167,23 @@ pub(super) fn send(session: &mut Session<'_>, db: u64, writes: &[Write]) -> anyh
         keys: failed.flat_map(|(write, _)| write.keys.clone()).collect(),
         is_in_doubt: replies.is_none() || passing.is_some(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_are_sorted_by_slot_unless_one_ties_their_slots() {
+        // The slots rise from b over c and d to a.
+        let lines =
+            ["INCR d", "SET a 1", "DEL c", "RENAME a b", "DECR d", "APPEND b 2", "UNLINK a"];
+        let words = |line: &str| line.split(' ').map(Bytes::from).collect::<Vec<_>>();
+        let mut writes = lines.map(|line| Write::new(&words(line), 0).unwrap());
+        sort_by_slot(&mut writes);
+        assert_eq!(
+            writes.map(|it| it.name),
+            ["set", "rename", "append", "unlink", "del", "incr", "decr"]
+        );
+    }
 }

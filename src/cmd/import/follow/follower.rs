@@ -274,7 +274,8 @@ impl<'a> Follower<'a> {
     }
 
     fn send(&mut self, writes: BTreeMap<u64, Vec<Write>>) -> anyhow::Result<()> {
-        for (db, writes) in writes {
+        for (db, mut writes) in writes {
+            batch::sort_by_slot(&mut writes);
             if batch::has_write_of_client(&mut self.session, db, &writes)? {
                 self.note_write();
             }
