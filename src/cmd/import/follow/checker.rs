@@ -54,7 +54,11 @@ pub(super) fn run(
     let mut round = Round::All;
     loop {
         let compared = match round {
-            Round::All => all(&mut live, databases, &mut go_on),
+            Round::All => {
+                // A flush during this round spares its first keys from notice, so the sample begins with those.
+                cursors.clear();
+                all(&mut live, databases, &mut go_on)
+            }
             Round::Keys(keys) => some(&mut live, &Vec::from_iter(keys), &mut go_on),
         };
         _ = results.send(compared.and_then(|()| {

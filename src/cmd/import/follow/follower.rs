@@ -85,6 +85,8 @@ struct OpenKeys {
     recopy: Option<Recopy>,
     /// A write to these has got no answer, and may take effect late. They are compared once more at the end.
     doubted: BTreeSet<Key>,
+    /// Whether the stream has emptied a database since the checker's present round began.
+    has_flush: bool,
 }
 
 /// The follower's side of the checker.
@@ -238,6 +240,7 @@ impl<'a> Follower<'a> {
                     self.note_write();
                     self.send(take(&mut writes))?;
                     self.sides.flush(only)?;
+                    self.open.has_flush = true;
                 }
                 Effect::SwapDatabases(both) if both.iter().any(|db| self.sides.follows(*db)) => {
                     self.must_copy_all = true;
@@ -350,7 +353,8 @@ impl<'a> Follower<'a> {
             );
         }
 
-        let has_other_writer = !different.is_disjoint(&of_sample);
+        let has_other_writer = !take(&mut self.open.has_flush)
+            && different.intersection(&of_sample).any(|key| !self.open.doubted.contains(key));
         self.open.stale.append(&mut different);
         rounds.done.store(0, Ordering::Relaxed);
         if has_other_writer {
@@ -358,6 +362,7 @@ impl<'a> Follower<'a> {
             rounds.began = Instant::now();
             rounds.may_be_last = false;
             rounds.is_ready = false;
+            rounds.last_took = Duration::MAX;
             rounds.keys.send(Round::All)?;
             return Ok(false);
         }
