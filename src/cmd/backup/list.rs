@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::ensure;
-use oarlock_cli::output::say;
+use oarlock_cli::output::{remark, say};
 use oarlock_cli::table::aligned;
 use oarlock_server::backup::restore::Sources;
 use oarlock_server::backup::restore::survey::{Backup, Survey, survey};
@@ -41,7 +41,10 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
             Some(format!("{} cannot be restored: {}", it.path.display(), it.keys.err()?))
         };
         defects.extend(survey.backups.into_iter().filter_map(defect_of));
-        of_newest_cluster = survey.defect;
+        if let Some(of_older) = of_newest_cluster {
+            remark(format_args!("warning: {of_older}"));
+        }
+        of_newest_cluster = survey.defect.map(|it| format!("cluster {}: {it}", sources.cluster_id));
     }
     defects.extend(of_newest_cluster);
     ensure!(defects.is_empty(), defects.join("\n"));

@@ -144,10 +144,11 @@ impl<'a> Groups<'a> {
             .iter()
             .filter(|_| !sources.archives.is_empty())
             .filter_map(|it| it.route.complete_until());
-        let expected = ends
-            .max()
-            .map(|end| end.min(began).plus_seconds(-UNEVEN_SECONDS_MAX))
-            .max(sources.newest());
+        // A log that ends in the future shows that this machine's clock is wrong.
+        let now = Moment::of_seconds(unix_time().as_secs()).plus_seconds(UNEVEN_SECONDS_MAX);
+        let ends = ends.map(|end| if end <= now { end.min(began) } else { end });
+        let expected =
+            ends.max().map(|end| end.plus_seconds(-UNEVEN_SECONDS_MAX)).max(sources.newest());
 
         for Group { route, state } in &self.0 {
             let is_short = match until {
