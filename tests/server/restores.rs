@@ -36,7 +36,8 @@ fn wait_until_restorable(shelf: &str) {
 /// Restores `source`, and returns the new node when it serves.
 fn restore(nodes: &mut Nodes, source: &str, until: &str) -> usize {
     let new = nodes.new_place();
-    let (id, dir) = (new.to_string(), nodes.dir_of(new).display().to_string());
+    let id = new.to_string();
+    let dir = nodes.dir_of(new).display().to_string();
     let addrs = ["--peer-addr", &nodes.peer_addr(new), "--client-addr", &nodes.client_addr(new)];
     run_ok(
         &[&["restore", source, "--until", until, "--dir", &dir, "--id", &id][..], &addrs].concat(),
@@ -90,7 +91,8 @@ fn each_moment_has_the_writes_answered_by_then_and_no_later_one_through_changes_
     // The key N is written between the moments N - 1 and N.
     let is_over = std::sync::Arc::new(AtomicBool::new(false));
     let writer = std::thread::spawn({
-        let (mut redis, is_over) = (redis_at(&addr), is_over.clone());
+        let mut redis = redis_at(&addr);
+        let is_over = is_over.clone();
         move || {
             let mut moments = Vec::new();
             while !is_over.load(Ordering::SeqCst) {

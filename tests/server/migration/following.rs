@@ -172,7 +172,7 @@ fn a_command_that_oarlock_lacks_and_a_source_that_has_lost_its_keys_stop_the_imp
 
 #[test]
 #[ignore = "needs redis-server"]
-fn what_somebody_else_changes_in_the_cluster_is_mended() {
+fn what_another_client_changes_in_the_cluster_is_mended() {
     let nodes = Nodes::start();
     let mut ours = nodes.redis(1);
     let (source, mut theirs) = Redis::load_at(free_ports(1)[0], nodes.path(), "source.rdb");

@@ -1,4 +1,4 @@
-//! Who has changed users, settings or members at this node, or has flushed a database.
+//! The user and address of each client that changes users, settings or members at this node, or flushes a database.
 
 use std::collections::VecDeque;
 use std::fmt::Display;

@@ -55,7 +55,7 @@ pub(super) fn run(
     loop {
         let compared = match round {
             Round::All => {
-                // A flush during this round spares its first keys from notice, so the sample begins with those.
+                // If a client flushes the cluster during this round, only the sample finds that its first keys are gone.
                 cursors.clear();
                 all(&mut live, databases, &mut go_on)
             }
@@ -109,7 +109,7 @@ fn all(
     Ok(())
 }
 
-/// Compares the next few keys of each side. The stream does not tell what somebody else changes in the cluster.
+/// Compares the next few keys of each side. The stream does not tell what another client changes in the cluster.
 fn sample(
     live: &mut Comparison<'_>,
     databases: &[u64],

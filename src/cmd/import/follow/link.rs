@@ -115,7 +115,8 @@ impl Link {
         let socket = connection.input().get_ref().socket().try_clone()?;
         socket.set_read_timeout(Some(ACKNOWLEDGEMENT_INTERVAL))?;
         let receiver = Thread::optional("import-stream").spawn({
-            let (spool, acknowledged) = (Arc::clone(&spool), Arc::clone(&acknowledged));
+            let spool = Arc::clone(&spool);
+            let acknowledged = Arc::clone(&acknowledged);
             move || spool.end(receive(&mut connection, &spool, &acknowledged))
         })?;
         let receiver = receiver.stopped_by(move || _ = socket.shutdown(Shutdown::Both));
