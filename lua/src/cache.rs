@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::dialect::Dialect;
+use crate::functions::Contents;
 use crate::vm::heap::Image;
 
 /// The most bytes of images and sources that a process keeps.
@@ -25,6 +26,8 @@ pub(crate) struct Compiled {
     pub(crate) code_scan_steps: usize,
     pub(crate) compile_steps: u64,
     pub(crate) declares_writes: Option<bool>,
+    /// Present for a library of functions. No source is valid both as a script and as a library.
+    pub(crate) library: Option<Contents>,
 }
 
 pub(crate) struct Cache {
@@ -114,6 +117,7 @@ mod tests {
             code_scan_steps: 0,
             compile_steps: 0,
             declares_writes: None,
+            library: None,
         });
 
         let mut cache = Cache::new(bytes_max);

@@ -55,6 +55,8 @@ mod context;
 mod convert;
 mod dialect;
 mod elementary;
+mod frame;
+mod functions;
 mod glibc;
 mod library;
 mod nan;
@@ -69,9 +71,11 @@ mod vm;
 pub use context::{Host, Limits, Reply};
 pub use dialect::Dialect;
 #[doc(hidden)]
+pub use functions::{Function, LoadError};
+#[doc(hidden)]
 pub use library::redis::sha1_hex;
 #[doc(hidden)]
-pub use script::{PROCESS_BYTES_MAX, check_memory};
+pub use script::{Library, PROCESS_BYTES_MAX, check_memory};
 pub use script::{Script, ScriptInput, ScriptResult};
 pub use vm::meter::{Exceeded, MEMORY_BYTES_MAX, SOURCE_BYTES_MAX, STEPS_MAX};
 

@@ -18,22 +18,15 @@ use crate::cache::{self, CACHE_BYTES_MAX, Compiled};
 use crate::context::{Host, Reply, Settings};
 use crate::convert::{pop_reply, single_line};
 use crate::dialect::{Dialect, Start};
+use crate::frame::{ERROR_HANDLER, ERROR_POSITION, ERROR_TEXT, GLOBALS, locate_error};
+use crate::functions::{self, Contents, Function, LoadError};
 use crate::library;
 use crate::library::redis::sha1_hex;
-use crate::vm::calls::Return;
 use crate::vm::heap::{Image, mapping};
 use crate::vm::interpreter::Vm;
 use crate::vm::memory::RUN_BYTES_MAX;
 use crate::vm::meter::{Exceeded, SOURCE_BYTES_MAX, STEPS_MAX};
 use crate::vm::stack::{self, Fault, Item, Stack};
-
-// Indexes into the Lua stack of an image. The script's function lies above these two values.
-const GLOBALS: i32 = 1;
-const ERROR_HANDLER: i32 = 2;
-
-// Indexes into the list that `locate_error` makes of an error.
-const ERROR_TEXT: i64 = 1;
-const ERROR_POSITION: i64 = 2;
 
 thread_local! {
     static ENGINES: RefCell<BTreeMap<Dialect, Engine>> = const { RefCell::new(BTreeMap::new()) };
@@ -86,12 +79,12 @@ impl Engine {
     /// Takes the script for `source` from the cache, or compiles and caches it. An error is the
     /// message for the client.
     fn compile(&mut self, source: &[u8]) -> Result<Arc<Compiled>, String> {
-        if let Some(script) = cache::lock().get(self.libraries.heap(), source) {
+        if let Some(script) = self.cached(source).filter(|it| it.library.is_none()) {
             return Ok(script);
         }
 
         let (declares_writes, body) = parse_shebang(source)?;
-        let image = self.vm.derive(&self.libraries, |lua| {
+        let image = self.vm.derive(&self.libraries, STEPS_MAX, |lua| {
             lua.compile(body, b"@user_script")?;
             // A full collection now postpones the next one, so that a short run needs none.
             lua.collect_garbage()
@@ -111,15 +104,93 @@ impl Engine {
             code_scan_steps,
             compile_steps: self.dialect.compile_steps(source),
             declares_writes,
+            library: None,
         });
         cache::lock().insert(source, script.clone());
         Ok(script)
+    }
+
+    /// Takes the library for `source` from the cache, or runs its code within `steps_max` and caches it.
+    fn load(&mut self, source: &[u8], steps_max: u64) -> Result<Arc<Compiled>, LoadError> {
+        if let Some(library) = self.cached(source).filter(|it| it.library.is_some()) {
+            return if library.compile_steps <= steps_max {
+                Ok(library)
+            } else {
+                Err(LoadError::OutOfSteps)
+            };
+        }
+
+        let loaded = functions::load(&mut self.vm, &self.libraries, source, steps_max)?;
+        let library = Arc::new(Compiled {
+            dialect: self.dialect,
+            image: loaded.image,
+            hash: String::new(),
+            code_scan_steps: loaded.code_scan_steps,
+            compile_steps: loaded.steps,
+            declares_writes: None,
+            library: Some(loaded.contents),
+        });
+        cache::lock().insert(source, library.clone());
+        Ok(library)
+    }
+
+    fn cached(&self, source: &[u8]) -> Option<Arc<Compiled>> {
+        cache::lock().get(self.libraries.heap(), source)
+    }
+}
+
+/// A library of functions whose code has run. It belongs to the thread that loaded it.
+pub struct Library(Arc<Compiled>, PhantomData<Rc<()>>);
+
+impl Library {
+    /// Loads `source` within `steps_max`. The result does not depend on the cache.
+    pub fn load(source: &[u8], dialect: Dialect, steps_max: u64) -> Result<Self, LoadError> {
+        Ok(Self(Engine::with(dialect, |engine| engine.load(source, steps_max))?, PhantomData))
+    }
+
+    /// A lower bound of the steps of any call into a library whose load took `load_steps`.
+    pub fn least_steps(load_steps: u64, dialect: Dialect) -> u64 {
+        (dialect.rules().prices.start)(&Start {
+            compile_steps: load_steps,
+            image_bytes: 0,
+            is_cached: true,
+        })
+    }
+
+    /// The steps that loading takes.
+    pub fn steps(&self) -> u64 {
+        self.0.compile_steps
+    }
+
+    /// The name in the first line.
+    pub fn name(&self) -> &str {
+        &self.contents().name
+    }
+
+    /// The functions, in the order of their registration.
+    pub fn functions(&self) -> &[Function] {
+        &self.contents().functions
+    }
+
+    /// The script that calls the function at `position`, if there is one.
+    pub fn script(&self, position: usize) -> Option<Script> {
+        self.functions().get(position)?;
+        Some(Script { compiled: self.0.clone(), function: Some(position), thread: PhantomData })
+    }
+
+    fn contents(&self) -> &Contents {
+        self.0.library.as_ref().expect("the engine has loaded a library")
     }
 }
 
 /// A compiled script. It belongs to the thread that compiled it.
 #[derive(Clone)]
-pub struct Script(Arc<Compiled>, PhantomData<Rc<()>>);
+pub struct Script {
+    compiled: Arc<Compiled>,
+    /// In a library: the position of the function that a run calls.
+    function: Option<usize>,
+    thread: PhantomData<Rc<()>>,
+}
 
 /// The input of one run.
 #[derive(Debug)]
@@ -172,7 +243,7 @@ impl Script {
         }
 
         let compiled = Engine::with(dialect, |engine| engine.compile(source))?;
-        Ok(Self(compiled, PhantomData))
+        Ok(Self { compiled, function: None, thread: PhantomData })
     }
 
     /// [`Dialect::compile_steps`] for [`Dialect::One`].
@@ -184,26 +255,31 @@ impl Script {
     /// that of the run's [`ScriptInput`].
     pub fn least_steps(source: &[u8], dialect: Dialect, is_cached: bool) -> u64 {
         // The cache only saves reading the source.
-        let heap = Engine::with(dialect, |engine| engine.libraries.heap());
-        let known_steps = cache::lock().get(heap, source).map(|script| script.compile_steps);
+        let cached = Engine::with(dialect, |engine| engine.cached(source));
+        let known_steps =
+            cached.filter(|it| it.library.is_none()).map(|script| script.compile_steps);
         let compile_steps = known_steps.unwrap_or_else(|| dialect.compile_steps(source));
         (dialect.rules().prices.start)(&Start { compile_steps, image_bytes: 0, is_cached })
     }
 
     /// The [`Dialect::compile_steps`] of this script's source.
     pub fn steps(&self) -> u64 {
-        self.0.compile_steps
+        self.compiled.compile_steps
     }
 
-    /// The SHA-1 of the source, by which `EVALSHA` names the script.
+    /// The SHA-1 of the source, by which `EVALSHA` names the script. A function has its name in that place.
     pub fn hash(&self) -> &str {
-        &self.0.hash
+        self.function().map_or(&self.compiled.hash, |function| &function.name)
     }
 
     /// Whether the flags in the shebang line (`#!lua flags=no-writes`) allow writes, or `None` if
     /// the script has no shebang. The host has to enforce the flags.
     pub fn declares_writes(&self) -> Option<bool> {
-        self.0.declares_writes
+        self.function().map(Function::may_write).or(self.compiled.declares_writes)
+    }
+
+    fn function(&self) -> Option<&Function> {
+        self.compiled.library.as_ref()?.functions.get(self.function?)
     }
 
     /// Runs the script, which takes up to 1 MiB of the thread's stack. If this crate is compiled
@@ -215,7 +291,7 @@ impl Script {
         input: ScriptInput<'_, B>,
         host: &mut dyn Host,
     ) -> ScriptResult {
-        let Compiled { dialect, image, code_scan_steps, .. } = &*self.0;
+        let Compiled { dialect, image, code_scan_steps, .. } = &*self.compiled;
         Engine::with(*dialect, |engine| {
             engine.vm.enter(image, input.steps, *code_scan_steps, Some(host), |lua| {
                 let reply = self.execute(lua, &input);
@@ -236,23 +312,30 @@ impl Script {
         input: &ScriptInput<'_, B>,
     ) -> stack::Result<Reply> {
         let start = Start {
-            compile_steps: self.0.compile_steps,
-            image_bytes: self.0.image.len(),
+            compile_steps: self.compiled.compile_steps,
+            image_bytes: self.compiled.image.len(),
             is_cached: input.is_cached,
         };
         lua.review_limits(0);
         lua.spend((lua.rules().prices.start)(&start) as usize)?;
         lua.settings().set(Settings::new(input.seed));
+        if let Some(position) = self.function {
+            functions::push_callback(lua, position)?;
+        }
         for (name, strings) in [(b"KEYS", input.keys), (b"ARGV", input.arguments)] {
             lua.push(Item::Table)?;
             for (index, string) in (1..).zip(strings) {
                 lua.push(Item::String(string.as_ref()))?;
                 lua.set_element(-2, index)?;
             }
-            lua.set_field(GLOBALS, Item::String(name))?;
+            if self.function.is_none() {
+                lua.set_field(GLOBALS, Item::String(name))?;
+            }
         }
 
-        if lua.call_with_handler(0, Some(1), ERROR_HANDLER).is_ok() {
+        // The function of a library takes the two tables as its arguments.
+        let arguments = if self.function.is_some() { 2 } else { 0 };
+        if lua.call_with_handler(arguments, Some(1), ERROR_HANDLER).is_ok() {
             return pop_reply(lua);
         }
 
@@ -266,32 +349,6 @@ impl Script {
         };
         Ok(Reply::Error(message))
     }
-}
-
-/// The error handler of a run. Turns an uncaught error into a list of the error's text and, if
-/// known, its position in the source.
-fn locate_error(lua: &mut Stack<'_>) -> stack::Result<Return> {
-    let text = match lua.item(1) {
-        Item::Table => match lua.push_field(1, Item::String(b"err"))? {
-            Item::String(text) => text.to_vec(),
-            _ => b"ERR unknown error".to_vec(),
-        },
-        _ => [b"ERR ", &*library::base::plain_text(lua, 1)?].concat(),
-    };
-
-    lua.push(Item::Table)?;
-    lua.push(Item::String(&text))?;
-    lua.set_element(-2, ERROR_TEXT)?;
-
-    // The innermost callers may be library functions, which have no position, or the comparator
-    // that `table.sort` has compiled.
-    let is_hidden = |source: &str| source == "sort" && lua.rules().follows_redis_in_corners;
-    let mut positions = (1..=3).filter_map(|level| lua.position(level));
-    if let Some((source, line)) = positions.find(|(source, _)| !is_hidden(source)) {
-        lua.push(Item::String(format!("{source}:{line}").as_bytes()))?;
-        lua.set_element(-2, ERROR_POSITION)?;
-    }
-    Ok(Return::Values(1))
 }
 
 /// Returns whether the shebang's flags allow writes (`None` without a shebang), and the Lua source.

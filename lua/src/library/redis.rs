@@ -57,7 +57,7 @@ fn return_error(lua: &mut Stack<'_>, text: &str) -> Result<Return> {
 }
 
 /// Raises the table `{err = 'ERR text'}` as an error.
-fn throw(lua: &mut Stack<'_>, text: &str) -> Result<Return> {
+pub(crate) fn throw(lua: &mut Stack<'_>, text: &str) -> Result<Return> {
     return_error(lua, text).and(Err(Fault::Thrown))
 }
 

@@ -9,7 +9,7 @@ use mlua_sys::{self as ffi, lua_State};
 use super::heap::Image;
 use super::hook::before_instruction;
 use super::memory::allocate;
-use super::meter::STEPS_MAX;
+use super::meter::{Meter, STEPS_MAX};
 use super::shared::Shared;
 use super::stack::{Item, Result, Stack};
 use crate::context::Host;
@@ -70,12 +70,18 @@ impl Vm {
     pub(crate) fn derive(
         &mut self,
         image: &Image,
+        steps: u64,
         action: impl FnOnce(&mut Stack<'_>) -> Result,
     ) -> Result<(Image, usize)> {
-        self.enter(image, STEPS_MAX, 0, None, |lua| {
+        self.enter(image, steps, 0, None, |lua| {
             action(lua)?;
             Ok((lua.shared.heap.image(), lua.shared.code_scan_steps.get()))
         })
+    }
+
+    /// The meter, as the last use has left it.
+    pub(crate) fn meter(&self) -> &Meter {
+        &self.shared.meter
     }
 
     /// Restores `image` and runs `action` with a budget of `steps`. If `image` holds a script,

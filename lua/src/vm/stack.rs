@@ -111,6 +111,11 @@ impl<'a> Stack<'a> {
         unsafe { self.shared.make_room(self.state, bytes) }.map_err(Fault::from)
     }
 
+    /// The size that an image of the heap would have.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.shared.heap.len()
+    }
+
     /// Runs a full garbage collection.
     pub(crate) fn collect_garbage(&self) -> Result {
         // SAFETY: this is the running thread, and each borrowed string is on its stack.
