@@ -10,6 +10,7 @@ use crate::budget::Budget;
 use crate::budget::credit::Amount;
 use crate::bytes::{Bytes, LogEntry};
 use crate::clock::Clock;
+use crate::collection::field_times::first_field_deadline;
 use crate::deliveries::record::Noting;
 use crate::events::EventClass;
 use crate::key::{Key, KeyRef, Kind, Value, space_begin};
@@ -173,7 +174,13 @@ impl Database<'_> {
 
     /// The string at `key`, with its deadline. Fails if the key holds another type.
     pub(crate) fn string(&self, key: &[u8]) -> Result<Option<Value<&[u8]>>, OpError> {
-        only_string(self.value(key))
+        only_string(self.touch(key))
+    }
+
+    /// Like [`value`](Self::value), for a use that protects the key from eviction.
+    pub(crate) fn touch(&self, key: &[u8]) -> Option<Value<&[u8]>> {
+        let key = self.key(key);
+        self.find(&key).inspect(|_| self.keyspace().usage.note(&key))
     }
 
     /// The bytes of the string at `key`.
@@ -457,7 +464,16 @@ impl Database<'_> {
         self.write(key, value);
     }
 
+    /// Counts the record that lists `value`, if it is a hash with expiring fields.
+    pub(crate) fn count_field_deadline(&self, key: &Key, value: &Value) {
+        if first_field_deadline(value.borrowed()).is_some() {
+            self.budget.count(Work::Deadline { key_len: key.bytes().len() });
+        }
+    }
+
     fn write(&mut self, key: Key, value: Value) {
+        self.keyspace().usage.note(&key);
+        self.count_field_deadline(&key, &value);
         if value.deadline.is_some() {
             self.budget.count(Work::Deadline { key_len: key.bytes().len() });
         }

@@ -44,6 +44,8 @@ pub(crate) enum EventClass {
     Of(Kind),
     /// A key has expired.
     Expired,
+    /// A key was evicted.
+    Evicted,
     /// A write has created a key.
     New,
 }
@@ -55,6 +57,7 @@ impl EventClass {
         match self {
             Self::Generic => b'g',
             Self::Expired => b'x',
+            Self::Evicted => b'e',
             Self::New => b'n',
             Self::Of(Kind::String) => b'$',
             Self::Of(Kind::List) => b'l',

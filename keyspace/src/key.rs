@@ -56,6 +56,9 @@ pub(crate) const FULL_SINCE: u8 = DELIVERY_GRACE + 1;
 /// Another one, while expiry pauses: the time at which the pause began.
 pub(crate) const EXPIRY_PAUSE: u8 = FULL_SINCE + 1;
 
+/// The space that lists the hashes with expiring fields of all databases, by the earliest deadline of each.
+pub(crate) const FIELD_DEADLINES: u8 = EXPIRY_PAUSE + 1;
+
 /// The space with the deadlines of database 0. Those of database `db` are in space `DEADLINES + db`.
 pub const DEADLINES: u8 = 32;
 
@@ -103,6 +106,19 @@ impl Key {
             | (deadline.min(DEADLINE_MAX) << DEADLINE_SHIFT)
             | (self.position % (1 << DEADLINE_SHIFT));
         Self { position, bytes: self.bytes.clone() }
+    }
+
+    /// The key of the record which says that a field of this key expires at `deadline`. The lowest bits of its
+    /// position name the database.
+    pub(crate) fn field_deadline_record(&self, deadline: u64) -> Self {
+        let record = self.deadline_record(deadline).in_space(FIELD_DEADLINES);
+        let without_db = record.position - record.position % u64::from(DATABASES);
+        Self { position: without_db + u64::from(self.space()), ..record }
+    }
+
+    /// The key of the hash for which this is a [`field_deadline_record`](Self::field_deadline_record).
+    pub(crate) fn listed_hash(&self) -> Self {
+        Self::new(self.position as u8 % DATABASES, &self.bytes, None)
     }
 
     /// The key with the same bytes, at the same place of another space.

@@ -8,6 +8,7 @@
 //! removed later: each entry that moves the clock [sweeps](Keyspace::sweep) some expired keys. It
 //! also frees some chunks of deleted collections.
 
+mod field_deadlines;
 pub(crate) mod fullness;
 pub(crate) mod moves;
 mod pieces;
@@ -20,9 +21,11 @@ use oarlock_sync::large_work;
 use crate::activity::Activity;
 use crate::bytes::Bytes;
 use crate::clock::{Clock, Timing};
+use crate::collection::field_times::{FieldTimes, first_field_deadline};
 use crate::collection::garbage::Garbage;
 use crate::collection::header::CollectionId;
 use crate::events::{EventClass, Message};
+use crate::eviction::usage::Usage;
 use crate::key::{
     CHUNKS, DATABASES, DEADLINES, DELIVERIES, EXPIRY_PAUSE, GARBAGE, Key, KeyRef, Record, Value,
     deadline_of, space_begin,
@@ -67,6 +70,7 @@ pub struct Keyspace {
     /// Which long command is being executed.
     #[doc(hidden)]
     pub long_commands: Arc<LongCommands>,
+    pub(crate) usage: Usage,
     level: Level,
     pub(crate) settings: Settings,
     pub(crate) watches: Watches,
@@ -130,16 +134,23 @@ impl Keyspace {
         self.tree.get(key).filter(|value| self.is_alive(value))
     }
 
-    /// Whether a value has not expired.
+    /// Whether a value has not expired. A hash also expires with its last field.
     pub(crate) fn is_alive(&self, value: &Value<&[u8]>) -> bool {
-        let Some(passed) = value.deadline.filter(|it| *it < self.clock.millis()) else {
-            return true;
+        let of_last_field = || FieldTimes::of(*value).and_then(FieldTimes::last_deadline);
+        !self.has_passed(value.deadline) && !self.has_passed(of_last_field())
+    }
+
+    /// Whether a key or a field with this `deadline` has expired.
+    #[inline]
+    pub(crate) fn has_passed(&self, deadline: Option<u64>) -> bool {
+        let Some(passed) = deadline.filter(|it| *it < self.clock.millis()) else {
+            return false;
         };
         let is_spared = self.expiry_millis() <= passed;
         if is_spared {
             self.long_commands.count_spared_key();
         }
-        is_spared
+        !is_spared
     }
 
     /// Sets or deletes a key. The chunks of the old value become garbage, unless the new one has them.
@@ -162,13 +173,19 @@ impl Keyspace {
 
         // The tree looks for the old value only while it counts.
         let new_deadline = value.as_ref().and_then(|value| value.deadline);
-        if new_deadline.is_some() || self.has_deadlines(db) || self.has_chunks(db) {
+        let field_deadline = value.as_ref().map(Value::borrowed).and_then(first_field_deadline);
+        if new_deadline.is_some()
+            || self.has_deadlines(db)
+            || self.has_chunks(db)
+            || self.has_field_deadlines()
+        {
             self.tree.set_counting(true);
         }
         let old = self.tree.put(key, value);
         if old.was_stream {
             self.activity.note_awaitable(key);
         }
+        self.relist_hash(key, old.field_deadline, field_deadline);
         if old.deadline == new_deadline {
             return old.collection_number;
         }
@@ -232,6 +249,7 @@ impl Keyspace {
         if self.has_chunks(db) {
             self.tree.clear(CHUNKS + db);
         }
+        self.unlist_flushed_hashes();
     }
 }
 
@@ -264,8 +282,8 @@ impl Keyspace {
         self.first_outside_foreign_slots(GARBAGE).is_some()
     }
 
-    /// Frees about `limit` chunks of deleted collections.
-    pub(crate) fn collect_garbage(&mut self, limit: usize) {
+    /// Frees about `limit` chunks of deleted collections, and returns its work in chunks.
+    pub(crate) fn collect_garbage(&mut self, limit: usize) -> usize {
         let mut work = 0;
         while work < limit
             && let Some(garbage) = self.first_outside_foreign_slots(GARBAGE).map(Garbage::of)
@@ -277,6 +295,7 @@ impl Keyspace {
             self.write_own(&garbage.key(), slice.rest.as_ref().map(Garbage::value));
             work += slice.work;
         }
+        work
     }
 }
 
@@ -296,9 +315,10 @@ impl Keyspace {
         if !self.settings.notifications().is_on() {
             return;
         }
-        match self.tree.get(key).map(|old| self.is_alive(&old)) {
-            Some(true) => return,
-            Some(false) => self.notify(EventClass::Expired, "expired", key.space(), key.bytes()),
+        match self.tree.get(key) {
+            Some(old) if self.is_alive(&old) => return,
+            Some(old) if !self.has_passed(old.deadline) => self.notify_last_field_expired(key),
+            Some(_) => self.notify(EventClass::Expired, "expired", key.space(), key.bytes()),
             None => {}
         }
         self.notify(EventClass::New, "new", key.space(), key.bytes());
@@ -387,7 +407,7 @@ impl Keyspace {
     }
 
     /// The keys with an earlier deadline have expired.
-    fn expiry_millis(&self) -> u64 {
+    pub(crate) fn expiry_millis(&self) -> u64 {
         self.number_in(EXPIRY_PAUSE).unwrap_or(self.clock.millis())
     }
 
@@ -444,6 +464,7 @@ impl Keyspace {
         self.activity.note_write(key, None);
         self.note_written(key);
         let old = self.tree.put(key, None);
+        self.relist_hash(key, old.field_deadline, None);
         if old.was_stream {
             self.activity.note_awaitable(key);
         }
@@ -462,9 +483,9 @@ impl Keyspace {
         std::mem::take(&mut self.expired_count)
     }
 
-    /// Whether the last sweep may have left expired keys behind.
+    /// Whether the last sweep may have left expired keys or fields behind.
     pub fn has_unswept_keys(&self) -> bool {
-        self.is_sweep_cut_short || self.has_overdue_keys()
+        self.is_sweep_cut_short || self.has_overdue_keys() || self.due_hash_record().is_some()
     }
 
     /// The keyspace's time, and a time before which a sweep has nothing to do.
@@ -472,7 +493,10 @@ impl Keyspace {
         let with_deadlines = (0..DATABASES).filter(|db| self.has_deadlines(*db));
         let first_deadlines =
             with_deadlines.map(|db| deadline_of(self.first_deadline_position[usize::from(db)]));
-        let first_deadline = first_deadlines.chain(self.next_delivery_deadline()).min();
+        let first_deadline = first_deadlines
+            .chain(self.next_delivery_deadline())
+            .chain(self.next_field_deadline())
+            .min();
         let is_due = self.has_garbage() || self.has_overdue_keys();
         let next_deadline = if is_due { Some(0) } else { first_deadline };
         Timing { clock: self.clock, next_deadline }

@@ -12,6 +12,8 @@
 //! - `collection` keeps lists, hashes, sets, sorted sets and streams in trees of records.
 //! - `commands` has the Redis commands, by data type. Their `reply` is encoded here, too.
 //! - `users` are among the settings, and have rights to commands, keys and channels.
+//! - `libraries` of functions are among the settings too.
+//! - `eviction` chooses and removes keys when the data exceeds `maxmemory`.
 //! - `deliveries` keeps what a pop has taken until its client has received it.
 //! - `rdb_file` reads and writes the files of Redis.
 //! - [`execute`] runs the operations ([`Op`]) of one request, by the rules of the keyspace's [`Level`].
@@ -52,6 +54,8 @@ mod deliveries;
 #[doc(hidden)]
 pub mod encoding;
 mod events;
+#[doc(hidden)]
+pub mod eviction;
 mod execute;
 #[doc(hidden)]
 pub mod glob;
@@ -59,6 +63,7 @@ pub mod glob;
 pub mod key;
 mod keyspace;
 mod level;
+mod libraries;
 mod long_commands;
 mod operation;
 mod rdb;

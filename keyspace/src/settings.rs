@@ -7,16 +7,20 @@
 //! by its position, so a row never moves.
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::bytes::Bytes;
 use crate::encoding::{Input, length, put_varint};
 use crate::events::Notifications;
+use crate::eviction::policy::{self, Policy};
 use crate::level::Level;
+use crate::libraries::{LIBRARIES_BYTES_MAX, Libraries, Library, RECORD_MARK};
 use crate::operation::{CONFIRMATION_SECONDS_MAX, Confirmation};
 use crate::size_limits::{self, Scale, SizeLimits};
-use crate::users::user::{USER_BYTES_MAX, Users};
+use crate::users::user::Users;
 
 /// The row of one setting. Every value is kept as a number.
 #[derive(Debug)]
@@ -55,8 +59,8 @@ pub(crate) static SETTINGS: [Setting; 19] = [
     Setting {
         name: "maxmemory-policy",
         kind: Kind::Choice {
-            words: &["noeviction"],
-            why: "Oarlock evicts no key; give keys an expiry instead",
+            words: &policy::NAMES,
+            why: "It says which keys are deleted when the data exceeds maxmemory",
         },
         default: 0,
         level: Level::TWO,
@@ -153,6 +157,17 @@ pub(crate) static SETTINGS: [Setting; 19] = [
     },
 ];
 
+/// The row of `maxmemory-policy` at the levels that cannot evict.
+static POLICY_WITHOUT_EVICTION: Setting = Setting {
+    name: "maxmemory-policy",
+    kind: Kind::Choice {
+        words: &["noeviction"],
+        why: "Oarlock evicts no key; give keys an expiry instead",
+    },
+    default: 0,
+    level: Level::TWO,
+};
+
 /// Positions in [`SETTINGS`].
 const MAXMEMORY: usize = 0;
 const MAXMEMORY_POLICY: usize = 1;
@@ -199,6 +214,12 @@ const UNITS: [(&str, u64); 8] = [
 impl Setting {
     const fn limit(name: &'static str, scale: Scale) -> Self {
         Self { name, kind: Kind::Limit(scale), default: 0, level: Level::THREE }
+    }
+
+    /// This row as `level` has it.
+    pub(crate) fn at(&self, level: Level) -> &Self {
+        let is_narrower = self.name == POLICY_WITHOUT_EVICTION.name && !level.rules().can_evict;
+        if is_narrower { &POLICY_WITHOUT_EVICTION } else { self }
     }
 
     /// Fails unless a member with `memory_bytes` can have this `value`.
@@ -286,14 +307,51 @@ fn parse_bytes(text: &str) -> Option<u64> {
     number.checked_mul(*factor)
 }
 
-/// The values of all settings of a store, and its users.
+/// The values of all settings of a store, its users, and its libraries of functions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Encoded", into = "Encoded")]
 pub struct Settings {
     /// How often settings were changed.
     changes: u64,
     /// By their position in the table. The settings after the last one here have their defaults.
     values: Vec<u64>,
     users: Users,
+    libraries: Arc<Libraries>,
+}
+
+/// The settings in snapshots and messages.
+#[derive(Default, Serialize, Deserialize)]
+struct Encoded {
+    changes: u64,
+    values: Vec<u64>,
+    /// Those of the users, and then those of the libraries.
+    records: Vec<Bytes>,
+}
+
+impl From<Settings> for Encoded {
+    fn from(Settings { changes, values, users, libraries }: Settings) -> Self {
+        let of_users = Vec::<String>::from(users).into_iter().map(String::into_bytes);
+        let records = of_users.chain(libraries.iter().map(Library::to_record));
+        Self { changes, values, records: records.map(Bytes::from).collect() }
+    }
+}
+
+impl TryFrom<Encoded> for Settings {
+    type Error = String;
+
+    fn try_from(Encoded { changes, values, records }: Encoded) -> Result<Self, String> {
+        let mut users = Vec::new();
+        let mut libraries = Libraries::default();
+        for record in records {
+            match record.strip_prefix(&[RECORD_MARK]) {
+                Some(library) => libraries.insert(Library::from_record(library)?)?,
+                None => users.push(
+                    String::from_utf8(record.into()).map_err(|error| format!("a user: {error}"))?,
+                ),
+            }
+        }
+        Ok(Self { changes, values, users: users.try_into()?, libraries: Arc::new(libraries) })
+    }
 }
 
 impl Settings {
@@ -305,6 +363,31 @@ impl Settings {
     /// What happens above [`maxmemory`](Self::maxmemory), by Redis's name.
     pub fn maxmemory_policy(&self) -> String {
         SETTINGS[MAXMEMORY_POLICY].show(self.value(MAXMEMORY_POLICY))
+    }
+
+    /// The policy, unless it is `noeviction`.
+    pub(crate) fn eviction_policy(&self) -> Option<Policy> {
+        Policy::at(self.value(MAXMEMORY_POLICY))
+    }
+
+    /// Whether the policy would evict any key of a store that `has_expiring_keys`, or that has none.
+    #[doc(hidden)]
+    pub fn evicts(&self, has_expiring_keys: bool) -> bool {
+        self.eviction_policy().is_some_and(|policy| has_expiring_keys || !policy.is_volatile)
+    }
+
+    pub(crate) fn libraries(&self) -> &Libraries {
+        &self.libraries
+    }
+
+    /// How many libraries of functions there are.
+    pub fn library_count(&self) -> usize {
+        self.libraries.iter().len()
+    }
+
+    /// How many functions these libraries have.
+    pub fn function_count(&self) -> usize {
+        self.libraries.function_count()
     }
 
     /// The most steps that one script may take.
@@ -449,12 +532,20 @@ impl Settings {
         self.users = users;
     }
 
+    /// Replaces the libraries, as one change.
+    pub(crate) fn change_libraries(&mut self, libraries: Libraries) {
+        self.changes += 1;
+        self.libraries = Arc::new(libraries);
+    }
+
     /// Whether a store of `level` can have these settings.
     pub(crate) fn are_valid_at(&self, level: Level) -> bool {
         let mut rows = SETTINGS.iter().filter(|setting| setting.level <= level);
-        let is_valid = |value: &u64| rows.next().is_some_and(|setting| setting.allows(*value));
+        let is_valid =
+            |value: &u64| rows.next().is_some_and(|setting| setting.at(level).allows(*value));
         let is_unchanged = self.values.is_empty() && self.users.is_empty();
         self.values.iter().all(is_valid)
+            && (self.library_count() == 0 || level.rules().has_functions)
             && if self.changes == 0 { is_unchanged } else { has_settings(level) }
     }
 
@@ -469,11 +560,11 @@ impl Settings {
             put_varint(out, *value);
         }
 
-        let records: Vec<String> = self.users.clone().into();
+        let Encoded { records, .. } = self.clone().into();
         put_varint(out, records.len() as u64);
         for record in records {
             out.extend(length(record.len()));
-            out.extend(record.as_bytes());
+            out.extend_from_slice(&record);
         }
     }
 
@@ -482,18 +573,15 @@ impl Settings {
         if !has_settings(level) {
             return Ok(Self::default());
         }
-        let mut settings = Self { changes: input.varint("setting")?, ..Self::default() };
+        let mut encoded = Encoded { changes: input.varint("setting")?, ..Encoded::default() };
         for _ in 0..input.varint("setting")? {
-            settings.values.push(input.varint("setting")?);
+            encoded.values.push(input.varint("setting")?);
         }
-
-        let mut records = Vec::new();
         for _ in 0..input.varint("user")? {
-            records
-                .push(String::from_utf8_lossy(input.bytes("user", USER_BYTES_MAX)?).into_owned());
+            encoded.records.push(input.bytes("user", LIBRARIES_BYTES_MAX)?.into());
         }
-        settings.users = records.try_into()?;
 
+        let settings = Self::try_from(encoded)?;
         if !settings.are_valid_at(level) {
             return Err(format!("the settings are not those of level {level}"));
         }

@@ -9,7 +9,8 @@
 //! var  number of spaces with records; for each: space, records, bytes of keys and values
 //! var  number of watches so far, number of marks; for each: position, first and last watch
 //! var  from level 2 on: number of changes of the settings, number of values; each value
-//! var  from level 2 on: number of users; for each: four bytes of length, its record (`users::user`)
+//! var  from level 2 on: number of users and libraries; for each: four bytes of length, its record
+//!      (`users::user`, `libraries`)
 //! var  from level 2 on: the highest number that a collection has had
 //!      more bytes of the service
 //!      the blocks of records, their directory and the trailer (`tree::section`)

@@ -247,6 +247,7 @@ impl KvServer {
             timekeeper,
             turns,
             gate: Gate::default(),
+            idle_chooser: Some(oarlock_keyspace::eviction::Chooser::default()).into(),
             workload,
             capacity,
             group: extras.group_number,

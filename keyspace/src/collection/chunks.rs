@@ -45,6 +45,11 @@ impl<'a> Chunks<'a> {
         }
     }
 
+    /// The database of the command.
+    pub(crate) fn data(&self) -> &'a Database<'a> {
+        self.data
+    }
+
     /// The budget of the command.
     pub(crate) fn budget(&self) -> &'a Budget {
         &self.data.budget

@@ -10,6 +10,7 @@
 //!
 //! From the bottom up:
 //! - `header`: the beginning of a collection's value, and the keys of its chunks.
+//! - `field_times`: when the first and the last field of a hash expire.
 //! - `garbage`: frees the chunks of deleted collections, a few with each entry of the log.
 //! - `chunks`: the chunks of an open collection, with the command's changes.
 //! - `node`: the bytes of a leaf or a branch.
@@ -26,6 +27,7 @@ mod btree;
 mod check;
 mod chunks;
 mod dict;
+pub(crate) mod field_times;
 pub(crate) mod garbage;
 pub(crate) mod header;
 mod node;

@@ -28,6 +28,11 @@ impl Database<'_> {
     /// `event` names the keyspace notification, such as `lpush`. A collection that is gone deletes its
     /// key, which adds the notification `del`. As in Redis, a command saves only what it has changed.
     pub(crate) fn save(&mut self, closed: Closed, event: impl Into<Option<&'static str>>) {
+        self.save_with_events(closed, event.into().as_slice());
+    }
+
+    /// Like [`save`](Self::save), with any number of notifications.
+    pub(crate) fn save_with_events(&mut self, closed: Closed, events: &[&str]) {
         let Closed { key, kind, origin, header, body, changes, cut_off, abandoned } = closed;
         let is_stored = matches!(origin, Origin::Stored { .. });
         if let Some(body) = &body {
@@ -42,7 +47,7 @@ impl Database<'_> {
             }
         }
 
-        if let Some(event) = event.into().filter(|_| is_stored || body.is_some()) {
+        for event in events.iter().filter(|_| is_stored || body.is_some()) {
             self.notify(EventClass::Of(kind), event, key.bytes());
         }
         // The key still has its old value, whose chunks so become garbage.
@@ -94,6 +99,7 @@ impl Database<'_> {
                 self.budget.count(Work::CopyChunk { len: bytes.len(), is_kept });
                 self.budget.count(Work::KeepKey { len: key.bytes().len() });
                 let value = Value { changed: self.index, ..Value::new(kind, bytes, deadline) };
+                self.count_field_deadline(key, &value);
                 self.keyspace_mut().write_keeping_chunks(key, Some(value));
             }
         }

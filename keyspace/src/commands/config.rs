@@ -144,7 +144,7 @@ fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 
     let mut new_values = Vec::new();
     for (position, [_, text]) in positions.into_iter().zip(pairs) {
-        let setting = &SETTINGS[position];
+        let setting = SETTINGS[position].at(context.data.level());
         let refusal = |why: String| failed(setting.name.as_bytes(), &why);
         let value = setting.parse(text).map_err(refusal)?;
         let memory_bytes = context.data.keyspace().settings().member_memory();

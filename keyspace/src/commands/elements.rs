@@ -194,6 +194,17 @@ impl ScanOptions {
 /// The reply to `HSCAN`, `SSCAN` or `ZSCAN`. `args` are the [`ScanOptions`], and `add` puts the
 /// items for one field into the reply.
 pub(crate) fn scan_dict(
+    dict: (&Dict<'_>, &Chunks<'_>),
+    cursor: u64,
+    args: Args<'_>,
+    add: impl FnMut(Element<'_>, &mut Vec<Reply>) -> Result<(), OpError>,
+) -> CommandResult {
+    scan_dict_without(|_| Ok(false), dict, cursor, args, add)
+}
+
+/// Like [`scan_dict`], without the fields that have expired.
+pub(crate) fn scan_dict_without(
+    is_expired: impl Fn(&[u8]) -> Result<bool, OpError>,
     (dict, chunks): (&Dict<'_>, &Chunks<'_>),
     cursor: u64,
     args: Args<'_>,
@@ -204,7 +215,7 @@ pub(crate) fn scan_dict(
     let mut items = Vec::new();
     for element in dict.range(chunks, ranks) {
         let element = element?;
-        if !options.matches(element.key, chunks.budget())? {
+        if !options.matches(element.key, chunks.budget())? || is_expired(element.key)? {
             continue;
         }
         if options.has_values {

@@ -52,6 +52,6 @@ impl TimeForm {
     }
 }
 
-fn invalid_time(command: &str) -> CommandError {
+pub(crate) fn invalid_time(command: &str) -> CommandError {
     CommandError::new(format!("invalid expire time in '{command}' command"))
 }

@@ -94,12 +94,13 @@ impl Keyspace {
             }
         }
         let limit = self.share_of_maxmemory()?;
-        (self.totals().data_bytes() > limit).then_some(OpError::OutOfMemory)
+        (self.totals().data_bytes() > limit && !self.will_make_room())
+            .then_some(OpError::OutOfMemory)
     }
 
     /// One of several groups has a share of `maxmemory` for each of its slots, since that limit is for the data of
     /// all groups together.
-    fn share_of_maxmemory(&self) -> Option<u64> {
+    pub(crate) fn share_of_maxmemory(&self) -> Option<u64> {
         let limit = self.settings.maxmemory();
         let slots = if self.sharding.is_on { self.sharding.slots_held } else { SLOTS };
         let share = || u128::from(limit) * u128::from(slots) / u128::from(SLOTS);

@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Keyspace, Sharding};
 use crate::bytes::Bytes;
+use crate::collection::field_times::FieldTimes;
 use crate::collection::garbage::Garbage;
 use crate::key::{
     CHUNKS, DATABASES, DELIVERIES, DELIVERY_GRACE, GARBAGE, Key, KeyRef, Kind, OVERDUE, Record,
@@ -109,6 +110,13 @@ impl Keyspace {
         self.as_moving(key.borrowed(), self.tree.get(key)?)
     }
 
+    /// The first `piece` of a value as it travels. Like a key's, the times of fields count from now, and are rounded up.
+    #[doc(hidden)]
+    pub fn first_moving_piece(&self, kind: Kind, piece: &[u8]) -> Bytes {
+        let shifted = FieldTimes::shift(kind, piece, 1 - self.clock.millis().cast_signed());
+        shifted.map_or_else(|| piece.into(), Bytes::from)
+    }
+
     /// An expired string is left to the sweep, unless its expiry waits. An expired collection moves like
     /// a live one, since its key and its chunks must go together.
     fn as_moving<'a>(
@@ -151,6 +159,10 @@ impl Keyspace {
         let value = value.map(|MovingValue { kind, mut bytes, millis_left }| {
             if is_continued {
                 bytes = [self.tree.get(&key).unwrap_or_default().bytes, &bytes].concat().into();
+            } else if let Some(shifted) =
+                FieldTimes::shift(kind, &bytes, self.clock.millis().cast_signed())
+            {
+                bytes = shifted.into();
             }
             let deadline = millis_left.map(|millis| self.clock.millis().saturating_add(millis));
             Value::new(kind, bytes, deadline)
@@ -285,7 +297,7 @@ impl Keyspace {
             self.write_own(&listed, None);
 
             let key = listed.in_space(0);
-            if self.tree.get(&key).is_some_and(|value| !self.is_alive(&value)) {
+            if self.tree.get(&key).is_some_and(|value| self.has_passed(value.deadline)) {
                 self.remove_expired(&key);
             }
             swept += 1;

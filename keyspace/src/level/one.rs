@@ -33,6 +33,9 @@ pub(super) const RULES: Rules = Rules {
     restores_only_strings: true,
     restores_all_dialects: false,
     has_options_of_redis_7_4: false,
+    restores_expiring_fields: false,
+    can_evict: false,
+    has_functions: false,
     shuffles_picks: false,
     value_too_long: Some("string exceeds maximum allowed size (proto-max-bulk-len)"),
 };

@@ -68,6 +68,12 @@ pub struct Rules {
     pub(crate) restores_all_dialects: bool,
     /// Whether `HSCAN` takes `NOVALUES`, and `XREAD` the id `+`.
     pub(crate) has_options_of_redis_7_4: bool,
+    /// Whether `RESTORE` takes hashes with expiring fields.
+    pub(crate) restores_expiring_fields: bool,
+    /// Whether `maxmemory-policy` may name a policy that evicts.
+    pub(crate) can_evict: bool,
+    /// Whether the settings may have libraries of functions.
+    pub(crate) has_functions: bool,
     /// Whether several random members come in a random order. Otherwise they come in that of their collection.
     pub(crate) shuffles_picks: bool,
     /// The message for a value that is too long, if it is not that of the `OpError`.
@@ -102,6 +108,9 @@ pub(super) const RULES: Rules = Rules {
     restores_only_strings: false,
     restores_all_dialects: true,
     has_options_of_redis_7_4: true,
+    restores_expiring_fields: true,
+    can_evict: true,
+    has_functions: true,
     shuffles_picks: true,
     value_too_long: None,
 };

@@ -25,6 +25,9 @@ pub(super) const RULES: Rules = Rules {
     wakes_at_every_write: true,
     restores_all_dialects: false,
     has_options_of_redis_7_4: false,
+    restores_expiring_fields: false,
+    can_evict: false,
+    has_functions: false,
     shuffles_picks: false,
     ..rules::RULES
 };

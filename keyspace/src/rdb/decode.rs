@@ -6,8 +6,8 @@ use super::format::{DecodeError, require, value_type};
 use super::item::{Block, Item};
 use super::listpack::Listpack;
 use super::reader::{Reader, Source};
-use super::stream;
 use super::ziplist::Ziplist;
+use super::{expiring_hash, stream};
 use crate::budget::Budget;
 use crate::collection::Closed;
 use crate::commands::hash::value::Hash;
@@ -36,6 +36,7 @@ pub(super) fn value<'a>(
         (Some(Kind::List), Some(packing)) => list(data, key, packing, reader),
         (Some(Kind::Set), Some(packing)) => set(data, key, packing, reader),
         (Some(Kind::Hash), Some(packing)) => hash(data, key, packing, reader),
+        (Some(Kind::Hash), None) => expiring_hash::decode(data, key, value_type, reader),
         (Some(Kind::SortedSet), _) => sorted_set(data, key, value_type, reader),
         (Some(Kind::Stream), _) => stream::decode(data, key, value_type, reader),
         _ => Err(DecodeError::UnknownType(value_type)),
@@ -62,6 +63,7 @@ pub(super) fn kind_of(value_type: u8) -> Option<Kind> {
         | value_type::STREAM_3
         | value_type::STREAM_4
         | value_type::STREAM_5 => Kind::Stream,
+        _ if expiring_hash::TYPES.contains(&value_type) => Kind::Hash,
         _ => return None,
     })
 }
@@ -210,7 +212,7 @@ fn hash(
         data.budget.check_lengths(key, field.len().max(value.len()))?;
         require(hash.insert(field, value)?)
     })?;
-    require(hash.len() > 0).map(|()| hash.close())
+    require(hash.count()? > 0).map(|()| hash.close())
 }
 
 fn sorted_set(

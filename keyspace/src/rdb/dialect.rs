@@ -1,17 +1,30 @@
-//! Where the servers that read our streams differ.
+//! Where the servers that read our values differ.
 
-/// The form in which a stream is written.
+/// The form in which a value is written.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Dialect {
     /// Whether a consumer has an active time beside its seen time, as since Redis 7.2.
     pub(super) has_active_times: bool,
     pub(super) back_length: BackLength,
+    pub(super) expiring_fields: ExpiringFields,
+}
+
+/// The form of a hash with expiring fields. Neither server reads that of the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ExpiringFields {
+    /// The server is older than Redis 7.4 or Valkey 9.0.
+    Unknown,
+    OfRedis,
+    OfValkey,
 }
 
 impl Dialect {
     /// The payloads of `DUMP` are those of the version that `INFO` names.
-    pub(super) const OF_DUMP: Self =
-        Self { has_active_times: true, back_length: BackLength::Padded };
+    pub(super) const OF_DUMP: Self = Self {
+        has_active_times: true,
+        back_length: BackLength::Padded,
+        expiring_fields: ExpiringFields::OfRedis,
+    };
 }
 
 /// The length of a listpack's item follows the item, with seven bits in each byte. The forms differ only for a length

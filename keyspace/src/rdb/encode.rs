@@ -1,25 +1,30 @@
 //! Encodes a collection. Any but a stream becomes the number of its elements, and the elements.
 
-use super::dialect::Dialect;
+use super::dialect::{Dialect, ExpiringFields};
 use super::format::value_type;
-use super::stream;
 use super::writer::Writer;
+use super::{expiring_hash, stream};
+use crate::collection::field_times::FieldTimes;
 use crate::commands::hash::value::Hash;
 use crate::commands::list::value::List;
 use crate::commands::set::value::Set;
 use crate::commands::sorted_set::value::{End, SortedSet};
 use crate::commands::stream::value::Stream;
 use crate::database::Database;
-use crate::key::Kind;
+use crate::key::{Kind, Value};
 use crate::operation::OpError;
 
-/// The type in which values of this kind are written.
-pub(super) fn type_of(kind: Kind, dialect: Dialect) -> u8 {
-    match kind {
+/// The type in which `value` is written.
+pub(super) fn type_of(value: Value<&[u8]>, dialect: Dialect) -> u8 {
+    match value.kind {
         Kind::String => value_type::STRING,
         Kind::List => value_type::LIST,
         Kind::Set => value_type::SET,
-        Kind::Hash => value_type::HASH,
+        Kind::Hash if FieldTimes::of(value).is_none() => value_type::HASH,
+        Kind::Hash if dialect.expiring_fields == ExpiringFields::OfValkey => {
+            value_type::HASH_EXPIRING_VALKEY
+        }
+        Kind::Hash => value_type::HASH_EXPIRING,
         Kind::SortedSet => value_type::SORTED_SET,
         Kind::Stream if dialect.has_active_times => value_type::STREAM_3,
         Kind::Stream => value_type::STREAM_2,
@@ -54,7 +59,10 @@ fn set(set: &Set<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
 }
 
 fn hash(hash: &Hash<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
-    writer.count(hash.len())?;
+    if let Some(first_deadline) = hash.first_deadline() {
+        return expiring_hash::encode(hash, first_deadline, writer);
+    }
+    writer.count(hash.count()?)?;
     for element in hash.fields() {
         let element = element?;
         writer.string(element.key)?;

@@ -23,9 +23,16 @@ pub(super) mod value_type {
     pub(crate) const STREAM_2: u8 = 19;
     pub(crate) const SET_LISTPACK: u8 = 20;
     pub(crate) const STREAM_3: u8 = 21;
+    /// No release of Redis writes this number.
+    pub(crate) const HASH_EXPIRING_VALKEY: u8 = 22;
+    pub(crate) const HASH_EXPIRING: u8 = 24;
+    pub(crate) const HASH_EXPIRING_LISTPACK: u8 = 25;
     pub(crate) const STREAM_4: u8 = 26;
     pub(crate) const STREAM_5: u8 = 27;
 }
+
+/// The byte in front of the code of a library of functions.
+pub(super) const LIBRARY: u8 = 245;
 
 /// The first byte of an encoded string or length. Below `LENGTH_14_BITS`, the byte is the length.
 pub(super) const LENGTH_14_BITS: u8 = 0x40;

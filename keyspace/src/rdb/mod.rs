@@ -1,6 +1,6 @@
 //! Values in the encoding of Redis's RDB files, which `DUMP` and `RESTORE` use too.
 //!
-//! Decoding takes every encoding of Redis 2.6 to 7.2 and the streams of Redis 8, and trusts no byte of it. Encoding uses the
+//! Decoding takes every encoding of Redis 2.6 to 7.4 and Valkey 9, and the streams of Redis 8, and trusts no byte of it. Encoding uses the
 //! plain forms, which all versions of Redis read. Both charge the command's budget as they go.
 //!
 //! From the bottom up:
@@ -10,6 +10,7 @@
 //! - `reader`, `writer`: lengths, strings and numbers.
 //! - `item`, `listpack`, `ziplist`: the blocks into which Redis packs short elements.
 //! - `stream_node`, `stream`: the entries of a stream, and all of a stream with its groups.
+//! - `expiring_hash`: a hash whose fields expire.
 //! - `decode`, `encode`: a value of any type.
 //! - `payload`: a value with a version and a checksum, as `DUMP` returns it.
 //! - `lenient`: the decoding of level 1.
@@ -18,6 +19,7 @@
 mod decode;
 mod dialect;
 mod encode;
+mod expiring_hash;
 pub mod file;
 mod format;
 mod item;
@@ -33,7 +35,7 @@ mod ziplist;
 
 pub(crate) use decode::Decoded;
 pub use payload::DUMP_OVERHEAD_BYTES;
-pub(crate) use payload::{dump, restore};
+pub(crate) use payload::{dump, dump_libraries, libraries_in, restore};
 
 #[cfg(test)]
 mod tests;

@@ -22,7 +22,8 @@ use std::sync::Arc;
 use oarlock_storage::{Snapshot, Spill, StorageError};
 
 use crate::bytes::Bytes;
-use crate::key::{Key, Record, SPACES, Value, space_begin, space_last, space_of};
+use crate::collection::field_times::first_field_deadline;
+use crate::key::{FIELD_DEADLINES, Key, Record, SPACES, Value, space_begin, space_last, space_of};
 use crate::tree::compaction::{LEVEL_TWO_SECTIONS_MAX, Policy, SECTIONS_MAX};
 use crate::tree::gaps::{Gaps, LiveRecords};
 use crate::tree::memtable::{MemTable, RECORD_MEMORY_BYTES, Space, Write, heap_bytes_of};
@@ -62,6 +63,8 @@ pub struct LsmTree {
     garbage: Vec<Space>,
     /// Present while there is a [`Savepoint`].
     undo_log: Option<UndoLog>,
+    /// The earliest deadline of a field in the value whose bytes were taken, until the next write replaces it.
+    taken_field_deadline: Option<u64>,
     gaps: Gaps,
     memory: Memory,
 }
@@ -108,6 +111,7 @@ struct UndoLog {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Overwritten {
     pub(crate) deadline: Option<u64>,
+    pub(crate) field_deadline: Option<u64>,
     pub(crate) collection_number: Option<u64>,
     pub(crate) was_stream: bool,
 }
@@ -170,6 +174,10 @@ impl LsmTree {
         self.totals.count(key.borrowed(), old_value, None);
         let overwritten = Overwritten {
             deadline: old_value.and_then(|value| value.deadline),
+            field_deadline: self
+                .taken_field_deadline
+                .take()
+                .or(old_value.and_then(first_field_deadline)),
             collection_number: old_value.and_then(Value::collection_number),
             was_stream: old_value.is_some_and(|value| value.kind == crate::key::Kind::Stream),
         };
@@ -195,6 +203,9 @@ impl LsmTree {
     /// Like [`take_bytes`](Self::take_bytes), for a caller that leaves the bytes as they are. A large
     /// value that lies in an entry of the log or in a snapshot stays there.
     pub(crate) fn take_value(&mut self, key: &Key, is_rewritten: bool) -> Bytes {
+        if self.totals[FIELD_DEADLINES].records > 0 && key.is_of_client() {
+            self.taken_field_deadline = self.get(key).and_then(first_field_deadline);
+        }
         if (self.undo_log.is_none() || is_rewritten)
             && let Some(bytes) = self.memtable[key.space()].take_bytes(key)
         {

@@ -56,6 +56,7 @@ pub(crate) struct PublishedUpkeep {
     /// One more than the limit, or 0 without one.
     disk_limit: AtomicU64,
     has_pieces: AtomicBool,
+    needs_eviction: AtomicBool,
     is_expiry_paused: AtomicBool,
 }
 
@@ -78,6 +79,10 @@ impl PublishedUpkeep {
         self.has_pieces.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn needs_eviction(&self) -> bool {
+        self.needs_eviction.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn is_expiry_paused(&self) -> bool {
         self.is_expiry_paused.load(Ordering::Relaxed)
     }
@@ -87,6 +92,7 @@ impl PublishedUpkeep {
         self.disk_limit.store(limit, Ordering::Relaxed);
         self.state_bytes.store(keyspace.state_bytes(), Ordering::Relaxed);
         self.is_expiry_paused.store(keyspace.is_expiry_paused(), Ordering::Relaxed);
+        self.needs_eviction.store(keyspace.needs_eviction(), Ordering::Relaxed);
         self.has_pieces.store(keyspace.has_pieces(), Ordering::Relaxed);
     }
 }
@@ -157,6 +163,12 @@ pub struct KeyCounts {
     pub returned_elements: u64,
     /// The most bytes that the keys and values have had since this process began.
     pub data_bytes_peak: u64,
+    /// How many expired fields of hashes this process has removed. The reports between nodes lack this number.
+    #[serde(skip)]
+    pub expired_fields: u64,
+    /// How many keys this process has evicted. They lack this one too.
+    #[serde(skip)]
+    pub evicted: u64,
 }
 
 impl KeyCounts {

@@ -300,7 +300,7 @@ impl KvMachine {
         Ok(())
     }
 
-    /// Moves the clock to `stamp`, removes some expired keys, and returns some overdue deliveries.
+    /// Moves the clock to `stamp`, removes some expired keys and fields, and returns some overdue deliveries.
     fn advance_clock(&mut self, index: u64, stamp: &Stamp, op_count: usize) -> Result<(), Refused> {
         self.move_clock(stamp)?;
         if NodeMistake::DependsOnTheMachine.is_made() {
@@ -309,9 +309,11 @@ impl KvMachine {
 
         let swept = self.keyspace.sweep(SWEPT_KEYS_PER_ENTRY + op_count);
         let returned = self.keyspace.return_deliveries(index, SWEPT_KEYS_PER_ENTRY);
-        if swept + returned > 0 {
+        let fields = self.keyspace.sweep_fields(index);
+        if swept + returned + fields > 0 {
             let mut counts = self.key_counts.lock();
             counts.expired += self.keyspace.take_expired_count();
+            counts.expired_fields += fields as u64;
             counts.returned_elements += returned as u64;
         }
         self.report_written_keys();
@@ -487,6 +489,7 @@ impl KvMachine {
             self.gauges.set_data(totals);
             self.published_upkeep.set(&self.keyspace);
         }
+        self.keyspace.fit_usage();
         self.published_settings.set(self.keyspace.settings());
         self.audience.report_settings(self.keyspace.settings().changes());
         self.published_level.set(self.level());

@@ -20,6 +20,11 @@ impl KvMachine {
             Upkeep::MemberMemory(bytes) => self.keyspace.set_member_memory(bytes),
             Upkeep::DiskLimit(bytes) => self.keyspace.set_disk_limit(bytes),
             Upkeep::DropPieces => self.keyspace.drop_pieces(),
+            Upkeep::Evict(choice) => {
+                let evicted = self.keyspace.evict(&choice);
+                self.key_counts.lock().evicted += evicted;
+                self.report_written_keys();
+            }
             Upkeep::Stall(stamp) => {
                 self.keyspace.set_expiry_paused(true);
                 if self.move_clock(&stamp).is_ok() {

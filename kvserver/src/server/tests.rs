@@ -309,6 +309,7 @@ pub(crate) fn client_with_ends(
         uploads: Arc::clone(&node.uploads),
         capacity: Arc::clone(&node.capacity),
         gate: Gate::default(),
+        idle_chooser: Some(oarlock_keyspace::eviction::Chooser::default()).into(),
         group: 0,
         level_keeper: Arc::clone(&node.level_keeper),
         check_shard_command: node.check_shard_command,

@@ -24,6 +24,7 @@ pub(crate) mod capacity;
 pub(crate) mod clerk;
 pub(crate) mod client;
 pub(crate) mod clock;
+mod evictor;
 pub(crate) mod group;
 pub(crate) mod handler;
 pub(crate) mod level;

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::clock::Stamp;
+use oarlock_keyspace::eviction::Chooser;
 use oarlock_keyspace::{Answer, Answers, Batch, Level, OpError, SizeLimits};
 use oarlock_raft::{PeerId, Raft, ReadError, Replicated, SubmitError};
 use oarlock_rpc::codec::{self, Wire};
@@ -85,6 +86,8 @@ pub(crate) struct Node {
     pub(crate) timekeeper: Arc<Timekeeper>,
     pub(crate) turns: Arc<TurnKeeper>,
     pub(crate) gate: Gate,
+    /// Absent while a choice of keys to evict is under way.
+    pub(crate) idle_chooser: Mutex<Option<Chooser>>,
     pub(crate) workload: Arc<WorkloadWatch>,
     pub(crate) uploads: Arc<Uploads>,
     pub(crate) capacity: Arc<CapacityKeeper>,
@@ -238,6 +241,7 @@ impl Node {
             return done(KvReply::Answers(vec![Answer::Nil].into()));
         }
 
+        self.evict_if_due();
         match request.admission(level) {
             // A clerk has a deadline of its own, and sends its request again and again.
             Admission::AtOnce

@@ -3,6 +3,7 @@
 //! Their first byte tells them from requests, so no client can send one.
 
 use oarlock_keyspace::clock::Stamp;
+use oarlock_keyspace::eviction::Choice;
 use oarlock_keyspace::{Bytes, Level};
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,8 @@ pub(crate) enum Upkeep<B = Bytes> {
     Piece { upload: u64, nth: u32, is_last: bool, bytes: B },
     /// The request whose pieces the state has will get no last one.
     DropPieces,
+    /// The data exceeds `maxmemory`, and the leader has chosen these keys to go.
+    Evict(Choice),
 }
 
 impl Upkeep {

@@ -116,7 +116,11 @@ impl Export<'_> {
         }
 
         self.budget.spend(key.bytes().len() + piece.len());
-        let value = Some(MovingValue { kind, bytes: piece.into(), millis_left });
+        let bytes = match offset {
+            0 => self.store.keyspace().first_moving_piece(kind, piece),
+            _ => piece.into(),
+        };
+        let value = Some(MovingValue { kind, bytes, millis_left });
         self.records.push(MovingRecord { key, value, is_continued: offset > 0 });
     }
 }

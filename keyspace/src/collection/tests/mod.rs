@@ -84,6 +84,7 @@ impl TestStore {
     fn pass_millis(&mut self, millis: i64) {
         self.keyspace.clock.micros += 1000 * millis;
         self.keyspace.sweep(512);
+        self.keyspace.sweep_fields(self.index);
         self.keyspace.return_deliveries(self.index, 512);
     }
 

@@ -158,7 +158,7 @@ fn set_expiry(context: &mut Context<'_>, mut args: Args<'_>, form: TimeForm) -> 
 /// The options that make a change of the expiry conditional.
 #[derive(Default)]
 #[expect(clippy::struct_excessive_bools, reason = "a client gives each option by itself")]
-struct Conditions {
+pub(crate) struct Conditions {
     /// `NX`: the key has no expiry yet.
     has_none: bool,
     /// `XX`: the key has an expiry.
@@ -170,7 +170,7 @@ struct Conditions {
 }
 
 impl Conditions {
-    fn parse(options: &[Bytes]) -> CommandResult<Self> {
+    pub(crate) fn parse(options: &[Bytes]) -> CommandResult<Self> {
         let mut wanted = Self::default();
         for option in options {
             match option.to_ascii_uppercase().as_slice() {
@@ -198,7 +198,7 @@ impl Conditions {
     }
 
     /// Whether a key with the `old` deadline may get the `new` one.
-    fn allow(&self, old: Option<u64>, new: Option<u64>) -> bool {
+    pub(crate) fn allow(&self, old: Option<u64>, new: Option<u64>) -> bool {
         if old.is_none() {
             // A key without an expiry lives for ever, so every deadline is earlier and none is later.
             return !self.has_one && !self.is_later;

@@ -17,14 +17,14 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
     DataCommand {
         name: "touch",
-        summary: "Counts which of the keys exist",
+        summary: "Counts which of the keys exist, and notes a use of each",
         since: "3.2.1",
         group: Group::Generic,
         arity: AtLeast(2),
         flags: &[ReadOnly, Fast],
         keys: Keys::ALL,
         key_flags: &[Ro],
-        handler: exists,
+        handler: touch,
         ..DEFAULTS
     },
     DataCommand {
@@ -130,6 +130,12 @@ pub(crate) fn count_existing(
 ) -> Result<usize, OpError> {
     data.budget.charge_operation()?;
     Ok(keys.iter().filter(|key| data.exists(key.as_ref())).count())
+}
+
+/// `TOUCH key [key …]`
+fn touch(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    context.data.budget.charge_operation()?;
+    Ok(Reply::integer(args.rest().iter().filter_map(|key| context.data.touch(key)).count()))
 }
 
 /// `TYPE key`

@@ -1,10 +1,11 @@
-//! `OBJECT`: Redis's internal properties of a value. This store has none of them, so it replies what
+//! `OBJECT`: Redis's internal properties of a value. This store has few of them, so it replies what
 //! Redis would reply for a value that has just been set.
 
 use crate::collection::Dict;
 use crate::commands::hash::value::Hash;
 use crate::commands::prelude::*;
 use crate::commands::set::value::Set;
+use crate::eviction::policy::Order;
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
     DataCommand {
@@ -29,7 +30,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
     DataCommand {
         name: "object|freq",
-        summary: "Not supported",
+        summary: "Tells how often the key was used lately, under an LFU policy",
         since: "4.0.0",
         group: Group::Generic,
         arity: Exactly(3),
@@ -41,7 +42,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
     DataCommand {
         name: "object|idletime",
-        summary: "Returns 0: reads are not noted",
+        summary: "Returns 0: the time of a read is not noted",
         since: "2.2.3",
         group: Group::Generic,
         arity: Exactly(3),
@@ -82,9 +83,12 @@ fn encoding(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         Kind::List | Kind::SortedSet if is_small => "listpack",
         Kind::List => "quicklist",
         Kind::SortedSet => "skiplist",
-        Kind::Hash => {
-            Hash::open(&context.data, key)?.map_or("", |hash| dict_encoding(hash.dict().0))
-        }
+        Kind::Hash => match Hash::open(&context.data, key)? {
+            Some(hash) if hash.dict().0.is_small() && hash.first_deadline().is_some() => {
+                "listpackex"
+            }
+            hash => hash.map_or("", |hash| dict_encoding(hash.dict().0)),
+        },
         Kind::Set => match Set::open(&context.data, key)? {
             Some(set) if set.sorted_integers()?.is_none() => dict_encoding(set.dict().0),
             _ => "intset",
@@ -98,8 +102,23 @@ fn dict_encoding(dict: &Dict<'_>) -> &'static str {
 
 /// `OBJECT FREQ key`
 fn freq(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    if !context.data.exists(args.take()?) {
+    let data = &context.data;
+    let key = data.key(args.take()?);
+    if data.find(&key).is_none() {
         return Ok(Reply::Null);
+    }
+    if data
+        .keyspace()
+        .settings()
+        .eviction_policy()
+        .is_some_and(|it| it.order == Order::LeastFrequent)
+    {
+        if data.index > 0 {
+            return Err(CommandError::new(
+                "only the leader counts reads; send OBJECT FREQ apart from writes",
+            ));
+        }
+        return Ok(Reply::integer(data.keyspace().usage.of(key.position()).frequency));
     }
     Err(CommandError::new("An LFU maxmemory policy is not selected, access frequency not tracked."))
 }

@@ -1,11 +1,14 @@
 //! The commands that read a hash.
 
+use std::collections::BTreeSet;
+
 use super::value::{HASH, Hash};
 use crate::collection::Element;
 use crate::commands::elements::{
-    negatable_integer, parse_cursor, pick_from_dict, scan_dict, scan_reply,
+    RandomRanks, negatable_integer, parse_cursor, pick_from_dict, scan_dict_without, scan_reply,
 };
 use crate::commands::prelude::*;
+use crate::level::sizes;
 use crate::operation::Protocol;
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
@@ -131,7 +134,11 @@ fn hmget(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(values.collect::<Result<Items, _>>()?.into_array())
 }
 
-fn value_reply(data: &Database<'_>, hash: Option<&Hash<'_>>, field: &[u8]) -> CommandResult {
+pub(super) fn value_reply(
+    data: &Database<'_>,
+    hash: Option<&Hash<'_>>,
+    field: &[u8],
+) -> CommandResult {
     let value = hash.map_or(Ok(None), |hash| hash.get(field))?;
     data.budget.charge_reply(value.map_or(0, <[u8]>::len))?;
     Ok(value.map_or(Reply::Null, Reply::bulk))
@@ -151,7 +158,7 @@ fn hstrlen(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
 /// `HLEN key`
 fn hlen(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    Ok(Reply::integer(Hash::open(&context.data, args.take()?)?.map_or(0, |hash| hash.len())))
+    Ok(Reply::integer(Hash::open(&context.data, args.take()?)?.map_or(Ok(0), |hash| hash.count())?))
 }
 
 /// `HKEYS key`
@@ -204,7 +211,7 @@ fn hrandfield(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let data = &context.data;
     let mut items = Items::default();
     if let Some(hash) = Hash::open(data, key)? {
-        pick_from_dict(data, hash.dict(), count.unwrap_or(-1), |field| {
+        pick_fields(&hash, count.unwrap_or(-1), |field| {
             match (has_values, context.protocol) {
                 (false, _) => items.push(data.bulk(field.key)?),
                 (true, Protocol::Resp2) => items.extend(pair(data, field)?),
@@ -216,6 +223,48 @@ fn hrandfield(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(if count.is_some() { items.into_array() } else { items.into_first() })
 }
 
+/// Like [`pick_from_dict`], without the expired fields.
+fn pick_fields<'s>(
+    hash: &'s Hash<'_>,
+    count: i64,
+    mut add: impl FnMut(Element<'s>) -> Result<(), OpError>,
+) -> Result<(), OpError> {
+    /// A draw takes about as long as going through this many fields.
+    const FIELDS_PER_DRAW: usize = 4;
+
+    let (dict, chunks) = hash.dict();
+    let live_count = hash.count()?;
+    if live_count == dict.len() {
+        return pick_from_dict(chunks.data(), hash.dict(), count, add);
+    }
+
+    let mut random = RandomRanks::new(chunks.data());
+    let mut wanted = count.unsigned_abs() as usize;
+    if wanted > live_count / FIELDS_PER_DRAW {
+        chunks.budget().charge(Work::NewElement { len: live_count * 2 * sizes::SLICE_BYTES })?;
+        let fields: Vec<_> = hash.fields().collect::<Result<_, _>>()?;
+        return match count {
+            ..0 => (0..wanted).try_for_each(|_| add(fields[random.below(live_count)?])),
+            _ => {
+                random.distinct(wanted, live_count)?.into_iter().try_for_each(|it| add(fields[it]))
+            }
+        };
+    }
+
+    let mut taken = BTreeSet::new();
+    while wanted > 0 {
+        let rank = random.below(dict.len())?;
+        if let Some(field) = dict.range(chunks, rank..rank + 1).next().transpose()?
+            && !hash.is_expired(field.key)?
+            && (count < 0 || taken.insert(rank))
+        {
+            add(field)?;
+            wanted -= 1;
+        }
+    }
+    Ok(())
+}
+
 /// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`
 fn hscan(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let data = &context.data;
@@ -223,7 +272,8 @@ fn hscan(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let cursor = parse_cursor(args.take()?)?;
     let Some(hash) = Hash::open(data, key)? else { return Ok(scan_reply(0, Vec::new())) };
 
-    scan_dict(hash.dict(), cursor, args, |field, items| {
+    let is_expired = |field: &[u8]| hash.is_expired(field);
+    scan_dict_without(is_expired, hash.dict(), cursor, args, |field, items| {
         items.extend(pair(data, field)?);
         Ok(())
     })

@@ -1,5 +1,9 @@
-//! A hash is one dictionary of fields and their values.
+//! A hash is one dictionary of fields and their values, after the deadlines of those fields that have any.
+//!
+//! An expired field is gone for all commands at once, and a later sweep removes it. A hash that has only expired
+//! fields cannot be opened.
 
+use super::deadlines::Deadlines;
 use crate::collection::{Body, Chunks, Collection, Dict, Element};
 use crate::commands::prelude::*;
 
@@ -7,55 +11,140 @@ use crate::commands::prelude::*;
 pub(super) const HASH: DataCommand =
     DataCommand { level: Level::TWO, group: Group::Hash, keys: Keys::FIRST, ..DEFAULTS };
 
+/// As in Redis, no field expires after this Unix time.
+pub(crate) const FIELD_UNIX_MILLIS_MAX: u64 = (1 << 46) - 1;
+
 /// An open hash.
 pub(crate) type Hash<'a> = Collection<'a, HashBody<'a>>;
 
 /// The root of a hash.
 #[derive(Default)]
-pub(crate) struct HashBody<'a>(Dict<'a>);
+pub(crate) struct HashBody<'a> {
+    deadlines: Option<Box<Deadlines<'a>>>,
+    fields: Dict<'a>,
+}
 
 impl<'a> Body<'a> for HashBody<'a> {
     const KIND: Kind = Kind::Hash;
 
     fn take(input: &mut &'a [u8]) -> Self {
-        Self(Dict::take(input))
+        Self { deadlines: Deadlines::take(input).map(Box::new), fields: Dict::take(input) }
     }
 
     fn write(&self, out: &mut Vec<u8>) {
-        self.0.write(out);
+        if let Some(deadlines) = &self.deadlines {
+            deadlines.write(self.fields.len(), out);
+        }
+        self.fields.write(out);
     }
 
     fn is_gone(&self) -> bool {
-        self.0.len() == 0
+        self.fields.len() == 0
+    }
+}
+
+impl HashBody<'_> {
+    /// How many fields there are, with the expired ones.
+    pub(crate) fn stored_len(&self) -> usize {
+        self.fields.len()
     }
 }
 
 impl<'a> Hash<'a> {
-    pub(crate) fn len(&self) -> usize {
-        self.body.0.len()
+    pub(crate) fn count(&self) -> Result<usize, OpError> {
+        let Some(deadlines) = self.passed_deadlines() else { return Ok(self.body.stored_len()) };
+        let now = self.chunks.data().keyspace().expiry_millis();
+        Ok(self.body.stored_len() - deadlines.count_before(&self.chunks, now)?)
     }
 
-    /// The dictionary, for the functions that several types share.
+    /// The dictionary with the expired fields, for the functions that several types share.
     pub(crate) fn dict(&self) -> (&Dict<'a>, &Chunks<'a>) {
-        (&self.body.0, &self.chunks)
+        (&self.body.fields, &self.chunks)
     }
 
     pub(crate) fn get(&self, field: &[u8]) -> Result<Option<&[u8]>, OpError> {
-        self.body.0.get(&self.chunks, field)
+        if self.is_expired(field)? {
+            return Ok(None);
+        }
+        self.body.fields.get(&self.chunks, field)
     }
 
     /// All fields. The key of each element is the field.
-    pub(crate) fn fields(&self) -> impl ExactSizeIterator<Item = Result<Element<'_>, OpError>> {
-        self.body.0.iter(&self.chunks)
+    pub(crate) fn fields(&self) -> impl Iterator<Item = Result<Element<'_>, OpError>> {
+        self.body.fields.iter(&self.chunks).filter_map(|field| {
+            field.and_then(|it| Ok((!self.is_expired(it.key)?).then_some(it))).transpose()
+        })
     }
 
-    /// Sets the value of `field`. Returns whether the field is new.
+    /// Sets the value of `field`, and removes its deadline. Returns whether the field is new.
     pub(crate) fn insert(&mut self, field: &[u8], value: &[u8]) -> Result<bool, OpError> {
-        self.body.0.insert(&mut self.chunks, field, value)
+        let deadline = self.remove_deadline(field)?;
+        Ok(self.body.fields.insert(&mut self.chunks, field, value)? || self.has_passed(deadline))
+    }
+
+    /// Sets the value of `field`, which keeps its deadline.
+    pub(crate) fn update(&mut self, field: &[u8], value: &[u8]) -> Result<(), OpError> {
+        if self.is_expired(field)? {
+            self.remove_deadline(field)?;
+        }
+        self.body.fields.insert(&mut self.chunks, field, value).map(drop)
     }
 
     /// Removes `field`. Returns whether it was there.
     pub(crate) fn remove(&mut self, field: &[u8]) -> Result<bool, OpError> {
-        self.body.0.remove(&mut self.chunks, field)
+        let deadline = self.remove_deadline(field)?;
+        Ok(self.body.fields.remove(&mut self.chunks, field)? && !self.has_passed(deadline))
+    }
+}
+
+/// The expiry of fields.
+impl Hash<'_> {
+    pub(crate) fn first_deadline(&self) -> Option<u64> {
+        self.body.deadlines.as_deref().map(Deadlines::earliest)
+    }
+
+    pub(crate) fn deadline_of(&self, field: &[u8]) -> Result<Option<u64>, OpError> {
+        self.body
+            .deadlines
+            .as_ref()
+            .map_or(Ok(None), |deadlines| deadlines.get(&self.chunks, field))
+    }
+
+    /// Lets `field`, which exists, expire at `deadline`. A time that has come removes the field.
+    pub(crate) fn expire(&mut self, field: &[u8], deadline: u64) -> Result<(), OpError> {
+        if deadline <= self.chunks.data().clock.millis() {
+            return self.remove(field).map(drop);
+        }
+        self.body.deadlines.get_or_insert_default().set(&mut self.chunks, field, deadline)
+    }
+
+    /// Returns the deadline that `field` had.
+    pub(super) fn remove_deadline(&mut self, field: &[u8]) -> Result<Option<u64>, OpError> {
+        let Some(deadlines) = &mut self.body.deadlines else { return Ok(None) };
+        let deadline = deadlines.remove(&mut self.chunks, field)?;
+        self.body.deadlines.take_if(|deadlines| deadlines.is_empty());
+        Ok(deadline)
+    }
+
+    /// Whether the [dictionary](Self::dict) has `field` although it has expired.
+    #[inline]
+    pub(super) fn is_expired(&self, field: &[u8]) -> Result<bool, OpError> {
+        Ok(self.passed_deadlines().is_some() && self.has_passed(self.deadline_of(field)?))
+    }
+
+    pub(super) fn first_expired_field(&self) -> Result<Option<Vec<u8>>, OpError> {
+        self.passed_deadlines().map_or(Ok(None), |deadlines| deadlines.earliest_field(&self.chunks))
+    }
+
+    /// The deadlines, if any of them has passed.
+    fn passed_deadlines(&self) -> Option<&Deadlines<'_>> {
+        self.body
+            .deadlines
+            .as_deref()
+            .filter(|deadlines| self.has_passed(Some(deadlines.earliest())))
+    }
+
+    fn has_passed(&self, deadline: Option<u64>) -> bool {
+        self.chunks.data().keyspace().has_passed(deadline)
     }
 }

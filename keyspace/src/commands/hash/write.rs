@@ -135,7 +135,7 @@ fn hincrby(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let number = number.ok_or_else(|| CommandError::new("hash value is not an integer"))?;
     let sum = number.checked_add(increment).ok_or(OpError::Overflow)?;
 
-    hash.insert(field, itoa::Buffer::new().format(sum).as_bytes())?;
+    hash.update(field, itoa::Buffer::new().format(sum).as_bytes())?;
     context.data.save(hash.close(), "hincrby");
     Ok(Reply::Integer(sum))
 }
@@ -163,7 +163,7 @@ fn hincrbyfloat(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult 
 
     let sum = float::add(number, increment)?;
     let reply = data.bulk(sum.as_bytes())?;
-    hash.insert(field, sum.as_bytes())?;
+    hash.update(field, sum.as_bytes())?;
     data.save(hash.close(), "hincrbyfloat");
     Ok(reply)
 }

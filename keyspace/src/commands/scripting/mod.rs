@@ -1,4 +1,4 @@
-//! `EVAL` and `SCRIPT`. Every peer runs a script when it applies the entry, and `oarlock-lua` sees to
+//! `EVAL`, `SCRIPT`, and `functions`. Every peer runs a script when it applies the entry, and `oarlock-lua` sees to
 //! it that all peers get the same result.
 //!
 //! A script that raises an error keeps the writes that it has made, as in Redis. A script that exceeds
@@ -11,6 +11,7 @@
 mod cache;
 #[cfg(feature = "scripts")]
 mod connection;
+pub(crate) mod functions;
 #[cfg(feature = "scripts")]
 mod host;
 #[cfg(feature = "scripts")]
@@ -130,13 +131,13 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[NoScript],
         routing: Routing::AllScripts(Merge::First),
         reply_size: ReplySize::Script,
-        handler: script_kill,
+        handler: functions::kill,
         ..DEFAULTS
     },
 ];
 
 /// Whether `command` runs a script whose shebang line says that it may add to the data: one with
-/// neither of the flags `no-writes` and `allow-oom`. `script` is its source or its hash.
+/// neither of the flags `no-writes` and `allow-oom`. `script` is its source, its hash or the name of a function.
 pub(crate) fn declares_growth(data: &Database<'_>, command: &DataCommand, script: &[u8]) -> bool {
     /// No price pays for this search, and a line with all flags is far shorter.
     const SEARCHED_BYTES_MAX: usize = 256;
@@ -144,7 +145,8 @@ pub(crate) fn declares_growth(data: &Database<'_>, command: &DataCommand, script
     let source = match command.name {
         "eval" => script,
         "evalsha" => data.keyspace().script(script).unwrap_or_default(),
-        _ => return false,
+        "fcall" => return functions::may_add_data(data, script),
+        _ => return command.has(DenyOom),
     };
     let beginning = source.get(..SEARCHED_BYTES_MAX).unwrap_or(source);
     let line = beginning.split(|byte| *byte == b'\n').next().unwrap_or_default();
@@ -192,11 +194,6 @@ fn script_flush(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
         .map_err(|_| CommandError::new("SCRIPT FLUSH only support SYNC|ASYNC option"))?;
     cache::clear(&mut context.data);
     Ok(Reply::ok())
-}
-
-/// `SCRIPT KILL`. Commands run one at a time, so no script runs while this command does.
-fn script_kill(_: &mut Context<'_>, _: Args<'_>) -> CommandResult {
-    Err(CommandError::with_code("NOTBUSY", "No scripts in execution right now."))
 }
 
 #[cfg(all(test, feature = "scripts"))]

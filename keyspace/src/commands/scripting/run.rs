@@ -10,6 +10,7 @@ use crate::commands::context::SCRIPT_REPLY_BYTES;
 use crate::commands::prelude::*;
 use crate::commands::routing::Scope;
 use crate::key::hash;
+use crate::libraries::{Function, Library};
 use crate::operation::ANSWER_BYTES_MAX;
 use crate::operation::Protocol;
 use crate::settings::{SCRIPT_MAX_STEPS, SETTINGS};
@@ -54,6 +55,63 @@ pub(super) fn from_hash(
     }
     let script = Script::compile(source, dialect(context)).map_err(compile_error)?;
     run(context, &script, input, access)
+}
+
+/// Runs the function whose name is the first argument.
+pub(super) fn from_library(
+    context: &mut Context<'_>,
+    mut args: Args<'_>,
+    access: Access,
+) -> CommandResult {
+    let not_found = || CommandError::new("Function not found");
+    let libraries = context.data.keyspace().settings().libraries();
+    let (library, position) = libraries.find_function(args.take()?).ok_or_else(not_found)?;
+    args.clone().take_integer().map_err(|_| CommandError::new("Bad number of keys provided"))?;
+    let mut input = parse_input(context, args)?;
+    input.is_cached = true;
+
+    let least_steps = lua::Library::least_steps(library.load_steps, dialect(context));
+    if input.steps < steps_max(context).min(least_steps) {
+        return Err(out_of_steps(context));
+    }
+    let loaded = lua::Library::load(&library.code, dialect(context), lua::STEPS_MAX);
+    let script = loaded.ok().and_then(|it| it.script(position)).ok_or_else(not_found)?;
+    run(context, &script, input, access)
+}
+
+/// Runs the `code` of a library, and charges the steps for that.
+pub(super) fn load_library(context: &mut Context<'_>, code: &[u8]) -> CommandResult<Library> {
+    let all_steps = steps_max(context).min(lua::STEPS_MAX);
+    let steps = steps_left(context).min(all_steps);
+    let loaded = match lua::Library::load(code, dialect(context), steps) {
+        Ok(loaded) => loaded,
+        Err(lua::LoadError::Invalid { message, steps }) => {
+            context.data.budget.script_steps += steps;
+            return Err(CommandError::new(message));
+        }
+        Err(_) => {
+            context.data.budget.script_steps += steps;
+            let too_few = out_of_steps(context);
+            let message = format!(
+                "Error registering functions: FUNCTION LOAD timeout after {all_steps} steps"
+            );
+            let is_final = steps == all_steps || context.data.budget.allowance == Allowance::Full;
+            return Err(if is_final { CommandError::new(message) } else { too_few });
+        }
+    };
+
+    context.data.budget.script_steps += loaded.steps();
+    let functions = loaded.functions().iter().map(|function| Function {
+        name: function.name.clone(),
+        description: function.description.clone(),
+        flags: function.flags.iter().map(ToString::to_string).collect(),
+    });
+    Ok(Library {
+        name: loaded.name().to_owned(),
+        code: code.to_vec(),
+        load_steps: loaded.steps(),
+        functions: functions.collect(),
+    })
 }
 
 /// Checks that `source` compiles, charges the steps for that, and returns the script's hash.

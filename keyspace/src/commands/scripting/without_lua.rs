@@ -4,6 +4,7 @@
 //! only a read from another node can get here.
 
 use crate::commands::prelude::*;
+use crate::libraries::Library;
 
 pub(super) enum Access {
     ReadOnly,
@@ -19,6 +20,14 @@ pub(super) fn from_hash(_: &mut Context<'_>, _: Args<'_>, _: Access) -> CommandR
 }
 
 pub(super) fn check_and_hash(_: &mut Context<'_>, _: &[u8]) -> CommandResult<String> {
+    Err(unsupported())
+}
+
+pub(super) fn from_library(_: &mut Context<'_>, _: Args<'_>, _: Access) -> CommandResult {
+    Err(unsupported())
+}
+
+pub(super) fn load_library(_: &mut Context<'_>, _: &[u8]) -> CommandResult<Library> {
     Err(unsupported())
 }
 

@@ -1,10 +1,10 @@
-//! The server for which a file is written, and the form that each stream gets for it.
+//! The server for which a file is written, and the form that each value gets for it.
 
 use std::str::FromStr;
 
 use crate::commands::stream::value::Stream;
 use crate::operation::OpError;
-use crate::rdb::dialect::{BackLength, Dialect};
+use crate::rdb::dialect::{BackLength, Dialect, ExpiringFields};
 use crate::rdb::listpack;
 
 /// A version of Redis or Valkey, parsed from a text such as `redis-7.0` or `valkey-9.1.0`.
@@ -35,7 +35,12 @@ impl FromStr for Destination {
         let version = (major, minor);
         let back_length =
             if version >= shortest_since { BackLength::Shortest } else { BackLength::Padded };
-        Ok(Self(Dialect { has_active_times: version >= (7, 2), back_length }))
+        let expiring_fields = match server.eq_ignore_ascii_case("valkey") {
+            true if major >= 9 => ExpiringFields::OfValkey,
+            false if version >= (7, 4) => ExpiringFields::OfRedis,
+            _ => ExpiringFields::Unknown,
+        };
+        Ok(Self(Dialect { has_active_times: version >= (7, 2), back_length, expiring_fields }))
     }
 }
 
@@ -47,6 +52,8 @@ pub struct Misfits {
     pub redis_7_0: bool,
     /// Redis 8.8, Valkey 9.1 and later ones crash on a stream of the file.
     pub newest: bool,
+    /// Valkey, and Redis before 7.4, refuse the file, because fields of a hash expire.
+    pub all_but_redis_7_4: bool,
 }
 
 impl Misfits {

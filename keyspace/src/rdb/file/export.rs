@@ -14,7 +14,7 @@ use crate::database::Database;
 use crate::key::{DATABASES, Kind, slot_positions};
 use crate::keyspace::Keyspace;
 use crate::operation::OpError;
-use crate::rdb::dialect::Dialect;
+use crate::rdb::dialect::{Dialect, ExpiringFields};
 use crate::rdb::encode;
 use crate::rdb::format::value_type;
 use crate::rdb::payload::{CRC, TRAILER_BYTES};
@@ -160,6 +160,7 @@ pub struct Exported {
     pub lacks_deliveries: bool,
     /// The servers that cannot use the file.
     pub misfits: Misfits,
+    has_libraries: bool,
 }
 
 /// Writes the keys that `keyspace` has in `slots` to `file`, and adds them to `exported`. `on_key` is
@@ -172,6 +173,15 @@ pub fn export(
     exported: &mut Exported,
     mut on_key: impl FnMut(u64),
 ) -> io::Result<()> {
+    // All groups have the same libraries of functions.
+    if !std::mem::replace(&mut exported.has_libraries, true) {
+        keyspace
+            .settings()
+            .libraries()
+            .iter()
+            .try_for_each(|library| file.functions(&library.code))?;
+    }
+
     let mut data = Database::reading(keyspace, keyspace.clock);
     data.budget = Budget::unlimited();
 
@@ -190,7 +200,17 @@ pub fn export(
                 .map_err(|error| io::Error::other(error.to_string()))?,
             None => Dialect::OF_DUMP,
         };
-        let value_type = encode::type_of(value.kind, dialect);
+        let value_type = encode::type_of(value, dialect);
+        if value_type == value_type::HASH_EXPIRING {
+            exported.misfits.all_but_redis_7_4 |= file.destination.is_none();
+            if dialect.expiring_fields == ExpiringFields::Unknown {
+                return Err(io::Error::other(format!(
+                    "fields of the hash \"{}\" expire, which needs Redis 7.4 or Valkey 9.0; name such a server, \
+                     or HPERSIST the fields",
+                    key.escape_ascii()
+                )));
+            }
+        }
         file.begin_key((data.db.into(), key), expiry_millis, value_type)?;
         file.encode(&data.budget, |writer| {
             writer.dialect = dialect;

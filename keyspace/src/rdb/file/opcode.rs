@@ -3,7 +3,7 @@
 /// Valkey's: a slot is being moved to this server. Redis uses the number for modules' data on keys.
 pub(super) const SLOT_IMPORT: u8 = 243;
 pub(super) const SLOT_SIZES: u8 = 244;
-pub(super) const FUNCTIONS: u8 = 245;
+pub(super) const FUNCTIONS: u8 = crate::rdb::format::LIBRARY;
 pub(super) const MODULE_DATA: u8 = 247;
 pub(super) const IDLE_TIME: u8 = 248;
 pub(super) const FREQUENCY: u8 = 249;

@@ -25,6 +25,8 @@ pub enum Part<'a> {
     Bytes(&'a [u8]),
     /// A field of a hash, and its value.
     Field(&'a [u8], &'a [u8]),
+    /// Likewise, with the Unix time in milliseconds at which the field expires.
+    ExpiringField(&'a [u8], &'a [u8], u64),
     /// A member of a sorted set, and its score.
     Scored(&'a [u8], f64),
     /// An entry of a stream: its id, and its fields and values in turn.

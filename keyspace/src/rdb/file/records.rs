@@ -406,7 +406,9 @@ fn longest_string(part: Part<'_>) -> usize {
     match part {
         Part::Bytes(bytes) | Part::Scored(bytes, _) => bytes.len(),
         Part::Group { name, .. } | Part::Consumer { name, .. } => name.len(),
-        Part::Field(field, value) => field.len().max(value.len()),
+        Part::Field(field, value) | Part::ExpiringField(field, value, _) => {
+            field.len().max(value.len())
+        }
         Part::Entry(_, items) => items.iter().map(|item| item.len()).max().unwrap_or(0),
         Part::History { .. } | Part::Pending { .. } => 0,
     }

@@ -9,11 +9,10 @@ use crate::commands::stream::id::StreamId;
 use crate::commands::stream::value::History;
 use crate::key::Kind;
 use crate::rdb::decode::{Packing, kind_of, unpack_scored};
+use crate::rdb::format::value_type::{HASH_EXPIRING, HASH_EXPIRING_LISTPACK, HASH_EXPIRING_VALKEY};
 use crate::rdb::format::{DecodeError, require, value_type};
-use crate::rdb::item::Block as _;
-use crate::rdb::listpack::Listpack;
 use crate::rdb::reader::{Reader, Source as _};
-use crate::rdb::{stream, stream_node};
+use crate::rdb::{expiring_hash, stream, stream_node};
 
 /// A function that takes the next part of a value.
 pub(super) type Visit<'f> = &'f mut dyn FnMut(Part<'_>) -> Result<(), DecodeError>;
@@ -21,12 +20,7 @@ pub(super) type Visit<'f> = &'f mut dyn FnMut(Part<'_>) -> Result<(), DecodeErro
 /// The types that files have, and that `RESTORE` does not take.
 const MODULE: u8 = 7;
 const HASH_ZIPMAP: u8 = 9;
-const HASH_EXPIRING: u8 = 24;
-const HASH_EXPIRING_LISTPACK: u8 = 25;
 const ARRAY: u8 = 28;
-
-/// Valkey has this number for its hashes with expiring fields. No release of Redis writes it.
-const HASH_EXPIRING_VALKEY: u8 = 22;
 
 /// Our own type, in the copy of a running server. Its value is one byte: a type that we do not know.
 pub(super) const STAND_IN: u8 = 200;
@@ -42,9 +36,7 @@ pub(super) fn is_known(value_type: u8, is_valkey: bool) -> bool {
 /// The kind of the values of this type, if a store has that kind.
 pub(super) fn kind_in_file(value_type: u8) -> Option<Kind> {
     match value_type {
-        HASH_EXPIRING | HASH_EXPIRING_LISTPACK | HASH_EXPIRING_VALKEY | HASH_ZIPMAP => {
-            Some(Kind::Hash)
-        }
+        HASH_ZIPMAP => Some(Kind::Hash),
         _ => kind_of(value_type),
     }
 }
@@ -180,8 +172,10 @@ impl<R: Read + Seek> Input<'_, R> {
                 })?;
             }
             (HASH_EXPIRING | HASH_EXPIRING_LISTPACK | HASH_EXPIRING_VALKEY, ..) => {
-                let expires = self.visit_expiring_hash(value_type, visit)?;
-                return Ok(expires.then_some(Obstacle::ExpiringFields));
+                expiring_hash::unpack(value_type, self, |field, value, time| match time {
+                    Some(unix_millis) => visit(Part::ExpiringField(field, value, unix_millis)),
+                    None => visit(Part::Field(field, value)),
+                })?;
             }
             (_, Some(Kind::Stream), _) => return self.visit_stream(value_type, visit),
             (_, Some(Kind::String), _) => visit(Part::Bytes(&self.string()?))?,
@@ -198,39 +192,6 @@ impl<R: Read + Seek> Input<'_, R> {
             _ => return Err(DecodeError::UnknownType(value_type)),
         }
         Ok(None)
-    }
-
-    /// Returns whether any field expires. A hash keeps this type after `HPERSIST`.
-    fn visit_expiring_hash(
-        &mut self,
-        value_type: u8,
-        visit: Visit<'_>,
-    ) -> Result<bool, DecodeError> {
-        let is_valkey = value_type == HASH_EXPIRING_VALKEY;
-        let mut expires = false;
-        if !is_valkey {
-            self.skip_number()?;
-        }
-
-        if value_type == HASH_EXPIRING_LISTPACK {
-            let budget = self.budget;
-            let block = self.string()?;
-            let mut items = Listpack::open(&block, budget)?;
-            while let Some(field) = items.next_item()? {
-                visit(Part::Field(&field.to_bytes(), &items.item()?.to_bytes()))?;
-                expires |= items.item()?.to_integer()? != 0;
-            }
-            return Ok(expires);
-        }
-
-        self.repeat(|input| {
-            expires |= !is_valkey && input.length()? != 0;
-            let field = input.string()?.into_owned();
-            visit(Part::Field(&field, &input.string()?))?;
-            expires |= is_valkey && i64::from_le_bytes(input.array()?) >= 0;
-            Ok(())
-        })?;
-        Ok(expires)
     }
 
     fn visit_stream(

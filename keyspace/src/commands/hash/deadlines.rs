@@ -1,0 +1,126 @@
+//! The deadlines of the fields of one hash. Its two trees hold times that count from the hash's origin.
+
+use crate::collection::field_times::{FieldTimes, NEVER};
+use crate::collection::{BTree, Chunks, Dict, Element};
+use crate::operation::OpError;
+
+const TIME_BYTES: usize = 8;
+
+pub(super) struct Deadlines<'a> {
+    /// Here `last` is the latest time in the trees.
+    times: FieldTimes,
+    by_field: Dict<'a>,
+    /// Each key is a time and a field.
+    by_time: BTree<'a>,
+}
+
+impl Default for Deadlines<'_> {
+    fn default() -> Self {
+        let times = FieldTimes { origin: 0, first: NEVER, last: i64::MIN };
+        Self { times, by_field: Dict::default(), by_time: BTree::default() }
+    }
+}
+
+impl<'a> Deadlines<'a> {
+    /// Takes the deadlines from the beginning of a hash's body, if [`write`](Self::write) has put any there.
+    pub(super) fn take(input: &mut &'a [u8]) -> Option<Self> {
+        let times = FieldTimes::take(input)?;
+        let last = decode(input.split_off(..TIME_BYTES)?);
+        Some(Self {
+            times: FieldTimes { last, ..times },
+            by_field: Dict::take(input),
+            by_time: BTree::take(input),
+        })
+    }
+
+    /// Appends the deadlines of a hash with `field_count` fields.
+    pub(super) fn write(&self, field_count: usize, out: &mut Vec<u8>) {
+        let last = if self.by_time.len() == field_count { self.times.last } else { NEVER };
+        FieldTimes { last, ..self.times }.write(out);
+        out.extend(encode(self.times.last));
+        self.by_field.write(out);
+        self.by_time.write(out);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_time.is_empty()
+    }
+
+    pub(super) fn earliest(&self) -> u64 {
+        self.times.first_deadline()
+    }
+
+    /// The field with the [`earliest`](Self::earliest) deadline.
+    pub(super) fn earliest_field(&self, chunks: &Chunks<'_>) -> Result<Option<Vec<u8>>, OpError> {
+        Ok(self.by_time.at(chunks, 0)?.map(|element| element.key[TIME_BYTES..].to_vec()))
+    }
+
+    /// How many fields have a deadline before `millis`, which is not 0.
+    pub(super) fn count_before(&self, chunks: &Chunks<'_>, millis: u64) -> Result<usize, OpError> {
+        self.by_time.rank_of(chunks, &encode(self.times.time_of(millis)))
+    }
+
+    pub(super) fn get(&self, chunks: &Chunks<'_>, field: &[u8]) -> Result<Option<u64>, OpError> {
+        Ok(self.by_field.get(chunks, field)?.map(|time| self.times.deadline_of(decode(time))))
+    }
+
+    pub(super) fn set(
+        &mut self,
+        chunks: &mut Chunks<'_>,
+        field: &[u8],
+        deadline: u64,
+    ) -> Result<(), OpError> {
+        self.remove_from_order(chunks, field)?;
+
+        let time = self.times.time_of(deadline);
+        self.by_field.insert(chunks, field, &encode(time))?;
+        self.by_time
+            .insert(chunks, Element { key: &[&encode(time), field].concat(), value: &[] })?;
+        self.times.first = self.times.first.min(time);
+        self.times.last = self.times.last.max(time);
+        Ok(())
+    }
+
+    /// Returns the deadline that `field` had.
+    pub(super) fn remove(
+        &mut self,
+        chunks: &mut Chunks<'_>,
+        field: &[u8],
+    ) -> Result<Option<u64>, OpError> {
+        let Some(time) = self.remove_from_order(chunks, field)? else { return Ok(None) };
+        self.by_field.remove(chunks, field)?;
+        Ok(Some(self.times.deadline_of(time)))
+    }
+
+    /// Takes `field` out of `by_time`, and returns its time.
+    fn remove_from_order(
+        &mut self,
+        chunks: &mut Chunks<'_>,
+        field: &[u8],
+    ) -> Result<Option<i64>, OpError> {
+        let Some(time) = self.by_field.get(chunks, field)?.map(decode) else { return Ok(None) };
+        self.by_time.remove(chunks, &[&encode(time), field].concat())?;
+
+        if time == self.times.first {
+            self.times.first = self.time_at(chunks, 0)?.unwrap_or(NEVER);
+        }
+        if time == self.times.last {
+            let last_rank = self.by_time.len().saturating_sub(1);
+            self.times.last = self.time_at(chunks, last_rank)?.unwrap_or(i64::MIN);
+        }
+        Ok(Some(time))
+    }
+
+    fn time_at(&self, chunks: &Chunks<'_>, rank: usize) -> Result<Option<i64>, OpError> {
+        Ok(self.by_time.at(chunks, rank)?.map(|element| decode(element.key)))
+    }
+}
+
+/// Bytes that sort as the times do.
+fn encode(time: i64) -> [u8; TIME_BYTES] {
+    (time ^ i64::MIN).to_be_bytes()
+}
+
+fn decode(bytes: &[u8]) -> i64 {
+    i64::from_be_bytes(*bytes.first_chunk().expect("values are as they were written")) ^ i64::MIN
+}

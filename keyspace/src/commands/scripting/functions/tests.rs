@@ -1,0 +1,102 @@
+use crate::collection::tests::TestStore;
+use crate::{Level, Sharding, rdb};
+
+const COUNTERS: &str = "#!lua name=counters
+    local calls = 0
+    redis.register_function('add', function(keys, args) return redis.call('incrby', keys[1], args[1]) end)
+    redis.register_function('endless', function(keys) redis.call('del', keys[1]) while true do end end)
+    redis.register_function{
+        function_name = 'calls', flags = {'no-writes'}, description = 'counts',
+        callback = function() calls = calls + 1 return calls end,
+    }";
+
+fn with_counters() -> TestStore {
+    let mut store = TestStore::new();
+    store.check("CONFIG SET script-max-steps 1000000");
+    assert_eq!(store.call(["FUNCTION", "LOAD", COUNTERS]), "$8 counters");
+    store
+}
+
+#[test]
+fn libraries_outlast_a_flush_and_a_restart_and_reach_other_groups() {
+    let mut store = with_counters();
+    let list = store.send("FUNCTION LIST WITHCODE");
+    store.check("ACL SETUSER ann on; FLUSHALL; SCRIPT FLUSH");
+    store.restart();
+    assert_eq!(store.send("FUNCTION LIST WITHCODE"), list);
+
+    for (level, count) in [(Level::TWO, 0), (Level::THREE, 3)] {
+        let mut other = TestStore::at(level);
+        other.keyspace.adopt_settings(store.keyspace.settings().clone());
+        assert_eq!(other.keyspace.settings().function_count(), count);
+    }
+    store.check("FCALL ADD 1 k 5 => :5");
+}
+
+#[test]
+fn no_result_depends_on_earlier_calls_or_on_the_cache() {
+    let as_script = TestStore::new().call(["EVAL", COUNTERS, "0"]);
+    let mut store = with_counters();
+    assert_eq!(store.call(["EVAL", COUNTERS, "0"]), as_script);
+    store.check("FCALL_RO calls 0; FCALL calls 0 => :1 :1");
+
+    let slow = format!("{COUNTERS} for _ = 1, 2e6 do end");
+    let refusal = store.call(["FUNCTION", "LOAD", "REPLACE", &slow]);
+    assert!(refusal.contains("FUNCTION LOAD timeout"), "{refusal}");
+    assert_eq!(TestStore::new().call(["FUNCTION", "LOAD", &slow]), "$8 counters");
+    assert_eq!(store.call(["FUNCTION", "LOAD", "REPLACE", &slow]), refusal);
+}
+
+#[test]
+fn a_function_has_the_limits_of_a_script() {
+    let mut store = with_counters();
+    store.check("SET k 1");
+    assert!(store.send("FCALL endless 1 k").contains("nothing was done"));
+    store.check("GET k; CONFIG SET maxmemory 1; FCALL calls 0 => $1 1 +OK :1");
+    assert!(store.send("FCALL add 1 k 1").starts_with("-OOM"));
+    assert!(store.call(["FUNCTION", "LOAD", "REPLACE", COUNTERS]).starts_with("-OOM"));
+}
+
+#[test]
+fn a_library_that_is_refused_changes_nothing() {
+    let mut store = with_counters();
+    let before = store.keyspace.settings().clone();
+    for (name, code, error) in [
+        ("counters", "redis.call('ping')", "nonexistent global variable 'call'"),
+        ("counters", "x = 1", "readonly table"),
+        (
+            "counters",
+            "local s = ('x'):rep(9e6) redis.register_function('f', function() return s end)",
+            "takes over",
+        ),
+        ("other", "redis.register_function('ADD', function() end)", "Function ADD already exists"),
+    ] {
+        let reply =
+            store.call(["FUNCTION", "LOAD", "REPLACE", &format!("#!lua name={name}\n{code}")]);
+        assert!(reply.contains(error), "{code}: {reply}");
+        assert_eq!(*store.keyspace.settings(), before);
+    }
+
+    let padding = " ".repeat(250_000);
+    let mut replies = (0..9).map(|nth| {
+        let code = format!(
+            "#!lua name=l{nth}\nredis.register_function('f{nth}', function() end){padding}"
+        );
+        store.call(["FUNCTION", "LOAD", &code])
+    });
+    assert_eq!(replies.position(|reply| reply.contains("all libraries together")), Some(8));
+}
+
+#[test]
+fn only_several_groups_take_the_same_change_twice() {
+    let mut store = with_counters();
+    let payload = rdb::dump_libraries(&store.data()).unwrap();
+    let restore = [&b"FUNCTION"[..], b"RESTORE", &payload];
+    assert_eq!(store.call(restore), "-ERR Library counters already exists");
+
+    store.keyspace.set_sharding(Sharding { is_on: true, ..Sharding::default() });
+    store.check("FUNCTION DELETE counters; FUNCTION DELETE counters");
+    assert_eq!([store.call(restore), store.call(restore)], ["+OK", "+OK"]);
+    assert_eq!(store.call(["FUNCTION", "LOAD", COUNTERS]), "$8 counters");
+    assert!(store.call(["FUNCTION", "LOAD", &format!("{COUNTERS} ")]).contains("already exists"));
+}

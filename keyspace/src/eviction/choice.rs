@@ -1,0 +1,116 @@
+//! The keys that a leader has chosen, and what their entry does at every peer.
+
+use serde::{Deserialize, Serialize};
+
+use super::policy::Policy;
+use crate::events::EventClass;
+use crate::key::{DATABASES, DEADLINES, FULL_SINCE, Key, Value};
+use crate::keyspace::Keyspace;
+
+/// Eviction goes below the limit by this fraction, so that not every write needs an entry of its own.
+const MARGIN_DIVISOR: u64 = 256;
+const MARGIN_BYTES_MAX: u64 = 256 << 10;
+
+/// A key that was written since the choice stays, unless the data exceeds its limit by this fraction.
+const TOLERANCE_DIVISOR: u64 = 8;
+
+/// An entry frees this many chunks, and one more for each so many bytes that it is meant to free.
+const CHUNKS_MIN: usize = 1024;
+const BYTES_PER_CHUNK: u64 = 256;
+const CHUNKS_MAX: usize = 16 << 10;
+
+/// The table of uses may take about this fraction of a member's memory.
+const USAGE_MEMORY_DIVISOR: u64 = 64;
+
+/// The content of one entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Choice {
+    /// The keys that may go, in their order. Each has the index of the entry that had changed it last.
+    pub(super) victims: Vec<(Key, u64)>,
+    /// How much the leader wants to free.
+    pub(super) bytes: u64,
+    /// Whether these were all keys that the policy allows.
+    pub(super) is_exhaustive: bool,
+}
+
+impl Keyspace {
+    /// Whether the data exceeds `maxmemory`, and the policy has keys to evict. The tree must be counting.
+    #[doc(hidden)]
+    pub fn needs_eviction(&self) -> bool {
+        self.share_of_maxmemory().is_some_and(|limit| self.data_bytes() > limit)
+            && self.evictable_count() > 0
+    }
+
+    /// Lets the table of uses follow the policy and the number of keys.
+    #[doc(hidden)]
+    pub fn fit_usage(&mut self) {
+        let order = self.settings.eviction_policy().map(|policy| policy.order);
+        let key_count = order.map_or(0, |_| self.tree.counted().sum(0..DATABASES).records);
+        let memory_bytes = Some(self.settings.member_memory()).filter(|bytes| *bytes > 0);
+        self.usage.fit(order, key_count, memory_bytes.unwrap_or(u64::MAX) / USAGE_MEMORY_DIVISOR);
+    }
+
+    /// Deletes as many keys of `choice` as the limit and the policy still call for, and returns how many.
+    #[doc(hidden)]
+    pub fn evict(&mut self, choice: &Choice) -> u64 {
+        let Some((policy, limit)) = self.settings.eviction_policy().zip(self.share_of_maxmemory())
+        else {
+            return 0;
+        };
+        self.tree.set_counting(true);
+        let mut chunks_left =
+            CHUNKS_MAX.min(CHUNKS_MIN + (choice.bytes / BYTES_PER_CHUNK) as usize);
+        chunks_left = chunks_left.saturating_sub(self.collect_garbage(chunks_left));
+
+        let tolerated = limit.saturating_add(limit / TOLERANCE_DIVISOR);
+        let mut evicted = 0;
+        for (bytes_max, takes_rewritten) in [(target_of(limit), false), (tolerated, true)] {
+            for (key, changed) in &choice.victims {
+                // Garbage counts as data until it is freed, and no key must go for that.
+                if self.data_bytes() <= bytes_max || self.has_garbage() {
+                    break;
+                }
+                let value = self.get(key).filter(|value| self.may_evict(policy, key.slot(), value));
+                if value.is_some_and(|value| takes_rewritten || value.changed == *changed) {
+                    self.write(key.clone(), None);
+                    self.notify(EventClass::Evicted, "evicted", key.space(), key.bytes());
+                    chunks_left = chunks_left.saturating_sub(self.collect_garbage(chunks_left));
+                    evicted += 1;
+                }
+            }
+        }
+
+        // New keys with an expiry must not let the other keys grow for ever.
+        let is_full = policy.is_volatile && choice.is_exhaustive && self.data_bytes() > limit;
+        if is_full && !self.has_garbage() && self.number_in(FULL_SINCE).is_none() {
+            self.set_number_in(FULL_SINCE, Some(self.state_bytes()));
+        }
+        evicted
+    }
+
+    /// Whether eviction will bring the data below `maxmemory`, so that no write need be refused.
+    pub(crate) fn will_make_room(&self) -> bool {
+        let is_exhausted =
+            |policy: Policy| policy.is_volatile && self.number_in(FULL_SINCE).is_some();
+        self.evictable_count() > 0 && !self.settings.eviction_policy().is_some_and(is_exhausted)
+    }
+
+    pub(super) fn may_evict(&self, policy: Policy, slot: u16, value: &Value<&[u8]>) -> bool {
+        (value.deadline.is_some() || !policy.is_volatile) && !self.is_foreign(slot)
+    }
+
+    pub(super) fn evictable_count(&self) -> u64 {
+        let Some(policy) = self.settings.eviction_policy() else { return 0 };
+        let first_space = if policy.is_volatile { DEADLINES } else { 0 };
+        self.tree.counted().sum(first_space..first_space + DATABASES).records
+    }
+
+    pub(super) fn data_bytes(&self) -> u64 {
+        self.tree.counted().data_bytes()
+    }
+}
+
+/// The size to which eviction brings data that has exceeded `limit`.
+pub(super) fn target_of(limit: u64) -> u64 {
+    limit - MARGIN_BYTES_MAX.min(limit / MARGIN_DIVISOR)
+}

@@ -1,0 +1,168 @@
+//! Chooses the keys to evict from a sample, at the leader.
+//!
+//! Most of the sample follows a *hand* that goes round each database, so every key gets its turn. Keys with one hash
+//! tag lie together and may all be in use, so short runs at random positions are added. A policy for keys with an
+//! expiry also samples their deadline records, since those keys may be rare.
+
+use std::collections::BTreeMap;
+
+use super::choice::{Choice, target_of};
+use super::policy::{Order, Policy};
+use super::usage::Use;
+use crate::collection::header::Header;
+use crate::key::{DATABASES, DEADLINES, KeyRef, Record, SPACE_BITS, Value, hash, space_begin};
+use crate::keyspace::Keyspace;
+
+/// A hand passes this many keys for each one that is to go.
+const SAMPLES_PER_VICTIM: u64 = 8;
+
+const RANDOM_RUNS: u64 = 16;
+
+/// The sample is for at least and at most so many keys to go.
+const VICTIMS_MIN: u64 = 32;
+const VICTIMS_MAX: u64 = 8192;
+
+/// One choice has this many keys of a backlog, as after the limit was lowered. It has more if the data grows faster.
+const BACKLOG_VICTIMS: u64 = 512;
+
+/// The most bytes of keys in one entry.
+const KEY_BYTES_MAX: usize = 1 << 20;
+
+/// A low guess. A key too many in a choice does no harm, because its entry stops at the limit.
+const BYTES_PER_CHUNK: u64 = 512;
+
+/// What a leader remembers from one choice to the next.
+#[derive(Debug, Default)]
+pub struct Chooser {
+    /// For each space, the position at which the next sample begins.
+    hands: BTreeMap<u8, u64>,
+    draws: u64,
+    /// The size that the last choice was to leave.
+    expected_bytes: Option<u64>,
+}
+
+/// A key of the sample. The least goes first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate<'a> {
+    usage: Use,
+    /// Decides where the usage does not.
+    rank: u64,
+    key: KeyRef<'a>,
+    changed: u64,
+    bytes: u64,
+}
+
+impl Chooser {
+    /// The next entry for `keyspace`; `None` if it needs none, or the sample has no key that may go.
+    pub fn choose(&mut self, keyspace: &Keyspace) -> Option<Choice> {
+        let policy = keyspace.settings().eviction_policy().filter(|_| keyspace.needs_eviction())?;
+        let data_bytes = keyspace.data_bytes();
+        let mean_bytes =
+            data_bytes.div_ceil(keyspace.tree.counted().sum(0..DATABASES).records.max(1));
+
+        // Freeing twice the growth lets eviction catch up with any writer.
+        let growth = self.expected_bytes.map_or(0, |expected| data_bytes.saturating_sub(expected));
+        let excess = data_bytes - target_of(keyspace.share_of_maxmemory()?);
+        let bytes = excess.min(2 * growth + BACKLOG_VICTIMS * mean_bytes);
+        let wanted = (bytes / mean_bytes).clamp(VICTIMS_MIN, VICTIMS_MAX);
+        self.expected_bytes = Some(data_bytes - bytes);
+
+        let mut victims = Vec::new();
+        let mut chosen_bytes = 0;
+        let mut key_bytes = 0;
+        for candidate in self.sample(keyspace, policy, wanted).into_iter().take(2 * wanted as usize)
+        {
+            if chosen_bytes >= bytes || key_bytes >= KEY_BYTES_MAX {
+                break;
+            }
+            chosen_bytes += candidate.bytes;
+            key_bytes += candidate.key.bytes.len();
+            victims.push((candidate.key.to_key(), candidate.changed));
+        }
+        let is_exhaustive =
+            chosen_bytes < bytes && victims.len() as u64 >= keyspace.evictable_count();
+        (!victims.is_empty()).then_some(Choice { victims, bytes, is_exhaustive })
+    }
+
+    /// A sample from which `wanted` keys can go, in the order of the policy.
+    fn sample<'a>(
+        &mut self,
+        keyspace: &'a Keyspace,
+        policy: Policy,
+        wanted: u64,
+    ) -> Vec<Candidate<'a>> {
+        let totals = keyspace.tree.counted();
+        let mut records = Vec::new();
+        for db in (0..DATABASES).filter(|db| totals[*db].records > 0) {
+            let own_count = totals[if policy.is_volatile { DEADLINES + db } else { db }].records;
+            let share = (wanted * own_count).div_ceil(keyspace.evictable_count());
+            if policy.order != Order::EarliestDeadline {
+                records.extend(self.turn_hand(keyspace, db, SAMPLES_PER_VICTIM * share));
+                records.extend(self.random_runs(keyspace, db, SAMPLES_PER_VICTIM * share / 2));
+            }
+            if policy.is_volatile {
+                let earliest =
+                    keyspace.tree.iter_from(space_begin(DEADLINES + db)).take(2 * wanted as usize);
+                for listed in earliest.chain(self.turn_hand(keyspace, DEADLINES + db, 2 * share)) {
+                    let key = KeyRef::of(db, listed.key.bytes);
+                    records.push(Record { key, value: keyspace.tree.get(&key.to_key()) });
+                }
+            }
+        }
+
+        let salt = self.draw() | 1;
+        let candidates = records.into_iter().filter_map(|Record { key, value }| {
+            let value = value
+                .filter(|it| keyspace.may_evict(policy, key.slot(), it) && keyspace.is_alive(it))?;
+            let rank = match policy.order {
+                Order::LeastRecent | Order::LeastFrequent => value.changed,
+                Order::Random => key.position.wrapping_mul(salt),
+                Order::EarliestDeadline => value.deadline?,
+            };
+            let usage = keyspace.usage.of(key.position);
+            Some(Candidate {
+                usage,
+                rank,
+                key,
+                changed: value.changed,
+                bytes: bytes_of(key, value),
+            })
+        });
+        let mut candidates: Vec<_> = candidates.collect();
+        candidates.sort_unstable();
+        candidates.dedup();
+        candidates
+    }
+
+    /// The next `count` records of `space`, which begins again after its last one.
+    fn turn_hand<'a>(&mut self, keyspace: &'a Keyspace, space: u8, count: u64) -> Vec<Record<'a>> {
+        let hand = self.hands.entry(space).or_insert(space_begin(space));
+        let round =
+            [*hand, space_begin(space)].into_iter().flat_map(|from| keyspace.tree.iter_from(from));
+        let records: Vec<_> =
+            round.take(count.min(keyspace.tree.counted()[space].records) as usize).collect();
+        if let Some(last) = records.last() {
+            *hand = last.key.position;
+        }
+        records
+    }
+
+    /// About `count` keys of `db`.
+    fn random_runs<'a>(&mut self, keyspace: &'a Keyspace, db: u8, count: u64) -> Vec<Record<'a>> {
+        let starts =
+            (0..RANDOM_RUNS.min(count)).map(|_| space_begin(db) + (self.draw() >> SPACE_BITS));
+        let run_len = count.div_ceil(RANDOM_RUNS) as usize;
+        starts.flat_map(|start| keyspace.tree.iter_from(start).take(run_len)).collect()
+    }
+
+    fn draw(&mut self) -> u64 {
+        self.draws += 1;
+        hash(&self.draws.to_le_bytes())
+    }
+}
+
+fn bytes_of(key: KeyRef<'_>, value: Value<&[u8]>) -> u64 {
+    let chunk_count =
+        value.collection_number().map_or(0, |_| Header::take(&mut { value.bytes }).chunk_count);
+    (key.bytes.len() + value.bytes.len()) as u64 + chunk_count * BYTES_PER_CHUNK
+}
