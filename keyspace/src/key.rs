@@ -59,6 +59,9 @@ pub(crate) const EXPIRY_PAUSE: u8 = FULL_SINCE + 1;
 /// The space that lists the hashes with expiring fields of all databases, by the earliest deadline of each.
 pub(crate) const FIELD_DEADLINES: u8 = EXPIRY_PAUSE + 1;
 
+/// A space with one number after a flush: the position from which on that list may name hashes that are gone.
+pub(crate) const FLUSHED_HASHES: u8 = FIELD_DEADLINES + 1;
+
 /// The space with the deadlines of database 0. Those of database `db` are in space `DEADLINES + db`.
 pub const DEADLINES: u8 = 32;
 

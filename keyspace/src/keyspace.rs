@@ -177,7 +177,7 @@ impl Keyspace {
         if new_deadline.is_some()
             || self.has_deadlines(db)
             || self.has_chunks(db)
-            || self.has_field_deadlines()
+            || self.tree.counted().may_have_expiring_fields()
         {
             self.tree.set_counting(true);
         }

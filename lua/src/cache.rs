@@ -64,7 +64,9 @@ impl Cache {
 
     /// Adds a script that its heap has no entry for.
     pub(crate) fn insert(&mut self, source: &[u8], script: Arc<Compiled>) {
-        let bytes = source.len() + script.image.len();
+        let functions = script.library.iter().flat_map(|library| &library.functions);
+        let function_bytes: usize = functions.map(|it| size_of_val(it) + it.text_bytes()).sum();
+        let bytes = source.len() + script.image.len() + function_bytes;
         self.bytes += bytes;
         self.uses += 1;
         let entries = self.heaps.entry(script.image.heap()).or_default();

@@ -83,6 +83,10 @@ pub const ENCODING_PARAMETERS: [(&str, &str); 17] = [
     ("zset-max-ziplist-value", "64"),
 ];
 
+/// The parameters that tune Redis's eviction. The levels that can evict accept any number for them too.
+const EVICTION_PARAMETERS: [&str; 4] =
+    ["lfu-decay-time", "lfu-log-factor", "maxmemory-eviction-tenacity", "maxmemory-samples"];
+
 /// `CONFIG GET pattern [pattern …]`
 fn config_get(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let pattern_len = args.rest().iter().map(|pattern| pattern.len()).sum();
@@ -111,8 +115,10 @@ pub fn parameter_filter(patterns: &[Bytes]) -> CommandResult<impl Fn(&str) -> bo
 fn without_secrets(words: &mut [Bytes]) -> CommandResult<Option<Op>> {
     let is_known = |name: &[u8]| {
         let settings = SETTINGS.iter().map(|setting| setting.name);
-        let mut all =
-            settings.chain(FIXED_PARAMETERS).chain(ENCODING_PARAMETERS.map(|(name, _)| name));
+        let mut all = settings
+            .chain(FIXED_PARAMETERS)
+            .chain(EVICTION_PARAMETERS)
+            .chain(ENCODING_PARAMETERS.map(|(name, _)| name));
         all.any(|known| known.as_bytes().eq_ignore_ascii_case(name))
     };
     if let Some(unknown) = (2..words.len()).step_by(2).find(|at| !is_known(&words[*at])) {
@@ -129,7 +135,10 @@ fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
         .iter()
         .filter(|[name, text]| !(name.eq_ignore_ascii_case(b"save") && text.is_empty()));
     let (ignored, pairs): (Vec<_>, Vec<_>) = pairs.partition(|[name, _]| {
-        ENCODING_PARAMETERS.iter().any(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name))
+        let of_eviction =
+            EVICTION_PARAMETERS.into_iter().filter(|_| context.data.rules().can_evict);
+        let mut all = of_eviction.chain(ENCODING_PARAMETERS.map(|(known, _)| known));
+        all.any(|known| known.as_bytes().eq_ignore_ascii_case(name))
     });
 
     // As in Redis, a wrong name is reported before a wrong value.

@@ -31,6 +31,8 @@ pub struct Choice {
     pub(super) bytes: u64,
     /// Whether these were all keys that the policy allows.
     pub(super) is_exhaustive: bool,
+    /// Whether the data grows faster than the largest choices free it.
+    pub(super) is_outrun: bool,
 }
 
 impl Keyspace {
@@ -82,16 +84,20 @@ impl Keyspace {
 
         // New keys with an expiry must not let the other keys grow for ever.
         let is_full = policy.is_volatile && choice.is_exhaustive && self.data_bytes() > limit;
-        if is_full && !self.has_garbage() && self.number_in(FULL_SINCE).is_none() {
+        let is_overrun = choice.is_outrun && self.data_bytes() > ceiling_of(limit);
+        if (is_overrun || (is_full && !self.has_garbage())) && self.number_in(FULL_SINCE).is_none()
+        {
             self.set_number_in(FULL_SINCE, Some(self.state_bytes()));
         }
         evicted
     }
 
-    /// Whether eviction will bring the data below `maxmemory`, so that no write need be refused.
-    pub(crate) fn will_make_room(&self) -> bool {
-        let is_exhausted =
-            |policy: Policy| policy.is_volatile && self.number_in(FULL_SINCE).is_some();
+    /// Whether eviction will bring the data below its `limit`, so that no write need be refused.
+    pub(crate) fn will_make_room(&self, limit: u64) -> bool {
+        let is_exhausted = |policy: Policy| {
+            (policy.is_volatile || self.data_bytes() > ceiling_of(limit))
+                && self.number_in(FULL_SINCE).is_some()
+        };
         self.evictable_count() > 0 && !self.settings.eviction_policy().is_some_and(is_exhausted)
     }
 
@@ -113,4 +119,12 @@ impl Keyspace {
 /// The size to which eviction brings data that has exceeded `limit`.
 pub(super) fn target_of(limit: u64) -> u64 {
     limit - MARGIN_BYTES_MAX.min(limit / MARGIN_DIVISOR)
+}
+
+/// The size above which writes are refused if they outrun eviction.
+fn ceiling_of(limit: u64) -> u64 {
+    /// The entries that are in flight may hold this much.
+    const SLACK_BYTES: u64 = 64 << 20;
+
+    limit.saturating_mul(2).saturating_add(SLACK_BYTES)
 }

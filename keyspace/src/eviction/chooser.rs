@@ -39,6 +39,8 @@ pub struct Chooser {
     draws: u64,
     /// The size that the last choice was to leave.
     expected_bytes: Option<u64>,
+    /// The size that the last choice found, if it could not free all that it wanted.
+    bytes_at_shortfall: Option<u64>,
 }
 
 /// A key of the sample. The least goes first.
@@ -60,7 +62,7 @@ impl Chooser {
         let mean_bytes =
             data_bytes.div_ceil(keyspace.tree.counted().sum(0..DATABASES).records.max(1));
 
-        // Freeing twice the growth lets eviction catch up with any writer.
+        // Freeing twice the growth lets eviction catch up with the writers.
         let growth = self.expected_bytes.map_or(0, |expected| data_bytes.saturating_sub(expected));
         let excess = data_bytes - target_of(keyspace.share_of_maxmemory()?);
         let bytes = excess.min(2 * growth + BACKLOG_VICTIMS * mean_bytes);
@@ -81,7 +83,9 @@ impl Chooser {
         }
         let is_exhaustive =
             chosen_bytes < bytes && victims.len() as u64 >= keyspace.evictable_count();
-        (!victims.is_empty()).then_some(Choice { victims, bytes, is_exhaustive })
+        let is_outrun = self.bytes_at_shortfall.is_some_and(|earlier| data_bytes > earlier);
+        self.bytes_at_shortfall = (chosen_bytes < bytes).then_some(data_bytes);
+        (!victims.is_empty()).then_some(Choice { victims, bytes, is_exhaustive, is_outrun })
     }
 
     /// A sample from which `wanted` keys can go, in the order of the policy.

@@ -129,3 +129,21 @@ fn level_two_has_no_policy_that_evicts() {
         "{reply}"
     );
 }
+
+#[test]
+fn writes_that_outrun_eviction_are_refused_until_it_has_caught_up() {
+    let mut store = store_with("allkeys-lru");
+    limit_to(&mut store, 100);
+    each(&mut store, 0..5000, "SET ? value");
+
+    // The oldest keys are tiny, so a choice frees next to nothing.
+    let mut chooser = Chooser::default();
+    for round in 0..2 {
+        each(&mut store, 0..10, &format!("SETRANGE {round}:? 4000000 x"));
+        let choice = chooser.choose(&store.keyspace).unwrap();
+        store.keyspace.evict(&choice);
+        assert_eq!(store.send("SET k v").starts_with("-OOM"), round == 1);
+    }
+    settle(&mut store);
+    store.check("SET k v");
+}

@@ -15,7 +15,7 @@ use super::policy::Order;
 use crate::key::{Key, space_of};
 
 const CELLS_PER_BUCKET: usize = 8;
-const KEYS_PER_BUCKET: u64 = 4;
+const KEYS_PER_BUCKET: u64 = 2;
 
 /// The lowest bits of a position choose the bucket. A cell has the bits from this one on, so the table can double.
 const TAG_FIRST_BIT: u32 = 9;

@@ -94,7 +94,7 @@ impl Keyspace {
             }
         }
         let limit = self.share_of_maxmemory()?;
-        (self.totals().data_bytes() > limit && !self.will_make_room())
+        (self.totals().data_bytes() > limit && !self.will_make_room(limit))
             .then_some(OpError::OutOfMemory)
     }
 

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Keyspace, Sharding};
 use crate::bytes::Bytes;
-use crate::collection::field_times::FieldTimes;
+use crate::collection::field_times::{FieldTimes, first_field_deadline};
 use crate::collection::garbage::Garbage;
 use crate::key::{
     CHUNKS, DATABASES, DELIVERIES, DELIVERY_GRACE, GARBAGE, Key, KeyRef, Kind, OVERDUE, Record,
@@ -280,9 +280,14 @@ impl Keyspace {
         let is_postponed = self.is_foreign(key.slot())
             && self.tree.get(key).is_some_and(|value| self.expiry_waits(key.slot(), value.kind));
         if is_postponed {
-            self.write_own(&key.in_space(OVERDUE), Some(Value::default()));
+            self.list_as_overdue(key);
         }
         is_postponed
+    }
+
+    /// Lets a sweep look at `key`, and at its fields, once its slot is no longer foreign.
+    pub(crate) fn list_as_overdue(&mut self, key: &Key) {
+        self.write_own(&key.in_space(OVERDUE), Some(Value::default()));
     }
 
     /// Takes up to `limit` keys off the list of overdue keys, and removes those that are still
@@ -297,6 +302,7 @@ impl Keyspace {
             self.write_own(&listed, None);
 
             let key = listed.in_space(0);
+            self.relist_hash(&key, None, self.tree.get(&key).and_then(first_field_deadline));
             if self.tree.get(&key).is_some_and(|value| self.has_passed(value.deadline)) {
                 self.remove_expired(&key);
             }

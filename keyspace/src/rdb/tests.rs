@@ -150,9 +150,16 @@ fn a_value_that_redis_could_not_hold_is_refused_and_replaces_nothing() {
         assert_eq!(restore(&mut store, &sealed(value)), BAD_FORMAT, "{}", value.escape_ascii());
     }
 
-    let (.., expiring) = samples().find(|sample| sample.0 == "expiring-hash").unwrap();
-    assert!(restore(&mut store, &expiring).contains("the RDB type 22 is not supported"));
+    assert!(restore(&mut store, &sealed(b"\x1c")).contains("the RDB type 28 is not supported"));
     store.check("GET k => $1 v");
+}
+
+#[test]
+fn a_hash_of_valkey_keeps_the_times_of_its_fields() {
+    let mut store = TestStore::new();
+    let (.., expiring) = samples().find(|sample| sample.0 == "expiring-hash").unwrap();
+    assert_eq!(restore(&mut store, &expiring), "+OK");
+    store.check("OBJECT ENCODING k => $10 listpackex");
 }
 
 /// A list of `count` elements, each of which is `repeats` times 264 compressed bytes.

@@ -23,7 +23,7 @@ use oarlock_storage::{Snapshot, Spill, StorageError};
 
 use crate::bytes::Bytes;
 use crate::collection::field_times::first_field_deadline;
-use crate::key::{FIELD_DEADLINES, Key, Record, SPACES, Value, space_begin, space_last, space_of};
+use crate::key::{Key, Record, SPACES, Value, space_begin, space_last, space_of};
 use crate::tree::compaction::{LEVEL_TWO_SECTIONS_MAX, Policy, SECTIONS_MAX};
 use crate::tree::gaps::{Gaps, LiveRecords};
 use crate::tree::memtable::{MemTable, RECORD_MEMORY_BYTES, Space, Write, heap_bytes_of};
@@ -203,7 +203,7 @@ impl LsmTree {
     /// Like [`take_bytes`](Self::take_bytes), for a caller that leaves the bytes as they are. A large
     /// value that lies in an entry of the log or in a snapshot stays there.
     pub(crate) fn take_value(&mut self, key: &Key, is_rewritten: bool) -> Bytes {
-        if self.totals[FIELD_DEADLINES].records > 0 && key.is_of_client() {
+        if self.totals.may_have_expiring_fields() && key.is_of_client() {
             self.taken_field_deadline = self.get(key).and_then(first_field_deadline);
         }
         if (self.undo_log.is_none() || is_rewritten)

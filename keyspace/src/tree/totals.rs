@@ -2,7 +2,9 @@
 
 use std::ops::{Index, IndexMut, Range};
 
-use crate::key::{CHUNKS, DATABASES, KeyRef, Record, SPACES, Value, space_of};
+use crate::key::{
+    CHUNKS, DATABASES, FIELD_DEADLINES, KeyRef, OVERDUE, Record, SPACES, Value, space_of,
+};
 
 /// The fewest bytes that a record takes in a snapshot besides its key and its value.
 pub(crate) const RECORD_HEAD_BYTES: u64 = 15;
@@ -50,6 +52,11 @@ impl Totals {
     /// The spaces that have records, in order.
     pub(crate) fn used_spaces(&self) -> impl Iterator<Item = u8> {
         (0..SPACES as u8).filter(|space| self[*space].records > 0)
+    }
+
+    /// Each hash with expiring fields is in one of two lists, whose counts are always exact.
+    pub(crate) fn may_have_expiring_fields(&self) -> bool {
+        self[FIELD_DEADLINES].records + self[OVERDUE].records > 0
     }
 
     /// The total of these spaces together.

@@ -4,6 +4,7 @@
 
 use crate::library::redis::throw;
 use crate::vm::calls::Return;
+use crate::vm::meter::SOURCE_BYTES_MAX;
 use crate::vm::stack::{Fault, Item, Result, Stack, fail};
 
 /// The flags, in the order in which Redis lists them.
@@ -36,6 +37,10 @@ pub struct Function {
 }
 
 impl Function {
+    pub(crate) fn text_bytes(&self) -> usize {
+        self.name.len() + self.description.as_ref().map_or(0, Vec::len)
+    }
+
     pub(crate) fn may_write(&self) -> bool {
         !self.flags.contains(&"no-writes")
     }
@@ -167,6 +172,7 @@ pub(super) fn close(lua: &mut Stack<'_>, registry: i32) -> Result<Vec<Function>>
 
     let entry = registry + 1;
     let mut functions = Vec::new();
+    let mut bytes = 0;
     for index in 1..=lua.length(registry)? {
         lua.push_element(registry, index)?;
         lua.push_element(entry, NAME)?;
@@ -178,7 +184,14 @@ pub(super) fn close(lua: &mut Stack<'_>, registry: i32) -> Result<Vec<Function>>
         let flags =
             (0..).zip(FLAG_NAMES).filter(|(bit, _)| bits >> bit & 1 == 1).map(|(_, flag)| flag);
 
-        functions.push(Function { name, description, flags: flags.collect() });
+        let function = Function { name, description, flags: flags.collect() };
+        bytes += function.text_bytes();
+        if bytes > SOURCE_BYTES_MAX {
+            return fail(format!(
+                "the names and descriptions exceed {SOURCE_BYTES_MAX} bytes; shorten them"
+            ));
+        }
+        functions.push(function);
         lua.resize(registry);
     }
     Ok(functions)

@@ -24,6 +24,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         name: "hexpire",
         summary: "Lets fields of a hash expire after some seconds",
         arity: AtLeast(6),
+        flags: &[Write, DenyOom, Fast],
         handler: |context, args| set_deadlines(context, args, TimeForm::Seconds),
         ..WRITING
     },
@@ -31,6 +32,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         name: "hpexpire",
         summary: "Lets fields of a hash expire after some milliseconds",
         arity: AtLeast(6),
+        flags: &[Write, DenyOom, Fast],
         handler: |context, args| set_deadlines(context, args, TimeForm::Millis),
         ..WRITING
     },
@@ -38,6 +40,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         name: "hexpireat",
         summary: "Lets fields of a hash expire at a Unix time in seconds",
         arity: AtLeast(6),
+        flags: &[Write, DenyOom, Fast],
         handler: |context, args| set_deadlines(context, args, TimeForm::UnixSeconds),
         ..WRITING
     },
@@ -45,6 +48,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         name: "hpexpireat",
         summary: "Lets fields of a hash expire at a Unix time in milliseconds",
         arity: AtLeast(6),
+        flags: &[Write, DenyOom, Fast],
         handler: |context, args| set_deadlines(context, args, TimeForm::UnixMillis),
         ..WRITING
     },

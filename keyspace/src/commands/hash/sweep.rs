@@ -12,13 +12,11 @@ use crate::keyspace::Keyspace;
 /// A sweep ends after this many steps: about 2 ms.
 const STEPS_MAX: usize = 100_000;
 
-/// A hash in a foreign slot may lack chunks, so the sweep looks at it again after this time.
-const FOREIGN_PAUSE_MILLIS: u64 = 1000;
-
 impl Keyspace {
     /// Removes some expired fields for the entry at `index`, and returns how many.
     #[doc(hidden)]
     pub fn sweep_fields(&mut self, index: u64) -> usize {
+        self.drop_flushed_hash_records();
         if self.due_hash_record().is_none() {
             return 0;
         }
@@ -48,8 +46,9 @@ fn sweep_hash(data: &mut Database<'_>, record: &Key) -> usize {
     if !keyspace.has_passed(first_deadline) {
         return 0;
     }
+    // Such a hash may lack chunks.
     if keyspace.is_foreign(key.slot()) {
-        keyspace.relist_hash(&key, None, Some(keyspace.clock.millis() + FOREIGN_PAUSE_MILLIS));
+        keyspace.list_as_overdue(&key);
         return 0;
     }
     // The sweep of keys removes this one.

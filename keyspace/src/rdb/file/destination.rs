@@ -17,6 +17,13 @@ pub struct Destination(pub(super) Dialect);
 #[error("name Redis 7.0 or later, or Valkey, with its version, such as redis-7.0 or valkey-9.1")]
 pub struct UnknownDestination;
 
+impl Destination {
+    /// Whether its file has types of Valkey's own, and so needs Valkey's header.
+    pub fn has_types_of_valkey(self) -> bool {
+        self.0.expiring_fields == ExpiringFields::OfValkey
+    }
+}
+
 impl FromStr for Destination {
     type Err = UnknownDestination;
 

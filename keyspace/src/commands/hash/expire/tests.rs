@@ -112,7 +112,7 @@ fn deadlines_follow_their_hash_and_no_later_key() {
     store.check(
         "HSETEX h PX 10 FIELDS 1 a 1; COPY h copy; COPY h other DB 1; RENAME h renamed; HSET h a 1
          11; DBSIZE; HLEN h => :1 :1
-         COPY h kept DB 1; HSETEX h PX 10 FIELDS 1 a 1; FLUSHDB; HSET h a 1
+         COPY h kept DB 1; HSETEX h PX 10 FIELDS 1 a 1; HSETEX far EX 99 FIELDS 1 a 1; FLUSHDB; HSET h a 1
          11; HLEN h => :1
          HSETEX h PX 99 FIELDS 1 a 1; PEXPIRE h 5; 6",
     );
@@ -179,8 +179,9 @@ fn fields_keep_their_time_in_a_group_with_another_clock() {
         let chunk_count = new.chunk_count();
         new.check("200");
         assert_eq!(new.chunk_count(), chunk_count);
+        assert_eq!(new.keyspace.timing().next_deadline, None);
         new.keyspace.set_sharding(Sharding::default());
-        new.check("1001; 1; HLEN h => :1");
+        new.check("1; 1; HLEN h => :1");
         assert_eq!(new.chunk_count(), 0);
     }
 }

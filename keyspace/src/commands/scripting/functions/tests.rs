@@ -69,6 +69,7 @@ fn a_library_that_is_refused_changes_nothing() {
             "local s = ('x'):rep(9e6) redis.register_function('f', function() return s end)",
             "takes over",
         ),
+        ("counters", "redis.register_function(('x'):rep(3e5), function() end)", "shorten them"),
         ("other", "redis.register_function('ADD', function() end)", "Function ADD already exists"),
     ] {
         let reply =

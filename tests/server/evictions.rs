@@ -1,0 +1,72 @@
+//! Eviction, expiring fields and functions, while groups are added and leaders are killed.
+
+use redis::Commands as _;
+
+use crate::groups::{query, run_at};
+use crate::processes::{Nodes, info_number, wait_for};
+
+const MAXMEMORY: u64 = 400_000;
+
+#[test]
+fn eviction_keeps_the_limit_and_the_keys_that_are_read_and_all_replicas_agree() {
+    let mut nodes = Nodes::start();
+    let follower = nodes.leader() % 3 + 1;
+    let redis = &mut nodes.redis(follower);
+    let policy = format!("CONFIG SET maxmemory {MAXMEMORY} maxmemory-policy allkeys-lru");
+    wait_for("the level has eviction", || query::<()>(redis, &policy).ok());
+    let () = redis.set("hot", "stays").unwrap();
+
+    let mut fill = |rounds: std::ops::Range<u32>| {
+        for round in rounds {
+            let mut writes = redis::pipe();
+            for nth in 0..20 {
+                writes.set(format!("cold:{round}:{nth}"), &[0_u8; 1000]);
+            }
+            writes.exec(redis).unwrap();
+            assert_eq!(redis.get("hot"), Ok("stays".to_owned()), "round {round}");
+        }
+        wait_for("the data is within its limit", || info_number(redis, "used_memory").filter(|it| *it <= MAXMEMORY));
+    };
+    fill(0..60);
+    run_at(&nodes, follower, "group add");
+    fill(60..120);
+    assert!(info_number(redis, "evicted_keys") > Some(1500));
+    assert!(query::<u64>(redis, "DBSIZE").unwrap() > 350);
+
+    // A replay has no reads to go by.
+    nodes.kill(follower);
+    nodes.start_node(follower);
+    wait_for("the node serves", || query::<()>(&mut nodes.redis(follower), "DBSIZE").ok());
+    run_at(&nodes, follower, "verify");
+}
+
+#[test]
+fn a_new_group_gets_the_functions_and_the_times_of_fields() {
+    let library = "#!lua name=sessions
+        redis.register_function('open', function(keys, args)
+            return redis.call('hsetex', keys[1], 'px', args[2], 'fields', 1, args[1], 'open')
+        end)";
+    let nodes = Nodes::start();
+    let redis = &mut nodes.redis(1);
+    wait_for("the level has functions", || redis::cmd("FUNCTION").arg("LOAD").arg(library).exec(redis).ok());
+
+    let expiry_of = |redis: &mut _, key| query::<[u64; 1]>(redis, &format!("HPEXPIRETIME {key} FIELDS 1 long"));
+    let expiries = ["a", "b"].map(|key| {
+        assert_eq!(query(redis, &format!("FCALL open 1 {key} long 900000")), Ok(1));
+        (key, expiry_of(redis, key).unwrap())
+    });
+    run_at(&nodes, 1, "group add");
+
+    for (key, [before]) in expiries {
+        let [after] = expiry_of(redis, key).unwrap();
+        assert!(before.abs_diff(after) < 5000, "{key}: {before}, then {after}");
+        assert_eq!(query(redis, &format!("FCALL open 1 {key} short 50")), Ok(1));
+        wait_for("the field expires", || (redis.hlen(key) == Ok(1)).then_some(()));
+    }
+
+    query::<()>(redis, "FUNCTION DELETE sessions").unwrap();
+    for key in ["a", "b"] {
+        let error = query::<()>(redis, &format!("FCALL open 1 {key} long 1")).unwrap_err();
+        assert!(error.to_string().contains("Function not found"), "{error}");
+    }
+}
