@@ -2,7 +2,7 @@
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::event::{EventfdFlags, Timespec, eventfd};
@@ -13,6 +13,9 @@ const WAKE_TOKEN: u64 = u64::MAX;
 
 /// The most sockets that one wait reports. The next wait reports the others.
 const EVENTS_MAX: usize = 256;
+
+/// One wait is at most this long, because `epoll` refuses a time-out of more than 24 days.
+const WAIT_MAX: Duration = Duration::from_secs(3600);
 
 /// The readiness to wait for on a socket. A hang-up or an error is always reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -99,7 +102,7 @@ impl Poller {
     /// Returns the sockets that are ready.
     pub(in crate::resp) fn wait(&self, deadline: Option<Instant>) -> io::Result<Vec<Ready>> {
         let timeout = deadline.map(|at| at.saturating_duration_since(Instant::now()));
-        let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
+        let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout.min(WAIT_MAX)).ok());
 
         let mut events: Vec<Event> = Vec::with_capacity(EVENTS_MAX);
         let room = rustix::buffer::spare_capacity(&mut events);
