@@ -54,7 +54,7 @@ enum Kind {
 }
 
 /// All settings.
-pub(crate) static SETTINGS: [Setting; 19] = [
+pub(crate) static SETTINGS: [Setting; 21] = [
     Setting { name: "maxmemory", kind: Kind::Bytes, default: 0, level: Level::TWO },
     Setting {
         name: "maxmemory-policy",
@@ -155,6 +155,18 @@ pub(crate) static SETTINGS: [Setting; 19] = [
         default: 0,
         level: Level::THREE,
     },
+    Setting {
+        name: "tracking-table-max-keys",
+        kind: Kind::Integer(0..=i64::MAX.unsigned_abs()),
+        default: 1_000_000,
+        level: Level::THREE,
+    },
+    Setting {
+        name: "latency-monitor-threshold",
+        kind: Kind::Integer(0..=i64::MAX.unsigned_abs()),
+        default: 0,
+        level: Level::THREE,
+    },
 ];
 
 /// The row of `maxmemory-policy` at the levels that cannot evict.
@@ -188,6 +200,8 @@ const SCRIPT_MAX_MEMORY: usize = 15;
 const COMMAND_MAX_MEMORY: usize = 16;
 const BACKLOG_MAX_STEPS: usize = 17;
 const DISK_LIMIT: usize = 18;
+const TRACKING_TABLE_MAX_KEYS: usize = 19;
+const LATENCY_MONITOR_THRESHOLD: usize = 20;
 
 /// The value of a setting of microseconds that is switched off.
 const NEVER: u64 = u64::MAX;
@@ -454,6 +468,19 @@ impl Settings {
     /// The most entries of a node's slow log.
     pub fn slow_log_len_max(&self) -> usize {
         self.value(SLOWLOG_MAX_LEN) as usize
+    }
+
+    /// The most keys of which a node knows that its clients cache them; 0 for no limit.
+    #[doc(hidden)]
+    pub fn tracked_keys_max(&self) -> usize {
+        self.value(TRACKING_TABLE_MAX_KEYS) as usize
+    }
+
+    /// `LATENCY` shows the commands that take this long or longer; `None` if it shows none.
+    #[doc(hidden)]
+    pub fn latency_threshold(&self) -> Option<Duration> {
+        let millis = self.value(LATENCY_MONITOR_THRESHOLD);
+        (millis > 0).then(|| Duration::from_millis(millis))
     }
 
     /// The keyspace notifications that are switched on.
