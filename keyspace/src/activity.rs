@@ -1,10 +1,13 @@
 //! Notes which keys an entry of the log has written, so that a node can wake the clients that wait
 //! for them. A write that can end no wait may be left out. The notes are no part of the state.
 
+pub(crate) mod changes;
+
 use std::collections::BTreeSet;
 use std::mem;
 
-use crate::key::{Key, Kind, Value};
+use self::changes::{Change, Changes};
+use crate::key::{DATABASES, Key, Kind, Value};
 
 /// Which pops may note a delivery, from the least room to the most.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,6 +23,8 @@ pub(crate) enum Room {
 pub struct Activity {
     /// Whether anything is noted. The owner of the keyspace must then reset the notes regularly.
     pub is_on: bool,
+    /// The notes for clients that cache, which have a switch of their own.
+    pub changes: Changes,
     positions: Vec<u64>,
     /// Those of the `positions` that matter to clients that wait.
     awaitable: Vec<u64>,
@@ -56,7 +61,7 @@ impl Activity {
         self.has_news
     }
 
-    /// Forgets all notes, except which pops wait for room.
+    /// Forgets all notes, except which pops wait for room, and the `changes`.
     pub fn reset(&mut self) {
         self.positions.clear();
         self.awaitable.clear();
@@ -66,6 +71,7 @@ impl Activity {
 
     /// Notes that `key` gets `value`, or is deleted.
     pub(crate) fn note_write(&mut self, key: &Key, value: Option<&Value>) {
+        self.changes.note_write(key);
         if self.is_on {
             self.positions.push(key.position());
             self.has_news |= value.is_some_and(|value| value.kind == Kind::Stream);
@@ -109,7 +115,10 @@ impl Activity {
         }
     }
 
-    pub(crate) fn note_flush(&mut self) {
+    pub(crate) fn note_flush(&mut self, space: u8) {
+        if space < DATABASES {
+            self.changes.note(Change::Everything);
+        }
         self.has_flushed = true;
     }
 }

@@ -241,7 +241,7 @@ impl Keyspace {
 
     /// Deletes all keys of a database. That takes the same short time however many they are.
     pub(crate) fn clear(&mut self, db: u8) {
-        self.activity.note_flush();
+        self.activity.note_flush(db);
         self.tree.clear(db);
         if db < DATABASES {
             self.tree.clear(DEADLINES + db);

@@ -83,6 +83,8 @@ mod watches;
 
 #[doc(hidden)]
 pub use activity::Activity;
+#[doc(hidden)]
+pub use activity::changes::{Change, TrackerId};
 pub use bytes::Bytes;
 #[doc(hidden)]
 pub use bytes::LogEntry;

@@ -89,6 +89,9 @@ impl BatchRun<'_, '_> {
         let allowance = self.allowance_for(unit);
         let first = self.answers.len();
         let data = &mut self.context.data;
+        if let Some(keyspace) = data.writable() {
+            keyspace.activity.changes.begin_unit(first);
+        }
         let limits = data.budget.limits;
         data.budget = Budget::of_unit(allowance, data.rules(), limits, first).after(&self.spent);
         let long = (self.takes_turn && allowance == Allowance::Full).then(|| data.begin_long(unit));

@@ -21,6 +21,7 @@ use oarlock_storage::StorageError;
 use serde::{Deserialize, Serialize};
 
 use super::{Keyspace, Sharding};
+use crate::activity::changes::Change;
 use crate::bytes::Bytes;
 use crate::collection::field_times::{FieldTimes, first_field_deadline};
 use crate::collection::garbage::Garbage;
@@ -170,7 +171,10 @@ impl Keyspace {
 
         if key.is_of_client() {
             let changed = self.index_to_note(index);
+            // A key that moves keeps its value, and so may stay in the caches of clients.
+            let notes_changes = std::mem::take(&mut self.activity.changes.is_on);
             self.write_keeping_chunks(&key, value.map(|value| Value { changed, ..value }));
+            self.activity.changes.is_on = notes_changes;
         } else if key.space() == DELIVERIES {
             self.write_delivery(&key, value);
         } else {
@@ -201,6 +205,7 @@ impl Keyspace {
     /// at least.
     #[doc(hidden)]
     pub fn reset_watches(&mut self, slots: Range<u16>, first: u64) {
+        self.activity.changes.note(Change::SlotsMoved);
         self.watches.reset(slot_begin(0, slots.start)..slot_begin(0, slots.end), first);
     }
 

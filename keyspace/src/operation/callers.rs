@@ -4,6 +4,7 @@ use std::iter::repeat_n;
 
 use serde::{Deserialize, Serialize};
 
+use crate::activity::changes::TrackerId;
 use crate::bytes::Bytes;
 use crate::level::Level;
 
@@ -34,6 +35,8 @@ pub struct Caller {
     /// The [changes](crate::Settings::changes) of the settings that the node went by.
     pub(crate) settings_changes: u64,
     pub(crate) login: LoginCheck,
+    /// Set if the client caches values. It has no effect on the state.
+    pub tracker: Option<TrackerId>,
 }
 
 /// What the store must check of a caller's login. A login outlasts its password, as in Redis, so only a
@@ -100,6 +103,11 @@ impl Callers {
     /// The name of each operation's user.
     pub fn names(&self) -> impl Iterator<Item = Option<&[u8]>> {
         self.of_each().map(|caller| Some(caller?.name.as_ref()))
+    }
+
+    /// The tracker that has sent each operation.
+    pub fn trackers(&self) -> impl Iterator<Item = Option<TrackerId>> {
+        self.of_each().map(|caller| caller?.tracker)
     }
 
     /// The caller of each operation.

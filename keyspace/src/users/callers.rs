@@ -16,6 +16,7 @@ impl User {
     pub fn as_caller(&self, settings_changes: u64, login: LoginCheck) -> Option<Caller> {
         let caller = || Caller {
             name: self.name().into(),
+            tracker: None,
             made_at: self.made_at(),
             settings_changes,
             login,
@@ -28,7 +29,13 @@ impl Caller {
     /// A caller that is no user. Every store that has users refuses it.
     #[doc(hidden)]
     pub fn without_login() -> Self {
-        Self { name: "".into(), made_at: u64::MAX, settings_changes: 0, login: LoginCheck::None }
+        Self {
+            name: "".into(),
+            made_at: u64::MAX,
+            settings_changes: 0,
+            login: LoginCheck::None,
+            tracker: None,
+        }
     }
 }
 

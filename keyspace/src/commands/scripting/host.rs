@@ -166,6 +166,11 @@ impl Host<'_, '_> {
 
         // As in Redis, a script that has begun to write may finish, so that it does not stay half done.
         self.full.take_if(|_| command.writes());
+        if command.has(ReadOnly)
+            && let Some(keyspace) = self.context.data.writable()
+        {
+            keyspace.activity.changes.note_reads(command.keys_in(arguments));
+        }
         self.context.run(command, arguments)
     }
 

@@ -1,0 +1,91 @@
+//! Notes the names of the keys that an entry changes, for the clients that cache values.
+//!
+//! Unlike the other notes of an entry these leave out no write, and are taken only on demand.
+
+use std::mem;
+use std::num::NonZeroU64;
+
+use serde::{Deserialize, Serialize};
+
+use crate::bytes::Bytes;
+use crate::key::Key;
+
+/// Beyond this size, the changes of one entry become a [`Change::Everything`].
+const BYTES_MAX: usize = 4 << 20;
+
+/// Names a *tracker*, a client with `CLIENT TRACKING`, in the whole cluster.
+pub type TrackerId = NonZeroU64;
+
+/// One thing that an entry has done. As in Redis, a key stands for that name in all databases.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Change {
+    /// The key was written, deleted or swept, perhaps by a tracker. The write may have been rolled back.
+    Written(Bytes, Option<TrackerId>),
+    /// A script of this tracker has read the key.
+    Read(Bytes, TrackerId),
+    /// The group has gained or lost slots.
+    SlotsMoved,
+    /// Any key may have changed.
+    Everything,
+}
+
+impl Change {
+    /// About how much memory the change takes.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Written(key, _) | Self::Read(key, _) => size_of::<Self>() + key.len(),
+            Self::SlotsMoved | Self::Everything => size_of::<Self>(),
+        }
+    }
+}
+
+/// The changes of the present entry, in their order.
+#[derive(Debug, Default)]
+pub struct Changes {
+    /// Whether changes are noted. The owner of the keyspace must then [take](Self::take) them after each entry.
+    pub is_on: bool,
+    /// For each operation of the entry's batch, the tracker that has sent it.
+    pub trackers: Vec<Option<TrackerId>>,
+    /// The tracker whose operation is being executed.
+    tracker: Option<TrackerId>,
+    noted: Vec<Change>,
+    bytes: usize,
+}
+
+impl Changes {
+    /// Ends the entry, and returns its changes; `None` if they were not noted.
+    pub fn take(&mut self) -> Option<Vec<Change>> {
+        if !self.is_on {
+            return None;
+        }
+        let Self { noted, bytes, .. } = mem::take(self);
+        Some(if bytes > BYTES_MAX { vec![Change::Everything] } else { noted })
+    }
+
+    /// Notes that the command or transaction at this `position` of the batch begins.
+    pub(crate) fn begin_unit(&mut self, position: usize) {
+        self.tracker = self.trackers.get(position).copied().flatten();
+    }
+
+    pub(crate) fn note_write(&mut self, key: &Key) {
+        if self.is_on && key.is_of_client() {
+            self.note(Change::Written(key.bytes().into(), self.tracker));
+        }
+    }
+
+    /// Notes that a script reads `keys`.
+    #[cfg(feature = "scripts")]
+    pub(crate) fn note_reads<'a>(&mut self, keys: impl Iterator<Item = &'a Bytes>) {
+        if let Some(tracker) = self.tracker {
+            keys.for_each(|key| self.note(Change::Read(key.clone(), tracker)));
+        }
+    }
+
+    pub(crate) fn note(&mut self, change: Change) {
+        if self.is_on && self.bytes <= BYTES_MAX && self.noted.last() != Some(&change) {
+            self.bytes += change.bytes();
+            self.noted.push(change);
+        }
+    }
+}
