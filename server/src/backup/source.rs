@@ -89,7 +89,7 @@ impl<'a> Source<'a> {
     }
 
     /// Gives the backup up at its next call once `stopped` is disconnected.
-    pub(super) fn until(self, stopped: Receiver<()>) -> Self {
+    pub(crate) fn until(self, stopped: Receiver<()>) -> Self {
         Self { stopped, ..self }
     }
 

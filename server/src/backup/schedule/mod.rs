@@ -203,7 +203,7 @@ pub(crate) fn objection_to_bootstrap(config: &Config) -> Option<String> {
 }
 
 /// An end to this node's own services.
-struct OwnEnd<S>(S);
+pub(crate) struct OwnEnd<S>(pub(crate) S);
 
 impl<S: Service> End for OwnEnd<S> {
     fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
