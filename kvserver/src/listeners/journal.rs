@@ -6,9 +6,10 @@
 use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::{Level, Message};
+use oarlock_keyspace::{Change, Level, Message};
 use oarlock_raft::Index;
 use oarlock_rpc::codec::{self, CodecError, Wire};
 use parking_lot::Mutex;
@@ -36,19 +37,30 @@ pub(crate) struct News {
     /// The positions of the written keys for which clients may wait.
     pub(crate) positions: Vec<u64>,
     pub(crate) has_flushed: bool,
+    /// What it means for caches; `None` if the member has not noted that. It travels with the [`Bulletin`].
+    #[serde(skip)]
+    pub(crate) changes: Option<Vec<Change>>,
     /// How often the group's settings had been changed by then. It travels with the [`Bulletin`].
     #[serde(skip)]
     pub(crate) settings_changes: u64,
 }
 
 impl News {
+    pub(crate) fn changes(&self) -> &[Change] {
+        self.changes.as_deref().unwrap_or_default()
+    }
+
     fn is_empty(&self) -> bool {
-        self.messages.is_empty() && self.positions.is_empty() && !self.has_flushed
+        self.messages.is_empty()
+            && self.positions.is_empty()
+            && !self.has_flushed
+            && self.changes().is_empty()
     }
 
     fn bytes(&self) -> usize {
         let of_messages: usize = self.messages.iter().map(|it| bytes_of(it)).sum();
-        OVERHEAD_BYTES + of_messages + size_of_val(&*self.positions)
+        let of_changes: usize = self.changes().iter().map(Change::bytes).sum();
+        OVERHEAD_BYTES + of_messages + of_changes + size_of_val(&*self.positions)
     }
 }
 
@@ -73,6 +85,9 @@ pub(crate) struct Bulletin {
     pub(crate) news: Vec<Arc<News>>,
     /// Whether the member has applied entries after `through`.
     pub(crate) is_cut_short: bool,
+    /// The member has noted the changes of all entries after this one.
+    #[serde(skip)]
+    pub(crate) changes_after: Index,
     /// How often the group's settings had been changed at the last news; 0 if another node does not tell.
     #[serde(skip)]
     pub(crate) settings_changes: u64,
@@ -83,21 +98,27 @@ impl Wire for Bulletin {
 }
 
 impl Bulletin {
-    /// The reply of a member whose state has `level`. From level 3 on the changes of the settings follow
+    /// The reply of a member whose state has `level`. From level 3 on the changes of settings and keys follow
     /// the other fields. Below that level, the node that asks may be unable to read them.
     pub(crate) fn encode(&self, level: Level) -> Result<Vec<u8>, CodecError> {
         if level < Level::THREE {
             return codec::encode(self);
         }
-        codec::encode_as::<Self>(&(self, self.settings_changes))
+        let changes: Vec<_> = self.news.iter().map(|news| news.changes()).collect();
+        codec::encode_as::<Self>(&(self, self.settings_changes, self.changes_after, changes))
     }
 
     /// Reads the reply of a member of any level.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        match codec::decode_as::<Self, (Self, u64)>(bytes) {
-            Ok((bulletin, settings_changes)) => Ok(Self { settings_changes, ..bulletin }),
-            Err(_) => codec::decode(bytes),
+        let whole = codec::decode_as::<Self, (Self, u64, Index, Vec<Vec<Change>>)>(bytes);
+        let Ok((mut bulletin, settings_changes, changes_after, changes)) = whole else {
+            return codec::decode(bytes).map(|it: Self| Self { changes_after: it.through, ..it });
+        };
+
+        for (news, changes) in bulletin.news.iter_mut().zip(changes) {
+            Arc::get_mut(news).expect("decoded news is not shared").changes = Some(changes);
         }
+        Ok(Self { settings_changes, changes_after, ..bulletin })
     }
 }
 
@@ -109,6 +130,8 @@ pub(crate) type Reader = Box<dyn FnOnce(Bulletin) + Send>;
 pub(crate) struct Journal {
     /// No other lock is taken under this one, and no reader is called.
     state: Mutex<State>,
+    /// Whether `changes_wanted_at` is set. It saves the applier the lock.
+    wants_changes: AtomicBool,
 }
 
 impl std::fmt::Debug for Journal {
@@ -127,6 +150,10 @@ struct State {
     /// See [`exempt_bytes_of`].
     exempt_bytes: usize,
     held: Vec<Question>,
+    /// See [`Bulletin::changes_after`].
+    changes_after: Index,
+    /// When a node whose clients cache values has last asked for news.
+    changes_wanted_at: Option<Instant>,
 }
 
 struct Question {
@@ -140,6 +167,9 @@ impl Journal {
     pub(crate) fn append(&self, news: News) {
         let mut state = self.state.lock();
         state.applied = news.index;
+        if news.changes.is_none() {
+            state.changes_after = news.index;
+        }
         if news.is_empty() {
             return;
         }
@@ -158,11 +188,29 @@ impl Journal {
         self.answer(|question| question.after < index);
     }
 
+    /// Lets the member note the changed keys, for some seconds. Returns whether it has them for the entries `after` this one.
+    pub(crate) fn ask_for_changes(&self, after: Option<Index>, now: Instant) -> bool {
+        let mut state = self.state.lock();
+        state.changes_wanted_at = Some(now);
+        self.wants_changes.store(true, Ordering::SeqCst);
+        Some(state.changes_after) <= after
+    }
+
+    pub(crate) fn wants_changes(&self) -> bool {
+        self.wants_changes.load(Ordering::SeqCst)
+    }
+
     /// Begins anew behind a snapshot that ends at `index`.
     pub(crate) fn skip_to(&self, index: Index) {
         let mut state = self.state.lock();
         let held = mem::take(&mut state.held);
-        *state = State { after: index, applied: index, held, ..State::default() };
+        *state = State {
+            after: index,
+            applied: index,
+            held,
+            changes_wanted_at: state.changes_wanted_at,
+            ..State::default()
+        };
         drop(state);
         self.answer(|question| question.after < index);
     }
@@ -192,6 +240,9 @@ impl Journal {
     /// Forgets old news, and answers the questions that have been held long enough.
     pub(crate) fn expire(&self, now: Instant) {
         let mut state = self.state.lock();
+        if state.changes_wanted_at.take_if(|at| *at + AGE_MAX <= now).is_some() {
+            self.wants_changes.store(false, Ordering::SeqCst);
+        }
         while state.news.front().is_some_and(|(time, _)| *time + AGE_MAX <= now) {
             state.forget_oldest();
         }
@@ -233,6 +284,7 @@ impl State {
             through: self.applied,
             news: Vec::new(),
             is_cut_short: false,
+            changes_after: self.changes_after,
             settings_changes: 0,
         };
 
@@ -330,6 +382,23 @@ mod tests {
             assert_eq!(span(&bulletin), (0, vec![2], 2));
             assert_eq!(bulletin.settings_changes, settings_changes);
         }
+    }
+
+    #[test]
+    fn changes_are_noted_on_demand_and_a_reader_learns_which_entries_lack_them() {
+        let journal = Journal::default();
+        let now = Instant::now();
+        journal.append(written(1, 0));
+        assert!(!journal.ask_for_changes(Some(0), now) && journal.wants_changes());
+        journal.append(News { changes: Some(vec![Change::Everything]), ..written(2, 0) });
+
+        for (level, changes_after, count) in [(Level::TWO, 2, 0), (Level::THREE, 1, 1)] {
+            let bulletin = Bulletin::decode(&journal.read(Some(0)).encode(level).unwrap()).unwrap();
+            assert_eq!(bulletin.changes_after, changes_after);
+            assert_eq!(bulletin.news[0].changes().len(), count);
+        }
+        journal.expire(now + AGE_MAX);
+        assert!(!journal.wants_changes());
     }
 
     #[test]

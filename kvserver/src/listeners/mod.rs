@@ -1,11 +1,14 @@
-//! The way from a node's appliers to its clients that wait for data, or subscribe to messages.
+//! The way from a node's appliers to its clients that wait for data, subscribe to messages, or cache values.
 //!
 //! Such a client is known to its own node only, so no entry or snapshot has to mention it. Every node
 //! applies the log of the first group. Of the other groups it reads a [`journal`]: that of its own
 //! member, or else that of the leader.
 
+pub(crate) mod caches;
 pub(crate) mod feeds;
+pub(crate) mod invalidations;
 pub(crate) mod journal;
+mod tracking_table;
 pub(crate) mod waiters;
 mod withheld;
 
@@ -19,6 +22,7 @@ use oarlock_keyspace::commands::{Attempt, AwaitedKey, Finding, WaitingCall};
 use oarlock_keyspace::{Keyspace, Message};
 use parking_lot::Mutex;
 
+use self::caches::Caches;
 use self::feeds::{Broadcast, Feeds};
 use self::waiters::{Hold, Supply, WaiterId, Waiters};
 use self::withheld::{Item, Withheld};
@@ -43,6 +47,7 @@ pub struct Listeners {
     /// How many waits have begun.
     waits: AtomicU64,
     pub(crate) feeds: Arc<Feeds>,
+    pub(crate) caches: Arc<Caches>,
     /// Items go on under this lock, so that they keep their order.
     withheld: Mutex<Withheld>,
 }
@@ -54,9 +59,9 @@ impl fmt::Debug for Listeners {
 }
 
 impl Listeners {
-    /// Whether any client waits or subscribes.
+    /// Whether any client waits, subscribes or caches.
     pub(crate) fn is_in_use(&self) -> bool {
-        self.has_waiters.load(Ordering::SeqCst) || self.feeds.are_open()
+        self.has_waiters.load(Ordering::SeqCst) || self.feeds.are_open() || self.caches.are_in_use()
     }
 
     pub(crate) fn has_waiters(&self) -> bool {
@@ -146,8 +151,9 @@ impl Listeners {
         }
     }
 
-    /// Tells the subscribers that they may miss messages, and `why`.
+    /// Tells the subscribers that they may miss messages, and `why`. The caches may miss changes too.
     pub(crate) fn on_gap(&self, why: &'static str) {
+        self.caches.invalidate_all();
         self.feeds.send(&Broadcast::Gap(why));
     }
 

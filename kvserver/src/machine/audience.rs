@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use oarlock_keyspace::Keyspace;
+use oarlock_keyspace::{Callers, Keyspace};
 use oarlock_raft::Index;
 
 use crate::listeners::Listeners;
@@ -29,6 +29,17 @@ pub(super) struct Audience {
 }
 
 impl Audience {
+    /// Lets `keyspace` note the changes of the next entry, if clients may cache its keys. A client that begins to
+    /// cache during the entry misses nothing: the entry is committed, so its reads see the entry.
+    pub(super) fn begin_entry(&self, keyspace: &mut Keyspace, callers: Option<&Callers>) {
+        let changes = &mut keyspace.activity.changes;
+        changes.is_on = self.listeners.caches.are_in_use()
+            || self.journal.as_ref().is_some_and(|journal| journal.wants_changes());
+        if changes.is_on {
+            changes.trackers = callers.into_iter().flat_map(Callers::trackers).collect();
+        }
+    }
+
     /// Passes on all that has happened to `keyspace` since the last call.
     pub(super) fn report(&mut self, keyspace: &mut Keyspace) {
         self.watched_entries_left = if self.listeners.is_in_use() {
@@ -62,10 +73,14 @@ impl Audience {
     }
 
     /// Ends the reports on the entry at `index`.
-    pub(super) fn end_entry(&mut self, index: Index) {
+    pub(super) fn end_entry(&mut self, keyspace: &mut Keyspace, index: Index) {
+        let changes = keyspace.activity.changes.take();
         if let Some(journal) = &self.journal {
             let settings_changes = self.settings_changes;
-            journal.append(News { index, settings_changes, ..mem::take(&mut self.news) });
+            journal.append(News { index, settings_changes, changes, ..mem::take(&mut self.news) });
+        } else if let Some(changes) = changes {
+            self.listeners.caches.on_changes(&changes);
+            self.listeners.caches.limit_keys(keyspace.settings().tracked_keys_max());
         }
     }
 

@@ -238,12 +238,13 @@ impl KvMachine {
         request: &ServiceRequest<B>,
         entry: LogEntry<'_>,
     ) -> Result<ApplyResult, CodecError> {
+        self.audience.begin_entry(&mut self.keyspace, request.callers.as_ref());
         if let Action::RaiseLevel { level, .. } = request.action {
             self.keyspace.raise_level(level);
         } else if let Some(stamp) = &request.stamp
             && let Err(refused) = self.advance_clock(index, stamp, request.list_len())
         {
-            self.audience.end_entry(index);
+            self.audience.end_entry(&mut self.keyspace, index);
             return Ok(Err(refused));
         }
 
@@ -253,7 +254,7 @@ impl KvMachine {
             self.execute_once(index, request, entry)?
         };
         self.publish();
-        self.audience.end_entry(index);
+        self.audience.end_entry(&mut self.keyspace, index);
         Ok(result)
     }
 

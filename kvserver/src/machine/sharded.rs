@@ -100,6 +100,11 @@ impl KvMachine {
         answers
     }
 
+    /// Says for each operation of the present entry whether the group executes it.
+    pub fn select_operations(&mut self, mut are_executed: impl Iterator<Item = bool>) {
+        self.keyspace.activity.changes.trackers.retain(|_| are_executed.next() == Some(true));
+    }
+
     /// The data, from which a move takes its records.
     pub fn keyspace(&self) -> &Keyspace {
         &self.keyspace

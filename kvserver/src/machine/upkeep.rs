@@ -15,6 +15,7 @@ impl KvMachine {
         index: u64,
         entry: &Payload,
     ) -> Result<ApplyResult, CodecError> {
+        self.audience.begin_entry(&mut self.keyspace, None);
         let mut result = Ok(Vec::new().into());
         match codec::decode_as::<Upkeep, Upkeep<&serde_bytes::Bytes>>(entry)? {
             Upkeep::MemberMemory(bytes) => self.keyspace.set_member_memory(bytes),
@@ -43,7 +44,7 @@ impl KvMachine {
             }
         }
         self.publish();
-        self.audience.end_entry(index);
+        self.audience.end_entry(&mut self.keyspace, index);
         Ok(result)
     }
 }

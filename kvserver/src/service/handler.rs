@@ -69,7 +69,7 @@ impl Service for KvService {
                 }
             }
         } else if method == KV_NEWS.name {
-            if let Ok(question) = codec::decode::<Question>(args) {
+            if let Ok(question) = Question::decode(args) {
                 question.serve(&self.node, reply);
             }
         } else if method == KV_STATUS.name {

@@ -46,6 +46,7 @@ pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, request_timeout:
         last_leader: (0, None),
         cut_off_at: None,
         polled_for: 0,
+        heard_leader_at: Instant::now(),
         stall_noted_at: None,
         held_up_at: Instant::now(),
         upkeep_in_flight: Arc::default(),
@@ -69,6 +70,7 @@ pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, request_timeout:
         let stall = node.replicated.raft().stall().filter(|_| may_stall);
         let stall = stall.filter(|stall| stall.duration >= STALL_MAX);
         watcher.judge_step(stall, node.replicated.is_quarantined());
+        watcher.guard_caches(Instant::now());
         watcher.keep_up(Instant::now());
     }
 }
@@ -82,6 +84,7 @@ struct Watcher<'a> {
     cut_off_at: Option<Instant>,
     /// The leader's commit index when the waiters were last told to ask the leader.
     polled_for: Index,
+    heard_leader_at: Instant,
     stall_noted_at: Option<Instant>,
     /// When writes were last seen to wait.
     held_up_at: Instant,
@@ -120,6 +123,22 @@ impl Watcher<'_> {
                 Instant::now().checked_add(self.request_timeout).filter(|_| journal.is_none());
         } else if self.cut_off_at.take_if(|at| *at <= Instant::now()).is_some() {
             listeners.on_gap("this node has no leader");
+        }
+    }
+
+    /// Empties the clients' caches again and again while the first group may go on without this peer. A learner that
+    /// is cut off keeps its leader's name, so this goes by what the peer hears.
+    fn guard_caches(&mut self, now: Instant) {
+        let Node { listeners, journal, replicated, is_in_step, .. } = &**self.node;
+        if journal.is_some() {
+            return;
+        }
+        if replicated.raft().hears_leader() {
+            self.heard_leader_at = now;
+        }
+        if now - self.heard_leader_at >= self.request_timeout || !is_in_step.load(Ordering::Acquire)
+        {
+            listeners.caches.invalidate_all();
         }
     }
 

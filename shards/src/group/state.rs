@@ -44,6 +44,7 @@ impl GroupState {
     ) -> Result<Answers, Refusal> {
         let owned = &self.ownership.owned;
         let first_slot = ops.first().map(|(slot, _)| *slot);
+        store.select_operations(ops.iter().map(|(slot, _)| owned.contains(*slot)));
         let execute =
             || execute_owned(owned, ops, batch, |ops| store.execute_in(index, entry, ops));
         let is_postponed =

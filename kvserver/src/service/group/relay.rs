@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use oarlock_raft::{EntryId, Index, PeerId};
-use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc::codec::{self, CodecError, Wire};
 use oarlock_rpc::{Completion, Method, ReplySlot};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -35,11 +35,30 @@ pub(crate) struct Question {
     after: Option<Index>,
     /// With an entry, the member answers once it has applied that entry. Otherwise it waits for news.
     through: Option<EntryId>,
+    /// Whether clients of the asking node cache values, which they can from level 3 on. Only then is it sent.
+    #[serde(skip)]
+    wants_changes: bool,
 }
 
 impl Wire for Question {}
 
 impl Question {
+    fn encode(self) -> Vec<u8> {
+        let encoded = if self.wants_changes {
+            codec::encode_as::<Self>(&(self, true))
+        } else {
+            codec::encode(&self)
+        };
+        encoded.expect("a question is a few numbers")
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        match codec::decode_as::<Self, (Self, bool)>(bytes) {
+            Ok((question, wants_changes)) => Ok(Self { wants_changes, ..question }),
+            Err(_) => codec::decode(bytes),
+        }
+    }
+
     /// Lets `node` answer the question of another node.
     pub(crate) fn serve(self, node: &Node, reply: ReplySlot) {
         let level = Arc::clone(&node.level);
@@ -53,8 +72,11 @@ impl Question {
     fn ask_here(self, node: &Node, done: impl FnOnce(Option<Bulletin>) + Send + 'static) {
         let is_sound = node.replicated.raft().hears_leader() && !node.replicated.is_quarantined();
         let journal = node.journal.clone().filter(|_| is_sound);
+        let lacks_changes = self.wants_changes
+            && journal.as_ref().is_some_and(|it| !it.ask_for_changes(self.after, Instant::now()));
         match (journal, self.through) {
             (None, _) => done(None),
+            (Some(journal), None) if lacks_changes => done(Some(journal.read(self.after))),
             (Some(journal), None) => journal.follow(self.after, Box::new(|it| done(Some(it)))),
             (Some(journal), Some(entry)) => node.replicated.read_from_with(entry, move |machine| {
                 done(machine.ok().map(|_| journal.read(self.after)));
@@ -66,7 +88,7 @@ impl Question {
         match route {
             Route::Here(node) => self.ask_here(node, done),
             Route::Peer(end) => {
-                let args = codec::encode(&self).expect("a question is three numbers");
+                let args = self.encode();
                 let decode = |bytes: Vec<u8>| Bulletin::decode(&bytes).ok();
                 end.start(KV_NEWS, args, Completion::new(move |it| done(it.and_then(decode))));
             }
@@ -170,7 +192,7 @@ impl Relay {
 
     /// Lets the present subscribers count as followers of the group, even if it was never tended.
     pub(super) fn count_subscribers(&self) {
-        if self.listeners.feeds.are_open() {
+        if self.listeners.feeds.are_open() || self.listeners.caches.are_in_use() {
             self.state.lock().used_at.get_or_insert_with(Instant::now);
         }
     }
@@ -198,7 +220,7 @@ impl Relay {
         let after = self.cursor();
         let (source, route) = self.source(after);
         let relay = Arc::clone(self);
-        Question { after, through: Some(entry) }.ask(&route, move |bulletin| {
+        self.question(after, Some(entry)).ask(&route, move |bulletin| {
             let Some(bulletin) = bulletin else {
                 let reason = "the leader of one of the groups has changed".to_owned();
                 return done(Err(ExecuteError::NoLeader { reason }));
@@ -219,6 +241,10 @@ impl Relay {
         let mut state = self.state.lock();
         state.cursor = state.cursor.or(self.listeners.feeds.are_open().then_some(0));
         state.cursor
+    }
+
+    fn question(&self, after: Option<Index>, through: Option<EntryId>) -> Question {
+        Question { after, through, wants_changes: self.listeners.caches.are_in_use() }
     }
 
     /// The member to ask for the news after `cursor`.
@@ -252,7 +278,7 @@ impl Relay {
         drop(state);
 
         let relay = Arc::downgrade(self);
-        Question { after, through: None }.ask(&route, move |bulletin| {
+        self.question(after, None).ask(&route, move |bulletin| {
             let Some(relay) = relay.upgrade() else { return };
             let is_latest =
                 relay.state.lock().question.take_if(|it| Some(*it) == question).is_some();
@@ -280,6 +306,7 @@ impl Relay {
                 // The member on this node wakes the waiters itself.
                 let wakes = is_distant || was_distant;
                 for news in bulletin.news.iter().filter(|news| news.index > cursor) {
+                    self.listeners.caches.on_changes(news.changes());
                     for messages in &news.messages {
                         self.listeners.on_relayed_messages(messages, bulletin.settings_changes);
                     }
@@ -289,13 +316,16 @@ impl Relay {
                         self.listeners.on_distant_writes(&news.positions);
                     }
                 }
+                if cursor < bulletin.changes_after {
+                    self.listeners.caches.invalidate_all();
+                }
                 state.cursor = Some(cursor.max(bulletin.through));
                 return true;
             }
             // The leader may have what this node's member has skipped.
             Some(_) if after.is_none() || source == Source::Own => return false,
             Some(_) => self.listeners.on_gap("this node has fallen behind one of the groups"),
-            None => {}
+            None => self.listeners.caches.invalidate_all(),
         }
 
         state.cursor = Some(bulletin.through);

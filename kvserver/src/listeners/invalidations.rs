@@ -1,0 +1,61 @@
+//! The invalidations that wait for one connection.
+
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use oarlock_keyspace::Bytes;
+use parking_lot::Mutex;
+
+/// A client that is this far behind is told to drop its whole cache.
+const BYTES_MAX: usize = 4 << 20;
+
+/// What a client must drop from its cache.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Invalidation {
+    Keys(Arc<[Bytes]>),
+    All,
+}
+
+/// A queue of bounded size, which any thread can add to.
+#[derive(Default)]
+pub(crate) struct Invalidations {
+    queue: Mutex<Queue>,
+    /// Saves the event loop the lock.
+    has_any: AtomicBool,
+}
+
+#[derive(Default)]
+struct Queue {
+    items: Vec<Invalidation>,
+    bytes: usize,
+}
+
+impl Invalidations {
+    /// Returns whether the queue was empty, so that its connection must be woken.
+    pub(crate) fn push(&self, invalidation: Invalidation) -> bool {
+        let mut queue = self.queue.lock();
+        match &invalidation {
+            Invalidation::Keys(keys) if queue.bytes <= BYTES_MAX => {
+                queue.bytes +=
+                    size_of_val(&**keys) + keys.iter().map(|key| key.len()).sum::<usize>();
+                queue.items.push(invalidation);
+            }
+            _ => *queue = Queue { items: vec![Invalidation::All], bytes: 0 },
+        }
+        !self.has_any.swap(true, Ordering::SeqCst)
+    }
+
+    pub(crate) fn has_any(&self) -> bool {
+        self.has_any.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn take(&self) -> Vec<Invalidation> {
+        if !self.has_any() {
+            return Vec::new();
+        }
+        let mut queue = self.queue.lock();
+        self.has_any.store(false, Ordering::SeqCst);
+        mem::take(&mut *queue).items
+    }
+}

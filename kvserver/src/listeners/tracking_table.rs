@@ -1,0 +1,87 @@
+//! A table from names, which are keys or prefixes of keys, to the trackers that cache them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
+use std::ops::Bound::{Included, Unbounded};
+
+use oarlock_keyspace::{Bytes, TrackerId};
+
+/// About how much memory a name takes besides its bytes, and each of its trackers.
+const NAME_BYTES: usize = 192;
+const ITEM_BYTES: usize = 16;
+
+#[derive(Default)]
+pub(super) struct TrackingTable {
+    by_name: BTreeMap<Bytes, BTreeSet<TrackerId>>,
+    /// The number of pairs of a name and a tracker.
+    items: usize,
+    name_bytes: usize,
+    last_victim: Bytes,
+}
+
+impl TrackingTable {
+    pub(super) fn len(&self) -> usize {
+        self.by_name.len()
+    }
+
+    pub(super) fn items(&self) -> usize {
+        self.items
+    }
+
+    /// About how much memory the table takes.
+    pub(super) fn bytes(&self) -> usize {
+        self.len() * NAME_BYTES + self.items * ITEM_BYTES + self.name_bytes
+    }
+
+    pub(super) fn contains(&self, name: &[u8], tracker: TrackerId) -> bool {
+        self.by_name.get(name).is_some_and(|trackers| trackers.contains(&tracker))
+    }
+
+    pub(super) fn insert(&mut self, name: &Bytes, tracker: TrackerId) {
+        let trackers = self.by_name.entry(name.clone()).or_default();
+        if trackers.is_empty() {
+            self.name_bytes += name.len();
+        }
+        self.items += usize::from(trackers.insert(tracker));
+    }
+
+    /// Removes the trackers of `name` for which `stays` is false.
+    pub(super) fn retain(&mut self, name: &[u8], stays: impl FnMut(&TrackerId) -> bool) {
+        let Some(trackers) = self.by_name.get_mut(name) else { return };
+        self.items -= trackers.len();
+        trackers.retain(stays);
+        self.items += trackers.len();
+        if trackers.is_empty() {
+            self.by_name.remove(name);
+            self.name_bytes -= name.len();
+        }
+    }
+
+    /// The name to remove from a full table. The names take turns, so that none is always the first to go.
+    pub(super) fn next_victim(&mut self) -> Option<Bytes> {
+        let earlier = self.by_name.range::<Bytes, _>(..&self.last_victim).next_back();
+        self.last_victim = earlier.or(self.by_name.last_key_value())?.0.clone();
+        Some(self.last_victim.clone())
+    }
+
+    pub(super) fn trackers_of(&self, name: &[u8]) -> impl Iterator<Item = &TrackerId> {
+        self.by_name.get(name).into_iter().flatten()
+    }
+
+    /// The names with which `key` begins, the longest first.
+    pub(super) fn prefixes_of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Bytes> {
+        let mut longest = Some(key);
+        iter::from_fn(move || {
+            loop {
+                let (name, _) =
+                    self.by_name.range::<[u8], _>((Unbounded, Included(longest?))).next_back()?;
+                let common = name.iter().zip(key).take_while(|(left, right)| left == right).count();
+                if common == name.len() {
+                    longest = common.checked_sub(1).map(|len| &key[..len]);
+                    return Some(name);
+                }
+                longest = Some(&key[..common]);
+            }
+        })
+    }
+}
