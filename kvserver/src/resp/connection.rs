@@ -258,7 +258,8 @@ impl ClientSocket {
     pub(super) fn may_run_ahead(&self, front: &FrontEnd) -> bool {
         let Some(conversation) = self.conversation() else { return false };
         // Other clients rely on a woken waiter to make its attempt, even if it reads no replies.
-        if conversation.is_paused() {
+        // A monitor must keep its taps at the other nodes open.
+        if conversation.is_paused() || conversation.monitor_due_at().is_some() {
             return true;
         }
         let command_bytes = conversation.parsed_bytes() - self.input.unanswered_from;
@@ -373,7 +374,9 @@ impl ClientSocket {
 
     /// Whether replies are waiting to be written to the socket.
     pub(super) fn has_replies(&self) -> bool {
-        !self.out.is_empty() || self.tls.as_ref().is_some_and(|tls| tls.has_unsent())
+        let has_unsent =
+            !self.out.is_empty() || self.tls.as_ref().is_some_and(|tls| tls.has_unsent());
+        has_unsent && !self.conversation().is_some_and(Conversation::awaits_invalidations)
     }
 
     /// Whether a request is on its way to the store or back.
@@ -628,6 +631,18 @@ impl ClientSocket {
 
     pub(super) fn is_subscriber(&self) -> bool {
         self.conversation().is_some_and(Conversation::is_subscriber)
+    }
+
+    /// See [`Conversation::redirect_invalidations`].
+    pub(super) fn redirect_invalidations(&mut self) {
+        if let Phase::Active(conversation) = &mut self.phase {
+            conversation.redirect_invalidations(&mut self.out.open);
+        }
+    }
+
+    /// See [`Conversation::takes_pushes`].
+    pub(super) fn takes_pushes(&self) -> bool {
+        self.conversation().is_some_and(Conversation::takes_pushes)
     }
 
     /// The bytes of the unsent payloads that this client shares with others.

@@ -21,14 +21,18 @@
 //! | `waiting` | sleeps in a command that waits for data |
 //! | `precedence` | lets the waiters of a key go before its producer's next command |
 //! | `messages` | serves a subscriber |
+//! | `caching` | sends the invalidations of the client's cache |
+//! | `tools` | serves monitors, pauses and saves |
 //! | `other_nodes` | waits for a survey of the other nodes, or for an announcement to them |
 //! | `failover` | follows a change of the named master |
 //! | `memory` | counts what the conversation holds, and gives it up |
 
 mod admission;
 mod blocked;
+mod caching;
 mod dispatch;
 mod failover;
+mod fence;
 mod habits;
 mod in_flight;
 mod input;
@@ -45,6 +49,7 @@ mod pipelining;
 mod precedence;
 mod rights;
 mod subscribing;
+mod tools;
 mod waiting;
 
 use std::sync::Arc;
@@ -57,6 +62,7 @@ use oarlock_keyspace::reply::{Reply, Writer};
 
 use self::admission::Admission;
 use self::blocked::Blocked;
+use self::fence::Fences;
 use self::habits::Habits;
 use self::in_flight::{InFlight, Sent, TransactionCopy};
 use self::input::Input;
@@ -124,6 +130,7 @@ pub(super) struct Conversation {
     admission: Admission,
     habits: Habits,
     precedence: Precedence,
+    fences: Fences,
     /// Whether the connection is closed once the present burst has its errors.
     closes_after_burst: bool,
     /// The offset in the client's input of the last command that has waited for a naming.
@@ -156,6 +163,7 @@ impl Conversation {
             admission: Admission::default(),
             habits: Habits::default(),
             precedence: Precedence::default(),
+            fences: Fences::default(),
             closes_after_burst: false,
             awaited_naming_at: None,
             rejected: None,
@@ -282,6 +290,7 @@ impl Conversation {
             (Sent::Users(_), _) => unreachable!("a read of the users has no reply"),
         }
         self.admission.on_replied(&self.pipeline);
+        self.fence_after_request();
         self.subscribing.release_messages(out);
         None
     }
@@ -302,13 +311,20 @@ impl Conversation {
             if self.is_waiting() {
                 return Next::NeedsAnswers;
             }
-            if let Some(request) = self.continue_wait(now, out) {
-                return Next::Ask(request);
+            if let Some(next) = self.continue_late_reply(out) {
+                return next;
             }
             if let Err(error) = self.subscribing.check_catch_up(&self.front, now) {
                 self.fail_subscription(error);
             }
             self.continue_node_wait(now, out);
+            self.write_invalidations(out);
+            self.write_monitor_lines(now, out);
+            if self.node_wait.is_none()
+                && let Some(request) = self.continue_wait(now, out)
+            {
+                return Next::Ask(request);
+            }
             if self.is_paused() {
                 return Next::Sleeps;
             }
@@ -365,6 +381,13 @@ impl Conversation {
             Input::Withheld(command, arguments, deadline) => {
                 self.hold_until(command, arguments, Awaited::Departure, deadline);
             }
+            Input::InPause(command, arguments, until) => {
+                self.state.client.update(|details| details.is_in_pause = true);
+                self.hold_until(command, arguments, Awaited::Unpause, until);
+            }
+            Input::AfterFence(command, arguments, place) => {
+                self.hold_at_fence(command, arguments, place, now)
+            }
             Input::AfterWaiters(command, arguments) => self.await_waiters(command, arguments, now),
             Input::Failed(command, error) => self.reply_to_call(command.id, Err(error), out),
             Input::Waits { command, call, bytes } => self.block(command.id, *call, bytes, now, out),
@@ -405,12 +428,17 @@ impl Conversation {
         self.front.stats.count_rejection(command.map(|command| command.id), error.code());
         let is_exec = command.is_some_and(|command| matches!(command.handler, Handler::Exec));
         let error = transactions::abort(&mut self.state, error, is_exec);
+        if let Some(tracker) = &mut self.state.tracker {
+            tracker.has_opted &= self.state.transaction.is_some();
+        }
         self.reply(Err(error), out);
     }
 
     /// Appends a command's reply to `out`, unless the client has turned it off.
     fn reply(&mut self, result: CommandResult, out: &mut Vec<u8>) {
-        if !self.state.mute.take() {
+        if self.state.mute.take() {
+            self.state.late_reply = None;
+        } else {
             Writer { out, protocol: self.state.protocol }
                 .reply(&result.unwrap_or_else(Reply::from));
         }

@@ -79,6 +79,7 @@ impl Exchange {
             Thread::checkpoint();
             if next_review <= Instant::now() {
                 self.front.subscriptions.announcer.set_widest(self.widest_counting());
+                self.front.stats.sample_rates();
                 next_review = Instant::now() + HEARTBEAT;
             }
             if next_retelling <= Instant::now() {

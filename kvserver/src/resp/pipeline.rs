@@ -115,6 +115,10 @@ impl Pipeline {
         if self.ops.is_empty() {
             return true;
         }
+        // Only a transaction can follow the held reply to a `CLIENT CACHING`.
+        if self.transactions.open.count > 0 {
+            return false;
+        }
         let is_first_write = !self.writes && !planned.op.is_read();
         if is_first_write && self.ops.len() >= READS_WORTH_A_REQUEST {
             return false;

@@ -12,13 +12,20 @@ pub(super) mod denials;
 pub(super) mod drops;
 pub(super) mod figures;
 pub(super) mod health;
+pub(super) mod latency;
 pub(super) mod master;
+pub(super) mod monitor;
+mod pause;
 pub(super) mod question;
+mod rates;
+pub(super) mod saving;
 pub(super) mod slow_log;
 pub(super) mod subscriptions;
 pub(super) mod survey;
 pub(super) mod tallies;
+pub(super) mod taps;
 mod tls_addrs;
+pub(super) mod tracker;
 pub(super) mod users;
 
 use std::collections::BTreeMap;
@@ -28,6 +35,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use oarlock_keyspace::TrackerId;
 use oarlock_keyspace::commands::{CommandError, CommandId};
 use oarlock_keyspace::key::slot_of;
 use oarlock_raft::{PeerId, memory};
@@ -36,26 +44,35 @@ use parking_lot::Mutex;
 use self::account::{MemoryAccount, UNIT_BYTES};
 use self::audit::Audit;
 use self::awaited::{AwaitedKeys, Barrier};
-use self::clients::{Client, Clients};
+use self::clients::{Client, Clients, cannot_push};
 use self::denials::Denials;
 use self::drops::{DropReason, Drops};
 use self::figures::{FrontEndFigures, RequestStats};
 use self::health::{HealthSource, HealthSummary};
+use self::latency::{Calls, Spike, Spikes};
 use self::master::NamedMaster;
+use self::pause::Pause;
 use self::question::{Findings, Question};
+use self::rates::Rate;
+use self::saving::{Saver, Saving};
 use self::slow_log::{SlowCommand, SlowLog, Word};
 use self::subscriptions::{Subscriber, Subscriptions};
 use self::survey::Surveys;
+use self::taps::Taps;
 use self::tls_addrs::TlsAddrs;
+use self::tracker::Tracker;
 use self::users::KnownUsers;
 use super::Store;
 use super::event_queue::ClientHandle;
 use crate::error::ExecuteError;
 use crate::listeners::Listeners;
+use crate::listeners::caches::{CacheCounts, TableLimits};
 use crate::status::NodeStatus;
 
 /// The clients' memory always allows this many clients.
 const CLIENTS_MIN: usize = 1000;
+/// The tracked keys may take this fraction of the clients' memory in addition.
+const TRACKING_SHARE_DIVISOR: usize = 4;
 
 /// The options of a front end.
 #[derive(Clone, Debug)]
@@ -117,6 +134,9 @@ pub struct FrontEnd {
     sentinel_subscriptions: Arc<Subscriptions>,
     pub(super) surveys: Surveys,
     pub(super) awaited: AwaitedKeys,
+    pub(super) pause: Pause,
+    pub(super) taps: Arc<Taps>,
+    pub(super) saving: Saving,
     pub(super) stats: Stats,
     pub(super) memory: Arc<MemoryAccount>,
     pub(super) started: Instant,
@@ -142,6 +162,9 @@ impl FrontEnd {
             sentinel_subscriptions: Arc::default(),
             surveys: Surveys::default(),
             awaited: AwaitedKeys::default(),
+            pause: Pause::default(),
+            taps: Arc::default(),
+            saving: Saving::default(),
             stats: Stats::default(),
             started: Instant::now(),
             master: NamedMaster::default(),
@@ -212,20 +235,45 @@ impl FrontEnd {
 
     /// Makes `client` a subscriber, to nothing yet.
     pub(super) fn new_subscriber(&self, client: &Client) -> Result<Subscriber, CommandError> {
-        let (listeners, handle) =
-            self.listeners.as_ref().zip(client.handle.as_ref()).ok_or_else(|| {
-                CommandError::new(
-                    "the program that serves this connection cannot push messages to it",
-                )
-            })?;
+        let handle = client.handle_for_pushes()?;
+        let listeners = self.listeners.as_ref().ok_or_else(cannot_push)?;
         let subscriptions = Arc::clone(self.subscriptions_for(client));
         let memory = Arc::clone(&self.memory);
         Ok(Subscriber::new(subscriptions, listeners, memory, handle, client.details().counting()))
     }
 
+    /// Makes `client` a tracker, of no key yet.
+    pub(super) fn new_tracker(&self, client: &Arc<Client>) -> Result<Tracker, CommandError> {
+        client.handle_for_pushes()?;
+        let listeners = self.listeners.as_ref().ok_or_else(cannot_push)?;
+        // The log may still have writes of a client with the same id, from before a restart.
+        let id = TrackerId::MIN.saturating_add(getrandom::u64().unwrap_or(client.id));
+        let limits = TableLimits {
+            keys: self.store.settings().tracked_keys_max(),
+            bytes: self.memory.bytes_max() / TRACKING_SHARE_DIVISOR,
+        };
+        Ok(Tracker::new(listeners.caches.join(id, Arc::clone(client).into(), limits)))
+    }
+
+    pub(super) fn cache_counts(&self) -> CacheCounts {
+        self.listeners.as_ref().map(|it| it.caches.counts()).unwrap_or_default()
+    }
+
+    /// Lets `saver` do the work of `SAVE`, `BGSAVE` and `SYNC`. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn save_with(&self, saver: impl Saver) {
+        _ = self.saving.saver.set(Arc::new(saver));
+    }
+
     /// This node's answer to `question`.
     pub(super) fn answer(&self, question: &Question) -> Findings {
-        question.answer(&self.clients, &self.subscriptions, &self.stats.drops)
+        question.answer(
+            &self.clients,
+            &self.subscriptions,
+            &self.pause,
+            &self.taps,
+            &self.stats.drops,
+        )
     }
 
     /// Records that the unauthenticated client at `addr` loses its place to a new one.
@@ -313,7 +361,6 @@ impl FrontEnd {
     /// The present values of the counters. `CONFIG RESETSTAT` sets most of them to zero.
     pub fn figures(&self) -> FrontEndFigures {
         let stats = &self.stats;
-        let calls = stats.commands.iter().map(|command| command.calls.load(Ordering::Relaxed));
         FrontEndFigures {
             clients: self.clients.len() as u64,
             clients_max: self.clients_max() as u64,
@@ -322,7 +369,7 @@ impl FrontEnd {
             connections: stats.connections.load(Ordering::Relaxed),
             dropped_clients: DropReason::ALL.iter().map(|reason| stats.drops.count(*reason)).sum(),
             failed_logins: self.denials.count(denials::LOGIN),
-            commands: calls.sum(),
+            commands: stats.calls(),
             errors: stats.errors.lock().values().sum(),
             hits: stats.requests.hits(),
             misses: stats.requests.misses(),
@@ -372,12 +419,14 @@ pub(super) struct Stats {
     pub(super) bytes_out: AtomicU64,
     pub(super) requests: Box<RequestStats>,
     pub(super) slow_log: SlowLog,
+    pub(super) spikes: Mutex<Spikes>,
+    rates: Mutex<[Rate; 3]>,
 }
 
 /// The counters of one command.
 #[derive(Debug, Default)]
 pub(super) struct CommandStats {
-    pub(super) calls: AtomicU64,
+    pub(super) calls: Calls,
     /// The total duration of all calls, in microseconds. For a command on data, this includes its
     /// round trip through the cluster.
     pub(super) micros: AtomicU64,
@@ -398,6 +447,8 @@ impl Default for Stats {
             bytes_out: AtomicU64::new(0),
             requests: Box::default(),
             slow_log: SlowLog::default(),
+            spikes: Mutex::default(),
+            rates: Mutex::default(),
         }
     }
 }
@@ -406,14 +457,37 @@ impl Stats {
     /// Counts a command that was executed, and the code of its error if it failed.
     pub(super) fn count_call(&self, command: CommandId, took: Duration, error_code: Option<&str>) {
         let stats = &self.commands[usize::from(command)];
-        stats.calls.fetch_add(1, Ordering::Relaxed);
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        stats.calls.add(micros);
         if micros > 0 {
             stats.micros.fetch_add(micros, Ordering::Relaxed);
         }
         if let Some(code) = error_code {
             stats.failed.fetch_add(1, Ordering::Relaxed);
             self.count_error(code);
+        }
+    }
+
+    /// The number of commands that were executed.
+    pub(super) fn calls(&self) -> u64 {
+        self.commands.iter().map(|command| command.calls.count()).sum()
+    }
+
+    /// The commands, the received bytes and the sent bytes of a second. Regular calls keep these rates recent.
+    pub(super) fn sample_rates(&self) -> [u64; 3] {
+        let [commands, input, output] = &mut *self.rates.lock();
+        let now = Instant::now();
+        [
+            commands.sample(self.calls(), now),
+            input.sample(self.bytes_in.load(Ordering::Relaxed), now),
+            output.sample(self.bytes_out.load(Ordering::Relaxed), now),
+        ]
+    }
+
+    /// Notes a command for `LATENCY`, if it `took` as long as the `threshold`.
+    pub(super) fn note_spike(&self, took: Duration, threshold: Option<Duration>) {
+        if threshold.is_some_and(|threshold| took >= threshold) {
+            self.spikes.lock().add(Spike { unix_seconds: figures::unix_seconds(), took });
         }
     }
 
@@ -442,7 +516,7 @@ impl Stats {
     pub(super) fn reset(&self) {
         let zero = |counter: &AtomicU64| counter.store(0, Ordering::Relaxed);
         for command in &self.commands {
-            zero(&command.calls);
+            command.calls.reset();
             zero(&command.micros);
             zero(&command.rejected);
             zero(&command.failed);

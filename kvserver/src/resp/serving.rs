@@ -228,7 +228,11 @@ impl Driver {
         token: u64,
         socket: &mut ClientSocket,
     ) -> io::Result<Disposition> {
-        if socket.is_paused() { self.make_progress(token, socket) } else { Ok(Disposition::Keep) }
+        if socket.is_paused() || socket.takes_pushes() {
+            self.make_progress(token, socket)
+        } else {
+            Ok(Disposition::Keep)
+        }
     }
 
     /// Records why a connection has ended, unless its client has simply left.
@@ -317,6 +321,7 @@ impl Driver {
         loop {
             socket.write(&self.port.front, self.now)?;
             if socket.has_replies() && !socket.may_run_ahead(&self.port.front) {
+                socket.redirect_invalidations();
                 return Ok(Disposition::Keep);
             }
             match socket.permit {

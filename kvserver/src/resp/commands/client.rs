@@ -1,9 +1,10 @@
-//! `CLIENT`: how clients describe themselves, and how an operator lists and disconnects those of all nodes.
+//! `CLIENT`: how clients describe themselves, and how an operator lists, pauses and disconnects those of all nodes.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use oarlock_keyspace::commands::integer;
-use oarlock_keyspace::parse_integer;
+use oarlock_keyspace::{Level, parse_integer};
 
 use super::command::help;
 use super::context::Handler::Survey;
@@ -120,6 +121,28 @@ pub(super) static COMMANDS: &[Command] = &[
         arity: AtLeast(3),
         flags: &[Admin, NoScript, Loading, Stale],
         handler: Survey(unblock_question, unblock),
+        ..DEFAULTS
+    },
+    Command {
+        name: "client|pause",
+        summary: "Lets the clients of all nodes wait for some milliseconds: ALL, or those that WRITE",
+        since: "3.0.0",
+        level: Level::THREE,
+        group: Group::Connection,
+        arity: AtLeast(3),
+        flags: &[Admin, NoScript, Loading, Stale],
+        handler: Survey(pause_question, pause),
+        ..DEFAULTS
+    },
+    Command {
+        name: "client|unpause",
+        summary: "Ends the pause",
+        since: "6.2.0",
+        level: Level::THREE,
+        group: Group::Connection,
+        arity: Exactly(2),
+        flags: &[Admin, NoScript, Loading, Stale],
+        handler: Survey(unpause_question, unpause),
         ..DEFAULTS
     },
     Command {
@@ -296,6 +319,31 @@ fn unblock_question(_: &FrontEnd, _: &Client, mut args: Args<'_>) -> CommandResu
     Ok(Question::Clients(conditions, Action::Unblock { is_error }))
 }
 
+/// `CLIENT PAUSE milliseconds [WRITE | ALL]`
+fn pause(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    context.ask_all(pause_question, args).map(|_| Reply::ok())
+}
+
+fn pause_question(_: &FrontEnd, _: &Client, mut args: Args<'_>) -> CommandResult<Question> {
+    let millis = args.take()?;
+    let holds_reads = match args.take_keyword().as_deref() {
+        None | Some(b"ALL") => true,
+        Some(b"WRITE") => false,
+        Some(_) => return Err(CommandError::new("CLIENT PAUSE mode must be WRITE or ALL")),
+    };
+    args.finish()?;
+    Ok(Question::Pause { time: parse_timeout(millis)?, holds_reads })
+}
+
+/// `CLIENT UNPAUSE`
+fn unpause(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    context.ask_all(unpause_question, args).map(|_| Reply::ok())
+}
+
+fn unpause_question(_: &FrontEnd, _: &Client, _: Args<'_>) -> CommandResult<Question> {
+    Ok(Question::Unpause)
+}
+
 /// `CLIENT KILL address`, or `CLIENT KILL option value [option value …]`
 fn kill(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let filter = KillFilter::parse(context.front, args.clone())?;
@@ -366,5 +414,13 @@ fn positive(argument: &[u8], name: &str) -> CommandResult<u64> {
     match parse_integer(argument) {
         Some(number @ 1..) => Ok(number.unsigned_abs()),
         _ => Err(CommandError::new(format!("{name} should be greater than 0"))),
+    }
+}
+
+pub(super) fn parse_timeout(millis: &[u8]) -> CommandResult<Duration> {
+    match parse_integer(millis) {
+        None => Err(CommandError::new("timeout is not an integer or out of range")),
+        Some(..0) => Err(CommandError::new("timeout is negative")),
+        Some(millis) => Ok(Duration::from_millis(millis.unsigned_abs())),
     }
 }

@@ -99,16 +99,6 @@ pub(super) static COMMANDS: &[Command] = &[
         ..DEFAULTS
     },
     Command {
-        name: "memory|help",
-        summary: "Returns this text",
-        since: "4.0.0",
-        group: Group::Server,
-        arity: Exactly(2),
-        flags: &[Loading, Stale],
-        handler: Local(help),
-        ..DEFAULTS
-    },
-    Command {
         name: "object|help",
         summary: "Returns this text",
         since: "6.2.0",

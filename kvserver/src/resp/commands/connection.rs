@@ -223,6 +223,8 @@ fn reset(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     context.state.client.update(|details| {
         details.name.clear();
         details.subscriptions = [0; 3];
+        details.tracking = None;
+        details.is_monitor = false;
         details.protocol = Protocol::Resp2;
     });
     Ok(Reply::status("RESET"))

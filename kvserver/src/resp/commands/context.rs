@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
+use crossbeam_channel::Receiver;
 use oarlock_keyspace::commands::{
     Args, Arguments, CommandError, CommandId, CommandResult, DataCommand, Flag, Group, Planned,
     Spec, Table,
@@ -14,10 +15,13 @@ use oarlock_keyspace::{Bytes, Caller, Protocol, SizeLimits, Watched};
 use crate::resp::pipeline::Ops;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::clients::Client;
+use crate::resp::server_state::monitor::Monitor;
 use crate::resp::server_state::question::{Findings, Question};
+use crate::resp::server_state::saving::Piece;
 use crate::resp::server_state::slow_log::Word;
 use crate::resp::server_state::subscriptions::Subscriber;
 use crate::resp::server_state::survey::Survey;
+use crate::resp::server_state::tracker::Tracker;
 use crate::resp::server_state::users::Login;
 
 /// The row of a command in the front end's table.
@@ -88,6 +92,7 @@ impl Context<'_> {
             took,
             result.as_ref().err().map(CommandError::code),
         );
+        self.front.stats.note_spike(took, self.state.latency_threshold);
         if self.front.is_slow(took) {
             let name = command.name.split('|').map(str::as_bytes);
             let words = name.chain(arguments.iter().map(|argument| &**argument));
@@ -141,6 +146,12 @@ pub(crate) struct ClientState {
     pub(crate) watching: Watching,
     /// Present while the client subscribes to anything.
     pub(in crate::resp) subscriber: Option<Box<Subscriber>>,
+    pub(in crate::resp) tracker: Option<Box<Tracker>>,
+    pub(in crate::resp) monitor: Option<Box<Monitor>>,
+    /// The reply to the last command, if another thread makes it.
+    pub(in crate::resp) late_reply: Option<Receiver<Piece>>,
+    /// Whether the client expects no stream of commands after the file of `SYNC`.
+    pub(crate) wants_only_file: bool,
     /// Only a cluster client sends `READONLY`.
     pub(crate) has_sent_readonly: bool,
     /// The survey for the present command.
@@ -152,6 +163,8 @@ pub(crate) struct ClientState {
     /// The store's limits, and how often its settings had changed when they were read.
     pub(crate) limits: SizeLimits,
     settings_changes: u64,
+    /// It is read together with the limits.
+    pub(crate) latency_threshold: Option<Duration>,
 }
 
 impl ClientState {
@@ -167,12 +180,17 @@ impl ClientState {
             transaction: None,
             watching: Watching::default(),
             subscriber: None,
+            tracker: None,
+            monitor: None,
+            late_reply: None,
+            wants_only_file: false,
             has_sent_readonly: false,
             survey: None,
             expects_data: false,
             is_closing: false,
             settings_changes: front.store.settings_changes(),
             limits: front.store.size_limits(),
+            latency_threshold: front.store.settings().latency_threshold(),
         };
         state.set_login(front.users.log_in_without_password(state.client.certificate_name()));
         state
@@ -184,6 +202,7 @@ impl ClientState {
         let has_changed = std::mem::replace(&mut self.settings_changes, changes) != changes;
         if has_changed {
             self.limits = front.store.size_limits();
+            self.latency_threshold = front.store.settings().latency_threshold();
         }
         has_changed
     }
@@ -195,7 +214,10 @@ impl ClientState {
     /// The client's user, for a request of the commands that are admitted now. The store checks no right
     /// for `None`, so a client without a login must never get that.
     pub(in crate::resp) fn caller(&self) -> Option<Caller> {
-        self.login.as_ref().map_or_else(|| Some(Caller::without_login()), Login::caller)
+        let mut caller =
+            self.login.as_ref().map_or_else(|| Some(Caller::without_login()), Login::caller)?;
+        caller.tracker = self.tracker.as_ref().map(|tracker| tracker.cache.id);
+        Some(caller)
     }
 
     /// Changes the client's user, also in the client list.
@@ -218,6 +240,9 @@ impl ClientState {
         if let Some(login) = self.login.as_ref().filter(|_| command.group == Group::Scripting) {
             login.user.restrict(&mut planned.op);
         }
+        if let Some(tracker) = &self.tracker {
+            tracker.amend(command, &mut planned.op);
+        }
         Ok(planned)
     }
 
@@ -225,6 +250,7 @@ impl ClientState {
     pub(crate) fn kept_bytes(&self) -> usize {
         self.transaction.as_ref().map_or(0, Transaction::kept_bytes)
             + self.watching.bytes
+            + self.tracker.as_ref().map_or(0, |tracker| tracker.kept_bytes())
             + self.subscriber.as_ref().map_or(0, |subscriber| subscriber.bytes)
     }
 

@@ -9,12 +9,13 @@ use oarlock_raft::memory;
 
 use super::cluster;
 use super::connection::REDIS_VERSION;
+use super::memory::decimal;
 use super::prelude::*;
 use super::sentinel::{self, Role};
 use crate::machine::KeyCounts;
 use crate::resp::server_state::clients::ClientDetails;
 use crate::resp::server_state::drops::DropReason;
-use crate::resp::server_state::figures::resident_bytes;
+use crate::resp::server_state::figures::{resident_bytes, unix_seconds};
 use crate::resp::server_state::subscriptions::Topic;
 use crate::status::NodeStatus;
 
@@ -60,7 +61,7 @@ static SECTIONS: &[Section] = &[
         is_default: false,
         fields: |context, _| command_stats(context),
     },
-    Section { title: "Latencystats", is_default: false, fields: |_, _| Fields::new() },
+    Section { title: "Latencystats", is_default: false, fields: latencystats_section },
     Section { title: "Errorstats", is_default: true, fields: errorstats_section },
     Section { title: "Cluster", is_default: true, fields: cluster_section },
     Section { title: "Health", is_default: false, fields: health_section },
@@ -137,6 +138,8 @@ fn clients_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
         "total_blocking_keys": awaited_keys(|_| true),
         // The keys whose deletion ends a wait.
         "total_blocking_keys_on_nokey": awaited_keys(AwaitedKey::has_group),
+        "tracking_clients": context.front.cache_counts().clients,
+        "watching_clients": context.front.clients.count(|details| details.watched > 0),
         "pubsub_clients": context.front.clients.count(ClientDetails::is_subscriber),
         "mem_clients_normal": context.front.memory.held_bytes(),
         "maxmemory_clients": context.front.memory.bytes_max(),
@@ -151,6 +154,8 @@ fn memory_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
         "used_memory_human": human(status.data_bytes),
         "used_memory_peak": peak_bytes,
         "used_memory_peak_human": human(peak_bytes),
+        "used_memory_peak_perc": decimal(100 * status.data_bytes, peak_bytes) + "%",
+        "mem_not_counted_for_evict": 0,
         "used_memory_rss": resident_bytes(),
         "used_memory_rss_human": human(resident_bytes() as u64),
         "used_memory_dataset": status.data_bytes,
@@ -168,16 +173,25 @@ fn memory_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
 }
 
 /// The log takes the place of Redis's append-only file.
-fn persistence_section(_: &Context<'_>, status: &NodeStatus) -> Fields {
+fn persistence_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
+    let saves = context.front.saving.status();
+    let outcome = if saves.has_last_failed { "err" } else { "ok" };
+    let running_seconds = saves.running_since.map(|since| unix_seconds().saturating_sub(since));
     fields! {
         "loading": 0,
         "async_loading": 0,
         "rdb_changes_since_last_save": 0,
-        "rdb_bgsave_in_progress": 0,
-        "rdb_last_bgsave_status": "ok",
+        "rdb_bgsave_in_progress": u8::from(saves.running_since.is_some()),
+        "rdb_last_save_time": saves.saved_at(),
+        "rdb_last_bgsave_time_sec": saves.last_seconds.map_or(-1, u64::cast_signed),
+        "rdb_current_bgsave_time_sec": running_seconds.map_or(-1, u64::cast_signed),
+        "rdb_saves": saves.count,
+        "rdb_last_bgsave_status": outcome,
         "aof_enabled": 1,
-        "aof_rewrite_in_progress": 0,
-        "aof_last_bgrewrite_status": "ok",
+        "aof_rewrite_in_progress": u8::from(saves.running_since.is_some()),
+        "aof_rewrite_scheduled": 0,
+        "aof_current_size": status.raft_state_bytes,
+        "aof_last_bgrewrite_status": outcome,
         "aof_last_write_status": if status.has_room { "ok" } else { "err" },
     }
 }
@@ -185,11 +199,15 @@ fn persistence_section(_: &Context<'_>, status: &NodeStatus) -> Fields {
 fn stats_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
     let stats = &context.front.stats;
     let key_counts = context.front.store.key_counts();
-    let calls = stats.commands.iter().map(|command| count(&command.calls));
+    let caches = context.front.cache_counts();
+    let [commands_rate, input_rate, output_rate] = stats.sample_rates();
     let drops = DropReason::ALL.map(|reason| (reason.field(), stats.drops.count(reason)));
     let mut fields = fields! {
         "total_connections_received": count(&stats.connections),
-        "total_commands_processed": calls.sum::<u64>(),
+        "total_commands_processed": stats.calls(),
+        "instantaneous_ops_per_sec": commands_rate,
+        "instantaneous_input_kbps": decimal(input_rate, 1 << 10),
+        "instantaneous_output_kbps": decimal(output_rate, 1 << 10),
         "total_net_input_bytes": count(&stats.bytes_in),
         "total_net_output_bytes": count(&stats.bytes_out),
         "rejected_connections": stats.drops.count(DropReason::Maxclients),
@@ -199,6 +217,9 @@ fn stats_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
         "pubsub_channels": context.front.subscriptions.name_count(Topic::Channel),
         "pubsub_patterns": context.front.subscriptions.name_count(Topic::Pattern),
         "pubsubshard_channels": context.front.subscriptions.name_count(Topic::ShardChannel),
+        "tracking_total_keys": caches.keys,
+        "tracking_total_items": caches.items,
+        "tracking_total_prefixes": caches.prefixes,
         "pending_deliveries": key_counts.pending_deliveries,
         "returned_elements": key_counts.returned_elements,
         "acl_access_denied_auth": context.front.denials.count("auth"),
@@ -324,15 +345,14 @@ fn count(counter: &AtomicU64) -> u64 {
 fn command_stats(context: &Context<'_>) -> Fields {
     let mut fields = Fields::new();
     for (command, stats) in context.commands.rows().iter().zip(&context.front.stats.commands) {
-        let calls = count(&stats.calls);
+        let calls = stats.calls.count();
         let rejected = count(&stats.rejected);
         if calls + rejected == 0 {
             continue;
         }
 
         let micros = count(&stats.micros);
-        let hundredths = 100 * micros / calls.max(1);
-        let mean = format!("{}.{:02}", hundredths / 100, hundredths % 100);
+        let mean = decimal(micros, calls);
         let failed = count(&stats.failed);
         let value = format!(
             "calls={calls},usec={micros},usec_per_call={mean},rejected_calls={rejected},failed_calls={failed}"
@@ -340,6 +360,21 @@ fn command_stats(context: &Context<'_>) -> Fields {
         fields.push((format!("cmdstat_{}", command.name), value));
     }
     fields
+}
+
+/// Each quantile is rounded up to a power of two.
+fn latencystats_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
+    let line = |command: &Command| {
+        let calls = &context.front.stats.commands[usize::from(command.id)].calls;
+        let value = format!(
+            "p50={}.000,p99={}.000,p99.9={}.000",
+            calls.quantile_micros(500)?,
+            calls.quantile_micros(990)?,
+            calls.quantile_micros(999)?
+        );
+        Some((format!("latency_percentiles_usec_{}", command.name), value))
+    };
+    context.commands.rows().iter().filter_map(line).collect()
 }
 
 /// The processor time that this process has used.

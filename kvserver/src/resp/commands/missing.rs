@@ -18,19 +18,7 @@ pub(super) const MISSING: &[Missing] = &[
     },
     Missing { names: "fcall fcall_ro function", reason: "there are no functions; use EVAL" },
     Missing {
-        names: "client|caching client|getredir client|tracking client|trackinginfo",
-        reason: "no client is told of changes; turn the client's cache off",
-    },
-    Missing {
-        names: "client|pause client|unpause",
-        reason: "a change of leader or members needs no pause",
-    },
-    Missing {
-        names: "bgrewriteaof bgsave lastsave save",
-        reason: "each write is on disk before its reply; `oarlock backup` makes a copy, and `oarlock export` an RDB file",
-    },
-    Missing {
-        names: "failover psync replconf replicaof slaveof sync",
+        names: "failover psync replicaof slaveof",
         reason: "the nodes replicate by Raft; see `oarlock member`, `oarlock import --follow` and `oarlock export`",
     },
     Missing {
@@ -45,12 +33,8 @@ pub(super) const MISSING: &[Missing] = &[
         reason: "a command cannot call another server; use DUMP and RESTORE",
     },
     Missing {
-        names: "monitor",
-        reason: "`oarlock log dump` shows all writes, and SLOWLOG the slow commands",
-    },
-    Missing {
-        names: "latency memory|doctor memory|malloc-stats memory|purge memory|stats",
-        reason: "INFO and /metrics have the latencies and the memory",
+        names: "memory|malloc-stats memory|purge",
+        reason: "it concerns jemalloc, which Oarlock does not use; see MEMORY STATS",
     },
     Missing { names: "module", reason: "native code could compute differently at each replica" },
     Missing { names: "shutdown", reason: "a node stops at SIGTERM" },

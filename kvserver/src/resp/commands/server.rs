@@ -2,6 +2,7 @@
 
 use oarlock_keyspace::parse_integer;
 
+use super::client::parse_timeout;
 use super::command::help;
 use super::prelude::*;
 use super::sentinel::Role;
@@ -139,11 +140,8 @@ fn role(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
 /// `WAIT replicas timeout`. A write is answered only when a majority has it, so this never waits.
 fn wait(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     args.take_integer()?;
-    match parse_integer(args.take()?) {
-        None => Err(CommandError::new("timeout is not an integer or out of range")),
-        Some(..0) => Err(CommandError::new("timeout is negative")),
-        Some(_) => Ok(Reply::integer(context.front.store.status().majority() - 1)),
-    }
+    parse_timeout(args.take()?)?;
+    Ok(Reply::integer(context.front.store.status().majority() - 1))
 }
 
 /// `WAITAOF local replicas timeout`. One disk of the majority that has synced the writes counts as the local one.

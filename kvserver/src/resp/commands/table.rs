@@ -7,8 +7,8 @@ use oarlock_keyspace::commands::{DATA_COMMANDS, Table};
 
 use super::context::Handler;
 use super::{
-    acl, client, cluster, command, config, connection, info, pubsub, sentinel, server, slowlog,
-    transactions,
+    acl, client, cluster, command, config, connection, info, latency, memory, monitor, pubsub,
+    saving, sentinel, server, slowlog, tracking, transactions,
 };
 use crate::resp::server_state::COMMANDS_MAX;
 
@@ -22,10 +22,15 @@ pub(crate) static COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
         config::COMMANDS,
         connection::COMMANDS,
         info::COMMANDS,
+        latency::COMMANDS,
+        memory::COMMANDS,
+        monitor::COMMANDS,
         pubsub::COMMANDS,
+        saving::COMMANDS,
         sentinel::COMMANDS,
         server::COMMANDS,
         slowlog::COMMANDS,
+        tracking::COMMANDS,
         transactions::COMMANDS,
     ];
     let own = files.concat();

@@ -18,6 +18,7 @@ use super::context::{ClientState, Handler, Queued, Transaction, Watching};
 use super::prelude::*;
 use super::server::scripting_unsupported;
 use super::{config, pubsub};
+use crate::listeners::invalidations::Invalidation;
 use crate::resp::parse::memory_bytes;
 use crate::resp::pipeline::transactions::{discarded, refusal_of};
 use crate::resp::pipeline::{BYTES_MAX, Sharing, StoreRequest, error_code_of, write_answer};
@@ -390,6 +391,13 @@ fn write_replies(
             Queued::Local(id, arguments) => {
                 let command = &context.commands.rows()[usize::from(id)];
                 let (result, _) = context.run(command, Args::new(command, &arguments));
+                if let Some(tracker) = &mut context.state.tracker {
+                    tracker.has_opted = false;
+                    // The store has executed the later reads already, perhaps untracked.
+                    if command.name == "client|tracking" && answers.len() > 0 {
+                        tracker.cache.invalidations.push(Invalidation::All);
+                    }
+                }
                 let len_before = writer.out.len();
                 writer.reply(&result.unwrap_or_else(Reply::from));
                 local_reply_bytes += writer.out.len() - len_before;

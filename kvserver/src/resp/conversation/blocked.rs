@@ -69,6 +69,8 @@ pub(super) struct Blocked {
     deadline: Option<Instant>,
     /// Until then the command makes no attempt, unless it times out.
     withheld_until: Option<Instant>,
+    /// Until then it makes no attempt, and does not time out.
+    paused_until: Option<Instant>,
     has_slept: bool,
     /// Whether the client is evicted, so that the attempt in flight is the last.
     is_abandoned: bool,
@@ -97,6 +99,7 @@ impl Blocked {
             finding: Finding::Nothing,
             is_finding_old: false,
             withheld_until: None,
+            paused_until: None,
             has_slept: false,
             is_abandoned: false,
         }
@@ -112,7 +115,11 @@ impl Blocked {
 
     /// When the command must go on, even if it is not woken.
     pub(super) fn wakes_at(&self) -> Option<Instant> {
-        self.deadline.into_iter().chain(self.withheld_until).min()
+        self.paused_until.or(self.deadline.into_iter().chain(self.withheld_until).min())
+    }
+
+    pub(super) fn pause_until(&mut self, until: Option<Instant>) {
+        self.paused_until = until;
     }
 
     pub(super) fn withhold_until(&mut self, until: Option<Instant>) {
@@ -135,6 +142,7 @@ impl Blocked {
                 Step::GivesUp(Err(CommandError::with_code("UNBLOCKED", message)))
             }
             Blocking::Unblocked { is_error: false } => Step::GivesUp(Ok(Reply::NullArray)),
+            _ if self.paused_until.is_some() && may_sleep => self.sleep(),
             _ if is_late && (self.is_finding_old || self.finding == Finding::Ready) => {
                 self.waiter.take_call();
                 let attempt = self.call.attempt_at_time_out(self.finding);

@@ -65,6 +65,14 @@ impl Conversation {
         self.assign(command, arguments)
     }
 
+    /// Takes each command once, when it is sure to be planned, queued or executed.
+    pub(super) fn on_accepted(&mut self, command: &Command, arguments: &Arguments) {
+        self.show_to_monitors(command, arguments);
+        if let Some(tracker) = &mut self.state.tracker {
+            tracker.on_command(command, arguments, self.state.transaction.is_some());
+        }
+    }
+
     /// Checks that the client may give `command`, and decides who executes it.
     fn assign(&mut self, command: &'static Command, mut arguments: Arguments) -> Input {
         let reject = |error| Input::rejected(command, error);
@@ -88,6 +96,16 @@ impl Conversation {
             return reject(error);
         }
 
+        if self.state.transaction.is_some() && matches!(command.name, "monitor" | "save" | "sync") {
+            return reject(CommandError::new("Command not allowed inside a transaction"));
+        }
+        if let Some(until) = self.pause_before(command) {
+            return Input::InPause(command, arguments, until);
+        }
+        if let Some(place) = self.fence_before(command) {
+            return Input::AfterFence(command, arguments, place);
+        }
+
         // A command that must wait for the pipeline's answers is admitted again after them. The login may
         // change meanwhile, and the store trusts a request that names the present users.
         let follows_pipeline = !self.pipeline.is_empty();
@@ -107,8 +125,10 @@ impl Conversation {
             if follows_pipeline {
                 return Input::Unchecked(command, arguments);
             }
+            self.on_accepted(command, &arguments);
             return Input::Waits { command, call: Box::new(call), bytes };
         }
+        self.on_accepted(command, &arguments);
         match self.state.plan(data_command, arguments, db) {
             Ok(planned) => Input::Data { command, planned, bytes },
             Err(error) => Input::Failed(command, error),

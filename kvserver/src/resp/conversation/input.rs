@@ -5,6 +5,7 @@ use std::time::Instant;
 use oarlock_keyspace::OpError;
 use oarlock_keyspace::commands::{Arguments, CommandError, Planned, WaitingCall};
 
+use super::fence::Place;
 use crate::resp::commands::context::{ClientState, Command};
 use crate::resp::parse::{TooLarge, memory_bytes};
 
@@ -24,6 +25,10 @@ pub(super) enum Input {
     Unchecked(&'static Command, Arguments),
     /// A write that waits until this time, because its client may leave for another master.
     Withheld(&'static Command, Arguments, Instant),
+    /// A command that `CLIENT PAUSE` holds until this time.
+    InPause(&'static Command, Arguments, Instant),
+    /// A command of a tracker that waits until the node has caught up.
+    AfterFence(&'static Command, Arguments, Place),
     /// A command that lets the waiters of its keys go first.
     AfterWaiters(&'static Command, Arguments),
     /// A command on data that fails without reaching the store.
@@ -71,6 +76,8 @@ impl Input {
             Self::Local(_, arguments)
             | Self::NeedsUsers(_, arguments)
             | Self::AfterWaiters(_, arguments)
+            | Self::InPause(_, arguments, _)
+            | Self::AfterFence(_, arguments, _)
             | Self::Withheld(_, arguments, _)
             | Self::Unchecked(_, arguments) => Some(memory_bytes(arguments)),
             Self::Waits { bytes, .. } => Some(*bytes),

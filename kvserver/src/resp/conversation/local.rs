@@ -38,6 +38,7 @@ impl Conversation {
             return None;
         }
 
+        self.on_accepted(command, &arguments);
         let request = self.handle_locally(command, arguments, out);
         self.parser.set_limits(parse_limits(&self.state));
         self.unreported_command = Some(command);
@@ -129,6 +130,9 @@ impl Conversation {
         let is_muted = self.state.mute.take();
         let result = match (request, self.rejection_at(self.parser.begun())) {
             (Some(request), None) => {
+                if let Some(tracker) = &mut self.state.tracker {
+                    tracker.before_last(&request.ops);
+                }
                 let copy = TransactionCopy { sent, is_muted, request: request.clone() };
                 return Some(self.send(request, Sent::Transaction(copy)));
             }

@@ -30,7 +30,8 @@ pub(super) fn review(
     let may_be_named = state.login.as_ref().is_some_and(Login::is_provisional)
         && state.client.certificate_name().is_some()
         && state.transaction.is_none()
-        && state.subscriber.is_none();
+        && state.subscriber.is_none()
+        && state.monitor.is_none();
     let Some(login) = state.login.as_mut().filter(|_| !may_be_named) else {
         let login = front.users.log_in_without_password(state.client.certificate_name());
         if state.has_lost_login && login.is_some() {
@@ -46,7 +47,10 @@ pub(super) fn review(
     }
 
     let user = login.user.clone();
-    let is_waiting = state.subscriber.is_some() || blocked.is_some();
+    let is_waiting = state.subscriber.is_some()
+        || state.monitor.is_some()
+        || state.tracker.is_some()
+        || blocked.is_some();
     let why = match review {
         Review::OtherRights if may_go_on_waiting(&user, state, blocked) => {
             if let Some(transaction) = &mut state.transaction {
@@ -102,6 +106,8 @@ fn may_go_on_waiting(user: &User, state: &ClientState, blocked: Option<&WaitingC
         names.all(|name| user.may_subscribe(name, topic == Topic::Pattern))
     };
     [Topic::Channel, Topic::Pattern, Topic::ShardChannel].into_iter().all(may_get)
+        && (state.monitor.is_none()
+            || COMMANDS.find(b"monitor").is_some_and(|it| user.check(it, &[]).is_ok()))
         && blocked.is_none_or(|call| user.authorize(&mut call.plan(Attempt::Take).op).is_ok())
 }
 

@@ -19,9 +19,19 @@ impl Conversation {
         self.state.subscriber.is_some()
     }
 
-    /// Ends the subscriptions, and closes the conversation once its request in flight is answered.
+    /// Whether other threads have things for this client besides the store's answers and published messages.
+    pub(in crate::resp) fn takes_pushes(&self) -> bool {
+        let state = &self.state;
+        state.tracker.is_some()
+            || state.monitor.is_some()
+            || state.late_reply.is_some()
+            || state.client.redirected.has_any()
+    }
+
+    /// Ends the subscriptions and `MONITOR`, and closes the conversation once its request in flight is answered.
     pub(in crate::resp) fn close_subscriber(&mut self) {
         self.state.subscriber = None;
+        self.state.monitor = None;
         self.state.is_closing = true;
         self.subscribing.cancel_catch_up();
     }

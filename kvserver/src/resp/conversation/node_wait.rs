@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use super::fence::Place;
 use crate::resp::server_state::announcer::Version;
 
 #[derive(Clone, Copy)]
@@ -22,4 +23,8 @@ pub(super) enum Awaited {
     Departure,
     /// That the waiters have taken what the client has added.
     Waiters,
+    /// That the node knows the latest changes of keys.
+    Fence(Place),
+    /// That `CLIENT PAUSE` ends.
+    Unpause,
 }

@@ -85,6 +85,7 @@ impl Observer {
         }
 
         front.stats.requests.count_latency(tally.commands, took);
+        front.stats.note_spike(took, state.latency_threshold);
         front.stats.requests.count_lookups(tally.hits, tally.misses);
         if tally.commands > 0 && front.is_slow(took) {
             self.log_slow(sent, answers, &|words| {

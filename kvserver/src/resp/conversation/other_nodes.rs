@@ -97,15 +97,20 @@ impl Conversation {
 
     /// Ends the wait for the other nodes, if it is over.
     pub(super) fn continue_node_wait(&mut self, now: Instant, out: &mut Vec<u8>) {
-        let awaits_departure =
-            self.node_wait.is_some_and(|it| matches!(it.awaited, Awaited::Departure));
-        self.state.is_closing |= awaits_departure && !self.may_sleep;
+        let is_long_wait = self
+            .node_wait
+            .is_some_and(|it| matches!(it.awaited, Awaited::Departure | Awaited::Unpause));
+        self.state.is_closing |= is_long_wait && !self.may_sleep;
 
         let is_over = |NodeWait { awaited, deadline }| match awaited {
             _ if deadline <= now || self.subscribing.held_message_bytes() > HELD_BYTES_MAX => true,
             Awaited::Survey => self.state.survey.as_ref().is_none_or(|it| it.is_complete()),
             Awaited::Naming => self.is_naming_settled(now),
             Awaited::Departure => false,
+            Awaited::Fence(_) => self.fences.outcome().is_some(),
+            Awaited::Unpause => {
+                !matches!(self.held, Some(Input::Unchecked(it, _)) if self.pause_before(it).is_some())
+            }
             Awaited::Waiters => self.precedence.has_passed_barrier(),
             Awaited::Announcement(version) => {
                 let client = (self.state.client.id, self.waker());
@@ -117,13 +122,19 @@ impl Conversation {
         }
         if self.held.is_none() {
             self.state.survey = None;
+            self.fences.demand = None;
         }
     }
 
     /// Stops waiting for the other nodes, and appends the replies that were withheld for them.
     pub(super) fn end_node_wait(&mut self, out: &mut Vec<u8>) {
-        if self.node_wait.take().is_some_and(|wait| matches!(wait.awaited, Awaited::Waiters)) {
-            self.precedence.end_barrier();
+        match self.node_wait.take().map(|wait| wait.awaited) {
+            Some(Awaited::Waiters) => self.precedence.end_barrier(),
+            Some(Awaited::Fence(place)) => self.end_fence(place),
+            Some(Awaited::Unpause) => {
+                self.state.client.update(|details| details.is_in_pause = false)
+            }
+            _ => {}
         }
         if mem::take(&mut self.subscribing.withholds_replies) {
             self.subscribing.release_messages(out);
@@ -149,7 +160,7 @@ impl Conversation {
         }
     }
 
-    fn waker(&self) -> Waker {
+    pub(super) fn waker(&self) -> Waker {
         Arc::clone(&self.state.client).into()
     }
 }

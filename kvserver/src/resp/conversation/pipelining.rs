@@ -40,6 +40,9 @@ impl Conversation {
         let channel = pubsub::channel_of(command, &planned.op);
         let mut work = COUNTING_WORK_MAX;
         let receivers = channel.map(|channel| self.count_receivers(command, channel, &mut work));
+        if let Some(tracker) = &mut self.state.tracker {
+            tracker.on_joined();
+        }
         self.pipeline.push(command.id, planned, bytes, is_muted);
         if let Some(receivers) = receivers {
             self.pipeline.set_receivers(receivers);
@@ -77,7 +80,9 @@ impl Conversation {
                 let bytes = transaction.argument_bytes + memory_bytes(arguments);
                 pipeline.has_room_for_transaction(transaction.commands.len() + 1, bytes)
             }
-            (_, transaction) => transaction.is_none() && command.name == "multi",
+            (_, transaction) => {
+                transaction.is_none() && matches!(command.name, "multi" | "client|caching")
+            }
         };
 
         let offset = if pipeline.is_empty() { self.parser.begun() } else { self.pipeline_offset };
@@ -88,8 +93,9 @@ impl Conversation {
             && self.front.store.known_level() >= Batch::LEVEL_OF_LINKS
     }
 
-    /// Takes a `MULTI` or a queued command, and holds its reply. An `EXEC` adds the queued commands.
+    /// Takes a `CLIENT CACHING`, a `MULTI` or a queued command, and holds its reply. An `EXEC` adds the queued commands.
     pub(super) fn join_pipeline(&mut self, command: &'static Command, arguments: Arguments) {
+        self.on_accepted(command, &arguments);
         self.unreported_command = Some(command);
         let Some(transaction) =
             self.state.transaction.take_if(|_| matches!(command.handler, Handler::Exec))
@@ -102,6 +108,9 @@ impl Conversation {
 
         self.front.stats.count_call(command.id, Duration::ZERO, None);
         self.open_pipeline();
+        if let Some(tracker) = &mut self.state.tracker {
+            tracker.on_joined();
+        }
         let len = transaction.ops.len();
         let mut work = COUNTING_WORK_MAX;
         for (queued, op) in transaction.commands.into_iter().zip(transaction.ops) {
@@ -131,6 +140,9 @@ impl Conversation {
     /// Returns the request for the pipeline. A rejected pipeline is answered at once instead.
     pub(super) fn send_pipeline(&mut self, out: &mut Vec<u8>) -> Option<StoreRequest> {
         let (request, sent) = self.pipeline.take_request()?;
+        if let Some(tracker) = &mut self.state.tracker {
+            tracker.before_pipeline(&request.ops);
+        }
         if let Some(error) = self.rejection_at(self.pipeline_offset) {
             sent.fail(error, &mut self.replier(Duration::ZERO, out));
             return None;

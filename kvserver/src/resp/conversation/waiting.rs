@@ -24,7 +24,8 @@ impl Conversation {
     pub(in crate::resp) fn wakes_at(&self) -> Option<Instant> {
         let time_out = || self.blocked.as_ref().filter(|_| !self.is_waiting())?.wakes_at();
         let of_node_wait = self.node_wait.map(|wait| wait.deadline);
-        self.subscribing.catch_up_deadline().or(of_node_wait).or_else(time_out)
+        let of_command = self.subscribing.catch_up_deadline().or(of_node_wait).or_else(time_out);
+        of_command.into_iter().chain(self.monitor_due_at()).min()
     }
 
     /// Says that the connection is ending. The conversation then closes where it would wait for data.
@@ -78,9 +79,13 @@ impl Conversation {
         let withheld_until = self.jobs_withheld_until(now);
         let blocked = self.blocked.as_mut()?;
         blocked.withhold_until(withheld_until);
+        blocked.pause_until(self.front.pause.holds_until(|| blocked.call().takes() > 0));
         match blocked.step(&self.state.client, self.may_sleep, now) {
             Step::Attempt(request) => {
                 let request = StoreRequest { caller: self.state.caller(), ..request };
+                if let Some(tracker) = &mut self.state.tracker {
+                    tracker.before_last(&request.ops);
+                }
                 return Some(self.send(request.clone(), Sent::Attempt(request)));
             }
             Step::FallsAsleep => {

@@ -7,12 +7,15 @@ use std::task::Wake;
 use std::time::Instant;
 
 use oarlock_keyspace::Protocol;
+use oarlock_keyspace::commands::CommandError;
 use oarlock_keyspace::users::DEFAULT_USER;
 use oarlock_raft::PeerId;
 use parking_lot::{Condvar, Mutex};
 
 use super::announcer::Counting;
 use super::awaited::Telling;
+use super::tracker::{Mode, Tracking};
+use crate::listeners::invalidations::Invalidations;
 use crate::resp::event_queue::{ClientHandle, Entrance};
 
 /// Each node has a range of this many client ids.
@@ -33,6 +36,8 @@ pub(crate) struct Client {
     pub(in crate::resp) tls: OnceLock<ClientTls>,
     /// Set before the conversation begins, if the client has a handle.
     pub(in crate::resp) entrance: OnceLock<Entrance>,
+    /// The invalidations that other clients have redirected to this one.
+    pub(in crate::resp) redirected: Invalidations,
     details: Mutex<ClientDetails>,
     /// For a client without a handle: whether it has been woken since it last slept.
     is_woken: Mutex<bool>,
@@ -70,6 +75,10 @@ pub(in crate::resp) struct ClientDetails {
     pub(in crate::resp) telling: Weak<Telling>,
     /// The numbers of channels, patterns and shard channels that the client subscribes to.
     pub(in crate::resp) subscriptions: [usize; 3],
+    pub(in crate::resp) tracking: Option<Tracking>,
+    pub(in crate::resp) is_monitor: bool,
+    /// Whether its command waits for the end of `CLIENT PAUSE`.
+    pub(in crate::resp) is_in_pause: bool,
 }
 
 /// Whether a client waits for data.
@@ -111,6 +120,11 @@ impl Client {
 
     pub(in crate::resp) fn is_subscriber(&self) -> bool {
         self.details.lock().is_subscriber()
+    }
+
+    /// Fails unless the node can send to this client unasked.
+    pub(in crate::resp) fn handle_for_pushes(&self) -> Result<&ClientHandle, CommandError> {
+        self.handle.as_ref().ok_or_else(cannot_push)
     }
 
     /// A copy of the client's current details.
@@ -167,21 +181,22 @@ impl Client {
         let [channels, patterns, shard_channels] = details.subscriptions;
         let multi = details.queued.map_or_else(|| "-1".to_owned(), |queued| queued.to_string());
         let resp = details.protocol.number();
+        let redirect = details.redirect();
 
         format!(
             "id={id} addr={addr} laddr={local_addr} fd=-1 name={name} age={age} idle={idle} \
              flags={flags} db={db} sub={channels} psub={patterns} ssub={shard_channels} \
              multi={multi} watch={watched} qbuf={query_bytes} qbuf-free=0 argv-mem=0 multi-mem=0 \
              rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={last_command} user={user} \
-             redir=-1 resp={resp} lib-name={lib_name} lib-ver={lib_ver}"
+             redir={redirect} resp={resp} lib-name={lib_name} lib-ver={lib_ver}"
         )
     }
 }
 
 impl ClientDetails {
-    /// Whether the client waits for data, and producers at all nodes let it go first.
+    /// Whether the client waits in a pause, or waits for data while producers at all nodes let it go first.
     pub(in crate::resp) fn is_shown_as_blocked(&self) -> bool {
-        self.blocking == Blocking::Yes && Telling::is_over(&self.telling)
+        self.is_in_pause || (self.blocking == Blocking::Yes && Telling::is_over(&self.telling))
     }
 
     pub(in crate::resp) fn is_subscriber(&self) -> bool {
@@ -199,16 +214,29 @@ impl ClientDetails {
         }
     }
 
+    /// The client that gets this one's invalidations: 0 for itself, and -1 if it does not track.
+    pub(in crate::resp) fn redirect(&self) -> i64 {
+        self.tracking.map_or(-1, |it| it.redirect.unwrap_or(0).cast_signed())
+    }
+
     /// The letters of the field `flags`.
     fn flags(&self) -> String {
         let flags = [
+            ('O', self.is_monitor),
             ('P', self.is_subscriber()),
             ('x', self.queued.is_some()),
             ('b', self.is_shown_as_blocked()),
+            ('t', self.tracking.is_some()),
+            ('R', self.tracking.is_some_and(|it| it.is_redirect_broken)),
+            ('B', self.tracking.is_some_and(|it| it.mode == Mode::Broadcast)),
         ];
         let letters: String = flags.iter().filter(|(_, is_set)| *is_set).map(|it| it.0).collect();
         if letters.is_empty() { "N".to_owned() } else { letters }
     }
+}
+
+pub(super) fn cannot_push() -> CommandError {
+    CommandError::new("the program that serves this connection cannot push messages to it")
 }
 
 /// The client list.
@@ -280,6 +308,9 @@ impl Clients {
             blocking: Blocking::No,
             telling: Weak::new(),
             subscriptions: [0; 3],
+            tracking: None,
+            is_monitor: false,
+            is_in_pause: false,
         };
         let client = Arc::new(Client {
             id: state.last_id,
@@ -289,6 +320,7 @@ impl Clients {
             handle,
             tls: OnceLock::new(),
             entrance: OnceLock::new(),
+            redirected: Invalidations::default(),
             details: Mutex::new(details),
             is_woken: Mutex::new(false),
             woken: Condvar::new(),

@@ -3,7 +3,7 @@
 //! Each event loop counts in cache lines of its own, and a reader adds them up.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use oarlock_raft::Histogram;
 
@@ -121,4 +121,9 @@ pub(in crate::resp) fn resident_bytes() -> usize {
     let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let resident = pages.split(' ').nth(1).and_then(|field| field.parse::<usize>().ok());
     resident.unwrap_or(0) * rustix::param::page_size()
+}
+
+/// The time by this node's wall clock.
+pub(in crate::resp) fn unix_seconds() -> u64 {
+    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()
 }

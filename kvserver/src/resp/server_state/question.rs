@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::task::Wake;
+use std::time::{Duration, Instant};
 
 use oarlock_keyspace::Bytes;
 use oarlock_keyspace::glob::Pattern;
@@ -11,14 +12,30 @@ use serde::{Deserialize, Serialize};
 
 use super::clients::{Blocking, Client, Clients};
 use super::drops::{DropReason, Drops};
+use super::pause::Pause;
 use super::subscriptions::{Subscriptions, Topic};
+use super::taps::Taps;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Question {
     /// Takes the action for each client that meets all conditions.
     Clients(Vec<Condition>, Action),
     /// Lists the channels that have subscribers.
-    Channels { is_sharded: bool, pattern: Option<Bytes> },
+    Channels {
+        is_sharded: bool,
+        pattern: Option<Bytes>,
+    },
+    /// Counts the nodes. This question and the following ones are asked from level 3 on.
+    Presence,
+    Pause {
+        time: Duration,
+        holds_reads: bool,
+    },
+    Unpause,
+    /// Takes the lines for a monitor, and counts the nodes that have lost some.
+    Commands {
+        monitor: u64,
+    },
 }
 
 impl Wire for Question {
@@ -55,7 +72,7 @@ pub(crate) enum Action {
 pub(in crate::resp) struct Findings {
     /// The number of clients for which the action was taken.
     pub(in crate::resp) count: usize,
-    /// The lines that describe clients, or the names of channels.
+    /// The lines that describe clients or commands, or the names of channels.
     pub(in crate::resp) items: Vec<Bytes>,
 }
 
@@ -77,7 +94,13 @@ impl Findings {
 
 impl Question {
     pub(in crate::resp) fn has_effect(&self) -> bool {
-        matches!(self, Self::Clients(_, Action::Kill { .. } | Action::Unblock { .. }))
+        matches!(
+            self,
+            Self::Clients(_, Action::Kill { .. } | Action::Unblock { .. })
+                | Self::Pause { .. }
+                | Self::Unpause
+                | Self::Commands { .. }
+        )
     }
 
     /// A question that has the same answer, and no effect.
@@ -85,6 +108,7 @@ impl Question {
         let has_effect = self.has_effect();
         match self {
             Self::Clients(conditions, _) if has_effect => Self::Clients(conditions, Action::Count),
+            _ if has_effect => Self::Presence,
             question => question,
         }
     }
@@ -107,6 +131,8 @@ impl Question {
         &self,
         clients: &Clients,
         subscriptions: &Subscriptions,
+        pause: &Pause,
+        taps: &Taps,
         drops: &Drops,
     ) -> Findings {
         let mut findings = Findings::default();
@@ -122,6 +148,16 @@ impl Question {
                     findings.count += usize::from(action.take(client, drops, &mut findings.items));
                 }
             }
+            Self::Presence => findings.count = 1,
+            Self::Pause { time, holds_reads } => pause.begin(*time, *holds_reads),
+            Self::Unpause => {
+                pause.end();
+                clients.all().into_iter().for_each(Wake::wake);
+            }
+            Self::Commands { monitor } => match taps.read(*monitor, None, Instant::now()) {
+                Some(lines) => findings.items = lines,
+                None => findings.count = 1,
+            },
             Self::Channels { is_sharded, pattern } => {
                 findings.items = subscriptions.names(Topic::of_channel(*is_sharded));
                 if let Some(pattern) = pattern.as_deref().map(Pattern::new) {

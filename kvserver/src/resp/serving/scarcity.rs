@@ -106,7 +106,7 @@ impl Driver {
         }
 
         // No error can stand in for a message.
-        if socket.is_subscriber() || socket.shared_bytes() > 0 {
+        if socket.is_subscriber() || socket.takes_pushes() || socket.shared_bytes() > 0 {
             return Disposition::Close;
         }
         let step = socket.evict(self.now);

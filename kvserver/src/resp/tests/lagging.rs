@@ -1,6 +1,6 @@
 //! Front ends on real nodes, one of which lags behind the others.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::BufReader;
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -8,11 +8,11 @@ use std::time::Instant;
 use oarlock_keyspace::{Callers, OpError};
 use oarlock_rpc::codec;
 
+use super::line_client::{Client, PATIENCE};
 use super::*;
 use crate::server::tests::{Cluster, get, steady};
 use crate::service::messages::{KV_REQUEST, KvCall, KvReply};
 
-const PATIENCE: Duration = Duration::from_secs(20);
 const NOAUTH: &str = "-NOAUTH Authentication required.";
 const RIGHT_IS_GONE: &str =
     "-NOPERM the user has lost the right to this command, or to its keys or channels";
@@ -77,64 +77,22 @@ impl Store for Frozen {
 }
 
 /// The port of one node.
-struct Node {
+pub(super) struct Node {
     front: Arc<FrontEnd>,
     listener: RespListener,
 }
 
 impl Node {
-    fn on(store: Arc<dyn Store>) -> Self {
+    pub(super) fn on(store: Arc<dyn Store>) -> Self {
         let front = FrontEnd::new(store, RespOptions::default());
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         Self { listener: RespListener::start(socket, Arc::clone(&front), None).unwrap(), front }
     }
 
-    fn connect(&self) -> Client {
+    pub(super) fn connect(&self) -> Client {
         let stream = TcpStream::connect(self.listener.local_addr()).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         Client(BufReader::new(stream))
-    }
-}
-
-struct Client(BufReader<TcpStream>);
-
-impl Client {
-    fn send(&mut self, line: &str) {
-        self.0.get_mut().write_all(format!("{line}\r\n").as_bytes()).unwrap();
-    }
-
-    /// The next reply, with spaces between its strings; empty if the connection is closed.
-    fn reply(&mut self) -> String {
-        let mut line = String::new();
-        self.0.read_line(&mut line).unwrap();
-        let length = line.get(1..).and_then(|number| number.trim().parse::<usize>().ok());
-        match (line.as_bytes().first(), length) {
-            (Some(b'*'), Some(len)) => (0..len).map(|_| self.reply()).collect::<Vec<_>>().join(" "),
-            (Some(b'$'), Some(len)) => {
-                let mut bytes = vec![0; len + 2];
-                self.0.read_exact(&mut bytes).unwrap();
-                String::from_utf8_lossy(&bytes[..len]).into_owned()
-            }
-            _ => line.trim_end().to_owned(),
-        }
-    }
-
-    /// The reply to the last of the commands in `lines`, which are separated by `;`.
-    fn ask(&mut self, lines: &str) -> String {
-        let replies = lines.split(';').map(|line| {
-            self.send(line.trim());
-            self.reply()
-        });
-        replies.reduce(|_, later| later).unwrap()
-    }
-
-    #[track_caller]
-    fn wait_for(&mut self, line: &str, holds: impl Fn(&str) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
-        while !holds(&self.ask(line)) {
-            assert!(Instant::now() < deadline, "{line}: {}", self.ask(line));
-            std::thread::yield_now();
-        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The front end on a store in this process: conversations byte by byte, and real clients on real
 //! sockets.
 
+mod caching;
 mod conversations;
 mod data;
 mod deliveries;
@@ -9,6 +10,7 @@ mod handshakes;
 mod hang_ups;
 mod joined;
 mod lagging;
+mod line_client;
 mod memory;
 mod other_nodes;
 mod own_store;
@@ -20,6 +22,7 @@ mod settings;
 mod sockets;
 mod stepped;
 mod subscribers;
+mod tools;
 mod users;
 mod waits;
 

@@ -50,14 +50,14 @@ impl Route {
 }
 
 /// The nodes 1 and 2. Each has a store of its own, so no message crosses.
-struct Pair {
-    ports: [Port; 2],
+pub(super) struct Pair {
+    pub(super) ports: [Port; 2],
     routes: [Arc<Route>; 2],
     _threads: [Thread; 2],
 }
 
 impl Pair {
-    fn start() -> Self {
+    pub(super) fn start() -> Self {
         let routes = <[Arc<Route>; 2]>::default();
         let ports = [0, 1].map(|nth| {
             let store = Arc::new(TestStore::default());

@@ -1,0 +1,40 @@
+//! `MONITOR`: the commands of the clients of all nodes, as they arrive.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use oarlock_keyspace::Level;
+
+use super::context::Handler::Survey;
+use super::prelude::*;
+use crate::resp::server_state::FrontEnd;
+use crate::resp::server_state::clients::Client;
+use crate::resp::server_state::monitor::Monitor;
+use crate::resp::server_state::question::Question;
+
+pub(super) static COMMANDS: &[Command] = &[Command {
+    name: "monitor",
+    summary: "Shows the commands of all clients from now on",
+    since: "1.0.0",
+    level: Level::THREE,
+    group: Group::Server,
+    arity: Exactly(1),
+    flags: &[Admin, NoScript, Loading, Stale],
+    handler: Survey(question, monitor),
+    ..DEFAULTS
+}];
+
+/// `MONITOR`
+fn monitor(Context { front, state, .. }: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    state.client.handle_for_pushes()?;
+    state.monitor.get_or_insert_with(|| {
+        Box::new(Monitor::new(&state.client, Arc::clone(&front.taps), Instant::now()))
+    });
+    state.client.update(|details| details.is_monitor = true);
+    Ok(Reply::ok())
+}
+
+/// The first question opens the taps at the other nodes.
+fn question(_: &FrontEnd, client: &Client, _: Args<'_>) -> CommandResult<Question> {
+    Ok(Question::Commands { monitor: client.id })
+}

@@ -1,0 +1,247 @@
+//! `CLIENT TRACKING` and its companions, by which a client keeps a cache of values current.
+
+use std::collections::BTreeSet;
+
+use oarlock_keyspace::{Bytes, Level};
+
+use super::prelude::*;
+use crate::resp::server_state::FrontEnd;
+use crate::resp::server_state::tracker::{Mode, Tracking};
+
+pub(super) static COMMANDS: &[Command] = &[
+    Command {
+        name: "client|tracking",
+        summary: "Turns invalidations ON or OFF, with REDIRECT, BCAST, PREFIX, OPTIN, OPTOUT or NOLOOP",
+        since: "6.0.0",
+        level: Level::THREE,
+        group: Group::Connection,
+        arity: AtLeast(3),
+        flags: &[NoScript, Loading, Stale],
+        handler: Local(tracking),
+        ..DEFAULTS
+    },
+    Command {
+        name: "client|caching",
+        summary: "Says whether the keys of the next command are tracked: YES or NO",
+        since: "6.0.0",
+        group: Group::Connection,
+        arity: Exactly(3),
+        flags: &[NoScript, Loading, Stale],
+        handler: Local(caching),
+        ..DEFAULTS
+    },
+    Command {
+        name: "client|getredir",
+        summary: "Tells which client gets the invalidations of this one",
+        since: "6.0.0",
+        group: Group::Connection,
+        arity: Exactly(2),
+        flags: &[NoScript, Loading, Stale],
+        handler: Local(getredir),
+        ..DEFAULTS
+    },
+    Command {
+        name: "client|trackinginfo",
+        summary: "Tells how this connection tracks keys",
+        since: "6.2.0",
+        group: Group::Connection,
+        arity: Exactly(2),
+        flags: &[NoScript, Loading, Stale],
+        handler: Local(trackinginfo),
+        ..DEFAULTS
+    },
+];
+
+/// The most prefixes of one client. Each new one is compared with all.
+const PREFIXES_MAX: usize = 1024;
+
+/// The options of `CLIENT TRACKING`.
+#[derive(Default)]
+struct Options {
+    modes: Vec<Mode>,
+    prefixes: Vec<Bytes>,
+    redirect: Option<u64>,
+    skips_own_writes: bool,
+}
+
+impl Options {
+    fn parse(front: &FrontEnd, mut args: Args<'_>) -> CommandResult<Self> {
+        let mut options = Self::default();
+        while let Some(option) = args.take_keyword() {
+            match option.as_slice() {
+                b"BCAST" => options.modes.push(Mode::Broadcast),
+                b"OPTIN" => options.modes.push(Mode::OptIn),
+                b"OPTOUT" => options.modes.push(Mode::OptOut),
+                b"NOLOOP" => options.skips_own_writes = true,
+                _ if args.rest().is_empty() => return Err(CommandError::Syntax),
+                b"PREFIX" => options.prefixes.push(args.take()?.clone()),
+                b"REDIRECT" if options.redirect.is_some() => {
+                    return Err(CommandError::new(
+                        "A client can only redirect to a single other client",
+                    ));
+                }
+                b"REDIRECT" => {
+                    let id = args.take_integer()?.cast_unsigned();
+                    if front.clients.get(id).is_none_or(|client| client.handle.is_none()) {
+                        return Err(CommandError::new(
+                            "The client ID you want redirect to does not exist",
+                        ));
+                    }
+                    options.redirect = Some(id);
+                }
+                _ => return Err(CommandError::Syntax),
+            }
+        }
+        Ok(options)
+    }
+
+    /// The mode of a client that has had the mode `earlier`, if it was tracking.
+    fn mode_after(&self, earlier: Option<Mode>) -> CommandResult<Mode> {
+        let cannot_switch = |what| {
+            CommandError::new(format!(
+                "You can't switch {what} before disabling tracking for this client, and then re-enabling it \
+                 with a different mode."
+            ))
+        };
+        let mode = self.modes.first().copied().unwrap_or_default();
+        let is_mixed = self.modes.iter().any(|other| *other != mode);
+        let is_broadcast = self.modes.contains(&Mode::Broadcast);
+
+        Err(match (earlier, mode) {
+            _ if !is_broadcast && !self.prefixes.is_empty() => {
+                CommandError::new("PREFIX option requires BCAST mode to be enabled")
+            }
+            (Some(earlier), _) if (earlier == Mode::Broadcast) != is_broadcast => {
+                cannot_switch("BCAST mode on/off")
+            }
+            _ if is_mixed && is_broadcast => {
+                CommandError::new("OPTIN and OPTOUT are not compatible with BCAST")
+            }
+            _ if is_mixed => CommandError::new("You can't specify both OPTIN mode and OPTOUT mode"),
+            (Some(Mode::OptIn), Mode::OptOut) | (Some(Mode::OptOut), Mode::OptIn) => {
+                cannot_switch("OPTIN/OPTOUT mode")
+            }
+            _ => return Ok(mode),
+        })
+    }
+
+    fn check_prefixes(&self, existing: &BTreeSet<Bytes>) -> CommandResult<()> {
+        if existing.len() + self.prefixes.len() > PREFIXES_MAX {
+            return Err(CommandError::new(format!(
+                "a client may have {PREFIXES_MAX} prefixes; use shorter ones"
+            )));
+        }
+        for (nth, prefix) in self.prefixes.iter().enumerate() {
+            let earlier = existing.iter().map(|other| ("an existing", other));
+            let later = self.prefixes[nth + 1..].iter().map(|other| ("another provided", other));
+            let overlap = earlier
+                .chain(later)
+                .find(|(_, other)| other.starts_with(prefix) || prefix.starts_with(other));
+            if let Some((which, other)) = overlap {
+                let prefix = String::from_utf8_lossy(prefix);
+                let other = String::from_utf8_lossy(other);
+                return Err(CommandError::new(format!(
+                    "Prefix '{prefix}' overlaps with {which} prefix '{other}'. Prefixes for a single client \
+                     must not overlap."
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// `CLIENT TRACKING ON | OFF [REDIRECT id] [PREFIX prefix …] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`
+fn tracking(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let switch = args.take_keyword();
+    let options = Options::parse(context.front, args)?;
+    match switch.as_deref() {
+        Some(b"ON") => turn_on(context, options)?,
+        Some(b"OFF") => context.state.tracker = None,
+        _ => return Err(CommandError::Syntax),
+    }
+    let tracking = context.state.tracker.as_ref().map(|tracker| tracker.tracking);
+    context.state.client.update(|details| details.tracking = tracking);
+    Ok(Reply::ok())
+}
+
+fn turn_on(Context { front, state, .. }: &mut Context<'_>, options: Options) -> CommandResult<()> {
+    let earlier = state.tracker.as_deref();
+    let mode = options.mode_after(earlier.map(|it| it.tracking.mode))?;
+    options.check_prefixes(earlier.map_or(&BTreeSet::new(), |it| it.cache.prefixes()))?;
+
+    let Options { mut prefixes, redirect, skips_own_writes, .. } = options;
+    if mode == Mode::Broadcast && prefixes.is_empty() {
+        prefixes.push(Bytes::default());
+    }
+    let tracker = match &mut state.tracker {
+        Some(tracker) => tracker,
+        none => none.insert(Box::new(front.new_tracker(&state.client)?)),
+    };
+    tracker.tracking = Tracking { mode, skips_own_writes, redirect, is_redirect_broken: false };
+    tracker.cache.set_skips_own_writes(skips_own_writes);
+    for prefix in prefixes {
+        tracker.cache.add_prefix(prefix);
+    }
+    Ok(())
+}
+
+/// `CLIENT CACHING YES | NO`
+fn caching(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let Some(tracker) = &mut context.state.tracker else {
+        return Err(CommandError::new(
+            "CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT \
+             mode enabled",
+        ));
+    };
+    let only_in = |word, mode| {
+        Err(CommandError::new(format!(
+            "CLIENT CACHING {word} is only valid when tracking is enabled in {mode} mode."
+        )))
+    };
+    match (args.take_keyword().as_deref(), tracker.tracking.mode) {
+        (Some(b"YES"), Mode::OptIn) | (Some(b"NO"), Mode::OptOut) => {
+            tracker.has_opted = true;
+            Ok(Reply::ok())
+        }
+        (Some(b"YES"), _) => only_in("YES", "OPTIN"),
+        (Some(b"NO"), _) => only_in("NO", "OPTOUT"),
+        _ => Err(CommandError::Syntax),
+    }
+}
+
+/// `CLIENT GETREDIR`
+fn getredir(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    Ok(Reply::Integer(context.state.client.details().redirect()))
+}
+
+/// `CLIENT TRACKINGINFO`
+fn trackinginfo(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    let tracker = context.state.tracker.as_deref();
+    let Tracking { mode, skips_own_writes, is_redirect_broken, .. } =
+        tracker.map(|it| it.tracking).unwrap_or_default();
+    let has_opted = tracker.is_some_and(|it| it.has_opted);
+    let flags = [
+        ("on", tracker.is_some()),
+        ("off", tracker.is_none()),
+        ("bcast", mode == Mode::Broadcast),
+        ("optin", mode == Mode::OptIn),
+        ("caching-yes", mode == Mode::OptIn && has_opted),
+        ("optout", mode == Mode::OptOut),
+        ("caching-no", mode == Mode::OptOut && has_opted),
+        ("noloop", skips_own_writes),
+        ("broken_redirect", is_redirect_broken),
+    ];
+    let flags = flags
+        .into_iter()
+        .filter(|(_, is_set)| *is_set)
+        .map(|(name, _)| Reply::bulk(name))
+        .collect();
+    let prefixes =
+        tracker.iter().flat_map(|it| it.cache.prefixes()).cloned().map(Reply::bulk).collect();
+
+    Ok(Reply::map([
+        ("flags", Reply::Set(flags)),
+        ("redirect", getredir(context, args)?),
+        ("prefixes", Reply::Array(prefixes)),
+    ]))
+}

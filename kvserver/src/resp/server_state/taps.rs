@@ -1,0 +1,125 @@
+//! The lines of `MONITOR` for the commands of this node's clients.
+//!
+//! A monitor has a *tap* at every node, which collects lines until the monitor fetches them. It fetches those of
+//! other nodes by surveys, so a node needs to know nothing of the monitor, and forgets a tap that is not read.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Waker;
+use std::time::{Duration, Instant, SystemTime};
+
+use oarlock_keyspace::Bytes;
+use parking_lot::Mutex;
+
+/// The tap of another node's monitor is removed when it has not been read for this long.
+const LIFETIME: Duration = Duration::from_secs(5);
+/// The most bytes in one tap.
+const TAP_BYTES_MAX: usize = 4 << 20;
+/// A line shows about this many bytes of a command.
+const LINE_BYTES_MAX: usize = 64 << 10;
+
+/// The taps of one node, by the ids of their monitors.
+#[derive(Default)]
+pub(in crate::resp) struct Taps {
+    by_monitor: Mutex<BTreeMap<u64, Tap>>,
+    /// Saves each command the lock.
+    are_open: AtomicBool,
+}
+
+struct Tap {
+    lines: Vec<Bytes>,
+    bytes: usize,
+    has_overflowed: bool,
+    read_at: Instant,
+    /// Present if the monitor is a client of this node.
+    waker: Option<Waker>,
+}
+
+impl Taps {
+    pub(in crate::resp) fn are_open(&self) -> bool {
+        self.are_open.load(Ordering::Acquire)
+    }
+
+    /// Takes the lines for `monitor`, whose tap is opened if need be. Returns `None` if lines were lost.
+    pub(in crate::resp) fn read(
+        &self,
+        monitor: u64,
+        waker: Option<Waker>,
+        now: Instant,
+    ) -> Option<Vec<Bytes>> {
+        let mut taps = self.by_monitor.lock();
+        self.are_open.store(true, Ordering::Release);
+        let new = Tap { lines: Vec::new(), bytes: 0, has_overflowed: false, read_at: now, waker };
+        let tap = taps.entry(monitor).or_insert(new);
+        tap.read_at = now;
+        tap.bytes = 0;
+        (!tap.has_overflowed).then(|| mem::take(&mut tap.lines))
+    }
+
+    pub(in crate::resp) fn close(&self, monitor: u64) {
+        self.by_monitor.lock().remove(&monitor);
+    }
+
+    /// Adds `line` to all taps, which may hold `bytes_max` together.
+    pub(in crate::resp) fn show(&self, line: &Bytes, bytes_max: usize, now: Instant) {
+        let mut taps = self.by_monitor.lock();
+        taps.retain(|_, tap| tap.waker.is_some() || now < tap.read_at + LIFETIME);
+        self.are_open.store(!taps.is_empty(), Ordering::Release);
+
+        let bytes_max = TAP_BYTES_MAX.min(bytes_max / taps.len().max(1));
+        for tap in taps.values_mut() {
+            if let Some(waker) = tap.waker.as_ref().filter(|_| tap.lines.is_empty()) {
+                waker.wake_by_ref();
+            }
+            tap.has_overflowed |= tap.bytes > bytes_max;
+            if !tap.has_overflowed {
+                tap.bytes += size_of::<Bytes>() + line.len();
+                tap.lines.push(line.clone());
+            }
+        }
+    }
+}
+
+/// The encoded line for the command `name`, which the client at `addr` gives now.
+pub(in crate::resp) fn line_of(name: &str, words: &[Bytes], db: u8, addr: &str) -> Bytes {
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let mut line =
+        format!("+{}.{:06} [{db} {addr}]", now.as_secs(), now.subsec_micros()).into_bytes();
+    for (nth, word) in words.iter().enumerate() {
+        let word: &[u8] = if may_be_secret(name, nth, word) { b"(redacted)" } else { word };
+        let room = LINE_BYTES_MAX.saturating_sub(line.len());
+        quote(&word[..word.len().min(room)], &mut line);
+        if word.len() > room || room == 0 {
+            quote(b"(truncated)", &mut line);
+            break;
+        }
+    }
+    line.extend(b"\r\n");
+    line.into()
+}
+
+/// Whether a word can be a password, even in a malformed command. Monitors see no command of admins.
+fn may_be_secret(command: &str, nth: usize, word: &[u8]) -> bool {
+    match (command, nth) {
+        ("hello", 1) => !matches!(word, b"2" | b"3"),
+        ("hello", 2) => {
+            !word.eq_ignore_ascii_case(b"auth") && !word.eq_ignore_ascii_case(b"setname")
+        }
+        ("auth" | "hello", 1..) => true,
+        _ => false,
+    }
+}
+
+fn quote(word: &[u8], line: &mut Vec<u8>) {
+    line.extend(b" \"");
+    for byte in word {
+        match byte {
+            b'\'' => line.push(*byte),
+            b'\x07' => line.extend(b"\\a"),
+            b'\x08' => line.extend(b"\\b"),
+            _ => line.extend(byte.escape_ascii()),
+        }
+    }
+    line.push(b'"');
+}

@@ -1,0 +1,180 @@
+//! A *tracker* is a client with `CLIENT TRACKING`. This file decides which of its reads are tracked.
+
+use std::mem;
+
+use oarlock_keyspace::commands::{Flag, Group, Keys, Scope, Spec};
+use oarlock_keyspace::{Bytes, Op, keys_of, scope_of};
+
+use crate::listeners::caches::Cache;
+
+/// About how much memory a prefix takes besides its bytes.
+const PREFIX_BYTES: usize = 256;
+
+/// Which keys a client is told of.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::resp) enum Mode {
+    /// The keys that it reads.
+    #[default]
+    Reads,
+    /// Those that it reads after `CLIENT CACHING YES`.
+    OptIn,
+    /// Those that it reads, except after `CLIENT CACHING NO`.
+    OptOut,
+    /// All keys with its prefixes.
+    Broadcast,
+}
+
+/// How a client tracks, as the client list shows it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::resp) struct Tracking {
+    pub(in crate::resp) mode: Mode,
+    pub(in crate::resp) skips_own_writes: bool,
+    /// The id of the client that gets the invalidations in place of this one.
+    pub(in crate::resp) redirect: Option<u64>,
+    pub(in crate::resp) is_redirect_broken: bool,
+}
+
+/// What some commands mean for their client's cache.
+#[derive(Default)]
+struct Uses {
+    read_keys: Vec<Bytes>,
+    has_tracked_script: bool,
+    /// Whether a command may write keys that it does not name.
+    may_write_any_key: bool,
+}
+
+pub(in crate::resp) struct Tracker {
+    pub(in crate::resp) tracking: Tracking,
+    pub(in crate::resp) cache: Cache,
+    /// Whether `CLIENT CACHING` holds for the next command or transaction.
+    pub(in crate::resp) has_opted: bool,
+    /// Set if the node must catch up before the client gets the replies to its request in flight. It has the
+    /// written slots, or none if any slot may be written.
+    pub(in crate::resp) fence_slots: Option<Vec<u16>>,
+    /// Whether the client has ever read a tracked key.
+    has_read: bool,
+    /// The last command, or the commands since `MULTI`.
+    last: Uses,
+    pipeline: Uses,
+}
+
+impl Tracker {
+    pub(in crate::resp) fn new(cache: Cache) -> Self {
+        Self {
+            tracking: Tracking::default(),
+            cache,
+            has_opted: false,
+            fence_slots: None,
+            has_read: false,
+            last: Uses::default(),
+            pipeline: Uses::default(),
+        }
+    }
+
+    /// Whether the keys that `command` names are tracked, if it is the next command.
+    pub(in crate::resp) fn tracks_keys_of<H>(&self, command: &Spec<H>) -> bool {
+        self.tracks_next()
+            && command.has(Flag::ReadOnly)
+            && command.keys != Keys::None
+            && !is_script(command)
+    }
+
+    fn tracks_next(&self) -> bool {
+        match self.tracking.mode {
+            Mode::Reads => true,
+            Mode::OptIn => self.has_opted,
+            Mode::OptOut => !self.has_opted,
+            Mode::Broadcast => false,
+        }
+    }
+
+    /// Takes each command once, before it is planned, queued or executed.
+    pub(in crate::resp) fn on_command<H>(
+        &mut self,
+        command: &Spec<H>,
+        arguments: &[Bytes],
+        is_in_transaction: bool,
+    ) {
+        if !is_in_transaction {
+            self.last = Uses::default();
+        }
+        if self.tracks_keys_of(command) {
+            self.last.read_keys.extend(command.keys_in(arguments).cloned());
+        }
+        self.last.has_tracked_script |= is_script(command) && self.tracks_next();
+        self.last.may_write_any_key |=
+            is_script(command) || (command.has(Flag::Write) && command.keys == Keys::None);
+
+        self.has_opted = match command.name {
+            "exec" | "discard" => false,
+            // The transaction's reads are sent before this command is executed.
+            "client|caching" if is_in_transaction => self.tracking.mode == Mode::OptIn,
+            name => {
+                self.has_opted
+                    && (is_in_transaction || name == "multi" || name.starts_with("client|"))
+            }
+        };
+    }
+
+    /// Sends a tracked script through the log even if it only reads, because its entry tells this node its keys.
+    pub(in crate::resp) fn amend<H>(&self, command: &Spec<H>, op: &mut Op) {
+        if let Op::Command { writes, .. } | Op::Restricted { writes, .. } = op {
+            *writes |= is_script(command) && self.last.has_tracked_script;
+        }
+    }
+
+    /// Notes that the last command or transaction has joined the pipeline.
+    pub(in crate::resp) fn on_joined(&mut self) {
+        let last = mem::take(&mut self.last);
+        self.pipeline.read_keys.extend(last.read_keys);
+        self.pipeline.has_tracked_script |= last.has_tracked_script;
+        self.pipeline.may_write_any_key |= last.may_write_any_key;
+    }
+
+    /// Notes that the pipeline is about to be sent as `ops`.
+    pub(in crate::resp) fn before_pipeline(&mut self, ops: &[Op]) {
+        let uses = mem::take(&mut self.pipeline);
+        self.before_request(&uses, ops);
+    }
+
+    /// Notes that the last command or transaction is about to be sent alone. One that waits is sent many times.
+    pub(in crate::resp) fn before_last(&mut self, ops: &[Op]) {
+        let uses = mem::take(&mut self.last);
+        self.before_request(&uses, ops);
+        self.last = uses;
+    }
+
+    fn before_request(&mut self, uses: &Uses, ops: &[Op]) {
+        if !uses.read_keys.is_empty() {
+            self.cache.add_keys(&uses.read_keys);
+            self.has_read = true;
+        }
+        if uses.has_tracked_script {
+            self.cache.set_awaits_reads(true);
+            self.has_read = true;
+        }
+
+        let may_cache = self.has_read || self.tracking.mode == Mode::Broadcast;
+        let is_told = |key| !self.tracking.skips_own_writes && self.cache.has(key);
+        let writes = ops.iter().filter(|op| !op.is_read());
+        let needs_fence = may_cache
+            && writes
+                .clone()
+                .any(|op| uses.may_write_any_key || keys_of(op).into_iter().any(is_told));
+
+        let slot_of = |op| if let Ok(Scope::Slot(slot)) = scope_of(op) { Some(slot) } else { None };
+        self.fence_slots =
+            needs_fence.then(|| writes.map(slot_of).collect::<Option<_>>().unwrap_or_default());
+    }
+
+    /// About how much memory the tracker takes, without its keys in the node's table.
+    pub(in crate::resp) fn kept_bytes(&self) -> usize {
+        let of_prefixes: usize =
+            self.cache.prefixes().iter().map(|it| PREFIX_BYTES + 2 * it.len()).sum();
+        of_prefixes + size_of_val(&*self.last.read_keys)
+    }
+}
+
+fn is_script<H>(command: &Spec<H>) -> bool {
+    command.group == Group::Scripting && command.keys != Keys::None
+}

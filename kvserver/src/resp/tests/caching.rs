@@ -1,0 +1,217 @@
+//! `CLIENT TRACKING`: which invalidations a client gets, and where they stand among its replies.
+
+use std::time::Instant;
+
+use super::line_client::Client;
+use super::port::Port;
+use super::*;
+use crate::resp::conversation::{Conversation, Next};
+use crate::resp::event_queue::poller::Poller;
+use crate::resp::event_queue::{ClientHandle, EventQueue};
+
+const OF_KEY: &str = ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n";
+const OF_ALL: &str = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
+
+/// A tracker whose requests and time the test controls.
+struct Stepped {
+    other: TestClient,
+    conversation: Conversation,
+    out: Vec<u8>,
+    now: Instant,
+}
+
+impl Stepped {
+    fn new(options: &str) -> Self {
+        let other = TestClient::at_highest_level();
+        other.store.state.lock().keeps_batches = true;
+        let handle =
+            ClientHandle { events: EventQueue::new(Poller::new().unwrap()).into(), token: 0 };
+        let client = other.front.add_client(None, Some(handle)).unwrap();
+        let conversation = Conversation::new(Arc::clone(&other.front), client);
+        let mut this = Self { other, conversation, out: Vec::new(), now: Instant::now() };
+        assert!(this.send(&format!("HELLO 3;CLIENT TRACKING ON {options};")).is_none());
+        assert!(this.output().ends_with("+OK\r\n"));
+        this
+    }
+
+    /// Sends `commands`, each of which ends with `;`. Returns the store's answers to the next request.
+    fn send(&mut self, commands: &str) -> Option<Answers> {
+        self.conversation.feed(commands.replace(';', "\r\n").as_bytes());
+        match self.conversation.advance(self.now, &mut self.out) {
+            Next::Ask(request) => {
+                Some(self.other.store.execute_now(request.ops.into_vec()).unwrap())
+            }
+            Next::More => self.send(""),
+            _ => None,
+        }
+    }
+
+    fn answer(&mut self, answers: &Answers) {
+        assert!(self.conversation.answer(Ok(answers), Duration::ZERO, &mut self.out).is_none());
+    }
+
+    fn run(&mut self, mut commands: &str) -> String {
+        while let Some(answers) = self.send(std::mem::take(&mut commands)) {
+            self.answer(&answers);
+        }
+        self.output()
+    }
+
+    /// What the connection may send by now.
+    fn output(&mut self) -> String {
+        if self.conversation.awaits_invalidations() {
+            return String::new();
+        }
+        String::from_utf8(std::mem::take(&mut self.out)).unwrap()
+    }
+}
+
+#[test]
+fn an_invalidation_does_not_overtake_the_reply_to_its_read() {
+    let mut tracker = Stepped::new("");
+    let answers = tracker.send("GET k;").unwrap();
+    tracker.other.send_lines("SET k new");
+    assert_eq!(tracker.run(""), "");
+
+    tracker.answer(&answers);
+    assert_eq!(tracker.run(""), format!("_\r\n{OF_KEY}"));
+    tracker.other.send_lines("SET k newer");
+    assert_eq!(tracker.run(""), "", "a key is invalidated once");
+}
+
+#[test]
+fn a_read_behind_a_request_in_flight_is_tracked_from_its_own_request_on() {
+    let mut tracker = Stepped::new("OPTIN");
+    let answers = tracker.send("GET a;CLIENT CACHING YES;GET k;").unwrap();
+    tracker.other.send_lines("SET k 1");
+    tracker.answer(&answers);
+    assert_eq!(tracker.run(""), "_\r\n+OK\r\n$1\r\n1\r\n");
+
+    tracker.other.send_lines("MSET a 2 k 2");
+    assert_eq!(tracker.run(""), OF_KEY);
+}
+
+#[test]
+fn the_cached_reads_of_rueidis_share_one_request() {
+    let mut tracker = Stepped::new("OPTIN");
+    tracker.other.requests();
+    let reads =
+        ["a", "k"].map(|key| format!("CLIENT CACHING YES;MULTI;PTTL {key};GET {key};EXEC;"));
+    let replies = "+OK\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:-2\r\n_\r\n";
+    assert_eq!(tracker.run(&(reads.concat() + "GET b;")), replies.repeat(2) + "_\r\n");
+    assert_eq!(tracker.other.requests(), [5]);
+
+    tracker.other.send_lines("MSET b 1 k 1");
+    assert_eq!(tracker.run(""), OF_KEY);
+}
+
+#[test]
+fn a_writer_at_a_node_that_lags_gets_its_reply_together_with_an_invalidation() {
+    let mut tracker = Stepped::new("");
+    tracker.run("GET k;");
+    tracker.other.store.state.lock().catching_up = Some(Vec::new());
+    assert_eq!(tracker.run("SET uncached 1;"), "+OK\r\n");
+    assert_eq!(tracker.run("SET k 1;"), "");
+
+    tracker.now = Instant::now() + Duration::from_secs(1);
+    assert_eq!(tracker.run(""), format!("+OK\r\n{OF_ALL}"));
+}
+
+#[test]
+fn expiry_typed_writes_flushes_and_snapshots_invalidate() {
+    let check = |expected: &str, change: fn(&mut TestClient)| {
+        let mut tracker = Stepped::new("");
+        tracker.run("SET k 1 EX 5;");
+        tracker.run("GET k;");
+        change(&mut tracker.other);
+        assert_eq!(tracker.run(""), expected);
+    };
+    check(OF_KEY, |it| {
+        it.store.state.lock().passed = Duration::from_secs(6);
+        it.send_lines("INCR n");
+    });
+    check(OF_KEY, |it| drop(it.store.execute_now(vec![Op::GetDel { key: "k".into() }])));
+    check("", |it| drop(it.send_lines("SCRIPT FLUSH\nSET k 2 NX")));
+    check(OF_ALL, |it| drop(it.send_lines("FLUSHDB")));
+    check(OF_ALL, |it| drop(it.send_lines("SWAPDB 0 1")));
+    check(OF_ALL, |it| {
+        let machine = &mut it.store.state.lock().machine;
+        machine.replace_by(&machine.to_bytes()).unwrap();
+    });
+}
+
+#[test]
+fn a_full_table_invalidates_the_keys_that_it_forgets() {
+    let mut tracker = Stepped::new("");
+    tracker.other.send_lines("CONFIG SET tracking-table-max-keys 2");
+    assert_eq!(tracker.run("EXISTS a b k;"), format!(":0\r\n{OF_KEY}"));
+    assert_eq!(tracker.other.front.cache_counts().keys, 2);
+
+    tracker.run("RESET;");
+    assert_eq!(tracker.other.front.cache_counts().bytes, 0);
+    assert!(!tracker.other.store.listeners().unwrap().is_in_use());
+}
+
+#[test]
+fn tracking_that_begins_inside_a_transaction_drops_its_reads() {
+    let mut tracker = Stepped::new("");
+    assert!(
+        tracker.run("CLIENT TRACKING OFF;MULTI;CLIENT TRACKING ON;GET k;EXEC;").ends_with(OF_ALL)
+    );
+}
+
+#[test]
+fn a_subscriber_gets_the_keys_of_each_prefix_until_it_leaves() {
+    let port = Port::at_highest_level(2);
+    let [mut target, mut narrow, mut wide, mut writer] = [&port; 4].map(Client::of);
+    let id = target.ask("CLIENT ID").replace(':', "");
+    target.ask("SUBSCRIBE __redis__:invalidate");
+    narrow.ask(&format!("HELLO 3; CLIENT TRACKING ON BCAST PREFIX ab PREFIX b REDIRECT {id}"));
+    wide.ask("HELLO 3; CLIENT TRACKING ON BCAST PREFIX a");
+
+    writer.ask("MSET ab1 1 ab2 1 ac 1 c 1");
+    assert_eq!(target.reply(), "message __redis__:invalidate ab1 ab2");
+    assert_eq!(wide.reply(), "invalidate ab1 ab2 ac");
+
+    target.ask("QUIT");
+    assert_eq!(target.reply(), "");
+    writer.ask("SET b 1");
+    assert_eq!(narrow.reply(), format!("tracking-redir-broken :{id}"));
+    assert!(narrow.ask("CLIENT INFO").contains(" flags=tRB "));
+    assert_eq!(
+        narrow.ask("CLIENT TRACKINGINFO"),
+        format!("flags on bcast broken_redirect redirect :{id} prefixes ab b")
+    );
+}
+
+#[cfg(feature = "scripts")]
+#[test]
+fn a_follower_tracks_the_reads_of_scripts_and_knows_whose_write_it_applies() {
+    use crate::server::tests::{Cluster, steady};
+
+    const EXTEND: &str = r#"EVAL "redis.call('set', 'k', 1) return redis.call('get', 'k')" 0"#;
+
+    let cluster = Cluster::new(3, steady());
+    let node = lagging::Node::on(cluster.servers[cluster.a_follower()].client());
+    let [mut tracker, mut writer] = [node.connect(), node.connect()];
+    writer.wait_for("CONFIG SET tracking-table-max-keys 9", |reply| reply == "+OK");
+
+    assert_eq!(
+        tracker
+            .ask(&format!("HELLO 3; CLIENT TRACKING ON OPTOUT NOLOOP; {EXTEND}; {EXTEND}; PING")),
+        "+PONG"
+    );
+    writer.ask(EXTEND);
+    assert_eq!(tracker.reply(), "invalidate k");
+
+    assert_eq!(tracker.ask(&format!("CLIENT TRACKING ON OPTOUT; {EXTEND}")), "1");
+    for _ in 0..3 {
+        assert_eq!(tracker.ask(EXTEND), "1");
+        assert_eq!(tracker.reply(), "invalidate k");
+    }
+
+    tracker.ask(r#"EVAL_RO "return redis.call('get', 'read')" 1 unread"#);
+    tracker.ask("CLIENT CACHING NO; GET unwanted");
+    writer.ask("MSET unread 1 unwanted 1 read 1");
+    assert_eq!(tracker.reply(), "invalidate read");
+}

@@ -1,0 +1,106 @@
+//! `MONITOR`, `CLIENT PAUSE`, `LATENCY` and `SAVE`.
+
+use std::time::Instant;
+use std::{fs, io};
+
+use super::line_client::Client;
+use super::other_nodes::Pair;
+use super::*;
+use crate::resp::commands::table::COMMANDS;
+use crate::resp::server_state::taps::Taps;
+
+#[test]
+fn a_monitor_sees_the_commands_of_all_nodes_and_no_password() {
+    let pair = Pair::start();
+    let mut monitor = Client::of(&pair.ports[0]);
+    assert_eq!(monitor.ask("MONITOR"), "+OK");
+
+    for mut client in pair.ports.iter().map(Client::of) {
+        client.ask(
+            r#"ACL SETUSER ann >tiger; AUTH ann tiger; HELLO 2 AUTH ann tiger; GET "a\"\r\xff""#,
+        );
+        for expected in [
+            r#""AUTH" "(redacted)" "(redacted)""#,
+            r#""HELLO" "2" "AUTH" "(redacted)" "(redacted)""#,
+            r#""GET" "a\"\r\xff""#,
+        ] {
+            assert_eq!(monitor.reply().split_once("] ").unwrap().1, expected);
+        }
+    }
+}
+
+#[test]
+fn a_monitor_that_loses_its_right_is_disconnected() {
+    let port = port::Port::at_highest_level(1);
+    let [mut admin, mut monitor] = [&port; 2].map(Client::of);
+    admin.ask("ACL SETUSER ann on >a +monitor");
+    assert_eq!(monitor.ask("AUTH ann a; MONITOR"), "+OK");
+    admin.ask("ACL SETUSER ann -monitor; GET secret");
+    assert_eq!(monitor.reply(), "");
+}
+
+#[test]
+fn a_tap_reports_lost_lines_and_closes_when_it_is_not_read() {
+    let taps = Taps::default();
+    let now = Instant::now();
+    taps.read(1, None, now);
+    (0..2).for_each(|_| taps.show(&"line".into(), 1, now));
+    assert_eq!(taps.read(1, None, now), None);
+
+    taps.show(&"line".into(), 1, now + Duration::from_secs(5));
+    assert!(!taps.are_open());
+}
+
+#[test]
+fn a_pause_holds_the_writes_of_another_node_until_it_is_ended() {
+    let pair = Pair::start();
+    let mut admin = Client::of(&pair.ports[0]);
+    let [mut writer, mut reader] = [&pair.ports[1]; 2].map(Client::of);
+    assert_eq!(admin.ask("CLIENT PAUSE 9223372036854775807 WRITE"), "+OK");
+    writer.send("INCR n");
+    pair.ports[1].wait_for_info("blocked_clients", |count| count == 1);
+    assert_eq!(reader.ask("EXISTS n"), ":0");
+
+    assert_eq!(admin.ask("CLIENT PAUSE 1 ALL; CLIENT UNPAUSE"), "+OK");
+    assert_eq!(writer.reply(), ":1");
+    assert_eq!(admin.ask("CLIENT PAUSE 1; PING"), "+PONG");
+}
+
+#[test]
+fn latencies_are_counted_by_powers_of_two_and_spikes_by_the_threshold() {
+    let mut client = TestClient::at_highest_level();
+    for micros in [4, 5, 8, 9000] {
+        let took = Duration::from_micros(micros);
+        client.front.stats.count_call(COMMANDS.find(b"get").unwrap().id, took, None);
+        client.front.stats.note_spike(took, Some(Duration::from_millis(1)));
+    }
+    assert!(
+        client
+            .send_lines("LATENCY HISTOGRAM get")
+            .ends_with("*6\r\n:4\r\n:1\r\n:8\r\n:3\r\n:16384\r\n:4\r\n")
+    );
+    assert!(client.send_lines("INFO latencystats").contains("usec_get:p50=8.000,p99=16384.000,"));
+    assert!(client.send_lines("LATENCY LATEST").ends_with(":9\r\n:9\r\n"));
+    client.check_dialogue("LATENCY RESET other; LATENCY RESET; LATENCY LATEST => :0 :1 *0");
+}
+
+#[test]
+fn a_save_that_fails_says_so_and_keeps_the_order_of_replies() {
+    struct FullDisk;
+
+    impl Saver for FullDisk {
+        fn snapshot(&self) -> io::Result<()> {
+            Err(io::Error::other("full"))
+        }
+
+        fn export(&self, _: &dyn Fn()) -> io::Result<fs::File> {
+            unreachable!("a replica gets no file")
+        }
+    }
+
+    let mut client = TestClient::at_highest_level();
+    client.front.save_with(FullDisk);
+    assert_eq!(client.send_lines("SAVE\nPING"), "-ERR full\r\n+PONG\r\n");
+    assert!(client.send_lines("INFO persistence").contains("rdb_last_bgsave_status:err"));
+    assert!(client.send_lines("SYNC").starts_with("-ERR the nodes replicate by Raft"));
+}
