@@ -6,6 +6,7 @@
 //! | `identity`, `member_list` | who the node and the other members are |
 //! | `groups`, `clients`, `monitoring` | start the replicas, the client address, and health and HTTP |
 //! | `first_users` | the users of a new cluster |
+//! | `saver` | the snapshots and RDB files that clients ask for |
 //! | `exposure`, `hints` | the warnings at the start |
 //! | `end`, `saved_users` | what a running node waits for, and does meanwhile |
 
@@ -22,6 +23,7 @@ pub(crate) mod memory;
 mod monitoring;
 mod open_files;
 mod saved_users;
+mod saver;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -40,6 +42,7 @@ use self::hints::hints;
 use self::identity::Settled;
 use self::member_list::MemberList;
 use self::monitoring::Monitoring;
+use self::saver::NodeSaver;
 use crate::admin::reach::Prober;
 use crate::admin::service::NodeService;
 use crate::backup::schedule::Schedule;
@@ -114,6 +117,8 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     };
     let front = FrontEnd::new(groups.store(), limits.resp_options(config.password.clone()));
     first_users::start(config, &front, &groups)?;
+    let services = groups.to_clients().with("Node", Arc::clone(&node) as _);
+    front.save_with(NodeSaver::new(Arc::clone(&groups), services, &config.dir));
     let exchange = Exchange::new(site.id, Arc::clone(&front));
     let sentinel_addr = config.sentinel_addr.as_deref().and_then(address_or_port);
     let naming = MasterNaming::new(site.id, Arc::clone(&front), sentinel_addr);

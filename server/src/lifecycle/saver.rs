@@ -1,0 +1,118 @@
+//! The work behind `SAVE`, `BGSAVE` and `redis-cli --rdb`.
+//!
+//! An RDB file is made from a backup, as that of `oarlock export` is. Both lie in the node's directory meanwhile.
+
+use std::fs::File;
+use std::io::{self, Seek as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use oarlock_keyspace::rdb_file::{self, Exported, RdbWriter};
+use oarlock_kvserver::resp::Saver;
+use oarlock_raft::memory;
+use oarlock_rpc::{End, Router};
+use oarlock_shards::node::{FIRST, Replayed, ShardedNode, group_dir};
+use oarlock_storage::inspect::{Salvage, Scratch};
+
+use crate::backup::copy::copy;
+use crate::backup::incomplete::Incomplete;
+use crate::backup::schedule::OwnEnd;
+use crate::backup::source::{Source, TIME_LIMIT};
+
+/// The disk must have room for this many copies of the data: the backup, the file, and the node's own snapshots.
+const COPIES: u64 = 4;
+/// The replay of a backup may hold changes in this fraction of the node's memory.
+const MEMORY_DIVISOR: u64 = 16;
+
+pub(super) struct NodeSaver {
+    groups: Arc<ShardedNode>,
+    own_end: Arc<dyn End>,
+    destination: PathBuf,
+}
+
+impl NodeSaver {
+    /// The saver of the node in `dir`. `services` are those of its client address.
+    pub(super) fn new(groups: Arc<ShardedNode>, services: Router, dir: &Path) -> Self {
+        let destination = dir.join("export");
+        // Taking over the directory of a killed process removes it.
+        if destination.with_extension("incomplete").exists() {
+            drop(Incomplete::begin_over(&destination));
+        }
+        Self { groups, own_end: Arc::new(OwnEnd(services)), destination }
+    }
+
+    fn check_room(&self, file: &File) -> io::Result<()> {
+        let disk = rustix::fs::fstatvfs(file)?;
+        let status = self.groups.store().status();
+        let needed = COPIES * status.data_bytes + status.raft_state_bytes;
+        if disk.f_bavail * disk.f_frsize < needed {
+            return Err(io::Error::other(format!(
+                "an RDB file needs {needed} free bytes on this node's disk; use `oarlock export`"
+            )));
+        }
+        Ok(())
+    }
+}
+
+impl Saver for NodeSaver {
+    fn snapshot(&self) -> io::Result<()> {
+        for member in
+            self.groups.levels().into_keys().filter_map(|group| self.groups.member_of(group))
+        {
+            member.replicated().take_snapshot(TIME_LIMIT).map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    fn export(&self, on_progress: &dyn Fn()) -> io::Result<File> {
+        let incomplete = Incomplete::begin_over(&self.destination).map_err(io::Error::other)?;
+        let mut file = File::create_new(incomplete.join("export.rdb"))?;
+        self.check_room(&file)?;
+
+        let tell = |_: &str| on_progress();
+        let stopped = self.groups.first().replicated().raft().stop_signal();
+        let source = Source::new(Arc::clone(&self.own_end), TIME_LIMIT, &tell).until(stopped);
+        let backup = copy(&source, &incomplete).map_err(io::Error::other)?;
+
+        write_keys(&backup.dir, &file, on_progress)?;
+        file.rewind()?;
+        Ok(file)
+    }
+}
+
+/// Writes the keys of the backup in `dir` to `file`.
+fn write_keys(dir: &Path, file: &File, on_progress: &dyn Fn()) -> io::Result<()> {
+    let scratch = Arc::new(Scratch::beside(dir, memory::limit().bytes / MEMORY_DIVISOR));
+    let first = read_whole(dir)?;
+    let groups = Replayed::groups_in(first.snapshot.as_ref(), &first.entries, &scratch)
+        .map_err(io::Error::other)?;
+    drop(first);
+
+    let mut writer = RdbWriter::begin(file, false)?;
+    let mut exported = Exported::default();
+    for (group, slots) in groups {
+        let folder = if group == FIRST { dir.to_owned() } else { group_dir(dir, group) };
+        let salvage = read_whole(&folder)?;
+        let replayed =
+            Replayed::on_disk(group, salvage.snapshot.as_ref(), &salvage.entries, &scratch)
+                .map_err(io::Error::other)?;
+        drop(salvage);
+        rdb_file::export((replayed.keyspace(), &slots), &mut writer, &mut exported, |_| {
+            on_progress()
+        })?;
+    }
+    if exported.misfits.newest || exported.misfits.redis_7_0 {
+        log::warn!("some servers cannot load a stream in the RDB file; see `oarlock export --for`");
+    }
+    writer.finish().map(drop)
+}
+
+fn read_whole(dir: &Path) -> io::Result<Salvage> {
+    let salvage = Salvage::read(dir).map_err(io::Error::other)?;
+    match salvage.given_up.first() {
+        Some(lost) => {
+            Err(io::Error::other(format!("{} is damaged, and has lost: {lost}", dir.display())))
+        }
+        None => Ok(salvage),
+    }
+}
