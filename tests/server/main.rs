@@ -32,6 +32,8 @@
 //! - `verify`: `oarlock verify`, replicas that differ, and files that rot.
 //! - `levels`: a node holds the level back, and the cluster rises when it lets go.
 //! - `listeners`: clients that wait for a list or subscribe, while leaders die and slots move.
+//! - `caching`: clients that cache values, while leaders die and slots move.
+//! - `saving`: `SAVE`, and the RDB file of `redis-cli --rdb`.
 //! - `lost_directories`: nodes that restart without their data.
 //! - `lost_threads`: each needed thread panics, in the program and in an embedded store.
 //! - `locks`: `oarlock lock`, and locks that Redis clients make of scripts.
@@ -43,6 +45,7 @@ mod addresses;
 mod backlogs;
 mod backups;
 mod bench;
+mod caching;
 mod clients;
 mod cluster;
 mod crashes;
@@ -74,6 +77,7 @@ mod mistakes;
 mod placement;
 mod processes;
 mod restores;
+mod saving;
 mod scripts;
 mod sentinels;
 mod verify;
