@@ -188,7 +188,8 @@ impl Journal {
         self.answer(|question| question.after < index);
     }
 
-    /// Lets the member note the changed keys, for some seconds. Returns whether it has them for the entries `after` this one.
+    /// Lets the member note the changed keys, for some seconds. Returns whether it has them for the
+    /// entries `after` this one.
     pub(crate) fn ask_for_changes(&self, after: Option<Index>, now: Instant) -> bool {
         let mut state = self.state.lock();
         state.changes_wanted_at = Some(now);

@@ -82,12 +82,12 @@ fn an_invalidation_does_not_overtake_the_reply_to_its_read() {
 #[test]
 fn a_read_behind_a_request_in_flight_is_tracked_from_its_own_request_on() {
     let mut tracker = Stepped::new("OPTIN");
-    let answers = tracker.send("GET a;CLIENT CACHING YES;GET k;").unwrap();
+    let answers = tracker.send("CLIENT CACHING YES;GET a;CLIENT CACHING YES;GET k;").unwrap();
     tracker.other.send_lines("SET k 1");
     tracker.answer(&answers);
-    assert_eq!(tracker.run(""), "_\r\n+OK\r\n$1\r\n1\r\n");
+    assert_eq!(tracker.run(""), "+OK\r\n_\r\n+OK\r\n$1\r\n1\r\n");
 
-    tracker.other.send_lines("MSET a 2 k 2");
+    tracker.other.send_lines("SET k 2");
     assert_eq!(tracker.run(""), OF_KEY);
 }
 
