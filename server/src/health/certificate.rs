@@ -23,6 +23,8 @@ pub(crate) enum Holder {
     Node,
     /// An authority that follows the node's certificate in `--tls-cert`.
     Intermediate,
+    /// Such an authority that clients may do without, as a cross-signed root.
+    Spare,
     /// An authority in `--tls-ca`.
     Authority,
 }
@@ -31,7 +33,7 @@ impl Holder {
     pub(crate) fn noun(self) -> &'static str {
         match self {
             Self::Node => "certificate",
-            Self::Intermediate => "intermediate authority",
+            Self::Intermediate | Self::Spare => "intermediate authority",
             Self::Authority => "certificate authority",
         }
     }
@@ -39,7 +41,9 @@ impl Holder {
     /// What to do, as a clause.
     pub(crate) fn cure(self) -> &'static str {
         match self {
-            Self::Node | Self::Intermediate => "renew its files, --tls-cert and --tls-key",
+            Self::Node | Self::Intermediate | Self::Spare => {
+                "renew its files, --tls-cert and --tls-key"
+            }
             Self::Authority => {
                 "add a new authority to --tls-ca and to all clients, and then let it sign the \
                  certificates of nodes and clients"
@@ -62,8 +66,7 @@ pub(crate) fn note(me: u64, expiry: Expiry, now: SystemTime, notes: &mut Notes) 
     let (kind, severity, verb) = match expires_at.duration_since(now) {
         Ok(left) if left > WARNING_PERIOD => return,
         Ok(_) => (Kind::CertificateExpires, Severity::Warning, "expires"),
-        // A chain may have a spare authority, which clients do without.
-        Err(_) if expiry.of == Holder::Intermediate => {
+        Err(_) if expiry.of == Holder::Spare => {
             (Kind::CertificateExpired, Severity::Warning, "has expired")
         }
         Err(_) => (Kind::CertificateExpired, Severity::Critical, "has expired"),
@@ -113,5 +116,16 @@ mod tests {
         assert_eq!(kind_at(end - WARNING_PERIOD - second), None);
         assert_eq!(kind_at(end - second), Some((Kind::CertificateExpires, Severity::Warning)));
         assert_eq!(kind_at(end + second), Some((Kind::CertificateExpired, Severity::Critical)));
+    }
+
+    #[test]
+    fn the_end_of_an_intermediate_authority_is_critical_unless_it_is_spare() {
+        for (of, severity) in
+            [(Holder::Intermediate, Severity::Critical), (Holder::Spare, Severity::Warning)]
+        {
+            let mut notes = Notes::default();
+            note(1, Expiry { at: SystemTime::UNIX_EPOCH, of }, SystemTime::now(), &mut notes);
+            assert_eq!(notes.findings[0].severity, severity);
+        }
     }
 }

@@ -3,9 +3,13 @@
 //! Of the authorities in `--tls-ca`, those count that have signed the node's certificate. If none has,
 //! all count. Of those that count, the last end decides. So an old authority beside a new one is no
 //! reason to warn once the node's certificate is of the new one.
+//!
+//! An intermediate authority is *spare* if the node's certificate can be verified by those that end later. If the
+//! chain's root is not in `--tls-ca`, clients may trust any of those.
 
 use std::fs;
 use std::path::Path;
+use std::time::SystemTime;
 
 use oarlock_rpc::tcp::{TlsServer, certificate_end};
 use rustls::RootCertStore;
@@ -15,28 +19,69 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::ParsedCertificate;
 
 use super::host::shown_by;
-use crate::health::certificate::{Expiry, Holder};
+use crate::health::certificate::{Expiry, Holder, WARNING_PERIOD};
 
-/// The first end for `server`, whose authorities are in the file `authorities`.
-pub(super) fn of(server: &TlsServer, authorities: Option<&Path>) -> Expiry {
+/// The first end among all certificates, and among those that are not spare.
+pub(super) struct Ends {
+    of_all: Expiry,
+    of_needed: Expiry,
+}
+
+impl Ends {
+    /// A spare authority must not hide the end of a certificate that is needed.
+    pub(super) fn most_urgent(&self, now: SystemTime) -> Expiry {
+        if self.of_needed.at < now + WARNING_PERIOD { self.of_needed } else { self.of_all }
+    }
+}
+
+/// The ends for `server`, whose authorities are in the file `authorities`.
+pub(super) fn of(server: &TlsServer, authorities: Option<&Path>) -> Ends {
     let own = Expiry { at: server.expires_at(), of: Holder::Node };
-    let Some(shown) = shown_by(server) else { return own };
-    let Some((leaf, intermediates)) = shown.cert.split_first() else { return own };
+    let only_own = Ends { of_all: own, of_needed: own };
+    let Some(shown) = shown_by(server) else { return only_own };
+    let Some((leaf, intermediates)) = shown.cert.split_first() else { return only_own };
 
     let algorithms = server.config().crypto_provider().signature_verification_algorithms.all;
-    let has_signed = |authority: &&CertificateDer<'_>| {
-        let mut roots = RootCertStore::empty();
-        let leaf = roots.add((*authority).clone()).and_then(|()| ParsedCertificate::try_from(leaf));
-        leaf.and_then(|it| verify(&it, &roots, intermediates, UnixTime::now(), algorithms)).is_ok()
+    let is_verified = |trusted: &[CertificateDer<'_>], between: &[CertificateDer<'_>]| {
+        let leaf = ParsedCertificate::try_from(leaf);
+        leaf.and_then(|it| verify(&it, &roots_of(trusted), between, UnixTime::now(), algorithms))
+            .is_ok()
     };
     let all = authorities.map(read).unwrap_or_default();
-    let signers: Vec<_> = all.iter().filter(has_signed).cloned().collect();
+    let has_root = is_any_named(&all, &shown.cert);
+    let expiry_of = |at| {
+        let later = intermediates.iter().filter(|it| certificate_end(it) > Some(at));
+        let later: Vec<_> = later.cloned().collect();
+        let is_spare = is_verified(if has_root { &all } else { &later }, &later);
+        Expiry { at, of: if is_spare { Holder::Spare } else { Holder::Intermediate } }
+    };
+    let mut others: Vec<_> =
+        intermediates.iter().filter_map(|it| certificate_end(it)).map(expiry_of).collect();
+
+    let signers = all.iter().filter(|it| is_verified(std::slice::from_ref(*it), intermediates));
+    let signers: Vec<_> = signers.cloned().collect();
     let counted = if signers.is_empty() { all } else { signers };
     let ends: Option<Vec<_>> = counted.iter().map(|it| certificate_end(it)).collect();
-    let last = ends.into_iter().flatten().max().map(|at| Expiry { at, of: Holder::Authority });
+    others.extend(ends.into_iter().flatten().max().map(|at| Expiry { at, of: Holder::Authority }));
 
-    let between = intermediates.iter().filter_map(|it| certificate_end(it));
-    between.map(|at| Expiry { at, of: Holder::Intermediate }).chain(last).fold(own, Expiry::min)
+    Ends {
+        of_all: others.iter().copied().fold(own, Expiry::min),
+        of_needed: others.into_iter().filter(|it| it.of != Holder::Spare).fold(own, Expiry::min),
+    }
+}
+
+fn roots_of(authorities: &[CertificateDer<'_>]) -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(authorities.iter().cloned());
+    roots
+}
+
+/// Whether a certificate of `chain` names one of the `authorities`. Unlike a verification, this works after an expiry.
+fn is_any_named(authorities: &[CertificateDer<'_>], chain: &[CertificateDer<'_>]) -> bool {
+    let is_named = |name: &[u8]| {
+        !name.is_empty() && chain.iter().any(|it| it.windows(name.len()).any(|bytes| bytes == name))
+    };
+    roots_of(authorities).roots.iter().any(|root| is_named(&root.subject))
 }
 
 /// The certificates in a file that the server has accepted. None for a pipe, which it has emptied.
@@ -95,7 +140,7 @@ mod tests {
         );
 
         let server = TlsServer::load(files, ClientCertificates::Required).unwrap();
-        let expiry = of(&server, ca.as_deref());
+        let expiry = of(&server, ca.as_deref()).most_urgent(SystemTime::now());
         (expiry.of, humantime::format_rfc3339(expiry.at).to_string()[..4].to_owned())
     }
 
@@ -110,5 +155,23 @@ mod tests {
 
         let between = authority(2150, Some(&new));
         assert_eq!(first_end(&between, &between.pem(), &[&new]), end(Holder::Intermediate, "2150"));
+    }
+
+    #[test]
+    fn an_expired_intermediate_authority_is_spare_only_if_clients_can_do_without_it() {
+        let [root, of_clients] = [2400, 2500].map(|year| authority(year, None));
+        let expired = authority(2001, Some(&root));
+        let below = authority(2350, Some(&expired));
+        let beside = authority(2360, Some(&root));
+        for (signer, trusted, holder) in [
+            (&expired, &root, Holder::Intermediate),
+            (&expired, &of_clients, Holder::Intermediate),
+            (&below, &root, Holder::Intermediate),
+            (&below, &of_clients, Holder::Spare),
+            (&beside, &root, Holder::Spare),
+        ] {
+            let chain = [signer.pem(), expired.pem()].concat();
+            assert_eq!(first_end(signer, &chain, &[trusted]), (holder, "2001".to_owned()));
+        }
     }
 }

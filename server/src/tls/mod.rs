@@ -21,7 +21,7 @@ use self::host::Host;
 use self::renewal::{Renewal, Validity};
 use crate::config::TlsConfig;
 use crate::error::Error;
-use crate::health::certificate::{self, Expiry, Holder, WARNING_PERIOD};
+use crate::health::certificate;
 use crate::health::monitor::Monitor;
 
 /// How often the files are read.
@@ -86,16 +86,10 @@ impl Tls {
     /// Lets `monitor` tell of the expiry, and if the certificate lacks the host that clients with TLS are told.
     /// `client_addr` is what the other clients are told. Call this before [`start`](Self::start).
     pub(crate) fn watch(&mut self, client_addr: &str, monitor: &Monitor) {
-        let Some((server, validity)) = self.server().zip(self.validity.clone()) else { return };
+        let Some(validity) = self.validity.clone() else { return };
         let me = monitor.node();
         monitor.add_source(move |notes| {
-            // An intermediate authority that has ended must not hide the end of the node's own certificate.
-            let now = SystemTime::now();
-            let own = Expiry { at: server.expires_at(), of: Holder::Node };
-            let first = validity.expiry();
-            let is_hidden =
-                first.of == Holder::Intermediate && first.at < now && own.at < now + WARNING_PERIOD;
-            certificate::note(me, if is_hidden { own } else { first }, now, notes);
+            certificate::note(me, validity.expiry(), SystemTime::now(), notes);
             notes
                 .findings
                 .extend(validity.refusal().map(|it| certificate::renewal_refused(me, &it)));

@@ -8,7 +8,7 @@ use humantime::format_rfc3339_seconds;
 use oarlock_rpc::tcp::{TlsError, TlsServer};
 use parking_lot::Mutex;
 
-use super::expiry;
+use super::expiry::{self, Ends};
 use super::host::Host;
 use crate::health::certificate::{Expiry, WARNING_PERIOD};
 
@@ -17,14 +17,14 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The expiry of the files that are in use, and whether those on the disk could be used.
 pub(super) struct Validity {
     authorities: Option<PathBuf>,
-    expiry: Mutex<Expiry>,
+    ends: Mutex<Ends>,
     refusal: Mutex<Option<TlsError>>,
 }
 
 impl Validity {
     pub(super) fn new(server: &TlsServer, authorities: Option<PathBuf>) -> Self {
-        let expiry = Mutex::new(expiry::of(server, authorities.as_deref()));
-        Self { authorities, expiry, refusal: Mutex::default() }
+        let ends = Mutex::new(expiry::of(server, authorities.as_deref()));
+        Self { authorities, ends, refusal: Mutex::default() }
     }
 
     /// Why the files on the disk were not taken at the last look.
@@ -33,12 +33,12 @@ impl Validity {
     }
 
     pub(super) fn expiry(&self) -> Expiry {
-        *self.expiry.lock()
+        self.ends.lock().most_urgent(SystemTime::now())
     }
 
     fn update(&self, server: &TlsServer) {
-        let expiry = expiry::of(server, self.authorities.as_deref());
-        *self.expiry.lock() = expiry;
+        let ends = expiry::of(server, self.authorities.as_deref());
+        *self.ends.lock() = ends;
     }
 }
 
