@@ -187,6 +187,12 @@ impl Fault<'_> {
             )
             .typing("oarlock member list"),
         };
+        if kind == Kind::LostMajority {
+            finding.cure.insert_str(
+                0,
+                "If those nodes run, check the network, and that all have the same --secret-file. ",
+            );
+        }
         if is_needed {
             finding.severity = Severity::Critical;
         }
@@ -278,7 +284,10 @@ impl Fault<'_> {
                 let seconds = self.picture.silence(node).as_secs();
                 let me = self.picture.me;
                 let replicas = placement::fate_of_replicas(self.picture, self.all_groups, node);
-                let cure = &format!("Start it, or mend the network to it.{replicas}");
+                let cure = &format!(
+                    "Start it. If it runs, give both nodes the same --secret-file, or mend the network; \
+                     their logs say which.{replicas}"
+                );
                 let dead = finding(format!("has not answered node {me} for {seconds} s"), cure);
                 let unlisted = listing::cure_of_unlisted(self.picture, self.all_groups, node);
                 let displaced = listing::cure_of_displaced(self.picture, node, self.has_leaders());
