@@ -3,30 +3,45 @@
 use std::sync::mpsc;
 
 use oarlock_keyspace::commands::{Arguments, CommandResult, DATA_COMMANDS};
-use oarlock_keyspace::users::DEFAULT_USER;
+use oarlock_keyspace::users::{DEFAULT_USER, Users};
 use oarlock_keyspace::{Answer, Bytes, Level, Op, Protocol};
 
-use super::commands::acl::setuser::check_names;
+use super::commands::acl::setuser::{check_names, is_password};
 use super::commands::table::COMMANDS;
 use super::server_state::FrontEnd;
 use crate::machine::KvMachine;
 use crate::service::messages::Request;
 
-/// One `ACL SETUSER` for each user, with hashes in place of passwords.
+/// The hash of no known password. The default user has it while the users are made one by one. So the cluster is closed
+/// from the first step on, and any node can tell after a crash that steps are missing.
+const UNFINISHED: &str = "0000000000000000000000000000000000000000000000000000000000000000";
+
+/// Calls of `ACL SETUSER`, with hashes in place of passwords.
 #[derive(Clone, Debug)]
-pub struct FirstUsers(Vec<Op>);
+pub struct FirstUsers {
+    /// Gives the default user the hash [`UNFINISHED`].
+    closing: Op,
+    /// One for each user. The last is for the default user, and takes that hash away.
+    users: Vec<Op>,
+}
 
 impl FirstUsers {
     /// Reads the lines `user NAME RULE…`. Unless one names the default user, that is off, or keeps the node's password if
     /// the node has a `password`. No error repeats a word of the text, which may be a password.
     pub fn parse(text: &str, password: Option<&str>) -> Result<Self, String> {
         let text = text.replace("\r\n", "\n");
-        let of_default = password.map_or("off".to_owned(), |password| format!(">{password}"));
+        let own_password = password.map(|password| format!(">{password}"));
+        let own_password = own_password.as_deref();
         let mut users: Vec<(String, &str, Vec<&str>)> = Vec::new();
         for (number, line) in (1..).zip(text.split(['\n', '\r'])) {
             match line.split_whitespace().collect::<Vec<_>>()[..] {
                 [] => {}
                 [first, ..] if first.starts_with('#') => {}
+                ["user", name, ..] if is_password(name.as_bytes()) => {
+                    return Err(format!(
+                        "line {number} has a password in place of the user's name"
+                    ));
+                }
                 ["user", name, ..] if users.iter().any(|it| it.1 == name) => {
                     return Err(format!("line {number} repeats a user; join its rules"));
                 }
@@ -41,7 +56,8 @@ impl FirstUsers {
             }
         }
         if users.iter().all(|it| it.1 != DEFAULT_USER) {
-            users.push(("the default user is off".to_owned(), DEFAULT_USER, vec![&of_default]));
+            let rules = own_password.map_or(["off", "nopass"], |rule| ["resetpass", rule]);
+            users.push(("the default user is off".to_owned(), DEFAULT_USER, rules.into()));
         }
         // The store lets the default user go only once another can change users.
         users.sort_by_key(|it| it.1 == DEFAULT_USER);
@@ -56,9 +72,23 @@ impl FirstUsers {
                     Some(error) => error,
                 },
             };
+            if error.contains("no user that can run ACL SETUSER") {
+                return Err("it has no user that can change users; add the line `user admin on >PASSWORD ~* &* +@all`".to_owned());
+            }
             Err(format!("{place}: {}", error.rsplit("': ").next().unwrap_or_default()))
         };
-        users.iter().map(check).collect::<Result<_, _>>().map(Self)
+        let users = users.iter().map(check).collect::<Result<_, _>>()?;
+
+        let unfinished = format!("#{UNFINISHED}");
+        let rules: Vec<&str> = own_password.into_iter().chain([&*unfinished]).collect();
+        let closing = operation_for(DEFAULT_USER, &rules).map_err(|error| error.to_string())?;
+        Ok(Self { closing, users })
+    }
+
+    /// Whether a store with these `users` has none yet, or only some of the first ones.
+    pub fn are_missing_in(users: &Users) -> bool {
+        let hashes = users.get(DEFAULT_USER.as_bytes()).and_then(|user| user.passwords());
+        users.is_empty() || hashes.into_iter().flatten().any(|hash| hash.to_string() == UNFINISHED)
     }
 
     /// Lets `front` serve no client before the store has users.
@@ -66,13 +96,13 @@ impl FirstUsers {
         front.users.await_first();
     }
 
-    /// Whether the store has no users yet, according to its leader; `None` if that does not answer.
+    /// Whether the store lacks first users, according to its leader; `None` if that does not answer.
     pub fn are_missing(front: &FrontEnd) -> Option<bool> {
         let (op, read) = front.users.begin_read();
         front
             .users
             .take_answer(read, &execute(front, vec![op])?[0])
-            .then(|| front.users.stored().is_empty())
+            .then(|| Self::are_missing_in(&front.users.stored()))
     }
 
     /// Makes the users, and returns whether that has succeeded. It may be repeated. They come in one step, unless the
@@ -82,8 +112,14 @@ impl FirstUsers {
             execute(front, ops.to_vec())
                 .is_some_and(|answers| answers.iter().all(|it| error_in(it).is_none()))
         };
-        front.store.check_level(Level::TWO).is_ok()
-            && self.0.chunks(if has_groups { 1 } else { self.0.len() }).all(succeeds)
+        if front.store.check_level(Level::TWO).is_err() {
+            return false;
+        }
+        if has_groups {
+            succeeds(std::slice::from_ref(&self.closing)) && self.users.chunks(1).all(succeeds)
+        } else {
+            succeeds(&self.users)
+        }
     }
 }
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use oarlock_keyspace::users::DEFAULT_USER;
 use oarlock_kvserver::NodeRole;
 use oarlock_kvserver::resp::{AUDIT_TARGET, FirstUsers, FrontEnd};
 use oarlock_shards::node::ShardedNode;
@@ -34,14 +33,9 @@ pub(super) fn start(
         let first = groups.first();
         let mut looks = 0;
         let stopped = first.replicated().raft().stop_signal();
-        let mut has_begun = false;
         Thread::checkpoint();
         while stopped.recv_timeout(RETRY_PAUSE).is_err_and(|error| error.is_timeout()) {
-            // With several groups, an attempt may have made only some users. The default user is the last.
-            let settings = first.client().settings();
-            if !settings.users().is_empty()
-                && (!has_begun || settings.users().get(DEFAULT_USER.as_bytes()).is_some())
-            {
+            if !FirstUsers::are_missing_in(first.client().settings().users()) {
                 return log::info!(
                     "the cluster has users, so --users-file changes nothing; use ACL SETUSER"
                 );
@@ -51,8 +45,7 @@ pub(super) fn start(
                     looks += 1;
                     continue;
                 }
-                Some(true) => has_begun = true,
-                Some(false) if has_begun && !settings.users().is_empty() => {}
+                Some(true) => {}
                 _ => continue,
             }
             if users.make(&front, groups.has_other_groups()) {

@@ -66,7 +66,8 @@ fn the_users_of_the_file_come_before_any_client_and_only_once_and_changes_are_lo
         ("admin tiger", "line 1 is not of the form"),
         ("user a on >tiger +@all\nuser a off", "line 2 repeats"),
         ("user a on >tiger +gte", "line 1: Unknown command"),
-        ("", "no user that can run ACL SETUSER"),
+        ("", "add the line `user admin on"),
+        ("user >tiger on", "line 1 has a password in place"),
     ] {
         fs::write(&file, text).unwrap();
         let error = run_err(&nodes.serve_args(1).iter().map(String::as_str).collect::<Vec<_>>());
@@ -106,6 +107,12 @@ fn the_secret_changes_one_node_at_a_time() {
     nodes.kill(1);
     nodes.start_node(1);
     nodes.log(1).wait_for("expected another secret");
+    for id in [1, 2] {
+        wait_for("advice on the secret", || {
+            let said = run(&["health", "--addr", &nodes.client_addr(id)]).stdout;
+            String::from_utf8_lossy(&said).contains("the same --secret-file").then_some(())
+        });
+    }
 }
 
 #[test]
@@ -129,4 +136,27 @@ fn an_open_cluster_of_groups_is_named_and_the_file_closes_it() {
     login(&nodes, 2, "tiger");
     wait_for("the end of the advice", || (!is_open()).then_some(()));
     assert_eq!(connect(&nodes, 1, "").get::<_, ()>("k").unwrap_err().code(), Some("NOAUTH"));
+}
+
+#[test]
+fn the_first_step_of_the_file_closes_a_cluster_of_groups_and_a_restart_makes_the_others() {
+    let mut nodes = Nodes::start();
+    run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
+    // A crash after the first step leaves this state.
+    let unfinished = format!("#{}", "0".repeat(64));
+    redis::cmd("ACL").arg(&["SETUSER", "default", &unfinished]).exec(&mut nodes.redis(1)).unwrap();
+    assert_eq!(connect(&nodes, 1, "").get::<_, ()>("k").unwrap_err().code(), Some("NOAUTH"));
+
+    let file = nodes.path().join("users.acl");
+    fs::write(&file, "user admin on >tiger ~* &* +@all").unwrap();
+    nodes.add_args(&["--users-file", file.to_str().unwrap()]);
+    nodes.kill(2);
+    nodes.start_node(2);
+    nodes.log(2).wait_for("made the first users");
+    let users: Vec<String> =
+        redis::cmd("ACL").arg("LIST").query(&mut login(&nodes, 2, "tiger")).unwrap();
+    assert!(
+        users[1].starts_with("user default off") && !users[1].contains(&unfinished),
+        "{users:?}"
+    );
 }

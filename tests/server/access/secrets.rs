@@ -25,6 +25,8 @@ fn a_refused_password_reaches_no_file_and_only_the_owner_may_read_the_files() {
     ] {
         assert!(set(words).unwrap_err().to_string().contains("CONFIG SET - 'requirepas"));
     }
+    redis::cmd("ACL").arg(&["SETUSER", ">hush-hush", "on"]).exec(&mut redis).unwrap_err();
+    redis::cmd("ACL").arg(&["SETUSER", ">odd", "on", ">hush-hush"]).exec(&mut redis).unwrap();
     drop(node);
 
     let files: Vec<_> = fs::read_dir(&data).unwrap().map(|entry| entry.unwrap().path()).collect();

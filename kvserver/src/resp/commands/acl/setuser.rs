@@ -1,6 +1,6 @@
 //! The part of `ACL SETUSER` that the store cannot do, as it knows neither all commands nor this node.
 
-use oarlock_keyspace::commands::{Arguments, CommandResult, Table, bad_rule};
+use oarlock_keyspace::commands::{Arguments, CommandError, CommandResult, Table, bad_rule};
 use oarlock_keyspace::users::DEFAULT_USER;
 
 use crate::resp::commands::context::Handler;
@@ -17,6 +17,7 @@ pub(in crate::resp) fn prepare(
     table: &Table<Handler>,
     arguments: &mut Arguments,
 ) -> CommandResult<()> {
+    check_user_is_named(front, arguments)?;
     check_names(table, arguments)?;
 
     // As with Redis's `requirepass`, a password that is added does not replace that of the node.
@@ -31,14 +32,30 @@ pub(in crate::resp) fn prepare(
     Ok(())
 }
 
+/// Whether `word` is a rule with a password in clear.
+pub(in crate::resp) fn is_password(word: &[u8]) -> bool {
+    word.starts_with(b">") || word.starts_with(b"<")
+}
+
+/// Fails if the name was forgotten, so that the log would keep a password as the name. A user may still have such a name
+/// if it exists, or gets a way to log in.
+fn check_user_is_named(front: &FrontEnd, arguments: &Arguments) -> CommandResult<()> {
+    let name = &arguments[2];
+    let gets_login = arguments[3..].iter().any(|rule| {
+        rule.starts_with(b">") || rule.starts_with(b"#") || rule.eq_ignore_ascii_case(b"nopass")
+    });
+    if is_password(name) && !gets_login && front.users.stored().get(name).is_none() {
+        return Err(CommandError::new("the user's name is missing: ACL SETUSER NAME >PASSWORD"));
+    }
+    Ok(())
+}
+
 /// Fails if a rule names a command that does not exist, and removes the [`IDLE_RULES`].
 pub(in crate::resp) fn check_names(
     table: &Table<Handler>,
     arguments: &mut Arguments,
 ) -> CommandResult<()> {
-    for argument in
-        arguments[3..].iter_mut().filter(|it| !it.starts_with(b">") && !it.starts_with(b"<"))
-    {
+    for argument in arguments[3..].iter_mut().filter(|it| !is_password(it)) {
         // The store refuses any other bytes.
         let Ok(text) = str::from_utf8(argument) else { continue };
         let words =
