@@ -1,4 +1,15 @@
-//! The content of an archive's file: blocks of entries, one after the other. Numbers are little-endian.
+//! The content of an archive's file: a *mark*, and then blocks of entries. Numbers are little-endian.
+//!
+//! The mark is overwritten after each sync. So a file that ends before the marked entry was cut off later, and not by a
+//! crash of its writer.
+//!
+//! ```text
+//! "OAM1"  the format
+//! u64     the index of the last entry that is synced
+//! u32     CRC-32 of that index
+//! ```
+//!
+//! A block:
 //!
 //! ```text
 //! "OAL1"  the format
@@ -12,7 +23,7 @@
 //! The files are read and never mapped, so a failing disk ends no process.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read as _, Write};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
@@ -22,6 +33,9 @@ use serde::{Deserialize, Serialize};
 
 const FORMAT: &[u8; 4] = b"OAL1";
 const HEAD_BYTES: usize = 24;
+
+const MARK_FORMAT: &[u8; 4] = b"OAM1";
+pub(super) const MARK_BYTES: usize = 16;
 
 /// A block has at most this many bytes of entries, unless its only entry has more.
 const BLOCK_BYTES: u64 = 256 << 10;
@@ -68,6 +82,18 @@ impl Head {
     }
 }
 
+/// The mark of a file whose entries are synced up to `index`.
+pub(super) fn mark(index: u64) -> Vec<u8> {
+    let index = index.to_le_bytes();
+    [&MARK_FORMAT[..], &index, &crc32fast::hash(&index).to_le_bytes()].concat()
+}
+
+/// The index in a mark. `None` if the mark is damaged, or is being overwritten.
+fn marked_index(bytes: &[u8]) -> Option<u64> {
+    let index = u64::from_le_bytes(*bytes.strip_prefix(MARK_FORMAT)?.first_chunk()?);
+    (mark(index) == bytes).then_some(index)
+}
+
 /// Appends `entries` to `out`, and returns the number of bytes.
 pub(super) fn write(out: &mut impl Write, mut entries: &[Entry]) -> io::Result<u64> {
     let mut written = 0;
@@ -95,6 +121,8 @@ pub(super) fn write(out: &mut impl Write, mut entries: &[Entry]) -> io::Result<u
 pub(super) struct Reader {
     file: File,
     len: u64,
+    /// The file has once had the entries up to this index.
+    pub(super) synced: Option<u64>,
     /// Where the next block begins.
     offset: u64,
     /// The rest of the block before that.
@@ -104,7 +132,14 @@ pub(super) struct Reader {
 impl Reader {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let file = File::open(path)?;
-        Ok(Self { len: file.metadata()?.len(), file, offset: 0, entries: Vec::new().into_iter() })
+        // The mark is read before the length, since the writer changes them in the opposite order.
+        let mut mark = Vec::with_capacity(MARK_BYTES);
+        (&file).take(MARK_BYTES as u64).read_to_end(&mut mark)?;
+        let len = file.metadata()?.len();
+
+        // A file may also begin with its first block.
+        let offset = if mark.starts_with(FORMAT) { 0 } else { MARK_BYTES as u64 };
+        Ok(Self { file, len, synced: marked_index(&mark), offset, entries: Vec::new().into_iter() })
     }
 
     /// The entry at `index`, if the rest of the file has it.
@@ -126,8 +161,13 @@ impl Reader {
     }
 
     /// The last index, according to the heads that can be read.
-    pub(super) fn last_index(mut self) -> Option<u64> {
+    pub(super) fn last_index(&mut self) -> Option<u64> {
         std::iter::from_fn(|| self.pass_block().ok()?).last().map(|head| head.last)
+    }
+
+    /// After the last whole block: whether the file ends within a further one, or within its mark.
+    pub(super) fn is_torn(&self) -> bool {
+        self.offset != self.len
     }
 
     fn pass_block(&mut self) -> io::Result<Option<Head>> {

@@ -65,6 +65,24 @@ impl Chain {
         self.defect.is_some()
     }
 
+    /// After the chain has ended: an open file that ends within the write of the next entries.
+    pub(in crate::backup) fn torn_file(&self) -> Option<PathBuf> {
+        let is_torn = |file: &&ArchiveFile| {
+            Reader::open(&file.path()).is_ok_and(|mut reader| {
+                reader.last_index().unwrap_or(u64::MAX) >= self.last.index && reader.is_torn()
+            })
+        };
+        let mut written_last =
+            self.files.iter().filter(|it| it.last.is_none() && !self.is_abandoned(it));
+        written_last.find(is_torn).map(ArchiveFile::path)
+    }
+
+    /// An open file that was followed by another may end with the torn write of a crash.
+    fn is_abandoned(&self, file: &ArchiveFile) -> bool {
+        file.last.is_none()
+            && self.files.iter().any(|it| it.node == file.node && it.time > file.time)
+    }
+
     fn change_file(&mut self) -> Option<Entry> {
         let mut found = self.try_files();
         for _ in 0..LISTINGS_MAX {
@@ -91,11 +109,6 @@ impl Chain {
         let mut files: Vec<_> = self.files.iter().filter(may_have_next).collect();
         files.sort_by_key(|file| (file.first == next, Reverse(file.time)));
 
-        // An open file that was followed by another may end with the torn write of a crash.
-        let is_abandoned = |file: &ArchiveFile| {
-            file.last.is_none()
-                && self.files.iter().any(|it| it.node == file.node && it.time > file.time)
-        };
         let mut defect = None;
         for file in files {
             match self.try_file(file) {
@@ -104,7 +117,7 @@ impl Chain {
                     self.defect = None;
                     return Some(entry);
                 }
-                Err(error) if !is_abandoned(file) => {
+                Err(error) if !self.is_abandoned(file) => {
                     defect = Some(format!("{}: {error}", file.path().display()));
                 }
                 _ => {}
@@ -117,11 +130,13 @@ impl Chain {
     /// The next entry, if `file` has it and is of the same history.
     fn try_file(&self, file: &ArchiveFile) -> io::Result<Option<(Reader, Entry)>> {
         let mut reader = Reader::open(&file.path())?;
-        let mut entry_at = |index| match reader.entry_at(index)? {
-            None if file.last.is_some() => {
-                Err(io::Error::new(ErrorKind::UnexpectedEof, "it is cut off"))
+        let promised = file.last.or(reader.synced).filter(|last| *last > self.last.index);
+        let mut entry_at = |index| match (reader.entry_at(index)?, promised) {
+            (None, Some(last)) => {
+                let why = format!("it is cut off, and once had the entries up to {last}");
+                Err(io::Error::new(ErrorKind::UnexpectedEof, why))
             }
-            entry => Ok(entry),
+            (entry, _) => Ok(entry),
         };
 
         // No entry has the term 0, which stands for an unknown one.

@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use oarlock_kvserver::sharding::RequestReader;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::blocks::Reader;
-use super::names::{ArchiveFile, folder_of, unix_time};
+use super::chain::Chain;
+use super::names::{ArchiveFile, folder_of, groups_in, unix_time};
 
 /// The other nodes have this long to archive the entries before a run, and to report that.
 pub(in crate::backup) const GRACE: Duration = Duration::from_secs(5);
@@ -146,6 +148,37 @@ pub(in crate::backup) fn review(
             runs.lock().suspects[nth].verdict = Some(verdict);
         }
     }
+}
+
+/// Lets [`review`] also judge the runs that `node` has begun after missing entries before its `start`.
+pub(in crate::backup) fn recall(runs: &Mutex<Runs>, archive: &Path, node: u64, start: Duration) {
+    for group in groups_in(archive).unwrap_or_default() {
+        let mut present = None;
+        for file in ArchiveFile::list(&[folder_of(archive, group)]).unwrap_or_default() {
+            let Some(last) = last_of(&file) else { continue };
+            let follows_gap = present.is_some_and(|present: u64| present + 1 < file.first);
+            if follows_gap && file.node == node && file.time < start {
+                let run = Run { first: file.first, last, began: first_time_of(&file).as_secs() };
+                let suspect = Suspect {
+                    group,
+                    run,
+                    since: Instant::now(),
+                    has_predecessor: true,
+                    verdict: None,
+                };
+                runs.lock().suspects.push(suspect);
+            }
+            present = present.max(Some(last));
+        }
+    }
+}
+
+/// The Unix time of the first request in `file`, or else the time in its name.
+fn first_time_of(file: &ArchiveFile) -> Duration {
+    let mut reader = RequestReader::default();
+    let mut entries = Chain::within(vec![file.clone()], file.first);
+    let micros = entries.find_map(|entry| reader.read(&entry)?.wall_micros);
+    micros.map_or(file.time, |micros| Duration::from_micros(micros.unsigned_abs()))
 }
 
 /// Asks for a backup if `node` has archived far more of group 1 than the `last_index` that its log had at the `start`. All

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use oarlock_storage::{Entry, EntryId};
 
+use super::blocks::MARK_BYTES;
 use super::chain::Chain;
-use super::gaps::{look_for_fork, review};
+use super::gaps::{look_for_fork, recall, review};
 use super::names::{ArchiveFile, archive_of, folder_of, unix_time};
 use super::pruner::{Pruner, Retention};
 use super::queue::{Entries, Queue};
@@ -73,7 +74,9 @@ fn any_damage_is_named_and_another_nodes_file_bridges_it() {
         for at in 0..whole.len() {
             let mut flipped = whole.clone();
             flipped[at] ^= 1;
-            for bytes in [&flipped[..], &whole[..at]] {
+            // No entry depends on the mark.
+            let flipped = (at >= MARK_BYTES).then_some(&flipped[..]);
+            for bytes in flipped.into_iter().chain([&whole[..at]]) {
                 fs::write(damaged.path(), bytes).unwrap();
                 let mut chain = shelf.chain();
                 assert!(
@@ -174,5 +177,18 @@ fn a_node_that_was_set_back_asks_for_a_backup() {
     for (last_index, is_fork) in [(99, false), (50, true)] {
         look_for_fork(&queue.runs, &shelf.archive(), 1, (unix_time(), last_index));
         assert_eq!(queue.runs.lock().report().needs_backup_after.is_some(), is_fork);
+    }
+}
+
+#[test]
+fn a_gap_since_the_newest_backup_is_found_again_after_a_restart() {
+    for (first, newest, is_gap) in [(7, 0, true), (4, 0, false), (7, u64::MAX, false)] {
+        let shelf = Shelf::new();
+        shelf.write(1, "a", &[(1, 3), (first, 9)]);
+        let start = unix_time();
+        let queue = shelf.write(1, "a", &[(10, 12)]);
+        recall(&queue.runs, &shelf.archive(), 1, start);
+        review(&queue.runs, &shelf.archive(), newest, &[], Duration::ZERO);
+        assert_eq!(queue.runs.lock().gaps() == [1], is_gap, "{first}, {newest}");
     }
 }

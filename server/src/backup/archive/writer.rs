@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -128,9 +128,14 @@ impl Writer {
         }
 
         let open = self.open.get_mut(&group).expect("the file is open");
+        if open.last.is_none() {
+            open.file.write_all(&blocks::mark(0))?;
+        }
         open.bytes +=
             blocks::write(&mut open.file, link.as_slice())? + blocks::write(&mut open.file, run)?;
         open.file.sync_data()?;
+        // An older mark stays true, so a file system that can only append does no harm.
+        _ = open.file.write_all_at(&blocks::mark(run[run.len() - 1].id.index), 0);
         if open.last.is_none() {
             open.name.folder.ancestors().take(3).try_for_each(|dir| File::open(dir)?.sync_all())?;
         }

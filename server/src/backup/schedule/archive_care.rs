@@ -49,6 +49,7 @@ impl ArchiveCare {
         self.oldest_elsewhere = reports.iter().filter_map(|report| report.oldest_backup).min();
         if let Some(start) = self.start.take() {
             gaps::look_for_fork(&self.queue.runs, &self.archive, self.node, start);
+            gaps::recall(&self.queue.runs, &self.archive, self.node, start.0);
         }
         gaps::review(&self.queue.runs, &self.archive, newest, &reports, GRACE);
         reports.push(self.queue.runs.lock().report());
