@@ -186,3 +186,30 @@ fn a_backup_is_not_passed_over_by_a_roll_back_or_by_a_new_bootstrap() {
         run_err(&["log", "new-cluster", nodes.dir_of(1).to_str().unwrap(), &nodes.member(new)]);
     assert!(error.contains("monday lies inside"), "{error}");
 }
+
+#[test]
+fn empty_nodes_bootstrap_no_cluster_whose_backups_are_on_another_machine() {
+    for flags in [&[][..], &["--no-archive"]] {
+        let dir = tempfile::tempdir().unwrap();
+        let shelves = [1, 2, 3].map(|id| dir.path().join(format!("backups-{id}")));
+        let through = shelves.each_ref().map(|shelf| {
+            fs::create_dir(shelf).unwrap();
+            vec!["env".to_owned(), format!("OARLOCK_BACKUP_DIR={}", shelf.display())]
+        });
+        let args = flags.iter().map(ToString::to_string).collect();
+        let mut nodes = Nodes::start_in(dir, Start { through, args });
+        nodes.log(1).wait_for("made the backup");
+        for shelf in &shelves {
+            wait_for("a trace of the cluster", || shelf.read_dir().unwrap().next().map(drop));
+        }
+
+        (1..=3).for_each(|id| nodes.kill(id));
+        for id in [2, 3] {
+            fs::remove_dir_all(nodes.dir_of(id)).unwrap();
+            nodes.start_node(id);
+        }
+        let refusal = nodes.redis(2).set::<_, _, ()>("k", "v").unwrap_err();
+        assert_eq!(refusal.code(), Some("CLUSTERDOWN"), "{refusal}");
+        nodes.log(2).wait_for("whose backups may be on another machine");
+    }
+}

@@ -2,17 +2,21 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use oarlock_storage::{DiskPersister, Identity};
 
+use crate::backup::archive::names::cluster_of;
 use crate::backup::error::Error;
 use crate::backup::incomplete::{self, SUFFIX, bytes_in};
 use crate::backup::source::NO_NODE;
 
 const PREFIX: &str = "scheduled-";
+
+/// An empty file that tells of backups on other machines, where no archive does.
+const TRACE: &str = ".backups-elsewhere";
 
 pub(super) struct BackupDirectory {
     pub(super) dir: PathBuf,
@@ -44,6 +48,15 @@ impl BackupDirectory {
                 .map_or(true, |it| it.is_some_and(|it| it.cluster_id == self.cluster_id))
         };
         names_in(&self.dir).filter_map(|name| time_of(&name)).filter(may_be_ours).collect()
+    }
+
+    /// Notes that the cluster has backups, unless one is here.
+    pub(super) fn leave_trace(&self) {
+        let path = self.dir.join(TRACE);
+        if !path.exists() && newest_in(&self.dir).is_none() {
+            // The next check tries again.
+            _ = fs::File::options().write(true).create_new(true).mode(0o600).open(path);
+        }
     }
 
     /// Removes what killed nodes have left, and checks that a backup cannot fill the disk of the node's
@@ -96,6 +109,13 @@ impl BackupDirectory {
         }
         Ok(())
     }
+}
+
+/// An archive or a [`TRACE`] in `dir`. Each node leaves one, also if another machine has the backups.
+pub(super) fn trace_in(dir: &Path) -> Option<PathBuf> {
+    names_in(dir)
+        .map(|name| dir.join(name))
+        .find(|path| path.ends_with(TRACE) || cluster_of(path).is_some())
 }
 
 /// The newest scheduled backup in `dir`, of any cluster.

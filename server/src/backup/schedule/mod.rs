@@ -16,6 +16,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use oarlock_kvserver::resp::FirstUsers;
 use oarlock_raft::PeerId;
 use oarlock_rpc::{Completion, End, Method, Service};
 use oarlock_shards::node::ShardedNode;
@@ -192,12 +193,18 @@ impl Drop for Archiving {
 /// Why an empty node must not bootstrap, if there are scheduled backups. They show that a cluster has existed, whose
 /// disks may only be unmounted. A new one would have no data and no users, and its backups would be the newest.
 pub(crate) fn objection_to_bootstrap(config: &Config) -> Option<String> {
-    let backup = directory::newest_in(&config.backups.as_ref()?.dir)?;
+    let dir = &config.backups.as_ref()?.dir;
+    let evidence = match directory::newest_in(dir) {
+        Some(backup) => format!("the backup {}", backup.display()),
+        None => format!(
+            "{}, whose backups may be on another machine",
+            directory::trace_in(dir)?.display()
+        ),
+    };
     Some(format!(
-        "it bootstraps no new cluster beside the backup {}. Start the nodes that have their directories. If all \
+        "it bootstraps no new cluster beside {evidence}. Start the nodes that have their directories. If all \
          are lost, make a node of the backups with `{} restore`. To begin empty on purpose, restart with an \
          empty --backup-dir",
-        backup.display(),
         config.program
     ))
 }
@@ -248,7 +255,8 @@ impl Maker {
         while stopped.recv_timeout(interval).is_err_and(|error| error.is_timeout()) {
             let has_rested =
                 self.failed_at.is_none_or(|at| at.elapsed() >= FAILURE_PAUSE.min(self.every));
-            awaits_users &= self.groups.first().client().settings().users().is_empty();
+            awaits_users &=
+                FirstUsers::are_missing_in(self.groups.first().client().settings().users());
             let is_ready = !awaits_users
                 && has_rested
                 && raft.configuration().is_voter(me)
@@ -264,6 +272,8 @@ impl Maker {
                 let reserve_bytes =
                     || self.directory.reserve_bytes(&self.data, times_larger(&self.groups));
                 archive.prune(&self.directory, newest, (self.every, self.keep), reserve_bytes);
+            } else if newest > 0 {
+                self.directory.leave_trace();
             }
         }
     }
