@@ -178,3 +178,22 @@ fn a_directory_in_use_is_refused_by_process_and_node() {
     drop(persister);
     ok(&log("verify", dir.path(), &[]));
 }
+
+#[test]
+fn a_dump_of_a_log_with_a_cut_or_missing_segment_prints_the_rest_and_fails() {
+    for is_missing in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        directory(dir.path());
+        let segment = damage(dir.path(), 33);
+        if is_missing {
+            fs::remove_file(segment).unwrap();
+        } else {
+            fs::File::options().write(true).open(segment).unwrap().set_len(5000).unwrap();
+        }
+
+        let output = run(&["log", "dump", dir.path().to_str().unwrap()]);
+        assert_eq!(output.status.code(), Some(1));
+        assert!(String::from_utf8_lossy(&output.stdout).contains("60@1 tag 0"));
+        assert!(String::from_utf8_lossy(&output.stderr).contains("entries may be missing"));
+    }
+}

@@ -1,13 +1,19 @@
 //! Going back to any moment, as `docs/operate/backups.md` describes it.
 
+use std::cell::Cell;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
+use oarlock::storage::inspect::Scratch;
+use oarlock_server::backup::restore::survey::survey;
+use oarlock_server::backup::restore::{Observer, Sources, Until, replay};
 use redis::Commands as _;
 
-use crate::processes::{Nodes, Start, redis_at, run, run_err, run_ok, wait_for};
+use crate::expiry::clock_ahead_by;
+use crate::processes::{Nodes, Start, program, redis_at, run, run_err, run_ok, wait_for};
 
 /// Three nodes that share the returned directory, once that has their first backup.
 fn archiving_nodes() -> (Nodes, String) {
@@ -89,7 +95,7 @@ fn each_moment_has_the_writes_answered_by_then_and_no_later_one_through_changes_
     let addr = nodes.client_addr(leader % 3 + 1);
 
     // The key N is written between the moments N - 1 and N.
-    let is_over = std::sync::Arc::new(AtomicBool::new(false));
+    let is_over = Arc::new(AtomicBool::new(false));
     let writer = std::thread::spawn({
         let mut redis = redis_at(&addr);
         let is_over = is_over.clone();
@@ -242,4 +248,152 @@ fn a_part_of_a_source_does_not_pass_for_the_whole() {
     fs::remove_dir_all(archive).unwrap();
     let said = String::from_utf8(run(&["restore", &shelf, "--dir", &new]).stderr).unwrap();
     assert!(said.contains("no archived log was read"), "{said}");
+}
+
+/// The folder of `group` in the archive on the `shelf`.
+fn archived(shelf: &str, group: u64) -> PathBuf {
+    let paths = fs::read_dir(shelf).unwrap().map(|entry| entry.unwrap().path());
+    paths.min().unwrap().join(format!("group-{group}"))
+}
+
+fn write_files(files: &[(PathBuf, Vec<u8>)]) {
+    for (path, bytes) in files {
+        fs::write(path, bytes).unwrap();
+    }
+}
+
+fn scratch(nodes: &Nodes) -> Arc<Scratch> {
+    Arc::new(Scratch::beside(&nodes.path().join("scratch"), 1 << 20))
+}
+
+/// Passes each line of the progress to its function.
+struct OnProgress<F>(F);
+
+impl<F: Fn(String)> Observer for OnProgress<F> {
+    fn progress(&self, line: &dyn Fn() -> String) {
+        self.0(line());
+    }
+
+    fn warn(&self, _: &str) {}
+}
+
+#[test]
+fn a_newest_file_that_was_cut_off_is_refused_and_a_torn_write_is_named() {
+    let (mut nodes, shelf) = archiving_nodes();
+    (1..=3).for_each(|id| nodes.kill(id));
+    let files = files_in(&archived(&shelf, 1));
+    let warnings = |name: &str, flags: &[&str]| {
+        let output =
+            run(&[&["restore", &shelf, "--dir", &format!("{shelf}-{name}")], flags].concat());
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+
+    for (path, bytes) in &files {
+        fs::write(path, &bytes[..bytes.len() / 2]).unwrap();
+    }
+    let new = format!("{shelf}-new");
+    for command in [
+        &["restore", &shelf, "--dir", &new][..],
+        &["backup", "list", &shelf],
+        &["log", "dump", &shelf],
+    ] {
+        assert!(run_err(command).contains("it is cut off"), "{command:?}");
+    }
+    assert!(warnings("cut", &["--until", "end"]).contains("it is cut off"));
+
+    for (path, bytes) in &files {
+        fs::write(path, [bytes, &b"OAL1"[..]].concat()).unwrap();
+    }
+    assert!(warnings("torn", &[]).contains("ends within a write"));
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn a_short_log_is_told_from_a_growing_one_whatever_the_clock_says() {
+    let (mut nodes, shelf) = archiving_nodes();
+    run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
+    wait_until_restorable(&shelf);
+    let short = files_in(&archived(&shelf, 1));
+    let short_end = SystemTime::now();
+    while short_end.elapsed().unwrap() < Duration::from_secs(11) {
+        wait_until_restorable(&shelf);
+    }
+    wait_until_restorable(&shelf);
+    (1..=3).for_each(|id| nodes.kill(id));
+    let whole = files_in(&archived(&shelf, 1));
+
+    let restore_behind_by = |seconds: i32, flags: &[&str]| {
+        let mut command = program().through(clock_ahead_by(-seconds)).command();
+        command.args(["restore", &shelf, "--dir", &format!("{shelf}-{seconds}")]);
+        command.args(flags).output().unwrap()
+    };
+    write_files(&short);
+    for seconds in [9, 0, 3600] {
+        let said = String::from_utf8(restore_behind_by(seconds, &[]).stderr).unwrap();
+        assert!(said.contains("ends too early"), "{seconds}: {said}");
+    }
+
+    let has_grown = Cell::new(false);
+    let grow = OnProgress(|line: String| {
+        if line.contains("group 2") && !has_grown.replace(true) {
+            write_files(&whole);
+        }
+    });
+    let sources = Sources::choose(&[shelf.clone().into()], None, Until::Latest).unwrap();
+    replay(&sources, Until::Latest, &scratch(&nodes), &grow).unwrap();
+
+    let moment = humantime::format_rfc3339(short_end).to_string();
+    assert!(restore_behind_by(3600, &["--until", &moment]).status.success());
+}
+
+#[test]
+fn a_removal_that_has_not_happened_does_not_lengthen_a_span() {
+    let (mut nodes, shelf) = archiving_nodes();
+    run_err(&["group", "remove", "2", "--addr", &nodes.client_addr(1)]);
+    run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
+    wait_until_restorable(&shelf);
+    let short = files_in(&archived(&shelf, 2));
+    let short_end = SystemTime::now();
+    wait_until_restorable(&shelf);
+    (1..=3).for_each(|id| nodes.kill(id));
+    write_files(&short);
+
+    let list = run(&["backup", "list", &shelf, "--json"]).stdout;
+    let list: serde_json::Value = serde_json::from_slice(&list).unwrap();
+    let end = humantime::parse_rfc3339(list["spans"][0]["to"].as_str().unwrap()).unwrap();
+    assert!(end <= short_end, "{list}");
+}
+
+#[test]
+fn a_survey_turns_to_the_backup_that_has_replaced_the_only_one() {
+    let (nodes, shelf) = archiving_nodes();
+    let newer = fs::read_dir(&shelf).unwrap().map(|entry| entry.unwrap().path()).max().unwrap();
+    let older = Path::new(&shelf).join("scheduled-2020-01-01T00-00-00Z");
+    fs::rename(&newer, &older).unwrap();
+    let sources = Sources::choose(&[shelf.into()], None, Until::Latest).unwrap();
+    fs::rename(older, &newer).unwrap();
+
+    let found = survey(&sources, &scratch(&nodes), &OnProgress(drop::<String>));
+    assert!(found.backups.iter().any(|it| it.path == newer));
+    assert_eq!(found.defect, None);
+}
+
+#[test]
+fn a_new_cluster_from_a_node_of_level_1_gives_higher_fencing_numbers_than_the_old_one() {
+    let args = ["--hold-level", "1"].map(str::to_owned).into();
+    let mut nodes =
+        Nodes::start_in(tempfile::tempdir().unwrap(), Start { args, ..Start::default() });
+    nodes.wait_for_bootstrap();
+    fencing_number(&nodes, 1);
+    nodes.wait_for_bootstrap();
+    nodes.terminate(3);
+    let last = (0..10).map(|_| fencing_number(&nodes, 1)).max().unwrap();
+
+    let new = nodes.new_place();
+    fs::rename(nodes.dir_of(3), nodes.dir_of(new)).unwrap();
+    run_ok(&["log", "new-cluster", nodes.dir_of(new).to_str().unwrap(), &nodes.member(new)]);
+    nodes.start_node(new);
+    wait_for("it serves", || redis::cmd("DBSIZE").exec(&mut nodes.redis(new)).ok());
+    assert!(fencing_number(&nodes, new) > last);
 }

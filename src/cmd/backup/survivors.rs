@@ -12,6 +12,7 @@ use oarlock::storage::inspect::{Salvage, Scratch};
 use oarlock::storage::{DiskPersister, StorageError};
 use oarlock_cli::output::remark;
 use oarlock_kvserver::Level;
+use oarlock_kvserver::sharding::{Action, RequestReader};
 use oarlock_raft::{NewClusterError, PeerId, first_of_new_cluster};
 use oarlock_server::backup::NO_NODE;
 use oarlock_server::backup::restore::fencing_floor;
@@ -62,7 +63,8 @@ impl SurvivorArgs {
             read => read.map_err(|why| failed(first.dir(), &why))?,
         };
         // Any other directory may be of a program's own state machine.
-        let is_of_store = is_backup || replayed.keyspace().level() >= Level::TWO;
+        let is_of_store =
+            is_backup || replayed.keyspace().level() >= Level::TWO || has_served_clients(first);
         if folders.is_empty() && !replayed.knows_further_groups() && !is_of_store {
             return Ok(1);
         }
@@ -182,6 +184,17 @@ fn node_dir_around(dir: &Path) -> Option<PathBuf> {
 
 fn replay(group: GroupId, copy: &Salvage, scratch: &Arc<Scratch>) -> Result<Replayed, String> {
     Replayed::on_disk(group, copy.snapshot.as_ref(), &copy.entries, scratch)
+}
+
+/// Whether a `copy` that replays as a store has a snapshot, or a request of a client. An empty log fits any state machine.
+fn has_served_clients(copy: &Salvage) -> bool {
+    let mut reader = RequestReader::default();
+    copy.snapshot.as_ref().is_some_and(|it| !it.is_empty())
+        || copy.entries.iter().any(|entry| {
+            reader
+                .read(entry)
+                .is_some_and(|it| matches!(it.action, Action::Execute(ops) if !ops.is_empty()))
+        })
 }
 
 /// Orders logs as Raft's elections do.

@@ -40,6 +40,8 @@ struct Dump<'a> {
     cluster_id: Option<u64>,
     /// The time of the earliest match, and the flags that restore up to the entry before it.
     first_match: Option<(Option<i64>, String)>,
+    /// Whether damage may have hidden entries.
+    is_damaged: bool,
 }
 
 pub(super) fn run(args: &Args) -> anyhow::Result<()> {
@@ -52,6 +54,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
         reader: RequestReader::default(),
         cluster_id: None,
         first_match: None,
+        is_damaged: false,
     };
 
     let has_no_log = matches!(DiskPersister::read_identity(&args.dir), Ok(None));
@@ -64,6 +67,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
     drop(dump.observer);
     match (&args.search.find, dump.first_match) {
         (None, _) => {}
+        (Some(_), None) if dump.is_damaged => {}
         (Some(text), None) => remark(format_args!("no command in this log contains {text:?}")),
         (Some(_), Some((_, flags))) => remark(format_args!(
             "To go back to just before the earliest of these{}: {} restore {} {flags} --dir NEW_DIRECTORY",
@@ -72,6 +76,11 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
             args.dir.display()
         )),
     }
+    ensure!(
+        !dump.is_damaged,
+        "{} is damaged, so entries may be missing from this output",
+        args.dir.display()
+    );
     Ok(())
 }
 
@@ -101,10 +110,12 @@ impl Dump<'_> {
             let groups = sources.groups()?;
             for &group in &groups {
                 let named = (groups.len() > 1).then_some(group);
+                let mut is_damaged = false;
                 unless_unread(
-                    archived_entries(sources, group, &OnTerminal::new())
+                    archived_entries(sources, group, &OnTerminal::new(), || is_damaged = true)
                         .try_for_each(|entry| self.commands(named, &entry)),
                 )?;
+                self.is_damaged |= is_damaged;
             }
             self.first_match = self.first_match.take().or(of_older);
         }
@@ -122,6 +133,7 @@ impl Dump<'_> {
                 Record::Entry { id, tag, .. } => Some(Entry { id, tag, data: data.into() }),
                 _ => None,
             };
+            self.is_damaged |= matches!(record, Record::Defect { .. });
             if shows_records {
                 written = self.record(group, &with_node_ids(record), entry.as_ref());
             } else if let Some(entry) = entry {
@@ -130,6 +142,14 @@ impl Dump<'_> {
                 self.observer.warn(&record.to_string());
             }
         })?;
+
+        // No record tells of a segment that is missing.
+        if written.is_ok()
+            && let Some(refusal) = inspect::verify(dir)?.refusal
+        {
+            self.observer.warn(&refusal.to_string());
+            self.is_damaged = true;
+        }
         Ok(unless_unread(written)?)
     }
 

@@ -47,6 +47,9 @@ pub fn replay(
     observer: &dyn Observer,
 ) -> Result<Restored, Error> {
     let Groups(groups) = Groups::replay(sources, until, scratch, observer)?;
+    for warning in groups.iter().filter_map(|it| it.route.warning()) {
+        observer.warn(&warning);
+    }
     let describe = |Group { route, .. }: &Group<'_>| {
         let base =
             route.base.map_or("the archive".to_owned(), |base| base.path.display().to_string());
@@ -79,15 +82,9 @@ impl<'a> Groups<'a> {
         scratch: &Arc<Scratch>,
         observer: &dyn Observer,
     ) -> Result<Self, Error> {
-        let now = Moment::of_seconds(unix_time().as_secs() + 1);
         let mut named = None;
         let goal = match until {
             Until::Latest | Until::End => Goal::End,
-            Until::Time(moment) if moment > now => {
-                return Err(Error::Failed(format!(
-                    "{moment} is in the future, since it is {now}; check the time zone, and this machine's clock"
-                )));
-            }
             Until::Time(moment) => Goal::Time(moment),
             Until::Entry(group, index) => {
                 let route = Route::choose(sources, group, Goal::Index(index), observer)?;
@@ -101,7 +98,7 @@ impl<'a> Groups<'a> {
         let mut replay = |group| {
             let route = match named.take_if(|it| it.group == group) {
                 None => Route::choose(sources, group, goal, observer)?
-                    .map(|it| check_dated(it, goal))
+                    .map(|it| check_past(&it, until).and_then(|()| check_dated(it, goal)))
                     .transpose()?,
                 named => named,
             };
@@ -126,17 +123,17 @@ impl<'a> Groups<'a> {
         if let Some(group) = absent.filter(|_| !are_all_served) {
             return Err(missing(group, until));
         }
-        groups.check_ends(sources, until, now, are_all_served)?;
+        groups.check_ends(sources, until, are_all_served)?;
         groups.undo_early_deletions(scratch, observer)?;
         Ok(groups)
     }
 
-    /// Fails if a group that may have keys ends too early. Running groups have gone on since the restore `began`.
+    /// Fails if a group that may have keys ends too early. The groups are read one after the other, so a running
+    /// group may seem to.
     fn check_ends(
         &self,
         sources: &Sources,
         until: Until,
-        began: Moment,
         are_all_served: bool,
     ) -> Result<(), Error> {
         let ends = self
@@ -144,11 +141,7 @@ impl<'a> Groups<'a> {
             .iter()
             .filter(|_| !sources.archives.is_empty())
             .filter_map(|it| it.route.complete_until());
-        // A log that ends in the future shows that this machine's clock is wrong.
-        let now = Moment::of_seconds(unix_time().as_secs()).plus_seconds(UNEVEN_SECONDS_MAX);
-        let ends = ends.map(|end| if end <= now { end.min(began) } else { end });
-        let expected =
-            ends.max().map(|end| end.plus_seconds(-UNEVEN_SECONDS_MAX)).max(sources.newest());
+        let expected = ends.max().map(|end| end.plus_seconds(-UNEVEN_SECONDS_MAX));
 
         for Group { route, state } in &self.0 {
             let is_short = match until {
@@ -156,7 +149,10 @@ impl<'a> Groups<'a> {
                 _ if route.obstacle.is_some() => true,
                 // An idle node's log tells no time.
                 _ if route.is_from_node() && sources.archives.is_empty() => false,
-                Until::Latest => route.complete_until() < expected,
+                Until::Latest if route.complete_until() < sources.newest() => true,
+                Until::Latest => expected.is_some_and(|end| {
+                    route.complete_until() < Some(end) && !route.has_grown_to(end)
+                }),
                 Until::Time(_) | Until::Entry(..) => !route.scan.is_reached,
             };
             let matters = route.group == FIRST
@@ -209,7 +205,7 @@ impl<'a> Groups<'a> {
     }
 }
 
-fn replay_route(
+pub(super) fn replay_route(
     route: &Route<'_>,
     scratch: &Arc<Scratch>,
     observer: &dyn Observer,
@@ -230,6 +226,19 @@ fn replay_route(
         )));
     }
     Ok(state)
+}
+
+/// Fails for a time that neither the first group's log nor this machine's clock has reached.
+fn check_past(route: &Route<'_>, until: Until) -> Result<(), Error> {
+    let now = Moment::of_seconds(unix_time().as_secs() + 1);
+    match until {
+        Until::Time(moment) if route.group == FIRST && !route.scan.is_reached && moment > now => {
+            Err(Error::Failed(format!(
+                "{moment} is in the future, since it is {now}; check the time zone, and this machine's clock"
+            )))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Fails if it is not known whether the last writes of `route` came before the `goal`.

@@ -58,6 +58,8 @@ pub(super) struct Route<'a> {
     pub(super) scan: Scan,
     /// Why the log ends before later entries.
     pub(super) obstacle: Option<String>,
+    /// The archive's file in which the log ends with an unfinished write.
+    pub(super) torn_file: Option<PathBuf>,
 }
 
 impl<'a> Route<'a> {
@@ -145,12 +147,33 @@ impl<'a> Route<'a> {
         };
         let scan = scan(log.base(), log.entries(&mut chain).inspect(tell), goal)?;
         let obstacle = chain.obstacle().filter(|_| !scan.is_reached);
-        (scan.end.last.index > 0).then_some(Self { group, base, log, scan, obstacle })
+        let torn_file = if scan.is_reached { None } else { chain.torn_file() };
+        (scan.end.last.index > 0).then_some(Self { group, base, log, scan, obstacle, torn_file })
     }
 
     /// The route has every write that was answered before this moment.
     pub(super) fn complete_until(&self) -> Option<Moment> {
         self.scan.end.time.max(self.base.and_then(Base::began))
+    }
+
+    /// Whether the archive goes on from the route's end up to `moment` by now, as that of a running group does.
+    pub(super) fn has_grown_to(&self, moment: Moment) -> bool {
+        let last = self.scan.end.last;
+        let later = Chain::after(self.log.folders.clone(), last, None);
+        scan(last, later, Goal::End).is_some_and(|it| it.end.time >= Some(moment))
+    }
+
+    /// Says that later writes are missing, or may be, if the files show that.
+    pub(super) fn warning(&self) -> Option<String> {
+        let group = self.group;
+        let end = self.describe_end();
+        if let Some(why) = &self.obstacle {
+            return Some(format!("the log of {group} breaks off after {end}: {why}"));
+        }
+        Some(format!(
+            "{} ends within a write, as after a crash or in a copy of a running archive. Any writes to {group} after {end} are missing",
+            self.torn_file.as_ref()?.display()
+        ))
     }
 
     pub(super) fn is_from_node(&self) -> bool {

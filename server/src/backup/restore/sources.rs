@@ -130,6 +130,16 @@ impl Sources {
         all.find(|it| it.canonicalize().is_ok_and(|it| place.starts_with(it)))
     }
 
+    /// The same sources with the backups that are there now, if running nodes have removed the newest of these.
+    pub(super) fn renewed(&self) -> Option<Self> {
+        let removed = self.bases.first().filter(|newest| !newest.path.exists())?;
+        let clusters = Self::of_all_clusters(&[removed.path.parent()?.to_owned()]).ok()?;
+        let mut renewed = clusters.into_iter().find(|it| it.cluster_id == self.cluster_id)?;
+        renewed.bases.extend(self.bases.iter().filter(|it| it.path.exists()).cloned());
+        renewed.archives.clone_from(&self.archives);
+        Some(renewed)
+    }
+
     /// When the newest scheduled backup began.
     pub fn newest(&self) -> Option<Moment> {
         self.bases.iter().find_map(Base::began)

@@ -1,21 +1,26 @@
 //! What the sources hold, for a person: the backups, the times that can be restored, and the archived entries.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use oarlock_kvserver::SLOTS;
 use oarlock_shards::GroupId;
 use oarlock_shards::node::{FIRST, group_dirs};
 use oarlock_storage::Entry;
 use oarlock_storage::inspect::Scratch;
 
-use super::replay::Groups;
+use super::replay::{Groups, replay_route};
 use super::route::{Observer, Route};
 use super::scan::Goal;
 use super::sources::{Base, Sources};
 use super::until::{Moment, Until};
 use crate::backup::archive::chain::Chain;
 use crate::backup::incomplete::bytes_in;
+
+/// A survey turns to newer backups at most this often, since nodes may replace them faster than they can be read.
+const RENEWALS_MAX: usize = 3;
 
 /// One backup, or the directory of a node.
 pub struct Backup {
@@ -40,6 +45,19 @@ pub struct Survey {
 
 /// Reads all backups and the whole archive.
 pub fn survey(sources: &Sources, scratch: &Arc<Scratch>, observer: &dyn Observer) -> Survey {
+    let mut found = survey_once(sources, scratch, observer);
+    let mut renewed = sources.renewed();
+    for _ in 0..RENEWALS_MAX {
+        let is_spoiled =
+            found.backups.is_empty() || found.spans.is_empty() || found.defect.is_some();
+        let Some(sources) = renewed.filter(|_| is_spoiled) else { break };
+        found = survey_once(&sources, scratch, observer);
+        renewed = sources.renewed();
+    }
+    found
+}
+
+fn survey_once(sources: &Sources, scratch: &Arc<Scratch>, observer: &dyn Observer) -> Survey {
     let mut backups: Vec<_> =
         sources.bases.iter().map(|base| (base, read(base, scratch, observer))).collect();
     // Running nodes remove old backups.
@@ -51,7 +69,7 @@ pub fn survey(sources: &Sources, scratch: &Arc<Scratch>, observer: &dyn Observer
         backups.iter().filter(|(_, it)| it.keys.is_ok() && !sources.archives.is_empty())
     {
         if spans.last().is_none_or(|span| backup.time > Some(*span.end())) {
-            spans.extend(span_from(sources, base, observer));
+            spans.extend(span_from(sources, base, scratch, observer));
         }
     }
 
@@ -88,24 +106,23 @@ fn read(base: &Base, scratch: &Arc<Scratch>, observer: &dyn Observer) -> Backup 
 fn span_from(
     sources: &Sources,
     base: &Base,
+    scratch: &Arc<Scratch>,
     observer: &dyn Observer,
 ) -> Option<RangeInclusive<Moment>> {
     let from_base = |group| Route::from_base(sources, base, group, Goal::End, observer).ok()?;
     let first = from_base(FIRST)?;
+    let removals = completed_removals(&first, scratch, observer);
     let end_of = |route: &Route<'_>| {
-        if let Some(why) = &route.obstacle {
-            observer.warn(&format!(
-                "the log of {} breaks off after {}: {why}",
-                route.group,
-                route.describe_end()
-            ));
+        if let Some(warning) = route.warning() {
+            observer.warn(&warning);
         }
-        let was_removed = first
-            .scan
-            .removals
-            .get(&route.group)
-            .is_some_and(|at| route.scan.end.time >= Some(*at));
-        if was_removed && route.obstacle.is_none() {
+        let was_removed =
+            removals.get(&route.group).is_some_and(|at| route.scan.end.time >= Some(*at));
+        let has_no_slots = || {
+            replay_route(route, scratch, observer)
+                .is_ok_and(|it| (0..SLOTS).all(|slot| !it.serves(slot)))
+        };
+        if was_removed && route.obstacle.is_none() && has_no_slots() {
             first.scan.end.time
         } else {
             route.scan.end.time
@@ -123,7 +140,7 @@ fn span_from(
     for (&group, &opened) in
         first.scan.openings.iter().filter(|(group, _)| !in_base.contains_key(group))
     {
-        let is_older = first.scan.removals.get(&group).is_some_and(|at| Some(*at) < begin);
+        let is_older = removals.get(&group).is_some_and(|at| Some(*at) < begin);
         if !is_older {
             let route = Route::from_start(sources, group, Goal::End, observer);
             end = end.min(route.as_ref().and_then(end_of).max(Some(opened)));
@@ -133,11 +150,28 @@ fn span_from(
         .filter(|span| !span.is_empty())
 }
 
-/// All archived entries of `group`. The `observer` is warned where some are missing.
+/// When the removal of each group began that is gone at the end of the `first` group's log. That log also has the
+/// removals that were refused or cancelled.
+fn completed_removals(
+    first: &Route<'_>,
+    scratch: &Arc<Scratch>,
+    observer: &dyn Observer,
+) -> BTreeMap<GroupId, Moment> {
+    let mut removals = first.scan.removals.clone();
+    if !removals.is_empty() {
+        let open = replay_route(first, scratch, observer).map(|state| state.open_groups());
+        removals.retain(|group, _| open.as_ref().is_ok_and(|open| !open.contains(group)));
+    }
+    removals
+}
+
+/// All archived entries of `group`. The `observer` is warned where some are missing, and `on_damage` is called if a
+/// damaged file is the cause.
 pub fn archived_entries(
     sources: &Sources,
     group: GroupId,
     observer: &dyn Observer,
+    mut on_damage: impl FnMut(),
 ) -> impl Iterator<Item = Entry> {
     let mut chain = Chain::at(sources.folders(group), 1);
     let mut has_begun = false;
@@ -149,6 +183,9 @@ pub fn archived_entries(
             }
             if let Some(why) = chain.obstacle().filter(|_| has_begun || chain.is_defective()) {
                 observer.warn(&format!("{group}: {why}"));
+            }
+            if chain.is_defective() {
+                on_damage();
             }
             chain = Chain::at(sources.folders(group), chain.resumes_at()?);
         }
