@@ -17,12 +17,13 @@ use crate::admin::messages::{
 };
 use crate::admin::reach::{REACH, ReachReply, Unreachable};
 use crate::admin::verify::VERIFY;
+use crate::admin::writes::{CLUSTER_WRITES, WriteCounter};
 use crate::backup;
 use crate::health::calls::HEALTH;
 
 /// The calls that only tell how the cluster is. A node that joins makes them too, and has no user.
-const OPEN_CALLS: [Method; 7] =
-    [CLUSTER, CLUSTER_LEVELS, GROUP, GROUPS_OVERVIEW, HEALTH, LEVELS, KV_STATUS];
+const OPEN_CALLS: [Method; 8] =
+    [CLUSTER, CLUSTER_LEVELS, CLUSTER_WRITES, GROUP, GROUPS_OVERVIEW, HEALTH, LEVELS, KV_STATUS];
 
 const ADMIN_CALLS: [(Method, AdminRight); 11] = [
     (CHANGE, AdminRight::Member),
@@ -43,6 +44,7 @@ pub(crate) fn admit(
     caller: &Caller,
     front: &Arc<FrontEnd>,
     all: Arc<dyn Service>,
+    writes: Arc<WriteCounter>,
 ) -> Result<Admission, Denial> {
     let claim = match (&caller.credentials, &caller.certificate_name) {
         (Some(given), _) => Claim::Password(given.user(), given.password()),
@@ -55,6 +57,7 @@ pub(crate) fn admit(
     let is_trusted_without_users = caller.is_local && caller.credentials.is_none();
     let guarded = Arc::new(Guarded {
         all,
+        writes,
         visitor,
         front: Arc::clone(front),
         is_trusted_without_users,
@@ -75,6 +78,7 @@ pub(crate) fn admit(
 /// Passes on the calls of one connection that its user may make.
 struct Guarded {
     all: Arc<dyn Service>,
+    writes: Arc<WriteCounter>,
     visitor: Visitor,
     front: Arc<FrontEnd>,
     /// `--password-file` alone does not protect a node from its own machine.
@@ -104,6 +108,7 @@ impl Guarded {
         {
             self.visitor.log_deed(&format!("has asked to {change}"));
         }
+        self.writes.note_call(method, args);
         self.all.handle(method, args, reply)
     }
 

@@ -9,6 +9,7 @@
 //! | `gate` | decides which caller on the client address may call what |
 //! | `admission`, `reach` | the leader's checks of a new member, and of one that has moved |
 //! | `verify` | the call that has the replicas of a group compared |
+//! | `writes` | the number of writes that each node's clients have made |
 //! | `join` | a new node's questions before it joins |
 
 pub mod admission;
@@ -19,3 +20,4 @@ pub mod reach;
 pub mod retry;
 pub(crate) mod service;
 pub mod verify;
+pub mod writes;

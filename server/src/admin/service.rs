@@ -301,7 +301,7 @@ fn answer_status(
 
 /// Calls `method` at all `peers` at once. When the last call has ended, `done` gets the answers by
 /// the ids of their nodes.
-fn ask_all<T: Wire + Send + 'static>(
+pub(super) fn ask_all<T: Wire + Send + 'static>(
     peers: &Peers,
     method: Method,
     question: &impl Wire,

@@ -14,6 +14,7 @@ use oarlock_sync::threads::Thread;
 
 use super::memory;
 use crate::admin::gate;
+use crate::admin::writes::WriteCounter;
 use crate::config::Config;
 use crate::error::Error;
 
@@ -63,11 +64,13 @@ pub(super) fn rpc_on_client_address(
     to_clients: Router,
     limits: ClientLimits,
     front: Arc<FrontEnd>,
+    writes: Arc<WriteCounter>,
 ) -> (OtherProtocol, Arc<TcpServer>) {
     let mut options = ServerOptions::new(identity);
     options.connections_max = limits.rpc_connections_max();
     let all: Arc<dyn Service> = Arc::new(to_clients);
-    let admit = move |caller: &Caller| gate::admit(caller, &front, Arc::clone(&all));
+    let admit =
+        move |caller: &Caller| gate::admit(caller, &front, Arc::clone(&all), Arc::clone(&writes));
     let server = Arc::new(TcpServer::with_gate(options, Arc::new(admit)));
 
     let serving = Arc::clone(&server);

@@ -45,6 +45,7 @@ use self::monitoring::Monitoring;
 use self::saver::NodeSaver;
 use crate::admin::reach::Prober;
 use crate::admin::service::NodeService;
+use crate::admin::writes::WriteCounter;
 use crate::backup::schedule::Schedule;
 use crate::config::{Config, Member, address_or_port};
 use crate::error::Error;
@@ -122,9 +123,13 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     let exchange = Exchange::new(site.id, Arc::clone(&front));
     let sentinel_addr = config.sentinel_addr.as_deref().and_then(address_or_port);
     let naming = MasterNaming::new(site.id, Arc::clone(&front), sentinel_addr);
+    let raft = groups.first().replicated().raft().clone();
+    let writes = Arc::new(WriteCounter::new(Arc::clone(&front), raft));
 
     let to_clients = groups.to_clients().with("Node", Arc::clone(&node) as _);
+    let to_clients = to_clients.with("Writes", Arc::clone(&writes) as _);
     let to_peers = groups.to_peers().with("Node", Arc::clone(&node) as _);
+    let to_peers = to_peers.with("Writes", Arc::clone(&writes) as _);
     let to_peers = to_peers.with("Clients", Arc::clone(&exchange) as _);
     let to_peers = to_peers.with("Master", Arc::clone(&naming) as _);
     let to_peers = to_peers.with("Tls", Arc::clone(&reporter) as _);
@@ -139,7 +144,7 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
 
     allow_own_passwords(config, &front);
     let (other, rpc_server) =
-        rpc_on_client_address(identity, to_clients, limits, Arc::clone(&front));
+        rpc_on_client_address(identity, to_clients, limits, Arc::clone(&front), writes);
     let _following = limits.follow_memory(&front, &rpc_server);
     tls.watch(&list.client_addrs(own.id, &own.client_addr)[&site.id], &monitor);
     monitoring.start(&monitor, &front, config)?;

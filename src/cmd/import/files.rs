@@ -9,7 +9,7 @@ use oarlock_cli::progress::{ProgressReporter, clock};
 use oarlock_keyspace::key::Kind;
 use oarlock_keyspace::rdb_file::{FileError, KeyRecord, RdbReader, Record};
 
-use super::append_only;
+use super::{append_only, sizes};
 
 pub(super) type Reader = RdbReader<File>;
 
@@ -62,19 +62,27 @@ impl Files {
             ),
             opened => opened?.for_values_of(self.value_bytes_max),
         };
+        let mut sections = BTreeMap::new();
+        let mut offset = reader.position();
         while let Some(record) = reader.next_record().map_err(with_cure)? {
             if let Record::Key(record) = record
                 && self.wants(&record)
             {
                 reader.visit(&record, |_| Ok::<_, FileError>(()))?;
                 *self.key_counts.entry(record.db).or_default() += 1;
+                sections.entry(record.db).or_insert(Section { offset, key_count: 0 }).key_count +=
+                    1;
             }
+            offset = reader.position();
             progress.update(|| {
                 let percent = 100 * reader.position() / metadata.len();
                 format!("checking {}: {percent} %, {}", path.display(), clock(progress.elapsed()))
             });
         }
         self.checksums.push(reader.verify_checksum()?);
+        for (db, section) in sections {
+            section.check_count(path, db, progress);
+        }
         if reader.is_append_only_base() {
             progress.erase();
             append_only::check_base(path)?;
@@ -117,6 +125,26 @@ impl Files {
             }
         }
         Ok(())
+    }
+}
+
+/// The part of a file that has one database.
+struct Section {
+    offset: u64,
+    key_count: u64,
+}
+
+impl Section {
+    /// Only warns, since Redis loads such a file, and a tool that filters keys may write one.
+    fn check_count(&self, path: &Path, db: u64, progress: &ProgressReporter) {
+        if let Some(declared) = sizes::declared(path, self.offset, db)
+            && !declared.contains(&self.key_count)
+        {
+            progress.print(&format!(
+                "warning: {} says that database {db} has {} keys, but {} were found. Load it with Redis, and import from that server",
+                path.display(), declared.end(), self.key_count
+            ));
+        }
     }
 }
 

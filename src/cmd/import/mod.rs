@@ -2,7 +2,7 @@
 //!
 //! 1. `source`, `url`, `server`: a running source is copied into RDB files.
 //! 2. `files`: the files are read to their ends, so a damaged one changes nothing. `append_only` refuses one
-//!    that lacks later writes.
+//!    that lacks later writes, and `sizes` reads how many keys a file says it has.
 //! 3. `transfer` writes the keys: small ones in `batches`, and `large` ones in `pieces`. A bookmark in
 //!    `state` lets an interrupted import go on.
 //! 4. `compare` reads all keys back, and `live` reads them at a running source too.
@@ -23,6 +23,7 @@ mod pieces;
 mod report;
 mod room;
 mod server;
+mod sizes;
 mod source;
 mod state;
 mod target;
@@ -140,12 +141,19 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
         .context("the import has not ended, and the same command goes on with it")?;
     state.finish()?;
 
-    let was_written =
-        old_copy_at.is_none() && check_source(&source, &write_counts, &target, &report);
+    let check = match old_copy_at {
+        None if source.is_running() => check_source(&source, &write_counts, &target, &report),
+        _ => SourceCheck::Skipped,
+    };
     let counts = report.counts();
     progress.erase();
-    say(summary(counts, progress.elapsed()))?;
-    if was_written {
+    say(summary(counts, check, progress.elapsed()))?;
+    warn_of_later_writes(check, old_copy_at.as_deref());
+    verdict(counts)
+}
+
+fn warn_of_later_writes(check: SourceCheck, old_copy_at: Option<&str>) {
+    if check == SourceCheck::WasWritten {
         remark(
             "warning: clients have written to the source since it was copied, and the cluster lacks \
              those writes. Stop the clients and import again, or use --follow",
@@ -157,26 +165,38 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
              written to it since, import again with --replace"
         ));
     }
-    verdict(counts)
 }
 
-/// Returns whether a running `source` was written to since it was copied. If not, compares the cluster with it.
+/// What has become of the comparison with a running source. No other is independent of the code that copies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SourceCheck {
+    Compared,
+    WasWritten,
+    Skipped,
+}
+
+/// Compares the cluster with a running `source`, unless that was written to since it was copied.
 fn check_source(
     source: &Source,
     before: &WriteCounts,
     target: &Target,
     report: &Report<'_>,
-) -> bool {
+) -> SourceCheck {
     if report.counts().different == 0 && !source.was_written(before) {
         match compare::with_source(source, target, report) {
-            Ok(_) if source.was_written(before) => return true,
-            Ok(keys) => keys.iter().for_each(|key| report.differs_from_source(key)),
+            Ok(_) if source.was_written(before) => return SourceCheck::WasWritten,
+            Ok(keys) => {
+                for key in &keys {
+                    report.differs_from_source(key);
+                }
+                return SourceCheck::Compared;
+            }
             Err(error) => report.progress.print(&format!(
                 "note: the keys were compared only with the source's copy: {error:#}"
             )),
         }
     }
-    source.was_written(before)
+    if source.was_written(before) { SourceCheck::WasWritten } else { SourceCheck::Skipped }
 }
 
 /// Names what would be left out, and returns the room that the other keys need.
@@ -262,16 +282,17 @@ fn look_at_databases(files: &Files, target: &Target) -> anyhow::Result<Databases
     Ok(found)
 }
 
-fn summary(counts: Counts, time: Duration) -> String {
+fn summary(counts: Counts, check: SourceCheck, time: Duration) -> String {
     let Counts { same, different, expired, left_out_keys, .. } = counts;
     let others = [(different, "different"), (expired, "expired"), (left_out_keys, "left out")];
     let others = others.iter().filter(|(count, _)| *count > 0);
     let others: Vec<_> = others.map(|(count, what)| format!("; {count} {what}")).collect();
-    format!(
-        "{same} keys are imported, and the same as in the source{} ({})",
-        others.concat(),
-        clock(time)
-    )
+    let claim = if check == SourceCheck::Compared {
+        "the same as in the source"
+    } else {
+        "read back, but not compared with a running source"
+    };
+    format!("{same} keys are imported, and {claim}{} ({})", others.concat(), clock(time))
 }
 
 fn verdict(counts: Counts) -> anyhow::Result<()> {

@@ -1,15 +1,20 @@
 //! The cluster that is imported into, and sessions with it that outlast the death of a node.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use oarlock_cli::access::Connector;
 use oarlock_cli::exit::{NoAnswer, UnknownResult};
+use oarlock_cli::output::remark;
+use oarlock_cli::progress::Stream;
 use oarlock_cli::resp::{Command, Connection, Reply};
 use oarlock_rpc::tcp::TcpEnd;
 use oarlock_server::admin::messages::{self, ClusterStatus, MemberReport};
 use oarlock_server::admin::retry::Retry;
+use oarlock_server::admin::writes;
 use oarlock_shards::node::{GROUPS_CALL, GroupsCall, GroupsReply, Report};
+use parking_lot::Mutex;
 
 use super::time::UnixClock;
 use crate::cmd::shared::no_answer::no_answer;
@@ -18,6 +23,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A node replies within a few seconds even if it has no leader. After this time another is asked.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
+
+/// How often the user is told that the import waits for the cluster.
+const REMARK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The errors after which the same command may succeed.
 const PASSING_ERRORS: [&str; 5] =
@@ -36,6 +44,10 @@ pub(super) struct Target {
     addrs: Vec<String>,
     /// How long the cluster may fail to take any command.
     patience: Duration,
+    /// When a session has last told the user that it waits.
+    remarked_at: Mutex<Option<Instant>>,
+    /// How many writes of all sessions the cluster has surely executed.
+    write_count: AtomicU64,
 }
 
 impl Target {
@@ -56,7 +68,14 @@ impl Target {
             }
             // Wrong credentials must fail now, and not after the patience.
             drop(connector.redis_connection(addr, SILENCE_MAX)?);
-            return Ok(Self { connector, cluster_id: cluster.cluster_id, addrs, patience });
+            return Ok(Self {
+                connector,
+                cluster_id: cluster.cluster_id,
+                addrs,
+                patience,
+                remarked_at: Mutex::default(),
+                write_count: 0.into(),
+            });
         }
         bail!(NoAnswer(format!("no node of Oarlock answers at {}; see --addr", given.join(", "))))
     }
@@ -77,7 +96,43 @@ impl Target {
         ];
         let commands = lines.map(Command::of_text);
         let checked = self.session().execute(0, &commands);
-        checked.map(drop)
+        checked.map(drop).map_err(|error| match error.downcast() {
+            Ok(UnknownResult(why)) => NoAnswer(why).into(),
+            Err(error) => error,
+        })
+    }
+
+    pub(super) fn write_count(&self) -> u64 {
+        self.write_count.load(Ordering::Relaxed)
+    }
+
+    fn count_writes(&self, commands: &[&Command], replies: &[Reply]) {
+        let executed =
+            commands.iter().zip(replies).filter(|(_, reply)| passing_error(reply).is_none());
+        let count = executed.filter(|(command, _)| writes::is_counted(command.name())).count();
+        self.write_count.fetch_add(count as u64, Ordering::Relaxed);
+    }
+
+    /// An end to the first node of this cluster that answers.
+    pub(super) fn any_end(&self) -> Option<TcpEnd> {
+        self.addrs.iter().find_map(|addr| {
+            let end = TcpEnd::connect(self.connector.end_options(addr)).ok()?;
+            let cluster = messages::ask_status(&end, Instant::now() + STATUS_TIMEOUT).ok()??;
+            (cluster.cluster_id == self.cluster_id).then_some(end)
+        })
+    }
+
+    fn remark_on_wait(&self, why: &str) {
+        let mut remarked_at = self.remarked_at.lock();
+        if remarked_at.is_some_and(|at| at.elapsed() < REMARK_INTERVAL) {
+            return;
+        }
+        *remarked_at = Some(Instant::now());
+        drop(remarked_at);
+
+        let erase = Stream::Stderr.erase_sequence();
+        let time = humantime::format_duration(self.patience);
+        remark(format_args!("{erase}waiting up to {time} for the cluster: {why}"));
     }
 
     /// The cluster's time; that of this machine if the user may not ask, which an import does not need.
@@ -231,7 +286,10 @@ impl Session<'_> {
         }
 
         connection.send(commands.iter().copied())?;
-        Ok(commands.iter().map(|_| connection.reply()).collect::<Result<_, _>>()?)
+        let replies: Vec<_> =
+            commands.iter().map(|_| connection.reply()).collect::<Result<_, _>>()?;
+        self.target.count_writes(commands, &replies);
+        Ok(replies)
     }
 
     fn leave_node(&mut self) {
@@ -246,13 +304,18 @@ impl Session<'_> {
 
     /// Waits before the next attempt. Fails once the attempts have failed for too long.
     pub(super) fn pause(&mut self, why: &str) -> anyhow::Result<()> {
+        let has_no_leader = why.starts_with("CLUSTERDOWN");
+        if has_no_leader || self.retry.is_some() {
+            self.target.remark_on_wait(why);
+        }
+
         let patience = self.target.patience;
         if !self.retry.get_or_insert_with(|| Retry::new(patience)).wait_for_next() {
             let time = humantime::format_duration(patience);
             bail!(UnknownResult(format!("the cluster has taken nothing for {time}: {why}")));
         }
         // This node may be cut off from the others.
-        if why.starts_with("CLUSTERDOWN") {
+        if has_no_leader {
             self.leave_node();
         }
         Ok(())

@@ -192,3 +192,55 @@ fn what_another_client_changes_in_the_cluster_is_mended() {
     assert_ends(&mut import, 0, "Comparing all keys again");
     assert_eq!(query::<u64>(&mut ours, "DBSIZE"), 5003);
 }
+
+#[test]
+#[ignore = "needs redis-server"]
+fn one_write_of_another_client_is_found_where_no_sample_looks() {
+    let nodes = Nodes::start();
+    let mut ours = nodes.redis(2);
+    let (source, mut theirs) = Redis::load_at(free_ports(1)[0], nodes.path(), "source.rdb");
+    query::<()>(&mut theirs, "SETRANGE long 19999 a");
+    query::<()>(&mut theirs, "XGROUP CREATE events workers $ MKSTREAM");
+
+    for writer in ["none", "redis", "clerk"] {
+        let mut import = follow(&nodes, 1, source.port, writer);
+        (0..20).for_each(|_| redis::cmd("EVAL").arg(STEP).arg(0).exec(&mut theirs).unwrap());
+        query::<()>(&mut theirs, "COPY jobs copied REPLACE");
+        match writer {
+            "redis" => query::<()>(&mut ours, "SETRANGE long 7 b"),
+            "clerk" => {
+                _ = run_ok(&["put", "long", &"c".repeat(20_000), "--addr", &nodes.client_addr(3)])
+            }
+            _ => _ = run_ok(&["get", "long", "--addr", &nodes.client_addr(3)]),
+        }
+        import.signal(Signal::INT);
+        assert_ends(&mut import, 0, "and the same as in the source");
+        assert!(contents(&mut ours) == contents(&mut theirs), "{writer}");
+        assert_eq!(import.log().text().contains("all keys again"), writer != "none", "{writer}");
+        query::<()>(&mut ours, "FLUSHALL");
+    }
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn a_client_that_keeps_writing_fails_the_import_unless_it_may_use_another_database() {
+    let nodes = Nodes::start();
+    let mut ours = nodes.redis(2);
+    let (source, mut theirs) = Redis::load_at(free_ports(1)[0], nodes.path(), "source.rdb");
+    query::<()>(&mut theirs, "SET k v");
+
+    for (db, code, words) in [(0, 1, "keeps getting writes"), (1, 0, "may have gone unnoticed")] {
+        let mut command = import_at(&nodes, 1, format!("redis://127.0.0.1:{}/0", source.port));
+        let log = nodes.path().join(format!("import-{db}.log"));
+        let mut import = Process::start(command.arg("--follow"), log).unwrap();
+        import.log().wait_for("ready:");
+        query::<()>(&mut ours, &format!("SELECT {db}"));
+        query::<()>(&mut ours, "SET k v");
+        import.signal(Signal::INT);
+        wait_for("the end of the import", || {
+            query::<()>(&mut ours, "SET k v");
+            import.log().text().contains(words).then_some(())
+        });
+        assert_ends(&mut import, code, words);
+    }
+}

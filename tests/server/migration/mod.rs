@@ -80,6 +80,7 @@ fn files_of_all_servers_are_imported_and_what_cannot_be_taken_is_named() {
         assert_eq!(code, if left_out.is_empty() { 0 } else { LEFT_OUT }, "{server}: {said}");
         assert_eq!(said.matches("left out: ").count(), left_out.len(), "{server}: {said}");
         assert!(left_out.iter().all(|words| said.contains(words)), "{server}: {said}");
+        assert!(!said.contains("warning"), "{server}: {said}");
         check_common_keys(&mut redis);
         assert!(!nodes.path().join("oarlock-import").exists());
     }
@@ -154,4 +155,22 @@ fn an_import_on_a_machine_whose_clock_is_ahead_leaves_out_no_living_key() {
     let (code, said) = outcome(&mut import);
     assert_eq!(code, 0, "{said}");
     assert!(query::<i64>(&mut redis, "TTL session") > 3000, "{said}");
+}
+
+#[test]
+fn a_file_is_held_against_its_own_count_of_keys_and_claims_no_comparison_with_the_source() {
+    let nodes = Nodes::start();
+    for server in ["redis-6.2", "redis-8.8", "valkey-9.1"] {
+        let mut bytes = fs::read(file_of(server)).unwrap();
+        let head = b"\xfe\x00\xfb";
+        let count_at = bytes.windows(head.len()).position(|it| it == head).unwrap() + head.len();
+        bytes[count_at] = 63;
+        // A checksum of zero is not checked.
+        bytes.last_chunk_mut::<8>().unwrap().fill(0);
+        fs::write(nodes.path().join("short.rdb"), bytes).unwrap();
+
+        let (_, said) = outcome(import_at(&nodes, 1, "short.rdb").arg("--replace"));
+        assert!(said.contains("says that database 0 has 63 keys"), "{server}: {said}");
+        assert!(said.contains("read back") && !said.contains("the same as"), "{server}: {said}");
+    }
 }

@@ -109,7 +109,7 @@ fn all(
     Ok(())
 }
 
-/// Compares the next few keys of each side. The stream does not tell what another client changes in the cluster.
+/// Compares the next few keys of each side. That finds changes which the nodes' counts of writes cannot show.
 fn sample(
     live: &mut Comparison<'_>,
     databases: &[u64],

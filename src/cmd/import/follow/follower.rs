@@ -5,13 +5,14 @@ use std::mem::take;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use crossbeam_channel::{Receiver, Sender, TryRecvError, unbounded};
 use oarlock_sync::threads::Thread;
 
 use super::batch::{self, Effect, Write};
 use super::checker::{self, Checked, Round};
 use super::link::{self, Link};
+use super::other_writers::OtherWriters;
 use super::recopy::{Copier, Recopy};
 use crate::cmd::import::live::{Comparison, Key};
 use crate::cmd::import::server::{Server, SourceLost, SourceSession};
@@ -36,7 +37,7 @@ const READY_TIME_MAX: Duration = Duration::from_secs(2);
 /// The source is held up for the dumps of at most this many keys.
 const RECOPY_KEYS_MAX: usize = 1000;
 
-/// The import fails once keys have differed in this many rounds after the last write.
+/// The import fails once keys have differed, or another client has written, in this many rounds after the last write.
 const FAILED_ROUNDS_MAX: usize = 3;
 
 type Save<'a> = &'a dyn Fn(Following) -> anyhow::Result<()>;
@@ -85,8 +86,8 @@ struct OpenKeys {
     recopy: Option<Recopy>,
     /// A write to these has got no answer, and may take effect late. They are compared once more at the end.
     doubted: BTreeSet<Key>,
-    /// Whether the stream has emptied a database since the checker's present round began.
-    has_flush: bool,
+    /// The databases that the stream has emptied since the checker's present round began.
+    flushed: BTreeSet<u64>,
 }
 
 /// The follower's side of the checker.
@@ -105,6 +106,16 @@ struct Rounds<'a> {
     is_ready: bool,
 }
 
+impl Rounds<'_> {
+    fn compare_all_again(&mut self) -> anyhow::Result<()> {
+        self.began = Instant::now();
+        self.may_be_last = false;
+        self.is_ready = false;
+        self.last_took = Duration::MAX;
+        Ok(self.keys.send(Round::All)?)
+    }
+}
+
 pub(super) struct Follower<'a> {
     sides: &'a Sides<'a>,
     link: Link,
@@ -116,6 +127,7 @@ pub(super) struct Follower<'a> {
     /// Whether the stream has changed keys that it does not name.
     must_copy_all: bool,
     open: OpenKeys,
+    other_writers: OtherWriters<'a>,
     /// When the source had offsets that the cluster has not reached.
     samples: VecDeque<(Instant, u64)>,
     /// When the last write of a client was applied.
@@ -143,14 +155,16 @@ impl<'a> Follower<'a> {
             link,
             must_copy_all: false,
             open: OpenKeys::default(),
+            other_writers: OtherWriters::watch(sides.copier.target, sides.copier.only_db),
             samples: VecDeque::new(),
             written_at: Instant::now(),
             active_at,
         })
     }
 
-    /// Returns once the end was asked for, the writers have stopped, and both sides are the same.
-    pub(super) fn run(mut self, save: Save<'_>) -> anyhow::Result<()> {
+    /// Returns once the end was asked for, the writers have stopped, and both sides are the same. The result says
+    /// why a write of another client may have gone unnoticed, if it may.
+    pub(super) fn run(mut self, save: Save<'_>) -> anyhow::Result<Option<String>> {
         let followed = self.follow(save);
         if followed.as_ref().is_err_and(anyhow::Error::is::<SourceLost>) {
             // The source may never send again what has arrived.
@@ -159,7 +173,7 @@ impl<'a> Follower<'a> {
             while !self.must_copy_all && self.apply().is_ok() {}
             self.save(save)?;
         }
-        followed
+        followed.map(|()| self.other_writers.blind_spot())
     }
 
     fn save(&self, save: Save<'_>) -> anyhow::Result<()> {
@@ -240,7 +254,9 @@ impl<'a> Follower<'a> {
                     self.note_write();
                     self.send(take(&mut writes))?;
                     self.sides.flush(only)?;
-                    self.open.has_flush = true;
+                    self.open
+                        .flushed
+                        .extend(only.map_or_else(|| self.sides.databases.clone(), |db| vec![db]));
                 }
                 Effect::SwapDatabases(both) if both.iter().any(|db| self.sides.follows(*db)) => {
                     self.must_copy_all = true;
@@ -332,39 +348,33 @@ impl<'a> Follower<'a> {
         };
 
         let is_quiet = rounds.began >= self.written_at + QUIET_MIN;
-        if rounds.may_be_last && is_quiet && different.is_empty() && self.open.stale.is_empty() {
+        let is_last =
+            rounds.may_be_last && is_quiet && different.is_empty() && self.open.stale.is_empty();
+        let must_count = is_last || !of_sample.is_empty() || self.other_writers.is_due();
+        let has_other_writes = must_count && self.other_writers.may_have_written()?;
+        if is_last && !has_other_writes {
             return Ok(true);
         }
         different
             .retain(|key| !self.open.unchecked.contains(key) && !self.open.stale.contains(key));
         let report = self.sides.copier.report;
         rounds.failed = if is_quiet {
-            rounds.failed + usize::from(is_ending && !different.is_empty())
+            rounds.failed + usize::from(is_ending && (has_other_writes || !different.is_empty()))
         } else {
             0
         };
         if rounds.failed == FAILED_ROUNDS_MAX {
-            for key in &different {
-                report.differs_from_source(key);
-            }
-            bail!(
-                "{} keys differ from the source; if a client writes to the cluster, stop it. The same command goes on",
-                different.len()
-            );
+            return Err(self.give_up(&different));
         }
 
-        let has_other_writer = !take(&mut self.open.has_flush)
-            && different.intersection(&of_sample).any(|key| !self.open.doubted.contains(key));
+        let flushed = take(&mut self.open.flushed);
+        let has_changed_keys =
+            different.intersection(&of_sample).any(|(db, _)| !flushed.contains(db));
         self.open.stale.append(&mut different);
         rounds.done.store(0, Ordering::Relaxed);
-        if has_other_writer {
-            report.print("keys have changed in the cluster and not at the source; stop the cluster's clients. Comparing all keys again");
-            rounds.began = Instant::now();
-            rounds.may_be_last = false;
-            rounds.is_ready = false;
-            rounds.last_took = Duration::MAX;
-            rounds.keys.send(Round::All)?;
-            return Ok(false);
+        if has_other_writes || has_changed_keys {
+            report.print("another client has written to the cluster, or a node has failed; stop the cluster's clients. Comparing all keys again");
+            return rounds.compare_all_again().map(|()| false);
         }
 
         let took = rounds.began.elapsed();
@@ -383,6 +393,18 @@ impl<'a> Follower<'a> {
         rounds.may_be_last = is_ending && self.open.stale.is_empty();
         rounds.keys.send(Round::Keys(take(&mut self.open.unchecked)))?;
         Ok(false)
+    }
+
+    /// Names the `different` keys, and returns the error that ends the import.
+    fn give_up(&self, different: &BTreeSet<Key>) -> anyhow::Error {
+        for key in different {
+            self.sides.copier.report.differs_from_source(key);
+        }
+        let finding = match different.len() {
+            0 => "the cluster keeps getting writes that are not the source's".to_owned(),
+            count => format!("{count} keys differ from the source"),
+        };
+        anyhow!("{finding}; if a client writes to the cluster, stop it. The same command goes on")
     }
 
     fn lag(&self) -> Duration {

@@ -12,12 +12,14 @@
 //! | `batch` | turns commands of the stream into those for the cluster |
 //! | `recopy` | copies stale keys |
 //! | `checker` | the thread that compares |
+//! | `other_writers` | notices the writes of other clients to the cluster |
 //! | `follower` | does these in turn, until the end |
 
 mod batch;
 mod checker;
 mod follower;
 mod link;
+mod other_writers;
 mod recopy;
 mod spool;
 
@@ -28,7 +30,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail, ensure};
 use oarlock_cli::exit::{Failure, LEFT_OUT, NoAnswer};
-use oarlock_cli::output::say;
+use oarlock_cli::output::{remark, say};
 use oarlock_cli::progress::{ProgressReporter, clock};
 use oarlock_keyspace::DATABASES;
 use oarlock_server::admin::retry::Retry;
@@ -85,9 +87,9 @@ pub(super) fn run(
     }
 
     let mut retry = None;
-    loop {
+    let blind_spot = loop {
         match follow(&sides, source, &state, &mut retry) {
-            Ok(()) => break,
+            Ok(blind_spot) => break blind_spot,
             Err(error) if error.is::<SourceLost>() => {
                 if retry.is_none() {
                     progress
@@ -105,15 +107,11 @@ pub(super) fn run(
             }
             Err(error) => return Err(error),
         }
-    }
+    };
 
     state.finish()?;
     progress.erase();
-    say(format_args!(
-        "{} keys are imported, and the same as in the source ({}). Start the clients with Oarlock's addresses",
-        key_count(target, only_db)?,
-        clock(progress.elapsed())
-    ))?;
+    tell_result(key_count(target, only_db)?, progress.elapsed(), blind_spot.as_deref())?;
     ensure!(
         report.counts().left_out_libraries == 0,
         Failure(LEFT_OUT, "the source's functions are left out".to_owned())
@@ -121,13 +119,29 @@ pub(super) fn run(
     Ok(())
 }
 
-/// Follows the source on one connection. `retry` ends once that is made.
+fn tell_result(key_count: u64, time: Duration, blind_spot: Option<&str>) -> std::io::Result<()> {
+    let claim = match blind_spot {
+        None => "the same as in the source",
+        Some(why) => {
+            remark(format_args!(
+                "warning: {why}. If another client has changed a key after its comparison, that may have gone unnoticed"
+            ));
+            "each was the same as in the source when it was compared"
+        }
+    };
+    say(format_args!(
+        "{key_count} keys are imported, and {claim} ({}). Start the clients with Oarlock's addresses",
+        clock(time)
+    ))
+}
+
+/// Follows the source on one connection, with the result of [`Follower::run`]. `retry` ends once that is made.
 fn follow(
     sides: &Sides<'_>,
     source: &Source,
     state: &StateDir,
     retry: &mut Option<Retry>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Option<String>> {
     let Sides { server, copier, .. } = sides;
     let Copier { target, report, .. } = copier;
     let our_count = key_count(target, source.only_db())?;

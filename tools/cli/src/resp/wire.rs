@@ -37,6 +37,11 @@ impl Command {
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.0
     }
+
+    /// The first word, which follows the lines with the number of words and with its length.
+    pub fn name(&self) -> &[u8] {
+        self.bytes().split(|byte| *byte == b'\n').nth(2).unwrap_or_default().trim_ascii_end()
+    }
 }
 
 /// What the first line of a reply says.

@@ -1,0 +1,114 @@
+//! Tells how many writes the clients of each node have made. An import compares that with the number of its own.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use oarlock_keyspace::commands::{DATA_COMMANDS, Flag};
+use oarlock_kvserver::resp::FrontEnd;
+use oarlock_kvserver::{KV_REQUEST, KvCall, Op};
+use oarlock_raft::Raft;
+use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc::{Method, ReplySlot, Service, UnknownMethod};
+use serde::{Deserialize, Serialize};
+
+use super::messages::Ask;
+use super::service::ask_all;
+
+/// Asks a node for the [`ClusterWrites`].
+pub const CLUSTER_WRITES: Method = Method::urgent("Writes.Cluster");
+
+/// Asks a node for its [`NodeWrites`].
+const NODE_WRITES: Method = Method::urgent("Writes.Node");
+
+/// These commands may change keys, although their own rows lack the flag for that.
+const INDIRECT_WRITES: [&str; 3] = ["eval", "evalsha", "xgroup"];
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct NodeWrites {
+    /// A random number that lasts until the node restarts.
+    pub run_id: u64,
+    pub count: u64,
+}
+
+/// The writes at each member, or `None` if the member has not answered.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ClusterWrites(pub BTreeMap<u64, Option<NodeWrites>>);
+
+impl Wire for NodeWrites {}
+impl Wire for ClusterWrites {}
+
+/// Whether a command with this first word counts as a write.
+pub fn is_counted(name: &[u8]) -> bool {
+    DATA_COMMANDS
+        .find(name)
+        .is_some_and(|row| row.has(Flag::Write) || INDIRECT_WRITES.contains(&row.name))
+}
+
+/// Serves the methods named `Writes.…`.
+pub(crate) struct WriteCounter {
+    front: Arc<FrontEnd>,
+    /// The replica of the first group, which every node has.
+    raft: Raft,
+    run_id: u64,
+    of_clerks: AtomicU64,
+    /// The requests of clerks are decoded only once the count has been asked for.
+    is_wanted: AtomicBool,
+}
+
+impl WriteCounter {
+    pub(crate) fn new(front: Arc<FrontEnd>, raft: Raft) -> Self {
+        Self {
+            front,
+            raft,
+            run_id: fastrand::u64(..),
+            of_clerks: 0.into(),
+            is_wanted: false.into(),
+        }
+    }
+
+    /// Counts a call on the client address, if it is a clerk's write.
+    pub(super) fn note_call(&self, method: &str, args: &[u8]) {
+        let is_write = |op: &Op| !op.is_read() && !matches!(op, Op::Callers(_));
+        if self.is_wanted.load(Ordering::Relaxed)
+            && method == KV_REQUEST.name
+            && codec::decode::<KvCall>(args).is_ok_and(|call| call.request.ops.iter().any(is_write))
+        {
+            self.of_clerks.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn own(&self) -> NodeWrites {
+        self.is_wanted.store(true, Ordering::Relaxed);
+        let is_write = |name: &str| is_counted(name.split('|').next().unwrap_or(name).as_bytes());
+        let writes = self.front.call_counts().filter(|(name, _)| is_write(name));
+        let of_commands: u64 = writes.map(|(_, calls)| calls).sum();
+        NodeWrites {
+            run_id: self.run_id,
+            count: of_commands + self.of_clerks.load(Ordering::Relaxed),
+        }
+    }
+
+    fn gather(&self, reply: ReplySlot) {
+        let peers = self.raft.ends();
+        let mut members: BTreeMap<_, _> = peers.keys().map(|peer| (peer.node().0, None)).collect();
+        members.insert(self.raft.status().id.node().0, Some(self.own()));
+        ask_all(&peers, NODE_WRITES, &Ask, move |answers: BTreeMap<u64, NodeWrites>| {
+            members.extend(answers.into_iter().map(|(node, writes)| (node, Some(writes))));
+            reply.complete(codec::encode(&ClusterWrites(members)).ok());
+        });
+    }
+}
+
+impl Service for WriteCounter {
+    fn handle(&self, method: &str, _: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+        if method == CLUSTER_WRITES.name {
+            self.gather(reply);
+        } else if method == NODE_WRITES.name {
+            reply.complete(codec::encode(&self.own()).ok());
+        } else {
+            return Err(UnknownMethod(method.to_owned()));
+        }
+        Ok(())
+    }
+}

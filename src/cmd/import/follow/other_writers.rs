@@ -1,0 +1,124 @@
+//! Finds out whether another client has written to the cluster, without reading a key.
+//!
+//! Each node counts the writes of its clients, and the import counts its own. While the import is the only writer, the
+//! difference stays the same. It is read while no write of the import is in flight. A lost reply changes the difference
+//! too, and a node that ends takes its count with it. In all these cases, only a comparison of all keys is sure.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::DATABASES;
+use oarlock_rpc::tcp::TcpEnd;
+use oarlock_server::admin::messages::{self, Ask};
+use oarlock_server::admin::writes::{CLUSTER_WRITES, ClusterWrites};
+use oarlock_server::health::finding::listed;
+
+use crate::cmd::import::target::Target;
+
+/// The node that is asked waits two seconds for its peers.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The stream waits during a reading. So the pause after a reading is this many times as long as the reading.
+const PAUSE_FACTOR: u32 = 20;
+
+/// The counts at one moment.
+#[derive(PartialEq)]
+struct Reading {
+    /// `None` for a member that has not answered.
+    run_ids: BTreeMap<u64, Option<u64>>,
+    /// The nodes' counts less that of the import, modulo 2⁶⁴.
+    surplus: u64,
+}
+
+pub(super) struct OtherWriters<'a> {
+    target: &'a Target,
+    only_db: Option<u64>,
+    end: Option<TcpEnd>,
+    /// `None` if no node has told the counts.
+    last: Option<Reading>,
+    due_at: Instant,
+    /// Whether writes were put down to the clients of a database that is not followed.
+    has_excused_writes: bool,
+}
+
+impl<'a> OtherWriters<'a> {
+    /// Call this before the first key is compared.
+    pub(super) fn watch(target: &'a Target, only_db: Option<u64>) -> Self {
+        let mut this = Self {
+            target,
+            only_db,
+            end: None,
+            last: None,
+            due_at: Instant::now(),
+            has_excused_writes: false,
+        };
+        this.last = this.read();
+        this
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        Instant::now() >= self.due_at
+    }
+
+    /// Whether another client may have written since the previous call.
+    pub(super) fn may_have_written(&mut self) -> anyhow::Result<bool> {
+        let reading = self.read();
+        if reading == self.last {
+            return Ok(false);
+        }
+        self.last = reading;
+        self.has_excused_writes = self.is_other_database_used()?;
+        Ok(!self.has_excused_writes)
+    }
+
+    /// Why the counts may have missed a write, if they may.
+    pub(super) fn blind_spot(&self) -> Option<String> {
+        let Some(last) = &self.last else {
+            return Some("the nodes do not tell their numbers of writes".to_owned());
+        };
+        if self.has_excused_writes {
+            return Some(
+                "clients write to the cluster, perhaps only to its other databases".to_owned(),
+            );
+        }
+        let silent = last.run_ids.iter().filter(|(_, run_id)| run_id.is_none());
+        let silent: Vec<u64> = silent.map(|(node, _)| *node).collect();
+        (!silent.is_empty())
+            .then(|| format!("the number of writes at {} is not known", listed("node", &silent)))
+    }
+
+    fn read(&mut self) -> Option<Reading> {
+        let began = Instant::now();
+        let answer = self.ask().or_else(|| {
+            self.end = self.target.any_end();
+            self.ask()
+        });
+        self.due_at = Instant::now() + PAUSE_FACTOR * began.elapsed();
+
+        let ClusterWrites(nodes) = answer?;
+        let count: u64 = nodes.values().flatten().map(|it| it.count).sum();
+        Some(Reading {
+            run_ids: nodes
+                .iter()
+                .map(|(node, writes)| (*node, writes.map(|it| it.run_id)))
+                .collect(),
+            surplus: count.wrapping_sub(self.target.write_count()),
+        })
+    }
+
+    fn ask(&self) -> Option<ClusterWrites> {
+        messages::ask(self.end.as_ref()?, CLUSTER_WRITES, &Ask, Instant::now() + ANSWER_TIMEOUT)
+            .ok()?
+    }
+
+    fn is_other_database_used(&self) -> anyhow::Result<bool> {
+        let Some(followed) = self.only_db else { return Ok(false) };
+        let mut session = self.target.session();
+        for db in (0..u64::from(DATABASES)).filter(|db| *db != followed) {
+            if session.execute_one(db, &[b"DBSIZE"])?.count() > Some(0) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
