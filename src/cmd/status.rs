@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use oarlock_cli::access::{ADDR_VARIABLE, Access, AnyNode};
-use oarlock_cli::output::{json, say, write};
+use oarlock_cli::output::{json, remark, say, write};
 use oarlock_cli::table::aligned;
+use oarlock_kvserver::NodeRole;
 use oarlock_server::admin::messages::{ClusterStatus, MemberReport, ask_status};
 
 use self::groups::Groups;
@@ -43,6 +44,11 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let levels = Levels::collect(&cluster, asked_for_levels, &connector);
     let groups = Groups::ask(&end, Instant::now() + STATUS_TIMEOUT);
 
+    warn_without_leader("the cluster", &cluster.members);
+    for (group, replicas) in groups.iter().flat_map(|it| &it.replicas) {
+        warn_without_leader(&group.to_string(), replicas);
+    }
+
     if args.json {
         let mut json = json(&cluster)?;
         levels.add_to(&mut json);
@@ -62,6 +68,18 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
             say(format_args!("\n{note}"))?;
         }
         Ok(())
+    }
+}
+
+/// The exit code only says that a node has answered: scripts read the status during an outage too.
+fn warn_without_leader(name: &str, members: &[MemberReport]) {
+    let statuses: Vec<_> = members.iter().filter_map(|member| member.status.as_ref()).collect();
+    if statuses.iter().all(|status| status.role != NodeRole::Leader) {
+        remark(format_args!(
+            "warning: no leader of {name} answers, and {} of its {} members do; see `oarlock health`",
+            statuses.len(),
+            members.len()
+        ));
     }
 }
 
@@ -122,7 +140,7 @@ fn row(member: &MemberReport, levels: &Levels) -> [String; 11] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use oarlock_kvserver::{MemberRole, NodeRole, NodeStatus};
+    use oarlock_kvserver::{MemberRole, NodeStatus};
     use oarlock_raft::PeerId;
 
     #[test]

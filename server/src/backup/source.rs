@@ -461,22 +461,24 @@ fn candidates(cluster: &ClusterStatus, group: Option<GroupId>) -> Vec<Option<u64
 }
 
 fn why_not_begun(cluster: &ClusterStatus, group: Option<GroupId>) -> Error {
-    match (needed_index(cluster), further(group)) {
-        (Err(obstacle), None) => {
-            Error::Failed(format!("{}; {}", obstacle.cause(), obstacle.cure()))
-        }
+    let needed = needed_index(cluster);
+    let why = match (needed, further(group)) {
+        (Err(obstacle), None) => format!("{}; {}", obstacle.cause(), obstacle.cure()),
         (Err(obstacle), Some(group)) => {
-            Error::Failed(format!("{group}: {}; see `oarlock health`", obstacle.cause()))
+            format!("{group}: {}; see `oarlock health`", obstacle.cause())
         }
         (Ok(_), None) if has_leader(cluster) => {
-            Error::Failed("the node is behind the others; ask another, with --addr".to_owned())
+            "the node is behind the others; ask another, with --addr".to_owned()
         }
-        (Ok(_), None) => {
-            Error::Failed("the node cannot reach a leader; see `oarlock health`".to_owned())
+        (Ok(_), None) => "the node cannot reach a leader; see `oarlock health`".to_owned(),
+        (Ok(_), Some(group)) => {
+            format!("no replica of {group} has all answered writes; see `oarlock health`")
         }
-        (Ok(_), Some(group)) => Error::Failed(format!(
-            "no replica of {group} has all answered writes; see `oarlock health`"
-        )),
+    };
+    if needed == Err(Obstacle::NoMajority) || !has_leader(cluster) {
+        Error::NoAnswer(why)
+    } else {
+        Error::Failed(why)
     }
 }
 

@@ -325,8 +325,9 @@ fn pursue(
             {
                 return Ok(format!("done: node {} has left", cluster.asked));
             }
-            // An election is under way.
-            Some(Err(ChangeError::NotLeader { .. })) => {}
+            Some(Err(ChangeError::NotLeader { .. })) => {
+                watch.observe_no_leader().into_iter().for_each(progress)
+            }
             None | Some(Err(ChangeError::Stopped(_))) => {
                 let addr = addrs.next().expect("the cycle has no end");
                 end = connector.end_to(addr, ANSWER_TIMEOUT)?;

@@ -15,6 +15,9 @@ pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// takes a moment to notice a node that has just started.
 const UNREACHABLE_FOR_MAX: Duration = Duration::from_secs(2);
 
+const NO_LEADER: &str =
+    "waiting for a leader, which needs a majority of the nodes; see `oarlock health`";
+
 pub(super) struct Watch {
     began: Instant,
     /// The operator's limit, which no progress extends.
@@ -75,6 +78,12 @@ impl Watch {
 
         let earlier = std::mem::replace(&mut self.lines, lines);
         self.lines.iter().filter(|line| !earlier.contains(line)).cloned().collect()
+    }
+
+    /// Takes the answer that no node leads. Returns the line to print, unless that is the latest one.
+    pub(super) fn observe_no_leader(&mut self) -> Option<&'static str> {
+        let earlier = std::mem::replace(&mut self.lines, vec![NO_LEADER.to_owned()]);
+        (earlier != self.lines).then_some(NO_LEADER)
     }
 
     /// Takes the leader's answer that too few voters answer. Returns whether that is final.

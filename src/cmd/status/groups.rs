@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 pub(super) struct Groups {
     overview: Overview,
-    replicas: BTreeMap<GroupId, Vec<MemberReport>>,
+    pub(super) replicas: BTreeMap<GroupId, Vec<MemberReport>>,
 }
 
 impl Groups {

@@ -80,3 +80,29 @@ fn an_export_passes_over_a_dead_node_says_why_it_waits_and_leaves_nothing_when_i
         assert!(!incomplete.exists());
     }
 }
+
+#[test]
+fn without_a_majority_each_tool_says_so_and_exits_as_the_manual_says() {
+    let mut nodes = Nodes::start();
+    (2..=3).for_each(|id| nodes.kill(id));
+    wait_for("the loss of the leader", || {
+        nodes.status(1)?["members"][0]["status"]["leader"].is_null().then_some(())
+    });
+
+    let file = super::file_of("redis-6.2").display().to_string();
+    let mut wrong = Vec::new();
+    for (args, expected, words) in [
+        (&["status"][..], 0, "no leader of the cluster answers"),
+        (&["member", "remove", "3", "--timeout", "1"], 4, "waiting for a leader"),
+        (&["import", &file, "--check", "--timeout", "1s"], 4, "waiting up to 1s"),
+        (&["backup", "copy"], 4, "no majority"),
+    ] {
+        let mut command = oarlock(args);
+        command.args(["--addr", &nodes.client_addr(1)]).current_dir(nodes.path());
+        let (code, said) = outcome(&mut command);
+        if code != expected || !said.contains(words) {
+            wrong.push(format!("{args:?} exits with {code}: {said}"));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
