@@ -10,8 +10,9 @@
 //! With `--follow`, `follow` applies the later writes of the source as well.
 //!
 //! `target` talks to the cluster, and `report` to the user. `room` serves `--check`, and `time` says
-//! which keys have expired.
+//! which keys have expired. `abandoned` has the writes that may still arrive.
 
+mod abandoned;
 mod append_only;
 mod batches;
 mod compare;
@@ -137,6 +138,7 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     let save = |keys_done| state.save(&Bookmark { keys_done, ..bookmark.clone() });
     transfer::run(&files, &target, bookmark.keys_done, save, &report)
         .and_then(|()| save(files.key_count()))
+        .and_then(|()| target.wait_for_late_writes())
         .and_then(|()| compare::run(&files, &target, &report))
         .context("the import has not ended, and the same command goes on with it")?;
     state.finish()?;

@@ -31,6 +31,8 @@ const MARK_BYTES: usize = 40;
 pub(super) struct Server<'a> {
     connector: &'a Connector,
     pub(super) addr: String,
+    /// How long a reply may take.
+    pub(super) silence_max: Duration,
 }
 
 /// The reply to `INFO`.
@@ -75,6 +77,28 @@ impl SourceSession {
         }
         replies.remove(0);
         Ok(replies)
+    }
+
+    /// Like [`info`](Self::info) for the offset, and calls `on_silence` if that takes longer than `time`.
+    pub(super) fn watched_offset(
+        &mut self,
+        time: Duration,
+        on_silence: impl FnOnce(),
+    ) -> anyhow::Result<u64> {
+        self.0.send([&Command::of_text("INFO replication")]).map_err(SourceLost::from)?;
+        let input = self.0.input();
+        let silence_max = input.get_ref().socket().read_timeout()?;
+        input.get_ref().socket().set_read_timeout(Some(time))?;
+        if io::BufRead::fill_buf(input)
+            .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+        {
+            on_silence();
+        }
+        input.get_ref().socket().set_read_timeout(silence_max)?;
+
+        let reply = self.0.reply().map_err(SourceLost::from)?;
+        // A source that runs a script replies with an error, which `info` waits out.
+        Info::of(&reply).offset().or_else(|_| self.info("replication")?.offset())
     }
 
     pub(super) fn info(&mut self, section: &str) -> anyhow::Result<Info> {
@@ -148,7 +172,7 @@ impl Info {
 impl<'a> Server<'a> {
     /// The server at `addr`, or all masters of its Redis Cluster.
     pub(super) fn masters(connector: &'a Connector, addr: &str) -> anyhow::Result<Vec<Self>> {
-        let asked = Self { connector, addr: addr.to_owned() };
+        let asked = Self { connector, addr: addr.to_owned(), silence_max: SILENCE_MAX };
         let (mut connection, info) = asked.connect()?;
         match info.get("redis_mode").or(info.get("server_mode")) {
             Some("cluster") => {}
@@ -172,12 +196,15 @@ impl<'a> Server<'a> {
         let mut addrs: Vec<_> = ranges.into_iter().map(|(_, addr)| addr).collect();
         addrs.sort();
         addrs.dedup();
-        Ok(addrs.into_iter().map(|addr| Self { connector, addr }).collect())
+        Ok(addrs
+            .into_iter()
+            .map(|addr| Self { connector, addr, silence_max: SILENCE_MAX })
+            .collect())
     }
 
     pub(super) fn connect(&self) -> anyhow::Result<(Connection, Info)> {
         let addr = &self.addr;
-        let mut connection = self.connector.redis_connection(addr, SILENCE_MAX)?;
+        let mut connection = self.connector.redis_connection(addr, self.silence_max)?;
         let reply = connection.ask("INFO");
         match reply.with_context(|| format!("no answer from {addr}; does it need rediss://?"))? {
             text @ Reply::Bulk(_) => Ok((connection, Info::of(&text))),

@@ -1,6 +1,6 @@
 //! The cluster that is imported into, and sessions with it that outlast the death of a node.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
@@ -16,6 +16,7 @@ use oarlock_server::admin::writes;
 use oarlock_shards::node::{GROUPS_CALL, GroupsCall, GroupsReply, Report};
 use parking_lot::Mutex;
 
+use super::abandoned::Abandoned;
 use super::time::UnixClock;
 use crate::cmd::shared::no_answer::no_answer;
 
@@ -48,6 +49,9 @@ pub(super) struct Target {
     remarked_at: Mutex<Option<Instant>>,
     /// How many writes of all sessions the cluster has surely executed.
     write_count: AtomicU64,
+    /// The index of the address to use, so that only one session waits for a silent node.
+    preferred: AtomicUsize,
+    pub(super) abandoned: Abandoned,
 }
 
 impl Target {
@@ -75,13 +79,16 @@ impl Target {
                 patience,
                 remarked_at: Mutex::default(),
                 write_count: 0.into(),
+                preferred: 0.into(),
+                abandoned: Abandoned::default(),
             });
         }
         bail!(NoAnswer(format!("no node of Oarlock answers at {}; see --addr", given.join(", "))))
     }
 
     pub(super) fn session(&self) -> Session<'_> {
-        Session { target: self, connection: None, addr: 0, db: 0, retry: None, needs_rights: true }
+        let addr = self.preferred.load(Ordering::Relaxed);
+        Session { target: self, connection: None, addr, db: 0, retry: None, needs_rights: true }
     }
 
     /// Fails if the user lacks a right that every import needs. No command here changes anything: the
@@ -115,11 +122,37 @@ impl Target {
 
     /// An end to the first node of this cluster that answers.
     pub(super) fn any_end(&self) -> Option<TcpEnd> {
-        self.addrs.iter().find_map(|addr| {
+        let (earlier, later) = self.addrs.split_at(self.preferred.load(Ordering::Relaxed));
+        later.iter().chain(earlier).find_map(|addr| {
             let end = TcpEnd::connect(self.connector.end_options(addr)).ok()?;
             let cluster = messages::ask_status(&end, Instant::now() + STATUS_TIMEOUT).ok()??;
             (cluster.cluster_id == self.cluster_id).then_some(end)
         })
+    }
+
+    /// Whether a node may still execute abandoned writes. If the import `is_ending`, that may last only for its patience.
+    pub(super) fn expects_late_writes(&self, is_ending: bool) -> anyhow::Result<bool> {
+        let Some((addr, age)) = self.abandoned.oldest() else { return Ok(false) };
+        let why = format!(
+            "{addr} has not answered some writes, and may still execute them, so start no client. Mend its network, or end that node"
+        );
+        ensure!(
+            !is_ending || age < self.patience,
+            UnknownResult(format!("{why}. Only then run the same command again"))
+        );
+        self.remark_on_wait(&why);
+        Ok(true)
+    }
+
+    pub(super) fn wait_for_late_writes(&self) -> anyhow::Result<()> {
+        let retry = Retry::new(self.patience);
+        loop {
+            self.abandoned.remove_closed();
+            if !self.expects_late_writes(true)? {
+                return Ok(());
+            }
+            retry.pause();
+        }
     }
 
     fn remark_on_wait(&self, why: &str) {
@@ -252,6 +285,12 @@ impl Session<'_> {
         db: u64,
         commands: &[&Command],
     ) -> anyhow::Result<Option<Vec<Reply>>> {
+        // A write may depend on a `WATCH` of its connection.
+        let has_write = commands.iter().any(|command| writes::is_counted(command.name()));
+        if !has_write && self.addr != self.target.preferred.load(Ordering::Relaxed) {
+            self.leave_node();
+        }
+
         match self.exchange(db, commands) {
             Ok(replies) => {
                 let is_final = |error: &&str| FINAL_ERRORS.iter().any(|it| error.starts_with(it));
@@ -266,7 +305,12 @@ impl Session<'_> {
                 Ok(Some(replies))
             }
             Err(error) => {
-                let why = format!("{}: {error:#}", self.target.addrs[self.addr]);
+                let addr = &self.target.addrs[self.addr];
+                if let Some(connection) = self.connection.take().filter(|_| has_write) {
+                    self.target.abandoned.add(addr, connection)?;
+                }
+                let why = format!("{addr}: {error:#}");
+                self.target.remark_on_wait(&why);
                 self.leave_node();
                 self.pause(&why).map(|()| None)
             }
@@ -295,7 +339,15 @@ impl Session<'_> {
     fn leave_node(&mut self) {
         self.connection = None;
         self.db = 0;
-        self.addr = (self.addr + 1) % self.target.addrs.len();
+        let next = (self.addr + 1) % self.target.addrs.len();
+        // Another session may have left this node already.
+        let changed = self.target.preferred.compare_exchange(
+            self.addr,
+            next,
+            Ordering::Relaxed,
+            Ordering::Relaxed,
+        );
+        self.addr = changed.err().unwrap_or(next);
     }
 
     pub(super) fn note_progress(&mut self) {
@@ -330,7 +382,7 @@ fn cure_of(error: &str) -> &'static str {
             "; name another --user, or give this one ~* +@read +@write +@transaction +select"
         }
         Some("OOM") => {
-            " Raise it with CONFIG SET maxmemory; with several groups each has a share of it"
+            " Raise it with CONFIG SET maxmemory, and run the same command again; with several groups each has a share of it"
         }
         _ => "",
     }

@@ -1,6 +1,8 @@
 //! `oarlock import --follow`, from a running Redis of version 7.0 or later.
 
 use std::collections::BTreeMap;
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -243,4 +245,75 @@ fn a_client_that_keeps_writing_fails_the_import_unless_it_may_use_another_databa
         });
         assert_ends(&mut import, code, words);
     }
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn the_import_does_not_end_while_a_frozen_node_holds_its_writes() {
+    let nodes = Nodes::start();
+    let leader = nodes.leader();
+    let frozen = leader % 3 + 1;
+    let mut ours = nodes.redis(leader);
+    let (source, mut theirs) = Redis::load_at(free_ports(1)[0], nodes.path(), "source.rdb");
+    let mut import = follow(&nodes, frozen, source.port, "import.log");
+    let mut wait_for_count = |count| {
+        wait_for("the write", || {
+            (query::<Option<u64>>(&mut ours, "GET count") == Some(count)).then_some(())
+        });
+    };
+    query::<()>(&mut theirs, "INCR count");
+    wait_for_count(1);
+
+    nodes.signal(frozen, Signal::STOP);
+    query::<()>(&mut theirs, "INCR count");
+    wait_for_count(2);
+    import.signal(Signal::INT);
+    import.log().wait_for("may still execute them");
+    nodes.signal(frozen, Signal::CONT);
+    assert_ends(&mut import, 0, "the same as in the source");
+    assert_eq!(query::<u64>(&mut nodes.redis(frozen), "GET count"), 2);
+}
+
+/// Passes bytes on until the connection ends. The first connection with the word `stall` passes on no more.
+fn relay(mut from: TcpStream, mut to: TcpStream, has_stalled: &AtomicBool) {
+    let mut buffer = [0; 4096];
+    while let Ok(len @ 1..) = from.read(&mut buffer) {
+        let has_word = String::from_utf8_lossy(&buffer[..len]).contains("\nstall\r");
+        let stalls = has_word && !has_stalled.swap(true, Ordering::SeqCst);
+        if stalls || to.write_all(&buffer[..len]).is_err() {
+            return;
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn a_silent_source_is_named_and_a_stalled_stream_is_opened_again_during_the_switch() {
+    static HAS_STALLED: AtomicBool = AtomicBool::new(false);
+
+    let nodes = Nodes::start();
+    let port = free_ports(1)[0];
+    let (source, mut theirs) = Redis::load_at(port, nodes.path(), "source.rdb");
+    let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+    let proxy_port = proxy.local_addr().unwrap().port();
+    std::thread::spawn(move || {
+        for near in proxy.incoming().flatten() {
+            let far = TcpStream::connect(("127.0.0.1", port)).unwrap();
+            for (from, to) in [(near.try_clone().unwrap(), far.try_clone().unwrap()), (far, near)] {
+                std::thread::spawn(move || relay(from, to, &HAS_STALLED));
+            }
+        }
+    });
+    query::<()>(&mut theirs, "SET k v");
+    let mut import = follow(&nodes, 1, proxy_port, "import.log");
+
+    source.process.signal(Signal::STOP);
+    import.log().wait_for("the source does not answer");
+    source.process.signal(Signal::CONT);
+
+    query::<()>(&mut theirs, "SET k stall");
+    wait_for("the stall", || HAS_STALLED.load(Ordering::SeqCst).then_some(()));
+    import.signal(Signal::INT);
+    assert_ends(&mut import, 0, "its writes have stopped arriving");
+    assert_eq!(query::<String>(&mut nodes.redis(1), "GET k"), "stall");
 }

@@ -11,7 +11,7 @@ use crate::processes::{Nodes, free_ports, oarlock, wait_for};
 
 /// A Redis that has loaded a file. Dropping this value kills it.
 pub(super) struct Redis {
-    _process: Process,
+    pub(super) process: Process,
     pub(super) port: u16,
 }
 
@@ -25,7 +25,7 @@ impl Redis {
         command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--dbfilename", file]);
         command.args(["--save", "", "--repl-diskless-sync-delay", "0"]).current_dir(dir);
         let process = Process::start(&mut command, dir.join("redis.log")).unwrap();
-        let server = Self { _process: process, port };
+        let server = Self { process, port };
 
         let client = redis::Client::open(format!("redis://127.0.0.1:{port}")).unwrap();
         let connection = wait_for("Redis", || {

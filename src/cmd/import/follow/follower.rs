@@ -34,6 +34,9 @@ const QUIET_MIN: Duration = Duration::from_secs(1);
 /// The switch is quick once the lag and a round of the comparison are this short, or the rounds get no shorter.
 const READY_TIME_MAX: Duration = Duration::from_secs(2);
 
+/// The stream counts as broken if it brings nothing for this long, while the source is ahead.
+pub(super) const STALL_MAX: Duration = Duration::from_secs(5);
+
 /// The source is held up for the dumps of at most this many keys.
 const RECOPY_KEYS_MAX: usize = 1000;
 
@@ -219,11 +222,14 @@ impl<'a> Follower<'a> {
                     saves_at = Instant::now() + ROUND_INTERVAL;
                 }
                 if Instant::now() >= samples_at {
-                    self.samples
-                        .push_back((Instant::now(), self.source.info("replication")?.offset()?));
+                    self.sample_offset(&mut rounds)?;
                     samples_at = Instant::now() + SAMPLE_INTERVAL;
                 }
                 self.apply()?;
+                ensure!(
+                    self.lag().min(self.link.starved_for) < STALL_MAX,
+                    SourceLost("its writes have stopped arriving".to_owned())
+                );
                 self.copy_stale_keys()?;
                 if self.take_round(&mut rounds)? {
                     return Ok(());
@@ -231,6 +237,15 @@ impl<'a> Follower<'a> {
                 copier.report.progress.update(|| self.describe(&rounds));
             }
         })
+    }
+
+    fn sample_offset(&mut self, rounds: &mut Rounds<'_>) -> anyhow::Result<()> {
+        let offset = self.source.watched_offset(READY_TIME_MAX, || {
+            rounds.is_ready = false;
+            self.sides.copier.report.print("the source does not answer; do not switch now");
+        })?;
+        self.samples.push_back((Instant::now(), offset));
+        Ok(())
     }
 
     /// Applies the commands that have arrived, up to the offset of a waiting copy.
@@ -348,17 +363,26 @@ impl<'a> Follower<'a> {
         };
 
         let is_quiet = rounds.began >= self.written_at + QUIET_MIN;
-        let is_last =
-            rounds.may_be_last && is_quiet && different.is_empty() && self.open.stale.is_empty();
-        let must_count = is_last || !of_sample.is_empty() || self.other_writers.is_due();
-        let has_other_writes = must_count && self.other_writers.may_have_written()?;
+        let target = self.sides.copier.target;
+        let has_late_writes = target.abandoned.remove_closed();
+        let is_settled = !target.expects_late_writes(is_ending)?;
+        rounds.is_ready &= is_settled;
+        let is_last = is_settled
+            && rounds.may_be_last
+            && is_quiet
+            && different.is_empty()
+            && self.open.stale.is_empty();
+        let must_count =
+            is_last || has_late_writes || !of_sample.is_empty() || self.other_writers.is_due();
+        let has_other_writes =
+            (must_count && self.other_writers.may_have_written()?) || has_late_writes;
         if is_last && !has_other_writes {
             return Ok(true);
         }
         different
             .retain(|key| !self.open.unchecked.contains(key) && !self.open.stale.contains(key));
         let report = self.sides.copier.report;
-        rounds.failed = if is_quiet {
+        rounds.failed = if is_quiet && is_settled && !has_late_writes {
             rounds.failed + usize::from(is_ending && (has_other_writes || !different.is_empty()))
         } else {
             0
@@ -377,12 +401,23 @@ impl<'a> Follower<'a> {
             return rounds.compare_all_again().map(|()| false);
         }
 
+        self.begin_round(rounds, is_ending, is_settled).map(|()| false)
+    }
+
+    /// Lets the checker compare the written keys. The user is told once a switch would be quick.
+    fn begin_round(
+        &mut self,
+        rounds: &mut Rounds<'_>,
+        is_ending: bool,
+        is_settled: bool,
+    ) -> anyhow::Result<()> {
+        let report = self.sides.copier.report;
         let took = rounds.began.elapsed();
         let is_steady =
             took <= READY_TIME_MAX || took >= std::mem::replace(&mut rounds.last_took, took);
         let is_quick =
             is_steady && self.lag() <= READY_TIME_MAX && self.open.stale.len() < RECOPY_KEYS_MAX;
-        if is_quick && !is_ending && !std::mem::replace(&mut rounds.is_ready, true) {
+        if is_quick && is_settled && !is_ending && !std::mem::replace(&mut rounds.is_ready, true) {
             report.print("ready: all keys are copied and compared. To switch, stop the clients that write, and press Ctrl-C here");
         }
 
@@ -391,8 +426,7 @@ impl<'a> Follower<'a> {
         }
         rounds.began = Instant::now();
         rounds.may_be_last = is_ending && self.open.stale.is_empty();
-        rounds.keys.send(Round::Keys(take(&mut self.open.unchecked)))?;
-        Ok(false)
+        Ok(rounds.keys.send(Round::Keys(take(&mut self.open.unchecked)))?)
     }
 
     /// Names the `different` keys, and returns the error that ends the import.

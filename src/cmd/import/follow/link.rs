@@ -71,6 +71,8 @@ pub(super) struct Link {
     /// Bytes of the stream, of which the first `taken` are before that place.
     buffer: Vec<u8>,
     taken: usize,
+    /// How long the follower has waited since the last byte.
+    pub(super) starved_for: Duration,
     acknowledged: Arc<AtomicU64>,
     receiver: Option<Thread>,
 }
@@ -126,6 +128,7 @@ impl Link {
             spool,
             buffer: Vec::new(),
             taken: 0,
+            starved_for: Duration::ZERO,
             acknowledged,
             receiver: Some(receiver),
         })
@@ -138,7 +141,11 @@ impl Link {
             return Ok(());
         }
         self.buffer.drain(..std::mem::take(&mut self.taken));
-        self.spool.read(&mut self.buffer, time_max)
+        let len = self.buffer.len();
+        self.spool.read(&mut self.buffer, time_max)?;
+        self.starved_for =
+            if self.buffer.len() == len { self.starved_for + time_max } else { Duration::ZERO };
+        Ok(())
     }
 
     /// Ends the connection. The commands that have arrived can still be taken.

@@ -25,7 +25,7 @@ mod spool;
 
 use std::fs::File;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail, ensure};
@@ -37,7 +37,7 @@ use oarlock_server::admin::retry::Retry;
 use signal_hook::consts::SIGINT;
 use signal_hook::flag;
 
-use self::follower::{Follower, Sides};
+use self::follower::{Follower, STALL_MAX, Sides};
 use self::link::Link;
 use self::recopy::Copier;
 use super::report::Report;
@@ -61,7 +61,8 @@ pub(super) fn run(
     progress: &ProgressReporter,
 ) -> anyhow::Result<()> {
     ensure!(source.is_running(), "--follow needs a running source: redis://HOST:PORT");
-    let server = source.masters()?.swap_remove(0);
+    let mut server = source.masters()?.swap_remove(0);
+    server.silence_max = patience.clamp(STALL_MAX, server.silence_max);
 
     // The first Ctrl-C asks for the end, and the second ends the process.
     let is_ending = Arc::new(AtomicBool::new(false));
@@ -99,7 +100,7 @@ pub(super) fn run(
                     .get_or_insert_with(|| Retry::new(patience).with_pause(RECONNECT_PAUSE))
                     .wait_for_next();
                 ensure!(
-                    may_go_on && !is_ending.load(Ordering::Relaxed),
+                    may_go_on,
                     NoAnswer(format!(
                         "the source is lost ({error:#}), and the cluster may lack writes. The same command goes on"
                     ))
