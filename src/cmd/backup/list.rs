@@ -73,7 +73,13 @@ fn as_text(cluster_id: u64, Survey { backups, archive_bytes, spans, .. }: &Surve
             .map(|it| format!("Any moment from {} to {} can be restored.", it.start(), it.end())),
     );
     if spans.is_empty() {
-        lines.push("No archived log goes on from a backup here.".to_owned());
+        let line = match archive_bytes {
+            None => "No archived log goes on from a backup here.",
+            Some(_) => {
+                "No log with times goes on from a backup here. An entry that `oarlock log dump` shows may still be restored by its index."
+            }
+        };
+        lines.push(line.to_owned());
     }
     lines.join("\n")
 }

@@ -125,7 +125,22 @@ impl<'a> Groups<'a> {
         }
         groups.check_ends(sources, until, are_all_served)?;
         groups.undo_early_deletions(scratch, observer)?;
+        if until == Until::Latest && sources.has_archive() {
+            groups.warn_of_old_end(observer);
+        }
         Ok(groups)
+    }
+
+    /// The archive of a node that was cut off looks like that of a cluster which has stopped. Only the operator can tell.
+    fn warn_of_old_end(&self, observer: &dyn Observer) {
+        let now = Moment::of_seconds(unix_time().as_secs());
+        let end = self.routes().filter_map(Route::complete_until).max();
+        if let Some(end) = end.filter(|end| end.plus_seconds(UNEVEN_SECONDS_MAX) < now) {
+            observer.warn(&format!(
+                "this archive ends at {end}, and it is {now}. If the cluster has served since, other machines have the \
+                 later writes; give copies of their --backup-dir to `oarlock restore`, with --with DIR"
+            ));
+        }
     }
 
     /// Fails if a group that may have keys ends too early. The groups are read one after the other, so a running
@@ -255,7 +270,8 @@ fn check_dated(route: Route<'_>, goal: Goal) -> Result<Route<'_>, Error> {
     let Some((first, moment)) = route.scan.end.undated.zip(goal.moment()) else { return Ok(route) };
     Err(Error::Failed(format!(
         "the entries {first} to {} of {} have no time, because their leader kept no archive; they may be from before or \
-         after {moment}. Find the last good one with `oarlock log dump`, and give its index to --until",
+         after {moment}. Find the last good one with `oarlock log dump`, and give its index to --until. Or restore \
+         one of the backups that `oarlock backup list` shows",
         route.scan.end.last.index, route.group
     )))
 }
