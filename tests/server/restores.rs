@@ -5,15 +5,19 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use oarlock::storage::inspect::Scratch;
+use oarlock_rpc::tcp::{EndOptions, TcpEnd};
+use oarlock_server::admin::messages::ask;
 use oarlock_server::backup::restore::survey::survey;
 use oarlock_server::backup::restore::{Observer, Sources, Until, replay};
+use oarlock_shards::GroupId;
+use oarlock_shards::node::{GROUPS_CALL, GroupChange, GroupsCall, GroupsReply};
 use redis::Commands as _;
 
 use crate::expiry::clock_ahead_by;
-use crate::processes::{Nodes, Start, program, redis_at, run, run_err, run_ok, wait_for};
+use crate::processes::{Nodes, PATIENCE, Start, program, redis_at, run, run_err, run_ok, wait_for};
 
 /// Three nodes that share the returned directory, once that has their first backup.
 fn archiving_nodes() -> (Nodes, String) {
@@ -352,7 +356,12 @@ fn a_short_log_is_told_from_a_growing_one_whatever_the_clock_says() {
 #[test]
 fn a_removal_that_has_not_happened_does_not_lengthen_a_span() {
     let (mut nodes, shelf) = archiving_nodes();
-    run_err(&["group", "remove", "2", "--addr", &nodes.client_addr(1)]);
+    // A refused removal stays in the log, as a cancelled one does.
+    let node = TcpEnd::connect(EndOptions::client(nodes.client_addr(1))).unwrap();
+    let removal = GroupsCall(Some((1, GroupChange::Remove(GroupId(2)))));
+    let reply = ask(&node, GROUPS_CALL, &removal, Instant::now() + PATIENCE);
+    assert!(matches!(reply, Ok(Some(GroupsReply(Err(_))))));
+
     run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
     wait_until_restorable(&shelf);
     let short = files_in(&archived(&shelf, 2));
