@@ -93,7 +93,7 @@ fn both_sides_end_equal_although_the_source_the_import_and_the_leader_are_killed
     let (_source, mut theirs) = Redis::load_at(port, nodes.path(), "source.rdb");
     query::<()>(&mut theirs, "CONFIG SET repl-backlog-size 100mb");
     wait_for("a second copy", || {
-        (import.log().text().matches("ready:").count() == 2).then_some(())
+        import.log().text().split_once("copying all keys again")?.1.contains("ready:").then_some(())
     });
 
     import.kill();

@@ -370,7 +370,7 @@ fn the_findings_say_what_the_controller_does_about_lost_and_dead_replicas() {
     assert!(cure_with(&[4], LONG).contains("once it has been silent for 5m."));
     assert!(cure_with(&[4], 3 * LONG).contains("are being made anew"));
     assert!(cure_with(&[3, 4], LONG).contains("No other node is free"));
-    assert!(cure_with(&[2, 3, 4], LONG).starts_with("Bring those nodes back"));
+    assert!(cure_with(&[2, 3, 4], LONG).contains("--secret-file. Bring those nodes back"));
 }
 
 #[test]
