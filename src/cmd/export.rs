@@ -27,7 +27,7 @@ pub(crate) struct Args {
     /// Export this backup, and ask no cluster.
     #[arg(long, value_name = "DIR")]
     from: Option<PathBuf>,
-    /// The server that will load the file, such as redis-7.0 or valkey-9.1. Only some streams need this, and the
+    /// The server that will load the file, such as redis-7.0 or valkey-9.1. Only some values need this, and the
     /// command then says so.
     #[arg(long = "for", value_name = "SERVER")]
     destination: Option<Destination>,
@@ -63,6 +63,12 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
              of its length differently. For such a server, export again with `--for redis-8.8` or `--for valkey-9.1`",
         );
     }
+    if exported.misfits.all_but_redis_7_4 {
+        remark(
+            "note: the expiring fields in this file need Redis 7.4 or later. For Valkey, export again with its \
+             version, such as `--for valkey-9.1`",
+        );
+    }
     if exported.misfits.redis_7_0 {
         remark(
             "note: the consumers of a stream in this file need Redis 7.2 or later. For Redis 7.0, export again with \
@@ -92,7 +98,9 @@ fn export(
     drop(first);
 
     let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
-    let mut writer = RdbWriter::begin(&file, false)?.for_server(destination);
+    let mut writer =
+        RdbWriter::begin(&file, destination.is_some_and(Destination::has_types_of_valkey))?
+            .for_server(destination);
     let mut exported = Exported::default();
     let progress = ProgressReporter::new(Stream::Stderr);
     for (&group, slots) in &groups {

@@ -22,7 +22,7 @@ pub const CLUSTER_WRITES: Method = Method::urgent("Writes.Cluster");
 const NODE_WRITES: Method = Method::urgent("Writes.Node");
 
 /// These commands may change keys, although their own rows lack the flag for that.
-const INDIRECT_WRITES: [&str; 3] = ["eval", "evalsha", "xgroup"];
+const INDIRECT_WRITES: [&str; 4] = ["eval", "evalsha", "fcall", "xgroup"];
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct NodeWrites {

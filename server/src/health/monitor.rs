@@ -149,6 +149,12 @@ impl Monitor {
         self.groups.store().settings().maxmemory()
     }
 
+    /// Whether eviction makes room, so that data near `maxmemory` is no fault.
+    fn evicts(&self) -> bool {
+        let store = self.groups.store();
+        store.settings().evicts(store.key_counts().expiring.iter().any(|count| *count > 0))
+    }
+
     pub(crate) fn notes(&self) -> Notes {
         self.notes.lock().clone()
     }
@@ -197,7 +203,7 @@ impl Monitor {
             resources: Some(resources),
             findings,
             advice,
-            maxmemory: self.maxmemory(),
+            maxmemory: if self.evicts() { 0 } else { self.maxmemory() },
             listing,
             replace_after,
             lacks_zone,

@@ -3,8 +3,9 @@
 //! A small key is dumped, and both values are reduced to a digest that does not depend on their
 //! encodings. A large one is read in the same pieces in which it was written.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::ops::RangeInclusive;
 
 use oarlock_cli::progress::clock;
 use oarlock_cli::resp::{Command, Reply};
@@ -14,7 +15,7 @@ use oarlock_keyspace::rdb_file::{FileError, KeyRecord, Part, RdbReader, Record};
 use super::batches::{self, Item};
 use super::files::{Files, Reader, is_small};
 use super::live::{Comparison, Key, Side};
-use super::pieces::{self, Element, Piece, commands_for};
+use super::pieces::{self, Element, ExpiringField, Piece, commands_for};
 use super::report::{Report, name_of};
 use super::server::SourceSession;
 use super::source::Source;
@@ -27,7 +28,7 @@ const VALUE_DIFFERS: &str = "it has another value";
 
 pub(super) fn run(files: &Files, target: &Target, report: &Report<'_>) -> anyhow::Result<()> {
     let mut session = target.session();
-    let fill = |batches: &mut batches::Batches<'_, u64>| {
+    let fill = |batches: &mut batches::Batches<'_, Summary>| {
         files.for_each(("comparing", report.progress), |reader, record, number| {
             let Record::Key(record) = record else { return Ok(()) };
             if report.is_refused(number) || report.obstacle(reader, &record)?.is_some() {
@@ -54,10 +55,10 @@ pub(super) fn run(files: &Files, target: &Target, report: &Report<'_>) -> anyhow
 fn compare_small(
     session: &mut Session<'_>,
     db: u64,
-    batch: &[Item<u64>],
+    batch: &[Item<Summary>],
     report: &Report<'_>,
 ) -> anyhow::Result<()> {
-    let commands_for = |item: &Item<u64>| {
+    let commands_for = |item: &Item<Summary>| {
         [&b"DUMP"[..], b"PEXPIRETIME"].map(|name| Command::new(&[name, &item.record.key]))
     };
     let commands: Vec<_> = batch.iter().flat_map(commands_for).collect();
@@ -67,7 +68,9 @@ fn compare_small(
             let kind = RdbReader::visit_payload(payload, |part| digest.add(part)).ok()?;
             Some(digest.finish(kind))
         });
-        judge(&item.record, digest == Some(item.load), &replies[1], report);
+        // A hash goes with its last field.
+        let found = digest.unwrap_or_else(|| Digest::default().finish(Some(Kind::Hash)));
+        judge(&item.record, item.load.has_become(&found, report), &replies[1], report);
     }
     Ok(())
 }
@@ -76,8 +79,8 @@ fn compare_small(
 fn judge(record: &KeyRecord, is_value_same: bool, expiry: &Reply, report: &Report<'_>) {
     const NO_KEY: Reply = Reply::Integer(-2);
 
-    let is_due =
-        record.expiry_millis.is_some_and(|at| at <= report.clock.millis() + CLOCK_ERROR_MILLIS);
+    let is_due = record.expiry_millis.is_some_and(|at| is_due(at, report))
+        || (is_value_same && *expiry == NO_KEY && record.may_have_expiring_fields());
     let is_expiry_same = match (record.expiry_millis, expiry.count()) {
         (Some(ours), Some(theirs)) => ours.abs_diff(theirs) <= CLOCK_ERROR_MILLIS,
         (ours, theirs) => ours == theirs,
@@ -91,6 +94,32 @@ fn judge(record: &KeyRecord, is_value_same: bool, expiry: &Reply, report: &Repor
     }
 }
 
+/// Whether a key or a field with this time may have expired.
+fn is_due(unix_millis: u64, report: &Report<'_>) -> bool {
+    unix_millis <= report.clock.millis() + CLOCK_ERROR_MILLIS
+}
+
+/// What is compared of a small value.
+struct Summary {
+    /// Of all parts but the expiring fields.
+    digest: u64,
+    /// The time of each expiring field, by the hash of its name and its value.
+    expiring: BTreeMap<u64, u64>,
+}
+
+impl Summary {
+    /// Whether `found` is the same value, without fields that have expired since.
+    fn has_become(&self, found: &Self, report: &Report<'_>) -> bool {
+        let is_kept = |(field, time): (&u64, &u64)| match found.expiring.get(field) {
+            Some(found_time) => found_time.abs_diff(*time) <= CLOCK_ERROR_MILLIS,
+            None => is_due(*time, report),
+        };
+        self.digest == found.digest
+            && self.expiring.iter().all(is_kept)
+            && found.expiring.keys().all(|field| self.expiring.contains_key(field))
+    }
+}
+
 /// The digest of a value, from its parts.
 #[derive(Default)]
 struct Digest {
@@ -101,6 +130,7 @@ struct Digest {
     /// The hashes of the last group and consumer, to which the following parts belong.
     group: u64,
     consumer: u64,
+    expiring: BTreeMap<u64, u64>,
 }
 
 impl Digest {
@@ -109,6 +139,11 @@ impl Digest {
         match part {
             Part::Bytes(bytes) => bytes.hash(&mut hasher),
             Part::Field(field, value) => (field, value).hash(&mut hasher),
+            Part::ExpiringField(field, value, unix_millis) => {
+                (field, value).hash(&mut hasher);
+                self.expiring.insert(hasher.finish(), unix_millis);
+                return;
+            }
             // The sum makes 0 of -0.
             Part::Scored(member, score) => (member, (score + 0.0).to_bits()).hash(&mut hasher),
             Part::Entry(id, items) => (id.to_string(), items).hash(&mut hasher),
@@ -133,9 +168,9 @@ impl Digest {
         self.in_order.write_u64(hasher.finish());
     }
 
-    fn finish(self, kind: Option<Kind>) -> u64 {
+    fn finish(self, kind: Option<Kind>) -> Summary {
         let of_parts = if kind == Some(Kind::List) { self.in_order.finish() } else { self.sum };
-        of_parts ^ kind.map_or(0, |kind| kind as u64)
+        Summary { digest: of_parts ^ kind.map_or(0, |kind| kind as u64), expiring: self.expiring }
     }
 }
 
@@ -189,7 +224,41 @@ fn is_large_same(
         is_same &= found == groups;
     }
     let found_len = session.execute_one(record.db, &[commands_for(record).1, &record.key])?;
-    Ok(is_same && found_len.count() == Some(len))
+    let further = found_len.count().and_then(|found| found.checked_sub(len));
+    let expiring = count_expiring_fields(session, reader, record, report)?;
+    Ok(is_same && expiring.zip(further).is_some_and(|(counts, further)| counts.contains(&further)))
+}
+
+/// How many expiring fields a large hash may have had before this call; `None` if one of them differs.
+fn count_expiring_fields(
+    session: &mut Session<'_>,
+    reader: &mut Reader,
+    record: &KeyRecord,
+    report: &Report<'_>,
+) -> anyhow::Result<Option<RangeInclusive<u64>>> {
+    let reading = |ExpiringField { name, .. }: &ExpiringField| {
+        [
+            Command::new(&[b"HGET", &record.key, name]),
+            Command::new(&[b"HPEXPIRETIME", &record.key, b"FIELDS", b"1", name]),
+        ]
+    };
+    let mut count = 0;
+    let mut found_count = 0;
+    let mut are_same = true;
+    pieces::for_expiring_fields(reader, record, |fields| {
+        let replies =
+            session.execute(record.db, &fields.iter().flat_map(reading).collect::<Vec<_>>())?;
+        for (field, [value, times]) in fields.iter().zip(replies.as_chunks().0) {
+            let time = times.items().first().and_then(Reply::count);
+            let is_found = value.bytes() == Some(&field.value)
+                && time.is_some_and(|time| time.abs_diff(field.unix_millis) <= CLOCK_ERROR_MILLIS);
+            count += 1;
+            found_count += u64::from(is_found);
+            are_same &= is_found || is_due(field.unix_millis, report);
+        }
+        Ok(())
+    })?;
+    Ok(are_same.then_some(found_count..=count))
 }
 
 fn group_of(info: &Reply) -> Option<Group> {

@@ -1,6 +1,6 @@
 //! The RDB files of an import, as one sequence of records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -26,6 +26,8 @@ pub(super) struct Files {
     pub(super) checksums: Vec<u64>,
     /// How many keys each database has.
     pub(super) key_counts: BTreeMap<u64, u64>,
+    /// The code of each library of functions.
+    pub(super) libraries: BTreeSet<Vec<u8>>,
 }
 
 impl Files {
@@ -42,6 +44,7 @@ impl Files {
             value_bytes_max,
             checksums: Vec::new(),
             key_counts: BTreeMap::new(),
+            libraries: BTreeSet::new(),
         };
         for path in files.paths.clone() {
             let checked = files.check_file(&path, progress);
@@ -65,6 +68,9 @@ impl Files {
         let mut sections = BTreeMap::new();
         let mut offset = reader.position();
         while let Some(record) = reader.next_record().map_err(with_cure)? {
+            if let Record::Functions(_) = record {
+                self.libraries.insert(reader.library_code().to_vec());
+            }
             if let Record::Key(record) = record
                 && self.wants(&record)
             {

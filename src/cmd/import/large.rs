@@ -13,7 +13,7 @@ use oarlock_keyspace::rdb_file::{FileError, KeyRecord, Part, StreamHead};
 use oarlock_keyspace::{DUMP_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 
 use super::files::Reader;
-use super::pieces::{self, Element, Piece, commands_for};
+use super::pieces::{self, Element, ExpiringField, Piece, commands_for};
 use super::report::name_of;
 use super::target::{Session, passing_error};
 
@@ -66,6 +66,30 @@ impl LargeKey<'_, '_> {
                 }
                 self.execute(&std::mem::take(&mut tail.commands))
             }
+        })?;
+
+        let setting = |ExpiringField { name, value, unix_millis }: &ExpiringField| {
+            let time = unix_millis.to_string();
+            Command::new(&[
+                b"HSETEX",
+                &record.key,
+                b"PXAT",
+                time.as_bytes(),
+                b"FIELDS",
+                b"1",
+                name,
+                value,
+            ])
+        };
+        pieces::for_expiring_fields(reader, record, |fields| {
+            progress.update(|| {
+                format!(
+                    "importing {}: expiring fields, {}",
+                    name_of(record),
+                    clock(progress.elapsed())
+                )
+            });
+            self.execute(&fields.iter().map(setting).collect::<Vec<_>>())
         })?;
 
         let expire =

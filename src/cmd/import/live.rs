@@ -1,6 +1,8 @@
 //! Compares keys of a running source with those of the cluster, as an application would: it sends the same reading
 //! commands to both. No RDB code takes part, so a mistake in that cannot hide itself.
 
+mod expiring_fields;
+
 use std::collections::BTreeSet;
 
 use anyhow::bail;
@@ -216,16 +218,36 @@ impl Comparison<'_> {
     ) -> anyhow::Result<BTreeSet<&'k [u8]>> {
         let mut different = BTreeSet::new();
         let mut present = Vec::new();
+        let mut hashes = Vec::new();
+        let fields_expire = self.has_expiring_fields()?;
         for (&key, [theirs, ours]) in
             keys.iter().zip(self.ask_both(db, keys.iter().map(|key| command("TYPE", &[key], "")))?)
         {
-            if theirs == ours {
+            if fields_expire && expiring_fields::may_be_one_hash([&theirs, &ours]) {
+                hashes.push(key);
+            } else if theirs == ours {
                 present.extend(Kind::named(&theirs).map(|kind| (key, kind)));
             } else {
                 different.insert(key);
             }
         }
 
+        if depth == Depth::Whole {
+            different.append(&mut self.differing_hashes(db, &hashes, page_len_max)?);
+        }
+        different.append(&mut self.differing_contents(db, present, page_len_max, depth)?);
+        Ok(different)
+    }
+
+    /// Compares keys that have the same kind at both sides. Each comes with the result of [`Kind::named`].
+    fn differing_contents<'k>(
+        &mut self,
+        db: u64,
+        present: Vec<(&'k [u8], (Kind, &str))>,
+        page_len_max: u64,
+        depth: Depth,
+    ) -> anyhow::Result<BTreeSet<&'k [u8]>> {
+        let mut different = BTreeSet::new();
         let lens =
             self.ask_both(db, present.iter().map(|(key, (_, len))| command(len, &[key], "")))?;
         let collections = present.iter().filter(|(_, (kind, _))| *kind != Kind::String);

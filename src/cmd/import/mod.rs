@@ -4,7 +4,7 @@
 //! 2. `files`: the files are read to their ends, so a damaged one changes nothing. `append_only` refuses one
 //!    that lacks later writes, and `sizes` reads how many keys a file says it has.
 //! 3. `transfer` writes the keys: small ones in `batches`, and `large` ones in `pieces`. A bookmark in
-//!    `state` lets an interrupted import go on.
+//!    `state` lets an interrupted import go on. `libraries` loads the functions.
 //! 4. `compare` reads all keys back, and `live` reads them at a running source too.
 //!
 //! With `--follow`, `follow` applies the later writes of the source as well.
@@ -19,6 +19,7 @@ mod compare;
 mod files;
 mod follow;
 mod large;
+mod libraries;
 mod live;
 mod pieces;
 mod report;
@@ -138,6 +139,7 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     let save = |keys_done| state.save(&Bookmark { keys_done, ..bookmark.clone() });
     transfer::run(&files, &target, bookmark.keys_done, save, &report)
         .and_then(|()| save(files.key_count()))
+        .and_then(|()| libraries::load(&files, &target, args.replace, &report))
         .and_then(|()| target.wait_for_late_writes())
         .and_then(|()| compare::run(&files, &target, &report))
         .context("the import has not ended, and the same command goes on with it")?;

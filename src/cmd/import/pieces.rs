@@ -21,6 +21,7 @@ pub(super) enum Piece<'a> {
 }
 
 /// Calls `take` with each piece of a collection, in order. Returns the number of its elements.
+/// Expiring fields are left to [`for_expiring_fields`].
 pub(super) fn for_each(
     reader: &mut Reader,
     record: &KeyRecord,
@@ -30,6 +31,10 @@ pub(super) fn for_each(
     let bytes_per_element = if record.kind() == Some(Kind::Stream) { record.key.len() } else { 0 };
     let mut filling = Filling::default();
     reader.visit(record, |part| {
+        // They would change the length by which a piece takes effect once.
+        if matches!(part, Part::ExpiringField(..)) {
+            return Ok(());
+        }
         let Some(element) = element_of(part) else {
             filling.flush(&mut take)?;
             return take(Piece::Other(part));
@@ -46,6 +51,39 @@ pub(super) fn for_each(
     })?;
     filling.flush(&mut take)?;
     Ok(filling.before)
+}
+
+pub(super) struct ExpiringField {
+    pub(super) name: Vec<u8>,
+    pub(super) value: Vec<u8>,
+    pub(super) unix_millis: u64,
+}
+
+/// Calls `take` with the expiring fields of a hash, some at a time. Each needs a command of its own.
+pub(super) fn for_expiring_fields(
+    reader: &mut Reader,
+    record: &KeyRecord,
+    mut take: impl FnMut(&[ExpiringField]) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    const FIELDS_MAX: usize = 2048;
+
+    if !record.may_have_expiring_fields() {
+        return Ok(());
+    }
+    let mut fields = Vec::new();
+    let mut bytes = 0;
+    reader.visit(record, |part| {
+        if let Part::ExpiringField(name, value, unix_millis) = part {
+            bytes += record.key.len() + name.len() + value.len();
+            fields.push(ExpiringField { name: name.into(), value: value.into(), unix_millis });
+        }
+        if fields.len() < FIELDS_MAX && bytes < BYTES_MAX {
+            return Ok(());
+        }
+        bytes = 0;
+        take(&std::mem::take(&mut fields))
+    })?;
+    take(&fields)
 }
 
 #[derive(Default)]

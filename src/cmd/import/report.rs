@@ -82,11 +82,11 @@ impl<'a> Report<'a> {
         self.print(format_args!("left out: {}: {why}", name_of(record)));
     }
 
-    pub(super) fn leave_out_library(&self, first_line: &str) {
+    pub(super) fn leave_out_library(&self, code: &[u8], why: impl Display) {
+        let first_line =
+            code.split(|byte| *byte == b'\n').next().unwrap_or_default().escape_ascii();
         self.counts.lock().left_out_libraries += 1;
-        self.print(format_args!(
-            "left out: the functions \"{first_line}\": Oarlock has EVAL, and no FCALL"
-        ));
+        self.print(format_args!("left out: the functions \"{first_line}\": {why}"));
     }
 
     /// Notes that the cluster has refused the key with this `number`.

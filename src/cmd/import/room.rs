@@ -97,6 +97,10 @@ fn len_of(part: Part<'_>) -> usize {
     match part {
         Part::Bytes(bytes) => bytes.len(),
         Part::Field(field, value) => field.len() + value.len(),
+        // The two trees of deadlines each have the field and its time.
+        Part::ExpiringField(field, value, time) => {
+            3 * field.len() + value.len() + 2 * size_of_val(&time)
+        }
         Part::Scored(member, score) => member.len() + size_of_val(&score),
         Part::Entry(_, items) => items.iter().map(|item| item.len()).sum(),
         _ => 0,

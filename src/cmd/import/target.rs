@@ -91,6 +91,11 @@ impl Target {
         Session { target: self, connection: None, addr, db: 0, retry: None, needs_rights: true }
     }
 
+    /// A session for commands without which the import goes on, if the user lacks the right to them.
+    pub(super) fn lenient_session(&self) -> Session<'_> {
+        Session { needs_rights: false, ..self.session() }
+    }
+
     /// Fails if the user lacks a right that every import needs. No command here changes anything: the
     /// payload is no dump.
     pub(super) fn check_rights(&self) -> anyhow::Result<()> {
@@ -170,7 +175,7 @@ impl Target {
 
     /// The cluster's time; that of this machine if the user may not ask, which an import does not need.
     pub(super) fn clock(&self) -> anyhow::Result<UnixClock> {
-        let reply = Session { needs_rights: false, ..self.session() }.execute_one(0, &[b"TIME"])?;
+        let reply = self.lenient_session().execute_one(0, &[b"TIME"])?;
         match reply.error() {
             Some(error) if error.starts_with("NOPERM") => Ok(UnixClock::of_this_machine()),
             Some(error) => bail!("the cluster has replied: {error}"),
@@ -180,7 +185,7 @@ impl Target {
 
     /// The longest value that the cluster takes. If the user may not ask, it is one that every cluster takes.
     pub(super) fn value_bytes_max(&self) -> anyhow::Result<usize> {
-        let mut session = Session { needs_rights: false, ..self.session() };
+        let mut session = self.lenient_session();
         let reply = session.execute_one(0, &[b"CONFIG", b"GET", b"proto-max-bulk-len"])?;
         if let Some(error) = reply.error().filter(|error| !error.starts_with("NOPERM")) {
             bail!("the cluster has replied: {error}");

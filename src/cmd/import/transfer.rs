@@ -70,7 +70,6 @@ pub(super) fn takable(
             Some(_) => report.count_expired(),
             None => return Ok(Some(record)),
         },
-        Record::Functions(first_line) => report.leave_out_library(&first_line),
         // Modules save such data even if they were never used.
         Record::ModuleData(name) => {
             report.print(format_args!(

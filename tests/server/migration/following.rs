@@ -317,3 +317,25 @@ fn a_silent_source_is_named_and_a_stalled_stream_is_opened_again_during_the_swit
     assert_ends(&mut import, 0, "its writes have stopped arriving");
     assert_eq!(query::<String>(&mut nodes.redis(1), "GET k"), "stall");
 }
+
+#[test]
+#[ignore = "needs redis-server"]
+fn changes_of_libraries_are_followed() {
+    let nodes = Nodes::start();
+    let (source, mut theirs) = Redis::load(nodes.path(), "source.rdb");
+    let load = |redis: &mut redis::Connection, name: &str| {
+        let code = format!("#!lua name={name}\nredis.register_function('{name}', function() end)");
+        redis::cmd("FUNCTION").arg("LOAD").arg(code).exec(redis).unwrap();
+    };
+    load(&mut theirs, "old");
+    let mut import = follow(&nodes, 1, source.port, "import.log");
+    query::<()>(&mut nodes.redis(1), "FCALL old 0");
+
+    load(&mut theirs, "new");
+    query::<()>(&mut theirs, "FUNCTION DELETE old");
+    import.signal(Signal::INT);
+    assert_ends(&mut import, 0, "the same as in the source");
+    let list =
+        |redis: &mut redis::Connection| query::<redis::Value>(redis, "FUNCTION LIST WITHCODE");
+    assert_eq!(list(&mut nodes.redis(1)), list(&mut theirs));
+}

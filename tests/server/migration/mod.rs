@@ -65,15 +65,12 @@ fn check_common_keys(redis: &mut redis::Connection) {
 fn files_of_all_servers_are_imported_and_what_cannot_be_taken_is_named() {
     let nodes = Nodes::start();
     let mut redis = nodes.redis(nodes.leader());
-    let functions = "functions \"#!lua name=library\"";
-    let fields = "\"fields-expire\" of database 0: fields of this hash expire";
-    let long_fields = "\"long-fields-expire\" of database 0: fields of this hash expire";
     let of_redis_8 = ["\"vectors\" of database 0: it has the type vectorset", "\"array\"", "XNACK"];
     for (server, left_out) in [
         ("redis-6.2", vec![]),
-        ("redis-7.2", vec![functions]),
-        ("redis-8.8", [[functions, fields, long_fields], of_redis_8].concat()),
-        ("valkey-9.1", vec![functions, fields, long_fields]),
+        ("redis-7.2", vec![]),
+        ("redis-8.8", of_redis_8.to_vec()),
+        ("valkey-9.1", vec![]),
     ] {
         query::<()>(&mut redis, "FLUSHALL");
         let (code, said) = outcome(&mut import_at(&nodes, 1, file_of(server)));
@@ -88,7 +85,11 @@ fn files_of_all_servers_are_imported_and_what_cannot_be_taken_is_named() {
     let export = nodes.path().join("export.rdb").display().to_string();
     run_ok(&["export", &export, "--addr", &nodes.client_addr(1)]);
     query::<()>(&mut redis, "FLUSHALL");
+    query::<()>(&mut redis, "FUNCTION FLUSH");
     assert_eq!(outcome(&mut import_at(&nodes, 1, &export)).0, 0);
+    assert_eq!(query::<u64>(&mut redis, "FCALL one 0"), 1);
+    let times: [i64; 2] = query(&mut redis, "HEXPIRETIME fields-expire FIELDS 2 a b");
+    assert!(times[0].abs_diff(4_102_444_800) <= 2 && times[1] == -1, "{times:?}");
     query::<()>(&mut redis, "SELECT 3");
     assert_eq!(query::<String>(&mut redis, "GET other"), "database");
 
@@ -172,5 +173,24 @@ fn a_file_is_held_against_its_own_count_of_keys_and_claims_no_comparison_with_th
         let (_, said) = outcome(import_at(&nodes, 1, "short.rdb").arg("--replace"));
         assert!(said.contains("says that database 0 has 63 keys"), "{server}: {said}");
         assert!(said.contains("read back") && !said.contains("the same as"), "{server}: {said}");
+    }
+}
+
+#[test]
+fn a_large_hash_keeps_the_times_of_its_fields_through_export_and_import() {
+    let nodes = Nodes::start();
+    let mut redis = nodes.redis(nodes.leader());
+    let value = "x".repeat(400_000);
+    query::<()>(&mut redis, &format!("HSET large a {value} b {value} c {value}"));
+    query::<()>(&mut redis, "HEXPIRE large 9000 FIELDS 2 a c");
+
+    for server in ["redis-7.4", "valkey-9.0"] {
+        let export = nodes.path().join(server).display().to_string();
+        run_ok(&["export", &export, "--for", server, "--addr", &nodes.client_addr(1)]);
+        query::<()>(&mut redis, "FLUSHALL");
+        let (code, said) = outcome(&mut import_at(&nodes, 1, &export));
+        assert_eq!(code, 0, "{server}: {said}");
+        let times: [i64; 3] = query(&mut redis, "HTTL large FIELDS 3 a b c");
+        assert!(matches!(times, [8000..=9002, -1, 8000..=9002]), "{server}: {times:?}");
     }
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use oarlock_processes::Process;
 
-use super::{LEFT_OUT, check_common_keys, file_of, import_at, outcome, query};
+use super::{check_common_keys, file_of, import_at, outcome, query};
 use crate::processes::{Nodes, free_ports, oarlock, wait_for};
 
 /// A Redis that has loaded a file. Dropping this value kills it.
@@ -51,7 +51,9 @@ fn a_running_redis_is_imported_with_or_without_sync() {
         query::<()>(&mut ours, "FLUSHALL");
         let url = format!("redis://{credentials}127.0.0.1:{}", source.port);
         let (code, said) = outcome(&mut import_at(&nodes, 1, url));
-        assert!(code == LEFT_OUT && said.contains("name=library"), "{said}");
+        assert_eq!(code, 0, "{said}");
+        assert_eq!(query::<u64>(&mut ours, "FCALL one 0"), 1);
+        query::<()>(&mut ours, "FUNCTION FLUSH");
         assert_eq!(said.contains("key by key"), is_scanned, "{said}");
         assert!(!said.contains("compared only"), "{said}");
         check_common_keys(&mut ours);

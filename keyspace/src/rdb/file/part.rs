@@ -88,7 +88,7 @@ pub enum Obstacle {
     /// The reader takes zipmaps, and never returns this.
     #[error("it has an encoding of Redis 2.4; load and save the file with a later Redis")]
     Zipmap,
-    /// The value is a hash, and some of its fields expire.
+    /// The reader takes hashes with expiring fields, and never returns this.
     #[error("fields of this hash expire, and in Oarlock only keys do; HPERSIST them at the source")]
     ExpiringFields,
     /// The value is a stream with pending entries that belong to no consumer.

@@ -12,6 +12,7 @@ use crate::key::Kind;
 use crate::level::Level;
 use crate::operation::{KEY_BYTES_MAX, OpError, VALUE_BYTES_MAX};
 use crate::rdb::decode::kind_of;
+use crate::rdb::expiring_hash;
 use crate::rdb::format::{DecodeError, require, value_type};
 use crate::rdb::payload::{CRC, STREAM_VERSION, TRAILER_BYTES, seal};
 use crate::rdb::reader::Source as _;
@@ -117,6 +118,11 @@ impl KeyRecord {
         kind_in_file(self.value_type)
     }
 
+    /// Whether the value may have a [`Part::ExpiringField`].
+    pub fn may_have_expiring_fields(&self) -> bool {
+        expiring_hash::TYPES.contains(&self.value_type)
+    }
+
     /// Whether `RESTORE` knows the value's encoding, and takes a payload of its length.
     pub fn fits_restore(&self) -> bool {
         /// The longest encoding of a string's length that fits, in front of the longest string.
@@ -134,6 +140,7 @@ pub struct RdbReader<R> {
     is_valkey: bool,
     has_checksum: bool,
     is_append_only_base: bool,
+    library_code: Vec<u8>,
     db: u64,
     /// Where the next record begins.
     next: u64,
@@ -174,6 +181,7 @@ impl<R: Read + Seek> RdbReader<R> {
             is_valkey: false,
             has_checksum: false,
             is_append_only_base: false,
+            library_code: Vec::new(),
             db: 0,
             next: 0,
         })
@@ -192,6 +200,11 @@ impl<R: Read + Seek> RdbReader<R> {
     /// have the later writes.
     pub fn is_append_only_base(&self) -> bool {
         self.is_append_only_base
+    }
+
+    /// The whole code of the last [`Record::Functions`].
+    pub fn library_code(&self) -> &[u8] {
+        &self.library_code
     }
 
     /// The next record, or `None` at the end of the file.
@@ -246,8 +259,9 @@ impl<R: Read + Seek> RdbReader<R> {
             opcode::SLOT_SIZES => (0..3).try_for_each(|_| input.length().map(drop))?,
             opcode::MODULE_DATA => return Ok(Some(Record::ModuleData(input.skip_module()?))),
             opcode::FUNCTIONS => {
-                let code = input.string()?;
-                let first_line = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
+                self.library_code = input.string()?.into_owned();
+                let first_line =
+                    self.library_code.split(|byte| *byte == b'\n').next().unwrap_or_default();
                 return Ok(Some(Record::Functions(first_line.escape_ascii().to_string())));
             }
             opcode::SLOT_IMPORT.. => return Err(DecodeError::UnknownType(first)),

@@ -17,6 +17,8 @@ pub(super) enum Effect {
     /// It changes no key. No client reads the cluster yet, so the bounds of transactions do not matter either.
     None,
     Select(u64),
+    /// It changes the libraries of functions.
+    Functions,
     /// It empties this database, or all.
     Flush(Option<u64>),
     SwapDatabases([u64; 2]),
@@ -40,6 +42,7 @@ impl Effect {
                 _,
             ) => Self::None,
             (b"select", [db]) => Self::Select(number(db)?),
+            (b"function", _) => Self::Functions,
             (b"flushall", _) => Self::Flush(None),
             (b"flushdb", _) => Self::Flush(Some(db)),
             (b"swapdb", [one, other]) => Self::SwapDatabases([number(one)?, number(other)?]),
@@ -66,6 +69,8 @@ pub(super) struct Write {
     name: &'static str,
     pub(super) keys: Vec<Key>,
     command: Command,
+    /// The fields that an `HDEL` removes.
+    fields: Vec<Bytes>,
 }
 
 impl Write {
@@ -80,14 +85,30 @@ impl Write {
         let keys = row.keys_in(words).map(|key| (db, key.to_vec())).collect();
         Ok(Self {
             name: row.name,
+            fields: if row.name == "hdel" {
+                words.iter().skip(2).cloned().collect()
+            } else {
+                Vec::new()
+            },
             keys,
             command: Command::new(&words.iter().map(|word| &**word).collect::<Vec<_>>()),
         })
     }
 
-    /// Whether the source makes such commands by itself, for keys that expire.
+    /// Whether the source makes such commands by itself, for keys or fields that expire.
     fn may_be_expiry(&self) -> bool {
-        matches!(self.name, "del" | "unlink")
+        matches!(self.name, "del" | "unlink" | "hdel")
+    }
+
+    /// The commands that ask how long the deleted keys or fields have left.
+    fn lifetime_questions(&self) -> Vec<Command> {
+        if self.fields.is_empty() {
+            return self.keys.iter().map(|(_, key)| Command::new(&[b"PTTL", key])).collect();
+        }
+        self.fields
+            .iter()
+            .map(|field| Command::new(&[b"HPTTL", &self.keys[0].1, b"FIELDS", b"1", field]))
+            .collect()
     }
 
     /// The source sends only commands that have succeeded there.
@@ -107,14 +128,17 @@ pub(super) fn has_write_of_client(
     if !writes.iter().all(Write::may_be_expiry) {
         return Ok(true);
     }
-    let commands: Vec<_> = writes
+    let commands: Vec<_> = writes.iter().flat_map(Write::lifetime_questions).collect();
+    let is_alive = |left: &Reply| {
+        *left == Reply::Integer(-1)
+            || left.count() > Some(EXPIRY_ERROR_MILLIS)
+            || left.error().is_some()
+    };
+    Ok(session
+        .execute(db, &commands)?
         .iter()
-        .flat_map(|it| &it.keys)
-        .map(|(_, key)| Command::new(&[b"PTTL", key]))
-        .collect();
-    let is_alive =
-        |left: &Reply| *left == Reply::Integer(-1) || left.count() > Some(EXPIRY_ERROR_MILLIS);
-    Ok(session.execute(db, &commands)?.iter().any(is_alive))
+        .map(|reply| reply.items().first().unwrap_or(reply))
+        .any(is_alive))
 }
 
 /// The keys of the writes that may not have had their effect.

@@ -14,6 +14,7 @@ use super::checker::{self, Checked, Round};
 use super::link::{self, Link};
 use super::other_writers::OtherWriters;
 use super::recopy::{Copier, Recopy};
+use crate::cmd::import::libraries;
 use crate::cmd::import::live::{Comparison, Key};
 use crate::cmd::import::server::{Server, SourceLost, SourceSession};
 use crate::cmd::import::state::Following;
@@ -276,6 +277,14 @@ impl<'a> Follower<'a> {
                 Effect::SwapDatabases(both) if both.iter().any(|db| self.sides.follows(*db)) => {
                     self.must_copy_all = true;
                     bail!(SourceLost("it has swapped two databases".to_owned()));
+                }
+                Effect::Functions => {
+                    self.note_write();
+                    libraries::follow(
+                        &words[1..],
+                        self.sides.copier.target,
+                        self.sides.copier.report,
+                    )?;
                 }
                 Effect::Stale(keys) => {
                     for key in keys.into_iter().filter(|(db, _)| self.sides.follows(*db)) {

@@ -115,7 +115,7 @@ pub(super) fn run(
     tell_result(key_count(target, only_db)?, progress.elapsed(), blind_spot.as_deref())?;
     ensure!(
         report.counts().left_out_libraries == 0,
-        Failure(LEFT_OUT, "the source's functions are left out".to_owned())
+        Failure(LEFT_OUT, "some of the source's functions are left out".to_owned())
     );
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::cmd::import::live::Key;
 use crate::cmd::import::report::Report;
 use crate::cmd::import::server::{Info, SourceLost, copy_key, line_after, refusal};
 use crate::cmd::import::target::{Session, Target};
-use crate::cmd::import::transfer;
+use crate::cmd::import::{libraries, transfer};
 
 pub(super) struct Copier<'a> {
     pub(super) target: &'a Target,
@@ -46,6 +46,7 @@ impl Copier<'_> {
         files: &Files,
         on_progress: impl Fn(u64) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
+        libraries::load(files, self.target, true, self.report)?;
         transfer::run(files, self.target, 0, on_progress, self.report)?;
         ensure!(
             self.report.counts().left_out_keys == 0,
