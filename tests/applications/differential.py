@@ -91,7 +91,7 @@ def on_the_wire(step):
 def play(servers, protocol, steps):
     """Yields the replies of both servers to each step."""
     for server in servers:
-        server.pipeline([["HELLO", str(protocol)], ["FLUSHALL"]])
+        server.pipeline([["HELLO", str(protocol)], ["FLUSHALL"], ["FUNCTION", "FLUSH"]])
     for is_exchange, run in itertools.groupby(steps, lambda step: step is EXCHANGE):
         run = list(run)
         if not is_exchange:
@@ -226,7 +226,7 @@ def recorded_case(redis: Server, family: str, protocol: int) -> Iterator[str]:
     fills = [Step("alone", [words]) for words in random_commands.first_commands(source, [0] * 19 + [140])]
     steps = [step for step in fills + steps if all(len(word) <= RECORDED_WORD_MAX for words in step.commands for word in words)]
 
-    redis.pipeline([["HELLO", str(protocol)], ["FLUSHALL"]])
+    redis.pipeline([["HELLO", str(protocol)], ["FLUSHALL"], ["FUNCTION", "FLUSH"]])
     yield f"\n[RESP{protocol}] {family}"
     for step in steps:
         yield from recorded_lines(redis, step)

@@ -17,6 +17,12 @@ STRING_KEYS = ["t1", "t2"]
 NO_INTEGERS = ["", "x", "1.5", "+1", "01", " 1", "9223372036854775808"]
 SHORT = ["a", "b", "c", "d", "1", "2", "3", "10", "-7"]
 SCORES = ["0", "1", "1", "2", "3", "-1", "2.5", "0.25", "1e3", "inf", "-inf"]
+LIBRARIES = [
+    "#!lua name=a\nredis.register_function('a',function(k,v) return redis.call('append',k[1],v[1]) end)",
+    "#!lua name=b\nredis.register_function('b', function(keys, args) return {keys, args} end)",
+    "#!lua name=b\nredis.register_function('a', function() error('failed') end)",
+    "#!lua name=b\nredis.register_function{function_name='b',callback=function() end,flags={'no-writes'}}",
+]
 
 
 def usually(common, rare, share=0.06):
@@ -56,11 +62,15 @@ WORDS = {kind: usually(keys, COLLECTIONS + [TEXT_KEY]) for kind, keys in KEYS.it
     "latitude": usually([n / 89 for n in range(3600, 5000)], [-3.3, 86, "nan"]),
     "distance": usually([0, 300, 700, 1500], [-1, "x"]),
     "unit": usually(["km", "KM", "mi", "m", "ft"], ["x"]),
+    "moment": usually([4 * 10**9 + 100 * n for n in range(3)], [1, -1, "x", 2**46], 0.15),
+    "name": usually(["a", "b"], ["A", "c"]),
+    "library": usually(LIBRARIES, ["", "#!lua\n", "#!js name=c\n", "#!lua name=c\nreturn", "#!lua name=c\nredis.call()"], 0.3),
     "by": usually(["w_*"], ["h*->a", "missing_*"], 0.3),
     "get": usually(["#", "w_*", "h*->a"], ["nothing", "h*->"]),
 }
 
 RULES = {
+    "fields": "FIELDS ( 1 element | 2 element element | 3 element element element | count element )",
     "side": "( LEFT | RIGHT )",
     "lists": "( 1 list | 2 list list | count list )",
     "sets": "( 1 set | 2 set set | 3 set set set | count set )",
@@ -115,6 +125,14 @@ FAMILIES = {
         ( HLEN | HKEYS | HVALS | HGETALL ) hash
         ( HINCRBY hash element index | HINCRBYFLOAT hash element fraction )
         ( HRANDFIELD hash [ picks [ WITHVALUES ] ] | HSCAN hash scan )""",
+    "fields": """
+        ( HEXPIREAT hash moment | HEXPIREAT hash moment | ( HEXPIRE | HPEXPIRE | HPEXPIREAT ) hash ( 0 | -1 ) ) [ NX | XX | GT | LT ] fields
+        ( HEXPIRETIME | HPERSIST ) hash fields
+        ( HSET hash { element element } | HINCRBY hash element index | HDEL hash element | HLEN hash )""",
+    "functions": """
+        FUNCTION LOAD [ REPLACE ] library
+        FUNCTION ( DELETE name | STATS | LIST LIBRARYNAME name [ WITHCODE ] )
+        ( FCALL | FCALL | FCALL_RO ) name ( 1 string element | count )""",
     "sets": """
         ( SADD | SADD | SREM | SMISMEMBER ) set { element }
         ( SISMEMBER set element | SCARD set | SMEMBERS set | SSCAN set scan )

@@ -1,9 +1,9 @@
-//! Eviction, expiring fields and functions, while groups are added and leaders are killed.
+//! Eviction, expiring fields and functions, while groups are added and nodes are killed.
 
 use redis::Commands as _;
 
 use crate::groups::{query, run_at};
-use crate::processes::{Nodes, info_number, wait_for};
+use crate::processes::{Nodes, Start, info_number, wait_for};
 
 const MAXMEMORY: u64 = 400_000;
 
@@ -25,7 +25,9 @@ fn eviction_keeps_the_limit_and_the_keys_that_are_read_and_all_replicas_agree() 
             writes.exec(redis).unwrap();
             assert_eq!(redis.get("hot"), Ok("stays".to_owned()), "round {round}");
         }
-        wait_for("the data is within its limit", || info_number(redis, "used_memory").filter(|it| *it <= MAXMEMORY));
+        wait_for("the data is within its limit", || {
+            info_number(redis, "used_memory").filter(|it| *it <= MAXMEMORY)
+        });
     };
     fill(0..60);
     run_at(&nodes, follower, "group add");
@@ -48,9 +50,12 @@ fn a_new_group_gets_the_functions_and_the_times_of_fields() {
         end)";
     let nodes = Nodes::start();
     let redis = &mut nodes.redis(1);
-    wait_for("the level has functions", || redis::cmd("FUNCTION").arg("LOAD").arg(library).exec(redis).ok());
+    wait_for("the level has functions", || {
+        redis::cmd("FUNCTION").arg("LOAD").arg(library).exec(redis).ok()
+    });
 
-    let expiry_of = |redis: &mut _, key| query::<[u64; 1]>(redis, &format!("HPEXPIRETIME {key} FIELDS 1 long"));
+    let expiry_of =
+        |redis: &mut _, key| query::<[u64; 1]>(redis, &format!("HPEXPIRETIME {key} FIELDS 1 long"));
     let expiries = ["a", "b"].map(|key| {
         assert_eq!(query(redis, &format!("FCALL open 1 {key} long 900000")), Ok(1));
         (key, expiry_of(redis, key).unwrap())
@@ -69,4 +74,16 @@ fn a_new_group_gets_the_functions_and_the_times_of_fields() {
         let error = query::<()>(redis, &format!("FCALL open 1 {key} long 1")).unwrap_err();
         assert!(error.to_string().contains("Function not found"), "{error}");
     }
+}
+
+#[test]
+fn below_level_three_only_the_flush_of_functions_succeeds() {
+    let start = Start { args: vec!["--hold-level".into(), "2".into()], ..Start::default() };
+    let nodes = Nodes::start_in(tempfile::tempdir().unwrap(), start);
+    let redis = &mut nodes.redis(nodes.leader());
+    wait_for("the level has lists", || query::<()>(redis, "RPUSH list a").ok());
+    assert_eq!(query(redis, "FUNCTION FLUSH"), Ok(()));
+    assert!(
+        query::<()>(redis, "FUNCTION LIST").unwrap_err().to_string().contains("is not available")
+    );
 }

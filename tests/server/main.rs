@@ -54,6 +54,7 @@ mod deliveries;
 mod directories;
 mod discovery;
 mod embedded;
+mod evictions;
 mod expiry;
 mod full_disks;
 mod garbage;

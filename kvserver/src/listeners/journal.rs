@@ -118,7 +118,7 @@ impl Bulletin {
         for (news, changes) in bulletin.news.iter_mut().zip(changes) {
             Arc::get_mut(news).expect("decoded news is not shared").changes = Some(changes);
         }
-        Ok(Self { settings_changes, changes_after, ..bulletin })
+        Ok(Self { changes_after, settings_changes, ..bulletin })
     }
 }
 

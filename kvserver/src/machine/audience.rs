@@ -77,7 +77,7 @@ impl Audience {
         let changes = keyspace.activity.changes.take();
         if let Some(journal) = &self.journal {
             let settings_changes = self.settings_changes;
-            journal.append(News { index, settings_changes, changes, ..mem::take(&mut self.news) });
+            journal.append(News { index, changes, settings_changes, ..mem::take(&mut self.news) });
         } else if let Some(changes) = changes {
             self.listeners.caches.on_changes(&changes);
             self.listeners.caches.limit_keys(keyspace.settings().tracked_keys_max());

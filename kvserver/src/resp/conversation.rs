@@ -386,7 +386,7 @@ impl Conversation {
                 self.hold_until(command, arguments, Awaited::Unpause, until);
             }
             Input::AfterFence(command, arguments, place) => {
-                self.hold_at_fence(command, arguments, place, now)
+                self.hold_at_fence(command, arguments, place, now);
             }
             Input::AfterWaiters(command, arguments) => self.await_waiters(command, arguments, now),
             Input::Failed(command, error) => self.reply_to_call(command.id, Err(error), out),

@@ -190,6 +190,7 @@ impl Watcher<'_> {
                 self.node.append_upkeep(&entry, move || drop(in_flight));
             }
         }
+        self.node.evict_if_due();
         capacity.ask_if_due(*me, replicated.raft(), status.term, status.commit_index);
     }
 

@@ -98,7 +98,7 @@ fn write_keys(dir: &Path, file: &File, on_progress: &dyn Fn()) -> io::Result<()>
                 .map_err(io::Error::other)?;
         drop(salvage);
         rdb_file::export((replayed.keyspace(), &slots), &mut writer, &mut exported, |_| {
-            on_progress()
+            on_progress();
         })?;
     }
     if exported.misfits.newest || exported.misfits.redis_7_0 {

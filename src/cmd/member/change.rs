@@ -326,7 +326,7 @@ fn pursue(
                 return Ok(format!("done: node {} has left", cluster.asked));
             }
             Some(Err(ChangeError::NotLeader { .. })) => {
-                watch.observe_no_leader().into_iter().for_each(progress)
+                watch.observe_no_leader().into_iter().for_each(progress);
             }
             None | Some(Err(ChangeError::Stopped(_))) => {
                 let addr = addrs.next().expect("the cycle has no end");

@@ -16,7 +16,7 @@ pub(super) struct Redis {
 }
 
 impl Redis {
-    fn load(dir: &Path, file: &str) -> (Self, redis::Connection) {
+    pub(super) fn load(dir: &Path, file: &str) -> (Self, redis::Connection) {
         Self::load_at(free_ports(1)[0], dir, file)
     }
 

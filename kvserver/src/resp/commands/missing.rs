@@ -13,11 +13,6 @@ pub(super) struct Missing {
 /// Those of Redis 7.4.
 pub(super) const MISSING: &[Missing] = &[
     Missing {
-        names: "hexpire hexpireat hexpiretime hpersist hpexpire hpexpireat hpexpiretime hpttl httl",
-        reason: "only whole keys expire; make keys of such fields",
-    },
-    Missing { names: "fcall fcall_ro function", reason: "there are no functions; use EVAL" },
-    Missing {
         names: "failover psync replicaof slaveof",
         reason: "the nodes replicate by Raft; see `oarlock member`, `oarlock import --follow` and `oarlock export`",
     },
@@ -48,7 +43,7 @@ pub(super) const MISSING: &[Missing] = &[
 const OF_OTHER_SERVERS: &str = "arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
     armset arnext arop arring arscan arseek arset client|capa client|import-source clusterscan \
     cluster|cancelslotmigrations cluster|flushslot cluster|getslotmigrations cluster|migrateslots cluster|migration \
-    cluster|slot-stats cluster|syncslots commandlog digest hgetdel hgetex hotkeys hsetex increx script|show \
+    cluster|slot-stats cluster|syncslots commandlog digest hotkeys increx script|show \
     sentinel|config sentinel|debug sentinel|flushconfig sentinel|info-cache sentinel|is-master-down-by-addr \
     sentinel|monitor sentinel|pending-scripts sentinel|remove sentinel|reset sentinel|set sentinel|simulate-failure \
     trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim xackdel \

@@ -28,9 +28,8 @@ fn page() -> String {
         let rows = COMMANDS.rows().iter().filter(|row| {
             row.group == group && (COMMANDS.subcommands(row).is_empty() || row.accepts(1))
         });
-        let names = rows
-            .map(|row| row.name)
-            .filter(|name| !is_missing(name) && *name != "once" && !name.ends_with("|help"));
+        let names =
+            rows.map(|row| row.name).filter(|name| *name != "once" && !name.ends_with("|help"));
         writeln!(page, "| {} | {} |", group.name(), listed(names)).unwrap();
     }
 
@@ -51,8 +50,8 @@ fn the_commands_page_lists_the_commands_of_this_build() {
 }
 
 #[test]
-fn a_missing_command_has_no_row_unless_that_refuses_it() {
+fn a_missing_command_has_no_row() {
     let with_rows: Vec<_> =
         COMMANDS.rows().iter().map(|row| row.name).filter(|name| is_missing(name)).collect();
-    assert_eq!(with_rows, ["fcall", "fcall_ro", "function"]);
+    assert!(with_rows.is_empty(), "{with_rows:?}");
 }

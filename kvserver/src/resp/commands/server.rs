@@ -70,33 +70,13 @@ pub(super) static COMMANDS: &[Command] = &[
         ..DEFAULTS
     },
     Command {
-        name: "function",
-        summary: "Accepts FLUSH; there are no functions",
+        name: "function|help",
+        summary: "Returns this text",
         since: "7.0.0",
         group: Group::Scripting,
-        arity: AtLeast(2),
-        flags: &[NoScript],
-        handler: Local(function),
-        ..DEFAULTS
-    },
-    Command {
-        name: "fcall",
-        summary: "Not supported",
-        since: "7.0.0",
-        group: Group::Scripting,
-        arity: AtLeast(3),
-        flags: &[NoScript],
-        handler: Local(refuse_scripting),
-        ..DEFAULTS
-    },
-    Command {
-        name: "fcall_ro",
-        summary: "Not supported",
-        since: "7.0.0",
-        group: Group::Scripting,
-        arity: AtLeast(3),
-        flags: &[NoScript],
-        handler: Local(refuse_scripting),
+        arity: Exactly(2),
+        flags: &[Loading, Stale],
+        handler: Local(help),
         ..DEFAULTS
     },
     Command {
@@ -155,14 +135,6 @@ fn waitaof(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(Reply::Array(vec![Reply::Integer(1), wait(context, args)?]))
 }
 
-/// `FUNCTION subcommand …`. There are no functions, so `FUNCTION FLUSH` has nothing to do and succeeds.
-fn function(_: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    match args.take_keyword().as_deref() {
-        Some(b"FLUSH") => Ok(Reply::ok()),
-        _ => Err(scripting_unsupported()),
-    }
-}
-
 /// The handler of each command on scripts or functions that this build does not have.
 pub(super) fn refuse_scripting(_: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     Err(scripting_unsupported())
@@ -170,9 +142,5 @@ pub(super) fn refuse_scripting(_: &mut Context<'_>, _: Args<'_>) -> CommandResul
 
 /// The error names a command to use instead. Clients mostly need scripts to release locks.
 pub(super) fn scripting_unsupported() -> CommandError {
-    CommandError::new(if cfg!(feature = "scripts") {
-        "functions are not supported; use EVAL"
-    } else {
-        "scripting is not supported; use DELEX key IFEQ value"
-    })
+    CommandError::new("scripting is not supported; use DELEX key IFEQ value")
 }

@@ -1,16 +1,22 @@
 //! The front end's table: its own commands, and the commands on data.
 
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use oarlock_keyspace::Bytes;
 use oarlock_keyspace::commands::{DATA_COMMANDS, Table};
+use oarlock_keyspace::reply::Reply;
 
-use super::context::Handler;
+use super::context::{Command, Handler};
 use super::{
     acl, client, cluster, command, config, connection, info, latency, memory, monitor, pubsub,
     saving, sentinel, server, slowlog, tracking, transactions,
 };
 use crate::resp::server_state::COMMANDS_MAX;
+
+const FUNCTION_FLUSH: &str = "function|flush";
+
+/// Test suites begin with that command, so it succeeds where there can be no functions.
+const FLUSH_NOTHING: Handler = Handler::Local(|_, _| Ok(Reply::ok()));
 
 /// All commands that a client can give.
 pub(crate) static COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
@@ -41,6 +47,8 @@ pub(crate) static COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
     let on_data = on_data.map(|command| {
         if command.is_supported() {
             command.with_handler(Handler::Data(command))
+        } else if command.name == FUNCTION_FLUSH {
+            command.with_handler(FLUSH_NOTHING)
         } else {
             command.with_handler(Handler::Local(server::refuse_scripting))
         }
@@ -50,6 +58,13 @@ pub(crate) static COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
     assert!(table.rows().len() <= COMMANDS_MAX, "there are counters for {COMMANDS_MAX} commands");
     table
 });
+
+/// The row that serves `command` while the store is below that command's level, if one does.
+pub(crate) fn stand_in_for(command: &Command) -> Option<&'static Command> {
+    static FLUSH: OnceLock<Command> = OnceLock::new();
+    (command.name == FUNCTION_FLUSH)
+        .then(|| FLUSH.get_or_init(|| command.with_handler(FLUSH_NOTHING)))
+}
 
 /// The name of the command that `arguments` begin with, if a Redis client can give it.
 pub(crate) fn front_end_command_of(arguments: &[Bytes]) -> Option<&'static str> {

@@ -263,7 +263,7 @@ fn queue_in(
         },
         // This command is sure to fail, so it fails now. Otherwise `EXEC` would execute the rest of
         // the transaction without it.
-        _ if command.group == Group::Scripting => {
+        _ if command.group == Group::Scripting && !cfg!(feature = "scripts") => {
             transaction.is_aborted = true;
             return Err(scripting_unsupported());
         }

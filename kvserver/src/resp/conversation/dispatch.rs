@@ -7,7 +7,7 @@ use super::admission::NotAdmitted;
 use super::input::Input;
 use super::{Conversation, subscribing};
 use crate::resp::commands::context::{ClientState, Command, Handler};
-use crate::resp::commands::table::COMMANDS;
+use crate::resp::commands::table::{COMMANDS, stand_in_for};
 use crate::resp::commands::{missing, sentinel};
 use crate::resp::parse::{Parsed, memory_bytes};
 
@@ -74,8 +74,8 @@ impl Conversation {
     }
 
     /// Checks that the client may give `command`, and decides who executes it.
-    fn assign(&mut self, command: &'static Command, mut arguments: Arguments) -> Input {
-        let reject = |error| Input::rejected(command, error);
+    fn assign(&mut self, mut command: &'static Command, mut arguments: Arguments) -> Input {
+        let reject = move |error| Input::rejected(command, error);
         match self.admit(command, &mut arguments) {
             Ok(()) => {}
             Err(NotAdmitted::Yet) => return Input::NeedsUsers(command, arguments),
@@ -88,7 +88,12 @@ impl Conversation {
             && let Err(why) = self.front.store.check_level(command.level)
         {
             let name = command.name.replace('|', " ").to_uppercase();
-            return reject(CommandError::new(format!("{name} is not available: {why}")));
+            match stand_in_for(command).filter(|_| self.state.transaction.is_none()) {
+                Some(stand_in) => command = stand_in,
+                None => {
+                    return reject(CommandError::new(format!("{name} is not available: {why}")));
+                }
+            }
         }
         if command.needs_room_at(Level::HIGHEST, &arguments)
             && let Err(error) = self.front.check_address_space()

@@ -132,7 +132,7 @@ impl Conversation {
             Some(Awaited::Waiters) => self.precedence.end_barrier(),
             Some(Awaited::Fence(place)) => self.end_fence(place),
             Some(Awaited::Unpause) => {
-                self.state.client.update(|details| details.is_in_pause = false)
+                self.state.client.update(|details| details.is_in_pause = false);
             }
             _ => {}
         }

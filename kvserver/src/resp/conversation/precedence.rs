@@ -164,7 +164,7 @@ fn may_feed(command: &Command) -> bool {
             || command.name.ends_with("store")
             || matches!(
                 command.name,
-                "xadd" | "eval" | "evalsha" | "sort" | "georadius" | "georadiusbymember"
+                "xadd" | "eval" | "evalsha" | "fcall" | "sort" | "georadius" | "georadiusbymember"
             ))
 }
 

@@ -3,7 +3,6 @@
 
 use std::collections::VecDeque;
 use std::fmt::Display;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -40,7 +39,7 @@ impl FrontEnd {
     /// The name of each command, and its number of calls as `INFO commandstats` has it.
     #[doc(hidden)]
     pub fn call_counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        let counts = self.stats.commands.iter().map(|it| it.calls.load(Ordering::Relaxed));
+        let counts = self.stats.commands.iter().map(|it| it.calls.count());
         COMMANDS.rows().iter().map(|row| row.name).zip(counts)
     }
 }

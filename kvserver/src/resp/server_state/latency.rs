@@ -66,7 +66,7 @@ impl Spikes {
         self.longest = self.longest.max(spike.took);
         match self.latest.back_mut() {
             Some(last) if last.unix_seconds == spike.unix_seconds => {
-                last.took = last.took.max(spike.took)
+                last.took = last.took.max(spike.took);
             }
             _ => self.latest.push_back(spike),
         }

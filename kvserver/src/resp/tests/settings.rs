@@ -43,7 +43,7 @@ fn settings_take_the_units_and_give_the_errors_of_redis() {
          CONFIG SET maxmemory x Fly 1 => -ERR Unknown option or number of arguments for CONFIG SET - 'Fly'
          CONFIG SET databases 1 => -ERR CONFIG SET failed (possibly related to argument 'databases') - can't set immutable config
          CONFIG SET maxmemory-policy NoEviction => +OK
-         CONFIG SET maxmemory-policy allkeys-lru => -ERR CONFIG SET failed (possibly related to argument 'maxmemory-policy') - argument(s) must be one of the following: noeviction. Oarlock evicts no key; give keys an expiry instead
+         CONFIG SET maxmemory-policy oldest => -ERR CONFIG SET failed (possibly related to argument 'maxmemory-policy') - argument(s) must be one of the following: noeviction, allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru, volatile-lfu, volatile-random, volatile-ttl. It says which keys are deleted when the data exceeds maxmemory
          CONFIG SET script-max-steps many => -ERR CONFIG SET failed (possibly related to argument 'script-max-steps') - argument couldn't be parsed into an integer
          CONFIG SET maxmemory 5 script-max-steps -1 => -ERR CONFIG SET failed (possibly related to argument 'script-max-steps') - argument must be between 1000000 and 75000000 inclusive
          CONFIG GET maxmemory => *2 $9 maxmemory $10 1073741824

@@ -118,6 +118,8 @@ impl Store for Router {
             counts.keys[0] += other.keys[0];
             counts.expiring[0] += other.expiring[0];
             counts.expired += other.expired;
+            counts.expired_fields += other.expired_fields;
+            counts.evicted += other.evicted;
             counts.pending_deliveries += other.pending_deliveries;
             counts.returned_elements += other.returned_elements;
             counts.data_bytes_peak += other.data_bytes_peak;
