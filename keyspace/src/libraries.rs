@@ -104,6 +104,11 @@ impl Libraries {
         self.bytes
     }
 
+    /// Whether the libraries alone are larger than the setting `maxmemory` allows.
+    pub(crate) fn exceed(&self, maxmemory: u64) -> bool {
+        maxmemory > 0 && self.bytes as u64 > maxmemory
+    }
+
     /// The library with the function of this `name`, and the function's position there.
     pub(crate) fn find_function(&self, name: &[u8]) -> Option<(&Library, usize)> {
         let (library, position) = self.by_function.get(&name.to_ascii_lowercase())?;

@@ -40,6 +40,8 @@ READERS = [["GET"], ["LRANGE", "0", "-1"], ["HGETALL"], ["SMEMBERS"], ["ZRANGE",
 READ_ALL = [Step("alone", [[name, key, *rest]]) for key in STORED_KEYS for name, *rest in READERS]
 READ_ALL += [Step("alone", [["XINFO", "STREAM", key, "FULL", "COUNT", "0"]]) for key in STORED_KEYS]
 READ_ALL += [Step("alone", [["PFCOUNT", key]]) for key in random_commands.COUNTER_KEYS]
+# Redis 7.4.7 may crash in FUNCTION FLUSH.
+EMPTY_ALL = [["FLUSHALL"], ["FUNCTION", "DELETE", "a"], ["FUNCTION", "DELETE", "b"]]
 EXCHANGE = Step("exchange", [["RESTORE"]])
 
 # A recording has one case for each family in each protocol, with this many steps.
@@ -91,7 +93,7 @@ def on_the_wire(step):
 def play(servers, protocol, steps):
     """Yields the replies of both servers to each step."""
     for server in servers:
-        server.pipeline([["HELLO", str(protocol)], ["FLUSHALL"], ["FUNCTION", "FLUSH"]])
+        server.pipeline([["HELLO", str(protocol)], *EMPTY_ALL])
     for is_exchange, run in itertools.groupby(steps, lambda step: step is EXCHANGE):
         run = list(run)
         if not is_exchange:
@@ -226,7 +228,7 @@ def recorded_case(redis: Server, family: str, protocol: int) -> Iterator[str]:
     fills = [Step("alone", [words]) for words in random_commands.first_commands(source, [0] * 19 + [140])]
     steps = [step for step in fills + steps if all(len(word) <= RECORDED_WORD_MAX for words in step.commands for word in words)]
 
-    redis.pipeline([["HELLO", str(protocol)], ["FLUSHALL"], ["FUNCTION", "FLUSH"]])
+    redis.pipeline([["HELLO", str(protocol)], *EMPTY_ALL])
     yield f"\n[RESP{protocol}] {family}"
     for step in steps:
         yield from recorded_lines(redis, step)

@@ -94,7 +94,8 @@ impl Keyspace {
             }
         }
         let limit = self.share_of_maxmemory()?;
-        (self.totals().data_bytes() > limit && !self.will_make_room(limit))
+        let has_too_much_data = self.totals().data_bytes() > limit && !self.will_make_room(limit);
+        (has_too_much_data || self.settings.libraries().exceed(self.settings.maxmemory()))
             .then_some(OpError::OutOfMemory)
     }
 

@@ -121,7 +121,10 @@ pub(super) fn may_add_data(data: &Database<'_>, name: &[u8]) -> bool {
 fn load(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let options = args.take_many(args.rest().len() - 1)?;
     if let Some(option) = options.iter().find(|option| !option.eq_ignore_ascii_case(b"REPLACE")) {
-        return Err(CommandError::new(format!("Unknown option given: {}", quoted(option))));
+        return Err(CommandError::new(format!(
+            "Unknown option given: {}",
+            quoted(option).trim_end()
+        )));
     }
 
     let mut libraries = copy_libraries(&context.data)?;
@@ -130,8 +133,7 @@ fn load(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     if remove_other_version(&context.data, &mut libraries, &library) && options.is_empty() {
         return Err(CommandError::new(format!("Library '{name}' already exists")));
     }
-    libraries.insert(library).map_err(CommandError::new)?;
-    context.data.keyspace_mut().settings.change_libraries(libraries);
+    add_and_store(&mut context.data, libraries, vec![library])?;
     Ok(Reply::bulk(name))
 }
 
@@ -159,12 +161,23 @@ fn restore(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         }
         restored.push(library);
     }
-    restored
-        .into_iter()
-        .try_for_each(|library| libraries.insert(library))
-        .map_err(CommandError::new)?;
-    context.data.keyspace_mut().settings.change_libraries(libraries);
+    add_and_store(&mut context.data, libraries, restored)?;
     Ok(Reply::ok())
+}
+
+/// Gives the store the `libraries` together with the `new` ones, if they fit.
+fn add_and_store(
+    data: &mut Database<'_>,
+    mut libraries: Libraries,
+    new: Vec<Library>,
+) -> CommandResult<()> {
+    new.into_iter().try_for_each(|library| libraries.insert(library)).map_err(CommandError::new)?;
+    let settings = &mut data.keyspace_mut().settings;
+    if libraries.exceed(settings.maxmemory()) {
+        return Err(OpError::OutOfMemory.into());
+    }
+    settings.change_libraries(libraries);
+    Ok(())
 }
 
 /// Removes the library that has the name of the `new` one. Returns whether the client must have asked for that.
