@@ -11,10 +11,10 @@ use anyhow::{Context as _, ensure};
 use oarlock::storage::inspect::Salvage;
 use oarlock_cli::output::{remark, say};
 use oarlock_cli::progress::{ProgressReporter, Stream, clock};
-use oarlock_keyspace::rdb_file::{self, Destination, Exported, RdbWriter};
+use oarlock_keyspace::rdb_file::{Destination, Exported};
 use oarlock_server::backup::NO_NODE;
+use oarlock_server::backup::export::write_rdb;
 use oarlock_server::backup::incomplete::Incomplete;
-use oarlock_shards::node::{FIRST, Replayed, group_dir};
 
 use super::backup::{Attempt, NodeArgs, groups};
 
@@ -98,28 +98,13 @@ fn export(
     drop(first);
 
     let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
-    let mut writer =
-        RdbWriter::begin(&file, destination.is_some_and(Destination::has_types_of_valkey))?
-            .for_server(destination);
-    let mut exported = Exported::default();
     let progress = ProgressReporter::new(Stream::Stderr);
-    for (&group, slots) in &groups {
-        let folder = if group == FIRST { dir.to_owned() } else { group_dir(dir, group) };
-        let salvage = Salvage::read(&folder)?;
-        let lost = salvage.given_up.join("; ");
-        ensure!(lost.is_empty(), "{} is damaged, and has lost: {lost}", folder.display());
-        let replayed =
-            Replayed::on_disk(group, salvage.snapshot.as_ref(), &salvage.entries, &scratch);
-        let replayed = replayed.map_err(anyhow::Error::msg)?;
-        drop(salvage);
+    let written = write_rdb(dir, &groups, &scratch, &file, destination, |keys| {
+        progress.update(|| format!("{keys} keys written, {}", clock(progress.elapsed())));
+    });
+    progress.erase();
 
-        let written =
-            rdb_file::export((replayed.keyspace(), slots), &mut writer, &mut exported, |keys| {
-                progress.update(|| format!("{keys} keys written, {}", clock(progress.elapsed())));
-            });
-        progress.erase();
-        written?;
-    }
-    writer.finish()?.sync_all()?;
+    let exported = written?;
+    file.sync_all()?;
     Ok((exported, groups.len()))
 }

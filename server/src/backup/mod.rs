@@ -14,6 +14,7 @@
 //! | `schedule` | the thread that makes backups at a node |
 //! | `archive` | the logs between the backups |
 //! | `restore` | makes a node of backups and the archive |
+//! | `export` | makes an RDB file of a backup |
 
 pub(crate) mod archive;
 pub mod copy;
@@ -21,6 +22,7 @@ mod coverage;
 mod cut;
 pub mod disk_error;
 mod error;
+pub mod export;
 pub mod incomplete;
 mod message;
 pub mod restore;

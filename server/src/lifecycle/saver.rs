@@ -7,14 +7,14 @@ use std::io::{self, Seek as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use oarlock_keyspace::rdb_file::{self, Exported, RdbWriter};
 use oarlock_kvserver::resp::Saver;
 use oarlock_raft::memory;
 use oarlock_rpc::{End, Router};
-use oarlock_shards::node::{FIRST, Replayed, ShardedNode, group_dir};
+use oarlock_shards::node::{Replayed, ShardedNode};
 use oarlock_storage::inspect::{Salvage, Scratch};
 
 use crate::backup::copy::copy;
+use crate::backup::export::write_rdb;
 use crate::backup::incomplete::Incomplete;
 use crate::backup::schedule::OwnEnd;
 use crate::backup::source::{Source, TIME_LIMIT};
@@ -83,36 +83,14 @@ impl Saver for NodeSaver {
 /// Writes the keys of the backup in `dir` to `file`.
 fn write_keys(dir: &Path, file: &File, on_progress: &dyn Fn()) -> io::Result<()> {
     let scratch = Arc::new(Scratch::beside(dir, memory::limit().bytes / MEMORY_DIVISOR));
-    let first = read_whole(dir)?;
+    let first = Salvage::read(dir).map_err(io::Error::other)?;
     let groups = Replayed::groups_in(first.snapshot.as_ref(), &first.entries, &scratch)
         .map_err(io::Error::other)?;
     drop(first);
 
-    let mut writer = RdbWriter::begin(file, false)?;
-    let mut exported = Exported::default();
-    for (group, slots) in groups {
-        let folder = if group == FIRST { dir.to_owned() } else { group_dir(dir, group) };
-        let salvage = read_whole(&folder)?;
-        let replayed =
-            Replayed::on_disk(group, salvage.snapshot.as_ref(), &salvage.entries, &scratch)
-                .map_err(io::Error::other)?;
-        drop(salvage);
-        rdb_file::export((replayed.keyspace(), &slots), &mut writer, &mut exported, |_| {
-            on_progress();
-        })?;
-    }
+    let exported = write_rdb(dir, &groups, &scratch, file, None, |_| on_progress())?;
     if exported.misfits.newest || exported.misfits.redis_7_0 {
         log::warn!("some servers cannot load a stream in the RDB file; see `oarlock export --for`");
     }
-    writer.finish().map(drop)
-}
-
-fn read_whole(dir: &Path) -> io::Result<Salvage> {
-    let salvage = Salvage::read(dir).map_err(io::Error::other)?;
-    match salvage.given_up.first() {
-        Some(lost) => {
-            Err(io::Error::other(format!("{} is damaged, and has lost: {lost}", dir.display())))
-        }
-        None => Ok(salvage),
-    }
+    Ok(())
 }
