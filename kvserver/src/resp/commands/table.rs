@@ -11,7 +11,7 @@ use super::{
     acl, client, cluster, command, config, connection, info, latency, memory, monitor, pubsub,
     saving, sentinel, server, slowlog, tracking, transactions,
 };
-use crate::resp::server_state::COMMANDS_MAX;
+use crate::resp::server_state::{COMMANDS_MAX, FrontEnd};
 
 const FUNCTION_FLUSH: &str = "function|flush";
 
@@ -69,6 +69,15 @@ pub(crate) fn stand_in_for(command: &Command) -> Option<&'static Command> {
 /// The name of the command that `arguments` begin with, if a Redis client can give it.
 pub(crate) fn front_end_command_of(arguments: &[Bytes]) -> Option<&'static str> {
     COMMANDS.resolve(arguments).ok().map(|command| command.name)
+}
+
+impl FrontEnd {
+    /// The name of each command, and its number of calls as `INFO commandstats` has it.
+    #[doc(hidden)]
+    pub fn call_counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let counts = self.stats.commands.iter().map(|it| it.calls.count());
+        COMMANDS.rows().iter().map(|row| row.name).zip(counts)
+    }
 }
 
 #[cfg(test)]

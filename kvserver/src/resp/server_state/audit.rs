@@ -1,14 +1,10 @@
 //! The user and address of each client that changes users, settings or members at this node, or flushes a database.
-//! Other commands are only counted.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-
-use super::FrontEnd;
-use crate::resp::commands::table::COMMANDS;
 
 /// The target of these lines in the node's log. A logger should leave none of them out.
 pub const AUDIT_TARGET: &str = "AUDIT";
@@ -32,14 +28,5 @@ impl Audit {
 
     pub(in crate::resp) fn recent(&self) -> Vec<(Instant, String)> {
         self.0.lock().clone().into()
-    }
-}
-
-impl FrontEnd {
-    /// The name of each command, and its number of calls as `INFO commandstats` has it.
-    #[doc(hidden)]
-    pub fn call_counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        let counts = self.stats.commands.iter().map(|it| it.calls.count());
-        COMMANDS.rows().iter().map(|row| row.name).zip(counts)
     }
 }
