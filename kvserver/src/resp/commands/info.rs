@@ -177,7 +177,7 @@ fn memory_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
 /// The log takes the place of Redis's append-only file.
 fn persistence_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
     let saves = context.front.saving.status();
-    let outcome = if saves.has_last_failed { "err" } else { "ok" };
+    let outcome = if saves.failing_since.is_some() { "err" } else { "ok" };
     let running_seconds = saves.running_since.map(|since| unix_seconds().saturating_sub(since));
     fields! {
         "loading": 0,

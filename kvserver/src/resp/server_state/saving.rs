@@ -44,14 +44,15 @@ pub(in crate::resp) struct SaveStatus {
     pub(in crate::resp) running_since: Option<u64>,
     pub(in crate::resp) count: u64,
     pub(in crate::resp) last_seconds: Option<u64>,
-    pub(in crate::resp) has_last_failed: bool,
+    /// The Unix time at which the first save began that has failed after the last success.
+    pub(in crate::resp) failing_since: Option<u64>,
 }
 
 impl SaveStatus {
-    /// Every answered write is on disk, so this is the present time. It stands still during a save, because
-    /// scripts wait for it to change.
+    /// Every answered write is on disk, so this is the present time. It stands still during a save and after a
+    /// failed one, because scripts take its change as the sign of success.
     pub(in crate::resp) fn saved_at(self) -> u64 {
-        self.running_since.unwrap_or_else(unix_seconds)
+        self.failing_since.or(self.running_since).unwrap_or_else(unix_seconds)
     }
 }
 
@@ -142,10 +143,10 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         let mut status = self.status.lock();
+        status.failing_since = self.has_failed.then(|| status.saved_at());
         status.last_seconds =
             status.running_since.take().map(|since| unix_seconds().saturating_sub(since));
         status.count += 1;
-        status.has_last_failed = self.has_failed;
     }
 }
 
@@ -179,5 +180,23 @@ impl Outlet {
             self.send(Piece::More(std::mem::take(&mut piece)))?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_of_the_last_save_stands_still_until_a_save_succeeds() {
+        let saving = Saving::default();
+        let saved_at_after = |began, has_failed| {
+            saving.status.lock().running_since = Some(began);
+            drop(Running { status: Arc::clone(&saving.status), has_failed });
+            saving.status().saved_at()
+        };
+        assert_eq!(saved_at_after(5, true), 5);
+        assert_eq!(saved_at_after(6, true), 5);
+        assert!(saved_at_after(7, false) > 7);
     }
 }
