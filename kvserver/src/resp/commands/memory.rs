@@ -35,6 +35,24 @@ pub(super) static COMMANDS: &[Command] = &[
         handler: Local(doctor),
         ..DEFAULTS
     },
+    Command {
+        name: "memory|malloc-stats",
+        summary: "Says that the allocator has no figures to show",
+        since: "4.0.0",
+        group: Group::Server,
+        arity: Exactly(2),
+        handler: Local(malloc_stats),
+        ..DEFAULTS
+    },
+    Command {
+        name: "memory|purge",
+        summary: "Accepted, without effect on the system's allocator",
+        since: "4.0.0",
+        group: Group::Server,
+        arity: Exactly(2),
+        handler: Local(|_, _| Ok(Reply::ok())),
+        ..DEFAULTS
+    },
 ];
 
 /// `MEMORY STATS`. The sizes are those of `INFO`, where `used_memory` is the data alone.
@@ -96,6 +114,11 @@ fn doctor(Context { front, .. }: &mut Context<'_>, _: Args<'_>) -> CommandResult
         ),
     });
     Ok(Reply::text(lines.concat()))
+}
+
+/// `MEMORY MALLOC-STATS`. The reply is that of a Redis which uses the system's allocator too.
+fn malloc_stats(_: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    Ok(Reply::bulk("Stats not supported for the current allocator"))
 }
 
 /// A quotient with two decimal places.

@@ -13,7 +13,7 @@ pub(super) struct Missing {
 /// Those of Redis 7.4.
 pub(super) const MISSING: &[Missing] = &[
     Missing {
-        names: "failover psync replicaof slaveof",
+        names: "failover psync",
         reason: "the nodes replicate by Raft; see `oarlock member`, `oarlock import --follow` and `oarlock export`",
     },
     Missing {
@@ -27,14 +27,10 @@ pub(super) const MISSING: &[Missing] = &[
         names: "migrate",
         reason: "a command cannot call another server; use DUMP and RESTORE",
     },
-    Missing {
-        names: "memory|malloc-stats memory|purge",
-        reason: "it concerns jemalloc, which Oarlock does not use; see MEMORY STATS",
-    },
     Missing { names: "module", reason: "native code could compute differently at each replica" },
     Missing { names: "shutdown", reason: "a node stops at SIGTERM" },
     Missing {
-        names: "debug lolwut pfdebug pfselftest script|debug",
+        names: "debug pfdebug pfselftest script|debug",
         reason: "it concerns the inside of Redis",
     },
 ];

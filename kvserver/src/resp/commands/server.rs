@@ -4,6 +4,7 @@ use oarlock_keyspace::parse_integer;
 
 use super::client::parse_timeout;
 use super::command::help;
+use super::connection::REDIS_VERSION;
 use super::prelude::*;
 use super::sentinel::Role;
 use crate::resp::server_state::master::MASTER_NAME;
@@ -46,6 +47,36 @@ pub(super) static COMMANDS: &[Command] = &[
         flags: &[NoScript, Loading, Stale, Fast],
         categories: &[Category::Admin, Category::Dangerous],
         handler: Local(role),
+        ..DEFAULTS
+    },
+    Command {
+        name: "replicaof",
+        summary: "Accepts NO ONE, since every node takes writes",
+        since: "5.0.0",
+        group: Group::Server,
+        arity: Exactly(3),
+        flags: &[Admin, NoScript, Stale],
+        handler: Local(replicaof),
+        ..DEFAULTS
+    },
+    Command {
+        name: "slaveof",
+        summary: "The older name of REPLICAOF",
+        since: "1.0.0",
+        group: Group::Server,
+        arity: Exactly(3),
+        flags: &[Admin, NoScript, Stale],
+        handler: Local(replicaof),
+        ..DEFAULTS
+    },
+    Command {
+        name: "lolwut",
+        summary: "Tells the version of Oarlock, and that of Redis whose commands it serves",
+        since: "5.0.0",
+        group: Group::Server,
+        arity: AtLeast(1),
+        flags: &[ReadOnly, Fast],
+        handler: Local(lolwut),
         ..DEFAULTS
     },
     Command {
@@ -115,6 +146,22 @@ fn role(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
             vec![Reply::bulk("sentinel"), Reply::Array(vec![Reply::bulk(MASTER_NAME)])]
         }
     }))
+}
+
+/// `REPLICAOF NO ONE`. Every node takes writes already, and none can follow another server.
+fn replicaof(_: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    match (args.take_keyword().as_deref(), args.take_keyword().as_deref()) {
+        (Some(b"NO"), Some(b"ONE")) => Ok(Reply::ok()),
+        _ => Err(CommandError::new(
+            "the nodes replicate by Raft; see `oarlock member` and `oarlock import --follow`",
+        )),
+    }
+}
+
+/// `LOLWUT [VERSION version] [number …]`. It draws no picture, so its arguments have no effect.
+fn lolwut(_: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    let version = env!("CARGO_PKG_VERSION");
+    Ok(Reply::text(format!("Oarlock {version}, with the commands of Redis ver. {REDIS_VERSION}\n")))
 }
 
 /// `WAIT replicas timeout`. A write is answered only when a majority has it, so this never waits.
