@@ -16,7 +16,7 @@ use oarlock_keyspace::{Bytes, Change, TrackerId};
 use parking_lot::Mutex;
 
 use super::invalidations::{Invalidation, Invalidations};
-use super::tracking_table::TrackingTable;
+use super::tracking_table::{REMOVALS_MAX, TrackingTable};
 
 /// The caches of one node's clients.
 #[derive(Default)]
@@ -149,7 +149,7 @@ impl State {
             }
             _ => {
                 self.members.values().for_each(|member| member.tell(Invalidation::All));
-                self.keys = TrackingTable::default();
+                self.keys.clear();
             }
         }
     }
@@ -202,6 +202,9 @@ impl State {
 
     fn make_room(&mut self) {
         let TableLimits { keys, bytes } = self.limits;
+        if keys > 0 && self.keys.len().saturating_sub(keys) > REMOVALS_MAX {
+            return self.on_change(&Change::Everything);
+        }
         while ((keys > 0 && self.keys.len() > keys) || self.keys.bytes() > bytes)
             && let Some(key) = self.keys.next_victim()
         {
@@ -285,7 +288,7 @@ impl Drop for Cache {
             state.prefixes.retain(prefix, |id| *id != self.id);
         }
         if state.members.is_empty() {
-            state.keys = TrackingTable::default();
+            state.keys.clear();
         }
     }
 }

@@ -1,14 +1,18 @@
 //! A table from names, which are keys or prefixes of keys, to the trackers that cache them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::iter;
 use std::ops::Bound::{Included, Unbounded};
+use std::{iter, mem};
 
 use oarlock_keyspace::{Bytes, TrackerId};
+use oarlock_sync::threads::Thread;
 
 /// About how much memory a name takes besides its bytes, and each of its trackers.
 const NAME_BYTES: usize = 192;
 const ITEM_BYTES: usize = 16;
+
+/// An applier or an event loop has the time to remove this many names at once.
+pub(super) const REMOVALS_MAX: usize = 4096;
 
 #[derive(Default)]
 pub(super) struct TrackingTable {
@@ -54,6 +58,15 @@ impl TrackingTable {
         if trackers.is_empty() {
             self.by_name.remove(name);
             self.name_bytes -= name.len();
+        }
+    }
+
+    /// Removes all names. A thread of its own frees a large table.
+    pub(super) fn clear(&mut self) {
+        let table = mem::take(self);
+        if table.len() > REMOVALS_MAX {
+            // If the thread cannot start, the table is freed here.
+            _ = Thread::optional("tracking-free").spawn_detached(move || drop(table));
         }
     }
 

@@ -52,8 +52,9 @@ pub(super) static COMMANDS: &[Command] = &[
     },
 ];
 
-/// The most prefixes of one client. Each new one is compared with all.
+/// The most prefixes of one client, and the most bytes in them. Each new one is compared with all.
 const PREFIXES_MAX: usize = 1024;
+const PREFIXES_BYTES_MAX: usize = 64 << 10;
 
 /// The options of `CLIENT TRACKING`.
 #[derive(Default)]
@@ -126,9 +127,10 @@ impl Options {
     }
 
     fn check_prefixes(&self, existing: &BTreeSet<Bytes>) -> CommandResult<()> {
-        if existing.len() + self.prefixes.len() > PREFIXES_MAX {
+        let bytes: usize = existing.iter().chain(&self.prefixes).map(|prefix| prefix.len()).sum();
+        if existing.len() + self.prefixes.len() > PREFIXES_MAX || bytes > PREFIXES_BYTES_MAX {
             return Err(CommandError::new(format!(
-                "a client may have {PREFIXES_MAX} prefixes; use shorter ones"
+                "a client may have {PREFIXES_MAX} prefixes of {PREFIXES_BYTES_MAX} bytes in all; use shorter ones"
             )));
         }
         for (nth, prefix) in self.prefixes.iter().enumerate() {
