@@ -44,6 +44,8 @@ pub struct Listeners {
     is_blind: AtomicBool,
     /// Whether the node's state of the first group computes wrong messages, because it has diverged.
     is_misled: AtomicBool,
+    /// Whether the node's state of the first group, which has the users, may be seconds old.
+    is_stale: AtomicBool,
     /// How many waits have begun.
     waits: AtomicU64,
     pub(crate) feeds: Arc<Feeds>,
@@ -62,6 +64,14 @@ impl Listeners {
     /// Whether any client waits, subscribes or caches.
     pub(crate) fn is_in_use(&self) -> bool {
         self.has_waiters.load(Ordering::SeqCst) || self.feeds.are_open() || self.caches.are_in_use()
+    }
+
+    pub(crate) fn is_stale(&self) -> bool {
+        self.is_stale.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_stale(&self, is_stale: bool) {
+        self.is_stale.store(is_stale, Ordering::Release);
     }
 
     pub(crate) fn has_waiters(&self) -> bool {

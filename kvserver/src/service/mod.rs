@@ -9,6 +9,7 @@
 //! | `node` | submits a request to the local peer, or sends it to the leader |
 //! | `pending`, `requester` | retry a request until it is answered |
 //! | `watcher` | notices a new or a lost leader, and a peer that is out of step |
+//! | `lag` | tells the watcher which entries the peer should have applied by now |
 //! | `client` | the client inside a node, which the Redis front end uses |
 //! | `group` | the same for each further group, wherever its replicas are |
 //! | `turns` | when a request may work for long |
@@ -27,6 +28,7 @@ pub(crate) mod clock;
 mod evictor;
 pub(crate) mod group;
 pub(crate) mod handler;
+mod lag;
 pub(crate) mod level;
 pub(crate) mod lock;
 pub(crate) mod logged;

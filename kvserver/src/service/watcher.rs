@@ -17,6 +17,7 @@ use oarlock_sync::threads::Thread;
 
 use crate::listeners::MISLED;
 use crate::mistake::NodeMistake;
+use crate::service::lag::LagWatch;
 use crate::service::node::Node;
 use crate::service::pending::{Leader, PendingRequests};
 use crate::service::upkeep::Upkeep;
@@ -47,6 +48,7 @@ pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, request_timeout:
         cut_off_at: None,
         polled_for: 0,
         heard_leader_at: Instant::now(),
+        lag: LagWatch::default(),
         stall_noted_at: None,
         held_up_at: Instant::now(),
         upkeep_in_flight: Arc::default(),
@@ -70,7 +72,7 @@ pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, request_timeout:
         let stall = node.replicated.raft().stall().filter(|_| may_stall);
         let stall = stall.filter(|stall| stall.duration >= STALL_MAX);
         watcher.judge_step(stall, node.replicated.is_quarantined());
-        watcher.guard_caches(Instant::now());
+        watcher.judge_staleness(Instant::now());
         watcher.keep_up(Instant::now());
     }
 }
@@ -85,6 +87,7 @@ struct Watcher<'a> {
     /// The leader's commit index when the waiters were last told to ask the leader.
     polled_for: Index,
     heard_leader_at: Instant,
+    lag: LagWatch,
     stall_noted_at: Option<Instant>,
     /// When writes were last seen to wait.
     held_up_at: Instant,
@@ -126,18 +129,30 @@ impl Watcher<'_> {
         }
     }
 
-    /// Empties the clients' caches again and again while the first group may go on without this peer. A learner that
-    /// is cut off keeps its leader's name, so this goes by what the peer hears.
-    fn guard_caches(&mut self, now: Instant) {
-        let Node { listeners, journal, replicated, is_in_step, .. } = &**self.node;
-        if journal.is_some() {
-            return;
-        }
+    /// Empties the clients' caches again and again while the group may go on without this peer, or far ahead of it.
+    /// A learner that is cut off keeps its leader's name, so this goes by what the peer hears.
+    fn judge_staleness(&mut self, now: Instant) {
+        let Node { me, listeners, journal, replicated, is_in_step, .. } = &**self.node;
+        let is_in_step = is_in_step.load(Ordering::Acquire);
         if replicated.raft().hears_leader() {
             self.heard_leader_at = now;
         }
-        if now - self.heard_leader_at >= self.request_timeout || !is_in_step.load(Ordering::Acquire)
-        {
+        let is_cut_off = now - self.heard_leader_at >= self.request_timeout;
+
+        let stall = replicated.raft().stall();
+        let status = replicated.status();
+        let committed = stall.map_or(status.commit_index, |it| it.leader_commit);
+        let lags = status.last_applied < self.lag.sample(committed, now);
+
+        let is_stale = if journal.is_some() {
+            // The relay gets news only from such a member.
+            lags && is_in_step && !is_cut_off && status.configuration.voters().contains(me)
+        } else {
+            let is_stale = lags || !is_in_step || is_cut_off;
+            listeners.set_stale(is_stale);
+            is_stale
+        };
+        if is_stale {
             listeners.caches.invalidate_all();
         }
     }
