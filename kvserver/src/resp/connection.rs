@@ -233,6 +233,7 @@ impl ClientSocket {
 
     /// Executes the commands received so far. Returns `None` unless the connection is active.
     pub(super) fn advance(&mut self, now: Instant) -> Option<Next> {
+        let is_backlogged = self.is_backlogged();
         let Phase::Active(conversation) = &mut self.phase else { return None };
         if self.out.is_empty() && !conversation.is_waiting() {
             self.input.unanswered_from = conversation.parsed_bytes();
@@ -241,6 +242,7 @@ impl ClientSocket {
         if self.input.has_ended || self.input.will_end || self.input.cutoff.is_some() {
             conversation.forbid_sleep();
         }
+        conversation.set_backlogged(is_backlogged);
         let next = conversation.advance(now, &mut self.out.open);
         self.arrival.login_deadline.take_if(|_| conversation.is_authenticated());
         if matches!(next, Next::NeedsInput)
@@ -250,6 +252,11 @@ impl ClientSocket {
             return Some(Next::More);
         }
         Some(next)
+    }
+
+    /// Whether the client has left more bytes unread than a subscriber may.
+    pub(super) fn is_backlogged(&self) -> bool {
+        self.has_replies() && self.out.unsent_bytes() > BACKLOG_BYTES_MAX
     }
 
     /// Whether to execute further commands although replies are unsent. That saves memory if the

@@ -7,10 +7,10 @@
 //! A store at level 1 postpones nothing. There a request that writes also takes only as many commands as
 //! are sure to fit, and a request that only reads is sent again from the first answer that did not fit.
 
+pub(super) mod positions;
 pub(super) mod transactions;
 
 use std::borrow::Cow;
-use std::ops::Range;
 use std::time::Duration;
 use std::{mem, slice};
 
@@ -23,6 +23,7 @@ use smallvec::SmallVec;
 
 use super::server_state::Stats;
 use super::{Destination, Store};
+use positions::Positions;
 use transactions::{Joined, Transactions, refusal_of};
 
 /// The operations of one client. Mostly there is one, which needs no allocation.
@@ -50,7 +51,7 @@ pub(super) struct StoreRequest {
     pub(super) answer_bytes_max: usize,
     pub(super) sharing: Sharing,
     /// The positions of the operations that the client relies on being one atomic step.
-    pub(super) transactions: Box<[Range<usize>]>,
+    pub(super) transactions: Positions,
     /// The client's user when its operations were admitted; `None` for the node's own operations.
     pub(super) caller: Option<Caller>,
 }
@@ -219,7 +220,7 @@ impl Pipeline {
             bytes,
             answer_bytes_max,
             sharing: if writes { Sharing::Writes } else { Sharing::Reads },
-            transactions: Box::default(),
+            transactions: Positions::default(),
             caller,
         };
         let sent =

@@ -399,7 +399,10 @@ impl Driver {
 
     /// Sends the replies of a conversation that sleeps. It must not hold a permit meanwhile.
     fn let_sleep(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<Disposition> {
-        socket.write(&self.port.front, self.now)?;
+        // A backlog is sent when the socket is reported writable, so that the invalidations behind it follow.
+        if !socket.is_backlogged() {
+            socket.write(&self.port.front, self.now)?;
+        }
         if matches!(socket.permit, Permit::Granted(_)) {
             self.end_permit(token, socket);
         }

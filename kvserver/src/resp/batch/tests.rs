@@ -9,6 +9,7 @@ use super::closed_loop::{ClosedLoopDetector, PROMPT};
 use super::*;
 use crate::resp::Done;
 use crate::resp::event_queue::poller::Poller;
+use crate::resp::pipeline::positions::Positions;
 use crate::status::NodeStatus;
 
 /// Answers requests only when the test says so.
@@ -98,7 +99,7 @@ fn request(op: Op, count: usize, sharing: Sharing) -> StoreRequest {
         bytes: 100 * count,
         answer_bytes_max,
         sharing,
-        transactions: Box::default(),
+        transactions: Positions::default(),
         caller: None,
     }
 }

@@ -8,7 +8,7 @@ use oarlock_keyspace::{Level, parse_integer};
 
 use super::command::help;
 use super::context::Handler::Survey;
-use super::context::Mute;
+use super::context::{Mute, QuestionOf};
 use super::prelude::*;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::clients::Client;
@@ -321,7 +321,20 @@ fn unblock_question(_: &FrontEnd, _: &Client, mut args: Args<'_>) -> CommandResu
 
 /// `CLIENT PAUSE milliseconds [WRITE | ALL]`
 fn pause(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
-    context.ask_all(pause_question, args).map(|_| Reply::ok())
+    tell_all_nodes(context, pause_question, args)
+}
+
+/// Fails unless each node confirms that the question has had its effect.
+fn tell_all_nodes(context: &Context<'_>, ask: QuestionOf, args: Args<'_>) -> CommandResult {
+    let confirmed = context.ask_all(ask, args)?.count;
+    let nodes = 1 + context.front.subscriptions.announcer.other_node_count();
+    if confirmed < nodes {
+        return Err(CommandError::new(format!(
+            "only {confirmed} of {nodes} nodes have confirmed this command; it holds at those, so give it at \
+             each other node that runs"
+        )));
+    }
+    Ok(Reply::ok())
 }
 
 fn pause_question(_: &FrontEnd, _: &Client, mut args: Args<'_>) -> CommandResult<Question> {
@@ -337,7 +350,7 @@ fn pause_question(_: &FrontEnd, _: &Client, mut args: Args<'_>) -> CommandResult
 
 /// `CLIENT UNPAUSE`
 fn unpause(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
-    context.ask_all(unpause_question, args).map(|_| Reply::ok())
+    tell_all_nodes(context, unpause_question, args)
 }
 
 fn unpause_question(_: &FrontEnd, _: &Client, _: Args<'_>) -> CommandResult<Question> {

@@ -70,7 +70,7 @@ pub(crate) struct Context<'a> {
 
 impl Context<'_> {
     /// Calls the function of a local command, and counts the call. Also returns how long it took.
-    pub(crate) fn run(&mut self, command: &Command, args: Args<'_>) -> (CommandResult, Duration) {
+    pub(crate) fn run(&mut self, command: &Command, words: &[Bytes]) -> (CommandResult, Duration) {
         let (Handler::Local(function)
         | Handler::Select(function)
         | Handler::Unqueued(function)
@@ -83,8 +83,7 @@ impl Context<'_> {
 
         // A fast command takes less time than reading the clock would.
         let began = (!command.has(Flag::Fast)).then(Instant::now);
-        let arguments = args.rest();
-        let result = function(self, args);
+        let result = function(self, Args::new(command, words));
         let took = began.map_or(Duration::ZERO, |began| began.elapsed());
 
         self.front.stats.count_call(
@@ -94,8 +93,7 @@ impl Context<'_> {
         );
         self.front.stats.note_spike(took, self.state.latency_threshold);
         if self.front.is_slow(took) {
-            let name = command.name.split('|').map(str::as_bytes);
-            let words = name.chain(arguments.iter().map(|argument| &**argument));
+            let words = words.iter().map(|word| &**word);
             self.front.log_slow(words.map(Word::whole), took, &self.state.client);
         }
         (result, took)
@@ -148,6 +146,8 @@ pub(crate) struct ClientState {
     pub(in crate::resp) subscriber: Option<Box<Subscriber>>,
     pub(in crate::resp) tracker: Option<Box<Tracker>>,
     pub(in crate::resp) monitor: Option<Box<Monitor>>,
+    /// Whether the client has left more bytes unread than a subscriber may.
+    pub(crate) is_backlogged: bool,
     /// The reply to the last command, if another thread makes it.
     pub(in crate::resp) late_reply: Option<Receiver<Piece>>,
     /// Whether the client expects no stream of commands after the file of `SYNC`.
@@ -182,6 +182,7 @@ impl ClientState {
             subscriber: None,
             tracker: None,
             monitor: None,
+            is_backlogged: false,
             late_reply: None,
             wants_only_file: false,
             has_sent_readonly: false,

@@ -5,7 +5,6 @@
 //! checks them, and the store skips the rest if one has changed. A plain transaction may instead join
 //! the client's pipeline (`conversation::pipelining`).
 
-use std::ops::Range;
 use std::time::Duration;
 use std::{iter, mem};
 
@@ -20,6 +19,7 @@ use super::server::scripting_unsupported;
 use super::{config, pubsub};
 use crate::listeners::invalidations::Invalidation;
 use crate::resp::parse::memory_bytes;
+use crate::resp::pipeline::positions::Positions;
 use crate::resp::pipeline::transactions::{discarded, refusal_of};
 use crate::resp::pipeline::{BYTES_MAX, Sharing, StoreRequest, error_code_of, write_answer};
 use crate::resp::server_state::FrontEnd;
@@ -168,7 +168,7 @@ pub(in crate::resp) fn config_get(
         ops: [op].into(),
         bytes: memory_bytes(arguments),
         sharing: Sharing::Reads,
-        transactions: Box::default(),
+        transactions: Positions::default(),
         caller: state.caller(),
     });
     TransactionStep { request, sent: SentTransaction::ConfigGet { patterns } }
@@ -218,7 +218,7 @@ pub(in crate::resp) fn exec(
 }
 
 /// The positions of a transaction that has all `len` operations of its request.
-fn one_transaction(len: usize) -> Box<[Range<usize>]> {
+fn one_transaction(len: usize) -> Positions {
     iter::once(0..len).collect()
 }
 
@@ -390,7 +390,7 @@ fn write_replies(
             }
             Queued::Local(id, arguments) => {
                 let command = &context.commands.rows()[usize::from(id)];
-                let (result, _) = context.run(command, Args::new(command, &arguments));
+                let (result, _) = context.run(command, &arguments);
                 if let Some(tracker) = &mut context.state.tracker {
                     tracker.has_opted = false;
                     // The store has executed the later reads already, perhaps untracked.

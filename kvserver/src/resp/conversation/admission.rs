@@ -15,6 +15,7 @@ use crate::resp::commands::connection::credentials_in;
 use crate::resp::commands::context::{ClientState, Command, Handler};
 use crate::resp::commands::table::COMMANDS;
 use crate::resp::parse::Parser;
+use crate::resp::pipeline::positions::Positions;
 use crate::resp::pipeline::{Pipeline, Sharing, StoreRequest};
 use crate::resp::rejection::RejectedPipeline;
 use crate::resp::server_state::FrontEnd;
@@ -61,14 +62,15 @@ impl Admission {
             || (gives_password && store.has_leader())
             || matches!(checked, Some(Err(_)))
             || (checked.is_none() && applicant.state.client.certificate_name().is_some())
-            || (checked.is_some() && acl::shows_users(command))
+            || (checked.is_some() && (acl::shows_users(command) || reveals_data(command)))
             || applicant.is_failing_login(command, arguments);
         let follows_change = self.changes_users && !applicant.pipeline.is_empty();
         if follows_change || (needs_read && !self.has_tried(applicant.parser)) {
             return Err(NotAdmitted::Yet);
         }
 
-        if !is_current && let Some(error) = self.error_without_users(applicant, command, arguments)
+        let needs_users = !is_current || (needs_read && reveals_data(command));
+        if needs_users && let Some(error) = self.error_without_users(applicant, command, arguments)
         {
             return Err(NotAdmitted::Ever(error));
         }
@@ -76,7 +78,7 @@ impl Admission {
             None if !command.has(Flag::NoAuth) => {
                 Err(CommandError::with_code("NOAUTH", "Authentication required."))
             }
-            Some(Err(denial)) => Err(applicant.record_denial(&denial)),
+            Some(Err(denial)) => Err(applicant.record_denial(command, &denial)),
             _ if command.name == "acl|setuser" => {
                 acl::setuser::prepare(applicant.front, &COMMANDS, arguments)
             }
@@ -110,7 +112,7 @@ impl Admission {
             return (!is_rejected).then_some(error);
         }
 
-        if acl::shows_users(command) {
+        if acl::shows_users(command) || reveals_data(command) {
             return Some(error);
         }
 
@@ -131,7 +133,7 @@ impl Admission {
             bytes: READ_BYTES,
             // After a long command, reads of overdue keys wait for the renewals of locks. A login may precede a renewal.
             sharing: if front.store.is_working_long() { Sharing::None } else { Sharing::Reads },
-            transactions: Box::default(),
+            transactions: Positions::default(),
             caller: None,
         };
         self.read_up_to = fed;
@@ -177,6 +179,11 @@ impl Admission {
     }
 }
 
+/// Whether `command` gives out keys and values by no request in which the store could check the client's rights.
+fn reveals_data(command: &Command) -> bool {
+    matches!(command.name, "monitor" | "sync")
+}
+
 fn awaits_read(state: &ClientState) -> bool {
     state.login.as_ref().is_some_and(Login::awaits_read)
 }
@@ -218,10 +225,13 @@ impl Applicant<'_> {
     }
 
     /// Notes a denial for `ACL LOG`, and returns its error.
-    fn record_denial(&self, denial: &Denial) -> CommandError {
+    fn record_denial(&self, command: &Command, denial: &Denial) -> CommandError {
         let user = &self.state.login.as_ref().expect("only a user is denied").user;
         let refusal = Refusal::of_command(user.name(), denial, self.state.transaction.is_some());
-        self.front.denials.record(refusal, self.state.client.line());
+        // Libraries try this command on each connection. Redis 7.4 does not know it, and so logs nothing.
+        if command.name != "client|maint_notifications" {
+            self.front.denials.record(refusal, self.state.client.line());
+        }
         denial.to_error(user)
     }
 }

@@ -16,6 +16,7 @@ use oarlock_keyspace::{Answer, OpError};
 
 use crate::listeners::{Listeners, Waiter};
 use crate::resp::commands::context::ClientState;
+use crate::resp::pipeline::positions::Positions;
 use crate::resp::pipeline::{Sharing, StoreRequest, error_code_of};
 use crate::resp::server_state::clients::{Blocking, Client};
 
@@ -181,7 +182,7 @@ impl Blocked {
             ops: [planned.op].into(),
             bytes: self.bytes,
             answer_bytes_max: planned.answer_bytes_max,
-            transactions: Box::default(),
+            transactions: Positions::default(),
             caller: None,
         }
     }

@@ -82,7 +82,14 @@ impl Conversation {
             return;
         }
         let mut writer = Writer { out, protocol: self.state.protocol };
-        self.pass_on_own_invalidations(&mut writer);
+        // A sleeping conversation advances even if its client does not read. Unlike `out`, the queues are bounded.
+        let has_room = !self.state.is_backlogged || !self.is_paused();
+        if has_room || self.redirects() {
+            self.pass_on_own_invalidations(&mut writer);
+        }
+        if !has_room {
+            return;
+        }
 
         let redirected = self.state.client.redirected.take();
         if writer.protocol == Protocol::Resp3 || self.is_subscriber() {
@@ -94,11 +101,13 @@ impl Conversation {
 
     /// Passes on the invalidations for another connection, which must not wait until this client reads its replies.
     pub(in crate::resp) fn redirect_invalidations(&mut self, out: &mut Vec<u8>) {
-        let redirects =
-            self.state.tracker.as_ref().is_some_and(|it| it.tracking.redirect.is_some());
-        if redirects && self.state.late_reply.is_none() {
+        if self.redirects() && self.state.late_reply.is_none() {
             self.write_invalidations(out);
         }
+    }
+
+    fn redirects(&self) -> bool {
+        self.state.tracker.as_ref().is_some_and(|it| it.tracking.redirect.is_some())
     }
 
     fn pass_on_own_invalidations(&mut self, writer: &mut Writer<'_>) {

@@ -104,7 +104,7 @@ impl Conversation {
         if self.state.transaction.is_some() && matches!(command.name, "monitor" | "save" | "sync") {
             return reject(CommandError::new("Command not allowed inside a transaction"));
         }
-        if let Some(until) = self.pause_before(command) {
+        if let Some(until) = self.pause_before(command, &arguments) {
             return Input::InPause(command, arguments, until);
         }
         if let Some(place) = self.fence_before(command) {

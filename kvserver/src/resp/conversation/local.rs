@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::Answer;
-use oarlock_keyspace::commands::{Args, Arguments, CommandError, CommandResult, Flag};
+use oarlock_keyspace::commands::{Arguments, CommandError, CommandResult, Flag};
 use oarlock_keyspace::reply::Writer;
 
 use super::in_flight::{Sent, TransactionCopy};
@@ -107,7 +107,7 @@ impl Conversation {
             );
         }
 
-        let (result, took) = self.context().run(command, Args::new(command, arguments));
+        let (result, took) = self.context().run(command, arguments);
         self.slice_time += took;
         if self.admission.has_read(&self.parser) {
             login::confirm(&mut self.state);

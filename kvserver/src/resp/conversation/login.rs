@@ -50,6 +50,7 @@ pub(super) fn review(
     let is_waiting = state.subscriber.is_some()
         || state.monitor.is_some()
         || state.tracker.is_some()
+        || state.late_reply.is_some()
         || blocked.is_some();
     let why = match review {
         Review::OtherRights if may_go_on_waiting(&user, state, blocked) => {
@@ -105,9 +106,12 @@ fn may_go_on_waiting(user: &User, state: &ClientState, blocked: Option<&WaitingC
         let mut names = state.subscriber.iter().flat_map(|subscriber| subscriber.names(topic));
         names.all(|name| user.may_subscribe(name, topic == Topic::Pattern))
     };
+    let may_give = |name: &[u8]| COMMANDS.find(name).is_some_and(|it| user.check(it, &[]).is_ok());
+    let awaits_file = state.wants_only_file && state.late_reply.is_some();
+
     [Topic::Channel, Topic::Pattern, Topic::ShardChannel].into_iter().all(may_get)
-        && (state.monitor.is_none()
-            || COMMANDS.find(b"monitor").is_some_and(|it| user.check(it, &[]).is_ok()))
+        && (state.monitor.is_none() || may_give(b"monitor"))
+        && (!awaits_file || may_give(b"sync"))
         && blocked.is_none_or(|call| user.authorize(&mut call.plan(Attempt::Take).op).is_ok())
 }
 

@@ -28,6 +28,11 @@ impl Conversation {
             || state.client.redirected.has_any()
     }
 
+    /// Says whether the client has left so many bytes unread that no more should be pushed to it.
+    pub(in crate::resp) fn set_backlogged(&mut self, is_backlogged: bool) {
+        self.state.is_backlogged = is_backlogged;
+    }
+
     /// Ends the subscriptions and `MONITOR`, and closes the conversation once its request in flight is answered.
     pub(in crate::resp) fn close_subscriber(&mut self) {
         self.state.subscriber = None;

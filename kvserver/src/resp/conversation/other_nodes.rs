@@ -108,9 +108,12 @@ impl Conversation {
             Awaited::Naming => self.is_naming_settled(now),
             Awaited::Departure => false,
             Awaited::Fence(_) => self.fences.outcome().is_some(),
-            Awaited::Unpause => {
-                !matches!(self.held, Some(Input::Unchecked(it, _)) if self.pause_before(it).is_some())
-            }
+            Awaited::Unpause => match &self.held {
+                Some(Input::Unchecked(command, arguments)) => {
+                    self.pause_before(command, arguments).is_none()
+                }
+                _ => true,
+            },
             Awaited::Waiters => self.precedence.has_passed_barrier(),
             Awaited::Announcement(version) => {
                 let client = (self.state.client.id, self.waker());

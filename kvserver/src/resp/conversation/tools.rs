@@ -8,11 +8,15 @@ use oarlock_keyspace::commands::Flag;
 use oarlock_keyspace::{Bytes, Op};
 
 use super::{Conversation, Next};
-use crate::resp::commands::context::{Command, Handler};
+use crate::resp::commands::context::{Command, Handler, Transaction};
+use crate::resp::commands::table::COMMANDS;
 use crate::resp::server_state::drops::DropReason;
 use crate::resp::server_state::saving::Piece;
 use crate::resp::server_state::subscriptions::queue_bytes_max;
 use crate::resp::server_state::taps::line_of;
+
+/// A shebang line with all flags is far shorter.
+const SHEBANG_BYTES_MAX: usize = 256;
 
 impl Conversation {
     /// As in Redis, monitors see no command of admins.
@@ -34,23 +38,34 @@ impl Conversation {
     /// Appends the new lines, if this client is a monitor.
     pub(super) fn write_monitor_lines(&mut self, now: Instant, out: &mut Vec<u8>) {
         let Some(monitor) = self.monitor_due_at().and(self.state.monitor.as_mut()) else { return };
+        if self.state.is_backlogged {
+            return self.drop_monitor("it leaves too many lines unread");
+        }
+        if self.front.listeners.as_ref().is_some_and(|it| it.is_stale()) {
+            return self.drop_monitor("this node may lack a change of its rights");
+        }
+
         let surveys =
             self.front.subscriptions.announcer.has_other_nodes().then_some(&self.front.surveys);
         let Some(lines) = monitor.fetch(surveys, now) else {
-            let why = "it is a monitor, and commands come faster than it can fetch them";
-            self.front.stats.drops.record(DropReason::Gap, &self.state.client.addr, why);
-            return self.close_subscriber();
+            return self.drop_monitor("commands come faster than it can fetch them");
         };
         for line in lines {
             out.extend_from_slice(&line);
         }
     }
 
+    fn drop_monitor(&mut self, why: &str) {
+        let why = format_args!("it is a monitor, and {why}");
+        self.front.stats.drops.record(DropReason::Gap, &self.state.client.addr, why);
+        self.close_subscriber();
+    }
+
     /// Until when `CLIENT PAUSE` holds `command`. An operator can always log in, and end the pause.
-    pub(super) fn pause_before(&self, command: &Command) -> Option<Instant> {
+    pub(super) fn pause_before(&self, command: &Command, arguments: &[Bytes]) -> Option<Instant> {
         let writes = || match (command.handler, &self.state.transaction) {
-            (Handler::Exec, Some(transaction)) => !transaction.ops.iter().all(Op::is_read),
-            _ => command.writes() && !command.has(Flag::Admin),
+            (Handler::Exec, Some(transaction)) => has_write(transaction),
+            _ => may_write(command, arguments) && !command.has(Flag::Admin),
         };
         let until = self.front.pause.holds_until(writes)?;
         let is_exempt = command.has(Flag::NoAuth)
@@ -74,4 +89,30 @@ impl Conversation {
         self.state.late_reply = None;
         None
     }
+}
+
+/// A tracked script goes through the log even if it only reads, so its words decide.
+fn has_write(transaction: &Transaction) -> bool {
+    transaction.ops.iter().filter(|op| !op.is_read()).any(|op| match op {
+        Op::Command { words, .. } | Op::Restricted { words, .. } => {
+            COMMANDS.resolve(words).ok().is_none_or(|command| may_write(command, words))
+        }
+        _ => true,
+    })
+}
+
+/// Only the store knows the flags of a function, or of a script that is named by its hash.
+fn may_write(command: &Command, arguments: &[Bytes]) -> bool {
+    match (command.name, arguments) {
+        ("eval", [_, script, ..]) => !has_no_writes_flag(script),
+        _ => command.writes(),
+    }
+}
+
+/// A script whose shebang line has that word in any other place is refused, and writes nothing either.
+fn has_no_writes_flag(script: &[u8]) -> bool {
+    let line_len = script.iter().take(SHEBANG_BYTES_MAX).position(|byte| *byte == b'\n');
+    let line = &script[..line_len.unwrap_or(0)];
+    let mut words = line.split(|byte| b"=,".contains(byte) || byte.is_ascii_whitespace());
+    line.starts_with(b"#!") && words.any(|word| word == b"no-writes")
 }

@@ -6,6 +6,7 @@ use oarlock_keyspace::commands::CommandError;
 use oarlock_keyspace::{Answer, OpError, SizeLimits};
 
 use crate::error::ExecuteError;
+use crate::resp::pipeline::positions::Positions;
 
 /// Replies to `MULTI` and to queued commands, which must wait for the replies to earlier commands.
 #[derive(Debug, Default)]
@@ -39,7 +40,7 @@ impl Transactions {
     }
 
     /// Where the transactions stand in a request of those operations that are `sent`.
-    pub(super) fn positions_among(&self, sent: impl Fn(usize) -> bool) -> Box<[Range<usize>]> {
+    pub(super) fn positions_among(&self, sent: impl Fn(usize) -> bool) -> Positions {
         let mut counted = 0;
         let mut start = 0;
         let among_sent = |Joined { positions, .. }: &Joined| {

@@ -130,6 +130,11 @@ impl Announcer {
         !self.state.lock().links.is_empty()
     }
 
+    /// The number of other nodes, whether they answer or not.
+    pub(in crate::resp) fn other_node_count(&self) -> usize {
+        self.state.lock().links.len()
+    }
+
     /// Whether all nodes that answer know `version`. If not, the client is woken when they do.
     pub(in crate::resp) fn is_known(
         &self,

@@ -70,7 +70,7 @@ pub(crate) enum Action {
 /// The answer of one node or of several.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(in crate::resp) struct Findings {
-    /// The number of clients for which the action was taken.
+    /// The number of clients for which the action was taken, or else a number of nodes.
     pub(in crate::resp) count: usize,
     /// The lines that describe clients or commands, or the names of channels.
     pub(in crate::resp) items: Vec<Bytes>,
@@ -149,10 +149,14 @@ impl Question {
                 }
             }
             Self::Presence => findings.count = 1,
-            Self::Pause { time, holds_reads } => pause.begin(*time, *holds_reads),
+            Self::Pause { time, holds_reads } => {
+                pause.begin(*time, *holds_reads);
+                findings.count = 1;
+            }
             Self::Unpause => {
                 pause.end();
                 clients.all().into_iter().for_each(Wake::wake);
+                findings.count = 1;
             }
             Self::Commands { monitor } => match taps.read(*monitor, None, Instant::now()) {
                 Some(lines) => findings.items = lines,

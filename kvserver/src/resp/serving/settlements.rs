@@ -15,6 +15,7 @@ use oarlock_keyspace::{ANSWER_ITEM_BYTES, Op, Receipt, Settlement};
 use crate::resp::Destination;
 use crate::resp::batch::Batches;
 use crate::resp::batch::closed_loop::Forecast;
+use crate::resp::pipeline::positions::Positions;
 use crate::resp::pipeline::{COMMANDS_MAX, Sharing, StoreRequest};
 
 /// How long a settlement waits for a request that it can join.
@@ -158,7 +159,7 @@ fn request_for(settlements: &[Pending], sharing: Sharing) -> StoreRequest {
         bytes: settlements.len() * size_of::<Op>(),
         answer_bytes_max: settlements.len() * ANSWER_ITEM_BYTES,
         sharing,
-        transactions: Box::default(),
+        transactions: Positions::default(),
         caller: None,
     }
 }

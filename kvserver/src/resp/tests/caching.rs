@@ -215,3 +215,61 @@ fn a_follower_tracks_the_reads_of_scripts_and_knows_whose_write_it_applies() {
     writer.ask("MSET unread 1 unwanted 1 read 1");
     assert_eq!(tracker.reply(), "invalidate read");
 }
+
+#[cfg(feature = "scripts")]
+#[test]
+fn a_tracked_read_only_function_cannot_write_and_passes_a_pause_of_writes() {
+    const LOAD: &str = r##"FUNCTION LOAD "#!lua name=lib\nredis.register_function('set', function() return redis.call('set', 'k', 1) end)""##;
+
+    let mut tracker = Stepped::new("");
+    assert!(tracker.other.send_lines(LOAD).starts_with("$3"));
+    tracker.other.send_lines("CLIENT PAUSE 60000 WRITE");
+    for commands in ["FCALL_RO set 0;", "MULTI;FCALL_RO set 0;EXEC;"] {
+        let replies = tracker.run(commands);
+        assert!(replies.contains("with write flag"), "{commands} gives {replies}");
+    }
+    assert_eq!(tracker.other.send_lines("EXISTS k"), ":0\r\n");
+}
+
+#[test]
+fn the_prefixes_of_a_client_have_a_limit_on_their_bytes() {
+    let mut tracker = Stepped::new(&format!("BCAST PREFIX {}", "a".repeat(40_000)));
+    let reply = tracker.run(&format!("CLIENT TRACKING ON BCAST PREFIX {};", "b".repeat(40_000)));
+    assert!(reply.starts_with("-ERR a client may have"), "{reply}");
+}
+
+#[test]
+fn a_table_far_above_its_limit_is_dropped_with_one_invalidation() {
+    let mut tracker = Stepped::new("");
+    let keys: Vec<_> = (0..5000).map(|nth| nth.to_string()).collect();
+    tracker.run(&format!("EXISTS {};", keys.join(" ")));
+    tracker.other.send_lines("CONFIG SET tracking-table-max-keys 1");
+
+    assert_eq!(tracker.other.front.cache_counts().keys, 0);
+    assert_eq!(tracker.run(""), OF_ALL);
+}
+
+#[test]
+fn a_waiting_tracker_that_does_not_read_is_told_to_drop_all() {
+    let port = Port::at_highest_level(1);
+    let [mut tracker, mut writer] = [&port; 2].map(Client::of);
+    tracker.ask("HELLO 3; CLIENT TRACKING ON BCAST");
+    tracker.send("BLPOP q 0");
+    port.wait_for_info("blocked_clients", |count| count == 1);
+
+    let key = "k".repeat(60_000);
+    for _ in 0..900 {
+        writer.send(&format!("*2\r\n$4\r\nINCR\r\n${}\r\n{key}", key.len()));
+        assert!(writer.reply().starts_with(':'));
+    }
+    writer.ask("SET last 1");
+
+    let first_short = std::iter::repeat_with(|| tracker.reply()).find(|it| it.len() < key.len());
+    assert_eq!(first_short.unwrap(), "invalidate _");
+}
+
+#[test]
+fn a_request_is_small_enough_to_be_passed_by_value() {
+    let bytes = size_of::<Next>();
+    assert!(bytes <= 200, "it has {bytes} bytes");
+}

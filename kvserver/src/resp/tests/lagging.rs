@@ -394,3 +394,50 @@ fn a_node_that_gets_no_entries_serves_its_waiters_from_the_leader_and_sends_othe
     scene.cluster.feed(follower);
     observer.wait_for(FIND_MASTER, |reply| reply.starts_with("127.0.0.1"));
 }
+
+#[test]
+fn monitor_and_sync_are_judged_by_the_users_of_the_leader() {
+    let mut scene = Scene::new();
+    for command in ["MONITOR", "SYNC"] {
+        let store = scene.frozen_store();
+        let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
+        let mut app = node.connect();
+        assert_eq!(app.ask("AUTH app a; REPLCONF RDB-ONLY 1"), "+OK");
+        assert_eq!(scene.admin.ask(&format!("ACL SETUSER app -{command}")), "+OK");
+
+        *store.failure.lock() = Some(ExecuteError::Busy);
+        for code in ["-TRYAGAIN", "-NOPERM"] {
+            let reply = app.ask(command);
+            assert!(reply.starts_with(code), "{command} gives {reply}");
+        }
+    }
+}
+
+#[test]
+fn a_node_that_is_cut_off_disconnects_its_monitors() {
+    let scene = Scene::new();
+    let follower = scene.cluster.a_follower();
+    let node = Node::on(scene.cluster.servers[follower].client());
+    let mut monitor = node.connect();
+    monitor.wait_for("MONITOR", |reply| reply == "+OK");
+
+    scene.cluster.connect(follower, false);
+    assert_eq!(monitor.reply(), "");
+}
+
+#[test]
+fn a_node_whose_applier_lags_tells_its_trackers_to_drop_all() {
+    let mut scene = Scene::new();
+    let follower = scene.cluster.a_follower();
+    let node = Node::on(scene.cluster.servers[follower].client());
+    let mut tracker = node.connect();
+    tracker.wait_for("HELLO 3; CLIENT TRACKING ON", |reply| reply == "+OK");
+    assert_eq!(tracker.ask("GET k"), "_");
+
+    // The follower applies no entry during this read.
+    let told = scene.cluster.node(follower).replicated.read_stale(|_| {
+        scene.admin.ask("SET k v");
+        tracker.reply()
+    });
+    assert_eq!(told.unwrap(), "invalidate _");
+}

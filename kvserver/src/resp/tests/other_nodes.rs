@@ -295,3 +295,14 @@ fn a_subscriber_is_withdrawn_when_its_program_comes_to_ask_several_masters() {
         assert_eq!(tallies.subscribers(7), expected);
     }
 }
+
+#[test]
+fn a_pause_and_its_end_fail_unless_every_node_confirms_them() {
+    let Pair { ports: [first, _], routes, .. } = &Pair::start();
+    let mut admin = line_client::Client::of(first);
+    *routes[1].service.lock() = None;
+    for commands in ["CLIENT PAUSE 1 WRITE", "CLIENT UNPAUSE", "MULTI; CLIENT PAUSE 1; EXEC"] {
+        let reply = admin.ask(commands);
+        assert!(reply.starts_with("-ERR only 1 of 2 nodes"), "{commands} gives {reply}");
+    }
+}

@@ -1,7 +1,9 @@
-//! `MONITOR`, `CLIENT PAUSE`, `LATENCY` and `SAVE`.
+//! The commands that tools give, such as `MONITOR`, `CLIENT PAUSE`, `LATENCY` and `SAVE`.
 
+use std::net::TcpListener;
+use std::sync::Barrier;
 use std::time::Instant;
-use std::{fs, io};
+use std::{fs, io, iter};
 
 use super::line_client::Client;
 use super::other_nodes::Pair;
@@ -103,4 +105,90 @@ fn a_save_that_fails_says_so_and_keeps_the_order_of_replies() {
     assert_eq!(client.send_lines("SAVE\nPING"), "-ERR full\r\n+PONG\r\n");
     assert!(client.send_lines("INFO persistence").contains("rdb_last_bgsave_status:err"));
     assert!(client.send_lines("SYNC").starts_with("-ERR the nodes replicate by Raft"));
+}
+
+#[test]
+fn a_client_that_loses_its_right_during_an_export_gets_no_file() {
+    struct Slow(Arc<Barrier>);
+
+    impl Saver for Slow {
+        fn snapshot(&self) -> io::Result<()> {
+            unreachable!("no client saves")
+        }
+
+        fn export(&self, _: &dyn Fn()) -> io::Result<fs::File> {
+            self.0.wait();
+            self.0.wait();
+            fs::File::open("Cargo.toml")
+        }
+    }
+
+    let mut admin = TestClient::at_highest_level();
+    let barrier = Arc::new(Barrier::new(2));
+    admin.front.save_with(Slow(Arc::clone(&barrier)));
+    admin.send_lines("ACL SETUSER ann on >a +@all");
+    let socket = TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = RespListener::start(socket, Arc::clone(&admin.front), None).unwrap();
+    let port = port::Port { store: Arc::clone(&admin.store), listener };
+
+    let mut client = Client::of(&port);
+    assert_eq!(client.ask("AUTH ann a; REPLCONF RDB-ONLY 1"), "+OK");
+    client.send("SYNC");
+    barrier.wait();
+    admin.send_lines("ACL SETUSER ann -sync");
+    barrier.wait();
+    assert_eq!(port::read_all(client.0.into_inner()).len(), 0);
+}
+
+#[test]
+fn a_monitor_that_does_not_read_is_disconnected() {
+    let port = port::Port::at_highest_level(1);
+    let [mut monitor, mut client] = [&port; 2].map(Client::of);
+    assert_eq!(monitor.ask("MONITOR"), "+OK");
+
+    // A line shows each of these bytes as four.
+    let command = format!("EXISTS {}", "\x01".repeat(16_000));
+    for _ in 0..750 {
+        assert_eq!(client.ask(&command), ":0");
+    }
+    client.ask("PING");
+    let first_short = iter::repeat_with(|| monitor.reply()).find(|it| it.len() < command.len());
+    assert_eq!(first_short.unwrap(), "");
+}
+
+#[cfg(feature = "scripts")]
+#[test]
+fn a_pause_of_writes_holds_a_script_unless_its_first_line_forbids_writes() {
+    let port = port::Port::at_highest_level(1);
+    let mut client = Client::of(&port);
+    client.ask("CLIENT PAUSE 60000 WRITE");
+    assert_eq!(client.ask(r##"EVAL "#!lua flags=allow-oom,no-writes\nreturn 1" 0"##), ":1");
+
+    client.send(r##"EVAL "#!lua\nreturn 1 -- flags=no-writes" 0"##);
+    port.wait_for_info("blocked_clients", |count| count == 1);
+}
+
+#[test]
+fn the_slow_log_keeps_the_spelling_of_the_client() {
+    let mut client = TestClient::at_highest_level();
+    client.send_lines("CONFIG SET slowlog-log-slower-than 0");
+    let replies = client.send_lines("SlowLog RESET\nSLOWLOG GET");
+    assert!(replies.contains("SlowLog\r\n$5\r\nRESET"), "{replies}");
+}
+
+#[test]
+fn a_denied_request_for_maintenance_notifications_is_not_logged() {
+    let mut client = TestClient::at_highest_level();
+    client.send_lines("ACL SETUSER ann on >a +acl\nAUTH ann a");
+    assert!(client.send_lines("CLIENT MAINT_NOTIFICATIONS ON").starts_with("-NOPERM"));
+    assert_eq!(client.send_lines("ACL LOG"), "*0\r\n");
+}
+
+#[test]
+fn a_node_tells_its_versions_has_nothing_to_purge_and_follows_no_server() {
+    let mut client = TestClient::at_highest_level();
+    assert!(client.send_lines("LOLWUT VERSION 5 6").contains("Redis ver. 7.4.0\n"));
+    assert!(client.send_lines("MEMORY MALLOC-STATS").starts_with('$'));
+    client.check_dialogue("MEMORY PURGE; REPLICAOF no one; SLAVEOF NO ONE => +OK +OK +OK");
+    assert!(client.send_lines("REPLICAOF 127.0.0.1 1").starts_with("-ERR the nodes replicate"));
 }

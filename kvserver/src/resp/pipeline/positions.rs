@@ -1,0 +1,26 @@
+//! Where the transactions stand among the operations of a request.
+
+use std::ops::{Deref, Range};
+
+use smallvec::SmallVec;
+
+type Ranges = SmallVec<[Range<usize>; 1]>;
+
+/// A list of ranges that takes one word, because each request is moved several times and few have a transaction.
+#[derive(Clone, Debug, Default)]
+pub(in crate::resp) struct Positions(Option<Box<Ranges>>);
+
+impl FromIterator<Range<usize>> for Positions {
+    fn from_iter<I: IntoIterator<Item = Range<usize>>>(ranges: I) -> Self {
+        let ranges: Ranges = ranges.into_iter().collect();
+        Self((!ranges.is_empty()).then(|| Box::new(ranges)))
+    }
+}
+
+impl Deref for Positions {
+    type Target = [Range<usize>];
+
+    fn deref(&self) -> &Self::Target {
+        self.0.as_deref().map_or(&[], Ranges::as_slice)
+    }
+}
