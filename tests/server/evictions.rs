@@ -3,7 +3,7 @@
 use redis::Commands as _;
 
 use crate::groups::{query, run_at};
-use crate::processes::{Nodes, Start, info_number, wait_for};
+use crate::processes::{Nodes, Start, info_number, run, run_err, wait_for};
 
 const MAXMEMORY: u64 = 400_000;
 
@@ -83,7 +83,33 @@ fn below_level_three_only_the_flush_of_functions_succeeds() {
     let redis = &mut nodes.redis(nodes.leader());
     wait_for("the level has lists", || query::<()>(redis, "RPUSH list a").ok());
     assert_eq!(query(redis, "FUNCTION FLUSH"), Ok(()));
-    assert!(
-        query::<()>(redis, "FUNCTION LIST").unwrap_err().to_string().contains("is not available")
-    );
+    for line in ["FUNCTION LIST", "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru"] {
+        let error = query::<()>(redis, line).unwrap_err();
+        assert!(error.to_string().contains("is not available"), "{error}");
+    }
+}
+
+#[test]
+fn health_finds_a_pause_but_no_fault_in_a_full_cache_and_an_import_evicts_nothing() {
+    let nodes = Nodes::start();
+    let leader = nodes.leader();
+    let redis = &mut nodes.redis(leader);
+    let policy = "CONFIG SET maxmemory 1000 maxmemory-policy allkeys-lru";
+    wait_for("the level has eviction", || query::<()>(redis, policy).ok());
+    let () = redis.set("jobs", &[0_u8; 990]).unwrap();
+
+    let addr = nodes.client_addr(leader);
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/migration/files/redis-6.2.rdb");
+    let state_dir = nodes.path().join("import").display().to_string();
+    let said = run_err(&["import", file, "--replace", "--state-dir", &state_dir, "--addr", &addr]);
+    assert!(said.contains("maxmemory-policy noeviction"), "{said}");
+    assert_eq!(redis.exists("jobs"), Ok(true));
+
+    query::<()>(redis, "CLIENT PAUSE 600000 WRITE").unwrap();
+    let health = wait_for("the finding", || {
+        String::from_utf8(run(&["health", "--addr", &addr]).stdout)
+            .ok()
+            .filter(|it| it.contains("CLIENT PAUSE"))
+    });
+    assert!(!health.contains("maxmemory"), "{health}");
 }

@@ -171,6 +171,17 @@ fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     Ok(Reply::ok())
 }
 
+/// The lowest level that takes the settings in the `words` of a `CONFIG SET`. Those that no level takes do not count.
+pub fn level_of_change(words: &[Bytes]) -> Level {
+    let level_of = |[name, text]: &[Bytes; 2]| {
+        let setting = SETTINGS.iter().find(|row| row.name.as_bytes().eq_ignore_ascii_case(name))?;
+        let mut levels = (setting.level.number()..=Level::HIGHEST.number()).map(Level::new);
+        levels.find(|level| setting.at(*level).parse(text).is_ok())
+    };
+    let (pairs, _) = words.as_chunks();
+    pairs.iter().skip(1).filter_map(level_of).max().unwrap_or_default()
+}
+
 /// The position of the setting `name` among those that `level` has.
 fn position_of(name: &[u8], level: Level) -> CommandResult<usize> {
     let is_named = |known: &str| known.as_bytes().eq_ignore_ascii_case(name);

@@ -44,7 +44,7 @@ pub(crate) use args::RunningArguments;
 pub use args::{Args, Arguments, database, integer, parse_integer};
 #[doc(hidden)]
 pub use as_typed::{ReplyForm, make_typed};
-pub use config::{ENCODING_PARAMETERS, FIXED_PARAMETERS, parameter_filter};
+pub use config::{ENCODING_PARAMETERS, FIXED_PARAMETERS, level_of_change, parameter_filter};
 pub use context::{CommandResult, Context, DataCommand, Handler, Planned};
 pub use error::{CommandError, quoted};
 pub use properties::{Category, Flag, Group, KeyFlag};

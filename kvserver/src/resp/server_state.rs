@@ -308,6 +308,12 @@ impl FrontEnd {
     pub fn needs_password(&self) -> bool {
         self.users.log_in_anonymously().is_none()
     }
+
+    /// Whether `CLIENT PAUSE` holds the writes of this node's clients.
+    #[doc(hidden)]
+    pub fn is_paused(&self) -> bool {
+        self.pause.holds_until(|| true).is_some()
+    }
 }
 
 /// The waiters of all nodes.

@@ -1,6 +1,6 @@
 //! The findings and the metrics of scheduled backups, and of the archive.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use super::finding::{Finding, Kind, listed};
 use super::monitor::{Gauge, Notes};
@@ -9,9 +9,13 @@ use crate::backup::schedule::Schedule;
 /// An archive that is further behind hangs at its disk.
 const ARCHIVE_LAG_MAX: Duration = Duration::from_secs(30);
 
+/// A backup may take this long beyond two periods. A node that has just started gets this time too, to hear of the
+/// others' backups.
+const BACKUP_GRACE: Duration = Duration::from_secs(60);
+
 /// Adds what node `me` knows of its `schedule`, if it makes backups.
 #[expect(clippy::cast_precision_loss, reason = "a Unix time in seconds has far fewer than 52 bits")]
-pub(crate) fn note(me: u64, schedule: &Schedule, notes: &mut Notes) {
+pub(crate) fn note(me: u64, schedule: &Schedule, uptime: Duration, notes: &mut Notes) {
     let Some(every) = schedule.every else { return };
     let standing = schedule.standing();
     notes.gauges.extend([
@@ -33,6 +37,14 @@ pub(crate) fn note(me: u64, schedule: &Schedule, notes: &mut Notes) {
     ]);
 
     note_archive(me, schedule, every, notes);
+    let age_of = |began| (UNIX_EPOCH + Duration::from_secs(began)).elapsed().unwrap_or_default();
+    if is_overdue(standing.newest.map(age_of), uptime, every) {
+        let sentence = format!("Node {me} knows of no scheduled backup from the last two periods.");
+        let cure = "The nodes' logs say what a backup waits for. If one takes that long, raise --backup-every.";
+        notes
+            .findings
+            .push(Finding { node: Some(me), ..Finding::new(Kind::BackupOverdue, sentence, cure) });
+    }
     if let Some(error) = standing.error {
         let sentence = format!("A scheduled backup has failed at node {me}: {error}.");
         let cure = "The node tries again by itself, and other nodes stand in. If its disk is the \
@@ -41,6 +53,11 @@ pub(crate) fn note(me: u64, schedule: &Schedule, notes: &mut Notes) {
             .findings
             .push(Finding { node: Some(me), ..Finding::new(Kind::BackupFailed, sentence, cure) });
     }
+}
+
+/// `age` is that of the newest backup, if there is one.
+fn is_overdue(age: Option<Duration>, uptime: Duration, period: Duration) -> bool {
+    uptime > BACKUP_GRACE && age.unwrap_or(uptime).saturating_sub(BACKUP_GRACE) / 2 > period
 }
 
 fn note_archive(me: u64, schedule: &Schedule, period: Duration, notes: &mut Notes) {
@@ -94,5 +111,28 @@ fn note_archive(me: u64, schedule: &Schedule, period: Duration, notes: &mut Note
             sentence,
             "The next scheduled backup ends that. One in each period is made at once for it.",
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_is_overdue_after_two_periods_even_if_none_has_failed() {
+        let seconds = Duration::from_secs;
+        for (age, uptime, expected) in [
+            (Some(250), 900, false),
+            (Some(270), 900, true),
+            (Some(9000), 5, false),
+            (None, 250, false),
+            (None, 270, true),
+        ] {
+            assert_eq!(
+                is_overdue(age.map(seconds), seconds(uptime), seconds(100)),
+                expected,
+                "{age:?}, {uptime}"
+            );
+        }
     }
 }

@@ -9,7 +9,7 @@
 //! | `picture` | what a node knows of all members of all groups |
 //! | `rules` | the pure function from a picture to the health |
 //! | `assessment`, `finding` | the health: findings, verdict, readiness, nodes and groups |
-//! | `backups`, `certificate` | sources of findings that only the node itself can know |
+//! | `backups`, `certificate`, `pause` | sources of findings that only the node itself can know |
 
 pub mod assessment;
 pub(crate) mod backups;
@@ -17,6 +17,7 @@ pub mod calls;
 pub(crate) mod certificate;
 pub mod finding;
 pub(crate) mod monitor;
+pub(crate) mod pause;
 pub(crate) mod peers;
 pub(crate) mod picture;
 mod rules;

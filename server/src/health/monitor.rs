@@ -57,7 +57,7 @@ pub(crate) struct Gauge {
 type Source = Box<dyn Fn(&mut Notes) + Send>;
 
 pub(crate) struct Monitor {
-    me: u64,
+    pub(super) me: u64,
     groups: Arc<ShardedNode>,
     rounds: Arc<Rounds>,
     peers: Peers,

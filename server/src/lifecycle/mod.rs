@@ -228,7 +228,9 @@ fn schedule_backups(
 ) -> Result<(), Error> {
     let me = node.me.0;
     let watched = Arc::clone(schedule);
-    monitor.add_source(move |notes| health::backups::note(me, &watched, notes));
+    let started_at = Instant::now();
+    monitor
+        .add_source(move |notes| health::backups::note(me, &watched, started_at.elapsed(), notes));
 
     let services = groups.to_clients().with("Node", Arc::clone(node) as _);
     let started = schedule.start(config, node.cluster_id, groups, rounds, services);

@@ -9,6 +9,7 @@ use crate::capacity::Meter;
 use crate::config::Config;
 use crate::error::Error;
 use crate::health::monitor::Monitor;
+use crate::health::pause;
 use crate::http::{HttpServer, Startup};
 
 /// Dropping this value closes the HTTP address, and ends its threads.
@@ -41,6 +42,7 @@ impl Monitoring {
         });
         monitor.keep_capacity(Meter::new(config));
         monitor.watch(front, config.dir.clone());
+        pause::watch(monitor, front);
         self.http.as_mut().map_or(Ok(()), |http| http.show(monitor, front))
     }
 }

@@ -1,7 +1,7 @@
 //! How a conversation takes its next command, checks it, and decides who executes it.
 
 use oarlock_keyspace::Level;
-use oarlock_keyspace::commands::{Arguments, CommandError, WaitingCall};
+use oarlock_keyspace::commands::{Arguments, CommandError, WaitingCall, level_of_change};
 
 use super::admission::NotAdmitted;
 use super::input::Input;
@@ -73,8 +73,31 @@ impl Conversation {
         }
     }
 
+    /// The row that serves `command` at the store's level. An error says why the level is too low.
+    fn row_at_level(
+        &self,
+        command: &'static Command,
+        arguments: &Arguments,
+    ) -> Result<&'static Command, CommandError> {
+        let is_alone = self.state.transaction.is_none();
+        if command.level > Level::ONE
+            && let Err(why) = self.front.store.check_level(command.level)
+        {
+            let name = command.name.replace('|', " ").to_uppercase();
+            let error = CommandError::new(format!("{name} is not available: {why}"));
+            return stand_in_for(command).filter(|_| is_alone).ok_or(error);
+        }
+        if is_alone
+            && command.name == "config|set"
+            && let Err(why) = self.front.store.check_level(level_of_change(arguments))
+        {
+            return Err(CommandError::new(format!("this setting is not available: {why}")));
+        }
+        Ok(command)
+    }
+
     /// Checks that the client may give `command`, and decides who executes it.
-    fn assign(&mut self, mut command: &'static Command, mut arguments: Arguments) -> Input {
+    fn assign(&mut self, command: &'static Command, mut arguments: Arguments) -> Input {
         let reject = move |error| Input::rejected(command, error);
         match self.admit(command, &mut arguments) {
             Ok(()) => {}
@@ -84,17 +107,10 @@ impl Conversation {
         if let Err(error) = subscribing::check_subscribed_mode(&self.state, command) {
             return reject(error);
         }
-        if command.level > Level::ONE
-            && let Err(why) = self.front.store.check_level(command.level)
-        {
-            let name = command.name.replace('|', " ").to_uppercase();
-            match stand_in_for(command).filter(|_| self.state.transaction.is_none()) {
-                Some(stand_in) => command = stand_in,
-                None => {
-                    return reject(CommandError::new(format!("{name} is not available: {why}")));
-                }
-            }
-        }
+        let command = match self.row_at_level(command, &arguments) {
+            Ok(row) => row,
+            Err(error) => return reject(error),
+        };
         if command.needs_room_at(Level::HIGHEST, &arguments)
             && let Err(error) = self.front.check_address_space()
         {

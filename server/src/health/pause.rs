@@ -1,0 +1,26 @@
+//! The finding for a node whose clients wait because of `CLIENT PAUSE`.
+
+use std::sync::Arc;
+
+use oarlock_kvserver::resp::FrontEnd;
+
+use super::finding::{Finding, Kind};
+use super::monitor::Monitor;
+
+/// Lets the health of a node show a pause of its `front`.
+pub(crate) fn watch(monitor: &Monitor, front: &Arc<FrontEnd>) {
+    let me = monitor.me;
+    // The front end holds the monitor.
+    let front = Arc::downgrade(front);
+    monitor.add_source(move |notes| {
+        if front.upgrade().is_some_and(|front| front.is_paused()) {
+            let sentence =
+                format!("The clients of node {me} wait, because one has sent CLIENT PAUSE.");
+            let cure = "The pause ends after its time, or with CLIENT UNPAUSE.";
+            notes.findings.push(Finding {
+                node: Some(me),
+                ..Finding::new(Kind::ClientsPaused, sentence, cure)
+            });
+        }
+    });
+}
