@@ -306,10 +306,12 @@ fn a_newest_file_that_was_cut_off_is_refused_and_a_torn_write_is_named() {
     }
     assert!(warnings("cut", &["--until", "end"]).contains("it is cut off"));
 
-    for (path, bytes) in &files {
-        fs::write(path, [bytes, &b"OAL1"[..]].concat()).unwrap();
+    for (name, tail) in [("torn", &b"OAL1"[..]), ("zeros", &[0; 4096])] {
+        for (path, bytes) in &files {
+            fs::write(path, [bytes, tail].concat()).unwrap();
+        }
+        assert!(warnings(name, &[]).contains("ends within a write"), "{name}");
     }
-    assert!(warnings("torn", &[]).contains("ends within a write"));
 }
 
 #[test]

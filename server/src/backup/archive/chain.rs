@@ -68,8 +68,13 @@ impl Chain {
     /// After the chain has ended: an open file that ends within the write of the next entries.
     pub(in crate::backup) fn torn_file(&self) -> Option<PathBuf> {
         let is_torn = |file: &&ArchiveFile| {
+            let is_next_damaged = || {
+                Reader::open(&file.path())
+                    .is_ok_and(|mut it| it.entry_at(self.last.index + 1).is_err())
+            };
             Reader::open(&file.path()).is_ok_and(|mut reader| {
-                reader.last_index().unwrap_or(u64::MAX) >= self.last.index && reader.is_torn()
+                reader.last_index().unwrap_or(u64::MAX) >= self.last.index
+                    && (reader.is_torn() || is_next_damaged())
             })
         };
         let mut written_last =
@@ -131,12 +136,15 @@ impl Chain {
     fn try_file(&self, file: &ArchiveFile) -> io::Result<Option<(Reader, Entry)>> {
         let mut reader = Reader::open(&file.path())?;
         let promised = file.last.or(reader.synced).filter(|last| *last > self.last.index);
-        let mut entry_at = |index| match (reader.entry_at(index)?, promised) {
-            (None, Some(last)) => {
+        // A loss of power may leave any bytes after the synced entries of an open file.
+        let may_be_torn = reader.synced.is_some() && promised.is_none();
+        let mut entry_at = |index| match (reader.entry_at(index), promised) {
+            (Err(error), _) if may_be_torn && error.kind() == ErrorKind::InvalidData => Ok(None),
+            (Ok(None), Some(last)) => {
                 let why = format!("it is cut off, and once had the entries up to {last}");
                 Err(io::Error::new(ErrorKind::UnexpectedEof, why))
             }
-            (entry, _) => Ok(entry),
+            (entry, _) => entry,
         };
 
         // No entry has the term 0, which stands for an unknown one.
