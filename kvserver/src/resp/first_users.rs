@@ -16,13 +16,16 @@ use crate::service::messages::Request;
 /// from the first step on, and any node can tell after a crash that steps are missing.
 const UNFINISHED: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
+/// How the error begins for a change that the first group has made, and that another group gets later.
+const MADE_IN_FIRST_GROUP: &str = "UNKNOWNRESULT the change is made";
+
 /// Calls of `ACL SETUSER`, with hashes in place of passwords.
 #[derive(Clone, Debug)]
 pub struct FirstUsers {
     /// Gives the default user the hash [`UNFINISHED`].
     closing: Op,
-    /// One for each user. The last is for the default user, and takes that hash away.
-    users: Vec<Op>,
+    /// One for each user, with its name. The last is for the default user, and takes that hash away.
+    users: Vec<(String, Op)>,
 }
 
 impl FirstUsers {
@@ -68,7 +71,7 @@ impl FirstUsers {
             let error = match operation_for(name, rules) {
                 Err(error) => error.to_string(),
                 Ok(op) => match error_in(&trial.execute_at(2, std::slice::from_ref(&op))[0]) {
-                    None => return Ok(op),
+                    None => return Ok(((*name).to_owned(), op)),
                     Some(error) => error,
                 },
             };
@@ -108,19 +111,40 @@ impl FirstUsers {
     /// Makes the users, and returns whether that has succeeded. It may be repeated. They come in one step, unless the
     /// store `has_groups`; such a store is not new.
     pub fn make(&self, front: &FrontEnd, has_groups: bool) -> bool {
-        let succeeds = |ops: &[Op]| {
-            execute(front, ops.to_vec())
-                .is_some_and(|answers| answers.iter().all(|it| error_in(it).is_none()))
-        };
         if front.store.check_level(Level::TWO).is_err() {
             return false;
         }
-        if has_groups {
-            succeeds(std::slice::from_ref(&self.closing)) && self.users.chunks(1).all(succeeds)
-        } else {
-            succeeds(&self.users)
+        if has_groups
+            && front.users.stored().is_empty()
+            && !change(front, vec![self.closing.clone()])
+        {
+            return false;
         }
+
+        let step_len = if has_groups { 1 } else { self.users.len() };
+        self.users.chunks(step_len).all(|step| {
+            // Another node may have finished meanwhile, and an admin may have changed any user that exists.
+            if Self::are_missing(front) != Some(true) {
+                return false;
+            }
+            let stored = front.users.stored();
+            let missing = step
+                .iter()
+                .filter(|(name, _)| name == DEFAULT_USER || stored.get(name.as_bytes()).is_none());
+            let ops: Vec<_> = missing.map(|(_, op)| op.clone()).collect();
+            ops.is_empty() || change(front, ops)
+        })
     }
+}
+
+/// Changes users, and returns whether the first group has the change.
+fn change(front: &FrontEnd, ops: Vec<Op>) -> bool {
+    let Some(answers) = execute(front, ops) else { return false };
+    let Some(error) = answers.iter().find_map(error_in) else { return true };
+    let Some(rest) = error.strip_prefix(MADE_IN_FIRST_GROUP) else { return false };
+    let reservation = rest.split(';').next().unwrap_or_default();
+    log::warn!("a step of --users-file is made{reservation}; see `oarlock health`");
+    true
 }
 
 fn operation_for(name: &str, rules: &[&str]) -> CommandResult<Op> {

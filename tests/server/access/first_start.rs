@@ -4,6 +4,7 @@ use std::fs;
 
 use redis::Commands as _;
 
+use crate::groups::{execute, run_at};
 use crate::processes::{Nodes, Start, oarlock, run, run_err, run_ok, wait_for};
 
 fn login(nodes: &Nodes, id: usize, password: &str) -> redis::Connection {
@@ -159,4 +160,42 @@ fn the_first_step_of_the_file_closes_a_cluster_of_groups_and_a_restart_makes_the
         users[1].starts_with("user default off") && !users[1].contains(&unfinished),
         "{users:?}"
     );
+}
+
+fn restart_with_users(nodes: &mut Nodes, id: usize, users: &str) {
+    let file = nodes.path().join("users.acl");
+    fs::write(&file, users).unwrap();
+    nodes.add_args(&["--users-file", file.to_str().unwrap()]);
+    nodes.kill(id);
+    nodes.start_node(id);
+    nodes.log(id).wait_for("made the first users");
+}
+
+#[test]
+fn the_rest_of_the_file_keeps_a_password_that_an_admin_has_changed() {
+    let mut nodes = Nodes::start();
+    run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
+    let mut redis = nodes.redis(1);
+    execute(&mut redis, "ACL SETUSER admin on >lion ~* &* +@all");
+    execute(&mut redis, &format!("ACL SETUSER default #{}", "0".repeat(64)));
+
+    restart_with_users(&mut nodes, 2, "user admin on >tiger ~* &* +@all\nuser shop on >a");
+    let mut redis = connect(&nodes, 2, "shop:a@");
+    execute(&mut redis, "AUTH admin lion");
+}
+
+#[test]
+fn the_file_makes_its_users_while_a_group_is_down() {
+    let mut nodes = Nodes::start();
+    nodes.leader();
+    run_at(&nodes, 1, "group replicas 1");
+    let holder = (1..=3).find(|id| nodes.dir_of(*id).join("group-2").exists()).unwrap();
+    let other = holder % 3 + 1;
+    nodes.terminate(holder);
+
+    restart_with_users(&mut nodes, other, "user admin on >tiger ~* &* +@all");
+    assert!(nodes.log(other).text().contains("may not hold yet in group 2"));
+    let mut admin = login(&nodes, other, "tiger");
+    nodes.start_node(holder);
+    wait_for("all groups", || redis::cmd("DBSIZE").exec(&mut admin).ok());
 }
