@@ -314,6 +314,26 @@ impl FrontEnd {
     pub fn is_paused(&self) -> bool {
         self.pause.holds_until(|| true).is_some()
     }
+
+    /// Whether `node` has given out this id of a client.
+    #[doc(hidden)]
+    pub fn is_client_of(node: u64, client_id: u64) -> bool {
+        clients::ids_of(node).contains(&client_id)
+    }
+
+    /// Disconnects the clients with the wanted names once their commands are answered. Returns their names.
+    #[doc(hidden)]
+    pub fn disconnect_named(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
+        let mut names = Vec::new();
+        for client in self.clients.all() {
+            let name = client.details().name;
+            if is_wanted(&name) {
+                client.disconnect();
+                names.push(name);
+            }
+        }
+        names
+    }
 }
 
 /// The waiters of all nodes.

@@ -17,7 +17,7 @@ use crate::admin::messages::{
 };
 use crate::admin::reach::{REACH, ReachReply, Unreachable};
 use crate::admin::verify::VERIFY;
-use crate::admin::writes::{CLUSTER_WRITES, WriteCounter};
+use crate::admin::writes::{CLOSE_CONNECTIONS, CLUSTER_WRITES, WriteCounter};
 use crate::backup;
 use crate::health::calls::HEALTH;
 
@@ -120,7 +120,8 @@ impl Guarded {
     fn check<'a>(&self, method: &str, args: &'a [u8]) -> Result<Cow<'a, [u8]>, NotAllowed> {
         let lists_groups =
             method == GROUPS_CALL.name && matches!(codec::decode(args), Ok(GroupsCall(None)));
-        if lists_groups || OPEN_CALLS.iter().any(|open| open.name == method) {
+        let is_import_closing = method == CLOSE_CONNECTIONS.name;
+        if lists_groups || is_import_closing || OPEN_CALLS.iter().any(|open| open.name == method) {
             return Ok(args.into());
         }
         match ADMIN_CALLS.iter().find(|(admin, _)| admin.name == method) {

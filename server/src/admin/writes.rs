@@ -1,6 +1,8 @@
 //! Tells how many writes the clients of each node have made. An import compares that with the number of its own.
+//! A node also closes the connections that an import has abandoned, so that no further write comes from them.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -21,6 +23,14 @@ pub const CLUSTER_WRITES: Method = Method::urgent("Writes.Cluster");
 /// Asks a node for its [`NodeWrites`].
 const NODE_WRITES: Method = Method::urgent("Writes.Node");
 
+/// Tells a node to close the connections with some [`ConnectionNames`]. The reply names those that are still open.
+///
+/// The call needs no right: it closes only connections of an import, whose random names the caller must know.
+pub const CLOSE_CONNECTIONS: Method = Method::urgent("Writes.Close");
+
+/// The name of each connection of an import begins with this.
+pub const IMPORT_NAME_PREFIX: &str = "oarlock-import-connection-";
+
 /// These commands may change keys, although their own rows lack the flag for that.
 const INDIRECT_WRITES: [&str; 4] = ["eval", "evalsha", "fcall", "xgroup"];
 
@@ -35,8 +45,19 @@ pub struct NodeWrites {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ClusterWrites(pub BTreeMap<u64, Option<NodeWrites>>);
 
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ConnectionNames(pub Vec<String>);
+
+impl Wire for ConnectionNames {}
 impl Wire for NodeWrites {}
 impl Wire for ClusterWrites {}
+
+/// A name for one connection of an import.
+pub fn new_import_name() -> String {
+    // The keys of this hasher come from the operating system's source of random numbers.
+    let number = RandomState::new().hash_one(IMPORT_NAME_PREFIX);
+    format!("{IMPORT_NAME_PREFIX}{number:016x}")
+}
 
 /// Whether a command with this first word counts as a write.
 pub fn is_counted(name: &[u8]) -> bool {
@@ -89,6 +110,13 @@ impl WriteCounter {
         }
     }
 
+    fn close(&self, args: &[u8]) -> Option<Vec<u8>> {
+        let ConnectionNames(names) = codec::decode(args).ok()?;
+        let is_wanted =
+            |name: &str| name.starts_with(IMPORT_NAME_PREFIX) && names.iter().any(|it| it == name);
+        codec::encode(&ConnectionNames(self.front.disconnect_named(is_wanted))).ok()
+    }
+
     fn gather(&self, reply: ReplySlot) {
         let peers = self.raft.ends();
         let mut members: BTreeMap<_, _> = peers.keys().map(|peer| (peer.node().0, None)).collect();
@@ -101,11 +129,13 @@ impl WriteCounter {
 }
 
 impl Service for WriteCounter {
-    fn handle(&self, method: &str, _: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
         if method == CLUSTER_WRITES.name {
             self.gather(reply);
         } else if method == NODE_WRITES.name {
             reply.complete(codec::encode(&self.own()).ok());
+        } else if method == CLOSE_CONNECTIONS.name {
+            reply.complete(self.close(args));
         } else {
             return Err(UnknownMethod(method.to_owned()));
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Wake;
 use std::time::Instant;
@@ -23,6 +24,12 @@ const IDS_PER_NODE: u64 = 100_000_000_000;
 
 /// This many ranges stay below 2⁵³, up to which JavaScript's numbers are exact.
 const ID_RANGES: u64 = 90_001;
+
+/// The ids that `node` gives to its clients.
+pub(super) fn ids_of(node: u64) -> Range<u64> {
+    let start = node.wrapping_sub(1) % ID_RANGES * IDS_PER_NODE;
+    start..start + IDS_PER_NODE
+}
 
 /// One client's entry in the client list.
 pub(crate) struct Client {
@@ -267,7 +274,7 @@ impl ClientList {
 impl Clients {
     /// Gives all further clients their ids from the range of `node`.
     pub(in crate::resp) fn take_ids_of(&self, node: PeerId) {
-        self.state.lock().last_id = node.0.wrapping_sub(1) % ID_RANGES * IDS_PER_NODE;
+        self.state.lock().last_id = ids_of(node.0).start;
     }
 
     /// Adds a client with its remote and local address.
