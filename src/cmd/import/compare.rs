@@ -319,6 +319,7 @@ pub(super) fn with_source(
             cluster: target.session(),
             clock: None,
             different: BTreeSet::new(),
+            with_expiring_fields: BTreeSet::new(),
         };
         let is_imported =
             |db: &u64| source.only_db().is_none_or(|only| only == *db) && report.has_database(*db);

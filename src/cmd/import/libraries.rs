@@ -5,6 +5,7 @@ use oarlock_keyspace::Bytes;
 
 use super::files::Files;
 use super::report::Report;
+use super::server::Server;
 use super::target::Target;
 
 /// Loads the libraries of `files`. Unless the import `replaces`, the cluster keeps its own of the same name.
@@ -21,9 +22,7 @@ pub(super) fn load(
         let Some(error) = reply.error() else { continue };
 
         let listed = session.execute_one(0, &[b"FUNCTION", b"LIST", b"WITHCODE"])?;
-        let is_same =
-            |library: &Reply| library.field("library_code").and_then(Reply::bytes) == Some(code);
-        if !listed.items().iter().any(is_same) {
+        if codes_in(&listed).all(|it| it != code.as_slice()) {
             let cure =
                 if error.starts_with("ERR Library '") { "; --replace overwrites it" } else { "" };
             report.leave_out_library(code, format_args!("{error}{cure}"));
@@ -55,4 +54,30 @@ pub(super) fn follow(
         report.leave_out_library(shown, error);
     }
     Ok(())
+}
+
+/// Names the libraries of the `source` that the cluster does not have, as when an earlier run has left them out.
+pub(super) fn compare(
+    source: &Server<'_>,
+    target: &Target,
+    report: &Report<'_>,
+) -> anyhow::Result<()> {
+    // A source that refuses this command gives a reply without items.
+    let theirs = source.connect()?.0.ask("FUNCTION LIST WITHCODE")?;
+    if theirs.items().is_empty() {
+        return Ok(());
+    }
+    let ours = target.lenient_session().execute_one(0, &[b"FUNCTION", b"LIST", b"WITHCODE"])?;
+    // A user may have the right to load libraries, and lack the right to list them.
+    if ours.error().is_some_and(|error| error.starts_with("NOPERM")) {
+        return Ok(());
+    }
+    for code in codes_in(&theirs).filter(|code| codes_in(&ours).all(|it| it != *code)) {
+        report.leave_out_library(code, "the cluster does not have this code; use FUNCTION LOAD");
+    }
+    Ok(())
+}
+
+fn codes_in(list: &Reply) -> impl Iterator<Item = &[u8]> {
+    list.items().iter().filter_map(|library| library.field("library_code")?.bytes())
 }

@@ -11,7 +11,7 @@ use oarlock_keyspace::key_slot;
 
 use super::server::{SourceSession, refusal_in};
 use super::target::Session;
-use super::time::UnixClock;
+use super::time::{NO_KEY, UnixClock};
 
 /// So many keys are looked at together, and so many elements of one key.
 const KEYS_MAX: usize = 1000;
@@ -56,6 +56,8 @@ pub(super) struct Comparison<'a> {
     pub(super) clock: Option<UnixClock>,
     /// The keys that have differed so far.
     pub(super) different: BTreeSet<Key>,
+    /// The databases in which the source has had expiring fields. The last may stay in the cluster a moment longer.
+    pub(super) with_expiring_fields: BTreeSet<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -194,13 +196,15 @@ impl Comparison<'_> {
                 let expiries =
                     self.ask_both(db, keys.iter().map(|key| command("PEXPIRETIME", &[key], "")))?;
                 for (&key, expiries) in keys.iter().zip(&expiries) {
+                    let time_count = expiries.iter().filter_map(Reply::count).count();
+                    // The values have shown whether both sides have the key. A hash goes with its last field.
+                    let may_differ = (self.with_expiring_fields.contains(&db)
+                        && expiries.contains(&NO_KEY))
+                        || (depth == Depth::Sample && time_count == expiries.len());
                     match clock.compare_expiries(expiries) {
                         None => _ = different.remove(key),
-                        Some(false)
-                            if depth == Depth::Sample
-                                && expiries.iter().all(|it| it.count().is_some()) => {}
-                        Some(false) => _ = different.insert(key),
-                        Some(true) => {}
+                        Some(false) if !may_differ => _ = different.insert(key),
+                        Some(_) => {}
                     }
                 }
             }
@@ -219,7 +223,7 @@ impl Comparison<'_> {
         let mut different = BTreeSet::new();
         let mut present = Vec::new();
         let mut hashes = Vec::new();
-        let fields_expire = self.has_expiring_fields()?;
+        let fields_expire = self.has_expiring_fields(db)?;
         for (&key, [theirs, ours]) in
             keys.iter().zip(self.ask_both(db, keys.iter().map(|key| command("TYPE", &[key], "")))?)
         {

@@ -10,11 +10,12 @@
 //! With `--follow`, `follow` applies the later writes of the source as well.
 //!
 //! `target` talks to the cluster, and `report` to the user. `room` serves `--check`, and `time` says
-//! which keys have expired. `abandoned` has the writes that may still arrive.
+//! which keys have expired. `abandoned` has the writes that may still arrive, and `closing` rules that out.
 
 mod abandoned;
 mod append_only;
 mod batches;
+mod closing;
 mod compare;
 mod files;
 mod follow;
@@ -86,11 +87,21 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     imported
 }
 
+/// Finds the cluster, locks the state directory, and closes the connections that an earlier import has left.
+fn open(args: &Args) -> anyhow::Result<(Target, StateDir)> {
+    let connector = args.servers.access.connector()?;
+    let target = Target::find(connector, args.servers.addrs(), args.timeout, &args.state_dir)?;
+    let state = StateDir::open(&args.state_dir)?;
+
+    let recalled = target.abandoned.recall(target.cluster_id);
+    recalled.with_context(|| format!("cannot read {}", state.path.display()))?;
+    target.close_abandoned();
+    Ok((target, state))
+}
+
 fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     let source = args.source.source()?;
-    let target =
-        Target::find(args.servers.access.connector()?, args.servers.addrs(), args.timeout)?;
-    let state = StateDir::open(&args.state_dir)?;
+    let (target, state) = open(args)?;
     let earlier = state.bookmark()?;
     target.check_rights().context(if earlier.is_some() {
         "the interrupted import cannot go on yet; its keys stay, and the same command goes on with it"

@@ -1,5 +1,7 @@
 //! The cluster that is imported into, and sessions with it that outlast the death of a node.
 
+use std::path::Path;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -8,19 +10,19 @@ use oarlock_cli::access::Connector;
 use oarlock_cli::exit::{NoAnswer, UnknownResult};
 use oarlock_cli::output::remark;
 use oarlock_cli::progress::Stream;
-use oarlock_cli::resp::{Command, Connection, Reply};
+use oarlock_cli::resp::{Command, Reply};
+use oarlock_kvserver::resp::FrontEnd;
 use oarlock_rpc::tcp::TcpEnd;
-use oarlock_server::admin::messages::{self, ClusterStatus, MemberReport};
+use oarlock_server::admin::messages::{self, ClusterStatus};
 use oarlock_server::admin::retry::Retry;
 use oarlock_server::admin::writes;
 use oarlock_shards::node::{GROUPS_CALL, GroupsCall, GroupsReply, Report};
 use parking_lot::Mutex;
 
-use super::abandoned::Abandoned;
+use super::abandoned::{Abandoned, Channel, NamedConnection, Node};
+use super::closing::{self, STATUS_TIMEOUT, client_addr_of};
 use super::time::UnixClock;
 use crate::cmd::shared::no_answer::no_answer;
-
-const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A node replies within a few seconds even if it has no leader. After this time another is asked.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
@@ -52,6 +54,8 @@ pub(super) struct Target {
     /// The index of the address to use, so that only one session waits for a silent node.
     preferred: AtomicUsize,
     pub(super) abandoned: Abandoned,
+    /// When abandoned connections first kept the import from ending.
+    held_up_at: OnceLock<Instant>,
 }
 
 impl Target {
@@ -60,6 +64,7 @@ impl Target {
         connector: Connector,
         given: &[String],
         patience: Duration,
+        state_dir: &Path,
     ) -> anyhow::Result<Self> {
         for addr in given {
             let Some(cluster) = status_at(&connector, addr)? else { continue };
@@ -80,7 +85,8 @@ impl Target {
                 remarked_at: Mutex::default(),
                 write_count: 0.into(),
                 preferred: 0.into(),
-                abandoned: Abandoned::default(),
+                abandoned: Abandoned::new(state_dir),
+                held_up_at: OnceLock::new(),
             });
         }
         bail!(NoAnswer(format!("no node of Oarlock answers at {}; see --addr", given.join(", "))))
@@ -88,7 +94,7 @@ impl Target {
 
     pub(super) fn session(&self) -> Session<'_> {
         let addr = self.preferred.load(Ordering::Relaxed);
-        Session { target: self, connection: None, addr, db: 0, retry: None, needs_rights: true }
+        Session { target: self, channel: None, addr, db: 0, retry: None, needs_rights: true }
     }
 
     /// A session for commands without which the import goes on, if the user lacks the right to them.
@@ -118,32 +124,41 @@ impl Target {
         self.write_count.load(Ordering::Relaxed)
     }
 
-    fn count_writes(&self, commands: &[&Command], replies: &[Reply]) {
-        let executed =
-            commands.iter().zip(replies).filter(|(_, reply)| passing_error(reply).is_none());
-        let count = executed.filter(|(command, _)| writes::is_counted(command.name())).count();
-        self.write_count.fetch_add(count as u64, Ordering::Relaxed);
-    }
-
     /// An end to the first node of this cluster that answers.
     pub(super) fn any_end(&self) -> Option<TcpEnd> {
+        self.any_status().map(|(end, _)| end)
+    }
+
+    fn any_status(&self) -> Option<(TcpEnd, ClusterStatus)> {
         let (earlier, later) = self.addrs.split_at(self.preferred.load(Ordering::Relaxed));
         later.iter().chain(earlier).find_map(|addr| {
             let end = TcpEnd::connect(self.connector.end_options(addr)).ok()?;
             let cluster = messages::ask_status(&end, Instant::now() + STATUS_TIMEOUT).ok()??;
-            (cluster.cluster_id == self.cluster_id).then_some(end)
+            (cluster.cluster_id == self.cluster_id).then_some((end, cluster))
         })
+    }
+
+    /// Forgets the abandoned connections that have ended at their nodes. A silent node makes this take some seconds.
+    pub(super) fn close_abandoned(&self) {
+        self.abandoned.discard_replies();
+        while let Some((node, names)) = self.abandoned.oldest()
+            && let Some((_, cluster)) = self.any_status()
+            && closing::have_ended(&self.connector, &cluster, &node, &names)
+        {
+            self.abandoned.note_ended(&names);
+        }
     }
 
     /// Whether a node may still execute abandoned writes. If the import `is_ending`, that may last only for its patience.
     pub(super) fn expects_late_writes(&self, is_ending: bool) -> anyhow::Result<bool> {
-        let Some((addr, age)) = self.abandoned.oldest() else { return Ok(false) };
+        let Some((Node { id, addr, .. }, _)) = self.abandoned.oldest() else { return Ok(false) };
         let why = format!(
-            "{addr} has not answered some writes, and may still execute them, so start no client. Mend its network, or end that node"
+            "node {id} at {addr} has not confirmed the end of some writes, and may still execute them, so start no client. \
+             Mend its network, or end its process. If its machine is gone, run `oarlock member remove {id}`"
         );
         ensure!(
-            !is_ending || age < self.patience,
-            UnknownResult(format!("{why}. Only then run the same command again"))
+            !is_ending || self.held_up_at.get_or_init(Instant::now).elapsed() < self.patience,
+            UnknownResult(format!("{why}. Then run the same command again"))
         );
         self.remark_on_wait(&why);
         Ok(true)
@@ -152,7 +167,7 @@ impl Target {
     pub(super) fn wait_for_late_writes(&self) -> anyhow::Result<()> {
         let retry = Retry::new(self.patience);
         loop {
-            self.abandoned.remove_closed();
+            self.close_abandoned();
             if !self.expects_late_writes(true)? {
                 return Ok(());
             }
@@ -197,7 +212,7 @@ impl Target {
 
     /// The reply to `INFO memory`; `None` if the user lacks the right, which an import does not need.
     pub(super) fn memory_info(&self) -> anyhow::Result<Option<String>> {
-        let reply = self.connect(&self.addrs[0])?.ask("INFO memory")?;
+        let reply = self.connect(&self.addrs[0])?.connection.ask("INFO memory")?;
         match reply.error() {
             Some(error) if error.starts_with("NOPERM") => Ok(None),
             Some(error) => bail!("the cluster has replied: {error}"),
@@ -215,25 +230,56 @@ impl Target {
         Ok(reply.with_context(|| no_answer(addr))?.0?)
     }
 
-    fn connect(&self, addr: &str) -> anyhow::Result<Connection> {
+    fn connect(&self, addr: &str) -> anyhow::Result<Channel<'_>> {
         // Behind a tunnel, a member's own address may be that of another cluster here.
         let cluster = status_at(&self.connector, addr)?;
         let cluster = cluster.with_context(|| format!("no answer from {addr}"))?;
         ensure!(cluster.cluster_id == self.cluster_id, "{addr} is a node of another cluster");
-        self.connector.redis_connection(addr, SILENCE_MAX)
+        let mut connection = self.connector.redis_connection(addr, SILENCE_MAX)?;
+
+        // Unlike `CLIENT SETNAME`, this command needs no right.
+        let name = writes::new_import_name();
+        let hello = connection.ask(&format!("HELLO 2 SETNAME {name}"))?;
+        // Without a login the connection can write nothing, and the reply to its first command names the cure.
+        if let Some(error) = hello.error().filter(|error| !error.starts_with("NOAUTH")) {
+            bail!("{error}");
+        }
+
+        // Behind a load balancer, another node may have told the status.
+        let client_id = hello.field("id").and_then(Reply::count);
+        let member = cluster.members.into_iter().find(|member| {
+            client_id.is_some_and(|client_id| FrontEnd::is_client_of(member.id, client_id))
+        });
+        let node = Node {
+            cluster_id: self.cluster_id,
+            id: member.as_ref().map_or(cluster.asked, |member| member.id),
+            addr: addr.to_owned(),
+            own_addr: member.and_then(client_addr_of),
+        };
+        Ok(Channel::new(connection, NamedConnection { name, node }, &self.abandoned))
     }
 }
 
-/// A node knows its own client address, even if the other nodes were not given it.
-fn client_addr_of(member: MemberReport) -> Option<String> {
-    let listed = member.status.into_iter().flat_map(|status| status.members);
-    let mut own = listed.filter(|listed| listed.id.0 == member.id);
-    let addr = own.find_map(|own| own.client_addr).or(member.client_addr)?;
-    if !addr.starts_with(':') {
-        return Some(addr);
+/// How many of the `commands` the node has counted as writes. Those of a transaction count only if its `EXEC` succeeds.
+fn counted_writes(commands: &[&Command], replies: &[Reply]) -> u64 {
+    let mut count = 0;
+    let mut queued = None;
+    for (command, reply) in commands.iter().zip(replies) {
+        match (command.name(), reply) {
+            (b"MULTI", _) => queued = Some(0),
+            (b"EXEC", Reply::Array(_)) => count += queued.take().unwrap_or(0),
+            (b"EXEC" | b"DISCARD", _) => queued = None,
+            (name, _) if writes::is_counted(name) && passing_error(reply).is_none() => {
+                *queued.as_mut().unwrap_or(&mut count) += 1;
+            }
+            _ => {}
+        }
     }
-    // A node that listens on all addresses tells only its port.
-    Some(format!("{}{addr}", member.peer_addr?.rsplit_once(':')?.0))
+    count
+}
+
+fn may_write(command: &Command) -> bool {
+    writes::is_counted(command.name()) || command.name() == b"FUNCTION"
 }
 
 fn status_at(connector: &Connector, addr: &str) -> anyhow::Result<Option<ClusterStatus>> {
@@ -244,7 +290,7 @@ fn status_at(connector: &Connector, addr: &str) -> anyhow::Result<Option<Cluster
 /// A connection to one node at a time.
 pub(super) struct Session<'t> {
     target: &'t Target,
-    connection: Option<Connection>,
+    channel: Option<Channel<'t>>,
     /// The index of the node's address.
     addr: usize,
     /// The database that the connection has selected.
@@ -291,12 +337,16 @@ impl Session<'_> {
         commands: &[&Command],
     ) -> anyhow::Result<Option<Vec<Reply>>> {
         // A write may depend on a `WATCH` of its connection.
-        let has_write = commands.iter().any(|command| writes::is_counted(command.name()));
+        let has_write = commands.iter().any(|command| may_write(command));
         if !has_write && self.addr != self.target.preferred.load(Ordering::Relaxed) {
             self.leave_node();
         }
 
-        match self.exchange(db, commands) {
+        let connected = self.connect();
+        if let Some(channel) = self.channel.as_mut().filter(|_| has_write) {
+            channel.prepare_for_writes()?;
+        }
+        match connected.and_then(|()| self.exchange(db, commands)) {
             Ok(replies) => {
                 let is_final = |error: &&str| FINAL_ERRORS.iter().any(|it| error.starts_with(it));
                 let lasting = replies.iter().filter(|reply| passing_error(reply).is_none());
@@ -311,8 +361,8 @@ impl Session<'_> {
             }
             Err(error) => {
                 let addr = &self.target.addrs[self.addr];
-                if let Some(connection) = self.connection.take().filter(|_| has_write) {
-                    self.target.abandoned.add(addr, connection)?;
+                if let Some(channel) = self.channel.take().filter(|_| has_write) {
+                    channel.abandon()?;
                 }
                 let why = format!("{addr}: {error:#}");
                 self.target.remark_on_wait(&why);
@@ -322,11 +372,15 @@ impl Session<'_> {
         }
     }
 
+    fn connect(&mut self) -> anyhow::Result<()> {
+        if self.channel.is_none() {
+            self.channel = Some(self.target.connect(&self.target.addrs[self.addr])?);
+        }
+        Ok(())
+    }
+
     fn exchange(&mut self, db: u64, commands: &[&Command]) -> anyhow::Result<Vec<Reply>> {
-        let connection = match &mut self.connection {
-            Some(connection) => connection,
-            none => none.insert(self.target.connect(&self.target.addrs[self.addr])?),
-        };
+        let connection = &mut self.channel.as_mut().expect("the session is connected").connection;
         if self.db != db {
             if let Reply::Error(error) = connection.ask(&format!("SELECT {db}"))? {
                 return Ok(vec![Reply::Error(error); commands.len()]);
@@ -337,12 +391,12 @@ impl Session<'_> {
         connection.send(commands.iter().copied())?;
         let replies: Vec<_> =
             commands.iter().map(|_| connection.reply()).collect::<Result<_, _>>()?;
-        self.target.count_writes(commands, &replies);
+        self.target.write_count.fetch_add(counted_writes(commands, &replies), Ordering::Relaxed);
         Ok(replies)
     }
 
     fn leave_node(&mut self) {
-        self.connection = None;
+        self.channel = None;
         self.db = 0;
         let next = (self.addr + 1) % self.target.addrs.len();
         // Another session may have left this node already.

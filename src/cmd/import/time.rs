@@ -11,6 +11,9 @@ use oarlock_keyspace::rdb_file::KeyRecord;
 /// Two servers agree on a time of expiry if they differ by at most this.
 pub(super) const EXPIRY_ERROR_MILLIS: u64 = 1000;
 
+/// The reply to `PEXPIRETIME` for a key that does not exist.
+pub(super) const NO_KEY: Reply = Reply::Integer(-2);
+
 /// A Unix time, which runs on by this machine's monotonic clock.
 #[derive(Clone, Copy)]
 pub(super) struct UnixClock {
@@ -39,8 +42,6 @@ impl UnixClock {
     /// Whether two replies to `PEXPIRETIME` agree. `None` if both keys are gone or about to go, one of which may have
     /// been there a moment ago.
     pub(super) fn compare_expiries(self, replies: &[Reply; 2]) -> Option<bool> {
-        const NO_KEY: Reply = Reply::Integer(-2);
-
         let is_due = |reply: &Reply| {
             reply.count().is_some_and(|at| at <= self.millis() + EXPIRY_ERROR_MILLIS)
         };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use rustix::process::Signal;
 
 use super::running::Redis;
 use super::{import_at, outcome, query};
-use crate::processes::{Nodes, free_ports, run_ok, wait_for};
+use crate::processes::{Nodes, free_ports, oarlock, run_ok, wait_for};
 
 /// One step of an application. Applying any of these twice, or not at all, would show.
 const STEP: &str = "local n = redis.call('INCR', 'steps')
@@ -255,7 +255,12 @@ fn the_import_does_not_end_while_a_frozen_node_holds_its_writes() {
     let frozen = leader % 3 + 1;
     let mut ours = nodes.redis(leader);
     let (source, mut theirs) = Redis::load_at(free_ports(1)[0], nodes.path(), "source.rdb");
-    let mut import = follow(&nodes, frozen, source.port, "import.log");
+    let url = format!("redis://127.0.0.1:{}", source.port);
+    let relay_addr = closing_relay(nodes.client_addr(frozen));
+    let mut command = oarlock(["import", &url, "--follow", "--addr", &relay_addr]);
+    let log = nodes.path().join("import.log");
+    let mut import = Process::start(command.current_dir(nodes.path()), log).unwrap();
+    import.log().wait_for("ready:");
     let mut wait_for_count = |count| {
         wait_for("the write", || {
             (query::<Option<u64>>(&mut ours, "GET count") == Some(count)).then_some(())
@@ -272,6 +277,75 @@ fn the_import_does_not_end_while_a_frozen_node_holds_its_writes() {
     nodes.signal(frozen, Signal::CONT);
     assert_ends(&mut import, 0, "the same as in the source");
     assert_eq!(query::<u64>(&mut nodes.redis(frozen), "GET count"), 2);
+}
+
+/// Writes a key at the source, and waits until node `id` has it.
+fn write_through(theirs: &mut redis::Connection, nodes: &Nodes, id: usize, key: &str) {
+    query::<()>(theirs, &format!("SET {key} v"));
+    let mut ours = nodes.redis(id);
+    wait_for("the write", || query::<Option<String>>(&mut ours, &format!("GET {key}")));
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn the_frozen_node_of_a_killed_import_holds_up_each_further_run_until_it_is_removed() {
+    let nodes = Nodes::start();
+    let leader = nodes.leader();
+    let frozen = leader % 3 + 1;
+    let (source, mut theirs) = Redis::load(nodes.path(), "source.rdb");
+    let mut import = follow(&nodes, frozen, source.port, "killed.log");
+    write_through(&mut theirs, &nodes, leader, "k");
+    nodes.signal(frozen, Signal::STOP);
+    import.kill();
+
+    let switch = |timeout: &str| {
+        let mut command = import_at(&nodes, leader, format!("redis://127.0.0.1:{}", source.port));
+        command.args(["--follow", "--timeout", timeout]);
+        let import = Process::start(&mut command, nodes.path().join(timeout)).unwrap();
+        import.log().wait_for("for its writes");
+        import.signal(Signal::INT);
+        import
+    };
+    assert_ends(&mut switch("1s"), 5, "may still execute them");
+    let mut import = switch("2m");
+    import.log().wait_for("may still execute them");
+    run_ok(&["member", "remove", &frozen.to_string(), "--addr", &nodes.client_addr(leader)]);
+    assert_ends(&mut import, 0, "the same as in the source");
+}
+
+/// The address of a relay to `addr` that closes both ways when one side ends.
+fn closing_relay(addr: String) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let relay_addr = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for near in listener.incoming().flatten() {
+            let Ok(far) = TcpStream::connect(&addr) else { continue };
+            for (from, to) in [(near.try_clone().unwrap(), far.try_clone().unwrap()), (far, near)] {
+                std::thread::spawn(move || {
+                    _ = std::io::copy(&mut &from, &mut &to);
+                    _ = from.shutdown(Shutdown::Both);
+                    _ = to.shutdown(Shutdown::Both);
+                });
+            }
+        }
+    });
+    relay_addr
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn a_transaction_that_the_cluster_refuses_is_not_taken_for_another_client() {
+    let nodes = Nodes::start();
+    run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
+    let (source, mut theirs) = Redis::load(nodes.path(), "source.rdb");
+    let mut import = follow(&nodes, 1, source.port, "import.log");
+    for command in ["LPUSH a x y", "RPOPLPUSH a b", "LMOVE a b LEFT LEFT"] {
+        query::<()>(&mut theirs, command);
+    }
+    import.signal(Signal::INT);
+    assert_ends(&mut import, 0, "the same as in the source");
+    assert!(!import.log().text().contains("another client"));
+    assert_eq!(contents(&mut nodes.redis(1)), contents(&mut theirs));
 }
 
 /// Passes bytes on until the connection ends. The first connection with the word `stall` passes on no more.
@@ -338,4 +412,17 @@ fn changes_of_libraries_are_followed() {
     let list =
         |redis: &mut redis::Connection| query::<redis::Value>(redis, "FUNCTION LIST WITHCODE");
     assert_eq!(list(&mut nodes.redis(1)), list(&mut theirs));
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn a_library_that_the_cluster_lacks_at_the_switch_is_named() {
+    let nodes = Nodes::start();
+    let (source, mut theirs) = Redis::load(nodes.path(), "source.rdb");
+    let code = "#!lua name=lost\nredis.register_function('lost', function() end)";
+    redis::cmd("FUNCTION").arg("LOAD").arg(code).exec(&mut theirs).unwrap();
+    let mut import = follow(&nodes, 1, source.port, "import.log");
+    query::<()>(&mut nodes.redis(1), "FUNCTION FLUSH");
+    import.signal(Signal::INT);
+    assert_ends(&mut import, super::LEFT_OUT, "name=lost");
 }

@@ -100,6 +100,10 @@ impl Write {
         matches!(self.name, "del" | "unlink" | "hdel")
     }
 
+    pub(super) fn deletes_fields(&self) -> bool {
+        !self.fields.is_empty()
+    }
+
     /// The commands that ask how long the deleted keys or fields have left.
     fn lifetime_questions(&self) -> Vec<Command> {
         if self.fields.is_empty() {

@@ -150,6 +150,8 @@ impl<'a> Follower<'a> {
             info.get("master_replid") == Some(&link.position.replication_id),
             SourceLost("it was restarted".to_owned())
         );
+        // The first round compares all keys anyway.
+        sides.copier.target.abandoned.take_has_any_ended();
         Ok(Self {
             sides,
             source: SourceSession(connection),
@@ -195,6 +197,7 @@ impl<'a> Follower<'a> {
             cluster: copier.target.session(),
             clock: Some(copier.report.clock),
             different: BTreeSet::new(),
+            with_expiring_fields: BTreeSet::new(),
         };
         let done = &AtomicUsize::new(0);
 
@@ -203,6 +206,12 @@ impl<'a> Follower<'a> {
             let (to_follower, results) = unbounded();
             Thread::optional("import-checker").spawn_scoped(scope, move || {
                 checker::run(live, databases, done, &of_rounds, &to_follower);
+            })?;
+            let (_keeps_closer, stopped) = unbounded::<()>();
+            Thread::optional("import-closer").spawn_scoped(scope, move || {
+                while stopped.recv_timeout(SAMPLE_INTERVAL).is_err_and(|error| error.is_timeout()) {
+                    copier.target.close_abandoned();
+                }
             })?;
             let mut rounds = Rounds {
                 keys,
@@ -319,7 +328,8 @@ impl<'a> Follower<'a> {
     fn send(&mut self, writes: BTreeMap<u64, Vec<Write>>) -> anyhow::Result<()> {
         for (db, mut writes) in writes {
             batch::sort_by_slot(&mut writes);
-            if batch::has_write_of_client(&mut self.session, db, &writes)? {
+            let has_write_of_client = batch::has_write_of_client(&mut self.session, db, &writes)?;
+            if has_write_of_client {
                 self.note_write();
             }
             let missed = batch::send(&mut self.session, db, &writes)?;
@@ -327,6 +337,10 @@ impl<'a> Follower<'a> {
                 self.open.doubted.extend(missed.keys.iter().cloned());
             }
             self.open.stale.extend(missed.keys);
+
+            // The comparison allows for expired fields. If each counted as a write, a hash that keeps losing fields
+            // would never be copied anew.
+            writes.retain(|write| has_write_of_client || !write.deletes_fields());
             self.open.unchecked.extend(writes.into_iter().flat_map(|write| write.keys));
         }
         Ok(())
@@ -373,23 +387,28 @@ impl<'a> Follower<'a> {
 
         let is_quiet = rounds.began >= self.written_at + QUIET_MIN;
         let target = self.sides.copier.target;
-        let has_late_writes = target.abandoned.remove_closed();
+        // In this order, a connection that ends meanwhile shows in at least one of the two values.
         let is_settled = !target.expects_late_writes(is_ending)?;
+        let has_late_writes = target.abandoned.take_has_any_ended();
         rounds.is_ready &= is_settled;
         let is_last = is_settled
             && rounds.may_be_last
             && is_quiet
             && different.is_empty()
             && self.open.stale.is_empty();
+
+        different
+            .retain(|key| !self.open.unchecked.contains(key) && !self.open.stale.contains(key));
+        let flushed = take(&mut self.open.flushed);
+        let has_changed_keys =
+            different.intersection(&of_sample).any(|(db, _)| !flushed.contains(db));
         let must_count =
-            is_last || has_late_writes || !of_sample.is_empty() || self.other_writers.is_due();
+            is_last || has_late_writes || has_changed_keys || self.other_writers.is_due();
         let has_other_writes =
             (must_count && self.other_writers.may_have_written()?) || has_late_writes;
         if is_last && !has_other_writes {
             return Ok(true);
         }
-        different
-            .retain(|key| !self.open.unchecked.contains(key) && !self.open.stale.contains(key));
         let report = self.sides.copier.report;
         rounds.failed = if is_quiet && is_settled && !has_late_writes {
             rounds.failed + usize::from(is_ending && (has_other_writes || !different.is_empty()))
@@ -400,9 +419,6 @@ impl<'a> Follower<'a> {
             return Err(self.give_up(&different));
         }
 
-        let flushed = take(&mut self.open.flushed);
-        let has_changed_keys =
-            different.intersection(&of_sample).any(|(db, _)| !flushed.contains(db));
         self.open.stale.append(&mut different);
         rounds.done.store(0, Ordering::Relaxed);
         if has_other_writes || has_changed_keys {

@@ -40,6 +40,7 @@ use signal_hook::flag;
 use self::follower::{Follower, STALL_MAX, Sides};
 use self::link::Link;
 use self::recopy::Copier;
+use super::libraries;
 use super::report::Report;
 use super::server::SourceLost;
 use super::source::Source;
@@ -110,6 +111,9 @@ pub(super) fn run(
         }
     };
 
+    if report.counts().left_out_libraries == 0 {
+        libraries::compare(&sides.server, target, &report)?;
+    }
     state.finish()?;
     progress.erase();
     tell_result(key_count(target, only_db)?, progress.elapsed(), blind_spot.as_deref())?;

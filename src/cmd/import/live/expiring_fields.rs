@@ -19,15 +19,16 @@ pub(super) fn may_be_one_hash(kinds: [&Reply; 2]) -> bool {
 }
 
 impl Comparison<'_> {
-    /// Whether any hash of the source has expiring fields, by the count of Redis or that of Valkey.
-    pub(super) fn has_expiring_fields(&mut self) -> anyhow::Result<bool> {
+    /// Whether a hash in the source's database `db` has or had expiring fields, by the count of Redis or of Valkey.
+    pub(super) fn has_expiring_fields(&mut self, db: u64) -> anyhow::Result<bool> {
         let info = self.source.info("keyspace")?;
-        let lines = info.databases().into_iter().filter_map(|db| info.get(&format!("db{db}")));
-        let mut counts =
-            lines.flat_map(|line| line.split(',')).filter_map(|count| count.split_once('='));
-        Ok(counts.any(|(name, count)| {
+        let line = info.get(&format!("db{db}")).unwrap_or_default();
+        let mut counts = line.split(',').filter_map(|count| count.split_once('='));
+        let has_some = counts.any(|(name, count)| {
             matches!(name, "subexpiry" | "keys_with_volatile_items") && count != "0"
-        }))
+        });
+        self.with_expiring_fields.extend(has_some.then_some(db));
+        Ok(self.with_expiring_fields.contains(&db))
     }
 
     pub(super) fn differing_hashes<'k>(

@@ -1,0 +1,92 @@
+//! Finds out whether abandoned connections have ended at their node.
+//!
+//! They have ended if the node says so, if its process is dead, or if it has left the cluster. The end of the import's
+//! own socket proves nothing, since a relay or a time-out may cause that while the node is frozen.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind::{ConnectionRefused, ConnectionReset};
+use std::io::Read as _;
+use std::net::{TcpStream, ToSocketAddrs as _};
+use std::time::{Duration, Instant};
+
+use oarlock_cli::access::Connector;
+use oarlock_rpc::tcp::TcpEnd;
+use oarlock_server::admin::messages::{self, ClusterStatus, MemberReport};
+use oarlock_server::admin::writes::{CLOSE_CONNECTIONS, ConnectionNames};
+
+use super::abandoned::Node;
+
+/// A node waits two seconds for its peers before it tells the status.
+pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// A refusal takes one round trip.
+const REFUSAL_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Whether the connections with these `names` have ended at `node`. `cluster` is the status from any node.
+pub(super) fn have_ended(
+    connector: &Connector,
+    cluster: &ClusterStatus,
+    node: &Node,
+    names: &[String],
+) -> bool {
+    if cluster.retired.contains(&node.id) {
+        return true;
+    }
+    let member = cluster.members.iter().find(|member| member.id == node.id);
+    let present_addr = member.cloned().and_then(client_addr_of);
+    let addrs: BTreeSet<_> =
+        [&node.addr].into_iter().chain(&node.own_addr).chain(&present_addr).collect();
+
+    let is_silent = member.is_none_or(|member| member.status.is_none());
+    if is_silent {
+        addrs.iter().all(|addr| refuses(addr))
+    } else {
+        addrs.iter().any(|addr| confirms(connector, addr, node, names))
+    }
+}
+
+/// Tells the node to close the connections, and returns whether it has none of them left.
+fn confirms(connector: &Connector, addr: &str, node: &Node, names: &[String]) -> bool {
+    let Ok(end) = TcpEnd::connect(connector.end_options(addr)) else { return false };
+    let is_node_there = || {
+        let status = messages::ask_status(&end, Instant::now() + STATUS_TIMEOUT).ok().flatten();
+        status.is_some_and(|it| it.cluster_id == node.cluster_id && it.asked == node.id)
+    };
+    if !is_node_there() {
+        return false;
+    }
+
+    let deadline = Instant::now() + STATUS_TIMEOUT;
+    match messages::ask(&end, CLOSE_CONNECTIONS, &ConnectionNames(names.to_vec()), deadline) {
+        Ok(Some(ConnectionNames(left))) => left.is_empty(),
+        // A node of version 0.2 or earlier lacks the call, and can only show that it runs again.
+        _ => Instant::now() < deadline && is_node_there(),
+    }
+}
+
+/// Whether no process listens at `addr`. A relay shows that by closing a new connection at once.
+fn refuses(addr: &str) -> bool {
+    let is_refused = |addr| {
+        let read = TcpStream::connect_timeout(&addr, REFUSAL_TIMEOUT).and_then(|mut socket| {
+            socket.set_read_timeout(Some(REFUSAL_TIMEOUT))?;
+            socket.read(&mut [0])
+        });
+        matches!(
+            read.map_err(|error| error.kind()),
+            Ok(0) | Err(ConnectionRefused | ConnectionReset)
+        )
+    };
+    addr.to_socket_addrs().is_ok_and(|mut addrs| addrs.all(is_refused))
+}
+
+/// A node knows its own client address, even if the other nodes were not given it.
+pub(super) fn client_addr_of(member: MemberReport) -> Option<String> {
+    let listed = member.status.into_iter().flat_map(|status| status.members);
+    let mut own = listed.filter(|listed| listed.id.0 == member.id);
+    let addr = own.find_map(|own| own.client_addr).or(member.client_addr)?;
+    if !addr.starts_with(':') {
+        return Some(addr);
+    }
+    // A node that listens on all addresses tells only its port.
+    Some(format!("{}{addr}", member.peer_addr?.rsplit_once(':')?.0))
+}
