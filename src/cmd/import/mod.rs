@@ -108,6 +108,9 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     } else {
         "this import has not begun"
     })?;
+    if !args.check {
+        room::refuse_eviction(&target)?;
+    }
     if args.follow {
         return follow::run(&source, &target, state, args.timeout, progress);
     }

@@ -93,6 +93,20 @@ impl Demand {
     }
 }
 
+/// Fails if the `target` would evict keys for those of an import: its own, or imported ones.
+pub(super) fn refuse_eviction(target: &Target) -> anyhow::Result<()> {
+    let info = target.memory_info()?.unwrap_or_default();
+    let policy = info.lines().find_map(|line| line.strip_prefix("maxmemory_policy:"));
+    if let Some(policy) = policy.filter(|it| *it != "noeviction") {
+        ensure!(
+            info.lines().any(|line| line == "maxmemory:0"),
+            "the cluster may evict keys during the import, by its policy {policy}. Run CONFIG SET \
+             maxmemory-policy noeviction, and set the policy again afterwards"
+        );
+    }
+    Ok(())
+}
+
 fn len_of(part: Part<'_>) -> usize {
     match part {
         Part::Bytes(bytes) => bytes.len(),

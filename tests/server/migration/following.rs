@@ -211,7 +211,7 @@ fn one_write_of_another_client_is_found_where_no_sample_looks() {
         match writer {
             "redis" => query::<()>(&mut ours, "SETRANGE long 7 b"),
             "clerk" => {
-                _ = run_ok(&["put", "long", &"c".repeat(20_000), "--addr", &nodes.client_addr(3)])
+                _ = run_ok(&["put", "long", &"c".repeat(20_000), "--addr", &nodes.client_addr(3)]);
             }
             _ => _ = run_ok(&["get", "long", "--addr", &nodes.client_addr(3)]),
         }
