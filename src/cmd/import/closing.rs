@@ -39,10 +39,30 @@ pub(super) fn have_ended(
 
     let is_silent = member.is_none_or(|member| member.status.is_none());
     if is_silent {
-        addrs.iter().all(|addr| refuses(addr))
+        let open: Vec<_> = addrs.iter().filter(|addr| !refuses(addr)).collect();
+        open.len() < addrs.len() && open.iter().all(|addr| leads_elsewhere(connector, addr, node))
     } else {
         addrs.iter().any(|addr| confirms(connector, addr, node, names))
     }
+}
+
+/// Whether the node at `addr` numbers its clients apart from other nodes. The versions that do so also know the call.
+pub(super) fn has_own_client_ids(connector: &Connector, addr: &str) -> bool {
+    let Ok(end) = TcpEnd::connect(connector.end_options(addr)) else { return false };
+    let answer = messages::ask(
+        &end,
+        CLOSE_CONNECTIONS,
+        &ConnectionNames(Vec::new()),
+        Instant::now() + STATUS_TIMEOUT,
+    );
+    matches!(answer, Ok(Some(ConnectionNames(_))))
+}
+
+/// Whether another member answers at `addr`, as behind a load balancer.
+fn leads_elsewhere(connector: &Connector, addr: &str, node: &Node) -> bool {
+    let Ok(end) = TcpEnd::connect(connector.end_options(addr)) else { return false };
+    let status = messages::ask_status(&end, Instant::now() + STATUS_TIMEOUT).ok().flatten();
+    status.is_some_and(|it| it.cluster_id == node.cluster_id && it.asked != node.id)
 }
 
 /// Tells the node to close the connections, and returns whether it has none of them left.

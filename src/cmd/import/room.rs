@@ -3,6 +3,7 @@
 //! The count is of the strings alone, so it is exact for strings, and never too high for collections.
 
 use anyhow::{Context as _, ensure};
+use oarlock_cli::output::remark;
 use oarlock_keyspace::key::Kind;
 use oarlock_keyspace::rdb_file::{FileError, KeyRecord, Part};
 use oarlock_keyspace::{SLOTS, key_slot};
@@ -95,7 +96,10 @@ impl Demand {
 
 /// Fails if the `target` would evict keys for those of an import: its own, or imported ones.
 pub(super) fn refuse_eviction(target: &Target) -> anyhow::Result<()> {
-    let info = target.memory_info()?.unwrap_or_default();
+    let Some(info) = target.memory_info()? else {
+        remark("note: maxmemory-policy is not checked, because this user lacks +info");
+        return Ok(());
+    };
     let policy = info.lines().find_map(|line| line.strip_prefix("maxmemory_policy:"));
     if let Some(policy) = policy.filter(|it| *it != "noeviction") {
         ensure!(

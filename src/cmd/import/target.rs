@@ -154,7 +154,7 @@ impl Target {
         let Some((Node { id, addr, .. }, _)) = self.abandoned.oldest() else { return Ok(false) };
         let why = format!(
             "node {id} at {addr} has not confirmed the end of some writes, and may still execute them, so start no client. \
-             Mend its network, or end its process. If its machine is gone, run `oarlock member remove {id}`"
+             Mend its network, or restart it. If its machine is gone, run `oarlock member remove {id}`"
         );
         ensure!(
             !is_ending || self.held_up_at.get_or_init(Instant::now).elapsed() < self.patience,
@@ -212,7 +212,7 @@ impl Target {
 
     /// The reply to `INFO memory`; `None` if the user lacks the right, which an import does not need.
     pub(super) fn memory_info(&self) -> anyhow::Result<Option<String>> {
-        let reply = self.connect(&self.addrs[0])?.connection.ask("INFO memory")?;
+        let reply = self.lenient_session().execute_one(0, &[b"INFO", b"memory"])?;
         match reply.error() {
             Some(error) if error.starts_with("NOPERM") => Ok(None),
             Some(error) => bail!("the cluster has replied: {error}"),
@@ -247,8 +247,14 @@ impl Target {
 
         // Behind a load balancer, another node may have told the status.
         let client_id = hello.field("id").and_then(Reply::count);
+        let of_other_node = client_id.filter(|client_id| {
+            !FrontEnd::is_client_of(cluster.asked, *client_id)
+                && closing::has_own_client_ids(&self.connector, addr)
+        });
         let member = cluster.members.into_iter().find(|member| {
-            client_id.is_some_and(|client_id| FrontEnd::is_client_of(member.id, client_id))
+            of_other_node.map_or(member.id == cluster.asked, |client_id| {
+                FrontEnd::is_client_of(member.id, client_id)
+            })
         });
         let node = Node {
             cluster_id: self.cluster_id,
@@ -348,6 +354,16 @@ impl Session<'_> {
         }
         match connected.and_then(|()| self.exchange(db, commands)) {
             Ok(replies) => {
+                // The node may still have such a write on its way to the leader.
+                let is_in_doubt = |error: &str| has_write && error.starts_with("UNKNOWNRESULT");
+                if let Some(channel) = self
+                    .channel
+                    .take_if(|_| replies.iter().filter_map(Reply::error).any(is_in_doubt))
+                {
+                    self.db = 0;
+                    channel.abandon()?;
+                }
+
                 let is_final = |error: &&str| FINAL_ERRORS.iter().any(|it| error.starts_with(it));
                 let lasting = replies.iter().filter(|reply| passing_error(reply).is_none());
                 let mut causes =

@@ -85,7 +85,9 @@ impl Conversation {
         {
             let name = command.name.replace('|', " ").to_uppercase();
             let error = CommandError::new(format!("{name} is not available: {why}"));
-            return stand_in_for(command).filter(|_| is_alone).ok_or(error);
+            // A node that is cut off may have missed the rise of the level.
+            let is_sure = self.front.store.has_leader() && self.front.store.is_in_step();
+            return stand_in_for(command).filter(|_| is_alone && is_sure).ok_or(error);
         }
         if is_alone
             && command.name == "config|set"
