@@ -1,3 +1,5 @@
+//! Which keys a choice takes, and what its entry does once the state has moved on.
+
 use std::ops::Range;
 
 use super::Chooser;
@@ -134,12 +136,12 @@ fn level_two_has_no_policy_that_evicts() {
 fn writes_that_outrun_eviction_are_refused_until_it_has_caught_up() {
     let mut store = store_with("allkeys-lru");
     limit_to(&mut store, 100);
-    each(&mut store, 0..5000, "SET ? value");
 
-    // The oldest keys are tiny, so a choice frees next to nothing.
+    // One entry has room for few of these keys.
+    let prefix = "x".repeat(60_000);
     let mut chooser = Chooser::default();
     for round in 0..2 {
-        each(&mut store, 0..10, &format!("SETRANGE {round}:? 4000000 x"));
+        each(&mut store, 0..600, &format!("SET {prefix}{round}? v"));
         let choice = chooser.choose(&store.keyspace).unwrap();
         store.keyspace.evict(&choice);
         assert_eq!(store.send("SET k v").starts_with("-OOM"), round == 1);

@@ -1,3 +1,5 @@
+//! Expiring fields against a model, and through sweeps, scripts, moves and dumps.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::collection::tests::TestStore;

@@ -1,3 +1,5 @@
+//! Libraries in the state: what they outlast, their limits, and that no cache changes a result.
+
 use crate::collection::tests::TestStore;
 use crate::{Level, Sharding, rdb};
 
