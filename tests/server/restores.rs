@@ -160,9 +160,19 @@ fn a_lost_archive_is_a_finding_and_gets_a_new_backup_and_its_time_is_refused() {
     let mut redis = nodes.redis(1);
     redis.set::<_, _, ()>("key", "v").unwrap();
     let lost_moment = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
+
+    // A node writes its last archived entry and all later ones again, so one that is behind would leave no gap.
+    redis.set::<_, _, ()>("key", "marker").unwrap();
+    let archive = fs::read_dir(&shelf).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
+    let has_marker = |bytes: &Vec<u8>| bytes.windows(6).any(|it| it == b"marker");
+    wait_for("each node has archived the marker", || {
+        let files = fs::read_dir(archive.join("group-1"))
+            .unwrap()
+            .filter_map(|it| fs::read(it.ok()?.path()).ok());
+        (files.filter(has_marker).count() >= 3).then_some(())
+    });
     wait_until_restorable(&shelf);
 
-    let archive = fs::read_dir(&shelf).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
     let aside = format!("{shelf}-aside");
     fs::rename(&shelf, &aside).unwrap();
     let health = || {

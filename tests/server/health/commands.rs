@@ -34,7 +34,7 @@ fn the_slow_log_has_shortened_commands_and_no_password() {
     let logged = slow_commands(&mut client);
     assert!(logged.iter().all(|line| !line.contains("secret")), "{logged:?}");
     for expected in [
-        "auth (redacted)",
+        "AUTH (redacted)",
         &format!("SET key {}... (2 more bytes)", "v".repeat(128)),
         &format!("RPUSH list{} ... (11 more arguments)", " x".repeat(29)),
         "INCRBY counter 1",
