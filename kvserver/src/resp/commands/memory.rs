@@ -70,6 +70,7 @@ fn stats(Context { front, .. }: &mut Context<'_>, _: Args<'_>) -> CommandResult 
         ("keys.count", Reply::integer(keys)),
         ("keys.bytes-per-key", Reply::integer(data_bytes.checked_div(keys).unwrap_or(0))),
         ("dataset.bytes", Reply::integer(data_bytes)),
+        ("dataset.percentage", Reply::Double(decimal(100 * data_bytes, data_bytes))),
         ("peak.percentage", Reply::Double(decimal(100 * data_bytes, peak_bytes))),
         ("process.resident", Reply::integer(resident_bytes())),
     ];

@@ -30,8 +30,8 @@ pub(super) const MISSING: &[Missing] = &[
     Missing { names: "module", reason: "native code could compute differently at each replica" },
     Missing { names: "shutdown", reason: "a node stops at SIGTERM" },
     Missing {
-        names: "debug pfdebug pfselftest script|debug",
-        reason: "it concerns the inside of Redis",
+        names: "pfdebug pfselftest script|debug",
+        reason: "it concerns the inside of Redis, as does all of DEBUG but DEBUG ERROR",
     },
 ];
 

@@ -70,6 +70,16 @@ pub(super) static COMMANDS: &[Command] = &[
         ..DEFAULTS
     },
     Command {
+        name: "debug",
+        summary: "With ERROR: replies with that error, for the tests of a client",
+        since: "1.0.0",
+        group: Group::Server,
+        arity: AtLeast(2),
+        flags: &[Admin, NoScript, Loading, Stale],
+        handler: Local(debug),
+        ..DEFAULTS
+    },
+    Command {
         name: "lolwut",
         summary: "Tells the version of Oarlock, and that of Redis whose commands it serves",
         since: "5.0.0",
@@ -121,6 +131,23 @@ pub(super) static COMMANDS: &[Command] = &[
         ..DEFAULTS
     },
 ];
+
+/// `DEBUG ERROR text`. Clients look for the beginning of the error for any other subcommand.
+fn debug(_: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    match args.rest() {
+        [name, text] if name.eq_ignore_ascii_case(b"ERROR") => {
+            let line = String::from_utf8_lossy(text).replace(['\r', '\n'], " ");
+            let (code, message) = line.split_once(' ').unwrap_or((&line, ""));
+            Err(CommandError::Other {
+                code: code.to_owned().into(),
+                message: message.to_owned().into(),
+            })
+        }
+        _ => Err(CommandError::new(
+            "unknown command 'DEBUG' with these arguments. Oarlock has only DEBUG ERROR; the rest concerns the inside of Redis",
+        )),
+    }
+}
 
 /// `RAFT STATUS`
 fn raft_status(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
