@@ -9,9 +9,11 @@ use std::io::Read as _;
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use oarlock_cli::access::Connector;
+use oarlock_keyspace::Level;
 use oarlock_rpc::tcp::TcpEnd;
-use oarlock_server::admin::messages::{self, ClusterStatus, MemberReport};
+use oarlock_server::admin::messages::{self, Ask, ClusterStatus, LEVELS, MemberReport, NodeLevels};
 use oarlock_server::admin::writes::{CLOSE_CONNECTIONS, ConnectionNames};
 
 use super::abandoned::Node;
@@ -39,30 +41,19 @@ pub(super) fn have_ended(
 
     let is_silent = member.is_none_or(|member| member.status.is_none());
     if is_silent {
-        let open: Vec<_> = addrs.iter().filter(|addr| !refuses(addr)).collect();
-        open.len() < addrs.len() && open.iter().all(|addr| leads_elsewhere(connector, addr, node))
+        // One refusal may come from a firewall, while a load balancer at another address leads past a frozen node.
+        addrs.iter().all(|addr| refuses(addr))
     } else {
         addrs.iter().any(|addr| confirms(connector, addr, node, names))
     }
 }
 
-/// Whether the node at `addr` numbers its clients apart from other nodes. The versions that do so also know the call.
-pub(super) fn has_own_client_ids(connector: &Connector, addr: &str) -> bool {
-    let Ok(end) = TcpEnd::connect(connector.end_options(addr)) else { return false };
-    let answer = messages::ask(
-        &end,
-        CLOSE_CONNECTIONS,
-        &ConnectionNames(Vec::new()),
-        Instant::now() + STATUS_TIMEOUT,
-    );
-    matches!(answer, Ok(Some(ConnectionNames(_))))
-}
-
-/// Whether another member answers at `addr`, as behind a load balancer.
-fn leads_elsewhere(connector: &Connector, addr: &str, node: &Node) -> bool {
-    let Ok(end) = TcpEnd::connect(connector.end_options(addr)) else { return false };
-    let status = messages::ask_status(&end, Instant::now() + STATUS_TIMEOUT).ok().flatten();
-    status.is_some_and(|it| it.cluster_id == node.cluster_id && it.asked != node.id)
+/// Whether the node at `addr` numbers its clients apart from other nodes, as all versions with level 3 do.
+pub(super) fn has_own_client_ids(connector: &Connector, addr: &str) -> anyhow::Result<bool> {
+    let end = TcpEnd::connect(connector.end_options(addr))?;
+    let levels: NodeLevels = messages::ask(&end, LEVELS, &Ask, Instant::now() + STATUS_TIMEOUT)?
+        .context("the node has not told its version; an import needs version 0.2 or later")?;
+    Ok(levels.report.highest >= Level::THREE)
 }
 
 /// Tells the node to close the connections, and returns whether it has none of them left.

@@ -247,10 +247,11 @@ impl Target {
 
         // Behind a load balancer, another node may have told the status.
         let client_id = hello.field("id").and_then(Reply::count);
-        let of_other_node = client_id.filter(|client_id| {
-            !FrontEnd::is_client_of(cluster.asked, *client_id)
-                && closing::has_own_client_ids(&self.connector, addr)
-        });
+        let of_other_node = match client_id.filter(|id| !FrontEnd::is_client_of(cluster.asked, *id))
+        {
+            Some(id) if closing::has_own_client_ids(&self.connector, addr)? => Some(id),
+            _ => None,
+        };
         let member = cluster.members.into_iter().find(|member| {
             of_other_node.map_or(member.id == cluster.asked, |client_id| {
                 FrontEnd::is_client_of(member.id, client_id)

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use oarlock_processes::{PATIENCE, Process};
+use parking_lot::Mutex;
 use rustix::process::Signal;
 
 use super::running::Redis;
@@ -256,7 +257,8 @@ fn the_import_does_not_end_while_a_frozen_node_holds_its_writes() {
     let mut ours = nodes.redis(leader);
     let (source, mut theirs) = Redis::load_at(free_ports(1)[0], nodes.path(), "source.rdb");
     let url = format!("redis://127.0.0.1:{}", source.port);
-    let relay_addr = closing_relay(nodes.client_addr(frozen));
+    let frozen_addr = nodes.client_addr(frozen);
+    let relay_addr = closing_relay(move || frozen_addr.clone());
     let mut command = oarlock(["import", &url, "--follow", "--addr", &relay_addr]);
     let log = nodes.path().join("import.log");
     let mut import = Process::start(command.current_dir(nodes.path()), log).unwrap();
@@ -313,13 +315,46 @@ fn the_frozen_node_of_a_killed_import_holds_up_each_further_run_until_it_is_remo
     assert_ends(&mut import, 0, "the same as in the source");
 }
 
+#[test]
+#[ignore = "needs redis-server"]
+fn a_load_balancer_that_leads_past_a_silent_node_does_not_prove_it_dead() {
+    let mut nodes = Nodes::start();
+    let leader = nodes.leader();
+    let silent = leader % 3 + 1;
+    let (source, mut theirs) = Redis::load(nodes.path(), "source.rdb");
+    let url = format!("redis://127.0.0.1:{}", source.port);
+    let backend = Arc::new(Mutex::new(nodes.client_addr(silent)));
+    let chosen = Arc::clone(&backend);
+    let balancer = closing_relay(move || chosen.lock().clone());
+    let start = |nodes: &Nodes, timeout: &str| {
+        let mut command =
+            oarlock(["import", &url, "--follow", "--addr", &balancer, "--timeout", timeout]);
+        Process::start(command.current_dir(nodes.path()), nodes.path().join(timeout)).unwrap()
+    };
+
+    let mut import = start(&nodes, "1m");
+    import.log().wait_for("ready:");
+    write_through(&mut theirs, &nodes, leader, "k");
+    import.kill();
+    // To an import, this looks like a frozen node behind a firewall that refuses connections.
+    nodes.kill(silent);
+    *backend.lock() = nodes.client_addr(leader);
+
+    let mut import = start(&nodes, "2m");
+    import.log().wait_for("for its writes");
+    import.signal(Signal::INT);
+    import.log().wait_for("may still execute them");
+    nodes.start_node(silent);
+    assert_ends(&mut import, 0, "the same as in the source");
+}
+
 /// The address of a relay to `addr` that closes both ways when one side ends.
-fn closing_relay(addr: String) -> String {
+fn closing_relay(addr: impl Fn() -> String + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let relay_addr = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
         for near in listener.incoming().flatten() {
-            let Ok(far) = TcpStream::connect(&addr) else { continue };
+            let Ok(far) = TcpStream::connect(addr()) else { continue };
             for (from, to) in [(near.try_clone().unwrap(), far.try_clone().unwrap()), (far, near)] {
                 std::thread::spawn(move || {
                     _ = std::io::copy(&mut &from, &mut &to);
