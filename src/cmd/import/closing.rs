@@ -9,7 +9,7 @@ use std::io::Read as _;
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
+use anyhow::ensure;
 use oarlock_cli::access::Connector;
 use oarlock_keyspace::Level;
 use oarlock_rpc::tcp::TcpEnd;
@@ -51,9 +51,17 @@ pub(super) fn have_ended(
 /// Whether the node at `addr` numbers its clients apart from other nodes, as all versions with level 3 do.
 pub(super) fn has_own_client_ids(connector: &Connector, addr: &str) -> anyhow::Result<bool> {
     let end = TcpEnd::connect(connector.end_options(addr))?;
-    let levels: NodeLevels = messages::ask(&end, LEVELS, &Ask, Instant::now() + STATUS_TIMEOUT)?
-        .context("the node has not told its version; an import needs version 0.2 or later")?;
-    Ok(levels.report.highest >= Level::THREE)
+    let deadline = Instant::now() + STATUS_TIMEOUT;
+    let ask_levels = || messages::ask::<NodeLevels>(&end, LEVELS, &Ask, deadline);
+
+    let mut levels = ask_levels()?;
+    if levels.is_none() {
+        // Version 0.1 lacks the call: it fails at once there, even on a connection that has just worked.
+        let is_connected = messages::ask_status(&end, deadline)?.is_some();
+        levels = ask_levels()?;
+        ensure!(is_connected && Instant::now() < deadline, "the node has not told its version");
+    }
+    Ok(levels.is_some_and(|it| it.report.highest >= Level::THREE))
 }
 
 /// Tells the node to close the connections, and returns whether it has none of them left.
