@@ -31,6 +31,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     Cluster(cmd::cluster::Args),
+    Init(cmd::init::Args),
     Serve(Box<cmd::serve::Args>),
     Status(cmd::status::Args),
     Health(cmd::health::Args),
@@ -66,6 +67,7 @@ fn main() -> ExitCode {
     };
     let result = match Cli::parse_from(arguments).command {
         Command::Cluster(args) => cmd::cluster::run(&args),
+        Command::Init(args) => cmd::init::run(&args),
         Command::Serve(args) => cmd::serve::run(&args),
         Command::Status(args) => cmd::status::run(&args),
         Command::Health(args) => match cmd::health::run(&args) {

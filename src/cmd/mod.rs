@@ -6,6 +6,7 @@ pub(crate) mod export;
 pub(crate) mod group;
 pub(crate) mod health;
 pub(crate) mod import;
+pub(crate) mod init;
 pub(crate) mod kv;
 pub(crate) mod lock;
 pub(crate) mod log;

@@ -5,6 +5,7 @@ mod console;
 mod denials;
 mod files;
 mod first_start;
+mod init;
 mod passwords;
 mod secrets;
 mod secured;

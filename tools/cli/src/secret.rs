@@ -8,6 +8,12 @@ use oarlock_rpc::tcp::Secret;
 use crate::output::remark;
 
 pub fn read_secret(file: &Path) -> anyhow::Result<Secret> {
+    ensure!(
+        file.try_exists().unwrap_or(true),
+        "cannot read the secret in {}: there is no such file. Copy it from another node; for a new \
+         cluster, `oarlock init` writes it",
+        file.display()
+    );
     let line = first_line_of(file, "secret")?;
     line.trim()
         .parse()

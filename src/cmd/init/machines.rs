@@ -1,0 +1,67 @@
+//! The machines of a cluster, and the settings that follow from them.
+
+use oarlock_cli::address::warn;
+use oarlock_server::parse_list_entry;
+
+/// The settings for three machines. The Debian package installs the same file.
+const SETTINGS: &str = include_str!("oarlock.toml");
+
+const CLIENT_PORT: u16 = 7001;
+const PEER_PORT_SUFFIX: &str = ":7101";
+
+/// Hosts, of which none is there twice. An IPv6 address has no brackets.
+#[derive(Default)]
+pub(super) struct Machines(Vec<String>);
+
+impl Machines {
+    const MAX: usize = 32;
+
+    pub(super) fn new(hosts: Vec<String>) -> Result<Self, String> {
+        if hosts.len() > Self::MAX {
+            return Err(format!("a cluster has at most {} machines", Self::MAX));
+        }
+        match (1..hosts.len()).find(|&at| hosts[..at].contains(&hosts[at])) {
+            Some(at) => Err(format!("{} is listed twice; list each machine once", hosts[at])),
+            None => Ok(Self(hosts)),
+        }
+    }
+
+    /// Reads a file of members.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let lines = text.lines().filter_map(|line| line.split('#').next());
+        let words = lines.flat_map(|line| line.split(|c: char| c == ',' || c.is_whitespace()));
+        Self::new(words.filter(|word| !word.is_empty()).map(parse_host).collect::<Result<_, _>>()?)
+    }
+
+    pub(super) fn hosts(&self) -> &[String] {
+        &self.0
+    }
+
+    pub(super) fn client_addrs(&self) -> Vec<String> {
+        let addr_of = |host: &String| {
+            let host = if host.contains(':') { &format!("[{host}]") } else { host };
+            format!("{host}:{CLIENT_PORT}")
+        };
+        self.0.iter().map(addr_of).collect()
+    }
+
+    /// The text of `oarlock.toml`.
+    pub(super) fn settings(&self, has_tls: bool) -> String {
+        // More than half, so that two parts cannot bootstrap a cluster each. Five may shrink to three.
+        let expect = (self.0.len() / 2 + 1).max(self.0.len().min(3));
+        let mut text = SETTINGS.replace("\nexpect = 3", &format!("\nexpect = {expect}"));
+        if self.0.iter().any(|host| host.contains(':')) {
+            text = text.replace("0.0.0.0", "[::]");
+        }
+        if has_tls { text } else { text.replace("\ntls-", "\n#tls-") }
+    }
+}
+
+pub(super) fn parse_host(text: &str) -> Result<String, String> {
+    let address = parse_list_entry(text, warn)?;
+    let host = address.strip_suffix(PEER_PORT_SUFFIX).ok_or(
+        "give the host alone, since every machine has the same ports; for several nodes on one \
+         machine, use `oarlock cluster`",
+    )?;
+    Ok(host.trim_matches(['[', ']']).to_owned())
+}

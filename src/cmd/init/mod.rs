@@ -1,0 +1,257 @@
+//! `oarlock init`: writes the files with which a cluster is closed and encrypted from its first start.
+//!
+//! The first run makes the keys and passwords, and no later run changes one. Every run signs the nodes'
+//! certificate anew, so the same command also renews it and adds machines.
+
+mod certificates;
+mod directory;
+mod machines;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use anyhow::{anyhow, ensure};
+use oarlock_cli::exit::{Failure, WRONG_USAGE};
+use oarlock_cli::output::{remark, say};
+use rcgen::KeyPair;
+use sha2::{Digest as _, Sha256};
+
+use self::certificates::{Authority, names_in};
+use self::directory::Directory;
+use self::machines::{Machines, parse_host};
+
+const AUTHORITY_CERTIFICATE: &str = "ca.crt";
+const AUTHORITY_KEY: &str = "ca.key";
+const NODE_CERTIFICATE: &str = "node/node.crt";
+const NODE_KEY: &str = "node/node.key";
+const MEMBERS: &str = "node/members";
+const SETTINGS: &str = "node/oarlock.toml";
+const ENVIRONMENT: &str = "admin.env";
+
+/// Each user with its commands. Libraries call those that `app` gets back from `@dangerous`.
+const USERS: [(&str, &str); 2] = [
+    ("admin", "+@all"),
+    (
+        "app",
+        "+@all -@dangerous +info +role +sentinel +keys +sort +sort_ro +client|list +config|get",
+    ),
+];
+
+/// Write the settings, secret, users and certificates of a cluster.
+///
+/// Run it on one machine, and install the files in DIR/node on all. Run it again with the same
+/// directory to change the machines or renew the certificate: keys and passwords stay.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// A new or empty directory, or one that this command has written.
+    dir: PathBuf,
+    /// The addresses or names of all machines. Default: those of the last run.
+    #[arg(long, value_name = "HOST,…", value_delimiter = ',', value_parser = parse_host)]
+    members: Vec<String>,
+    /// A further name for the certificate, such as a balancer's, or *.nodes.example. The certificate
+    /// keeps the names that it has.
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = parse_tls_name)]
+    tls_name: Vec<String>,
+    /// Let clients connect without TLS, so that their passwords and data travel as they are.
+    #[arg(long, conflicts_with = "tls_name")]
+    no_tls: bool,
+}
+
+pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
+    let given = Machines::new(args.members.clone()).map_err(|why| Failure(WRONG_USAGE, why))?;
+    let names_nothing = args.members.is_empty() && args.tls_name.is_empty();
+    if names_nothing && !args.dir.join(AUTHORITY_CERTIFICATE).exists() {
+        let why = "name the machines of the new cluster: --members 10.0.0.1,10.0.0.2,10.0.0.3";
+        return Err(Failure(WRONG_USAGE, why.to_owned()).into());
+    }
+
+    let dir = Directory::open(&args.dir)?;
+    let is_new = dir.is_empty()?;
+    if is_new {
+        write_keys(&dir)?;
+    }
+    for name in [AUTHORITY_KEY, AUTHORITY_CERTIFICATE, NODE_KEY] {
+        ensure!(
+            dir.has(name),
+            "{} is not empty, and lacks {name}. If it is a cluster's, bring that file back; for a \
+             new cluster, name a new directory",
+            args.dir.display()
+        );
+    }
+
+    let earlier = if dir.has(MEMBERS) {
+        dir.read(MEMBERS, |text| Machines::parse(text).map_err(|why| anyhow!(why)))?
+    } else {
+        Machines::default()
+    };
+    let machines = if args.members.is_empty() { &earlier } else { &given };
+    let settings = Settings::choose(&dir, &earlier, machines, args.no_tls)?;
+
+    write_certificate(&dir, machines.hosts().iter().chain(&args.tls_name))?;
+    if machines.hosts().is_empty() {
+        let folder = args.dir.join("node");
+        return Ok(say(format_args!("The files for the nodes are in {}.", folder.display()))?);
+    }
+
+    warn_of(&earlier, machines);
+    dir.write(SETTINGS, &settings.text)?;
+    if machines.hosts() != earlier.hosts() {
+        dir.write(MEMBERS, &(machines.hosts().join("\n") + "\n"))?;
+    }
+    dir.write(ENVIRONMENT, &environment(&dir, machines, settings.has_tls))?;
+    Ok(say(next_steps(&args.dir, machines, settings.has_tls, is_new))?)
+}
+
+fn write_keys(dir: &Directory) -> anyhow::Result<()> {
+    let mut users = Vec::new();
+    for (name, commands) in USERS {
+        let password = random_hex()?;
+        dir.write(&format!("{name}.password"), &format!("{password}\n"))?;
+        let hash = hex::encode(Sha256::digest(&password));
+        users.push(format!("user {name} on #{hash} ~* &* {commands}\n"));
+    }
+    dir.write("node/users.acl", &users.concat())?;
+    dir.write("node/secret", &(random_hex()? + "\n"))?;
+    dir.write(NODE_KEY, &KeyPair::generate()?.serialize_pem())?;
+
+    let key = KeyPair::generate()?;
+    let certificate = Authority::new_certificate(&key)?;
+    dir.write(AUTHORITY_CERTIFICATE, &certificate)?;
+    dir.write("node/ca.crt", &certificate)?;
+    // This comes last, so that a later run refuses a directory that was left incomplete.
+    dir.write(AUTHORITY_KEY, &key.serialize_pem())
+}
+
+fn random_hex() -> anyhow::Result<String> {
+    let mut bytes = [0; 32];
+    getrandom::fill(&mut bytes)?;
+    Ok(hex::encode(bytes))
+}
+
+fn write_certificate<'a>(
+    dir: &Directory,
+    hosts: impl Iterator<Item = &'a String>,
+) -> anyhow::Result<()> {
+    let key_in = |name| dir.read(name, |text| Ok(KeyPair::from_pem(text)?));
+    let key = key_in(AUTHORITY_KEY)?;
+    let authority = dir.read(AUTHORITY_CERTIFICATE, |text| Authority::new(text, key))?;
+
+    let mut names = BTreeSet::from(["localhost", "127.0.0.1"].map(str::to_owned));
+    names.extend(hosts.map(|host| host.trim_end_matches('.').to_owned()));
+    if dir.has(NODE_CERTIFICATE) {
+        names.extend(dir.read(NODE_CERTIFICATE, names_in)?);
+    }
+
+    let (certificate, end) = authority.sign(&key_in(NODE_KEY)?, &names)?;
+    dir.write(NODE_CERTIFICATE, &certificate)?;
+    let (names, end) = (Vec::from_iter(names).join(", "), humantime::format_rfc3339_seconds(end));
+    Ok(say(format_args!("The certificate names {names}, and ends at {end}."))?)
+}
+
+/// The content of `oarlock.toml`.
+struct Settings {
+    text: String,
+    has_tls: bool,
+}
+
+impl Settings {
+    /// The settings for `machines`, unless the operator has changed those for the `earlier` ones.
+    fn choose(
+        dir: &Directory,
+        earlier: &Machines,
+        machines: &Machines,
+        no_tls: bool,
+    ) -> anyhow::Result<Self> {
+        if !dir.has(SETTINGS) {
+            return Ok(Self { text: machines.settings(!no_tls), has_tls: !no_tls });
+        }
+
+        let path = dir.path_of(SETTINGS);
+        let text = dir.read(SETTINGS, |text| Ok(text.to_owned()))?;
+        let has_tls =
+            text.lines().any(|line| line.trim_start_matches([' ', '[']).starts_with("tls"));
+        ensure!(
+            !(has_tls && no_tls),
+            "this cluster has TLS; to do without, remove tls-cert and tls-key from {}",
+            path.display()
+        );
+
+        let (before, wanted) = (earlier.settings(has_tls), machines.settings(has_tls));
+        if text == before {
+            return Ok(Self { text: wanted, has_tls });
+        }
+        for (_, line) in before.lines().zip(wanted.lines()).filter(|(old, new)| old != new) {
+            let path = path.display();
+            remark(format_args!("warning: {path} has your changes, and stays; give it: {line}"));
+        }
+        Ok(Self { text, has_tls })
+    }
+}
+
+fn warn_of(earlier: &Machines, machines: &Machines) {
+    if machines.hosts().len() < 3 {
+        remark("warning: a cluster needs three machines to serve while one is down");
+    }
+    for host in earlier.hosts().iter().filter(|host| !machines.hosts().contains(host)) {
+        remark(format_args!(
+            "warning: {host} is no longer listed, so the cluster removes it once it stops; to keep \
+             it, run this again with all machines"
+        ));
+    }
+}
+
+/// A script that lets the tools act as the administrator.
+fn environment(dir: &Directory, machines: &Machines, has_tls: bool) -> String {
+    let addrs = machines.client_addrs().join(",");
+    let password = quoted(&dir.path_of("admin.password"));
+    let tls = if has_tls {
+        format!("export OARLOCK_TLS_CA={}", quoted(&dir.path_of(AUTHORITY_CERTIFICATE)))
+    } else {
+        "unset OARLOCK_TLS_CA".to_owned()
+    };
+    format!(
+        "export OARLOCK_ADDR='{addrs}'\nexport OARLOCK_USER=admin\n\
+         export OARLOCK_PASSWORD_FILE={password}\nunset OARLOCK_PASSWORD\n{tls}\n"
+    )
+}
+
+fn next_steps(dir: &Path, machines: &Machines, has_tls: bool, is_new: bool) -> String {
+    let [folder, environment, password, authority] =
+        ["node", ENVIRONMENT, "app.password", AUTHORITY_CERTIFICATE]
+            .map(|it| quoted(&dir.join(it)));
+    let install = "sudo install -g oarlock -m 640";
+    let start = format!("  {install} node/* /etc/oarlock/\n  sudo systemctl enable --now oarlock");
+    let check = format!("Then, on this machine:\n\n  . {environment}\n  oarlock health");
+    if !is_new {
+        return format!(
+            "Keys and passwords are as they were. Copy the folder {folder} to each machine.\n\
+             A node that runs needs no restart, and only this:\n\n  \
+             {install} node/members node/node.crt /etc/oarlock/\n\nOn a new machine:\n\n{start}\n\n{check}"
+        );
+    }
+
+    let addr = &machines.client_addrs()[0];
+    let (scheme, trust) = if has_tls {
+        ("rediss", format!(", and trust {authority}"))
+    } else {
+        ("redis", String::new())
+    };
+    format!(
+        "Copy the folder {folder} to each machine, and type there:\n\n{start}\n\n{check}\n\n\
+         Applications connect to {scheme}://app:PASSWORD@{addr}, with the password in {password}{trust}.\n\
+         Keep {} safe. It has the only copy of the passwords, and the key that renews the certificate.",
+        quoted(dir)
+    )
+}
+
+/// `path` as one word of a shell.
+fn quoted(path: &Path) -> String {
+    shlex::try_quote(&path.to_string_lossy()).expect("a path has no NUL").into_owned()
+}
+
+fn parse_tls_name(text: &str) -> Result<String, String> {
+    match text.trim().strip_prefix("*.") {
+        Some(domain) => Ok(format!("*.{}", parse_host(domain)?)),
+        None => parse_host(text),
+    }
+}
