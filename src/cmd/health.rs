@@ -1,19 +1,26 @@
 //! `oarlock health`: prints the health that a node reports, and turns it into an exit code.
 
 use std::fmt::Write as _;
-use std::time::Instant;
+use std::io::ErrorKind;
+use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use oarlock_cli::access::{ADDR_VARIABLE, Access, Connector};
 use oarlock_cli::address::check_address;
-use oarlock_cli::exit::{KEYS_NOT_SERVED, NO_NODE_TO_SPARE};
+use oarlock_cli::exit::{KEYS_NOT_SERVED, NO_NODE_TO_SPARE, NoAnswer};
 use oarlock_cli::output::{json, say, write};
 use oarlock_server::admin::messages::ask_status;
 use oarlock_server::health::assessment::Health;
-use oarlock_server::health::calls::{HEALTH_TIMEOUT, ask_health};
+use oarlock_server::health::calls::{HEALTH_TIMEOUT, ask_health, ask_stop_turn};
 use oarlock_server::health::finding::name_of;
 
 use crate::cmd::shared::no_answer::no_answer;
+
+/// The pause between two questions for a turn to stop.
+const TURN_PAUSE: Duration = Duration::from_millis(250);
+
+/// A node that misses so many of those questions in a row does not run, or hangs.
+const TURN_MISSES_MAX: u32 = 5;
 
 /// Say what is wrong with a cluster and what to do, and whether one more node may be stopped.
 ///
@@ -31,12 +38,23 @@ pub(crate) struct Args {
     /// Print JSON instead of sentences.
     #[arg(long)]
     json: bool,
+    /// Wait until the node with this HTTP address on loopback may be stopped, and then exit with 0. Nodes that wait at
+    /// the same time take turns. If all running nodes wait, all may stop.
+    #[arg(long, value_name = "HOST:PORT", value_parser = check_address, conflicts_with_all = ["node", "json"])]
+    before_stop: Option<String>,
+    /// Let --before-stop give up after this time, with the exit code 8 [default: never].
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "before_stop")]
+    timeout: Option<Duration>,
     #[command(flatten)]
     access: Access,
 }
 
 /// Prints the health, and returns the exit code.
 pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
+    if let Some(http_addr) = &args.before_stop {
+        return wait_for_turn(http_addr, args.timeout.unwrap_or(Duration::MAX));
+    }
+
     let connector = args.access.anonymous_connector()?;
     let mut result = ask(&args.addr[0], &connector);
     for addr in &args.addr[1..] {
@@ -61,6 +79,38 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
         (true, false) => NO_NODE_TO_SPARE,
         (false, _) => KEYS_NOT_SERVED,
     })
+}
+
+/// Prints what the node at `http_addr` waits for until it may stop, and returns the exit code.
+fn wait_for_turn(http_addr: &str, timeout: Duration) -> anyhow::Result<u8> {
+    let began = Instant::now();
+    let mut said = String::new();
+    let mut misses = 0;
+    while began.elapsed() < timeout {
+        match ask_stop_turn(http_addr) {
+            Ok(answer) => {
+                if answer.sentence != said {
+                    say(&answer.sentence)?;
+                }
+                if answer.may_stop {
+                    return Ok(0);
+                }
+                said = answer.sentence;
+                misses = 0;
+            }
+            Err(refusal) if refusal.kind() == ErrorKind::InvalidInput => {
+                bail!("{http_addr} gives no turn to stop: {refusal}");
+            }
+            Err(error) => {
+                misses += 1;
+                let why =
+                    format!("no answer from {http_addr}: {error}. Is that the node's --http-addr?");
+                ensure!(misses < TURN_MISSES_MAX, NoAnswer(why));
+            }
+        }
+        std::thread::sleep(TURN_PAUSE);
+    }
+    Ok(NO_NODE_TO_SPARE)
 }
 
 pub(super) fn ask(addr: &str, connector: &Connector) -> anyhow::Result<Health> {

@@ -21,9 +21,12 @@ use parking_lot::Mutex;
 use super::assessment::Health;
 use super::finding::Finding;
 use super::peers::Peers;
-use super::picture::{Contact, Integrity, Listing, MemberReport, NodeReport, Picture, Resources};
+use super::picture::{
+    Contact, Integrity, Listing, MemberReport, NodeReport, Picture, Resources, StopStage,
+};
 use super::rules::assess;
 use super::set_aside;
+use super::stop_turn::StopTurn;
 use super::trends::Trends;
 use crate::capacity::Meter;
 use crate::reports::rounds::Rounds;
@@ -66,6 +69,7 @@ pub(crate) struct Monitor {
     /// What the sources said in the last round.
     notes: Mutex<Notes>,
     is_stopping: AtomicBool,
+    stop_turn: Mutex<StopTurn>,
     has_member_list: AtomicBool,
     /// The calls of `oarlock health` that wait for the next round.
     askers: (Sender<ReplySlot>, Receiver<ReplySlot>),
@@ -83,6 +87,7 @@ impl Monitor {
             sources: Mutex::default(),
             notes: Mutex::default(),
             is_stopping: AtomicBool::new(false),
+            stop_turn: Mutex::default(),
             has_member_list: AtomicBool::new(false),
             askers: bounded(ASKERS_MAX),
         })
@@ -134,6 +139,13 @@ impl Monitor {
     /// From now on this node is not ready, and no verdict counts on it.
     pub(crate) fn set_stopping(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    /// Notes that this node is about to be stopped, and returns whether its turn has come.
+    pub(crate) fn ask_stop_turn(&self) -> bool {
+        let stage = self.stop_turn.lock().ask(Instant::now());
+        self.rounds.request();
+        stage == StopStage::Granted
     }
 
     /// The health of the cluster, as far as this node knows it now.
@@ -195,9 +207,11 @@ impl Monitor {
         };
         let Notes { findings, advice, resources, listing, replace_after, lacks_zone, .. } =
             self.notes();
+        let stop_stage = self.stop_turn.lock().stage(Instant::now());
         NodeReport {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             is_stopping: self.is_stopping.load(Ordering::Relaxed),
+            stop_stage,
             slots: self.groups.slot_counts().into_iter().map(|(it, slots)| (it.0, slots)).collect(),
             members: self.local_members().into_iter().map(member).collect(),
             resources: Some(resources),
@@ -237,10 +251,14 @@ impl Monitor {
     /// Takes in the round that `began` then, and answers its `askers`.
     pub(crate) fn end_round(&self, began: Instant, askers: Vec<ReplySlot>) {
         self.peers.end_round(began);
-        let picture = self.picture(Instant::now());
+        let now = Instant::now();
+        let mut picture = self.picture(now);
         self.trends.lock().observe(&picture, self.groups.is_moving(), began);
         let overview = self.overview(&picture);
         self.trends.lock().observe_reconciliation(overview, began);
+
+        self.trends.lock().add_to(&mut picture, now);
+        self.stop_turn.lock().advance(&picture, now);
 
         if !askers.is_empty() {
             let health = serde_json::to_vec(&self.health()).ok();

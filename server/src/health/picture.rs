@@ -22,6 +22,8 @@ pub(crate) struct NodeReport {
     /// `None` if the node's version makes no report. Then only the statuses of its members are known.
     pub(crate) version: Option<String>,
     pub(crate) is_stopping: bool,
+    /// `None` unless a tool has asked for the node's turn to stop.
+    pub(crate) stop_stage: Option<StopStage>,
     /// All groups that the node knows of, each with the number of its slots.
     pub(crate) slots: BTreeMap<u64, usize>,
     /// The node's member of each group that it runs.
@@ -38,6 +40,16 @@ pub(crate) struct NodeReport {
     pub(crate) replace_after: Option<Duration>,
     /// Whether the node runs without `--zone`.
     pub(crate) lacks_zone: bool,
+}
+
+/// How far a node has come towards its turn to stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum StopStage {
+    /// The other nodes may count on this one.
+    Waiting,
+    /// The node takes the turn, unless its next round shows another claim.
+    Claimed,
+    Granted,
 }
 
 /// What a node with `--members` knows of its list.

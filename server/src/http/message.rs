@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::io::{self, ErrorKind, Read, Write};
 
+use crate::health::calls::STOP_TURN_PATH;
+
 /// The most bytes of a request's line and headers.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 const HEADERS_MAX: usize = 100;
@@ -20,6 +22,7 @@ pub(super) struct Request {
     pub(super) query: String,
     pub(super) authorization: Option<Vec<u8>>,
     pub(super) host: String,
+    pub(super) asks_stop_turn: bool,
     /// Whether the client wants only the headers of the response.
     is_head: bool,
 }
@@ -112,7 +115,8 @@ fn read_request(stream: &mut impl Read) -> io::Result<Result<Request, Response>>
 }
 
 fn request_of(parsed: &httparse::Request<'_, '_>) -> Result<Request, Response> {
-    if !matches!(parsed.method, Some("GET" | "HEAD")) {
+    let asks_stop_turn = parsed.method == Some("PUT") && parsed.path == Some(STOP_TURN_PATH);
+    if !asks_stop_turn && !matches!(parsed.method, Some("GET" | "HEAD")) {
         let refusal = Response::text("405 Method Not Allowed", "This address only reads: use GET.");
         return Err(refusal.with_header("Allow: GET, HEAD"));
     }
@@ -127,6 +131,7 @@ fn request_of(parsed: &httparse::Request<'_, '_>) -> Result<Request, Response> {
         query: query.to_owned(),
         authorization: header("authorization").map(<[u8]>::to_vec),
         host: String::from_utf8_lossy(header("host").unwrap_or_default()).into_owned(),
+        asks_stop_turn,
         is_head: parsed.method == Some("HEAD"),
     })
 }

@@ -1,4 +1,5 @@
-//! A node's HTTP address: `/livez`, `/readyz`, `/metrics`, and the console at `/`. It only reads.
+//! A node's HTTP address: `/livez`, `/readyz`, `/metrics`, and the console at `/`. It only reads,
+//! except that the node's own machine may ask for a turn to stop.
 //!
 //! | file | job |
 //! |---|---|
@@ -58,7 +59,7 @@ fn serve(socket: &mut TimedSocket, routes: &Routes, tls: Option<&TlsServer>) -> 
         return exchange(socket, |request| routes.respond_in_plaintext(request, client));
     };
     if socket.peek_byte()? != HANDSHAKE {
-        return exchange(socket, |request| routes.respond_without_console(request));
+        return exchange(socket, |request| routes.respond_without_console(request, client));
     }
 
     let mut stream = Encrypted::accept(socket, tls.begin()?)?;

@@ -40,7 +40,7 @@ impl Routes {
         client: SocketAddr,
         certificate_name: Option<&str>,
     ) -> Response {
-        self.respond_with(request, |node| {
+        self.respond_with(request, client, |node| {
             match access::check(
                 &node.front,
                 request.authorization.as_deref(),
@@ -74,23 +74,29 @@ impl Routes {
             return self.respond(request, client, None);
         }
         let why = "A cluster without a password shows keys only under its own names. Open the console by the node's address.";
-        self.respond_with(request, |node| node.console_without_keys(&request.path, why))
+        self.respond_with(request, client, |node| node.console_without_keys(&request.path, why))
     }
 
     /// For a request in plaintext to a node with a certificate. It makes no browser send a password.
-    pub(super) fn respond_without_console(&self, request: &Request) -> Response {
+    pub(super) fn respond_without_console(
+        &self,
+        request: &Request,
+        client: SocketAddr,
+    ) -> Response {
         let why =
             "This node has a certificate: open the console with https:// at the same address.";
-        self.respond_with(request, |_| Response::text("403 Forbidden", why))
+        self.respond_with(request, client, |_| Response::text("403 Forbidden", why))
     }
 
     /// Answers the open paths, and leaves all others to `console`.
     fn respond_with(
         &self,
         request: &Request,
+        client: SocketAddr,
         console: impl FnOnce(&RunningNode) -> Response,
     ) -> Response {
         match (&*request.path, self.node.get()) {
+            _ if request.asks_stop_turn => self.stop_turn(client),
             ("/livez", _) => Response::text("200 OK", "The node runs."),
             ("/metrics", None) => metrics::of_starting_node(self.startup.wait().reason),
             (_, None) => Response::text(UNAVAILABLE, &self.startup.wait().sentence),
@@ -98,6 +104,25 @@ impl Routes {
             ("/metrics", Some(node)) => metrics::scrape(&node.monitor, node.front.figures()),
             (_, Some(node)) => console(node),
         }
+    }
+
+    fn stop_turn(&self, client: SocketAddr) -> Response {
+        if !client.ip().to_canonical().is_loopback() {
+            return Response::text(
+                "403 Forbidden",
+                "Ask on the node's machine, at a loopback address.",
+            );
+        }
+        // No majority counts on a node that does not serve yet.
+        let Some(node) = self.node.get().filter(|node| !node.monitor.ask_stop_turn()) else {
+            return Response::text("200 OK", "This node may be stopped now.");
+        };
+
+        let health = node.monitor.health();
+        if health.verdict.may_stop.contains(&health.node) {
+            return Response::text(UNAVAILABLE, "This node waits for its turn.");
+        }
+        Response::text(UNAVAILABLE, &health.verdict.sentence)
     }
 }
 

@@ -5,4 +5,5 @@ mod console;
 mod faults;
 mod http;
 mod prometheus;
+mod stop_turns;
 mod watched;

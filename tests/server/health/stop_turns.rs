@@ -1,0 +1,39 @@
+//! `oarlock health --before-stop`.
+
+use std::thread::{self, JoinHandle};
+
+use super::watched::{three_nodes, wait_until_ready};
+use crate::processes::{run, wait_for};
+
+/// Asks for the turn of the node with this HTTP `port`. The thread returns the exit code.
+fn ask(port: u16, timeout: &'static str) -> JoinHandle<i32> {
+    thread::spawn(move || {
+        let addr = format!("127.0.0.1:{port}");
+        run(&["health", "--before-stop", &addr, "--timeout", timeout]).status.code().unwrap()
+    })
+}
+
+#[test]
+fn of_two_nodes_that_ask_at_once_the_second_may_stop_when_the_first_is_back() {
+    let (mut nodes, ports) = three_nodes();
+    nodes.wait_for_bootstrap();
+    let asked = [1, 2].map(|id| ask(ports[id], "60s"));
+    let first = 1 + wait_for("a turn", || asked.iter().position(JoinHandle::is_finished));
+    let second = 3 - first;
+    assert_eq!(ask(ports[second], "3s").join().unwrap(), 8, "the first is about to stop");
+
+    nodes.kill(first);
+    assert_eq!(ask(ports[second], "3s").join().unwrap(), 8, "the first is down");
+
+    nodes.start_node(first);
+    wait_until_ready(ports[first]);
+    assert_eq!(asked.map(|it| it.join().unwrap()), [0, 0]);
+}
+
+#[test]
+fn nodes_do_not_wait_for_a_majority_if_all_that_run_are_to_stop() {
+    let (mut nodes, ports) = three_nodes();
+    nodes.kill(3);
+    let asked = [1, 2, 3].map(|id| ask(ports[id], "60s"));
+    assert_eq!(asked.map(|it| it.join().unwrap()), [0, 0, 4]);
+}
