@@ -1,44 +1,62 @@
 # Three nodes on one machine, to try Oarlock out: docker compose -f deploy/compose.yaml up
+# docs/operate/containers.md says how clients connect.
 #
-# Each node is a service of its own, because the replicas of one service would share a named volume.
-# The name `nodes` resolves to all of them. Other containers find the Sentinels at a:26379, b:26379 and c:26379.
+# The nodes share the network of the service `nodes`, which publishes each port under its own number. So the addresses
+# that Sentinel and cluster clients are told, 127.0.0.1:7001 to 7003, hold both in that network and on the host.
 
 name: oarlock
 
-x-node: &node
+x-image: &image
   image: oarlock:0.3.0
   # The image is built here, and is in no registry.
   pull_policy: never
-  command:
-    - serve
-    - --dir=/var/lib/oarlock/node
-    - --members=nodes
-    - --expect=3
-    - --listen-host=0.0.0.0
-    - --sentinel-addr=0.0.0.0:26379
-    - --http-addr=0.0.0.0:7201
   restart: on-failure
+  cap_drop: [ALL]
+
+x-node: &node
+  <<: *image
+  network_mode: service:nodes
   mem_limit: 512m
-  networks:
-    default:
-      aliases: [nodes]
+  environment:
+    OARLOCK_DIR: /var/lib/oarlock/node
+    OARLOCK_MEMBERS: 127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103
+    OARLOCK_LISTEN_HOST: 0.0.0.0
+    # For the tools.
+    OARLOCK_ADDR: 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
+  healthcheck:
+    # With the exit code 8, too, all keys are served.
+    test: oarlock health || [ $$? = 8 ]
+    interval: 5s
+    start_period: 1m
 
 services:
-  a:
-    <<: *node
+  # Holds the network, so that any node can be stopped.
+  nodes:
+    <<: *image
     build:
       context: ..
       dockerfile: deploy/Containerfile
+    entrypoint: [sleep, infinity]
+    init: true
+    ports:
+      - 127.0.0.1:7001-7003:7001-7003
+      - 127.0.0.1:7201-7203:7201-7203
+      - 127.0.0.1:26379-26381:26379-26381
+    networks:
+      default:
+        aliases: [a, b, c]
+  a:
+    <<: *node
+    command: serve --peer-addr=127.0.0.1:7101 --sentinel-addr=127.0.0.1:26379 --http-addr=0.0.0.0:7201
     volumes: ["a:/var/lib/oarlock"]
-    ports: ["127.0.0.1:7001:7001", "127.0.0.1:7201:7201"]
   b:
     <<: *node
+    command: serve --peer-addr=127.0.0.1:7102 --sentinel-addr=127.0.0.1:26380 --http-addr=0.0.0.0:7202
     volumes: ["b:/var/lib/oarlock"]
-    ports: ["127.0.0.1:7002:7001", "127.0.0.1:7202:7201"]
   c:
     <<: *node
+    command: serve --peer-addr=127.0.0.1:7103 --sentinel-addr=127.0.0.1:26381 --http-addr=0.0.0.0:7203
     volumes: ["c:/var/lib/oarlock"]
-    ports: ["127.0.0.1:7003:7001", "127.0.0.1:7203:7201"]
 
 volumes:
   a:
