@@ -1,0 +1,6 @@
+apiVersion: v2
+name: oarlock
+description: A Redis-compatible store that replicates every write with Raft
+type: application
+version: 0.3.0
+appVersion: 0.3.0

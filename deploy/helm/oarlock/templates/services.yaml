@@ -1,0 +1,31 @@
+# Gives each pod its name, which the other nodes need before that pod is ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "oarlock.name" . }}-nodes
+  labels:
+    {{- include "oarlock.selector" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "oarlock.selector" . | nindent 4 }}
+  ports:
+    - {name: clients, port: 7001}
+    - {name: peers, port: 7101}
+    - {name: sentinel, port: 26379}
+---
+# The address for clients, which leads only to nodes that are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "oarlock.name" . }}
+  labels:
+    {{- include "oarlock.selector" . | nindent 4 }}
+spec:
+  selector:
+    {{- include "oarlock.selector" . | nindent 4 }}
+  ports:
+    - {name: clients, port: 7001}
+    - {name: sentinel, port: 26379}
+    - {name: http, port: 7201}

@@ -1,0 +1,192 @@
+{{- $name := include "oarlock.name" . -}}
+{{- $restore := include "oarlock.restore" . -}}
+{{- $tls := .Values.tls -}}
+{{- $checksClients := ne $tls.clientCertificates "ignored" -}}
+{{- $backups := .Values.backups -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- include "oarlock.selector" . | nindent 4 }}
+  {{- with $restore }}
+  annotations:
+    oarlock/restore: {{ quote . }}
+  {{- end }}
+spec:
+  serviceName: {{ $name }}-nodes
+  replicas: {{ int .Values.replicas }}
+  # No pod becomes ready before the others run.
+  podManagementPolicy: Parallel
+  minReadySeconds: 5
+  selector:
+    matchLabels:
+      {{- include "oarlock.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- merge (include "oarlock.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
+      securityContext:
+        {{- $restricted := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") "fsGroupChangePolicy" "OnRootMismatch" }}
+        {{- mergeOverwrite $restricted (.Values.podSecurityContext | default dict) | toYaml | nindent 8 }}
+      {{- with .Values.antiAffinityKey }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: {{ . }}
+              labelSelector:
+                matchLabels:
+                  {{- include "oarlock.selector" $ | nindent 18 }}
+      {{- end }}
+      {{- range $key := list "imagePullSecrets" "nodeSelector" "priorityClassName" "tolerations" "topologySpreadConstraints" }}
+      {{- with get $.Values $key }}
+      {{- dict $key . | toYaml | nindent 6 }}
+      {{- end }}
+      {{- end }}
+      {{- if $restore }}
+      initContainers:
+        - name: restore
+          {{- include "oarlock.container" . | nindent 10 }}
+          # One pod restores, and the others join it. The mark lies beside the backups, so that this pod too
+          # joins if it later loses its data volume.
+          command:
+            - sh
+            - -ec
+            - |
+              [ "$POD" = {{ $name }}-{{ int .Values.restore.pod }} ] || exit 0
+              mark=/backups/.restored-{{ $restore }}
+              if [ -e $mark ] || [ -e {{ include "oarlock.dir" . }} ]; then
+                echo "{{ $restore }} was restored before; another restore needs another restore.name"
+              else
+                oarlock restore "$@"
+              fi
+              [ -e $mark ] || touch $mark
+            - restore
+          args:
+            - {{ quote .Values.restore.source }}
+            {{- include "oarlock.place" . | nindent 12 }}
+            {{- with .Values.restore.until }}
+            - --until={{ . }}
+            {{- end }}
+            {{- with .Values.restore.clusterId }}
+            - --cluster-id={{ . }}
+            {{- end }}
+      {{- end }}
+      containers:
+        - name: oarlock
+          {{- include "oarlock.container" . | nindent 10 }}
+            {{- if $tls.enabled }}
+            # As variables, these also serve the tools under `kubectl exec`.
+            - {name: OARLOCK_TLS_CERT, value: /etc/oarlock/node.crt}
+            - {name: OARLOCK_TLS_KEY, value: /etc/oarlock/node.key}
+            {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          args:
+            - serve
+            {{- include "oarlock.place" . | nindent 12 }}
+            - --members-file=/etc/oarlock/members
+            # The least size. A new cluster waits for all listed pods.
+            - --expect=3
+            - --listen-host=0.0.0.0
+            - --sentinel-addr=0.0.0.0:26379
+            - --http-addr=0.0.0.0:7201
+            - --secret-file=/etc/oarlock/secret
+            - --users-file=/etc/oarlock/users.acl
+            {{- if $checksClients }}
+            - --tls-ca=/etc/oarlock/ca.crt
+            - --tls-auth-clients={{ eq $tls.clientCertificates "required" | ternary "yes" "optional" }}
+            {{- end }}
+            {{- if and $tls.enabled $tls.allowPlaintext }}
+            - --tls-addr={{ include "oarlock.clientHost" . }}:7002
+            {{- end }}
+            {{- if $backups.enabled }}
+            - --backup-dir=/backups
+            - --backup-every={{ $backups.every }}
+            - --backup-keep={{ int $backups.keep }}
+            {{- if not $backups.archive }}
+            - --no-archive
+            {{- end }}
+            {{- end }}
+            {{- if and $restore (not (has "--no-bootstrap" .Values.extraArgs)) }}
+            - --no-bootstrap
+            {{- end }}
+            {{- with int .Values.holdLevel }}
+            - --hold-level={{ . }}
+            {{- end }}
+            {{- range .Values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          ports:
+            - {name: clients, containerPort: 7001}
+            - {name: peers, containerPort: 7101}
+            - {name: sentinel, containerPort: 26379}
+            - {name: http, containerPort: 7201}
+          lifecycle:
+            # A rollout deletes a pod even while one with a lower ordinal is down. The deleted pod runs on
+            # until the others have a majority without it.
+            preStop:
+              exec:
+                command: [oarlock, health, "--before-stop=127.0.0.1:7201"]
+          livenessProbe:
+            httpGet: {path: /livez, port: http}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+            terminationGracePeriodSeconds: 30
+          readinessProbe:
+            httpGet: {path: /readyz, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 3
+      volumes:
+        # A pod does not start while one of these keys is missing.
+        - name: settings
+          projected:
+            sources:
+              - configMap:
+                  name: {{ $name }}-members
+              - secret:
+                  name: {{ include "oarlock.secret" . }}
+                  items:
+                    - {key: secret, path: secret}
+                    - {key: users.acl, path: users.acl}
+              {{- if $tls.enabled }}
+              {{- $own := empty $tls.issuerRef | ternary $tls.existingSecret (print $name "-tls") }}
+              {{- $stem := empty $own | ternary "node" "tls" }}
+              - secret:
+                  name: {{ $own | default (include "oarlock.secret" .) }}
+                  items:
+                    - {key: {{ $stem }}.crt, path: node.crt}
+                    - {key: {{ $stem }}.key, path: node.key}
+                    {{- if $checksClients }}
+                    - {key: ca.crt, path: ca.crt}
+                    {{- end }}
+              {{- end }}
+            # 0440
+            defaultMode: 288
+        # For tools such as `oarlock backup list`.
+        - {name: tmp, emptyDir: {}}
+        {{- with $backups.existingClaim }}
+        - name: backups
+          persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        {{- include "oarlock.claim" .Values.storage | nindent 8 }}
+    {{- if and $backups.enabled (not $backups.existingClaim) }}
+    - metadata:
+        name: backups
+      spec:
+        {{- include "oarlock.claim" $backups.storage | nindent 8 }}
+    {{- end }}

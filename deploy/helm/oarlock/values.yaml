@@ -1,0 +1,91 @@
+# docs/operate/kubernetes.md describes the tasks for which these values are used.
+
+# 3 or more. 0 stops the cluster, and keeps its volumes.
+replicas: 3
+
+# Build the image with deploy/Containerfile, and push it to your registry.
+image:
+  repository: oarlock
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The name of the StatefulSet and of the clients' service. The default is the release's name, followed by `-oarlock`
+# unless it has that word.
+fullnameOverride: ""
+
+# The secret with the files that `oarlock init` writes for a node: `secret`, `users.acl`, and for TLS `node.crt`,
+# `node.key` and `ca.crt`. By default it is named like the StatefulSet.
+existingSecret: ""
+
+tls:
+  enabled: true
+  # Take the certificate from this secret instead, with the keys `tls.crt` and `tls.key`.
+  existingSecret: ""
+  # Or let cert-manager issue it, for example with {name: company, kind: ClusterIssuer}.
+  issuerRef: {}
+  # Further names for cert-manager's certificate.
+  extraNames: []
+  # `ignored`, `optional` or `required`. They are checked with the key `ca.crt` of the certificate's secret.
+  clientCertificates: ignored
+  # Take plaintext too, while the clients go over to TLS.
+  allowPlaintext: false
+
+# Each pod's volume. Kubernetes refuses a later change of these.
+storage:
+  size: 10Gi
+  className: ""
+
+backups:
+  enabled: false
+  every: 1h
+  keep: 24
+  # Archive the log, so that any second can be restored.
+  archive: true
+  # A ReadWriteMany claim for all pods. Without it, each pod gets a second volume.
+  existingClaim: ""
+  storage:
+    size: 50Gi
+    className: ""
+
+restore:
+  # A new name restores the backups once, into the directory `restored-NAME`. Keep it: it says which data the pods
+  # serve. `none` goes back to the data from before all restores.
+  name: ""
+  # The backups' directory, or one backup in it.
+  source: /backups
+  # As the flags of `oarlock restore`. Write numbers in quotes, or give them with --set-string.
+  until: ""
+  clusterId: ""
+  # The ordinal of the pod that reads the backups.
+  pod: 0
+
+# Keep the cluster at this level during an upgrade. With 0 the level rises.
+holdLevel: 0
+
+# How long a deleted pod may go on running while the majority needs it.
+terminationGracePeriodSeconds: 86400
+
+# Further flags and variables of `oarlock serve`.
+extraArgs: []
+extraEnv: []
+
+resources:
+  requests: {cpu: 500m, memory: 1Gi}
+  limits: {memory: 1Gi}
+
+# The pods' user and group. Set each to null where the platform chooses them.
+podSecurityContext:
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+
+# No two pods run on machines with the same value of this label. Empty it to try the chart on one machine.
+antiAffinityKey: kubernetes.io/hostname
+topologySpreadConstraints: []
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+podLabels: {}
