@@ -78,7 +78,9 @@ impl CommandError {
 
 impl fmt::Display for CommandError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.code(), self.message())
+        let message = self.message();
+        let space = if message.is_empty() { "" } else { " " };
+        write!(f, "{}{space}{message}", self.code())
     }
 }
 

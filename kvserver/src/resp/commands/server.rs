@@ -137,7 +137,8 @@ fn debug(_: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     match args.rest() {
         [name, text] if name.eq_ignore_ascii_case(b"ERROR") => {
             let line = String::from_utf8_lossy(text).replace(['\r', '\n'], " ");
-            let (code, message) = line.split_once(' ').unwrap_or((&line, ""));
+            let parts = line.split_once(' ').filter(|(_, message)| !message.is_empty());
+            let (code, message) = parts.unwrap_or((&line, ""));
             Err(CommandError::Other {
                 code: code.to_owned().into(),
                 message: message.to_owned().into(),
