@@ -14,6 +14,9 @@ use crate::encoding::{Input, length, put_varint};
 /// The most bytes of all records. They are in the head of every snapshot, and travel to a group in one entry.
 pub(crate) const LIBRARIES_BYTES_MAX: usize = 2 << 20;
 
+/// The most steps of the loads of all libraries: about 20 s. One `FUNCTION RESTORE` may take as many.
+pub(crate) const LIBRARIES_STEPS_MAX: u64 = 1_000_000_000;
+
 /// The record of a user is UTF-8, and so never begins with this byte.
 pub(crate) const RECORD_MARK: u8 = 255;
 

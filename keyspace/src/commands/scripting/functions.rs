@@ -8,7 +8,7 @@ use crate::commands::error::quoted;
 use crate::commands::prelude::*;
 use crate::commands::server::check_flush_mode;
 use crate::glob::Pattern;
-use crate::libraries::{Function, Libraries, Library};
+use crate::libraries::{Function, LIBRARIES_BYTES_MAX, LIBRARIES_STEPS_MAX, Libraries, Library};
 use crate::operation::PATTERN_BYTES_MAX;
 use crate::rdb;
 
@@ -154,12 +154,19 @@ fn restore(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
     // A function may have moved to another library, so all old versions go first.
     let mut restored = Vec::new();
+    let mut restored_bytes = 0;
     for code in rdb::libraries_in(&context.data, payload)? {
-        let library = run::load_library(context, &code)?;
+        check_steps(context.data.budget.script_steps)?;
+        let library = run::restore_library(context, &code)?;
         if remove_other_version(&context.data, &mut libraries, &library) && policy != b"REPLACE" {
             return Err(CommandError::new(format!("Library {} already exists", library.name)));
         }
+        restored_bytes += library.to_record().len();
         restored.push(library);
+        // These are refused below, and further ones would only take memory.
+        if restored_bytes > LIBRARIES_BYTES_MAX {
+            break;
+        }
     }
     add_and_store(&mut context.data, libraries, restored)?;
     Ok(Reply::ok())
@@ -172,11 +179,22 @@ fn add_and_store(
     new: Vec<Library>,
 ) -> CommandResult<()> {
     new.into_iter().try_for_each(|library| libraries.insert(library)).map_err(CommandError::new)?;
+    check_steps(libraries.iter().map(|library| library.load_steps).sum())?;
     let settings = &mut data.keyspace_mut().settings;
     if libraries.exceed(settings.maxmemory()) {
         return Err(OpError::OutOfMemory.into());
     }
     settings.change_libraries(libraries);
+    Ok(())
+}
+
+/// The store and one restore have the same limit, so that each dump of the store can be restored.
+fn check_steps(load_steps: u64) -> CommandResult<()> {
+    if load_steps > LIBRARIES_STEPS_MAX {
+        return Err(CommandError::new(format!(
+            "all libraries together may take {LIBRARIES_STEPS_MAX} steps to load; do less outside their functions"
+        )));
+    }
     Ok(())
 }
 

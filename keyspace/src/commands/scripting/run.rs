@@ -83,6 +83,25 @@ pub(super) fn from_library(
 pub(super) fn load_library(context: &mut Context<'_>, code: &[u8]) -> CommandResult<Library> {
     let all_steps = steps_max(context).min(lua::STEPS_MAX);
     let steps = steps_left(context).min(all_steps);
+    load_within(context, code, steps, all_steps)
+}
+
+/// Like [`load_library`], with the most steps that any load can have had. The caller limits the sum.
+pub(super) fn restore_library(context: &mut Context<'_>, code: &[u8]) -> CommandResult<Library> {
+    let steps = match context.data.budget.allowance {
+        Allowance::Full | Allowance::Shared => lua::STEPS_MAX,
+        Allowance::Trial | Allowance::Minimal => steps_left(context),
+    };
+    load_within(context, code, steps, lua::STEPS_MAX)
+}
+
+/// Loads a library within `steps`. In a turn of its own the load would have `all_steps`.
+fn load_within(
+    context: &mut Context<'_>,
+    code: &[u8],
+    steps: u64,
+    all_steps: u64,
+) -> CommandResult<Library> {
     let loaded = match lua::Library::load(code, dialect(context), steps) {
         Ok(loaded) => loaded,
         Err(lua::LoadError::Invalid { message, steps }) => {

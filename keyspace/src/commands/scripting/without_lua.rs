@@ -31,6 +31,10 @@ pub(super) fn load_library(_: &mut Context<'_>, _: &[u8]) -> CommandResult<Libra
     Err(unsupported())
 }
 
+pub(super) fn restore_library(_: &mut Context<'_>, _: &[u8]) -> CommandResult<Library> {
+    Err(unsupported())
+}
+
 fn unsupported() -> CommandError {
     CommandError::new("this node was built without the feature `scripts`")
 }

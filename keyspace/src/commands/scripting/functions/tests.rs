@@ -1,6 +1,8 @@
 //! Libraries in the state: what they outlast, their limits, and that no cache changes a result.
 
+use super::add_and_store;
 use crate::collection::tests::TestStore;
+use crate::libraries::{LIBRARIES_STEPS_MAX, Libraries, Library};
 use crate::{Level, Sharding, rdb};
 
 const COUNTERS: &str = "#!lua name=counters
@@ -104,4 +106,16 @@ fn only_several_groups_take_the_same_change_twice() {
     assert_eq!([store.call(restore), store.call(restore)], ["+OK", "+OK"]);
     assert_eq!(store.call(["FUNCTION", "LOAD", COUNTERS]), "$8 counters");
     assert!(store.call(["FUNCTION", "LOAD", &format!("{COUNTERS} ")]).contains("already exists"));
+}
+
+#[test]
+fn the_store_takes_no_more_steps_of_loading_than_a_restore_has() {
+    let new = ["a", "b"].map(|name| Library {
+        name: name.into(),
+        code: Vec::new(),
+        load_steps: LIBRARIES_STEPS_MAX / 2 + 1,
+        functions: Vec::new(),
+    });
+    let added = add_and_store(&mut TestStore::new().data(), Libraries::default(), new.into());
+    assert!(added.unwrap_err().message().contains("steps to load"));
 }
