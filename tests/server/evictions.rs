@@ -1,4 +1,8 @@
-//! Eviction, expiring fields and functions, while groups are added and nodes are killed.
+//! Eviction, expiring fields and functions, while groups are added and nodes are killed; and `DEBUG ERROR`.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::thread;
 
 use redis::Commands as _;
 
@@ -112,4 +116,119 @@ fn health_finds_a_pause_but_no_fault_in_a_full_cache_and_an_import_evicts_nothin
             .filter(|it| it.contains("CLIENT PAUSE"))
     });
     assert!(!health.contains("maxmemory"), "{health}");
+}
+
+/// Fills the slot of `tag` with small keys up to `share_bytes`, and displaces them by large values through `node`.
+/// Returns the most data that any node has had.
+fn peak_under_large_values(nodes: &Nodes, node: usize, tag: &str, share_bytes: u64) -> u64 {
+    const WRITERS: usize = 4;
+    const SMALL_BYTES: u64 = 20;
+
+    let redis = &mut nodes.redis(node);
+    for round in 0..share_bytes / SMALL_BYTES / 1000 {
+        let pairs: Vec<_> =
+            (0..1000).map(|nth| (format!("{{{tag}}}{round:04}{nth:03}"), "0123456789")).collect();
+        let () = redis.mset(&pairs).unwrap();
+    }
+
+    thread::scope(|scope| {
+        for writer in 0..WRITERS {
+            let mut redis = nodes.redis(node);
+            scope.spawn(move || {
+                let value = vec![0_u8; 500_000];
+                for nth in 0..40 {
+                    let key = format!("{{{tag}}}large:{writer}:{nth}");
+                    let mut write = redis::pipe();
+                    match writer {
+                        0 => write.atomic().set(key, &value),
+                        1 => write
+                            .cmd("EVAL")
+                            .arg("redis.call('set', KEYS[1], ARGV[1])")
+                            .arg(1)
+                            .arg(key)
+                            .arg(&value),
+                        _ => write.set(key, &value),
+                    };
+                    write.exec(&mut redis).unwrap();
+                }
+            });
+        }
+    });
+    (1..=3).filter_map(|id| info_number(&mut nodes.redis(id), "used_memory_peak")).max().unwrap()
+}
+
+#[test]
+fn writers_of_large_values_wait_for_the_eviction_of_small_keys() {
+    let nodes = Nodes::start();
+    let follower = nodes.leader() % 3 + 1;
+    let policy = "CONFIG SET maxmemory 8m maxmemory-policy allkeys-lru";
+    wait_for("the level has eviction", || query::<()>(&mut nodes.redis(follower), policy).ok());
+
+    let peak = peak_under_large_values(&nodes, follower, "a", 8_000_000);
+    assert!((8_000_000..28_000_000).contains(&peak), "{peak}");
+}
+
+#[test]
+fn writers_wait_for_eviction_at_a_node_without_a_replica() {
+    let mut nodes = Nodes::start();
+    let policy = "CONFIG SET maxmemory 16m maxmemory-policy allkeys-lru";
+    wait_for("the level has eviction", || query::<()>(&mut nodes.redis(1), policy).ok());
+    run_at(&nodes, 1, "group replicas 3");
+    run_at(&nodes, 1, "group add");
+    let new = nodes.start_joining();
+    run_at(&nodes, 1, &format!("member add {}", nodes.member(new)));
+    let outsider = wait_for("a node lacks group 2", || {
+        (1..=new).find(|id| !nodes.dir_of(*id).join("group-2").exists())
+    });
+
+    // The slot of this tag is in the upper half, which group 2 has got.
+    let peak = peak_under_large_values(&nodes, outsider, "a", 8_000_000);
+    assert!((8_000_000..28_000_000).contains(&peak), "{peak}");
+}
+
+#[test]
+fn all_libraries_that_have_loaded_are_restored_and_their_steps_have_a_limit() {
+    let nodes = Nodes::start();
+    let redis = &mut nodes.redis(nodes.leader());
+    wait_for("the level has functions", || query::<()>(redis, "FUNCTION LIST").ok());
+    let load = |redis: &mut redis::Connection, nth: usize, steps: u32| {
+        let code = format!(
+            "#!lua name=l{nth}\nfor _ = 1, {steps} do end redis.register_function('f{nth}', function() end)"
+        );
+        redis::cmd("FUNCTION").arg("LOAD").arg(code).exec(redis)
+    };
+    load(redis, 0, 2_000_000).unwrap();
+    let dump_of_first: Vec<u8> = query(redis, "FUNCTION DUMP").unwrap();
+    (1..600).for_each(|nth| load(redis, nth, 50_000).unwrap());
+
+    let dump: Vec<u8> = query(redis, "FUNCTION DUMP").unwrap();
+    query::<()>(redis, "FUNCTION FLUSH").unwrap();
+    query::<()>(redis, "CONFIG SET script-max-steps 1000000").unwrap();
+    redis::cmd("FUNCTION").arg("RESTORE").arg(&dump).exec(redis).unwrap();
+    assert_eq!(query(redis, "FUNCTION DUMP"), Ok(dump));
+
+    // The cache makes these loads quick, but their steps count.
+    let mut transaction = redis::pipe();
+    for _ in 0..600 {
+        transaction.atomic().cmd("FUNCTION").arg("RESTORE").arg(&dump_of_first).arg("FLUSH");
+    }
+    let error = transaction.exec(redis).unwrap_err();
+    assert!(error.to_string().contains("all libraries together may take"), "{error}");
+}
+
+#[test]
+fn debug_error_replies_with_one_line_of_the_clients_choice() {
+    let nodes = Nodes::start();
+    for (arguments, beginning) in [
+        (r#"ERROR "LOADING a\r\n+b""#, "-LOADING a  +b\r\n"),
+        ("ERROR LOADING", "-LOADING\r\n"),
+        (r#"ERROR "LOADING ""#, "-LOADING \r\n"),
+        ("SLEEP 1", "-ERR unknown command 'DEBUG'"),
+    ] {
+        let mut socket = TcpStream::connect(nodes.client_addr(1)).unwrap();
+        write!(socket, "DEBUG {arguments}\r\nQUIT\r\n").unwrap();
+        let mut replies = String::new();
+        socket.read_to_string(&mut replies).unwrap();
+        assert!(replies.starts_with(beginning), "{replies:?}");
+    }
 }

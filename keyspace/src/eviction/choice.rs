@@ -43,6 +43,13 @@ impl Keyspace {
             && self.evictable_count() > 0
     }
 
+    /// The size of the data and its limit, if the data [needs eviction](Self::needs_eviction).
+    #[doc(hidden)]
+    pub fn size_above_limit(&self) -> Option<(u64, u64)> {
+        let limit = self.share_of_maxmemory().filter(|_| self.needs_eviction())?;
+        Some((self.data_bytes(), limit))
+    }
+
     /// Lets the table of uses follow the policy and the number of keys.
     #[doc(hidden)]
     pub fn fit_usage(&mut self) {
@@ -121,7 +128,7 @@ pub(super) fn target_of(limit: u64) -> u64 {
     limit - MARGIN_BYTES_MAX.min(limit / MARGIN_DIVISOR)
 }
 
-/// The size above which writes are refused if they outrun eviction.
+/// The size above which writes are refused if they outrun eviction. Back-pressure stops Redis clients earlier.
 fn ceiling_of(limit: u64) -> u64 {
     /// The entries that are in flight may hold this much.
     const SLACK_BYTES: u64 = 64 << 20;

@@ -18,9 +18,9 @@ const SAMPLES_PER_VICTIM: u64 = 8;
 
 const RANDOM_RUNS: u64 = 16;
 
-/// The sample is for at least and at most so many keys to go.
+/// The sample is for at least and at most so many keys to go. Reads wait while a choice is made or applied.
 const VICTIMS_MIN: u64 = 32;
-const VICTIMS_MAX: u64 = 8192;
+const VICTIMS_MAX: u64 = 1024;
 
 /// One choice has this many keys of a backlog, as after the limit was lowered. It has more if the data grows faster.
 const BACKLOG_VICTIMS: u64 = 512;

@@ -2,6 +2,7 @@
 //!
 //! Only the leader sees the reads. So the leader chooses the keys, and an entry of the log carries its choice to all
 //! peers. Writes are not refused meanwhile, so the data exceeds its limit for about the time of two round trips.
+//! The front end lets writers wait that are faster than eviction.
 //!
 //! - `policy`: which keys may go, and in which order.
 //! - `usage`: when and how often this peer has seen each key used. It is no part of the state.

@@ -10,6 +10,8 @@ use oarlock_keyspace::{DATABASES, Keyspace, Level, Settings};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::back_pressure::BackPressure;
+
 /// Numbers about the state, which other threads can read without asking the state machine.
 ///
 /// The machine updates them after each entry, except during the replay of the log after a restart. They
@@ -58,6 +60,7 @@ pub(crate) struct PublishedUpkeep {
     has_pieces: AtomicBool,
     needs_eviction: AtomicBool,
     is_expiry_paused: AtomicBool,
+    pub(crate) back_pressure: BackPressure,
 }
 
 impl PublishedUpkeep {
@@ -92,8 +95,13 @@ impl PublishedUpkeep {
         self.disk_limit.store(limit, Ordering::Relaxed);
         self.state_bytes.store(keyspace.state_bytes(), Ordering::Relaxed);
         self.is_expiry_paused.store(keyspace.is_expiry_paused(), Ordering::Relaxed);
-        self.needs_eviction.store(keyspace.needs_eviction(), Ordering::Relaxed);
         self.has_pieces.store(keyspace.has_pieces(), Ordering::Relaxed);
+
+        let size_above_limit = keyspace.size_above_limit();
+        if size_above_limit.is_some() || self.needs_eviction() {
+            self.needs_eviction.store(size_above_limit.is_some(), Ordering::Relaxed);
+            self.back_pressure.update(size_above_limit);
+        }
     }
 }
 

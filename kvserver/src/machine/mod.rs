@@ -2,6 +2,7 @@
 //! Its state depends on the log alone.
 
 mod audience;
+mod back_pressure;
 mod frozen;
 mod gauges;
 mod kept_answers;

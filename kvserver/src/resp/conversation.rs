@@ -16,6 +16,7 @@
 //! |---|---|
 //! | `dispatch` | takes the next command, and decides who executes it |
 //! | `rights` | checks that the client may give it |
+//! | `back_pressure` | lets a write wait for eviction |
 //! | `pipelining` | collects the commands on data, and plain transactions |
 //! | `local` | executes other transactions, and the commands about connection and node |
 //! | `waiting` | sleeps in a command that waits for data |
@@ -28,6 +29,7 @@
 //! | `memory` | counts what the conversation holds, and gives it up |
 
 mod admission;
+mod back_pressure;
 mod blocked;
 mod caching;
 mod dispatch;
@@ -384,6 +386,9 @@ impl Conversation {
             Input::InPause(command, arguments, until) => {
                 self.state.client.update(|details| details.is_in_pause = true);
                 self.hold_until(command, arguments, Awaited::Unpause, until);
+            }
+            Input::AfterEviction(command, arguments, until) => {
+                self.hold_until(command, arguments, Awaited::Eviction, until);
             }
             Input::AfterFence(command, arguments, place) => {
                 self.hold_at_fence(command, arguments, place, now);

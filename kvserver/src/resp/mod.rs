@@ -85,7 +85,8 @@ pub use visitor::{Claim, NotAllowed, Visitor};
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::task::Waker;
+use std::time::{Duration, Instant};
 
 use oarlock_raft::PeerId;
 use oarlock_rpc::promise;
@@ -233,6 +234,14 @@ pub trait Store: Send + Sync + 'static {
         false
     }
 
+    /// Until when a write that adds to `slot` waits for eviction, before it asks again. The `writer`, a client's id
+    /// and waker, may be woken earlier. Must not block.
+    #[doc(hidden)]
+    fn back_pressure_until(&self, slot: u16, writer: (u64, Waker)) -> Option<Instant> {
+        drop((slot, writer));
+        None
+    }
+
     /// The status of this node. Must not block.
     fn status(&self) -> NodeStatus;
 
@@ -358,6 +367,10 @@ impl Store for LocalClient {
 
     fn is_working_long(&self) -> bool {
         LocalClient::is_working_long(self)
+    }
+
+    fn back_pressure_until(&self, _: u16, writer: (u64, Waker)) -> Option<Instant> {
+        LocalClient::back_pressure_until(self, Some(writer))
     }
 
     fn status(&self) -> NodeStatus {

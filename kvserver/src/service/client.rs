@@ -4,7 +4,8 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::task::Waker;
+use std::time::{Duration, Instant};
 
 use oarlock_keyspace::{Answers, Batch, Level, Op, Settings, SizeLimits};
 use oarlock_rpc::promise;
@@ -143,6 +144,12 @@ impl LocalClient {
     /// See [`Store::is_working_long`](crate::resp::Store::is_working_long).
     pub(crate) fn is_working_long(&self) -> bool {
         self.node.workload.sightings.are_recent()
+    }
+
+    /// See [`Store::back_pressure_until`](crate::resp::Store::back_pressure_until).
+    #[doc(hidden)]
+    pub fn back_pressure_until(&self, writer: Option<(u64, Waker)>) -> Option<Instant> {
+        self.node.capacity.state.back_pressure.holds_until(writer)
     }
 
     /// One of the settings, without a lock.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Instant;
 
 use oarlock_kvserver::NodeMistake;
@@ -15,6 +16,7 @@ use oarlock_raft::{Configuration, PeerId};
 use oarlock_rpc::{Router, codec};
 use parking_lot::{Mutex, RwLock};
 
+use super::back_pressure::RemotePressure;
 use super::host::Host;
 use super::messages::{ShardCommand, ShardOutput};
 use super::view::{Departure, SharedView, View};
@@ -41,6 +43,7 @@ pub(super) struct LocalGroups {
     pub(super) departed: Mutex<Vec<(Instant, Client)>>,
     pub(super) view: Arc<SharedView>,
     pub(super) observed: Mutex<ObservedPlacement>,
+    remote_pressures: Mutex<BTreeMap<GroupId, RemotePressure>>,
 }
 
 /// A replica that runs on this node.
@@ -74,6 +77,7 @@ impl LocalGroups {
             departed: Mutex::default(),
             view,
             observed: Mutex::default(),
+            remote_pressures: Mutex::default(),
         }
     }
 
@@ -147,6 +151,21 @@ impl LocalGroups {
                 .map(|it| it.id)
         };
         leader.map(PeerId::node)
+    }
+
+    /// See [`Store::back_pressure_until`].
+    pub(super) fn back_pressure_until(
+        &self,
+        group: GroupId,
+        writer: (u64, Waker),
+    ) -> Option<Instant> {
+        if let Some(server) = self.sound_server(group) {
+            return LocalClient::back_pressure_until(&server.client(), Some(writer));
+        }
+        let remote = self.remote_pressures.lock().entry(group).or_default().clone();
+        remote.holds_until(group, || {
+            self.first.replicated().raft().ends().remove(&self.leader(group)?)
+        })
     }
 
     /// Whether this node leads `group`.

@@ -21,6 +21,7 @@
 //! | `steps` | carries the migrator's steps to their groups, through another node if need be |
 //! | `node_changes` | adds nodes, and drains those that are removed |
 //! | `level_one` | what a node does differently while the cluster is at level 1 |
+//! | `back_pressure` | asks a group's leader whether writes must wait for eviction |
 //! | `links` | lets all groups share one connection between two nodes |
 //! | `operator_service` | answers `oarlock group` |
 //! | `roll_call` | asks nodes whether they are up now |
@@ -28,6 +29,7 @@
 //! | `logged` | what a request in a log asks for, for a restore or a person |
 //! | `stepped` | groups without a node, for the simulation |
 
+mod back_pressure;
 mod command_check;
 mod host;
 mod level_one;

@@ -15,6 +15,7 @@ use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod, codec};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
+use super::back_pressure::BACK_PRESSURE;
 use super::links::Links;
 use super::local_groups::{Client, LocalGroups, Member, figures_of};
 use super::view::{Pace, View};
@@ -256,13 +257,20 @@ fn report_of(groups: &LocalGroups, view: &View, group: GroupId, member: &Member)
     ReplicaReport { figures: figures_of(&member.server, view, group), ..report }
 }
 
-/// Answers the surveyors of the other nodes.
+/// Answers the surveyors of the other nodes, and their questions about back-pressure.
 pub(super) struct ReportService {
     pub(super) groups: Arc<LocalGroups>,
 }
 
 impl Service for ReportService {
-    fn handle(&self, method: &str, _: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+        if method == BACK_PRESSURE.name {
+            let server =
+                codec::decode(args).ok().and_then(|group| self.groups.server(GroupId(group)));
+            let until = server.and_then(|it| it.client().as_ref().back_pressure_until(None));
+            reply.complete(codec::encode(&until.is_some()).ok());
+            return Ok(());
+        }
         if method != REPORT.name {
             return Err(UnknownMethod(method.to_owned()));
         }

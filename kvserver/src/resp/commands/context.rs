@@ -165,6 +165,8 @@ pub(crate) struct ClientState {
     settings_changes: u64,
     /// It is read together with the limits.
     pub(crate) latency_threshold: Option<Duration>,
+    /// It is read together with the limits too.
+    pub(crate) has_eviction_policy: bool,
 }
 
 impl ClientState {
@@ -192,6 +194,7 @@ impl ClientState {
             settings_changes: front.store.settings_changes(),
             limits: front.store.size_limits(),
             latency_threshold: front.store.settings().latency_threshold(),
+            has_eviction_policy: front.store.settings().evicts(true),
         };
         state.set_login(front.users.log_in_without_password(state.client.certificate_name()));
         state
@@ -204,6 +207,7 @@ impl ClientState {
         if has_changed {
             self.limits = front.store.size_limits();
             self.latency_threshold = front.store.settings().latency_threshold();
+            self.has_eviction_policy = front.store.settings().evicts(true);
         }
         has_changed
     }

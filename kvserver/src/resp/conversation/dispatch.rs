@@ -125,6 +125,9 @@ impl Conversation {
         if let Some(until) = self.pause_before(command, &arguments) {
             return Input::InPause(command, arguments, until);
         }
+        if let Some(until) = self.back_pressure_before(command, &arguments) {
+            return Input::AfterEviction(command, arguments, until);
+        }
         if let Some(place) = self.fence_before(command) {
             return Input::AfterFence(command, arguments, place);
         }

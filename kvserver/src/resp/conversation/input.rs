@@ -27,6 +27,8 @@ pub(super) enum Input {
     Withheld(&'static Command, Arguments, Instant),
     /// A command that `CLIENT PAUSE` holds until this time.
     InPause(&'static Command, Arguments, Instant),
+    /// A write that waits for eviction, and is judged again at this time at the latest.
+    AfterEviction(&'static Command, Arguments, Instant),
     /// A command of a tracker that waits until the node has caught up.
     AfterFence(&'static Command, Arguments, Place),
     /// A command that lets the waiters of its keys go first.
@@ -77,6 +79,7 @@ impl Input {
             | Self::NeedsUsers(_, arguments)
             | Self::AfterWaiters(_, arguments)
             | Self::InPause(_, arguments, _)
+            | Self::AfterEviction(_, arguments, _)
             | Self::AfterFence(_, arguments, _)
             | Self::Withheld(_, arguments, _)
             | Self::Unchecked(_, arguments) => Some(memory_bytes(arguments)),

@@ -27,4 +27,6 @@ pub(super) enum Awaited {
     Fence(Place),
     /// That `CLIENT PAUSE` ends.
     Unpause,
+    /// That eviction has caught up with the writers.
+    Eviction,
 }

@@ -114,6 +114,12 @@ impl Conversation {
                 }
                 _ => true,
             },
+            Awaited::Eviction => match &self.held {
+                Some(Input::Unchecked(command, arguments)) => {
+                    self.back_pressure_before(command, arguments).is_none()
+                }
+                _ => true,
+            },
             Awaited::Waiters => self.precedence.has_passed_barrier(),
             Awaited::Announcement(version) => {
                 let client = (self.state.client.id, self.waker());

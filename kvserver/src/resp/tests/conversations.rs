@@ -413,10 +413,3 @@ proptest::proptest! {
         }
     }
 }
-
-#[test]
-fn debug_error_replies_with_one_line_of_the_clients_choice() {
-    let mut client = TestClient::new();
-    assert_eq!(client.send_lines(r#"DEBUG ERROR "LOADING a\r\n+b""#), "-LOADING a  +b\r\n");
-    assert!(client.send_lines("DEBUG SLEEP 1").starts_with("-ERR unknown command 'DEBUG'"));
-}

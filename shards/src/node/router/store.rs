@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::task::Waker;
+use std::time::{Duration, Instant};
 
 use oarlock_kvserver::resp::{CaughtUp, Destination, Done, Store};
 use oarlock_kvserver::sharding::{Action, BatchDone, Callers, ServiceRequest, scope_of};
@@ -94,6 +95,12 @@ impl Store for Router {
 
     fn is_working_long(&self) -> bool {
         Store::is_working_long(&*self.groups.first_client)
+    }
+
+    fn back_pressure_until(&self, slot: u16, writer: (u64, Waker)) -> Option<Instant> {
+        let view = &self.groups.view;
+        let group = if view.is_sharded() { view.get().likely_owner(slot) } else { FIRST };
+        self.groups.back_pressure_until(group, writer)
     }
 
     /// The status of the first group, with the keys and bytes of all groups.

@@ -1,0 +1,77 @@
+//! Tells the front end when writes must wait for eviction. This is no part of the state.
+//!
+//! Growth above `maxmemory` is a *debt*, which eviction pays off. Writes wait while the debt is high. The excess that
+//! a lowered limit leaves is no debt, so writers do not wait for all of that excess to go.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+/// Writes wait while the debt exceeds both this fraction of the limit and these bytes.
+const DEBT_DIVISOR: u64 = 16;
+const DEBT_BYTES_MIN: u64 = 1 << 20;
+
+/// Growth counts this many times, so that the data approaches a lowered limit even beside the fastest writers.
+const GROWTH_FACTOR: u64 = 2;
+
+/// Writes go on when eviction has freed nothing for this long. So they get their usual error without a leader.
+const STALL_MAX: Duration = Duration::from_secs(2);
+
+/// The back-pressure of one replica.
+#[derive(Debug, Default)]
+pub(crate) struct BackPressure(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The size after the last entry, if that was above the limit.
+    data_bytes: Option<u64>,
+    debt_bytes: u64,
+    /// Present while the debt is high.
+    holds_until: Option<Instant>,
+    /// By the ids of their clients.
+    writers: BTreeMap<u64, Waker>,
+}
+
+impl BackPressure {
+    /// Takes the size of the data and its limit after an entry, if the data needs eviction.
+    pub(super) fn update(&self, size_above_limit: Option<(u64, u64)>) {
+        let mut state = self.0.lock();
+        let writers = match size_above_limit {
+            Some((data_bytes, limit)) => state.account(data_bytes, limit),
+            None => mem::take(&mut *state).writers,
+        };
+        drop(state);
+        writers.into_values().for_each(Waker::wake);
+    }
+
+    /// Until when writes wait. The `writer`, a client's id and waker, is woken if the wait ends earlier.
+    pub(crate) fn holds_until(&self, writer: Option<(u64, Waker)>) -> Option<Instant> {
+        let mut state = self.0.lock();
+        let until = state.holds_until.filter(|until| Instant::now() < *until)?;
+        state.writers.extend(writer);
+        Some(until)
+    }
+}
+
+impl State {
+    /// Brings the debt up to date, and returns the writers that may go on.
+    fn account(&mut self, data_bytes: u64, limit: u64) -> BTreeMap<u64, Waker> {
+        let bytes_before = self.data_bytes.replace(data_bytes).unwrap_or(data_bytes);
+        let added = data_bytes.saturating_sub(bytes_before);
+        let freed = bytes_before.saturating_sub(data_bytes);
+        let debt_bytes = (self.debt_bytes + GROWTH_FACTOR * added).saturating_sub(freed);
+        self.debt_bytes = debt_bytes.min(data_bytes - limit);
+
+        if self.debt_bytes <= DEBT_BYTES_MIN.max(limit / DEBT_DIVISOR) {
+            self.holds_until = None;
+            return mem::take(&mut self.writers);
+        }
+        if freed > 0 || self.holds_until.is_none() {
+            self.holds_until = Some(Instant::now() + STALL_MAX);
+        }
+        BTreeMap::new()
+    }
+}
