@@ -86,7 +86,7 @@ fn wait_for_turn(http_addr: &str, timeout: Duration) -> anyhow::Result<u8> {
     let began = Instant::now();
     let mut said = String::new();
     let mut misses = 0;
-    while began.elapsed() < timeout {
+    while began.elapsed() < timeout || said.is_empty() {
         match ask_stop_turn(http_addr) {
             Ok(answer) => {
                 if answer.sentence != said {

@@ -24,7 +24,7 @@ use super::peers::Peers;
 use super::picture::{
     Contact, Integrity, Listing, MemberReport, NodeReport, Picture, Resources, StopStage,
 };
-use super::rules::assess;
+use super::rules::{DEAD_AFTER, assess};
 use super::set_aside;
 use super::stop_turn::StopTurn;
 use super::trends::Trends;
@@ -207,11 +207,16 @@ impl Monitor {
         };
         let Notes { findings, advice, resources, listing, replace_after, lacks_zone, .. } =
             self.notes();
-        let stop_stage = self.stop_turn.lock().stage(Instant::now());
+        let now = Instant::now();
+        let stop_stage = self.stop_turn.lock().stage(now);
+        let mut unheard = self.peers.contacts(now);
+        unheard
+            .retain(|_, contact| matches!(contact, Contact::Silent(time) if *time >= DEAD_AFTER));
         NodeReport {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             is_stopping: self.is_stopping.load(Ordering::Relaxed),
             stop_stage,
+            unheard: unheard.into_keys().collect(),
             slots: self.groups.slot_counts().into_iter().map(|(it, slots)| (it.0, slots)).collect(),
             members: self.local_members().into_iter().map(member).collect(),
             resources: Some(resources),

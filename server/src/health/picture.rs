@@ -24,6 +24,8 @@ pub(crate) struct NodeReport {
     pub(crate) is_stopping: bool,
     /// `None` unless a tool has asked for the node's turn to stop.
     pub(crate) stop_stage: Option<StopStage>,
+    /// The nodes that it finds dead.
+    pub(crate) unheard: BTreeSet<u64>,
     /// All groups that the node knows of, each with the number of its slots.
     pub(crate) slots: BTreeMap<u64, usize>,
     /// The node's member of each group that it runs.
@@ -215,6 +217,12 @@ pub(crate) struct Picture {
 }
 
 impl Picture {
+    /// Whether both nodes answer this one, but not each other.
+    pub(crate) fn is_link_cut(&self, one: u64, other: u64) -> bool {
+        let misses = |node, peer| self.report(node).is_some_and(|it| it.unheard.contains(&peer));
+        misses(one, other) && misses(other, one)
+    }
+
     /// What `node` says of its member of `group`.
     pub(crate) fn member(&self, node: u64, group: u64) -> Option<&MemberReport> {
         self.report(node)?.members.get(&group)

@@ -12,31 +12,65 @@ use std::time::{Duration, Instant};
 use super::picture::{Contact, Picture, StopStage};
 use super::rules::assess;
 
-/// A node forgets a stop for which no tool has asked for this long.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
+/// A node forgets a tool that has not asked for this long. A tool asks four times a second.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(2);
+
+/// Once a tool has been told its turn, it has this long to stop the node.
+const TURN_LASTS: Duration = Duration::from_secs(30);
+
+/// All nodes must ask for this long before all may stop. By then, a tool that has given up is forgotten.
+const ALL_ASK_FOR: Duration = Duration::from_secs(6);
 
 /// A node that has been silent for less than this may only be slow, and counts as one that stays.
 const ABSENT_AFTER: Duration = Duration::from_secs(10);
 
-/// How far this node's stop has come, and when a tool last asked for it.
+/// This node's stop, if a tool asks for it.
 #[derive(Debug, Default)]
-pub(super) struct StopTurn(Option<(StopStage, Instant)>);
+pub(super) struct StopTurn(Option<Stop>);
+
+#[derive(Clone, Copy, Debug)]
+struct Stop {
+    stage: StopStage,
+    asked_at: Instant,
+    /// Whether the tool has been told that the turn has come.
+    is_told: bool,
+    /// Since when all nodes that answer have been asking too.
+    all_ask_since: Option<Instant>,
+}
 
 impl StopTurn {
+    fn current(&self, now: Instant) -> Option<Stop> {
+        let lasts = |stop: &Stop| if stop.is_told { TURN_LASTS } else { FORGOTTEN_AFTER };
+        self.0.filter(|stop| now < stop.asked_at + lasts(stop))
+    }
+
     pub(super) fn stage(&self, now: Instant) -> Option<StopStage> {
-        self.0.filter(|(_, asked_at)| now < *asked_at + FORGOTTEN_AFTER).map(|(stage, _)| stage)
+        self.current(now).map(|stop| stop.stage)
     }
 
     pub(super) fn ask(&mut self, now: Instant) -> StopStage {
-        let stage = self.stage(now).unwrap_or(StopStage::Waiting);
-        self.0 = Some((stage, now));
+        let (stage, all_ask_since) = match self.current(now) {
+            None => (StopStage::Waiting, None),
+            // The turn was not used, and another node may have failed since.
+            Some(stop) if stop.is_told => (StopStage::Claimed, None),
+            Some(stop) => (stop.stage, stop.all_ask_since),
+        };
+        let is_told = stage == StopStage::Granted;
+        self.0 = Some(Stop { stage, asked_at: now, is_told, all_ask_since });
         stage
     }
 
     /// Takes one step. Call this once at the end of each round, so that a whole round follows a claim.
     pub(super) fn advance(&mut self, picture: &Picture, now: Instant) {
-        let step = |(stage, (_, asked_at))| (next_stage(stage, picture), asked_at);
-        self.0 = self.stage(now).zip(self.0).map(step);
+        self.0 = self.current(now);
+        let Some(stop) = self.0.as_mut().filter(|stop| !stop.is_told) else { return };
+
+        let all_ask = picture.reports().all(|(_, report)| report.stop_stage.is_some());
+        stop.all_ask_since = all_ask.then(|| stop.all_ask_since.unwrap_or(now));
+        // If no node means to stay, waiting for a majority would never end.
+        let none_stays = stop.all_ask_since.is_some_and(|since| now >= since + ALL_ASK_FOR)
+            && are_silent_nodes_absent(picture);
+        stop.stage = if none_stays { StopStage::Granted } else { next_stage(stop.stage, picture) };
     }
 }
 
@@ -46,20 +80,20 @@ fn next_stage(stage: StopStage, picture: &Picture) -> StopStage {
     let claims = |_, stage| stage != Waiting;
     let goes_first = |node, stage| stage == Granted || (stage == Claimed && node < picture.me);
     match stage {
-        _ if is_whole_cluster_stopping(picture) => Granted,
-        Granted => Granted,
         Waiting if is_spare_without(picture, claims) => Claimed,
-        Claimed if is_spare_without(picture, claims) => Granted,
-        Claimed if is_spare_without(picture, goes_first) => Claimed,
-        Waiting | Claimed => Waiting,
+        Claimed | Granted if is_spare_without(picture, claims) => Granted,
+        Claimed | Granted if is_spare_without(picture, goes_first) => Claimed,
+        _ => Waiting,
     }
 }
 
-/// Whether no node means to stay. Waiting for a majority would then never end.
-fn is_whole_cluster_stopping(picture: &Picture) -> bool {
-    picture.nodes.values().all(|contact| match contact {
-        Contact::Answers(report) => report.stop_stage.is_some(),
-        Contact::Silent(time) => *time >= ABSENT_AFTER,
+/// Whether the nodes that do not answer this one have long been silent, and answer no other node either.
+fn are_silent_nodes_absent(picture: &Picture) -> bool {
+    picture.nodes.iter().all(|(node, contact)| match contact {
+        Contact::Answers(_) => true,
+        Contact::Silent(time) => {
+            *time >= ABSENT_AFTER && picture.reports().all(|(_, it)| it.unheard.contains(node))
+        }
     })
 }
 

@@ -23,7 +23,7 @@ use super::finding::{Finding, Kind, Severity, listed};
 use super::picture::{FIRST, Picture, Resources};
 
 /// A node that has not answered for this long is dead. It has then missed two questions.
-const DEAD_AFTER: Duration = Duration::from_millis(2500);
+pub(super) const DEAD_AFTER: Duration = Duration::from_millis(2500);
 
 /// A member that has not known the leader for this long is cut off. An election takes less.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
@@ -227,7 +227,12 @@ fn verdict(picture: &Picture, nodes: &[Node], groups: &[Group]) -> Verdict {
         let stays = |member: &Member| {
             member.state == State::Sound && member.node != node && !is_damaged(member.node)
         };
-        group.member(node).is_none() || (group.leader.is_some() && group.has_majority(stays))
+        let could_lead = |leader: &Member| {
+            let follows = |it: &Member| stays(it) && !picture.is_link_cut(leader.node, it.node);
+            leader.role != MemberRole::Learner && stays(leader) && group.has_majority(follows)
+        };
+        group.member(node).is_none()
+            || (group.leader.is_some() && group.members.iter().any(could_lead))
     };
     let cannot_start =
         picture.reports().filter(|(_, it)| it.findings.iter().any(Finding::prevents_start));
@@ -243,6 +248,7 @@ fn verdict(picture: &Picture, nodes: &[Node], groups: &[Group]) -> Verdict {
     let may_stop_one_more = needed.is_empty() && !nodes.is_empty();
     let is_unsound = |node: &&Node| node.state != State::Sound || is_damaged(node.id);
     let unsound: Vec<u64> = nodes.iter().filter(is_unsound).map(|node| node.id).collect();
+    let mut pairs = nodes.iter().flat_map(|one| nodes.iter().map(|other| (one.id, other.id)));
     let why = if groups.iter().any(|group| group.leader.is_none()) {
         "a group has no leader".to_owned()
     } else if unsound.is_empty() && !cannot_start.is_empty() {
@@ -250,6 +256,8 @@ fn verdict(picture: &Picture, nodes: &[Node], groups: &[Group]) -> Verdict {
             "{} could not serve again with the present files for TLS",
             listed("node", &cannot_start)
         )
+    } else if let Some((one, other)) = pairs.find(|&(one, other)| picture.is_link_cut(one, other)) {
+        format!("nodes {one} and {other} cannot reach each other")
     } else if unsound.is_empty() {
         "it takes three voters to do without one".to_owned()
     } else {
