@@ -119,7 +119,8 @@ pub fn likely_cause(addr: &str) -> &'static str {
     } else if reply.starts_with(b"-ERR max number of clients") {
         "the node runs, but has as many clients as it takes (maxclients), and refuses further ones."
     } else {
-        "is a node running there?"
+        "is a node running there? One that waits for the others says why in its log, which \
+         `journalctl -u oarlock` shows for the service."
     }
 }
 

@@ -85,9 +85,11 @@ impl Discovery {
         };
 
         // If an address is in use, nothing on disk is touched, and no other node counts on this one.
-        let _for_clients = oarlock_node::listen_on_all(&client_addr, listen_host)?;
+        let for_clients = oarlock_node::listen_on_all(&client_addr, listen_host)?;
         let listener = oarlock_node::listen_on_all(&peer_addr, listen_host)?;
         let mut record = Record::open(dir)?;
+        // An empty node may wait for long. A client that is refused tries another node, and one that is accepted would hang.
+        drop(for_clients);
 
         let advertised = address_for_others(&client_addr).ok();
         let own = Member::new(0, &peer_addr, advertised);

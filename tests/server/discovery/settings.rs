@@ -42,3 +42,16 @@ fn completions_and_manual_pages_have_the_flags() {
     run_ok(&["man", "--dir", dir.path().to_str().unwrap()]);
     assert!(dir.path().join("oarlock-member-add.1").exists());
 }
+
+#[test]
+fn a_node_that_waits_for_the_others_lets_no_client_hang() {
+    let dir = tempfile::tempdir().unwrap();
+    let ports = free_ports(3);
+    let [peers, clients, other] = [0, 1, 2].map(|nth| format!("127.0.0.1:{}", ports[nth]));
+    let mut command = oarlock(["serve", "--stop-with-stdin", "--dir=data", "--peer-addr", &peers]);
+    command.args(["--client-addr", &clients, "--members", &format!("{peers},{other}")]);
+    let node = Process::start(command.current_dir(dir.path()), dir.path().join("log")).unwrap();
+
+    wait_for("its wait", || node.log().text().contains("needs all nodes").then_some(()));
+    assert!(std::net::TcpStream::connect(&clients).is_err());
+}
