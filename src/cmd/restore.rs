@@ -94,7 +94,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     }
     if restored.may_lack_writes {
         remark(
-            "warning: if the stopped node has lagged, its last writes are missing; name other nodes with --with",
+            "warning: if the source is of one node, and that has lagged or was stopped first, the last writes are missing; name \
+             copies of the other nodes' directories with --with",
         );
     }
     Ok(say(how_to_start(&args.dir, identity, &node.peer_addr, &node.client_addr))?)

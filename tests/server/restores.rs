@@ -359,6 +359,8 @@ fn a_short_log_is_told_from_a_growing_one_whatever_the_clock_says() {
     let sources = Sources::choose(&[shelf.clone().into()], None, Until::Latest).unwrap();
     replay(&sources, Until::Latest, &scratch(&nodes), &grow).unwrap();
 
+    let at_once = String::from_utf8(restore_behind_by(1, &[]).stderr).unwrap();
+    assert!(at_once.contains("was stopped first"), "{at_once}");
     let an_hour_later = String::from_utf8(restore_behind_by(-3600, &[]).stderr).unwrap();
     assert!(an_hour_later.contains("If the cluster has served since"), "{an_hour_later}");
     let moment = humantime::format_rfc3339(short_end).to_string();

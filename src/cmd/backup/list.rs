@@ -19,6 +19,10 @@ pub(super) struct Args {
     #[arg(required = true, value_name = "DIR", env = "OARLOCK_BACKUP_DIR")]
     dirs: Vec<PathBuf>,
 
+    /// A further directory, as for `oarlock restore`.
+    #[arg(long, value_name = "DIR")]
+    with: Vec<PathBuf>,
+
     /// Print one JSON object for each cluster.
     #[arg(long)]
     json: bool,
@@ -29,7 +33,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
     let scratch = scratch_beside(&std::env::temp_dir().join("oarlock"));
     let mut defects = Vec::new();
     let mut of_newest_cluster = None;
-    for sources in Sources::of_all_clusters(&args.dirs)? {
+    for sources in Sources::of_all_clusters(&[&*args.dirs, &args.with].concat())? {
         let survey = survey(&sources, &scratch, &OnTerminal::new());
         say(if args.json {
             as_json(sources.cluster_id, &survey)
@@ -75,6 +79,9 @@ fn as_text(cluster_id: u64, Survey { backups, archive_bytes, spans, .. }: &Surve
     if spans.is_empty() {
         let line = match archive_bytes {
             None => "No archived log goes on from a backup here.",
+            Some(_) if backups.is_empty() => {
+                "No backup is here. One node makes them, usually that with the lowest id: look on its machine too."
+            }
             Some(_) => {
                 "No log with times goes on from a backup here. An entry that `oarlock log dump` shows may still be restored by its index."
             }

@@ -27,7 +27,7 @@ pub struct Restored {
     pub keys: u64,
     /// For each group, where it is from and where it ends.
     pub descriptions: Vec<String>,
-    /// Whether a group ends where the log of a node does, which may have lagged.
+    /// Whether a group ends where the log or the archive of a node does, which may have lagged.
     pub may_lack_writes: bool,
 }
 
@@ -56,8 +56,8 @@ pub fn replay(
         format!("{}: from {base}, up to {}", route.group, route.describe_end())
     };
     let descriptions = groups.iter().map(describe).collect();
-    let may_lack_writes =
-        groups.iter().any(|it| it.route.is_from_node() && !it.route.scan.is_reached);
+    let may_lack_writes = (until == Until::Latest && sources.has_archive())
+        || groups.iter().any(|it| it.route.is_from_node() && !it.route.scan.is_reached);
 
     observer.progress(&|| "writing the data".to_owned());
     // The routes keep nodes away from the files that the states read.
