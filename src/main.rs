@@ -14,7 +14,7 @@ use std::process::ExitCode;
 #[cfg(target_os = "linux")]
 use clap::{CommandFactory as _, Parser, Subcommand};
 #[cfg(target_os = "linux")]
-use cmd::shared::process::{exit_code, logging};
+use cmd::shared::process::{exit_code, logging, rights};
 #[cfg(not(target_os = "linux"))]
 use labs_only::main;
 
@@ -107,6 +107,6 @@ fn main() -> ExitCode {
 
 #[cfg(target_os = "linux")]
 fn fail(error: &anyhow::Error) -> ExitCode {
-    logging::print_with_timeout(format!("oarlock: {error:#}"));
+    logging::print_with_timeout(format!("oarlock: {}", rights::with_cure(format!("{error:#}"))));
     ExitCode::from(exit_code::code_of(error))
 }

@@ -37,7 +37,11 @@ impl Authority {
         let (_, pem) = parse_x509_pem(certificate.as_bytes())?;
         let parsed = pem.parse_x509()?;
         let public_key = &parsed.public_key().subject_public_key.data;
-        ensure!(**public_key == *key.public_key_raw(), "its key is not the one in ca.key");
+        ensure!(
+            **public_key == *key.public_key_raw(),
+            "its key is not the one in ca.key. With an authority of your own, have that sign the certificate, \
+             and list the machines in node/members yourself"
+        );
 
         let end = parsed.validity().not_after.to_datetime().into();
         ensure!(end > SystemTime::now(), "the authority has expired");

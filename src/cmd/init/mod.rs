@@ -33,7 +33,8 @@ const USERS: [(&str, &str); 2] = [
     ("admin", "+@all"),
     (
         "app",
-        "+@all -@dangerous +info +role +sentinel +keys +sort +sort_ro +client|list +config|get",
+        "+@all -@dangerous +info +role +sentinel +keys +sort +sort_ro +client|list +config|get \
+         -sentinel|failover -function|flush -function|restore -script|flush",
     ),
 ];
 
@@ -103,6 +104,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
 }
 
 fn write_keys(dir: &Directory) -> anyhow::Result<()> {
+    dir.write(".gitignore", "*\n")?;
     let mut users = Vec::new();
     for (name, commands) in USERS {
         let password = random_hex()?;
@@ -210,7 +212,8 @@ fn environment(dir: &Directory, machines: &Machines, has_tls: bool) -> String {
         "unset OARLOCK_TLS_CA".to_owned()
     };
     format!(
-        "export OARLOCK_ADDR='{addrs}'\nexport OARLOCK_USER=admin\n\
+        "# After a move of this directory, `oarlock init DIR` writes the new paths.\n\
+         export OARLOCK_ADDR='{addrs}'\nexport OARLOCK_USER=admin\n\
          export OARLOCK_PASSWORD_FILE={password}\nunset OARLOCK_PASSWORD\n{tls}\n"
     )
 }
@@ -237,7 +240,8 @@ fn next_steps(dir: &Path, machines: &Machines, has_tls: bool, is_new: bool) -> S
         ("redis", String::new())
     };
     format!(
-        "Copy the folder {folder} to each machine, and type there:\n\n{start}\n\n{check}\n\n\
+        "These are the files of a new cluster, so run this on no other machine. A cluster that exists \
+         keeps its users.\nCopy the folder {folder} to each machine, and type there:\n\n{start}\n\n{check}\n\n\
          Applications connect to {scheme}://app:PASSWORD@{addr}, with the password in {password}{trust}.\n\
          Keep {} safe. It has the only copy of the passwords, and the key that renews the certificate.",
         quoted(dir)

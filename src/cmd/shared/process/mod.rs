@@ -5,3 +5,4 @@ mod allocator;
 pub(crate) mod exit_code;
 pub(crate) mod logging;
 pub(crate) mod memory;
+pub(crate) mod rights;
