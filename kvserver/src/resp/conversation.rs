@@ -63,6 +63,7 @@ use oarlock_keyspace::commands::{CommandError, CommandId, CommandResult};
 use oarlock_keyspace::reply::{Reply, Writer};
 
 use self::admission::Admission;
+use self::back_pressure::Allowance;
 use self::blocked::Blocked;
 use self::fence::Fences;
 use self::habits::Habits;
@@ -132,6 +133,7 @@ pub(super) struct Conversation {
     admission: Admission,
     habits: Habits,
     precedence: Precedence,
+    allowance: Allowance,
     fences: Fences,
     /// Whether the connection is closed once the present burst has its errors.
     closes_after_burst: bool,
@@ -165,6 +167,7 @@ impl Conversation {
             admission: Admission::default(),
             habits: Habits::default(),
             precedence: Precedence::default(),
+            allowance: Allowance::default(),
             fences: Fences::default(),
             closes_after_burst: false,
             awaited_naming_at: None,

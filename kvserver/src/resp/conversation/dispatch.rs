@@ -125,7 +125,7 @@ impl Conversation {
         if let Some(until) = self.pause_before(command, &arguments) {
             return Input::InPause(command, arguments, until);
         }
-        if let Some(until) = self.back_pressure_before(command, &arguments) {
+        if let Some(until) = self.eviction_wait_before(command, &arguments) {
             return Input::AfterEviction(command, arguments, until);
         }
         if let Some(place) = self.fence_before(command) {

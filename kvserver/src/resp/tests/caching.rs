@@ -273,3 +273,19 @@ fn a_request_is_small_enough_to_be_passed_by_value() {
     let bytes = size_of::<Next>();
     assert!(bytes <= 200, "it has {bytes} bytes");
 }
+
+#[test]
+fn while_eviction_is_behind_only_large_or_many_writes_wait() {
+    let [mut large, mut many] = [(); 2].map(|()| {
+        let mut client = Stepped::new("OPTIN");
+        client.other.send_lines("CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru");
+        client.other.store.state.lock().is_eviction_behind = true;
+        assert_eq!(client.run("SET lock me;GET lock;DEL lock;"), "+OK\r\n$2\r\nme\r\n:1\r\n");
+        client
+    });
+    assert!(many.run(&"SET k v;".repeat(1000)).lines().count() < 1000);
+
+    assert_eq!(large.run(&format!("SET k {};", "v".repeat(20_000))), "");
+    large.other.store.state.lock().is_eviction_behind = false;
+    assert_eq!(large.run(""), "+OK\r\n");
+}

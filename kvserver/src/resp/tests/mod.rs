@@ -73,6 +73,7 @@ struct TestState {
     is_lagging: bool,
     /// If present, the calls of `catch_up` wait here for the test.
     catching_up: Option<Vec<CaughtUp>>,
+    is_eviction_behind: bool,
     has_no_leader: bool,
     listens_on_all: bool,
     /// Whether a request keeps its batch, as in a real store of level 2.
@@ -126,6 +127,10 @@ impl Store for TestStore {
     fn settings(&self) -> crate::Settings {
         let state = self.state.lock();
         if state.is_lagging { crate::Settings::default() } else { state.machine.settings().clone() }
+    }
+
+    fn back_pressure_until(&self, _: u16, _: (u64, Waker)) -> Option<Instant> {
+        self.state.lock().is_eviction_behind.then(|| Instant::now() + Duration::from_secs(2))
     }
 
     fn check_level(&self, _: crate::Level) -> Result<(), String> {
