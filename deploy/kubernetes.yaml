@@ -102,6 +102,37 @@ spec:
               labelSelector:
                 matchLabels:
                   app.kubernetes.io/name: oarlock
+      initContainers:
+        - name: restore
+          image: "oarlock:0.3.0"
+          imagePullPolicy: IfNotPresent
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources:
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 500m
+              memory: 1Gi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/oarlock}
+            - {name: settings, mountPath: /etc/oarlock, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+          env:
+            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+          # A rollback or a new installation may lack restore.name, and would serve the data from before the restore.
+          command: [sh, -ec]
+          args:
+            - |
+              for dir in /var/lib/oarlock/restored-*; do
+                [ -e "$dir" ] || continue
+                echo "this volume has restored data: set restore.name=${dir#*/restored-}, or restore.name=none for the data from before" >&2
+                exit 1
+              done
       containers:
         - name: oarlock
           image: "oarlock:0.3.0"

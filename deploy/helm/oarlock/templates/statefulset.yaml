@@ -79,6 +79,19 @@ spec:
             {{- with .Values.restore.clusterId }}
             - --cluster-id={{ . }}
             {{- end }}
+      {{- else if not .Values.restore.name }}
+      initContainers:
+        - name: restore
+          {{- include "oarlock.container" . | nindent 10 }}
+          # A rollback or a new installation may lack restore.name, and would serve the data from before the restore.
+          command: [sh, -ec]
+          args:
+            - |
+              for dir in /var/lib/oarlock/restored-*; do
+                [ -e "$dir" ] || continue
+                echo "this volume has restored data: set restore.name=${dir#*/restored-}, or restore.name=none for the data from before" >&2
+                exit 1
+              done
       {{- end }}
       containers:
         - name: oarlock
