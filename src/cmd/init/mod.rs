@@ -224,7 +224,9 @@ fn next_steps(dir: &Path, machines: &Machines, has_tls: bool, is_new: bool) -> S
             .map(|it| quoted(&dir.join(it)));
     let install = "sudo install -g oarlock -m 640";
     let start = format!("  {install} node/* /etc/oarlock/\n  sudo systemctl enable --now oarlock");
-    let check = format!("Then, on this machine:\n\n  . {environment}\n  oarlock health");
+    // Unlike `health`, `verify` also tries the password.
+    let check =
+        format!("Then, on this machine:\n\n  . {environment}\n  oarlock health\n  oarlock verify");
     if !is_new {
         return format!(
             "Keys and passwords are as they were. Copy the folder {folder} to each machine.\n\
