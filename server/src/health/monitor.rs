@@ -208,7 +208,7 @@ impl Monitor {
         let Notes { findings, advice, resources, listing, replace_after, lacks_zone, .. } =
             self.notes();
         let now = Instant::now();
-        let stop_stage = self.stop_turn.lock().stage(now);
+        let (stop_stage, asks_to_stop) = self.stop_turn.lock().report(now);
         let mut unheard = self.peers.contacts(now);
         unheard
             .retain(|_, contact| matches!(contact, Contact::Silent(time) if *time >= DEAD_AFTER));
@@ -216,7 +216,8 @@ impl Monitor {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             is_stopping: self.is_stopping.load(Ordering::Relaxed),
             stop_stage,
-            unheard: unheard.into_keys().collect(),
+            asks_to_stop,
+            unheard: Some(unheard.into_keys().collect()),
             slots: self.groups.slot_counts().into_iter().map(|(it, slots)| (it.0, slots)).collect(),
             members: self.local_members().into_iter().map(member).collect(),
             resources: Some(resources),

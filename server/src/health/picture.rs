@@ -24,8 +24,10 @@ pub(crate) struct NodeReport {
     pub(crate) is_stopping: bool,
     /// `None` unless a tool has asked for the node's turn to stop.
     pub(crate) stop_stage: Option<StopStage>,
-    /// The nodes that it finds dead.
-    pub(crate) unheard: BTreeSet<u64>,
+    /// Whether a tool waits for the node's turn, or has been told that all nodes may stop.
+    pub(crate) asks_to_stop: bool,
+    /// The nodes that it finds dead. `None` if its version does not tell.
+    pub(crate) unheard: Option<BTreeSet<u64>>,
     /// All groups that the node knows of, each with the number of its slots.
     pub(crate) slots: BTreeMap<u64, usize>,
     /// The node's member of each group that it runs.
@@ -42,6 +44,13 @@ pub(crate) struct NodeReport {
     pub(crate) replace_after: Option<Duration>,
     /// Whether the node runs without `--zone`.
     pub(crate) lacks_zone: bool,
+}
+
+impl NodeReport {
+    /// Whether the node finds `peer` dead, if it tells.
+    pub(crate) fn misses(&self, peer: u64) -> Option<bool> {
+        self.unheard.as_ref().map(|unheard| unheard.contains(&peer))
+    }
 }
 
 /// How far a node has come towards its turn to stop.
@@ -219,8 +228,12 @@ pub(crate) struct Picture {
 impl Picture {
     /// Whether both nodes answer this one, but not each other.
     pub(crate) fn is_link_cut(&self, one: u64, other: u64) -> bool {
-        let misses = |node, peer| self.report(node).is_some_and(|it| it.unheard.contains(&peer));
-        misses(one, other) && misses(other, one)
+        let (Some(first), Some(second)) = (self.report(one), self.report(other)) else {
+            return false;
+        };
+        // A node that has just returned is missed for a moment longer, but misses no other.
+        let answers = [first.misses(other), second.misses(one)];
+        answers.contains(&Some(true)) && !answers.contains(&Some(false))
     }
 
     /// What `node` says of its member of `group`.

@@ -24,53 +24,65 @@ const ALL_ASK_FOR: Duration = Duration::from_secs(6);
 /// A node that has been silent for less than this may only be slow, and counts as one that stays.
 const ABSENT_AFTER: Duration = Duration::from_secs(10);
 
-/// This node's stop, if a tool asks for it.
+/// What this node knows of its own stop.
 #[derive(Debug, Default)]
-pub(super) struct StopTurn(Option<Stop>);
+pub(super) struct StopTurn {
+    /// What a tool asks for now. It is judged anew, since a node may have failed after the last turn.
+    asked: Option<Stop>,
+    /// The last turn that a tool has been told.
+    told: Option<Stop>,
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Stop {
     stage: StopStage,
     asked_at: Instant,
-    /// Whether the tool has been told that the turn has come.
-    is_told: bool,
     /// Since when all nodes that answer have been asking too.
     all_ask_since: Option<Instant>,
+    /// Whether it is granted because no node means to stay. Waiting for a majority would never end then.
+    is_of_all: bool,
 }
 
 impl StopTurn {
-    fn current(&self, now: Instant) -> Option<Stop> {
-        let lasts = |stop: &Stop| if stop.is_told { TURN_LASTS } else { FORGOTTEN_AFTER };
-        self.0.filter(|stop| now < stop.asked_at + lasts(stop))
+    fn forget_old(&mut self, now: Instant) {
+        self.asked.take_if(|stop| now >= stop.asked_at + FORGOTTEN_AFTER);
+        self.told.take_if(|stop| now >= stop.asked_at + TURN_LASTS);
     }
 
-    pub(super) fn stage(&self, now: Instant) -> Option<StopStage> {
-        self.current(now).map(|stop| stop.stage)
+    /// The stage that other nodes must reckon with, and whether this node would stop together with all.
+    pub(super) fn report(&mut self, now: Instant) -> (Option<StopStage>, bool) {
+        self.forget_old(now);
+        let asks = self.asked.is_some() || self.told.is_some_and(|stop| stop.is_of_all);
+        (self.told.or(self.asked).map(|stop| stop.stage), asks)
     }
 
     pub(super) fn ask(&mut self, now: Instant) -> StopStage {
-        let (stage, all_ask_since) = match self.current(now) {
-            None => (StopStage::Waiting, None),
-            // The turn was not used, and another node may have failed since.
-            Some(stop) if stop.is_told => (StopStage::Claimed, None),
-            Some(stop) => (stop.stage, stop.all_ask_since),
+        self.forget_old(now);
+        let new = Stop {
+            stage: StopStage::Waiting,
+            asked_at: now,
+            all_ask_since: None,
+            is_of_all: false,
         };
-        let is_told = stage == StopStage::Granted;
-        self.0 = Some(Stop { stage, asked_at: now, is_told, all_ask_since });
-        stage
+        let stop = Stop { asked_at: now, ..self.asked.take().unwrap_or(new) };
+        match stop.stage {
+            StopStage::Granted => self.told = Some(stop),
+            _ => self.asked = Some(stop),
+        }
+        stop.stage
     }
 
     /// Takes one step. Call this once at the end of each round, so that a whole round follows a claim.
     pub(super) fn advance(&mut self, picture: &Picture, now: Instant) {
-        self.0 = self.current(now);
-        let Some(stop) = self.0.as_mut().filter(|stop| !stop.is_told) else { return };
+        self.forget_old(now);
+        let Some(stop) = &mut self.asked else { return };
 
-        let all_ask = picture.reports().all(|(_, report)| report.stop_stage.is_some());
+        let all_ask = picture.reports().all(|(_, report)| report.asks_to_stop);
         stop.all_ask_since = all_ask.then(|| stop.all_ask_since.unwrap_or(now));
-        // If no node means to stay, waiting for a majority would never end.
-        let none_stays = stop.all_ask_since.is_some_and(|since| now >= since + ALL_ASK_FOR)
+        stop.is_of_all = stop.all_ask_since.is_some_and(|since| now >= since + ALL_ASK_FOR)
             && are_silent_nodes_absent(picture);
-        stop.stage = if none_stays { StopStage::Granted } else { next_stage(stop.stage, picture) };
+        stop.stage =
+            if stop.is_of_all { StopStage::Granted } else { next_stage(stop.stage, picture) };
     }
 }
 
@@ -92,7 +104,7 @@ fn are_silent_nodes_absent(picture: &Picture) -> bool {
     picture.nodes.iter().all(|(node, contact)| match contact {
         Contact::Answers(_) => true,
         Contact::Silent(time) => {
-            *time >= ABSENT_AFTER && picture.reports().all(|(_, it)| it.unheard.contains(node))
+            *time >= ABSENT_AFTER && picture.reports().all(|(_, it)| it.misses(*node) == Some(true))
         }
     })
 }

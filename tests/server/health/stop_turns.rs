@@ -44,6 +44,8 @@ fn neither_an_unused_turn_nor_a_tool_that_gave_up_lets_the_majority_stop() {
     let (mut nodes, ports) = three_nodes();
     nodes.wait_for_bootstrap();
     assert_eq!(ask(ports[1], "60s").join().unwrap(), 0);
+    assert_eq!(ask(ports[1], "0s").join().unwrap(), 8, "a further tool is judged anew");
+    assert_eq!(ask(ports[2], "4s").join().unwrap(), 8, "the turn of node 1 lasts");
 
     nodes.kill(3);
     assert_eq!(ask(ports[3], "1s").join().unwrap(), 4);

@@ -56,7 +56,7 @@ pub fn replay(
         format!("{}: from {base}, up to {}", route.group, route.describe_end())
     };
     let descriptions = groups.iter().map(describe).collect();
-    let may_lack_writes = (until == Until::Latest && sources.has_archive())
+    let may_lack_writes = (matches!(until, Until::Latest | Until::End) && sources.has_archive())
         || groups.iter().any(|it| it.route.is_from_node() && !it.route.scan.is_reached);
 
     observer.progress(&|| "writing the data".to_owned());

@@ -578,3 +578,13 @@ fn a_node_that_could_not_start_again_may_not_be_stopped() {
     assert_eq!(health.verdict.may_stop, [1]);
     assert_eq!(health.summary, "Clients cannot connect to node 3 with TLS.");
 }
+
+#[test]
+fn one_end_tells_of_a_cut_link_only_if_the_other_is_too_old_to() {
+    let mut picture = cluster(&[&[2, 1, 3]]);
+    report(&mut picture, 1).unheard = Some([3].into());
+    assert_eq!(assess(&picture).verdict.may_stop, [1, 3]);
+
+    report(&mut picture, 3).unheard = Some([].into());
+    assert_eq!(assess(&picture).verdict.may_stop, [1, 2, 3]);
+}

@@ -12,7 +12,9 @@ pub(crate) fn with_cure(message: String) -> String {
     let is_denied = message.contains(&format!("(os error {})", libc::EACCES));
     match DIRECTORIES.iter().find(|(dir, _)| is_denied && message.contains(dir)) {
         Some((_, cure)) => {
-            format!("{message}. Run a tool with sudo. For the service, type: {cure}")
+            format!(
+                "{message}. Run a tool with sudo. For the service, type: {cure} && sudo systemctl start oarlock"
+            )
         }
         None => message,
     }
