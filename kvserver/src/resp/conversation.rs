@@ -16,7 +16,7 @@
 //! |---|---|
 //! | `dispatch` | takes the next command, and decides who executes it |
 //! | `rights` | checks that the client may give it |
-//! | `back_pressure` | lets a write wait for eviction |
+//! | `back_pressure`, `allowance` | let a write wait for eviction, unless its client writes little |
 //! | `pipelining` | collects the commands on data, and plain transactions |
 //! | `local` | executes other transactions, and the commands about connection and node |
 //! | `waiting` | sleeps in a command that waits for data |
@@ -29,6 +29,7 @@
 //! | `memory` | counts what the conversation holds, and gives it up |
 
 mod admission;
+mod allowance;
 mod back_pressure;
 mod blocked;
 mod caching;
@@ -63,7 +64,7 @@ use oarlock_keyspace::commands::{CommandError, CommandId, CommandResult};
 use oarlock_keyspace::reply::{Reply, Writer};
 
 use self::admission::Admission;
-use self::back_pressure::Allowance;
+use self::allowance::Allowance;
 use self::blocked::Blocked;
 use self::fence::Fences;
 use self::habits::Habits;

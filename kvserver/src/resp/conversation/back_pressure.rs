@@ -3,7 +3,7 @@
 //! The command waits before it joins a request, so the reads and deletions of other clients pass it.
 //! So does a client that writes little, such as one that renews a lock.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use oarlock_keyspace::commands::Scope;
 use oarlock_keyspace::{Bytes, Level, key_slot, scope_of};
@@ -11,31 +11,6 @@ use oarlock_keyspace::{Bytes, Level, key_slot, scope_of};
 use super::Conversation;
 use crate::resp::commands::context::{Command, Handler, Queued, Transaction};
 use crate::resp::commands::table::COMMANDS;
-
-/// What a connection may write in each period while eviction is behind.
-const ALLOWANCE_BYTES: usize = 16 << 10;
-const ALLOWANCE_PERIOD: Duration = Duration::from_secs(1);
-
-/// A write counts at least this much, since eviction takes its time for each key.
-const WRITE_BYTES_MIN: usize = 256;
-
-/// The end of a connection's period, and what it has written in that period.
-#[derive(Debug, Default)]
-pub(super) struct Allowance(Option<(Instant, usize)>);
-
-impl Allowance {
-    /// Takes `bytes`, or returns when to ask again.
-    fn take(&mut self, bytes: usize, now: Instant) -> Result<(), Instant> {
-        self.0.take_if(|(end, _)| *end <= now);
-        let (end, taken) = self.0.get_or_insert((now + ALLOWANCE_PERIOD, 0));
-        let total = *taken + bytes.max(WRITE_BYTES_MIN);
-        if total > ALLOWANCE_BYTES {
-            return Err(*end);
-        }
-        *taken = total;
-        Ok(())
-    }
-}
 
 impl Conversation {
     /// Until when `command` waits for eviction.
