@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares Oarlock's replies on all data types with those of Redis 7.4.
+"""Compares Oarlock's replies on all data types with those of Redis 7.4 or later.
 
 It starts three nodes and one Redis in a temporary folder. Each case sends the same random commands to a follower and to
 Redis, in RESP2 or RESP3: alone, in a transaction, or from a script. Then it compares the keys, has each server restore
@@ -189,14 +189,26 @@ def running_redis(program, folder):
             process.kill()
 
 
+def families_of(redis: Server) -> list[str]:
+    """The families whose commands `redis` has."""
+    later = random_commands.LATER_FAMILIES
+    descriptions = redis.pipeline([["COMMAND", "INFO", *later]])[0].value
+    return [*random_commands.FAMILIES, *(name for name, description in zip(later, descriptions) if description.kind == "*")]
+
+
 def compare(servers, arguments):
+    available = families_of(servers[1])
+    families = arguments.families or available
+    if missing := [family for family in families if family not in available]:
+        sys.exit(f"this Redis lacks {', '.join(missing)}: name a later Redis, or other families")
+
     deadline = time.monotonic() + arguments.seconds
     kinds = collections.Counter()
     command_count = 0
     for seed in itertools.count(arguments.seed):
         source = random.Random(seed)
         protocol = source.choice([2, 3])
-        steps = draw_steps(source, arguments.families)
+        steps = draw_steps(source, families)
         command_count += sum(len(step.commands) for step in steps)
         steps += READ_ALL + [EXCHANGE] + READ_ALL
 
@@ -250,13 +262,13 @@ def record(redis: Server, path: str) -> int:
 
 
 def main():
-    families = list(random_commands.FAMILIES)
+    families = list(random_commands.ALL_FAMILIES)
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("oarlock", nargs="?", help="the program under test; not with --record")
-    parser.add_argument("redis_server", help="the program redis-server, of version 7.4")
+    parser.add_argument("redis_server", help="the program redis-server, of version 7.4 or later; 7.4 with --record")
     parser.add_argument("--seed", type=int, default=random.randrange(10**9), help="of the first case (default: a fresh one)")
     parser.add_argument("--seconds", type=float, default=60, help="how long to go on; 0 runs one case (default: 60)")
-    parser.add_argument("--families", nargs="+", choices=families, default=families, help="a seed replays with the same ones only")
+    parser.add_argument("--families", nargs="+", choices=families, help="a seed replays with the same ones only (default: all that Redis has)")
     parser.add_argument("--record", metavar="FILE", help="write dialogues with Redis into this file, and compare nothing")
     arguments = parser.parse_args()
     if bool(arguments.oarlock) == bool(arguments.record):

@@ -31,6 +31,7 @@ def usually(common, rare, share=0.06):
 
 WORDS = {kind: usually(keys, COLLECTIONS + [TEXT_KEY]) for kind, keys in KEYS.items()} | {
     "key": usually(COLLECTIONS, [TEXT_KEY]),
+    "own_hash": lambda random: random.choice(KEYS["hash"]),
     "lex": usually([LEX_KEY], [TEXT_KEY]),
     "counter": usually(COUNTER_KEYS, [TEXT_KEY, "l1"]),
     "string": usually(STRING_KEYS, ["l1", "missing"]),
@@ -63,6 +64,7 @@ WORDS = {kind: usually(keys, COLLECTIONS + [TEXT_KEY]) for kind, keys in KEYS.it
     "distance": usually([0, 300, 700, 1500], [-1, "x"]),
     "unit": usually(["km", "KM", "mi", "m", "ft"], ["x"]),
     "moment": usually([4 * 10**9 + 100 * n for n in range(3)], [1, -1, "x", 2**46], 0.15),
+    "moment_millis": usually([4 * 10**12 + 100_000 * n for n in range(3)], [1, -1, "x", 2**62], 0.15),
     "name": usually(["a", "b"], ["A", "c"]),
     "library": usually(LIBRARIES, ["", "#!lua\n", "#!js name=c\n", "#!lua name=c\nreturn", "#!lua name=c\nredis.call()"], 0.3),
     "by": usually(["w_*"], ["h*->a", "missing_*"], 0.3),
@@ -71,6 +73,9 @@ WORDS = {kind: usually(keys, COLLECTIONS + [TEXT_KEY]) for kind, keys in KEYS.it
 
 RULES = {
     "fields": "FIELDS ( 1 element | 2 element element | 3 element element element | count element )",
+    "field_values": "FIELDS ( 1 element element | 2 element element element element | count element element )",
+    "field_expiry": "( EXAT moment | PXAT moment_millis | ( EX | PX ) ( 0 | -1 ) )",
+    "string_values": "( 1 string element | 2 string element string element | count string element )",
     "side": "( LEFT | RIGHT )",
     "lists": "( 1 list | 2 list list | count list )",
     "sets": "( 1 set | 2 set set | 3 set set set | count set )",
@@ -204,6 +209,25 @@ FAMILIES = {
         EXPIRE key ( 100000 | 100000 | -1 )""",
 }
 
+# Redis 7.4 lacks these commands, so no recording has them. Each family is named for the command that the peer must have.
+# HGETEX and HGETDEL get bad arguments or a key of another type, but not both: Redis names the other mistake first.
+LATER_FAMILIES = {
+    "hgetex": """
+        HGETEX own_hash [ field_expiry | field_expiry | PERSIST ] fields
+        HGETEX hash [ PERSIST ] FIELDS 1 element
+        ( HEXPIRETIME hash fields | HTTL hash fields | HSET hash { element element } )""",
+    "hsetex": """
+        HSETEX hash [ FNX | FXX ] [ field_expiry | field_expiry | KEEPTTL ] field_values
+        ( HEXPIRETIME hash fields | HPTTL hash fields | HGETALL hash )""",
+    "hgetdel": """
+        HGETDEL ( own_hash fields | hash FIELDS 1 element )
+        ( HSET hash { element element } | HSETEX hash EXAT moment field_values | HEXPIRETIME hash fields | EXISTS hash )""",
+    "msetex": """
+        MSETEX string_values [ NX | XX ] [ ( EX | PX ) lifetime | EXAT moment | PXAT moment_millis | KEEPTTL ]
+        ( GET | TTL | DEL ) string""",
+}
+ALL_FAMILIES = FAMILIES | LATER_FAMILIES
+
 
 def parse(words):
     """Consumes `words` up to a closing bracket. Returns the alternatives, each a list of words and (bracket, alternatives)."""
@@ -219,7 +243,7 @@ def parse(words):
 
 
 PARSED_RULES = {name: parse(iter(rule.split())) for name, rule in RULES.items()}
-PARSED_FAMILIES = {name: parse(iter(" | ".join(text.strip().splitlines()).split())) for name, text in FAMILIES.items()}
+PARSED_FAMILIES = {name: parse(iter(" | ".join(text.strip().splitlines()).split())) for name, text in ALL_FAMILIES.items()}
 REPEATS = {"(": (1, 1), "[": (0, 1), "{": (1, 3)}
 
 
@@ -237,7 +261,7 @@ def expand(alternatives, random):
 def command(family, random):
     """A command of `family`. A few have a word too many."""
     words = list(expand(PARSED_FAMILIES[family], random))
-    return words + ["EXTRA"] if random.random() < 0.02 and words[0] not in ("SPOP", "BITCOUNT", "BITPOS") else words
+    return words + ["EXTRA"] if random.random() < 0.02 and words[0] not in ("SPOP", "BITCOUNT", "BITPOS", "HGETEX", "HGETDEL") else words
 
 
 def first_commands(random, further_counts):

@@ -19,6 +19,7 @@ class AnyOrder(list[Any]):
 UNORDERED = {"HKEYS", "HVALS", "SMEMBERS", "SINTER", "SUNION", "SDIFF", "SPOP"}
 RANDOM = {"HRANDFIELD", "SRANDMEMBER", "ZRANDMEMBER"}
 UNSTABLE_FIELDS = {"idle", "inactive", "seen-time", "active-time", "radix-tree-keys", "radix-tree-nodes"}
+LATER_FIELDS = {"idmp-duration", "idmp-maxsize", "pids-tracked", "iids-tracked", "iids-added", "iids-duplicates", "nacked-count"}
 
 
 def comparable(words: list[str], reply: Reply) -> Reply:
@@ -34,6 +35,8 @@ def comparable(words: list[str], reply: Reply) -> Reply:
         return without_negative_zero(reply)
     if isinstance(value, str):
         return reply
+    if name in ("HTTL", "HPTTL"):
+        return Reply(kind, [comparable(["TTL"], item) for item in value])
     if name in UNORDERED:
         return Reply(kind, AnyOrder(sorted(value)))
     if name == "HGETALL":
@@ -44,7 +47,9 @@ def comparable(words: list[str], reply: Reply) -> Reply:
         if name == "ZSCAN":
             page = without_negative_zero(page)
         return Reply(kind, (cursor, comparable(["HGETALL" if has_pairs else "SMEMBERS"], page)))
-    return without_times(reply) if name in ("XINFO", "XPENDING") else reply
+    if name == "XINFO":
+        return without_times(without_later_fields(reply))
+    return without_times(reply) if name == "XPENDING" else reply
 
 
 def shape(reply: Reply) -> Reply:
@@ -59,6 +64,15 @@ def without_negative_zero(reply: Reply) -> Reply:
     if isinstance(reply.value, str):
         return Reply(reply.kind, "0") if reply.value == "-0" else reply
     return Reply(reply.kind, [without_negative_zero(item) for item in reply.value])
+
+
+def without_later_fields(reply: Reply) -> Reply:
+    """`XINFO` has more fields in Redis 8 than in Redis 7.4."""
+    if isinstance(reply.value, str):
+        return reply
+    names_at = {at for at, item in enumerate(reply.value) if item.kind == "$" and item.value in LATER_FIELDS}
+    kept = [item for at, item in enumerate(reply.value) if at not in names_at and at - 1 not in names_at]
+    return Reply(reply.kind, [without_later_fields(item) for item in kept])
 
 
 def without_times(reply: Reply) -> Reply:
