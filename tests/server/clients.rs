@@ -1,5 +1,8 @@
 //! Clients get the same answers at any node.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
 use redis::Commands as _;
 
 use crate::processes::{Nodes, run_err, run_ok, wait_for};
@@ -88,4 +91,21 @@ fn short_commands_that_make_long_values_bring_a_snapshot_about() {
     }
     let first_index = || nodes.status(1)?["members"][0]["status"]["first_index"].as_u64();
     wait_for("a snapshot", || first_index().filter(|first| *first > 1));
+}
+
+#[test]
+fn debug_error_replies_with_one_line_of_the_clients_choice() {
+    let nodes = Nodes::start();
+    for (arguments, beginning) in [
+        (r#"ERROR "LOADING a\r\n+b""#, "-LOADING a  +b\r\n"),
+        ("ERROR LOADING", "-LOADING\r\n"),
+        (r#"ERROR "LOADING ""#, "-LOADING \r\n"),
+        ("SLEEP 1", "-ERR unknown command 'DEBUG'"),
+    ] {
+        let mut socket = TcpStream::connect(nodes.client_addr(1)).unwrap();
+        write!(socket, "DEBUG {arguments}\r\nQUIT\r\n").unwrap();
+        let mut replies = String::new();
+        socket.read_to_string(&mut replies).unwrap();
+        assert!(replies.starts_with(beginning), "{replies:?}");
+    }
 }

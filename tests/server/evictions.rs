@@ -1,13 +1,11 @@
-//! Eviction, expiring fields and functions, while groups are added and nodes are killed; and `DEBUG ERROR`.
+//! Eviction, while groups are added and nodes are killed.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::thread;
 
 use redis::Commands as _;
 
 use crate::groups::{query, run_at};
-use crate::processes::{Nodes, Start, info_number, run, run_err, wait_for};
+use crate::processes::{Nodes, info_number, run, run_err, wait_for};
 
 const MAXMEMORY: u64 = 400_000;
 
@@ -44,53 +42,6 @@ fn eviction_keeps_the_limit_and_the_keys_that_are_read_and_all_replicas_agree() 
     nodes.start_node(follower);
     wait_for("the node serves", || query::<()>(&mut nodes.redis(follower), "DBSIZE").ok());
     run_at(&nodes, follower, "verify");
-}
-
-#[test]
-fn a_new_group_gets_the_functions_and_the_times_of_fields() {
-    let library = "#!lua name=sessions
-        redis.register_function('open', function(keys, args)
-            return redis.call('hsetex', keys[1], 'px', args[2], 'fields', 1, args[1], 'open')
-        end)";
-    let nodes = Nodes::start();
-    let redis = &mut nodes.redis(1);
-    wait_for("the level has functions", || {
-        redis::cmd("FUNCTION").arg("LOAD").arg(library).exec(redis).ok()
-    });
-
-    let expiry_of =
-        |redis: &mut _, key| query::<[u64; 1]>(redis, &format!("HPEXPIRETIME {key} FIELDS 1 long"));
-    let expiries = ["a", "b"].map(|key| {
-        assert_eq!(query(redis, &format!("FCALL open 1 {key} long 900000")), Ok(1));
-        (key, expiry_of(redis, key).unwrap())
-    });
-    run_at(&nodes, 1, "group add");
-
-    for (key, [before]) in expiries {
-        let [after] = expiry_of(redis, key).unwrap();
-        assert!(before.abs_diff(after) < 5000, "{key}: {before}, then {after}");
-        assert_eq!(query(redis, &format!("FCALL open 1 {key} short 50")), Ok(1));
-        wait_for("the field expires", || (redis.hlen(key) == Ok(1)).then_some(()));
-    }
-
-    query::<()>(redis, "FUNCTION DELETE sessions").unwrap();
-    for key in ["a", "b"] {
-        let error = query::<()>(redis, &format!("FCALL open 1 {key} long 1")).unwrap_err();
-        assert!(error.to_string().contains("Function not found"), "{error}");
-    }
-}
-
-#[test]
-fn below_level_three_only_the_flush_of_functions_succeeds() {
-    let start = Start { args: vec!["--hold-level".into(), "2".into()], ..Start::default() };
-    let nodes = Nodes::start_in(tempfile::tempdir().unwrap(), start);
-    let redis = &mut nodes.redis(nodes.leader());
-    wait_for("the level has lists", || query::<()>(redis, "RPUSH list a").ok());
-    assert_eq!(query(redis, "FUNCTION FLUSH"), Ok(()));
-    for line in ["FUNCTION LIST", "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru"] {
-        let error = query::<()>(redis, line).unwrap_err();
-        assert!(error.to_string().contains("is not available"), "{error}");
-    }
 }
 
 #[test]
@@ -184,51 +135,4 @@ fn writers_wait_for_eviction_at_a_node_without_a_replica() {
     // The slot of this tag is in the upper half, which group 2 has got.
     let peak = peak_under_large_values(&nodes, outsider, "a", 8_000_000);
     assert!((8_000_000..28_000_000).contains(&peak), "{peak}");
-}
-
-#[test]
-fn all_libraries_that_have_loaded_are_restored_and_their_steps_have_a_limit() {
-    let nodes = Nodes::start();
-    let redis = &mut nodes.redis(nodes.leader());
-    wait_for("the level has functions", || query::<()>(redis, "FUNCTION LIST").ok());
-    let load = |redis: &mut redis::Connection, nth: usize, steps: u32| {
-        let code = format!(
-            "#!lua name=l{nth}\nfor _ = 1, {steps} do end redis.register_function('f{nth}', function() end)"
-        );
-        redis::cmd("FUNCTION").arg("LOAD").arg(code).exec(redis)
-    };
-    load(redis, 0, 2_000_000).unwrap();
-    let dump_of_first: Vec<u8> = query(redis, "FUNCTION DUMP").unwrap();
-    (1..600).for_each(|nth| load(redis, nth, 50_000).unwrap());
-
-    let dump: Vec<u8> = query(redis, "FUNCTION DUMP").unwrap();
-    query::<()>(redis, "FUNCTION FLUSH").unwrap();
-    query::<()>(redis, "CONFIG SET script-max-steps 1000000").unwrap();
-    redis::cmd("FUNCTION").arg("RESTORE").arg(&dump).exec(redis).unwrap();
-    assert_eq!(query(redis, "FUNCTION DUMP"), Ok(dump));
-
-    // The cache makes these loads quick, but their steps count.
-    let mut transaction = redis::pipe();
-    for _ in 0..600 {
-        transaction.atomic().cmd("FUNCTION").arg("RESTORE").arg(&dump_of_first).arg("FLUSH");
-    }
-    let error = transaction.exec(redis).unwrap_err();
-    assert!(error.to_string().contains("all libraries together may take"), "{error}");
-}
-
-#[test]
-fn debug_error_replies_with_one_line_of_the_clients_choice() {
-    let nodes = Nodes::start();
-    for (arguments, beginning) in [
-        (r#"ERROR "LOADING a\r\n+b""#, "-LOADING a  +b\r\n"),
-        ("ERROR LOADING", "-LOADING\r\n"),
-        (r#"ERROR "LOADING ""#, "-LOADING \r\n"),
-        ("SLEEP 1", "-ERR unknown command 'DEBUG'"),
-    ] {
-        let mut socket = TcpStream::connect(nodes.client_addr(1)).unwrap();
-        write!(socket, "DEBUG {arguments}\r\nQUIT\r\n").unwrap();
-        let mut replies = String::new();
-        socket.read_to_string(&mut replies).unwrap();
-        assert!(replies.starts_with(beginning), "{replies:?}");
-    }
 }

@@ -33,6 +33,8 @@
 //! - `levels`: a node holds the level back, and the cluster rises when it lets go.
 //! - `listeners`: clients that wait for a list or subscribe, while leaders die and slots move.
 //! - `caching`: clients that cache values, while leaders die and slots move.
+//! - `evictions`: a full cache, and writers that are faster than eviction.
+//! - `functions`: libraries in new groups and in dumps.
 //! - `saving`: `SAVE`, and the RDB file of `redis-cli --rdb`.
 //! - `lost_directories`: nodes that restart without their data.
 //! - `lost_threads`: each needed thread panics, in the program and in an embedded store.
@@ -57,6 +59,7 @@ mod embedded;
 mod evictions;
 mod expiry;
 mod full_disks;
+mod functions;
 mod garbage;
 mod groups;
 mod health;
