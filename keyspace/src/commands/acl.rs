@@ -74,8 +74,15 @@ fn with_hashes(arguments: &mut [Bytes]) -> CommandResult<Option<Op>> {
     }
 
     parse_name(&words[2])?;
-    parse_rules(&words[3..])?;
+    parse_rules(&words[3..]).map_err(|error| unclosed_selector(&words[3..]).unwrap_or(error))?;
     Ok(Some(Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words }))
+}
+
+/// The error for a selector that is not closed, which Redis reports before any other.
+fn unclosed_selector(words: &[Bytes]) -> Option<CommandError> {
+    let after_last_end = words.rsplit(|word| word.ends_with(b")")).next()?;
+    let start = quoted(after_last_end.iter().find(|word| word.starts_with(b"("))?);
+    Some(CommandError::new(format!("Unmatched parenthesis in acl selector starting at '{start}'.")))
 }
 
 /// `ACL SETUSER name [rule …]`

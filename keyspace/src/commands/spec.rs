@@ -313,13 +313,14 @@ impl<H> Spec<H> {
         }
     }
 
-    /// The arguments that name further keys by a pattern, as those of `SORT` do.
+    /// The position of each pattern from which the command makes names of keys, with its option.
     pub(crate) fn key_patterns_in<'a>(
         &self,
         arguments: &'a [Bytes],
-    ) -> impl Iterator<Item = &'a Bytes> + use<'a, H> {
+    ) -> impl Iterator<Item = (usize, &'static str)> + use<'a, H> {
         let arguments = if self.routing == Routing::ByKeysAndPatterns { arguments } else { &[] };
-        sort_values(arguments, "BY").chain(sort_values(arguments, "GET")).map(|at| &arguments[at])
+        let patterns_of = |option| sort_values(arguments, option).map(move |at| (at, option));
+        patterns_of("BY").chain(patterns_of("GET"))
     }
 
     /// Whether `option` is among the arguments that follow the required ones.
@@ -343,7 +344,7 @@ impl<H> Spec<H> {
             }
             Routing::ByKeysAndPatterns => {
                 let scope = Scope::of_keys(self.keys_in(arguments))?;
-                let mut patterns = self.key_patterns_in(arguments);
+                let mut patterns = self.key_patterns_in(arguments).map(|(at, _)| &arguments[at]);
                 patterns.try_for_each(|pattern| scope.check_pattern(pattern)).map(|()| scope)
             }
             // Any group can reply that the slot is invalid.
@@ -380,7 +381,7 @@ fn last_stored(arguments: &[Bytes], first: usize) -> Option<usize> {
 }
 
 /// The positions of the values of one option of `SORT`: of `BY`, `GET` or `STORE`.
-fn sort_values<'a>(arguments: &'a [Bytes], option: &'a str) -> impl Iterator<Item = usize> + 'a {
+fn sort_values(arguments: &[Bytes], option: &'static str) -> impl Iterator<Item = usize> {
     let is = |at: usize, name: &str| arguments[at].eq_ignore_ascii_case(name.as_bytes());
     let mut positions = 2..arguments.len();
     std::iter::from_fn(move || {

@@ -33,6 +33,7 @@ pub(super) const RULES: Rules = Rules {
     restores_only_strings: true,
     restores_all_dialects: false,
     has_options_of_redis_7_4: false,
+    checks_rights_by_options: false,
     restores_expiring_fields: false,
     can_evict: false,
     has_functions: false,

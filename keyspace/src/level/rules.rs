@@ -68,6 +68,8 @@ pub struct Rules {
     pub(crate) restores_all_dialects: bool,
     /// Whether `HSCAN` takes `NOVALUES`, and `XREAD` the id `+`.
     pub(crate) has_options_of_redis_7_4: bool,
+    /// Whether a `BITFIELD` that only gets needs no right to write, and a denied `SORT` names its option.
+    pub(crate) checks_rights_by_options: bool,
     /// Whether `RESTORE` takes hashes with expiring fields.
     pub(crate) restores_expiring_fields: bool,
     /// Whether `maxmemory-policy` may name a policy that evicts.
@@ -108,6 +110,7 @@ pub(super) const RULES: Rules = Rules {
     restores_only_strings: false,
     restores_all_dialects: true,
     has_options_of_redis_7_4: true,
+    checks_rights_by_options: true,
     restores_expiring_fields: true,
     can_evict: true,
     has_functions: true,

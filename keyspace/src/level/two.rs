@@ -25,6 +25,7 @@ pub(super) const RULES: Rules = Rules {
     wakes_at_every_write: true,
     restores_all_dialects: false,
     has_options_of_redis_7_4: false,
+    checks_rights_by_options: false,
     restores_expiring_fields: false,
     can_evict: false,
     has_functions: false,

@@ -7,6 +7,7 @@ use crate::bytes::Bytes;
 use crate::commands::error::{CommandError, quoted};
 use crate::commands::properties::{Flag, Group, KeyFlag};
 use crate::commands::spec::{ReplySize, Spec};
+use crate::level::Level;
 
 /// Why a user may not run a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +17,16 @@ pub struct Denial {
     pub denied: Denied,
     /// Its name.
     pub object: Bytes,
+    place: Place,
+}
+
+/// Where in a command the object of a denial stands. A later place tells more than an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Place {
+    /// At this position among the command's keys or channels.
+    At(usize),
+    /// After this option of `SORT`.
+    SortOption(&'static str),
 }
 
 /// What a user can lack the right to. A later variant tells more than an earlier one.
@@ -44,7 +55,7 @@ impl Denied {
 impl Denial {
     /// The denial of the command with this name.
     pub fn of_command(name: &str) -> Self {
-        Self { denied: Denied::Command, object: name.into() }
+        Self { denied: Denied::Command, object: name.into(), place: Place::At(0) }
     }
 
     /// A sentence that names `user` and the object.
@@ -57,6 +68,11 @@ impl Denial {
 
     /// The error for the client. Its text is Redis's, by which libraries tell the kinds apart.
     pub fn to_error(&self, user: &User) -> CommandError {
+        if let Place::SortOption(option) = self.place {
+            return CommandError::new(format!(
+                "{option} option of SORT denied due to insufficient ACL permissions."
+            ));
+        }
         let message = match self.denied {
             Denied::Command => self.describe(user),
             other => format!("No permissions to access a {}", other.name()),
@@ -68,12 +84,13 @@ impl Denial {
 impl User {
     /// Fails unless the user may run `command` with these `arguments`, which begin with its name.
     pub fn check<H>(&self, command: &Spec<H>, arguments: &[Bytes]) -> Result<(), Denial> {
-        self.check_counting(command, arguments, &mut 0)
+        self.check_at(Level::HIGHEST, command, arguments, &mut 0)
     }
 
-    /// Like [`check`](Self::check), and adds the work to `comparisons`.
-    pub(crate) fn check_counting<H>(
+    /// Like [`check`](Self::check), by the rules of `level`. Adds the work to `comparisons`.
+    pub(crate) fn check_at<H>(
         &self,
+        level: Level,
         command: &Spec<H>,
         arguments: &[Bytes],
         comparisons: &mut usize,
@@ -84,10 +101,11 @@ impl User {
 
         let mut telling: Option<Denial> = None;
         for selector in self.selectors() {
-            let Err(denial) = selector.check(command, arguments, comparisons) else {
+            let Err(denial) = selector.check(level, command, arguments, comparisons) else {
                 return Ok(());
             };
-            if telling.as_ref().is_none_or(|earlier| denial.denied > earlier.denied) {
+            let rank = |denial: &Denial| (denial.denied, denial.place);
+            if telling.as_ref().is_none_or(|earlier| rank(&denial) > rank(earlier)) {
                 telling = Some(denial);
             }
         }
@@ -103,6 +121,7 @@ impl User {
 impl Selector {
     fn check<H>(
         &self,
+        level: Level,
         command: &Spec<H>,
         arguments: &[Bytes],
         comparisons: &mut usize,
@@ -113,27 +132,33 @@ impl Selector {
             return Err(Denial::of_command(command.name));
         }
 
-        let deny = |denied, object: &Bytes| Err(Denial { denied, object: object.clone() });
+        let deny =
+            |denied, object: &Bytes, place| Err(Denial { denied, object: object.clone(), place });
         if command.group == Group::PubSub {
             let (channels, are_patterns) = channels_in(command, arguments);
-            let mut channels = channels.iter();
-            return match channels.find(|name| !self.has_channel(name, are_patterns, comparisons)) {
-                Some(channel) => deny(Denied::Channel, channel),
+            let lacks = |name: &Bytes| !self.has_channel(name, are_patterns, comparisons);
+            return match channels.iter().position(lacks) {
+                Some(position) => deny(Denied::Channel, &channels[position], Place::At(position)),
                 None => Ok(()),
             };
         }
 
         for (position, key) in command.keys_in(arguments).enumerate() {
-            let needed = access_of(command, position, arguments);
+            let needed = access_of(level, command, position, arguments);
             let mut globs = self.keys.iter().filter(|(access, _)| access.includes(needed));
             if !globs.any(|(_, glob)| glob.matches(key, comparisons)) {
-                return deny(Denied::Key, key);
+                return deny(Denied::Key, key, Place::At(position));
             }
         }
 
         // The keys that a pattern of `SORT` names depend on the data.
-        match command.key_patterns_in(arguments).find(|pattern| pattern.contains(&b'*')) {
-            Some(pattern) if !self.has_all_keys(KeyAccess::READ) => deny(Denied::Key, pattern),
+        let patterns = command.key_patterns_in(arguments);
+        match patterns.filter(|&(at, _)| arguments[at].contains(&b'*')).min() {
+            Some((at, option)) if !self.has_all_keys(KeyAccess::READ) => {
+                let names_option = level.rules().checks_rights_by_options;
+                let place = if names_option { Place::SortOption(option) } else { Place::At(at) };
+                deny(Denied::Key, &arguments[at], place)
+            }
             _ => Ok(()),
         }
     }
@@ -171,7 +196,18 @@ fn subcommand_of<'a>(parent: &str, name: &'a str) -> Option<&'a str> {
 }
 
 /// What `command` does to the key at this position among its keys.
-fn access_of<H>(command: &Spec<H>, position: usize, arguments: &[Bytes]) -> KeyAccess {
+fn access_of<H>(
+    level: Level,
+    command: &Spec<H>,
+    position: usize,
+    arguments: &[Bytes],
+) -> KeyAccess {
+    let only_gets_bits = command.name == "bitfield"
+        && !["SET", "INCRBY"].iter().any(|step| command.has_option(arguments, step));
+    if only_gets_bits && level.rules().checks_rights_by_options {
+        return KeyAccess::READ;
+    }
+
     let flags = command.flags_of_key(position);
     let returns_value = match command.reply_size {
         ReplySize::ValueWithOption(option) => command.has_option(arguments, option),

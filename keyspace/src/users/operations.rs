@@ -30,7 +30,7 @@ impl User {
 
         // The store refuses a command that it does not know.
         if let Ok(command) = DATA_COMMANDS.resolve_at(level, &words) {
-            self.check(command, &words)?;
+            self.check_at(level, command, &words, &mut 0)?;
         }
         self.restrict(op);
         Ok(())

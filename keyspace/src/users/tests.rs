@@ -65,6 +65,10 @@ fn each_key_needs_the_right_to_what_the_command_does_to_it() {
         ("EXISTS other", "other"),
         ("SET write v", ""),
         ("SET write v GET", "write"),
+        ("BITFIELD read GET u4 0 OVERFLOW SAT", ""),
+        ("BITFIELD read GET u4 0 set u4 0 1", "read"),
+        ("BITFIELD read INCRBY u4 0 1", "read"),
+        ("BITFIELD write GET u4 0", "write"),
         ("MSET both read read v", "read"),
         ("LPOP write", "write"),
         ("BLPOP both read 0", "read"),
@@ -95,6 +99,32 @@ fn one_selector_must_allow_all_of_a_command() {
     assert_eq!(lacks(&user, "DEL b"), "");
     assert_eq!(lacks(&user, "DEL a"), "a");
     assert_eq!(lacks(&user, "MGET a b"), "b");
+    assert_eq!(lacks(&user, "MGET b c"), "c");
+}
+
+#[cfg(feature = "scripts")]
+#[test]
+fn the_rights_of_bitfield_and_sort_in_a_script_are_those_of_its_level() {
+    use crate::level::Level;
+
+    const NO_KEY: &str = "No permissions to access a key";
+    for (level, call, expected) in [
+        (Level::TWO, "'bitfield', 'r', 'get', 'u4', 0", NO_KEY),
+        (Level::TWO, "'sort', 'r', 'by', 'w*'", NO_KEY),
+        (Level::THREE, "'sort', 'r', 'by', 'w*', 'get', 'w*'", "BY option of SORT denied"),
+        (Level::THREE, "'sort', 'r', 'get', 'w*', 'by', 'w*'", "GET option of SORT denied"),
+        (Level::THREE, "'bitfield', 'r', 'get', 'u4', 0", "*1\r\n:0"),
+    ] {
+        let mut store = TestStore::at(level);
+        setuser(&mut store, "u %R~r +@all");
+        let mut op = Op::eval::<&str>(&format!("return redis.call({call})"), &[], &[]);
+        store.keyspace.settings().users().get(b"u").unwrap().restrict(&mut op);
+
+        let answers = execute(store.data(), &[op]);
+        let [Answer::Reply(reply)] = &answers[..] else { panic!("{answers:?}") };
+        let reply = String::from_utf8_lossy(reply);
+        assert!(reply.contains(expected), "level {level}, {call}: {reply}");
+    }
 }
 
 #[test]
@@ -161,7 +191,7 @@ fn a_change_is_made_whole_or_not_at_all_and_locks_no_one_out() {
         ("u on ~a +@nothing", "'+@nothing': Unknown command or category name in ACL"),
         ("u on <absent", "The password you are trying to remove from the user does not exist"),
         ("u on ~* ~a", "Try 'resetkeys' to start with an empty list of patterns"),
-        ("u on (~a", "Unmatched parenthesis in acl selector"),
+        ("u on (~a +get", "-ERR Unmatched parenthesis in acl selector starting at '(~a'."),
         ("u on #12", "contain only lowercase hexadecimal characters"),
         ("oarlock-rescue on", "is reserved"),
         ("default off", "ACL SETUSER admin on >PASSWORD ~* &* +@all"),

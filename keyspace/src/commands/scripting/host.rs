@@ -129,9 +129,13 @@ impl Host<'_, '_> {
         };
 
         let mut comparisons = 0;
-        let allowed = user.check_counting(command, arguments, &mut comparisons).map_err(|denial| {
-            CommandError::new(format!("ACL failure in script: {}", denial.to_error(user).message()))
-        });
+        let allowed =
+            user.check_at(level, command, arguments, &mut comparisons).map_err(|denial| {
+                CommandError::new(format!(
+                    "ACL failure in script: {}",
+                    denial.to_error(user).message()
+                ))
+            });
         (allowed, (comparisons / COMPARISONS_PER_STEP) as u64)
     }
 
