@@ -51,6 +51,12 @@ pub(crate) fn parse_count(
     count.filter(|count| *count >= min).ok_or_else(|| CommandError::new(message))
 }
 
+/// Parses a positive count that Redis keeps in 32 bits. Any other argument fails with `message`.
+pub(crate) fn parse_short_count(argument: &[u8], message: &'static str) -> CommandResult<usize> {
+    let count = parse_count(argument, 1, message)?;
+    i32::try_from(count).map(|_| count).map_err(|_| CommandError::new(message))
+}
+
 /// Parses an integer whose sign only says from which end it counts, or whether repeats are wanted.
 pub(crate) fn negatable_integer(argument: &[u8]) -> CommandResult<i64> {
     match integer(argument)? {

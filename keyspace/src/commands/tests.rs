@@ -243,3 +243,12 @@ fn periodic_dumps_can_be_switched_off_but_not_on() {
     assert_eq!(store.call(["CONFIG", "SET", "save", ""]), "+OK");
     store.check("CONFIG SET save 60 => -ERR CONFIG SET failed (possibly related to argument 'save') - can't set immutable config");
 }
+
+#[test]
+fn a_count_beyond_32_bits_gets_the_error_of_redis() {
+    crate::collection::tests::TestStore::new().check(
+        "MSETEX 2147483647 k v => -ERR wrong number of key-value pairs
+         MSETEX 2147483648 k v => -ERR invalid numkeys value
+         HSETEX h FIELDS 2147483648 f v => -ERR invalid number of fields",
+    );
+}

@@ -2,7 +2,7 @@
 
 use super::value::FIELD_UNIX_MILLIS_MAX;
 use crate::clock::Clock;
-use crate::commands::elements::parse_count;
+use crate::commands::elements::{parse_count, parse_short_count};
 use crate::commands::error::quoted;
 use crate::commands::prelude::*;
 use crate::commands::time::{TimeForm, invalid_time};
@@ -91,7 +91,7 @@ impl<'a> Options<'a> {
                     set_once(&mut options.must_key_exist, option == b"XX", "XX or NX")?;
                 }
                 (b"FIELDS", _) if options.fields.is_empty() => {
-                    let count = parse_count(args.take()?, 1, "invalid number of fields")?;
+                    let count = parse_short_count(args.take()?, "invalid number of fields")?;
                     let fields = args.take_many(if sets { 2 * count } else { count });
                     options.fields =
                         fields.map_err(|_| CommandError::new("wrong number of arguments"))?;

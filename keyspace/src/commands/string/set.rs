@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use crate::commands::elements::parse_count;
+use crate::commands::elements::parse_short_count;
 use crate::commands::prelude::*;
 use crate::commands::time::TimeForm;
 
@@ -280,7 +280,7 @@ fn msetnx(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 
 /// `MSETEX key-count key value [key value …] [NX | XX] [EX | PX | EXAT | PXAT time | KEEPTTL]`
 fn msetex(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    let count = parse_count(args.take()?, 1, "invalid numkeys value")?;
+    let count = parse_short_count(args.take()?, "invalid numkeys value")?;
     let words = args.take_many(count.saturating_mul(2));
     let (pairs, _) =
         words.map_err(|_| CommandError::new("wrong number of key-value pairs"))?.as_chunks();
