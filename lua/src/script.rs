@@ -154,6 +154,7 @@ impl Library {
             compile_steps: load_steps,
             image_bytes: 0,
             is_cached: true,
+            is_function: true,
         })
     }
 
@@ -259,7 +260,12 @@ impl Script {
         let known_steps =
             cached.filter(|it| it.library.is_none()).map(|script| script.compile_steps);
         let compile_steps = known_steps.unwrap_or_else(|| dialect.compile_steps(source));
-        (dialect.rules().prices.start)(&Start { compile_steps, image_bytes: 0, is_cached })
+        (dialect.rules().prices.start)(&Start {
+            compile_steps,
+            image_bytes: 0,
+            is_cached,
+            is_function: false,
+        })
     }
 
     /// The [`Dialect::compile_steps`] of this script's source.
@@ -315,6 +321,7 @@ impl Script {
             compile_steps: self.compiled.compile_steps,
             image_bytes: self.compiled.image.len(),
             is_cached: input.is_cached,
+            is_function: self.function.is_some(),
         };
         lua.review_limits(0);
         lua.spend((lua.rules().prices.start)(&start) as usize)?;

@@ -23,6 +23,9 @@ const CODE: i32 = ENVIRONMENT_METATABLE + 1;
 /// Each call copies the image of its library.
 const IMAGE_BYTES_MAX: usize = 8 << 20;
 
+/// A library holds all scripts of an application, so it may be longer than one script.
+const CODE_BYTES_MAX: usize = 1 << 20;
+
 /// The longest first line.
 const METADATA_BYTES_MAX: usize = 4096;
 
@@ -133,9 +136,12 @@ fn parse_metadata(source: &[u8]) -> Result<(String, &[u8]), String> {
 
 /// Runs the code, and leaves the registry on the stack.
 fn run_code(lua: &mut Stack<'_>, code: &[u8]) -> stack::Result<Vec<Function>> {
+    if code.len() > CODE_BYTES_MAX {
+        return fail(format!("the library exceeds {CODE_BYTES_MAX} bytes; split it up"));
+    }
     lua.push(Item::Table)?;
     push_environment_metatable(lua)?;
-    match lua.compile(code, b"@user_function") {
+    match lua.compile_any_length(code, b"@user_function") {
         Err(Fault::Message(reason)) => return fail(format!("Error compiling function: {reason}")),
         compiled => compiled?,
     }

@@ -193,6 +193,11 @@ impl Stack<'_> {
         if source.len() > SOURCE_BYTES_MAX {
             return fail(format!("the script exceeds {SOURCE_BYTES_MAX} bytes"));
         }
+        self.compile_any_length(source, name)
+    }
+
+    /// Like [`compile`](Self::compile), for a caller that has its own limit of bytes.
+    pub(crate) fn compile_any_length(&mut self, source: &[u8], name: &[u8]) -> Result {
         if source.starts_with(BYTECODE_MARK) {
             return fail("bytecode is not accepted");
         }

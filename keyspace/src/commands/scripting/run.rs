@@ -111,8 +111,11 @@ fn load_within(
         Err(_) => {
             context.data.budget.script_steps += steps;
             let too_few = out_of_steps(context);
+            let setting =
+                if all_steps < lua::STEPS_MAX { ", or raise script-max-steps" } else { "" };
             let message = format!(
-                "Error registering functions: FUNCTION LOAD timeout after {all_steps} steps"
+                "Error registering functions: FUNCTION LOAD timeout after {all_steps} steps; do less \
+                 outside the functions{setting}"
             );
             let is_final = steps == all_steps || context.data.budget.allowance == Allowance::Full;
             return Err(if is_final { CommandError::new(message) } else { too_few });

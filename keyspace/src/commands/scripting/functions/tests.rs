@@ -95,6 +95,33 @@ fn a_library_that_is_refused_changes_nothing() {
 }
 
 #[test]
+fn a_library_may_be_longer_than_a_script() {
+    let body = "sum = sum + redis.call('incr', keys[1])\n".repeat(50);
+    let library_of = |functions: usize| {
+        let registrations = (0..functions).map(|nth| {
+            format!("redis.register_function('f{nth}', function(keys) local sum = 0 {body} return sum end)")
+        });
+        format!("#!lua name=long\n{}", registrations.collect::<Vec<_>>().join("\n"))
+    };
+
+    let mut store = TestStore::new();
+    assert_eq!(store.call(["FUNCTION", "LOAD", &library_of(500)]), "$4 long");
+    store.restart();
+    store.check("FCALL f499 1 k => :1275");
+    let refusal = store.call(["FUNCTION", "LOAD", "REPLACE", &library_of(510)]);
+    assert_eq!(refusal, "-ERR the library exceeds 1048576 bytes; split it up");
+}
+
+#[test]
+fn a_call_pays_only_a_share_of_a_long_load() {
+    let mut store = TestStore::new();
+    let slow = format!("{COUNTERS} for _ = 1, 5e6 do end");
+    assert_eq!(store.call(["FUNCTION", "LOAD", &slow]), "$8 counters");
+    store.check("CONFIG SET script-max-steps 1000000; FCALL calls 0 => +OK :1");
+    assert!(store.call(["FUNCTION", "LOAD", "REPLACE", &slow]).ends_with("raise script-max-steps"));
+}
+
+#[test]
 fn only_several_groups_take_the_same_change_twice() {
     let mut store = with_counters();
     let payload = rdb::dump_libraries(&store.data()).unwrap();
