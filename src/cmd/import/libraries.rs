@@ -1,12 +1,15 @@
 //! Loads the source's libraries of functions into the cluster. Each step may be repeated.
 
 use oarlock_cli::resp::Reply;
-use oarlock_keyspace::Bytes;
+use oarlock_keyspace::reply::Writer;
+use oarlock_keyspace::{Bytes, Database, Keyspace, Level, Op, Protocol, execute};
 
 use super::files::Files;
 use super::report::Report;
 use super::server::Server;
 use super::target::Target;
+
+const LIST: [&[u8]; 3] = [b"FUNCTION", b"LIST", b"WITHCODE"];
 
 /// Loads the libraries of `files`. Unless the import `replaces`, the cluster keeps its own of the same name.
 pub(super) fn load(
@@ -17,18 +20,64 @@ pub(super) fn load(
 ) -> anyhow::Result<()> {
     let mut session = target.lenient_session();
     for code in &files.libraries {
-        let options: &[&[u8]] = if replaces { &[b"REPLACE", code] } else { &[code] };
-        let reply = session.execute_one(0, &[&[&b"FUNCTION"[..], b"LOAD"], options].concat())?;
-        let Some(error) = reply.error() else { continue };
-
-        let listed = session.execute_one(0, &[b"FUNCTION", b"LIST", b"WITHCODE"])?;
-        if codes_in(&listed).all(|it| it != code.as_slice()) {
-            let cure =
-                if error.starts_with("ERR Library '") { "; --replace overwrites it" } else { "" };
-            report.leave_out_library(code, format_args!("{error}{cure}"));
+        let reply = session.execute_one(0, &words_to_load(code, replaces))?;
+        if let Some(error) = reply.error()
+            && !has_code(&session.execute_one(0, &LIST)?, code)
+        {
+            leave_out(code, error, report);
         }
     }
     Ok(())
+}
+
+/// Names the libraries of `files` that [`load`] would leave out. It tries them in a store in memory, after those of the
+/// cluster if the user may list them.
+pub(super) fn check(
+    files: &Files,
+    target: &Target,
+    replaces: bool,
+    report: &Report<'_>,
+) -> anyhow::Result<()> {
+    if files.libraries.is_empty() {
+        return Ok(());
+    }
+    let listed = target.lenient_session().execute_one(0, &LIST)?;
+    let obstacle = listed.error().filter(|error| !error.starts_with("NOPERM"));
+
+    let mut trial = Keyspace::default();
+    trial.raise_level(Level::HIGHEST);
+    for code in codes_in(&listed) {
+        refusal_of(&mut trial, &words_to_load(code, true));
+    }
+    for code in files.libraries.iter().filter(|code| !has_code(&listed, code)) {
+        let refusal = refusal_of(&mut trial, &words_to_load(code, replaces));
+        if let Some(error) = obstacle.or(refusal.as_deref()) {
+            leave_out(code, error, report);
+        }
+    }
+    Ok(())
+}
+
+/// Executes a command in `keyspace`, and returns its error.
+fn refusal_of(keyspace: &mut Keyspace, words: &[&[u8]]) -> Option<String> {
+    let protocol = Protocol::Resp2;
+    let words = words.iter().copied().map(Bytes::from).collect();
+    let op = Op::Command { db: 0, protocol, writes: true, words };
+    let answers = execute(Database::writing(keyspace, 1, None), &[op]);
+
+    let mut reply = Vec::new();
+    Writer { out: &mut reply, protocol }.answer(&answers[0]);
+    Some(String::from_utf8_lossy(reply.strip_prefix(b"-")?.trim_ascii_end()).into_owned())
+}
+
+fn words_to_load(code: &[u8], replaces: bool) -> Vec<&[u8]> {
+    let options: &[&[u8]] = if replaces { &[b"REPLACE", code] } else { &[code] };
+    [&[&b"FUNCTION"[..], b"LOAD"], options].concat()
+}
+
+fn leave_out(code: &[u8], error: &str, report: &Report<'_>) {
+    let cure = if error.starts_with("ERR Library '") { "; --replace overwrites it" } else { "" };
+    report.leave_out_library(code, format_args!("{error}{cure}"));
 }
 
 /// Applies a `FUNCTION` with these `arguments`, which has succeeded at the source.
@@ -67,15 +116,19 @@ pub(super) fn compare(
     if theirs.items().is_empty() {
         return Ok(());
     }
-    let ours = target.lenient_session().execute_one(0, &[b"FUNCTION", b"LIST", b"WITHCODE"])?;
+    let ours = target.lenient_session().execute_one(0, &LIST)?;
     // A user may have the right to load libraries, and lack the right to list them.
     if ours.error().is_some_and(|error| error.starts_with("NOPERM")) {
         return Ok(());
     }
-    for code in codes_in(&theirs).filter(|code| codes_in(&ours).all(|it| it != *code)) {
+    for code in codes_in(&theirs).filter(|code| !has_code(&ours, code)) {
         report.leave_out_library(code, "the cluster does not have this code; use FUNCTION LOAD");
     }
     Ok(())
+}
+
+fn has_code(list: &Reply, code: &[u8]) -> bool {
+    codes_in(list).any(|listed| listed == code)
 }
 
 fn codes_in(list: &Reply) -> impl Iterator<Item = &[u8]> {

@@ -137,6 +137,7 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     }
     if args.check {
         let demand = check(&source, &files, &report)?;
+        libraries::check(&files, &target, args.replace, &report)?;
         demand.check(&target, with_keys.is_some(), &report)?;
         return verdict(report.counts());
     }

@@ -5,8 +5,42 @@ use std::process::Stdio;
 use redis::Commands as _;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{import_at, outcome, query};
+use super::{LEFT_OUT, import_at, outcome, query};
 use crate::processes::{Nodes, oarlock, run_err, run_ok, wait_for};
+
+#[test]
+fn a_check_names_the_libraries_that_the_import_leaves_out() {
+    let nodes = Nodes::start();
+    let redis = &mut nodes.redis(nodes.leader());
+    let load = |redis: &mut redis::Connection, libraries: &[(&str, usize)]| {
+        for (name, padding) in libraries {
+            let padding = " ".repeat(*padding);
+            let code = format!(
+                "#!lua name={name}\nredis.register_function('{name}', function() end){padding}"
+            );
+            redis::cmd("FUNCTION").arg("LOAD").arg(code).exec(redis).unwrap();
+        }
+    };
+    wait_for("the level has functions", || redis::cmd("FUNCTION").arg("LIST").exec(redis).ok());
+    load(redis, &[("changed", 0), ("large", 800_000), ("new", 0), ("same", 800_000)]);
+    let file = nodes.path().join("keys.rdb");
+    run_ok(&["export", file.to_str().unwrap(), "--addr", &nodes.client_addr(1)]);
+    query::<()>(redis, "FUNCTION FLUSH");
+    load(redis, &[("changed", 1), ("own", 800_000), ("same", 800_000)]);
+
+    let left_out_with = |flags: &[&str]| {
+        let (code, said) = outcome(import_at(&nodes, 1, &file).args(flags));
+        assert_eq!(code, LEFT_OUT, "{said}");
+        said.lines()
+            .filter(|line| line.starts_with("left out"))
+            .map(String::from)
+            .collect::<Vec<_>>()
+    };
+    let foreseen = left_out_with(&["--check"]);
+    assert_eq!(foreseen.len(), 2, "{foreseen:?}");
+    assert_eq!(left_out_with(&["--check", "--replace"]), foreseen[1..]);
+    assert_eq!(left_out_with(&[]), foreseen);
+}
 
 #[test]
 fn a_check_foresees_maxmemory_and_the_share_of_each_group() {
