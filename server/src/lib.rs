@@ -49,7 +49,7 @@ pub use config::{
     BackupConfig, Config, FixedMembers, ListedMembers, Member, MemberSource, Membership, TlsConfig,
 };
 #[doc(hidden)]
-pub use config::{parse_list_entry, parse_zone};
+pub use config::{list_entries_in, parse_list_entry, parse_zone};
 pub use error::Error;
 pub use handle::{Handle, Serving};
 #[doc(hidden)]

@@ -1,9 +1,11 @@
 //! `oarlock cluster`, from its start to its shutdown.
 
 use std::path::Path;
+use std::process::Command;
 
 use oarlock_processes::{Log, Process, cluster_args, consecutive_ports, loopback};
 use redis::Commands as _;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::directories::{contents, flip_bit_of};
 use crate::groups::query;
@@ -75,6 +77,24 @@ fn a_cluster_introduces_itself_stops_gracefully_and_goes_on_where_it_was() {
 
     let error = run_err(&["cluster", "--nodes", "5", "--dir", &data.display().to_string()]);
     assert!(error.contains("--nodes 3"), "{error}");
+}
+
+#[test]
+fn a_shell_reads_the_printed_command_for_a_killed_node_as_it_is_meant() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("ann's $data=(1)");
+    let clients = three_ports();
+    let cluster = start(&data, clients, three_ports());
+    let info: redis::InfoDict = query(&mut connect(clients, 2), "INFO server").unwrap();
+    kill_process(Pid::from_raw(info.get("process_id").unwrap()).unwrap(), Signal::KILL).unwrap();
+
+    cluster.output.wait_for("serve --id 2");
+    let text = cluster.text();
+    let line = text.lines().find(|line| line.contains("serve --id 2")).unwrap();
+    let words = Command::new("sh").args(["-c", &format!("printf '%s|' {line}")]).output().unwrap();
+    let expected = format!("|--dir|{}|", data.join("node-2").display());
+    assert!(String::from_utf8_lossy(&words.stdout).contains(&expected), "{line}");
+    stop(cluster);
 }
 
 #[test]

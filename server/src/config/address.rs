@@ -44,6 +44,15 @@ pub(super) fn parse_for_others(text: &str, warn: fn(String)) -> Result<String, S
     Ok(address.to_string())
 }
 
+/// The entries in the `text` of a file of members, each after the number of its line.
+pub fn list_entries_in(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    (1..).zip(text.lines()).flat_map(|(number, line)| {
+        let line = line.split('#').next().unwrap_or_default();
+        let words = line.split(|c: char| c == ',' || c.is_whitespace());
+        words.filter(|word| !word.is_empty()).map(move |word| (number, word))
+    })
+}
+
 /// Parses `HOST` or `HOST:PORT` in a list of members.
 pub fn parse_list_entry(text: &str, warn: fn(String)) -> Result<String, String> {
     let text = text.trim();

@@ -17,8 +17,8 @@ use oarlock_rpc::tcp::{Secret, parse_lone_host};
 use oarlock_shards::node::PlacementOptions;
 
 use self::address::normalise;
-pub use self::address::parse_list_entry;
 pub(crate) use self::address::{PEER_PORT, address_for_others, address_or_port};
+pub use self::address::{list_entries_in, parse_list_entry};
 pub use self::backups::BackupConfig;
 pub use self::member::Member;
 pub use self::membership::{FixedMembers, ListedMembers, MemberSource, Membership};

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use oarlock_rpc::tcp::Address;
 
-use crate::config::{ListedMembers, MemberSource, PEER_PORT, parse_list_entry};
+use crate::config::{ListedMembers, MemberSource, PEER_PORT, list_entries_in, parse_list_entry};
 use crate::error::Error;
 use crate::text;
 
@@ -84,16 +84,10 @@ fn lone_name(entries: &BTreeSet<String>) -> Option<&String> {
 
 fn read_entries(file: &Path) -> Result<BTreeSet<String>, Error> {
     let mut entries = BTreeSet::new();
-    for (number, line) in (1..).zip(text::read(file)?.lines()) {
-        let line = line.split('#').next().unwrap_or_default();
-        let words = line.split(|c: char| c == ',' || c.is_whitespace());
-        for word in words.filter(|word| !word.is_empty()) {
-            let entry = parse_list_entry(word, |warning| log::warn!("{warning}"));
-            entries.insert(
-                entry
-                    .map_err(|why| Error::Config(format!("{}:{number}: {why}", file.display())))?,
-            );
-        }
+    for (number, word) in list_entries_in(&text::read(file)?) {
+        let entry = parse_list_entry(word, |warning| log::warn!("{warning}"))
+            .map_err(|why| Error::Config(format!("{}:{number}: {why}", file.display())))?;
+        entries.insert(entry);
     }
     if entries.is_empty() {
         return Err(Error::Config(format!(

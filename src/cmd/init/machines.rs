@@ -1,7 +1,7 @@
 //! The machines of a cluster, and the settings that follow from them.
 
 use oarlock_cli::address::warn;
-use oarlock_server::parse_list_entry;
+use oarlock_server::{list_entries_in, parse_list_entry};
 
 /// The settings for three machines. The Debian package installs the same file.
 const SETTINGS: &str = include_str!("oarlock.toml");
@@ -28,9 +28,9 @@ impl Machines {
 
     /// Reads a file of members.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let lines = text.lines().filter_map(|line| line.split('#').next());
-        let words = lines.flat_map(|line| line.split(|c: char| c == ',' || c.is_whitespace()));
-        Self::new(words.filter(|word| !word.is_empty()).map(parse_host).collect::<Result<_, _>>()?)
+        let hosts = list_entries_in(text)
+            .map(|(number, word)| parse_host(word).map_err(|why| format!("line {number}: {why}")));
+        Self::new(hosts.collect::<Result<_, _>>()?)
     }
 
     pub(super) fn hosts(&self) -> &[String] {

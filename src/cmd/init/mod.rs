@@ -19,6 +19,7 @@ use sha2::{Digest as _, Sha256};
 use self::certificates::{Authority, names_in};
 use self::directory::Directory;
 use self::machines::{Machines, parse_host};
+use super::shared::shell::quoted;
 
 const AUTHORITY_CERTIFICATE: &str = "ca.crt";
 const AUTHORITY_KEY: &str = "ca.key";
@@ -146,7 +147,8 @@ fn write_certificate<'a>(
 
     let (certificate, end) = authority.sign(&key_in(NODE_KEY)?, &names)?;
     dir.write(NODE_CERTIFICATE, &certificate)?;
-    let (names, end) = (Vec::from_iter(names).join(", "), humantime::format_rfc3339_seconds(end));
+    let names = Vec::from_iter(names).join(", ");
+    let end = humantime::format_rfc3339_seconds(end);
     Ok(say(format_args!("The certificate names {names}, and ends at {end}."))?)
 }
 
@@ -178,7 +180,8 @@ impl Settings {
             path.display()
         );
 
-        let (before, wanted) = (earlier.settings(has_tls), machines.settings(has_tls));
+        let before = earlier.settings(has_tls);
+        let wanted = machines.settings(has_tls);
         if text == before {
             return Ok(Self { text: wanted, has_tls });
         }
@@ -205,9 +208,9 @@ fn warn_of(earlier: &Machines, machines: &Machines) {
 /// A script that lets the tools act as the administrator.
 fn environment(dir: &Directory, machines: &Machines, has_tls: bool) -> String {
     let addrs = machines.client_addrs().join(",");
-    let password = quoted(&dir.path_of("admin.password"));
+    let password = quoted(dir.path_of("admin.password"));
     let tls = if has_tls {
-        format!("export OARLOCK_TLS_CA={}", quoted(&dir.path_of(AUTHORITY_CERTIFICATE)))
+        format!("export OARLOCK_TLS_CA={}", quoted(dir.path_of(AUTHORITY_CERTIFICATE)))
     } else {
         "unset OARLOCK_TLS_CA".to_owned()
     };
@@ -220,8 +223,7 @@ fn environment(dir: &Directory, machines: &Machines, has_tls: bool) -> String {
 
 fn next_steps(dir: &Path, machines: &Machines, has_tls: bool, is_new: bool) -> String {
     let [folder, environment, password, authority] =
-        ["node", ENVIRONMENT, "app.password", AUTHORITY_CERTIFICATE]
-            .map(|it| quoted(&dir.join(it)));
+        ["node", ENVIRONMENT, "app.password", AUTHORITY_CERTIFICATE].map(|it| quoted(dir.join(it)));
     let install = "sudo install -g oarlock -m 640";
     let start = format!("  {install} node/* /etc/oarlock/\n  sudo systemctl enable --now oarlock");
     // Unlike `health`, `verify` also tries the password.
@@ -248,11 +250,6 @@ fn next_steps(dir: &Path, machines: &Machines, has_tls: bool, is_new: bool) -> S
          Keep {} safe. It has the only copy of the passwords, and the key that renews the certificate.",
         quoted(dir)
     )
-}
-
-/// `path` as one word of a shell.
-fn quoted(path: &Path) -> String {
-    shlex::try_quote(&path.to_string_lossy()).expect("a path has no NUL").into_owned()
 }
 
 fn parse_tls_name(text: &str) -> Result<String, String> {

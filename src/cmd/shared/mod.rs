@@ -11,3 +11,4 @@ pub(crate) mod node_process;
 pub(crate) mod node_tls;
 pub(crate) mod process;
 pub(crate) mod servers;
+pub(crate) mod shell;

@@ -11,6 +11,7 @@ use oarlock_server::Member;
 use oarlock_storage::DiskPersister;
 
 use super::cluster_file::{ClusterFile, node_dir};
+use super::shell::quoted;
 
 /// How long a node may take to stop before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -91,14 +92,8 @@ impl NodeProcess {
 
     /// The command that starts this node again.
     pub(crate) fn command_line(&self) -> String {
-        let quoted = |arg: &String| {
-            if arg.contains(' ') { format!("'{arg}'") } else { arg.clone() }
-        };
-        format!(
-            "{} {}",
-            oarlock_cli::output::program(),
-            self.args.iter().map(quoted).collect::<Vec<_>>().join(" ")
-        )
+        let args: Vec<String> = self.args.iter().map(quoted).collect();
+        format!("{} {}", quoted(oarlock_cli::output::program()), args.join(" "))
     }
 
     /// Whether the node's data directory is missing.

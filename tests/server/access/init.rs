@@ -104,6 +104,8 @@ fn wrong_lists_and_incomplete_directories_are_refused_without_a_change() {
     assert_denied(&init(&dir, "--no-tls"), "remove tls-cert");
     fs::copy(dir.join("node/node.key"), dir.join("ca.key")).unwrap();
     assert_denied(&init(&dir, ""), "not the one in ca.key");
+    fs::write(dir.join("node/members"), "a # first\nb, c:7001\n").unwrap();
+    assert_denied(&init(&dir, ""), "line 2: give the host alone");
     fs::remove_file(dir.join("ca.key")).unwrap();
     assert_denied(&init(&dir, "--members a,b,c"), "lacks ca.key");
     assert_eq!(read(&dir, "node/node.crt"), certificate);
