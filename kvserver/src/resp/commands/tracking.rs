@@ -157,6 +157,8 @@ fn tracking(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let switch = args.take_keyword();
     let options = Options::parse(context.front, args)?;
     match switch.as_deref() {
+        // A Sentinel has no keys to track, but rueidis begins all its connections alike.
+        Some(b"ON") if context.state.client.is_at_sentinel() => {}
         Some(b"ON") => turn_on(context, options)?,
         Some(b"OFF") => context.state.tracker = None,
         _ => return Err(CommandError::Syntax),
