@@ -388,10 +388,12 @@ impl Conversation {
                 self.hold_until(command, arguments, Awaited::Departure, deadline);
             }
             Input::InPause(command, arguments, until) => {
-                self.state.client.update(|details| details.is_in_pause = true);
+                self.state.client.update(|details| details.is_postponed = true);
                 self.hold_until(command, arguments, Awaited::Unpause, until);
             }
             Input::AfterEviction(command, arguments, until) => {
+                self.state.client.update(|details| details.is_postponed = true);
+                self.unreported_command = Some(command);
                 self.hold_until(command, arguments, Awaited::Eviction, until);
             }
             Input::AfterFence(command, arguments, place) => {

@@ -333,7 +333,9 @@ impl Driver {
             }
 
             self.send_retry(token, socket);
-            match socket.advance(self.now) {
+            let next = socket.advance(self.now);
+            self.unpark_permit(token, socket);
+            match next {
                 Some(Next::More) if further_slices < FURTHER_SLICES_MAX => further_slices += 1,
                 Some(Next::More) => {
                     self.yield_to_others(socket);
@@ -397,15 +399,13 @@ impl Driver {
         }
     }
 
-    /// Sends the replies of a conversation that sleeps. It must not hold a permit meanwhile.
+    /// Sends the replies of a conversation that sleeps. No other connection may wait for its permit meanwhile.
     fn let_sleep(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<Disposition> {
         // A backlog is sent when the socket is reported writable, so that the invalidations behind it follow.
         if !socket.is_backlogged() {
             socket.write(&self.port.front, self.now)?;
         }
-        if matches!(socket.permit, Permit::Granted(_)) {
-            self.end_permit(token, socket);
-        }
+        self.park_or_end_permit(token, socket);
         Ok(Disposition::Keep)
     }
 

@@ -6,6 +6,8 @@ pub(in crate::resp) enum Permit {
     None,
     Awaited(Purpose),
     Granted(Purpose),
+    /// A large write waits for the eviction of keys.
+    Parked,
 }
 
 /// What a [`Permit`] is for.
@@ -15,6 +17,8 @@ pub(in crate::resp) enum Purpose {
     Pipeline,
     /// To receive the large argument that begins at this offset in the input.
     Argument(u64),
+    /// To execute a write that was [parked](Permit::Parked).
+    Write,
     /// To repeat reads whose answers were large.
     Answers,
     /// To keep large replies until they are sent.

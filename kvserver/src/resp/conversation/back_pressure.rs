@@ -9,6 +9,8 @@ use oarlock_keyspace::commands::Scope;
 use oarlock_keyspace::{Bytes, Level, key_slot, scope_of};
 
 use super::Conversation;
+use super::input::Input;
+use super::node_wait::Awaited;
 use crate::resp::commands::context::{Command, Handler, Queued, Transaction};
 use crate::resp::commands::table::COMMANDS;
 
@@ -20,11 +22,25 @@ impl Conversation {
         arguments: &[Bytes],
     ) -> Option<Instant> {
         let until = self.back_pressure_before(command, arguments)?;
-        let bytes = match &self.state.transaction {
+        let bytes = self.bytes_of_write(arguments);
+        self.allowance.reserve(bytes, Instant::now()).err().map(|renewal| renewal.min(until))
+    }
+
+    /// The size of the write that waits for eviction, if one does.
+    pub(in crate::resp) fn bytes_awaiting_eviction(&self) -> Option<usize> {
+        match (self.node_wait?.awaited, &self.held) {
+            (Awaited::Eviction, Some(Input::Unchecked(_, arguments))) => {
+                Some(self.bytes_of_write(arguments))
+            }
+            _ => None,
+        }
+    }
+
+    fn bytes_of_write(&self, arguments: &[Bytes]) -> usize {
+        match &self.state.transaction {
             Some(transaction) => transaction.request_bytes,
             None => arguments.iter().map(|argument| argument.len()).sum(),
-        };
-        self.allowance.take(bytes, Instant::now()).err().map(|renewal| renewal.min(until))
+        }
     }
 
     /// Until when eviction is behind in the group to which `command` may add data.

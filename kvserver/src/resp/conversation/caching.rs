@@ -25,7 +25,7 @@ impl Conversation {
                 return (end > self.fences.reads_up_to).then_some(Place::BeforeRead);
             }
             Some(_) => matches!(command.name, "client|tracking" | "ping" | "info"),
-            None => command.name == "client|tracking",
+            None => command.name == "client|tracking" && !self.state.client.is_at_sentinel(),
         };
         (is_check && end > self.fences.checks_up_to).then_some(Place::BeforeCheck)
     }

@@ -67,6 +67,7 @@ impl Conversation {
 
     /// Takes each command once, when it is sure to be planned, queued or executed.
     pub(super) fn on_accepted(&mut self, command: &Command, arguments: &Arguments) {
+        self.allowance.spend();
         self.show_to_monitors(command, arguments);
         if let Some(tracker) = &mut self.state.tracker {
             tracker.on_command(command, arguments, self.state.transaction.is_some());

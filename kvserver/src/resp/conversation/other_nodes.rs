@@ -140,8 +140,8 @@ impl Conversation {
         match self.node_wait.take().map(|wait| wait.awaited) {
             Some(Awaited::Waiters) => self.precedence.end_barrier(),
             Some(Awaited::Fence(place)) => self.end_fence(place),
-            Some(Awaited::Unpause) => {
-                self.state.client.update(|details| details.is_in_pause = false);
+            Some(Awaited::Unpause | Awaited::Eviction) => {
+                self.state.client.update(|details| details.is_postponed = false);
             }
             _ => {}
         }

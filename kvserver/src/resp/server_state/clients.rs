@@ -84,8 +84,8 @@ pub(in crate::resp) struct ClientDetails {
     pub(in crate::resp) subscriptions: [usize; 3],
     pub(in crate::resp) tracking: Option<Tracking>,
     pub(in crate::resp) is_monitor: bool,
-    /// Whether its command waits for the end of `CLIENT PAUSE`.
-    pub(in crate::resp) is_in_pause: bool,
+    /// Whether its command waits for the end of `CLIENT PAUSE`, or for eviction.
+    pub(in crate::resp) is_postponed: bool,
 }
 
 /// Whether a client waits for data.
@@ -201,9 +201,9 @@ impl Client {
 }
 
 impl ClientDetails {
-    /// Whether the client waits in a pause, or waits for data while producers at all nodes let it go first.
+    /// Whether the client's command is postponed, or waits for data while producers at all nodes let it go first.
     pub(in crate::resp) fn is_shown_as_blocked(&self) -> bool {
-        self.is_in_pause || (self.blocking == Blocking::Yes && Telling::is_over(&self.telling))
+        self.is_postponed || (self.blocking == Blocking::Yes && Telling::is_over(&self.telling))
     }
 
     pub(in crate::resp) fn is_subscriber(&self) -> bool {
@@ -317,7 +317,7 @@ impl Clients {
             subscriptions: [0; 3],
             tracking: None,
             is_monitor: false,
-            is_in_pause: false,
+            is_postponed: false,
         };
         let client = Arc::new(Client {
             id: state.last_id,

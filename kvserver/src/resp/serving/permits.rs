@@ -7,11 +7,15 @@
 //!
 //! A client may keep its permit and stop sending or reading. If no permit ends for a while, all
 //! waiting connections therefore go on, and eviction decides among them.
+//!
+//! A large write that waits for the eviction of keys *parks* its permit, which keeps the room that its request
+//! will need. Further large arguments then stay in their sockets until there is room, and all others pass them.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::resp::connection::permit::Purpose;
 use crate::resp::server_state::account::MemoryAccount;
 
 /// An argument, or the answers to a request, of at least this size need a permit.
@@ -26,55 +30,101 @@ pub(in crate::resp) struct Permits {
     account: Arc<MemoryAccount>,
     /// The bytes that each permit reserves, by its connection's token.
     granted: HashMap<u64, usize>,
-    /// The token of each waiting connection, and the bytes that it needs. Oldest first.
-    waiting: VecDeque<(u64, usize)>,
+    /// The same for the parked permits.
+    parked: HashMap<u64, usize>,
+    /// Whether the next argument keeps its place in spite of parked permits. Each write that goes on gives
+    /// it that turn, so that other writers cannot hold arguments back for ever.
+    is_turn_of_argument: bool,
+    /// Oldest first.
+    waiting: VecDeque<Claim>,
     /// When a permit last began or ended.
     changed_at: Instant,
 }
 
+/// The permit that a connection asks for.
+#[derive(Clone, Copy)]
+pub(super) struct Claim {
+    pub(super) token: u64,
+    pub(super) purpose: Purpose,
+    pub(super) bytes: usize,
+}
+
+impl Claim {
+    fn is_for_argument(&self) -> bool {
+        matches!(self.purpose, Purpose::Argument(_))
+    }
+}
+
 impl Permits {
     pub(super) fn new(account: Arc<MemoryAccount>, now: Instant) -> Self {
-        Self { account, granted: HashMap::new(), waiting: VecDeque::new(), changed_at: now }
+        Self {
+            account,
+            granted: HashMap::new(),
+            parked: HashMap::new(),
+            is_turn_of_argument: false,
+            waiting: VecDeque::new(),
+            changed_at: now,
+        }
     }
 
     /// Grants a permit to a connection that has none, if it need not wait for that.
-    pub(super) fn try_grant(&mut self, token: u64, bytes: usize, now: Instant) -> bool {
-        let is_granted = self.waiting.is_empty() && self.may_grant(bytes);
+    pub(super) fn try_grant(&mut self, claim: Claim, now: Instant) -> bool {
+        let passes = |earlier| self.is_held_back(earlier) && !claim.is_for_argument();
+        let is_granted = self.waiting.iter().all(passes) && self.may_grant(&claim);
         if is_granted {
-            self.grant(token, bytes, now);
+            self.grant(claim, now);
         }
         is_granted
     }
 
     /// Lets a connection wait, until [`take_granted`](Self::take_granted) returns its token.
-    pub(super) fn wait(&mut self, token: u64, bytes: usize) {
-        self.waiting.push_back((token, bytes));
+    pub(super) fn wait(&mut self, claim: Claim) {
+        self.waiting.push_back(claim);
+    }
+
+    /// Reserves `bytes` for the waiting write of a connection that has no permit.
+    pub(super) fn park(&mut self, token: u64, bytes: usize) {
+        self.parked.insert(token, bytes);
+        self.account.reserved.replace(0, bytes);
+    }
+
+    /// Makes the connection's permit an ordinary one, if it is parked.
+    pub(super) fn unpark(&mut self, token: u64, now: Instant) {
+        if let Some(bytes) = self.parked.remove(&token) {
+            self.granted.insert(token, bytes);
+            self.is_turn_of_argument = true;
+            self.changed_at = now;
+        }
     }
 
     /// Ends the connection's permit, or its wait for one.
     pub(super) fn end(&mut self, token: u64, now: Instant) {
-        if let Some(bytes) = self.granted.remove(&token) {
+        if let Some(bytes) = self.granted.remove(&token).or_else(|| self.parked.remove(&token)) {
             self.account.reserved.replace(bytes, 0);
             self.changed_at = now;
         } else {
-            self.waiting.retain(|(waiting, _)| *waiting != token);
+            self.waiting.retain(|claim| claim.token != token);
         }
     }
 
     /// Returns the waiting connections that may go on now.
     pub(in crate::resp) fn take_granted(&mut self, now: Instant) -> Vec<u64> {
         let mut tokens = Vec::new();
-        while let Some(&(token, bytes)) = self.waiting.front()
-            && self.may_grant(bytes)
-        {
-            self.waiting.pop_front();
-            self.grant(token, bytes, now);
-            tokens.push(token);
+        while let Some(claim) = self.next_to_grant().and_then(|at| self.waiting.remove(at)) {
+            self.grant(claim, now);
+            tokens.push(claim.token);
         }
 
         if self.deadline().is_some_and(|at| at <= now) {
             self.end_all();
-            tokens.extend(self.waiting.drain(..).map(|(token, _)| token));
+            for claim in std::mem::take(&mut self.waiting) {
+                if self.is_held_back(&claim) {
+                    self.waiting.push_back(claim);
+                } else {
+                    self.is_turn_of_argument &= !claim.is_for_argument();
+                    tokens.push(claim.token);
+                }
+            }
         }
         tokens
     }
@@ -86,18 +136,37 @@ impl Permits {
 
     /// When the waiting connections go on at the latest.
     pub(in crate::resp) fn deadline(&self) -> Option<Instant> {
-        (!self.waiting.is_empty()).then(|| self.changed_at + STALL_MAX)
+        self.first_not_held_back().map(|_| self.changed_at + STALL_MAX)
+    }
+
+    /// The position of the waiting claim that gets its permit now.
+    fn next_to_grant(&self) -> Option<usize> {
+        if self.may_grant(self.waiting.front()?) {
+            return Some(0);
+        }
+        self.first_not_held_back().filter(|at| self.may_grant(&self.waiting[*at]))
+    }
+
+    fn first_not_held_back(&self) -> Option<usize> {
+        self.waiting.iter().position(|claim| !self.is_held_back(claim))
+    }
+
+    /// Whether `claim` needs room however long that takes, because its write would only wait too.
+    fn is_held_back(&self, claim: &Claim) -> bool {
+        claim.is_for_argument() && !self.parked.is_empty() && !self.is_turn_of_argument
     }
 
     /// Each event loop may grant one permit without room. So a connection only ever waits for
     /// another connection of its own loop, whose progress wakes that loop.
-    fn may_grant(&self, bytes: usize) -> bool {
-        self.granted.is_empty() || self.account.has_room_for(bytes)
+    fn may_grant(&self, claim: &Claim) -> bool {
+        (self.granted.is_empty() && !self.is_held_back(claim))
+            || self.account.has_room_for(claim.bytes)
     }
 
-    fn grant(&mut self, token: u64, bytes: usize, now: Instant) {
-        let earlier = self.granted.insert(token, bytes);
-        self.account.reserved.replace(earlier.unwrap_or(0), bytes);
+    fn grant(&mut self, claim: Claim, now: Instant) {
+        let earlier = self.granted.insert(claim.token, claim.bytes);
+        self.account.reserved.replace(earlier.unwrap_or(0), claim.bytes);
+        self.is_turn_of_argument &= !claim.is_for_argument();
         self.changed_at = now;
     }
 
@@ -108,6 +177,7 @@ impl Permits {
 
 impl Drop for Permits {
     fn drop(&mut self) {
+        self.granted.extend(self.parked.drain());
         self.end_all();
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use oarlock_keyspace::Answer;
 
-use super::permits::LARGE_BYTES_MIN;
+use super::permits::{Claim, LARGE_BYTES_MIN};
 use super::{Disposition, Driver, LINGER_MAX, READ_BYTES};
 use crate::resp::connection::permit::{Permit, Purpose};
 use crate::resp::connection::{ClientSocket, EvictionStep, unread_bytes};
@@ -155,6 +155,32 @@ impl Driver {
         }
     }
 
+    /// Leaves a connection that sleeps with a parked permit if its large write waits for the eviction of keys,
+    /// and otherwise without a permit.
+    pub(super) fn park_or_end_permit(&mut self, token: u64, socket: &mut ClientSocket) {
+        match (socket.permit, socket.conversation().and_then(Conversation::bytes_awaiting_eviction))
+        {
+            (Permit::Parked, _) => {}
+            (_, Some(len @ LARGE_BYTES_MIN..)) => {
+                self.end_permit(token, socket);
+                self.permits.park(token, ARGUMENT_GROWTH * len);
+                socket.permit = Permit::Parked;
+            }
+            (Permit::Granted(_), _) => self.end_permit(token, socket),
+            _ => {}
+        }
+    }
+
+    /// Makes a parked permit an ordinary one, once its write waits no longer.
+    pub(super) fn unpark_permit(&mut self, token: u64, socket: &mut ClientSocket) {
+        if socket.permit == Permit::Parked
+            && socket.conversation().and_then(Conversation::bytes_awaiting_eviction).is_none()
+        {
+            self.permits.unpark(token, self.now);
+            socket.permit = Permit::Granted(Purpose::Write);
+        }
+    }
+
     /// Replaces the connection's permit. Returns false if it would have to wait for the new one.
     fn try_permit(
         &mut self,
@@ -164,7 +190,7 @@ impl Driver {
         bytes: usize,
     ) -> bool {
         self.end_permit(token, socket);
-        let is_granted = self.permits.try_grant(token, bytes, self.now);
+        let is_granted = self.permits.try_grant(Claim { token, purpose, bytes }, self.now);
         if is_granted {
             socket.permit = Permit::Granted(purpose);
         }
@@ -179,7 +205,7 @@ impl Driver {
         bytes: usize,
     ) {
         socket.permit = Permit::Awaited(purpose);
-        self.permits.wait(token, bytes);
+        self.permits.wait(Claim { token, purpose, bytes });
     }
 
     /// Ends the connection's permit, or its wait for one.

@@ -289,3 +289,15 @@ fn while_eviction_is_behind_only_large_or_many_writes_wait() {
     large.other.store.state.lock().is_eviction_behind = false;
     assert_eq!(large.run(""), "+OK\r\n");
 }
+
+#[test]
+fn a_write_that_is_checked_twice_counts_once_while_eviction_is_behind() {
+    let mut client = Stepped::new("OPTIN");
+    client.other.send_lines("CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru");
+    client.other.store.state.lock().is_eviction_behind = true;
+    assert_eq!(client.run("WATCH k;"), "+OK\r\n");
+
+    // Because of the watch, `EXEC` waits for the answer to `GET`, and is then checked again.
+    let replies = client.run(&format!("GET k;MULTI;SET k {};EXEC;", "v".repeat(10_000)));
+    assert_eq!(replies, "_\r\n+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n");
+}

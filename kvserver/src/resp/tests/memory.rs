@@ -172,3 +172,34 @@ fn idle_connections_keep_no_large_buffers() {
     }
     port.wait_for_info("mem_clients_normal", |bytes| bytes == 21 * 4096);
 }
+
+/// A port whose writers wait for the eviction of keys. Its key `v` has 1 MiB.
+fn port_with_eviction_behind() -> Port {
+    let port = port_with(32 * MIB);
+    port.store.state.lock().machine.apply_at(0, Request::raise_level(Level::HIGHEST)).unwrap();
+    let commands = set('v', MIB) + "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru\r\n";
+    exchange(&mut connect(&port), &commands, "+OK\r\n+OK\r\n");
+    port.store.state.lock().is_eviction_behind = true;
+    port
+}
+
+#[test]
+fn writers_that_wait_for_the_eviction_of_keys_stay_within_the_memory_and_let_others_pass() {
+    let port = port_with_eviction_behind();
+    thread::scope(|scope| {
+        for _ in 0..60 {
+            let mut writer = port.connect();
+            writer.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+            writer.set_write_timeout(Some(Duration::from_secs(60))).unwrap();
+            scope.spawn(move || exchange(&mut writer, &set('w', MIB), "+OK\r\n"));
+        }
+        port.wait_for_info("blocked_clients", |count| count >= 2);
+
+        // This write saves its allowance for 3 s, which is longer than permits may stall.
+        exchange(&mut connect(&port), &(set('m', 50_000) + "SET lock me\r\n"), "+OK\r\n+OK\r\n");
+        exchange(&mut connect(&port), "GET v\r\nEXISTS w\r\n", &(bulk(MIB) + ":0\r\n"));
+        exchange(&mut connect(&port), &"DEL x\r\n".repeat(20_000), &":0\r\n".repeat(20_000));
+        port.store.state.lock().is_eviction_behind = false;
+    });
+    port.wait_for_info("blocked_clients", |count| count == 0);
+}
