@@ -194,9 +194,9 @@ fn a_master_that_is_cut_off_is_replaced_and_sends_its_sentinel_clients_on() {
 fn a_sentinel_address_takes_the_options_that_clients_give_all_their_connections() {
     let (scene, [master, ..]) = Scene::start();
     let mut sentinel = scene.sentinel(master);
-    for line in ["CLIENT TRACKING ON BCAST", "CLIENT NO-EVICT ON", "CLIENT NO-TOUCH ON"] {
-        execute(&mut sentinel, line);
-    }
+    execute(&mut sentinel, "CLIENT NO-EVICT ON");
+    execute(&mut sentinel, "CLIENT NO-TOUCH ON");
+    wait_for("level 3", || query::<()>(&mut sentinel, "CLIENT TRACKING ON BCAST").ok());
     let info: String = query(&mut scene.nodes.redis(master), "INFO clients").unwrap();
     assert!(info.contains("tracking_clients:0"), "{info}");
 }
