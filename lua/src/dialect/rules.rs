@@ -119,16 +119,17 @@ pub(super) const LATEST: Rules = Rules {
 ///
 /// A cached script is compiled again only after a restart, or after other scripts have pushed its
 /// image out. It pays a share, so that its price still bounds its time if that happens at each run.
-/// A function pays only that share however large its library is, since it is a small part of that code.
+/// The largest discount is about the price of compiling the longest script, or the longest library.
 fn start_steps(start: &Start) -> u64 {
     const BYTES_RESTORED_PER_STEP: usize = 256;
     const CACHED_SHARE: u64 = 16;
     const DISCOUNT_STEPS_MAX: u64 = 500_000;
+    const FUNCTION_DISCOUNT_STEPS_MAX: u64 = 2_000_000;
 
     let discount = start.compile_steps - start.compile_steps / CACHED_SHARE;
     let discount = match start {
         Start { is_cached: false, .. } => 0,
-        Start { is_function: true, .. } => discount,
+        Start { is_function: true, .. } => discount.min(FUNCTION_DISCOUNT_STEPS_MAX),
         _ => discount.min(DISCOUNT_STEPS_MAX),
     };
     (start.image_bytes / BYTES_RESTORED_PER_STEP) as u64 + start.compile_steps - discount

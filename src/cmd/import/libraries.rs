@@ -47,6 +47,7 @@ pub(super) fn check(
     let mut trial = Keyspace::default();
     trial.raise_level(Level::HIGHEST);
     for code in codes_in(&listed) {
+        // The cluster has taken this library within the same limits.
         refusal_of(&mut trial, &words_to_load(code, true));
     }
     for code in files.libraries.iter().filter(|code| !has_code(&listed, code)) {

@@ -113,12 +113,17 @@ fn a_library_may_be_longer_than_a_script() {
 }
 
 #[test]
-fn a_call_pays_only_a_share_of_a_long_load() {
-    let mut store = TestStore::new();
-    let slow = format!("{COUNTERS} for _ = 1, 5e6 do end");
-    assert_eq!(store.call(["FUNCTION", "LOAD", &slow]), "$8 counters");
-    store.check("CONFIG SET script-max-steps 1000000; FCALL calls 0 => +OK :1");
-    assert!(store.call(["FUNCTION", "LOAD", "REPLACE", &slow]).ends_with("raise script-max-steps"));
+fn a_call_pays_only_a_share_of_a_load_unless_that_is_very_long() {
+    for (steps, is_cheap) in [(2_000_000, true), (5_000_000, false)] {
+        let mut store = TestStore::new();
+        let slow = format!("{COUNTERS} for _ = 1, {steps} do end");
+        assert_eq!(store.call(["FUNCTION", "LOAD", &slow]), "$8 counters");
+        store.check("CONFIG SET script-max-steps 1000000");
+        assert_eq!(store.send("FCALL calls 0") == ":1", is_cheap, "{steps} steps");
+        assert!(
+            store.call(["FUNCTION", "LOAD", "REPLACE", &slow]).ends_with("raise script-max-steps")
+        );
+    }
 }
 
 #[test]
