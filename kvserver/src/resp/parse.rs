@@ -143,17 +143,24 @@ struct Skipping {
 
 /// An array whose arguments have not all arrived.
 #[derive(Debug)]
-struct PartialCommand {
-    arguments: Arguments,
+pub(super) struct PartialCommand {
+    pub(super) arguments: Arguments,
     /// The number of arguments that are still to be parsed.
     missing: usize,
     /// The length of the next argument, once its header has been parsed.
     next_len: Option<usize>,
     /// The size on the wire of all arguments whose headers have been parsed.
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 impl PartialCommand {
+    /// The size of the arguments whose headers are still to come, if they are like the earlier ones.
+    pub(super) fn guess_further_bytes(&self) -> usize {
+        let arriving = usize::from(self.next_len.is_some());
+        let mean_bytes = self.bytes / (self.arguments.len() + arriving).max(1);
+        mean_bytes.saturating_mul(self.missing - arriving)
+    }
+
     /// By how much the next argument may exceed the limit. Only the payload of `RESTORE` may, so that
     /// it can hold the longest value.
     fn extra_bytes_allowed(&self) -> usize {
@@ -253,6 +260,11 @@ impl Parser {
     /// Whether a command has begun, and has not arrived in full.
     pub(super) fn is_within_command(&self) -> bool {
         self.partial.is_some() || self.unread_bytes() > 0
+    }
+
+    /// The command that is arriving.
+    pub(super) fn partial_command(&self) -> Option<&PartialCommand> {
+        self.partial.as_ref()
     }
 
     /// The offset in the connection's input and the length of the argument that is arriving.

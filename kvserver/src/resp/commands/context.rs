@@ -10,7 +10,7 @@ use oarlock_keyspace::commands::{
     Spec, Table,
 };
 use oarlock_keyspace::users::DEFAULT_USER;
-use oarlock_keyspace::{Bytes, Caller, Protocol, SizeLimits, Watched};
+use oarlock_keyspace::{Bytes, Caller, Level, Protocol, SizeLimits, Watched};
 
 use crate::resp::pipeline::Ops;
 use crate::resp::server_state::FrontEnd;
@@ -300,6 +300,12 @@ pub(crate) struct Watching {
     pub(crate) has_failed: bool,
 }
 
+/// Whether `command` must wait while eviction is behind.
+pub(crate) fn may_add_data(command: &Command, arguments: &[Bytes]) -> bool {
+    command.needs_room_at(Level::HIGHEST, arguments)
+        || matches!(command.name, "eval" | "evalsha" | "fcall")
+}
+
 /// The commands that wait for `EXEC`.
 #[derive(Default)]
 pub(crate) struct Transaction {
@@ -316,6 +322,8 @@ pub(crate) struct Transaction {
     pub(crate) db: u8,
     /// Whether a command could not be queued. Then `EXEC` executes none.
     pub(crate) is_aborted: bool,
+    /// Whether one of the commands [may add data](may_add_data).
+    pub(crate) may_add_data: bool,
 }
 
 impl Transaction {

@@ -13,7 +13,7 @@ use oarlock_keyspace::commands::{Arguments, Keys, database};
 use oarlock_keyspace::reply::Writer;
 use oarlock_keyspace::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Bytes, Level, Op, Watched};
 
-use super::context::{ClientState, Handler, Queued, Transaction, Watching};
+use super::context::{ClientState, Handler, Queued, Transaction, Watching, may_add_data};
 use super::prelude::*;
 use super::server::scripting_unsupported;
 use super::{config, pubsub};
@@ -257,6 +257,7 @@ fn queue_in(
                     transaction.answer_bytes_max.saturating_add(planned.answer_bytes_max);
                 let channel = pubsub::channel_of(command, &planned.op).cloned();
                 transaction.ops.push(planned.op);
+                transaction.may_add_data |= may_add_data(command, &[]);
                 channel.map_or(Queued::Data(command.id), |it| Queued::Publish(command.id, it))
             }
             Err(error) => Queued::Failed(command.id, error),

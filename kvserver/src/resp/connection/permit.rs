@@ -17,7 +17,7 @@ pub(in crate::resp) enum Purpose {
     Pipeline,
     /// To receive the large argument that begins at this offset in the input.
     Argument(u64),
-    /// To execute a write that was [parked](Permit::Parked).
+    /// To receive and execute a large write, which may have to wait for the eviction of keys.
     Write,
     /// To repeat reads whose answers were large.
     Answers,

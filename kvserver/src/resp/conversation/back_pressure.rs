@@ -6,13 +6,17 @@
 use std::time::Instant;
 
 use oarlock_keyspace::commands::Scope;
-use oarlock_keyspace::{Bytes, Level, key_slot, scope_of};
+use oarlock_keyspace::{Bytes, key_slot, scope_of};
 
 use super::Conversation;
 use super::input::Input;
 use super::node_wait::Awaited;
-use crate::resp::commands::context::{Command, Handler, Queued, Transaction};
+use crate::resp::commands::context::{Command, Handler, Transaction, may_add_data};
 use crate::resp::commands::table::COMMANDS;
+
+/// The rest of an open transaction is taken to have this size, and the rest of a command at most the second.
+const TRANSACTION_GUESS_BYTES: usize = 1 << 20;
+const COMMAND_GUESS_BYTES_MAX: usize = 4 << 20;
 
 impl Conversation {
     /// Until when `command` waits for eviction.
@@ -24,6 +28,29 @@ impl Conversation {
         let until = self.back_pressure_before(command, arguments)?;
         let bytes = self.bytes_of_write(arguments);
         self.allowance.reserve(bytes, Instant::now()).err().map(|renewal| renewal.min(until))
+    }
+
+    /// The expected size of the command or transaction that is arriving, if it may have to wait for eviction and is
+    /// known to have `bytes_min`.
+    pub(in crate::resp) fn expected_write_bytes(&self, bytes_min: usize) -> Option<usize> {
+        if !self.state.has_eviction_policy {
+            return None;
+        }
+        let partial = self.parser.partial_command();
+        let transaction = self.state.transaction.as_ref();
+        let known_bytes =
+            partial.map_or(0, |it| it.bytes) + transaction.map_or(0, |it| it.request_bytes);
+        if known_bytes < bytes_min {
+            return None;
+        }
+
+        let command = partial.and_then(|it| COMMANDS.find(it.arguments.first()?));
+        let adds_data = command.is_some_and(|it| may_add_data(it, &[]))
+            || transaction.is_some_and(|it| it.may_add_data);
+        let of_command =
+            partial.map_or(0, |it| it.guess_further_bytes().min(COMMAND_GUESS_BYTES_MAX));
+        let of_transaction = transaction.map_or(0, |_| TRANSACTION_GUESS_BYTES);
+        adds_data.then_some(known_bytes + of_command + of_transaction)
     }
 
     /// The size of the write that waits for eviction, if one does.
@@ -63,20 +90,11 @@ impl Conversation {
     }
 }
 
-fn may_add_data(command: &Command, arguments: &[Bytes]) -> bool {
-    command.needs_room_at(Level::HIGHEST, arguments)
-        || matches!(command.name, "eval" | "evalsha" | "fcall")
-}
-
 /// The slot of a transaction that may add data. The owner of slot 0 executes commands without a key.
 fn growing_slot(transaction: &Transaction) -> Option<u16> {
-    let adds = |queued: &Queued| match queued {
-        Queued::Data(id) => may_add_data(&COMMANDS.rows()[usize::from(*id)], &[]),
-        _ => false,
-    };
     let slot = transaction.ops.iter().find_map(|op| match scope_of(op) {
         Ok(Scope::Slot(slot)) => Some(slot),
         _ => None,
     });
-    transaction.commands.iter().any(adds).then_some(slot.unwrap_or(0))
+    transaction.may_add_data.then_some(slot.unwrap_or(0))
 }

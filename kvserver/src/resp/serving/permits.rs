@@ -8,8 +8,9 @@
 //! A client may keep its permit and stop sending or reading. If no permit ends for a while, all
 //! waiting connections therefore go on, and eviction decides among them.
 //!
-//! A large write that waits for the eviction of keys *parks* its permit, which keeps the room that its request
-//! will need. Further large arguments then stay in their sockets until there is room, and all others pass them.
+//! Under a policy of eviction, a large write has one permit for all its arguments. If the write must wait for the
+//! eviction of keys, it *parks* that permit, which keeps the room for its request. Further large writes are then *held
+//! back*: they go on only when there is room, however long permits stall, and all other connections pass them.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -32,9 +33,6 @@ pub(in crate::resp) struct Permits {
     granted: HashMap<u64, usize>,
     /// The same for the parked permits.
     parked: HashMap<u64, usize>,
-    /// Whether the next argument keeps its place in spite of parked permits. Each write that goes on gives
-    /// it that turn, so that other writers cannot hold arguments back for ever.
-    is_turn_of_argument: bool,
     /// Oldest first.
     waiting: VecDeque<Claim>,
     /// When a permit last began or ended.
@@ -49,19 +47,12 @@ pub(super) struct Claim {
     pub(super) bytes: usize,
 }
 
-impl Claim {
-    fn is_for_argument(&self) -> bool {
-        matches!(self.purpose, Purpose::Argument(_))
-    }
-}
-
 impl Permits {
     pub(super) fn new(account: Arc<MemoryAccount>, now: Instant) -> Self {
         Self {
             account,
             granted: HashMap::new(),
             parked: HashMap::new(),
-            is_turn_of_argument: false,
             waiting: VecDeque::new(),
             changed_at: now,
         }
@@ -69,7 +60,7 @@ impl Permits {
 
     /// Grants a permit to a connection that has none, if it need not wait for that.
     pub(super) fn try_grant(&mut self, claim: Claim, now: Instant) -> bool {
-        let passes = |earlier| self.is_held_back(earlier) && !claim.is_for_argument();
+        let passes = |earlier| self.is_held_back(earlier) && !self.is_held_back(&claim);
         let is_granted = self.waiting.iter().all(passes) && self.may_grant(&claim);
         if is_granted {
             self.grant(claim, now);
@@ -82,6 +73,14 @@ impl Permits {
         self.waiting.push_back(claim);
     }
 
+    /// Changes what the connection's permit reserves. A write that has begun must not wait for room, or the
+    /// parts of many writes would fill the memory.
+    pub(super) fn resize(&mut self, token: u64, bytes: usize) {
+        if let Some(reserved) = self.granted.get_mut(&token) {
+            self.account.reserved.replace(std::mem::replace(reserved, bytes), bytes);
+        }
+    }
+
     /// Reserves `bytes` for the waiting write of a connection that has no permit.
     pub(super) fn park(&mut self, token: u64, bytes: usize) {
         self.parked.insert(token, bytes);
@@ -92,7 +91,6 @@ impl Permits {
     pub(super) fn unpark(&mut self, token: u64, now: Instant) {
         if let Some(bytes) = self.parked.remove(&token) {
             self.granted.insert(token, bytes);
-            self.is_turn_of_argument = true;
             self.changed_at = now;
         }
     }
@@ -121,7 +119,6 @@ impl Permits {
                 if self.is_held_back(&claim) {
                     self.waiting.push_back(claim);
                 } else {
-                    self.is_turn_of_argument &= !claim.is_for_argument();
                     tokens.push(claim.token);
                 }
             }
@@ -151,13 +148,12 @@ impl Permits {
         self.waiting.iter().position(|claim| !self.is_held_back(claim))
     }
 
-    /// Whether `claim` needs room however long that takes, because its write would only wait too.
     fn is_held_back(&self, claim: &Claim) -> bool {
-        claim.is_for_argument() && !self.parked.is_empty() && !self.is_turn_of_argument
+        claim.purpose == Purpose::Write && !self.parked.is_empty()
     }
 
-    /// Each event loop may grant one permit without room. So a connection only ever waits for
-    /// another connection of its own loop, whose progress wakes that loop.
+    /// Each event loop may grant one permit without room, unless the claim is held back. So a connection
+    /// only ever waits for another connection of its own loop, whose progress wakes that loop.
     fn may_grant(&self, claim: &Claim) -> bool {
         (self.granted.is_empty() && !self.is_held_back(claim))
             || self.account.has_room_for(claim.bytes)
@@ -166,7 +162,6 @@ impl Permits {
     fn grant(&mut self, claim: Claim, now: Instant) {
         let earlier = self.granted.insert(claim.token, claim.bytes);
         self.account.reserved.replace(earlier.unwrap_or(0), claim.bytes);
-        self.is_turn_of_argument &= !claim.is_for_argument();
         self.changed_at = now;
     }
 
@@ -179,5 +174,34 @@ impl Drop for Permits {
     fn drop(&mut self) {
         self.granted.extend(self.parked.drain());
         self.end_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_parked_permit_holds_only_writes_back_until_its_connection_ends() {
+        let account = Arc::new(MemoryAccount::new(100));
+        let now = Instant::now();
+        let mut permits = Permits::new(Arc::clone(&account), now);
+        let claim = |token, purpose| Claim { token, purpose, bytes: 60 };
+
+        permits.park(1, 60);
+        assert!(!permits.try_grant(claim(2, Purpose::Write), now));
+        permits.wait(claim(2, Purpose::Write));
+        assert!(permits.try_grant(claim(3, Purpose::Replies), now));
+        permits.wait(claim(4, Purpose::Answers));
+        assert_eq!(permits.take_granted(now + STALL_MAX), [4]);
+        assert_eq!(permits.deadline(), None);
+
+        permits.end(1, now);
+        assert_eq!(permits.take_granted(now), [2]);
+        permits.resize(2, 70);
+        permits.park(5, 10);
+        assert_eq!(account.reserved.get(), 80);
+        drop(permits);
+        assert_eq!(account.reserved.get(), 0);
     }
 }

@@ -137,17 +137,16 @@ impl Driver {
         Ok(Disposition::Keep)
     }
 
-    /// Leaves a connection that needs input with a permit if a large argument is arriving, and
+    /// Leaves a connection that needs input with a permit if a large write or argument is arriving, and
     /// otherwise without one.
     pub(super) fn await_input(&mut self, token: u64, socket: &mut ClientSocket) {
-        let argument = socket.conversation().and_then(Conversation::awaited_argument);
-        match (socket.permit, argument) {
+        match (socket.permit, socket.conversation().and_then(large_input_of)) {
             (Permit::Awaited(_), _) => {}
-            (permit, Some((at, len @ LARGE_BYTES_MIN..))) => {
-                let (purpose, bytes) = (Purpose::Argument(at), ARGUMENT_GROWTH * len);
-                if permit != Permit::Granted(purpose)
-                    && !self.try_permit(token, socket, purpose, bytes)
-                {
+            (permit, Some((purpose, len))) => {
+                let bytes = ARGUMENT_GROWTH * len;
+                if permit == Permit::Granted(purpose) {
+                    self.permits.resize(token, bytes);
+                } else if !self.try_permit(token, socket, purpose, bytes) {
                     self.await_permit(token, socket, purpose, bytes);
                 }
             }
@@ -158,8 +157,8 @@ impl Driver {
     /// Leaves a connection that sleeps with a parked permit if its large write waits for the eviction of keys,
     /// and otherwise without a permit.
     pub(super) fn park_or_end_permit(&mut self, token: u64, socket: &mut ClientSocket) {
-        match (socket.permit, socket.conversation().and_then(Conversation::bytes_awaiting_eviction))
-        {
+        let waiting_bytes = socket.conversation().and_then(Conversation::bytes_awaiting_eviction);
+        match (socket.permit, waiting_bytes) {
             (Permit::Parked, _) => {}
             (_, Some(len @ LARGE_BYTES_MIN..)) => {
                 self.end_permit(token, socket);
@@ -214,4 +213,13 @@ impl Driver {
             self.permits.end(token, self.now);
         }
     }
+}
+
+/// The purpose of the permit that the arriving input needs, and the expected length of that input.
+fn large_input_of(conversation: &Conversation) -> Option<(Purpose, usize)> {
+    if let Some(len) = conversation.expected_write_bytes(LARGE_BYTES_MIN) {
+        return Some((Purpose::Write, len));
+    }
+    let (at, len) = conversation.awaited_argument()?;
+    (len >= LARGE_BYTES_MIN).then_some((Purpose::Argument(at), len))
 }
