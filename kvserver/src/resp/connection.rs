@@ -162,6 +162,8 @@ pub(super) struct InputState {
     pub(super) has_ended: bool,
     /// Whether the client has closed its side behind bytes that have not been read.
     pub(super) will_end: bool,
+    /// Whether the write that is arriving has had to wait in the socket for the eviction of keys.
+    pub(super) is_write_late: bool,
     cutoff: Option<InputCutoff>,
     /// How many bytes were read from the socket in all.
     received_bytes: u64,
@@ -488,7 +490,8 @@ impl ClientSocket {
             }
             _ => true,
         };
-        let end = is_paused && !may_read && !self.input.has_ended && !self.input.will_end;
+        let watches_end = (is_paused && !may_read) || self.input.is_write_late;
+        let end = watches_end && !self.input.has_ended && !self.input.will_end;
         Interest { read: may_read && !self.input.has_ended, write, end }
     }
 

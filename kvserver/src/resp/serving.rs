@@ -173,6 +173,7 @@ impl Driver {
                 if (ready.is_readable || ready.is_gone) && may_read {
                     self.read(ready.token, socket)?;
                 }
+                scarcity::check_write_is_wanted(socket)?;
                 self.make_progress(ready.token, socket)
             }
             Phase::Lingering { .. } => {

@@ -30,9 +30,8 @@ impl Conversation {
         self.allowance.reserve(bytes, Instant::now()).err().map(|renewal| renewal.min(until))
     }
 
-    /// The expected size of the command or transaction that is arriving, if it may have to wait for eviction and is
-    /// known to have `bytes_min`.
-    pub(in crate::resp) fn expected_write_bytes(&self, bytes_min: usize) -> Option<usize> {
+    /// The expected size of the command or transaction that is arriving under a policy, if it is known to have `bytes_min`.
+    pub(in crate::resp) fn expected_bytes(&self, bytes_min: usize) -> Option<usize> {
         if !self.state.has_eviction_policy {
             return None;
         }
@@ -40,17 +39,20 @@ impl Conversation {
         let transaction = self.state.transaction.as_ref();
         let known_bytes =
             partial.map_or(0, |it| it.bytes) + transaction.map_or(0, |it| it.request_bytes);
-        if known_bytes < bytes_min {
-            return None;
-        }
-
-        let command = partial.and_then(|it| COMMANDS.find(it.arguments.first()?));
-        let adds_data = command.is_some_and(|it| may_add_data(it, &[]))
-            || transaction.is_some_and(|it| it.may_add_data);
         let of_command =
             partial.map_or(0, |it| it.guess_further_bytes().min(COMMAND_GUESS_BYTES_MAX));
         let of_transaction = transaction.map_or(0, |_| TRANSACTION_GUESS_BYTES);
-        adds_data.then_some(known_bytes + of_command + of_transaction)
+        (known_bytes >= bytes_min).then_some(known_bytes + of_command + of_transaction)
+    }
+
+    /// Whether the command or transaction that is arriving would wait for eviction now.
+    pub(in crate::resp) fn would_await_eviction(&self) -> bool {
+        let of_command = || {
+            let arguments = &self.parser.partial_command()?.arguments;
+            slot_grown_by(COMMANDS.find(arguments.first()?)?, arguments)
+        };
+        let slot = self.state.transaction.as_ref().and_then(growing_slot).or_else(of_command);
+        self.may_sleep && slot.and_then(|slot| self.back_pressure_at(slot)).is_some()
     }
 
     /// The size of the write that waits for eviction, if one does.
@@ -81,16 +83,24 @@ impl Conversation {
         }
         let slot = match (command.handler, &self.state.transaction) {
             (Handler::Exec, Some(transaction)) => growing_slot(transaction)?,
-            (Handler::Data(_), None) if may_add_data(command, arguments) => {
-                command.keys_in(arguments).next().map_or(0, |key| key_slot(key))
-            }
+            (Handler::Data(_), None) => slot_grown_by(command, arguments)?,
             _ => return None,
         };
+        self.back_pressure_at(slot)
+    }
+
+    fn back_pressure_at(&self, slot: u16) -> Option<Instant> {
         self.front.store.back_pressure_until(slot, (self.state.client.id, self.waker()))
     }
 }
 
-/// The slot of a transaction that may add data. The owner of slot 0 executes commands without a key.
+/// The slot of a command that may add data. The owner of slot 0 executes commands without a key.
+fn slot_grown_by(command: &Command, arguments: &[Bytes]) -> Option<u16> {
+    may_add_data(command, arguments)
+        .then(|| command.keys_in(arguments).next().map_or(0, |key| key_slot(key)))
+}
+
+/// The same for a transaction.
 fn growing_slot(transaction: &Transaction) -> Option<u16> {
     let slot = transaction.ops.iter().find_map(|op| match scope_of(op) {
         Ok(Scope::Slot(slot)) => Some(slot),

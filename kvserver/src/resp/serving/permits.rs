@@ -8,8 +8,8 @@
 //! A client may keep its permit and stop sending or reading. If no permit ends for a while, all
 //! waiting connections therefore go on, and eviction decides among them.
 //!
-//! Under a policy of eviction, a large write has one permit for all its arguments. If the write must wait for the
-//! eviction of keys, it *parks* that permit, which keeps the room for its request. Further large writes are then *held
+//! While the eviction of keys is behind, a large write has one permit for all its arguments. When the write
+//! waits, it *parks* that permit, which keeps the room for its request. Further large writes are then *held
 //! back*: they go on only when there is room, however long permits stall, and all other connections pass them.
 
 use std::collections::{HashMap, VecDeque};

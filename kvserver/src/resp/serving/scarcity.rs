@@ -140,7 +140,7 @@ impl Driver {
     /// Leaves a connection that needs input with a permit if a large write or argument is arriving, and
     /// otherwise without one.
     pub(super) fn await_input(&mut self, token: u64, socket: &mut ClientSocket) {
-        match (socket.permit, socket.conversation().and_then(large_input_of)) {
+        match (socket.permit, large_input_of(socket)) {
             (Permit::Awaited(_), _) => {}
             (permit, Some((purpose, len))) => {
                 let bytes = ARGUMENT_GROWTH * len;
@@ -204,6 +204,7 @@ impl Driver {
         bytes: usize,
     ) {
         socket.permit = Permit::Awaited(purpose);
+        socket.input.is_write_late = purpose == Purpose::Write;
         self.permits.wait(Claim { token, purpose, bytes });
     }
 
@@ -211,15 +212,32 @@ impl Driver {
     pub(in crate::resp) fn end_permit(&mut self, token: u64, socket: &mut ClientSocket) {
         if std::mem::replace(&mut socket.permit, Permit::None) != Permit::None {
             self.permits.end(token, self.now);
+            socket.input.is_write_late = false;
         }
     }
 }
 
 /// The purpose of the permit that the arriving input needs, and the expected length of that input.
-fn large_input_of(conversation: &Conversation) -> Option<(Purpose, usize)> {
-    if let Some(len) = conversation.expected_write_bytes(LARGE_BYTES_MIN) {
+fn large_input_of(socket: &ClientSocket) -> Option<(Purpose, usize)> {
+    let conversation = socket.conversation()?;
+    if let Some(len) = conversation.expected_bytes(LARGE_BYTES_MIN)
+        && (socket.permit == Permit::Granted(Purpose::Write) || conversation.would_await_eviction())
+    {
         return Some((Purpose::Write, len));
     }
     let (at, len) = conversation.awaited_argument()?;
     (len >= LARGE_BYTES_MIN).then_some((Purpose::Argument(at), len))
+}
+
+/// Fails if the client has left while its write stayed in the socket. That write is dropped, because it would
+/// overwrite what the client has since written on another connection.
+pub(super) fn check_write_is_wanted(socket: &ClientSocket) -> io::Result<()> {
+    // The end of the input may have come only with the write's last bytes.
+    let has_left = || socket.input.will_end || matches!(socket.stream.peek(&mut [0]), Ok(0));
+    if socket.input.is_write_late && !socket.is_waiting_for_store() && has_left() {
+        return Err(io::Error::other(
+            "the client has left while its write waited for the eviction of keys",
+        ));
+    }
+    Ok(())
 }

@@ -7,24 +7,24 @@ use std::thread;
 use super::port::{Port, exchange, expect_replies};
 use super::*;
 
-const MIB: usize = 1 << 20;
+pub(super) const MIB: usize = 1 << 20;
 
 fn port_with(clients_bytes_max: usize) -> Port {
     Port::open(RespOptions { clients_bytes_max, threads: 2, ..RespOptions::default() }, None)
 }
 
 /// A client whose writes fail instead of hanging.
-fn connect(port: &Port) -> TcpStream {
+pub(super) fn connect(port: &Port) -> TcpStream {
     let stream = port.connect();
     stream.set_write_timeout(Some(Duration::from_secs(10))).unwrap();
     stream
 }
 
-fn bulk(len: usize) -> String {
+pub(super) fn bulk(len: usize) -> String {
     format!("${len}\r\n{}\r\n", "x".repeat(len))
 }
 
-fn set(key: char, len: usize) -> String {
+pub(super) fn set(key: char, len: usize) -> String {
     format!("*3\r\n$3\r\nSET\r\n$1\r\n{key}\r\n{}", bulk(len))
 }
 
@@ -171,60 +171,4 @@ fn idle_connections_keep_no_large_buffers() {
         exchange(client, &format!("*2\r\n$4\r\nECHO\r\n{}", bulk(60_000)), &bulk(60_000));
     }
     port.wait_for_info("mem_clients_normal", |bytes| bytes == 21 * 4096);
-}
-
-/// A port whose writers wait for the eviction of keys. Its key `v` has 1 MiB.
-fn port_with_eviction_behind() -> Port {
-    let port = port_with(32 * MIB);
-    port.store.state.lock().machine.apply_at(0, Request::raise_level(Level::HIGHEST)).unwrap();
-    let commands = set('v', MIB) + "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru\r\n";
-    exchange(&mut connect(&port), &commands, "+OK\r\n+OK\r\n");
-    port.store.state.lock().is_eviction_behind = true;
-    port
-}
-
-/// Lets a crowd send `write`, which has about 1 MiB, while eviction is behind.
-fn check_waiting_writers(write: &str, replies: &str) {
-    let port = port_with_eviction_behind();
-    let start_writer = |_| {
-        let mut writer = port.connect();
-        writer.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-        writer.set_write_timeout(Some(Duration::from_secs(60))).unwrap();
-        let [write, replies] = [write, replies].map(str::to_owned);
-        thread::spawn(move || exchange(&mut writer, &write, &replies))
-    };
-    let writers: Vec<_> = (0..60).map(start_writer).collect();
-    port.wait_for_info("blocked_clients", |count| count >= 2);
-
-    // This write saves its allowance for 3 s, which is longer than permits may stall.
-    exchange(&mut connect(&port), &(set('m', 50_000) + "SET lock me\r\n"), "+OK\r\n+OK\r\n");
-    exchange(&mut connect(&port), "GET v\r\nEXISTS w\r\n", &(bulk(MIB) + ":0\r\n"));
-    exchange(&mut connect(&port), &format!("*2\r\n$4\r\nECHO\r\n{}", bulk(MIB)), &bulk(MIB));
-    exchange(&mut connect(&port), &"DEL x\r\n".repeat(20_000), &":0\r\n".repeat(20_000));
-
-    port.store.state.lock().is_eviction_behind = false;
-    for writer in writers {
-        writer.join().unwrap();
-    }
-    port.wait_for_info("blocked_clients", |count| count == 0);
-}
-
-#[test]
-fn large_values_that_wait_for_the_eviction_of_keys_all_succeed_and_let_others_pass() {
-    check_waiting_writers(&set('w', MIB), "+OK\r\n");
-}
-
-#[test]
-fn commands_of_many_values_that_wait_for_the_eviction_of_keys_all_succeed() {
-    for (count, len) in [(20, 50_000), (5, 200_000)] {
-        let pairs = format!("$1\r\nw\r\n{}", bulk(len)).repeat(count);
-        check_waiting_writers(&format!("*{}\r\n$4\r\nMSET\r\n{pairs}", 1 + 2 * count), "+OK\r\n");
-    }
-}
-
-#[test]
-fn long_transactions_that_wait_for_the_eviction_of_keys_all_succeed() {
-    let write = format!("MULTI\r\n{}EXEC\r\n", set('w', 50_000).repeat(20));
-    let replies = format!("+OK\r\n{}*20\r\n{}", "+QUEUED\r\n".repeat(20), "+OK\r\n".repeat(20));
-    check_waiting_writers(&write, &replies);
 }

@@ -1,6 +1,7 @@
 //! The front end on a store in this process: conversations byte by byte, and real clients on real
 //! sockets.
 
+mod back_pressure;
 mod caching;
 mod conversations;
 mod data;

@@ -66,7 +66,8 @@ impl Pair {
             let service = Exchange::new(PeerId(nth as u64 + 1), Arc::clone(&front));
             *routes[nth].service.lock() = Some(service);
             let socket = TcpListener::bind("127.0.0.1:0").unwrap();
-            Port { store, listener: RespListener::start(socket, front, None).unwrap() }
+            let listener = RespListener::start(socket, Arc::clone(&front), None).unwrap();
+            Port { store, front, listener }
         });
         let threads = [0, 1].map(|nth| {
             let other = (PeerId(2 - nth as u64), Arc::clone(&routes[1 - nth]) as Arc<dyn End>);

@@ -10,6 +10,7 @@ use super::*;
 /// A listener on a free port of 127.0.0.1, and the store behind it.
 pub(super) struct Port {
     pub(super) store: Arc<TestStore>,
+    pub(super) front: Arc<FrontEnd>,
     pub(super) listener: RespListener,
 }
 
@@ -18,8 +19,8 @@ impl Port {
         let store = Arc::new(TestStore::default());
         let front = FrontEnd::new(Arc::clone(&store) as Arc<dyn Store>, options);
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
-        let listener = RespListener::start(socket, front, other).unwrap();
-        Self { store, listener }
+        let listener = RespListener::start(socket, Arc::clone(&front), other).unwrap();
+        Self { store, front, listener }
     }
 
     /// A port whose clients all share one event loop, and so its batches.

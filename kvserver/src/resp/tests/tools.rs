@@ -129,7 +129,8 @@ fn a_client_that_loses_its_right_during_an_export_gets_no_file() {
     admin.send_lines("ACL SETUSER ann on >a +@all");
     let socket = TcpListener::bind("127.0.0.1:0").unwrap();
     let listener = RespListener::start(socket, Arc::clone(&admin.front), None).unwrap();
-    let port = port::Port { store: Arc::clone(&admin.store), listener };
+    let port =
+        port::Port { store: Arc::clone(&admin.store), front: Arc::clone(&admin.front), listener };
 
     let mut client = Client::of(&port);
     assert_eq!(client.ask("AUTH ann a; REPLCONF RDB-ONLY 1"), "+OK");
