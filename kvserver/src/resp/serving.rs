@@ -289,6 +289,10 @@ impl Driver {
         }
 
         socket.cut_off_input();
+        // A write that stayed in line would land seconds after `CLIENT KILL`.
+        if socket.permit == Permit::Awaited(Purpose::Write) {
+            self.end_permit(token, socket);
+        }
         match socket.phase {
             Phase::Detecting { .. } if socket.input.has_ended => Ok(Disposition::Close),
             Phase::Detecting { .. } if socket.owes_handshake() => Ok(Disposition::Close),

@@ -5,7 +5,7 @@ use std::net::Shutdown;
 use std::thread;
 
 use super::memory::{MIB, bulk, connect, set};
-use super::port::{Port, exchange, expect_replies};
+use super::port::{Port, exchange, expect_replies, read_all};
 use super::*;
 
 /// A port whose writers wait for the eviction of keys. Its key `v` has 1 MiB.
@@ -98,6 +98,20 @@ fn a_write_that_its_client_has_abandoned_in_the_socket_does_not_land_later() {
         assert!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "{end:?}");
     }
     exchange(&mut parked, "EXISTS a\r\n", ":0\r\n");
+}
+
+#[test]
+fn a_killed_client_does_not_stay_in_line_with_its_write() {
+    let port = port_with_eviction_behind(1);
+    let mut parked = connect(&port);
+    parked.write_all(mset(7, MIB).as_bytes()).unwrap();
+    port.wait_for_info("blocked_clients", |count| count == 1);
+
+    let mut client = connect(&port);
+    exchange(&mut client, &format!("PING\r\n{}", set('a', 66_000)), "+PONG\r\n");
+    let kill = format!("CLIENT KILL {}\r\n", client.local_addr().unwrap());
+    exchange(&mut connect(&port), &kill, "+OK\r\n");
+    assert_eq!(read_all(client), "+OK\r\n");
 }
 
 #[test]
