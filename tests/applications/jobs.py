@@ -42,14 +42,19 @@ def commands(work):
     }
 
 
+def named_master(cluster, sentinel):
+    """The node to which this Sentinel sends clients, if there is one."""
+    address = sentinel.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+    return address and next(node for node in NODES if cluster.clients[node].endswith(f":{int(address[1])}"))
+
+
 def name_a_follower(cluster):
     """Makes a follower the named master, so that the clients' node outlives the leader."""
     deadline = time.monotonic() + PATIENCE_SECONDS
     while time.monotonic() < deadline:
         leader = cluster.leader()
         with redis.from_url(f"redis://{cluster.clients[leader]}") as sentinel, contextlib.suppress(redis.ResponseError):
-            master = sentinel.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
-            if master and not cluster.clients[leader].endswith(f":{int(master[1])}"):
+            if named_master(cluster, sentinel) not in (None, leader):
                 return
             sentinel.execute_command("SENTINEL", "FAILOVER", "mymaster")
         time.sleep(0.5)
@@ -171,14 +176,15 @@ def passes_kills(cluster, commands, job_count, kills):
 
 
 def passes_hang(cluster, commands, job_count):
-    """Like `passes_kills`, but the node with the most clients hangs for good after a third of the jobs.
+    """Like `passes_kills`, but the named master hangs for good after a third of the jobs.
 
     The library has moved to another node once a job that was sent after that has run.
     """
     run = Run(cluster, commands, job_count)
     try:
         run.wait_until(lambda: len(run.runs) >= job_count // 3)
-        cluster.hang(run.busiest_node())
+        with redis.from_url(f"redis://{cluster.clients[cluster.leader()]}") as sentinel:
+            cluster.hang(named_master(cluster, sentinel))
         hung_at = time.monotonic()
         first_unsent = next(run.numbers)
 
@@ -214,6 +220,6 @@ def passes_full(cluster, commands, job_count):
     refusals = Path(run.log.name).read_text().count("maxmemory")
     is_undisturbed = not refusals and not run.restarts
     report = run.report(f"{refusals} refusals of workers, one more job got {reply[:60]!r}")
-    # redis-py names only the class of the error that has ended RQ's transaction.
-    is_refused = "maxmemory" in reply or "ExecAbortError" in reply
+    # redis-py names only the class of an error. RQ enqueues in a transaction.
+    is_refused = any(word in reply for word in ("maxmemory", "OutOfMemoryError", "ExecAbortError"))
     return is_refused and is_undisturbed and run.has_lost_nothing(), report

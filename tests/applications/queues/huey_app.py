@@ -1,9 +1,9 @@
-"""huey."""
+"""huey. A worker drops a popped job if its next command fails, so it takes RQ's connection, which repeats commands."""
 
-from common import NODES, note
+from common import note
 from huey import RedisHuey
-from redis.sentinel import Sentinel
+from rq_app import connection
 
-huey = RedisHuey(connection_pool=Sentinel(NODES).master_for("mymaster").connection_pool)
+huey = RedisHuey(connection_pool=connection.connection_pool)
 
 enqueue = huey.task()(note)
