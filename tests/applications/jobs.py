@@ -184,7 +184,7 @@ def passes_hang(cluster, commands, job_count):
     try:
         run.wait_until(lambda: len(run.runs) >= job_count // 3)
         with redis.from_url(f"redis://{cluster.clients[cluster.leader()]}") as sentinel:
-            cluster.hang(named_master(cluster, sentinel))
+            cluster.hang(named_master(cluster, sentinel) or sys.exit("the leader names no master"))
         hung_at = time.monotonic()
         first_unsent = next(run.numbers)
 
@@ -196,6 +196,11 @@ def passes_hang(cluster, commands, job_count):
         run.stop()
 
     return has_moved and run.has_lost_nothing(), run.report(move)
+
+
+def is_refusal(text):
+    # redis-py may name only the class of an error. RQ enqueues in a transaction.
+    return any(word in text for word in ("maxmemory", "OutOfMemoryError", "ExecAbortError"))
 
 
 def passes_full(cluster, commands, job_count):
@@ -217,9 +222,7 @@ def passes_full(cluster, commands, job_count):
     finally:
         run.stop()
 
-    refusals = Path(run.log.name).read_text().count("maxmemory")
+    refusals = sum(is_refusal(line) for line in Path(run.log.name).read_text().splitlines())
     is_undisturbed = not refusals and not run.restarts
     report = run.report(f"{refusals} refusals of workers, one more job got {reply[:60]!r}")
-    # redis-py names only the class of an error. RQ enqueues in a transaction.
-    is_refused = any(word in reply for word in ("maxmemory", "OutOfMemoryError", "ExecAbortError"))
-    return is_refused and is_undisturbed and run.has_lost_nothing(), report
+    return is_refusal(reply) and is_undisturbed and run.has_lost_nothing(), report
