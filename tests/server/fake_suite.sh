@@ -22,7 +22,7 @@ fi
 if [ "$1" = --list ]; then
   for name in raft_2a::good_2a raft_2a::flaky_2a raft_2b::hang_2b raft_2b::crash_2b \
     kv_3a::undecided_3a kv_3a::empty_3a raft_2c::variables_2c raft_2d::seeded_2d \
-    raft_2d::spin_2d raft_2d::flood_2d; do
+    raft_2d::spin_2d raft_2d::flood_2d $FAKE_EXTRA_TEST; do
     echo "$name: test"
   done
   exit
@@ -78,6 +78,10 @@ raft_2d::spin_2d)
   ;;
 raft_2d::flood_2d)
   exec yes "$(printf '%9999s' '')"
+  ;;
+raft_2c::persist1_2c)
+  printf 'panicked at x.rs:1:1:\nOARLOCK_MISTAKE=%s: there are [Other]\n' "$OARLOCK_MISTAKE"
+  exit 101
   ;;
 raft_2c::variables_2c)
   env | grep '^OARLOCK_' | sort >"$FAKE_SUITE/variables-$OARLOCK_PERSISTER"

@@ -209,6 +209,19 @@ fn options_reach_the_tests_as_variables() {
 }
 
 #[test]
+fn a_mistake_that_the_suites_do_not_know_is_not_counted_as_found() {
+    let playground = Playground::new();
+    let output = oarlock(["lab", "mistakes", "ForgetsTerm", "--binary"])
+        .arg(script())
+        .env("FAKE_SUITE", playground.path("fake"))
+        .env("FAKE_EXTRA_TEST", "raft_2c::persist1_2c")
+        .output()
+        .unwrap();
+    assert!(!output.status.success(), "{}", stdout(&output));
+    check_has(&stderr(&output), &["do not fit together", "ForgetsTerm"]);
+}
+
+#[test]
 fn a_page_of_results_is_written() {
     let playground = Playground::new();
     let page = playground.path("page.md");

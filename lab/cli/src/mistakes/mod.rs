@@ -26,9 +26,8 @@ use super::schedule::Schedule;
 use super::summary::show_progress;
 use super::tally::Tally;
 
-/// The suites fail with this text for a mistake that they do not know. Such a failure is no
-/// finding.
-const NO_SUCH_MISTAKE: &str = "no such mistake";
+/// How the failure begins if the suites do not know a mistake. Such a failure is no finding.
+const NO_SUCH_MISTAKE: &str = "OARLOCK_MISTAKE=";
 
 /// Plant known bugs in Raft, one at a time, and see which tests find them.
 ///
@@ -112,7 +111,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let mut unknown = None;
     let ended = run_all(&settings, &cases, &schedule, jobs, &stop_requests, |next, run| {
         if let Verdict::Failed { why, log } = &run.verdict {
-            if why.contains(NO_SUCH_MISTAKE) {
+            if why.starts_with(NO_SUCH_MISTAKE) {
                 unknown.get_or_insert_with(|| why.clone());
                 schedule.close();
             }
