@@ -4,10 +4,10 @@
 //! OARLOCK_MISTAKE=ComparesLogsByLength cargo test -p oarlock-lab-answers --test mistakes rejoin_2b
 //! ```
 
-#[path = "labs/catalogue.rs"]
+#[path = "answers/catalogue.rs"]
 #[expect(dead_code, reason = "only the names are used here")]
 mod catalogue;
-#[path = "labs/planted.rs"]
+#[path = "answers/planted.rs"]
 mod planted;
 
 use oarlock_lab::harness::{Rafts, Rsms, Stores, Versioned, VersionedGroup};
