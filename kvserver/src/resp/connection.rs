@@ -86,6 +86,13 @@ struct InputCutoff {
     was_busy: bool,
 }
 
+/// How far the node reads on after a pause, in order to see whether the client has left.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Drain {
+    pub(super) until: Instant,
+    pub(super) bytes_max: usize,
+}
+
 /// The values under which a connection is currently entered in the event loop's data structures.
 #[derive(Default)]
 pub(super) struct Registration {
@@ -174,6 +181,8 @@ pub(super) struct InputState {
     pub(super) is_write_late: bool,
     /// Whether the socket was full when the process woke from a pause, and no request has been sent since.
     pub(super) was_full_after_pause: bool,
+    /// Set while such a socket is drained.
+    pub(super) drain: Option<Drain>,
     cutoff: Option<InputCutoff>,
     /// How many bytes were read from the socket in all.
     received_bytes: u64,
@@ -350,7 +359,8 @@ impl ClientSocket {
         self.input.silent_since = Some(now);
         let was_rejected_unread = self.tls.as_mut().is_some_and(|tls| tls.feed());
         let is_rejecting = was_rejected_unread || conversation.is_rejecting(now);
-        let is_far_ahead = is_blocked && conversation.unread_bytes() >= READ_AHEAD_BYTES;
+        let reads_on = is_blocked || self.input.drain.is_some();
+        let is_far_ahead = reads_on && conversation.unread_bytes() >= READ_AHEAD_BYTES;
         match &mut self.eviction {
             _ if is_far_ahead || !self.input.backlog.is_empty() => self.input.backlog.push(bytes),
             Some(eviction) => eviction.feed(bytes, now),
@@ -413,8 +423,10 @@ impl ClientSocket {
     /// The earliest time at which the connection needs attention.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let wakes_at = self.conversation().and_then(Conversation::wakes_at);
-        [self.deadline, self.write_deadline, self.arrival.login_deadline, self.resumes_at, wakes_at]
+        let timeouts = [self.deadline, self.write_deadline, self.arrival.login_deadline];
+        timeouts
             .into_iter()
+            .chain([self.resumes_at, self.input.drain.map(|it| it.until), wakes_at])
             .flatten()
             .min()
     }
@@ -492,11 +504,12 @@ impl ClientSocket {
         let may_read = match &self.phase {
             _ if matches!(self.permit, Permit::Awaited(_)) => false,
             _ if self.is_evicted() => self.input.backlog.is_empty(),
+            _ if self.input.drain.is_some() => true,
             Phase::Active(conversation) if write || conversation.is_waiting() || is_paused => {
                 // Only the client can end this wait, and it may read only after it has sent all.
                 let waits_for_client = self.has_replies() && !self.is_waiting_for_store();
-                let unparsed = conversation.unread_bytes() + self.input.backlog.len();
-                (waits_for_client && conversation.is_authenticated()) || unparsed < READ_AHEAD_BYTES
+                (waits_for_client && conversation.is_authenticated())
+                    || self.unparsed_bytes() < READ_AHEAD_BYTES
             }
             _ => true,
         };
@@ -529,13 +542,19 @@ impl ClientSocket {
 
     /// Drops the commands of a killed client that are not at the store. The others still get their replies.
     pub(super) fn drop_commands_if_killed(&mut self) {
-        let (true, Phase::Active(conversation)) = (self.request.is_killed, &mut self.phase) else {
+        if !self.request.is_killed {
             return;
-        };
+        }
+        let Phase::Active(conversation) = &mut self.phase else { return };
         if self.request.retry.take().is_some() {
             conversation.abandon_request();
         }
         conversation.close();
+    }
+
+    /// How many bytes have been read, and have not been parsed.
+    pub(super) fn unparsed_bytes(&self) -> usize {
+        self.conversation().map_or(0, Conversation::unread_bytes) + self.input.backlog.len()
     }
 
     /// How many bytes have arrived, and have not been read.
@@ -560,6 +579,7 @@ impl ClientSocket {
     pub(super) fn linger(&mut self, now: Instant, timeout: Duration) -> io::Result<()> {
         self.phase = Phase::Lingering { until: now + timeout };
         self.input.backlog = Backlog::default();
+        self.input.drain = None;
         self.eviction = None;
         self.arrival.login_deadline = None;
         self.end_tls();

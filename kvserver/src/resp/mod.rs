@@ -185,8 +185,7 @@ pub trait Store: Send + Sync + 'static {
     /// When this process last woke from a pause of seconds, if it ever did. The front end asks in each round, so this
     /// should take no lock. By default no pause is noticed.
     #[doc(hidden)]
-    fn last_pause_end(&self, now: Instant) -> Option<Instant> {
-        let _ = now;
+    fn last_pause_end(&self, _now: Instant) -> Option<Instant> {
         None
     }
 

@@ -57,6 +57,13 @@ pub(super) struct StoreRequest {
     pub(super) caller: Option<Caller>,
 }
 
+impl StoreRequest {
+    /// Whether the request may be repeated.
+    pub(super) fn only_reads(&self) -> bool {
+        self.ops.iter().all(Op::is_read)
+    }
+}
+
 /// With which other clients' operations a [`StoreRequest`] may be combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sharing {

@@ -5,6 +5,7 @@ pub(super) mod deliveries;
 pub(super) mod fan_out;
 pub(super) mod memory;
 mod opening;
+mod pause;
 pub(super) mod permits;
 mod scarcity;
 mod settlements;
@@ -12,16 +13,16 @@ mod subscribers;
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, Write};
-use std::mem;
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::{Answer, Op, OpError};
+use oarlock_keyspace::{Answer, OpError};
 use oarlock_rpc::tcp::{Stream, TlsAcceptor};
 
 use self::memory::{ClientMemory, LoopHandle};
+use self::pause::LastPause;
 use self::permits::{LARGE_BYTES_MIN, Permits};
 use super::batch::Batches;
 use super::connection::permit::{Permit, Purpose};
@@ -34,7 +35,6 @@ use super::server_state::FrontEnd;
 use super::server_state::drops::DropReason;
 use crate::error::ExecuteError;
 use crate::mistake::NodeMistake;
-use crate::service::pauses::BACKLOG_READ_WITHIN;
 
 /// The most bytes that one read takes from a socket.
 const READ_BYTES: usize = 64 << 10;
@@ -44,16 +44,6 @@ const LINGER_MAX: Duration = Duration::from_secs(60);
 
 /// How long a client may take to authenticate, if it has to.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Commands that are read this soon after a pause of the process may have arrived during the pause.
-const PAUSE_AFTERMATH: Duration = Duration::from_secs(2);
-
-/// A socket with this many unread bytes may be full. The end of its input then waits at the client, where it cannot
-/// be seen. Linux offers a new connection a window of about 64 KiB.
-const WINDOW_BYTES_MIN: usize = 48 << 10;
-
-const LEFT_IN_PAUSE: &str =
-    "the client has left while this node was paused, so its commands are dropped";
 
 /// A store that takes this long to try a command is busy with the long commands of others.
 const BUSY_STORE_DELAY: Duration = Duration::from_millis(200);
@@ -141,10 +131,7 @@ pub(super) struct Driver {
     pub(super) permits: Permits,
     /// When the current round of the event loop began.
     pub(super) now: Instant,
-    /// When this process last woke from a pause.
-    pause_end: Option<Instant>,
-    /// The first round after that pause.
-    woke_at: Option<Instant>,
+    pause: LastPause,
     /// While the loop is far behind with messages, the connections whose requests wait for that.
     held_publishers: Option<BTreeSet<u64>>,
     /// The buffer that all connections read into.
@@ -165,27 +152,12 @@ impl Driver {
             permits: Permits::new(Arc::clone(account), now),
             port,
             now,
-            pause_end: None,
-            woke_at: None,
+            pause: LastPause::default(),
             held_publishers: None,
             read_buffer: vec![0; READ_BYTES],
             clear_buffer: Vec::new(),
             handshake_time: HandshakeTime { round: now, spent: Duration::ZERO },
         }
-    }
-
-    /// Reads the clock for a round of the event loop. Returns whether the process has just woken from a pause.
-    pub(super) fn begin_round(&mut self) -> bool {
-        self.now = Instant::now();
-        let pause_end = self.port.front.store.last_pause_end(self.now);
-        if mem::replace(&mut self.pause_end, pause_end) == pause_end {
-            return false;
-        }
-        // Another thread may have noticed the pause a moment later, or hours ago if this loop was idle.
-        self.now = Instant::now();
-        self.woke_at =
-            pause_end.filter(|end| self.now < *end + PAUSE_AFTERMATH).and(Some(self.now));
-        self.woke_at.is_some()
     }
 
     /// Handles a socket that the poller has reported as ready.
@@ -375,6 +347,7 @@ impl Driver {
         let mut further_slices = 0;
         socket.resumes_at = None;
         socket.drop_commands_if_killed();
+        self.tend_drain(socket)?;
         if socket.is_evicted() {
             return self.serve_evicted(socket);
         }
@@ -405,7 +378,7 @@ impl Driver {
                 // Replies keep their order, so none can be written before the store answers.
                 Some(Next::NeedsAnswers) | None => return Ok(Disposition::Keep),
                 Some(Next::Sleeps) => return self.let_sleep(token, socket),
-                Some(Next::Ask(request)) if self.hold_publisher(token, &request) => {
+                Some(Next::Ask(request)) if self.holds_back(token, socket, &request) => {
                     socket.request.retry = Some(request);
                 }
                 Some(Next::Ask(request)) => {
@@ -415,7 +388,7 @@ impl Driver {
                     })?;
                 }
 
-                // From here on the conversation needs input or is over. Its last replies go first.
+                // The conversation needs input or is over. Its last replies go first.
                 Some(next) if socket.has_replies() => {
                     socket.write(&self.port.front, self.now)?;
                     let is_over = matches!(next, Next::Close) || socket.input.has_ended;
@@ -427,38 +400,51 @@ impl Driver {
                         return Ok(Disposition::Keep);
                     }
                 }
-                Some(_) if socket.input.has_ended && socket.was_cut_off_while_busy() => {
-                    socket.linger(self.now, LINGER_MAX)?;
-                    return Ok(Disposition::Keep);
-                }
-                Some(Next::NeedsInput)
-                    if socket.input.has_ended && socket.has_unfinished_work() =>
-                {
-                    return Err(ErrorKind::UnexpectedEof.into());
-                }
-                Some(_) if socket.input.has_ended => return Ok(Disposition::Close),
-                // The client has sent `QUIT`, or has violated the protocol.
-                Some(Next::Close) => {
-                    socket.linger(self.now, SILENCE_MAX)?;
-                    return Ok(Disposition::Keep);
-                }
-                Some(Next::NeedsInput) => {
+                Some(Next::NeedsInput) if !socket.input.has_ended => {
                     self.await_input(token, socket);
                     return Ok(Disposition::Keep);
                 }
+                Some(next) => return self.end_conversation(socket, &next),
             }
         }
     }
 
+    /// Ends a conversation that has sent all its replies. It is over, or its `next` input will never come.
+    fn end_conversation(&self, socket: &mut ClientSocket, next: &Next) -> io::Result<Disposition> {
+        if !socket.input.has_ended {
+            // The client has sent `QUIT`, or has violated the protocol.
+            socket.linger(self.now, SILENCE_MAX)?;
+        } else if socket.was_cut_off_while_busy() {
+            socket.linger(self.now, LINGER_MAX)?;
+        } else if matches!(next, Next::NeedsInput) && socket.has_unfinished_work() {
+            return Err(ErrorKind::UnexpectedEof.into());
+        } else {
+            return Ok(Disposition::Close);
+        }
+        Ok(Disposition::Keep)
+    }
+
     /// Queues the request that the connection has kept back, if it has one that may go now.
     fn send_retry(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<()> {
-        if let Some(retry) = socket.request.retry.take_if(|it| !self.hold_publisher(token, it)) {
-            let forecast = socket.request.closed_loop.forecast_for_retry();
-            self.enqueue(token, socket, retry, |batches, retry, now| {
-                batches.push_again(token, retry, forecast, now)
-            })?;
+        let Some(retry) = socket.request.retry.take() else { return Ok(()) };
+        if self.holds_back(token, socket, &retry) {
+            socket.request.retry = Some(retry);
+            return Ok(());
         }
-        Ok(())
+        let forecast = socket.request.closed_loop.forecast_for_retry();
+        self.enqueue(token, socket, retry, |batches, retry, now| {
+            batches.push_again(token, retry, forecast, now)
+        })
+    }
+
+    /// Whether the connection must keep `request` for now.
+    fn holds_back(
+        &mut self,
+        token: u64,
+        socket: &mut ClientSocket,
+        request: &StoreRequest,
+    ) -> bool {
+        self.holds_for_drain(socket, request) || self.hold_publisher(token, request)
     }
 
     /// Sends the replies of a conversation that sleeps. No other connection may wait for its permit meanwhile.
@@ -486,8 +472,10 @@ impl Driver {
         request: StoreRequest,
         push: impl FnOnce(&mut Batches, StoreRequest, Instant) -> Result<(), ExecuteError>,
     ) -> io::Result<()> {
-        socket.request.only_reads = request.ops.iter().all(Op::is_read);
-        self.check_write_of_pause(socket, &request)?;
+        socket.request.only_reads = request.only_reads();
+        if !socket.request.only_reads {
+            self.check_write_of_pause(socket)?;
+        }
 
         let has_room = self.memory.begin_request(token, request_bytes(&request));
         let queued = if has_room {
@@ -501,52 +489,5 @@ impl Driver {
             assert!(retry.is_none(), "a request that failed is not sent again");
         }
         Ok(())
-    }
-
-    /// Fails if the connection's client may have left during a pause, and nothing has been read since.
-    pub(super) fn check_input_of_pause(&self, socket: &mut ClientSocket) -> io::Result<()> {
-        let Some(woke_at) = self.woke_at.filter(|at| self.now < *at + BACKLOG_READ_WITHIN) else {
-            return Ok(());
-        };
-        if socket.input.silent_since.is_some_and(|read_at| read_at >= woke_at) {
-            return Ok(());
-        }
-        let unread = socket.unread_in_socket();
-        socket.input.was_full_after_pause = unread >= WINDOW_BYTES_MIN;
-        if unread > 0 && socket.has_client_left() {
-            return Err(io::Error::other(LEFT_IN_PAUSE));
-        }
-        Ok(())
-    }
-
-    /// Fails if the client of the write `request` may have left during a pause.
-    ///
-    /// The end of a socket that was full comes in sight once a single command has emptied it. The reply to the first
-    /// request then provokes a reset, if the client has left.
-    fn check_write_of_pause(
-        &self,
-        socket: &mut ClientSocket,
-        request: &StoreRequest,
-    ) -> io::Result<()> {
-        let was_full = mem::take(&mut socket.input.was_full_after_pause);
-        if socket.request.only_reads || !self.may_have_lain_through_pause(socket) {
-            return Ok(());
-        }
-        if socket.has_client_left() {
-            return Err(io::Error::other(LEFT_IN_PAUSE));
-        }
-        if was_full && (request.ops.len() > 1 || socket.unread_in_socket() > 0) {
-            return Err(io::Error::other(
-                "its pipeline has filled its socket while this node was paused, so it may have left",
-            ));
-        }
-        Ok(())
-    }
-
-    /// Whether the connection's last bytes may have arrived before the end of a pause. Its client may have given up
-    /// meanwhile, and have written at another node.
-    fn may_have_lain_through_pause(&self, socket: &ClientSocket) -> bool {
-        let read_at = socket.input.silent_since;
-        self.pause_end.zip(read_at).is_some_and(|(end, read_at)| read_at < end + PAUSE_AFTERMATH)
     }
 }

@@ -60,7 +60,12 @@ impl Question {
         match route {
             Route::Here(node) => self.ask_if_sound(node, done),
             Route::Peer(end) => {
-                let decode = |bytes: Vec<u8>| NewsBatch::decode(&bytes).ok();
+                let decode = |bytes: Vec<u8>| {
+                    let batch = NewsBatch::decode(&bytes);
+                    batch
+                        .map_err(|error| log::warn!(target: "CLNT", "news cannot be read: {error}"))
+                        .ok()
+                };
                 let on_reply = Completion::new(move |it| done(it.and_then(decode)));
                 end.start(KV_NEWS, self.encode(), on_reply);
             }

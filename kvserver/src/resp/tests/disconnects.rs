@@ -185,7 +185,7 @@ fn after_a_pause_of_the_node_only_clients_that_still_wait_may_write() {
         (true, true, "INCR n", ""),
         (true, true, "CLIENT PAUSE 600000", ""),
         (true, false, "INCR n", ":1"),
-        (true, false, &socketful, ""),
+        (true, false, &socketful, ":1"),
         (true, false, &one_value, "+OK"),
         (true, false, &reads, ":0"),
         (false, true, &socketful, ":1"),
@@ -215,6 +215,35 @@ fn after_a_pause_of_the_node_only_clients_that_still_wait_may_write() {
             Client::of(&port).ask("EXISTS n"),
             if matches!(reply, "" | ":0") { ":0" } else { ":1" }
         );
+    }
+}
+
+#[test]
+fn after_a_pause_the_end_of_a_pipeline_that_did_not_fit_tells_whether_its_client_has_left() {
+    const COMMANDS: usize = 40_000;
+    for has_left in [true, false] {
+        let port = Port::with_one_event_loop();
+        let mut client = port.connect();
+        exchange(&mut client, "PING\r\n", "+PONG\r\n");
+
+        let gate = Arc::new(Barrier::new(2));
+        port.store.state.lock().gate = Some(Arc::clone(&gate));
+        let mut other = Client::of(&port);
+        other.send("GET k");
+        gate.wait();
+
+        // The kernel takes all bytes, and keeps most of them at the client.
+        socket2::SockRef::from(&client).set_send_buffer_size(1 << 20).unwrap();
+        client.write_all("INCR n\r\n".repeat(COMMANDS).as_bytes()).unwrap();
+        if has_left {
+            client.shutdown(Shutdown::Write).unwrap();
+        }
+        port.store.state.lock().pause_end = Some(Instant::now());
+        gate.wait();
+
+        let replies = BufReader::new(client).lines().map_while(Result::ok).take(COMMANDS).count();
+        assert_eq!(replies, if has_left { 0 } else { COMMANDS });
+        assert_eq!(Client::of(&port).ask("EXISTS n"), if has_left { ":0" } else { ":1" });
     }
 }
 
