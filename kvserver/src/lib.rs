@@ -76,7 +76,6 @@ pub mod sharding {
     pub use crate::service::messages::{KV_LONG_REQUEST, with_batch};
     pub use crate::service::request::may_have_long_answer;
     pub use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall};
-    pub use crate::service::turns::hosts::NodesOfGroup;
     pub use oarlock_keyspace::commands::{Merge, Scope};
     pub use oarlock_keyspace::key::{CHUNKS, DELIVERIES, Key, Kind};
     pub use oarlock_keyspace::{

@@ -27,8 +27,6 @@ use crate::service::node::Node;
 use crate::service::step::SharedStep;
 use crate::service::timekeeper::Timekeeper;
 use crate::service::turns::gate::Gate;
-use crate::service::turns::hosts::NodesOfGroup;
-use crate::service::turns::keeper::TurnKeeper;
 use crate::service::uploads::Uploads;
 use crate::service::waits::Waits;
 use crate::service::workload::WorkloadWatch;
@@ -109,9 +107,6 @@ pub struct KvExtras {
     /// long commands side by side, as far as the nodes have the cores.
     #[doc(hidden)]
     pub group_number: u64,
-    /// For the first group: where the other groups are. Groups without a common node do not share turns.
-    #[doc(hidden)]
-    pub nodes_of_group: Option<NodesOfGroup>,
     /// Gets the entries that the node applies.
     #[doc(hidden)]
     pub log_tap: Option<Arc<dyn LogTap>>,
@@ -230,10 +225,6 @@ impl KvServer {
         replicated.verify_every(extras.verify_every);
 
         let raft = replicated.raft().clone();
-        let turns = match first {
-            Some(first) => Arc::clone(&first.turns),
-            None => TurnKeeper::new(me, raft.clone(), extras.nodes_of_group),
-        };
         let node = Node {
             me,
             uploads: Uploads::new(replicated.clone()),
@@ -252,8 +243,9 @@ impl KvServer {
             pauses: first.map(|first| Arc::clone(&first.pauses)).unwrap_or_default(),
             on_new_leader: OnceLock::new(),
             timekeeper,
-            turns,
+            lanes: first.map(|first| Arc::clone(&first.lanes)).unwrap_or_default(),
             gate: Gate::default(),
+            resting_turn: Mutex::default(),
             idle_chooser: Some(oarlock_keyspace::eviction::Chooser::default()).into(),
             workload,
             capacity,

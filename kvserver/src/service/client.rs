@@ -59,7 +59,7 @@ impl LocalClient {
         let node = Arc::clone(&self.node);
         let attempts = Arc::clone(&self.requester.attempts);
         let relay = self.relay.clone();
-        move || watcher::run(&node, &attempts.requests, relay.as_ref(), attempts.request_timeout)
+        move || watcher::run(&node, &attempts.requests, relay.as_ref())
     }
 
     /// Executes `ops` atomically, in order, and at most once. Waits for a leader and for the

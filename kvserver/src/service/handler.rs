@@ -19,10 +19,12 @@ use crate::service::news::{KV_NEWS, Question};
 use crate::service::node::{Node, Route};
 use crate::service::pauses::BACKLOG_READ_WITHIN;
 use crate::service::request::{RequestOutcome, ServiceRequest};
-use crate::service::turns::keeper::{KV_ASK_TURN, KV_GIVE_TURN};
 use crate::service::waits::Waits;
 use crate::service::waits::messages::KV_WAIT;
 use crate::service::workload::KV_WORKLOAD;
+
+/// A node of 0.3.0 asks the leader of the first group for its turns. If that call fails, it gives them out itself.
+const KV_ASK_TURN: &str = "Kv.AskTurn";
 
 /// The server side of the key-value service.
 pub(crate) struct KvService {
@@ -62,14 +64,8 @@ impl Service for KvService {
                     log::warn!(target: "CLNT", "ignored the call {method}, which cannot be read: {error}");
                 }
             }
-        } else if method == KV_ASK_TURN.name || method == KV_GIVE_TURN.name {
-            match codec::decode(args) {
-                Ok(ticket) if method == KV_ASK_TURN.name => self.node.turns.on_asked(ticket, reply),
-                Ok(ticket) => self.node.turns.on_given(ticket, reply),
-                Err(error) => {
-                    log::warn!(target: "CLNT", "ignored the call {method}, which cannot be read: {error}");
-                }
-            }
+        } else if method == KV_ASK_TURN {
+            drop(reply);
         } else if method == KV_NEWS.name {
             if let Ok(question) = Question::decode(args) {
                 question.serve(&self.node, reply);

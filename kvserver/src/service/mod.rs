@@ -8,6 +8,7 @@
 //! | `level` | how the members agree on the level of the store |
 //! | `node` | submits a request to the local peer, or sends it to the leader |
 //! | `pending`, `requester` | retry a request until it is answered |
+//! | `deadline_clock` | the time by which requests time out |
 //! | `watcher` | notices a new or a lost leader |
 //! | `step` | how far the local peer can be relied on |
 //! | `pauses` | notices that this process was paused |
@@ -27,6 +28,7 @@ pub(crate) mod capacity;
 pub(crate) mod clerk;
 pub(crate) mod client;
 pub(crate) mod clock;
+mod deadline_clock;
 mod evictor;
 pub(crate) mod group;
 pub(crate) mod handler;

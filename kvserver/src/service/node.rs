@@ -32,8 +32,7 @@ use crate::service::request::{Action, RequestOutcome, Scheduling, ServiceRequest
 use crate::service::step::SharedStep;
 use crate::service::timekeeper::Timekeeper;
 use crate::service::turns::gate::Gate;
-use crate::service::turns::keeper::TurnKeeper;
-use crate::service::turns::lane::Turn;
+use crate::service::turns::lane::{Lanes, Turn};
 use crate::service::uploads::Uploads;
 use crate::service::workload::{Workload, WorkloadWatch};
 use crate::status::NodeStatus;
@@ -86,8 +85,10 @@ pub(crate) struct Node {
     /// The leader watcher calls this whenever a new leader is known.
     pub(crate) on_new_leader: OnceLock<Box<dyn Fn() + Send + Sync>>,
     pub(crate) timekeeper: Arc<Timekeeper>,
-    pub(crate) turns: Arc<TurnKeeper>,
+    pub(crate) lanes: Arc<Lanes>,
     pub(crate) gate: Gate,
+    /// A turn that has paused expiry *rests* here until the pause is over, so that no further one prolongs it.
+    pub(crate) resting_turn: Mutex<Option<Turn>>,
     /// Absent while a choice of keys to evict is under way.
     pub(crate) idle_chooser: Mutex<Option<Chooser>>,
     pub(crate) workload: Arc<WorkloadWatch>,
@@ -343,16 +344,14 @@ impl Node {
             (None, _) => done(KvReply::Busy),
             (_, None) => done(KvReply::Stopped { may_have_taken_effect: false }),
         };
-        self.turns.ask(self.group, Box::new(claim));
+        self.lanes.ask(self.group, Box::new(claim));
     }
 
     /// Executes a request that has the turn, and then ends the turn.
-    fn take_turn(self: &Arc<Self>, call: QueuedCall, turn: Turn) {
-        let Some(((request, done), mut turn)) = self.gate.pass_and_close((call, turn)) else {
-            return;
-        };
+    fn take_turn(self: &Arc<Self>, (request, done): QueuedCall, turn: Turn) {
         let node = Arc::downgrade(self);
         let overruns = self.workload.commands.overruns();
+        self.gate.close();
         self.submit(request, move |reply| {
             let Some(node) = node.upgrade() else { return done(reply) };
 
@@ -361,30 +360,29 @@ impl Node {
                 || node.level.get() < Maintenance::LEVEL
             {
                 turn.set_wasted();
-                for ((_, refuse), mut early_turn) in node.gate.take_turns() {
-                    early_turn.set_wasted();
-                    refuse(KvReply::Busy);
-                }
             }
-            for (write, done) in node.gate.begin_rest() {
+            for (write, done) in node.gate.open() {
                 node.submit(write, done);
-            }
-            // Otherwise the leader watcher ends the rest.
-            if !node.workload.has_noted_stall.swap(false, Ordering::Relaxed) {
-                node.end_rest();
             }
             done(reply);
 
-            // A read is served after all entries that are committed by now, and after all earlier
-            // reads. So each request that has waited for this turn is served before the next turn.
-            node.replicated.read_with(move |_| drop(turn));
+            if node.workload.has_noted_stall.swap(false, Ordering::Relaxed) {
+                *node.resting_turn.lock() = Some(turn);
+            } else {
+                node.end_turn(turn);
+            }
         });
     }
 
-    pub(super) fn end_rest(self: &Arc<Self>) {
-        for (call, turn) in self.gate.end_rest() {
-            self.take_turn(call, turn);
-        }
+    pub(super) fn end_rest(&self) {
+        let Some(turn) = self.resting_turn.lock().take() else { return };
+        self.end_turn(turn);
+    }
+
+    /// A read is served after all entries that are committed by now, and after all earlier reads. So each request that
+    /// has waited for this turn is served before the next turn.
+    fn end_turn(&self, turn: Turn) {
+        self.replicated.read_with(move |_| drop(turn));
     }
 
     /// Serves `request` as a read, or appends it to the log.

@@ -8,8 +8,8 @@
 //! retries and time-outs. Requests time out in the order of their arrival, so a new request seldom
 //! has to wake that thread.
 //!
-//! While the oldest request is late, the thread asks the leader for its [`Workload`]. No request times out while the
-//! leader is working on a long command.
+//! While the oldest request is late, the thread asks the leader for its [`Workload`]. The [`DeadlineClock`] stands
+//! while the leader is working on a long command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,6 +23,7 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::error::ExecuteError;
 use crate::mistake::NodeMistake;
+use crate::service::deadline_clock::DeadlineClock;
 use crate::service::messages::KvReply;
 use crate::service::pauses::Pauses;
 use crate::service::request::{RequestOutcome, ServiceRequest};
@@ -36,6 +37,9 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(30);
 
 /// A request is late after this fraction of its time-out. The questions to the leader are as far apart.
 const LATE_DIVISOR: u32 = 8;
+
+/// A leader's word that it is working stops the clock for this fraction of the time-out.
+const WORD_DIVISOR: u32 = 2;
 
 /// A term, and its leader as far as this peer knows.
 pub(super) type Leader = (Term, Option<PeerId>);
@@ -74,8 +78,9 @@ pub(super) struct PendingRequest {
     request: Arc<ServiceRequest>,
     done: OnOutcome,
     admitted_at: Instant,
-    late_at: Instant,
-    deadline: Instant,
+    added_at: Instant,
+    /// On the [`DeadlineClock`].
+    deadline: Duration,
     /// A read needs no request id, since executing it twice does no harm.
     pub(super) is_read_only: bool,
     request_id: Option<RequestId>,
@@ -99,8 +104,8 @@ impl PendingRequest {
             admitted_at: request.admitted_at.unwrap_or(now),
             request: Arc::new(request),
             done,
-            late_at: now,
-            deadline: now,
+            added_at: now,
+            deadline: Duration::ZERO,
             request_id: None,
             attempts_begun: 0,
             attempts_ended: 0,
@@ -252,8 +257,9 @@ pub(super) enum DueRequest {
 }
 
 /// All pending requests of this node's client.
-#[derive(Default)]
 pub(super) struct PendingRequests {
+    /// A request is abandoned after this time on the [`DeadlineClock`], or after [`Completion::PATIENCE`] more in all.
+    pub(super) timeout: Duration,
     /// Locked before the state of [`RequestIds`].
     state: Mutex<State>,
     /// Predicate: a retry or a deadline is earlier than `wakes_at`, or `is_closed`. Only the retry
@@ -261,7 +267,6 @@ pub(super) struct PendingRequests {
     changed: Condvar,
 }
 
-#[derive(Default)]
 struct State {
     last_id: PendingId,
     /// The order of the ids is also the order of the deadlines.
@@ -272,15 +277,26 @@ struct State {
     wakes_at: Option<Instant>,
     /// The leader is not asked again before this time.
     asks_at: Option<Instant>,
-    /// No request times out before this time, unless it has waited for [`Completion::PATIENCE`].
-    grace_until: Option<Instant>,
+    clock: DeadlineClock,
     is_closed: bool,
 }
 
 impl PendingRequests {
-    /// Adds a request, which is abandoned after `timeout`. If the client is closed or has too many
-    /// requests, fails the request at once and returns `None`.
-    pub(super) fn add(&self, mut request: PendingRequest, timeout: Duration) -> Option<PendingId> {
+    pub(super) fn new(timeout: Duration) -> Self {
+        let state = State {
+            last_id: 0,
+            requests: BTreeMap::new(),
+            retries: BTreeSet::new(),
+            wakes_at: None,
+            asks_at: None,
+            clock: DeadlineClock::new(timeout / LATE_DIVISOR * 2, Instant::now()),
+            is_closed: false,
+        };
+        Self { timeout, state: Mutex::new(state), changed: Condvar::new() }
+    }
+
+    /// Adds a request. If the client is closed or has too many requests, fails the request at once and returns `None`.
+    pub(super) fn add(&self, mut request: PendingRequest) -> Option<PendingId> {
         let mut state = self.state.lock();
         if state.is_closed || state.requests.len() >= REQUESTS_MAX {
             let error = if state.is_closed { ExecuteError::Stopped } else { ExecuteError::Busy };
@@ -293,9 +309,9 @@ impl PendingRequests {
         let id = state.last_id;
         // The clock is read under the lock, so that deadlines are in the order of the ids.
         let now = Instant::now();
-        let late_at = now + timeout / LATE_DIVISOR;
-        request.late_at = late_at;
-        request.deadline = now + timeout;
+        let late_at = now + self.timeout / LATE_DIVISOR;
+        request.added_at = now;
+        request.deadline = state.clock.read(now) + self.timeout;
         state.requests.insert(id, request);
 
         let must_wake = state.wakes_at.is_none_or(|at| late_at < at);
@@ -341,13 +357,8 @@ impl PendingRequests {
         }
     }
 
-    /// Takes the answer of `leader` about its workload. Returns whether the requests get their `timeout` again.
-    pub(super) fn on_workload(
-        &self,
-        leader: Leader,
-        workload: Workload,
-        timeout: Duration,
-    ) -> bool {
+    /// Takes the answer of `leader` about its workload. Returns whether it is working.
+    pub(super) fn on_workload(&self, leader: Leader, workload: Workload) -> bool {
         let mut state = self.state.lock();
         // The leader knows nothing of a long request or reply that is on its way.
         let is_in_transit = |it: &PendingRequest| {
@@ -359,17 +370,9 @@ impl PendingRequests {
             Workload::Working => true,
         };
         if is_working {
-            state.grace_until = Some(Instant::now() + timeout);
+            state.clock.stop_for(self.timeout / WORD_DIVISOR, Instant::now());
         }
         is_working
-    }
-
-    /// Gives the requests their `timeout` again, if they had the grace of a working leader `at` that time. Neither an
-    /// election nor the encoding of a long request may use up the time until a leader can be asked again.
-    pub(super) fn extend_grace(&self, at: Instant, timeout: Duration) {
-        if let Some(until) = self.state.lock().grace_until.as_mut().filter(|until| **until > at) {
-            *until = Instant::now() + timeout;
-        }
     }
 
     /// Schedules a retry of a request after `pause`.
@@ -395,19 +398,21 @@ impl PendingRequests {
     }
 
     /// Blocks until a retry or a deadline is due. Returns `None` after [`close`](Self::close).
-    pub(super) fn wait_for_due(&self, timeout: Duration) -> Option<DueRequest> {
+    pub(super) fn wait_for_due(&self) -> Option<DueRequest> {
+        let late_after = self.timeout / LATE_DIVISOR;
         let mut state = self.state.lock();
         while !state.is_closed {
+            let now = Instant::now();
+            let time = state.clock.read(now);
             let next_retry = state.retries.first().copied();
             let oldest = state.requests.first_key_value().map(|(_, oldest)| oldest);
-            let next_question = oldest.and_then(|oldest| state.asks_at.max(Some(oldest.late_at)));
-            let next_deadline = oldest.map(|&PendingRequest { deadline, .. }| {
-                state
-                    .grace_until
-                    .unwrap_or(deadline)
-                    .clamp(deadline, deadline + Completion::PATIENCE)
+            let next_question =
+                oldest.and_then(|it| state.asks_at.max(Some(it.added_at + late_after)));
+            let next_deadline = oldest.map(|it| {
+                let on_clock =
+                    if it.deadline <= time { now } else { state.clock.reaches(it.deadline) };
+                on_clock.min(it.added_at + self.timeout + Completion::PATIENCE)
             });
-            let now = Instant::now();
             if let Some((at, id)) = next_retry
                 && at <= now
             {
@@ -418,7 +423,7 @@ impl PendingRequests {
                 return state.requests.pop_first().map(|(_, request)| DueRequest::GiveUp(request));
             }
             if next_question.is_some_and(|at| at <= now) {
-                state.asks_at = Some(now + timeout / LATE_DIVISOR);
+                state.asks_at = Some(now + late_after);
                 return Some(DueRequest::AskLeader);
             }
 

@@ -6,7 +6,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use oarlock_keyspace::{Answers, Batch, Op};
 use oarlock_raft::{EntryId, Index, PeerId};
@@ -25,9 +25,6 @@ use crate::service::pending::{
 };
 use crate::service::request::{Action, RequestOutcome, ServiceRequest};
 use crate::service::workload::{KV_WORKLOAD, LongWork};
-
-/// Only the encoding of a long request makes an attempt take this long.
-const SLOW_ATTEMPT: Duration = Duration::from_millis(200);
 
 /// An error message calls a member silent if it has not answered the leader for this long, or for
 /// half of the request time-out.
@@ -110,7 +107,6 @@ pub(super) struct Attempts {
     pub(super) level: Arc<KnownLevel>,
     long_work: Arc<LongWork>,
     pauses: Arc<Pauses>,
-    pub(super) request_timeout: Duration,
 }
 
 impl Requester {
@@ -123,17 +119,9 @@ impl Requester {
         pauses: Arc<Pauses>,
         request_timeout: Duration,
     ) -> io::Result<Self> {
-        let requests = PendingRequests::default();
+        let requests = PendingRequests::new(request_timeout);
         let ids = Arc::new(RequestIds::default());
-        let attempts = Arc::new(Attempts {
-            resolver,
-            requests,
-            ids,
-            level,
-            long_work,
-            pauses,
-            request_timeout,
-        });
+        let attempts = Arc::new(Attempts { resolver, requests, ids, level, long_work, pauses });
         if let Some(supervisor) = ThreadSupervisor::current() {
             supervisor.stop_on_loss(&attempts);
         }
@@ -185,7 +173,7 @@ impl Attempts {
         if !request.is_read_only {
             self.ids.begin(|| self.resolver.applied());
         }
-        if let Some(id) = self.requests.add(request, self.request_timeout) {
+        if let Some(id) = self.requests.add(request) {
             self.attempt(id);
         }
     }
@@ -267,7 +255,7 @@ impl Attempts {
         let attempts = Arc::downgrade(self);
         let hear = move |workload| {
             if let Some((attempts, workload)) = attempts.upgrade().zip(workload)
-                && attempts.requests.on_workload(leader, workload, attempts.request_timeout)
+                && attempts.requests.on_workload(leader, workload)
             {
                 attempts.long_work.note_working_leader();
             }
@@ -286,15 +274,9 @@ impl Attempts {
     /// The body of the retry thread. When the requester closes, it fails all pending requests.
     fn run_retries(self: &Arc<Self>) {
         Thread::checkpoint();
-        while let Some(due) = self.requests.wait_for_due(self.request_timeout) {
+        while let Some(due) = self.requests.wait_for_due() {
             match due {
-                DueRequest::Retry(id) => {
-                    let began = Instant::now();
-                    self.attempt(id);
-                    if began.elapsed() > SLOW_ATTEMPT {
-                        self.requests.extend_grace(began, self.request_timeout);
-                    }
-                }
+                DueRequest::Retry(id) => self.attempt(id),
                 DueRequest::AskLeader => self.ask_leader(),
                 DueRequest::GiveUp(request) if request.lacks_request_id() && self.ids.is_full() => {
                     request.give_up(|| ExecuteError::Busy);
@@ -305,7 +287,7 @@ impl Attempts {
                     if asked.is_some() {
                         self.resolver.on_miss((0, asked), None);
                     }
-                    request.give_up(|| self.resolver.why_unanswered(asked, self.request_timeout));
+                    request.give_up(|| self.resolver.why_unanswered(asked, self.requests.timeout));
                 }
             }
         }

@@ -30,18 +30,12 @@ const GRACE: Duration = Duration::from_millis(500);
 const GRACE_MAX: Duration = Duration::from_secs(5);
 
 /// The body of the thread. When the peer stops, it closes client and timekeeper. The first group has its `relay` here.
-pub(super) fn run(
-    node: &Arc<Node>,
-    requests: &PendingRequests,
-    relay: Option<&Arc<Relay>>,
-    request_timeout: Duration,
-) {
+pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, relay: Option<&Arc<Relay>>) {
     let mut watcher = Watcher {
         node,
         requests,
-        request_timeout,
         last_leader: (0, None),
-        step: StepJudge::new(request_timeout),
+        step: StepJudge::new(requests.timeout),
         stall_noted_at: None,
         held_up_at: Instant::now(),
         maintenance_in_flight: Arc::default(),
@@ -49,12 +43,8 @@ pub(super) fn run(
     let mut seen = (0, None);
     while node.replicated.raft().stopped().is_none() {
         Thread::checkpoint();
-        let earlier_leader = seen.1;
-        let had_leader = earlier_leader.is_some();
+        let had_leader = seen.1.is_some();
         seen = node.replicated.wait_for_leader_change(seen, Instant::now() + LOOK_INTERVAL);
-        if had_leader && seen.1 != earlier_leader && node.is_first_group {
-            node.turns.forget_giver();
-        }
         match seen.1 {
             Some(_) => watcher.on_leader(seen),
             // The waiters so get the error that any command would.
@@ -70,13 +60,13 @@ pub(super) fn run(
             relay.tend(now);
         }
         watcher.keep_up(now);
+        node.lanes.tend(node.group);
     }
 }
 
 struct Watcher<'a> {
     node: &'a Arc<Node>,
     requests: &'a PendingRequests,
-    request_timeout: Duration,
     last_leader: Leader,
     step: StepJudge,
     stall_noted_at: Option<Instant>,
@@ -103,7 +93,6 @@ impl Watcher<'_> {
             self.held_up_at = Instant::now() + GRACE;
             self.stall_noted_at = Some(Instant::now());
         }
-        self.requests.extend_grace(Instant::now(), self.request_timeout);
         self.requests.retry_all();
         if let Some(on_new_leader) = self.node.on_new_leader.get() {
             on_new_leader();
@@ -127,7 +116,7 @@ impl Watcher<'_> {
         if is_paused
             && noted_for < GRACE_MAX + GRACE
             && status.has_room
-            && self.node.gate.is_resting()
+            && self.node.resting_turn.lock().is_some()
         {
             workload.long_work.note_own(now);
         }

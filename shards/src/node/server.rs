@@ -83,7 +83,6 @@ impl ShardedNode {
         let links = Links::new(cluster.connect);
         let cluster = Cluster { initial: cluster.initial, connect: links.clone() };
         extras.shard_state = Some(GroupShardState::new(FIRST, Arc::clone(&view)));
-        extras.nodes_of_group = Some(view.nodes_of_group());
         let verify_every = extras.verify_every;
         let log_tap = extras.log_tap.clone();
         let open = || KvServer::open_with(me, cluster, persister, options.clone(), extras);

@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
-use oarlock_kvserver::sharding::NodesOfGroup;
 
 use crate::config::{Config, FIRST, GroupId};
 use crate::controller::cluster::ClusterController;
@@ -199,14 +198,6 @@ impl SharedView {
 
     pub(super) fn get(&self) -> Arc<View> {
         Arc::clone(&self.view.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    /// Tells the keeper of turns where the groups are. It counts the groups from 0.
-    pub(super) fn nodes_of_group(self: &Arc<Self>) -> NodesOfGroup {
-        let view = Arc::clone(self);
-        Box::new(move |number| {
-            view.get().replica_set(GroupId(number + FIRST.0)).map(ReplicaSet::nodes)
-        })
     }
 
     /// Whether there are several groups.

@@ -31,7 +31,7 @@ impl GroupClient {
     /// Starts a client of `group` at the node whose client of the first group is `first`. `end_to` gives
     /// the way to a replica of the group on another node.
     pub fn start(group: u64, first: &LocalClient, end_to: EndTo) -> io::Result<Self> {
-        let timeout = first.requester.attempts.request_timeout;
+        let timeout = first.requester.attempts.requests.timeout;
         let leader_cache = Arc::new(LeaderCache::new(group, end_to));
         let resolver = Box::new(Arc::clone(&leader_cache));
         let level = Arc::clone(&first.requester.attempts.level);

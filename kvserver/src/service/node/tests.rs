@@ -5,14 +5,12 @@ use std::time::Duration;
 
 use oarlock_keyspace::users::User;
 use oarlock_keyspace::{Answer, Answers, Batch, Callers, Level, LoginCheck, Op, OpError, Protocol};
-use oarlock_raft::PeerId;
 use oarlock_rpc::{Completion, ReplySlot, Service as _, codec};
 
 use crate::KvServer;
 use crate::server::tests::{Cluster, append, disturbed_client, get, steady, text};
 use crate::service::messages::{KV_REQUEST, KvCall, KvReply, Request};
 use crate::service::request::{Action, RequestOutcome, Scheduling, ServiceRequest};
-use crate::service::turns::keeper::TurnKeeper;
 
 const LONG: Duration = Duration::from_secs(10);
 
@@ -139,54 +137,6 @@ fn an_ordinary_request_overtakes_requests_that_wait_for_a_turn() {
 
     let order: Vec<_> = (0..4).map(|_| executed.recv_timeout(LONG).unwrap()).collect();
     assert_eq!(order, [('a', true), ('p', true), ('b', true), ('c', true)]);
-}
-
-#[test]
-fn the_leader_of_the_first_group_gives_out_the_turns_of_all_nodes() {
-    let cluster = steady_cluster();
-    let ask = |nth: usize| {
-        // A read makes sure that the node knows the leader.
-        cluster.servers[nth].client().execute(get("k")).unwrap();
-        let (sender, turn) = mpsc::channel();
-        cluster.node(nth).turns.ask(0, Box::new(move |turn| _ = sender.send(turn)));
-        turn
-    };
-
-    let at_follower = ask(cluster.a_follower()).recv_timeout(LONG).unwrap().expect("a turn");
-    let at_leader = ask(cluster.leader());
-    assert!(at_leader.try_recv().is_err(), "the follower has the turn");
-
-    // On a busy machine the leader's claim may have waited so long that it is refused.
-    drop(at_follower);
-    drop(at_leader.recv_timeout(LONG).expect("the end of the turn reaches the leader"));
-
-    // A node that cannot reach the leader gives out its own turns.
-    let _held = ask(cluster.leader()).recv_timeout(LONG).unwrap().expect("a turn");
-    let follower = cluster.a_follower();
-    cluster.connect(follower, false);
-    let (sender, turn) = mpsc::channel();
-    cluster.node(follower).turns.ask(0, Box::new(move |turn| _ = sender.send(turn)));
-    assert!(turn.recv_timeout(LONG).unwrap().is_some());
-}
-
-#[test]
-fn groups_without_a_common_node_do_not_share_turns() {
-    const GROUPS: u64 = 1000;
-
-    // There are more groups than cores, and each has a node of its own.
-    let cluster = steady_cluster();
-    let leader = cluster.node(cluster.leader());
-    let nodes_of_group = Box::new(|group| Some([PeerId(group)].into()));
-    let keeper = TurnKeeper::new(leader.me, leader.replicated.raft().clone(), Some(nodes_of_group));
-    let ask = |group| {
-        let (sender, turn) = mpsc::channel();
-        keeper.ask(group, Box::new(move |turn| _ = sender.send(turn)));
-        turn.try_recv().ok().flatten()
-    };
-
-    let turns: Vec<_> = (0..GROUPS).filter_map(ask).collect();
-    assert_eq!(turns.len() as u64, GROUPS);
-    assert!(ask(GROUPS - 1).is_none(), "a group has one turn at a time");
 }
 
 /// `KEYS` with a pattern that takes more steps than a trial has, and little time.

@@ -84,16 +84,3 @@ fn request_gets_a_new_session_only_if_no_attempt_may_have_executed() {
     assert_eq!(request.on_reply(1, None), AfterReply::Retry(RETRY_PAUSE));
     assert!(matches!(request.on_reply(2, no_session()), AfterReply::End(Err(_))));
 }
-
-#[test]
-fn only_a_grace_that_still_held_is_extended() {
-    let minute = Duration::from_secs(60);
-    let start = Instant::now();
-    let requests = PendingRequests::default();
-    assert!(requests.on_workload((1, LEADER), Workload::Working, minute));
-
-    for (at, is_renewed) in [(start + 5 * minute, false), (start, true)] {
-        requests.extend_grace(at, 10 * minute);
-        assert_eq!(requests.state.lock().grace_until >= Some(start + 10 * minute), is_renewed);
-    }
-}

@@ -6,21 +6,15 @@
 //! at most, however many clients send long ones. A request that is no batch, such as a clerk's, is first
 //! executed as a [trial](oarlock_keyspace::Batch::trial), and asks for a turn if it is too long for that.
 //!
-//! A node executes the long commands of each group of which it has a replica, and they slow each other
-//! once they outnumber its cores. So the leader of the first group, which knows where the replicas are,
-//! gives out the turns of all groups. Groups without a common node do not share turns. Turns change no
-//! result: a node that cannot reach that leader gives out its own.
+//! Each node gives out the turns of the groups that it leads. Long commands slow each other once they outnumber its
+//! cores, so those groups share a few *lanes*. Turns change no result.
 //!
 //! | module | job |
 //! |---|---|
-//! | `hosts` | the nodes that a turn occupies |
 //! | `queue` | the order of the requests that wait, and which are refused, without clock or lock |
-//! | `lane` | gives out one turn at a time for each node |
-//! | `keeper` | a node's lanes, and its calls to the node that gives out the turns |
+//! | `lane` | gives out the turns of one queue |
 //! | `gate` | keeps other writes out of the log during a turn |
 
 pub(crate) mod gate;
-pub(crate) mod hosts;
-pub(crate) mod keeper;
 pub(crate) mod lane;
 mod queue;

@@ -25,8 +25,6 @@ fn replicas_are_created_on_the_wanted_nodes_only_and_all_vote_before_the_group_o
 
     let view = &nodes.node(1).groups.view;
     assert_eq!(view.get().replica_set(SECOND).unwrap().nodes(), holders);
-    let nodes_of_group = view.nodes_of_group();
-    assert_eq!([0, 1].map(nodes_of_group), [None, Some(holders.clone())], "as turns count groups");
 
     for holder in &holders {
         let member = nodes.node(holder.0).groups.member(SECOND).unwrap();

@@ -1,0 +1,60 @@
+//! The one clock on which requests time out.
+//!
+//! A time-out shall tell that the store does not answer. So the clock stands while the leader works on a long command,
+//! and while this node cannot listen: because its process is paused, or because it encodes a long request.
+
+use std::time::{Duration, Instant};
+
+/// The clock of one group's client. It counts from an arbitrary moment.
+#[derive(Debug)]
+pub(super) struct DeadlineClock {
+    time: Duration,
+    read_at: Instant,
+    /// The clock is read more often than this while any request waits, unless this node is held up.
+    step_max: Duration,
+    stands_until: Instant,
+}
+
+impl DeadlineClock {
+    pub(super) fn new(step_max: Duration, now: Instant) -> Self {
+        Self { time: Duration::ZERO, read_at: now, step_max, stands_until: now }
+    }
+
+    /// The clock's time. `now` must not be earlier than in the last call.
+    pub(super) fn read(&mut self, now: Instant) -> Duration {
+        let has_run = now.saturating_duration_since(self.read_at.max(self.stands_until));
+        self.time += has_run.min(self.step_max);
+        self.read_at = now;
+        self.time
+    }
+
+    /// Lets the clock stand for this `duration`.
+    pub(super) fn stop_for(&mut self, duration: Duration, now: Instant) {
+        self.read(now);
+        self.stands_until = now + duration;
+    }
+
+    /// The earliest moment at which the clock may show `time`.
+    pub(super) fn reaches(&self, time: Duration) -> Instant {
+        self.read_at.max(self.stands_until) + time.saturating_sub(self.time)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_clock_stands_while_the_leader_works_and_while_the_node_is_held_up() {
+        let start = Instant::now();
+        let millis = Duration::from_millis;
+        let at = |time| start + millis(time);
+        let mut clock = DeadlineClock::new(millis(500), start);
+
+        clock.stop_for(millis(1000), at(250));
+        clock.stop_for(millis(1000), at(1200));
+        assert_eq!(clock.reaches(millis(2000)), at(3950));
+        assert_eq!(clock.read(at(2300)), millis(350));
+        assert_eq!(clock.read(at(60_000)), millis(850));
+    }
+}
