@@ -19,6 +19,8 @@
 pub mod command;
 mod deprecated;
 mod error;
+#[doc(hidden)]
+pub mod heartbeat;
 mod listeners;
 mod machine;
 mod mistake;
@@ -66,9 +68,10 @@ pub mod sharding {
     pub use crate::error::{BatchDone, BatchResult};
     pub use crate::machine::sharded::{CommandCheck, ShardState};
     pub use crate::machine::tap::LogTap;
-    pub use crate::service::group::{GroupClient, LeaderHint, Soundness};
+    pub use crate::service::group::{ClientContext, GroupClient, LocalMember};
+    pub use crate::service::leader_cache::{LeaderHint, Soundness};
     #[doc(hidden)]
-    pub use crate::service::group::{LeaderHint as Sighting, Soundness as Standing};
+    pub use crate::service::leader_cache::{LeaderHint as Sighting, Soundness as Standing};
     pub use crate::service::logged::{LoggedRequest, RequestReader};
     #[doc(hidden)]
     pub use crate::service::maintenance::Maintenance as Upkeep;

@@ -15,10 +15,11 @@ use oarlock_storage::Persister;
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
+use crate::heartbeat::{Attachment, Heartbeat};
 use crate::machine::KvMachine;
 use crate::machine::sharded::ShardState;
 use crate::machine::tap::LogTap;
-use crate::service::capacity::{Capacity, CapacityKeeper, Host};
+use crate::service::capacity::{Capacity, CapacityKeeper, CapacitySection, Host};
 use crate::service::client::LocalClient;
 use crate::service::handler::KvService;
 use crate::service::level::keeper::{LevelKeeper, LevelSource};
@@ -139,8 +140,9 @@ struct Inner {
     node: Arc<Node>,
     service: Arc<KvService>,
     client: Arc<LocalClient>,
-    /// The leader watcher, the clock thread and the level thread.
+    /// The leader watcher, the clock thread, the level thread, and in the first group the heartbeat.
     threads: Mutex<Vec<Thread>>,
+    capacity_section: Mutex<Option<Attachment>>,
 }
 
 impl KvServer {
@@ -225,6 +227,10 @@ impl KvServer {
         replicated.verify_every(extras.verify_every);
 
         let raft = replicated.raft().clone();
+        let heartbeat = match first {
+            Some(first) => Arc::clone(&first.heartbeat),
+            None => Heartbeat::among(raft.clone()),
+        };
         let node = Node {
             me,
             uploads: Uploads::new(replicated.clone()),
@@ -241,6 +247,7 @@ impl KvServer {
             is_first_group: first.is_none(),
             step: SharedStep::default(),
             pauses: first.map(|first| Arc::clone(&first.pauses)).unwrap_or_default(),
+            heartbeat,
             on_new_leader: OnceLock::new(),
             timekeeper,
             lanes: first.map(|first| Arc::clone(&first.lanes)).unwrap_or_default(),
@@ -272,6 +279,12 @@ impl KvServer {
         let leader_watcher =
             Thread::needed(format!("kv{me}-watch")).spawn(client.leader_watcher())?;
 
+        let capacity_section = CapacitySection {
+            keeper: Arc::clone(&node.capacity),
+            raft: node.replicated.raft().clone(),
+            group: node.group,
+        };
+
         // If a further thread cannot be started, dropping `inner` stops the others.
         let inner = Inner {
             node: Arc::clone(&node),
@@ -282,7 +295,12 @@ impl KvServer {
             }),
             client: Arc::new(client),
             threads: Mutex::new(vec![leader_watcher]),
+            capacity_section: Mutex::new(Some(node.heartbeat.attach(Arc::new(capacity_section)))),
         };
+        if node.is_first_group {
+            let heartbeat = node.heartbeat.start(me)?;
+            inner.threads.lock().push(heartbeat);
+        }
         let level_thread = Thread::needed(format!("kv{me}-level")).spawn({
             let node = Arc::clone(&node);
             move || node.keep_level(was_empty)
@@ -313,6 +331,12 @@ impl KvServer {
     /// The replicated state machine, which also gives access to the Raft peer.
     pub fn replicated(&self) -> &Replicated<KvMachine> {
         &self.inner.node.replicated
+    }
+
+    /// The heartbeat of this node, which all its groups share.
+    #[doc(hidden)]
+    pub fn heartbeat(&self) -> &Arc<Heartbeat> {
+        &self.inner.node.heartbeat
     }
 
     /// The level of this node's state. The leader's is at least as high.
@@ -379,6 +403,9 @@ impl KvServer {
 
 impl Inner {
     fn kill(&self) {
+        let capacity_section = self.capacity_section.lock().take();
+        drop(capacity_section);
+
         // If the state machine has panicked, that is a bug of this crate, and `kill` raises the
         // panic again here.
         self.node.replicated.raft().kill();

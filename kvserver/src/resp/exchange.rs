@@ -1,7 +1,7 @@
 //! The calls between the front ends of a cluster, which make its counts and lists those of one server.
 //!
-//! The thread `resp-exchange` sends this node's announcements, surveys, awaited keys and barriers, and answers the
-//! surveys of the others. None of that goes through a log: clients belong to a process, and end with it. A node that does
+//! The heartbeat sends this node's announcements. The thread `resp-exchange` sends its surveys, awaited keys and barriers,
+//! and answers the surveys of the others. None of that goes through a log: clients belong to a process, and end with it. A node that does
 //! not answer is left out, and so is one of a version that lacks these calls.
 
 use std::collections::BTreeMap;
@@ -16,12 +16,13 @@ use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod, codec};
 use oarlock_sync::threads::Thread;
 
 use super::server_state::FrontEnd;
-use super::server_state::announcer::{Counting, HEARTBEAT, Outcome, PATIENCE};
+use super::server_state::announcer::{Counting, Outcome, PATIENCE, RENEWAL_INTERVAL};
 use super::server_state::awaited::{Barrier, PeerCall, RETELL_INTERVAL};
 use super::server_state::kills;
 use super::server_state::question::{Findings, Question};
 use super::server_state::survey::Survey;
 use super::server_state::tallies::Announcement;
+use crate::heartbeat::{Beat, Heartbeat, Section, Topic};
 
 const ANNOUNCE: Method = Method::urgent("Clients.Announce");
 const SURVEY: Method = Method::bulk("Clients.Survey");
@@ -62,45 +63,32 @@ impl Exchange {
         Arc::new(Self { me, front, queue, unanswered })
     }
 
-    /// Starts the thread, which ends when the result is dropped. `others` gives the ends to the other nodes.
-    pub fn start(
-        self: Arc<Self>,
-        others: impl Fn() -> Peers + Send + 'static,
-    ) -> io::Result<Thread> {
-        self.announce(&others());
-        self.retell(Instant::now());
+    /// Starts the thread, and takes part in the `heartbeat`, until the result is dropped.
+    pub fn start(self: Arc<Self>, heartbeat: &Arc<Heartbeat>) -> io::Result<Thread> {
+        self.front.subscriptions.announcer.heartbeat.get_or_init(|| Arc::clone(heartbeat));
+        Arc::clone(&self).on_beat(&heartbeat.full_beat());
+        let attachment = heartbeat.attach(Arc::clone(&self) as _);
+
         let (stop, stopped) = bounded(0);
-        let thread = Thread::needed("resp-exchange").spawn(move || self.run(others, &stopped))?;
-        Ok(thread.stopped_by(move || drop(stop)))
+        let heartbeat = Arc::clone(heartbeat);
+        let thread =
+            Thread::needed("resp-exchange").spawn(move || self.run(&heartbeat, &stopped))?;
+        Ok(thread.stopped_by(move || drop((stop, attachment))))
     }
 
-    fn run(&self, others: impl Fn() -> Peers, stopped: &Receiver<()>) {
-        let mut next_review = Instant::now();
-        let mut next_retelling = next_review + RETELL_INTERVAL;
+    fn run(&self, heartbeat: &Heartbeat, stopped: &Receiver<()>) {
         loop {
             Thread::checkpoint();
-            if next_review <= Instant::now() {
-                self.front.subscriptions.announcer.set_widest(self.widest_counting());
-                self.front.stats.sample_rates();
-                next_review = Instant::now() + HEARTBEAT;
-            }
-            if next_retelling <= Instant::now() {
-                self.retell(Instant::now());
-                next_retelling = Instant::now() + RETELL_INTERVAL;
-            }
             select! {
                 recv(self.front.awaited.unsent) -> call => {
-                    self.make_call(&others(), call.expect("the calls have a sender"));
+                    self.make_call(&heartbeat.others(), call.expect("the calls have a sender"));
                 }
                 recv(self.front.surveys.unsent) -> survey => {
-                    self.ask(&others(), &survey.expect("the surveys have a sender"));
+                    self.ask(&heartbeat.others(), &survey.expect("the surveys have a sender"));
                 }
                 recv(self.unanswered) -> asked => self.answer(asked.expect("the exchange has a sender")),
-                recv(self.front.subscriptions.announcer.wakeups) -> _ => {}
                 recv(stopped) -> _ => return,
-                default(HEARTBEAT) => {}
             }
-            self.announce(&others());
         }
     }
 
@@ -123,7 +111,7 @@ impl Exchange {
                 }
             }
             PeerCall::AwaitKills(hold) => {
-                let nodes = self.front.subscriptions.announcer.probe_all(Instant::now());
+                let nodes = self.front.subscriptions.announcer.probe_all();
                 for end in nodes.iter().filter_map(|node| others.get(node)) {
                     let hold = Arc::clone(&hold);
                     end.start(
@@ -155,16 +143,18 @@ impl Exchange {
         }
     }
 
-    fn announce(&self, others: &Peers) {
-        let now = Instant::now();
+    fn announce(&self, beat: &Beat<'_>) {
         let subscriptions = &self.front.subscriptions;
-        subscriptions.tallies.expire(now);
-        subscriptions.announcer.set_nodes(&others.keys().copied().collect());
-        subscriptions.announcer.wake_waiters(now);
+        let announcer = &subscriptions.announcer;
+        announcer.set_nodes(&beat.others.keys().copied().collect());
+        announcer.wake_waiters();
 
-        for (node, announcement) in subscriptions.announcer.take_due(self.me, now) {
+        for (&node, end) in &beat.others {
+            if !announcer.is_due(node, beat.is_every(RENEWAL_INTERVAL)) {
+                continue;
+            }
             let subscriptions = Arc::clone(subscriptions);
-            let done = Completion::new(move |reply| {
+            let hear = move |reply: Option<Vec<u8>>| {
                 let outcome = match reply.and_then(|reply| codec::decode(&reply).ok()) {
                     Some(true) => Outcome::Taken,
                     Some(false) => Outcome::Refused,
@@ -173,9 +163,12 @@ impl Exchange {
                 if subscriptions.announcer.on_outcome(node, outcome) {
                     subscriptions.tallies.forget(node);
                 }
-            });
-            let args = codec::encode(&announcement).expect("an announcement has few subjects");
-            others[&node].start_inquiry(ANNOUNCE, args, done);
+            };
+            let args = || {
+                codec::encode(&announcer.take(self.me, node))
+                    .expect("an announcement has few subjects")
+            };
+            beat.heartbeat.ask((node, &**end), Topic::inquiry(ANNOUNCE), args, hear);
         }
     }
 
@@ -186,7 +179,7 @@ impl Exchange {
             return survey.on_sent(0);
         };
 
-        let nodes = self.front.subscriptions.announcer.probe_all(Instant::now());
+        let nodes = self.front.subscriptions.announcer.probe_all();
         let ends: Vec<_> = nodes.iter().filter_map(|node| others.get(node)).collect();
         survey.on_sent(ends.len());
         for end in ends {
@@ -257,6 +250,20 @@ impl Exchange {
 
     fn share_bytes(&self) -> usize {
         self.front.memory.bytes_max() / SHARE_DIVISOR
+    }
+}
+
+impl Section for Exchange {
+    fn on_beat(self: Arc<Self>, beat: &Beat<'_>) {
+        if beat.is_every(RENEWAL_INTERVAL) {
+            self.front.subscriptions.announcer.set_widest(self.widest_counting());
+            self.front.subscriptions.tallies.expire(Instant::now());
+            self.front.stats.sample_rates();
+        }
+        if beat.is_every(RETELL_INTERVAL) {
+            self.retell(Instant::now());
+        }
+        self.announce(beat);
     }
 }
 

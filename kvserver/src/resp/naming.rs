@@ -1,6 +1,6 @@
 //! The calls by which the nodes of a cluster name one master to Sentinel clients.
 //!
-//! On the leader of the first group, the thread `resp-naming` sends each node a notice ten times a second, and
+//! On the leader of the first group, the heartbeat sends each node a notice in each regular beat, a *round*, and
 //! gets that node's candidacy in reply. A new leader keeps the master that it finds, because each change
 //! disturbs clients.
 
@@ -8,27 +8,24 @@ mod chooser;
 #[cfg(test)]
 mod tests;
 
-use std::io;
 use std::sync::Arc;
 use std::task::Wake;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender, bounded, select, unbounded};
 use oarlock_raft::{PeerId, Peers, Term};
-use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod, codec};
-use oarlock_sync::threads::Thread;
+use oarlock_rpc::{Method, ReplySlot, Service, UnknownMethod, codec};
+use parking_lot::Mutex;
 
 use self::chooser::Chooser;
 use super::event_queue::SentinelEvent;
 use super::server_state::FrontEnd;
 use super::server_state::clients::Client;
 use super::server_state::master::{Candidacy, Decision, Naming, Notice};
+use crate::heartbeat::{Attachment, BEAT, Beat, Heartbeat, Section, Topic};
 use crate::resp::libraries::Need;
 use crate::status::NodeStatus;
 
 const NOTICE: Method = Method::urgent("Master.Bulletin");
-
-const ROUND: Duration = Duration::from_millis(100);
 
 /// A leader that names no master within this many rounds is of a version without this service.
 const UNNAMED_ROUNDS_MAX: u32 = 8;
@@ -49,13 +46,16 @@ const LONG_DEPARTURE: Duration = Duration::from_millis(5500);
 pub struct MasterNaming {
     me: PeerId,
     front: Arc<FrontEnd>,
+    /// Present while this node leads. It is locked before the [named master](FrontEnd::master).
+    chooser: Mutex<Option<Chooser>>,
+    spells: Mutex<Spells>,
 }
 
-/// The reply of `node` to a notice of the leader of `term`.
-struct Reply {
-    term: Term,
-    node: PeerId,
-    candidacy: Option<Candidacy>,
+/// For how many rounds in a row something has been wrong.
+#[derive(Default)]
+struct Spells {
+    unnamed: u32,
+    cut_off: u32,
 }
 
 impl MasterNaming {
@@ -63,17 +63,13 @@ impl MasterNaming {
     /// client address.
     pub fn new(me: PeerId, front: Arc<FrontEnd>, sentinel_addr: Option<String>) -> Arc<Self> {
         front.master.join(me, sentinel_addr);
-        Arc::new(Self { me, front })
+        Arc::new(Self { me, front, chooser: Mutex::default(), spells: Mutex::default() })
     }
 
-    /// Starts the thread, which ends when the result is dropped. `others` gives the ends to the other nodes.
-    pub fn start(
-        self: Arc<Self>,
-        others: impl Fn() -> Peers + Send + 'static,
-    ) -> io::Result<Thread> {
-        let (stop, stopped) = bounded(0);
-        let thread = Thread::needed("resp-naming").spawn(move || self.run(others, &stopped))?;
-        Ok(thread.stopped_by(move || drop(stop)))
+    /// Takes part in the `heartbeat`, until the result is dropped.
+    pub fn start(self: Arc<Self>, heartbeat: &Arc<Heartbeat>) -> Attachment {
+        self.begin_round(&heartbeat.others());
+        heartbeat.attach(self)
     }
 
     /// Says that this node stops, and must not be the master.
@@ -102,40 +98,20 @@ impl MasterNaming {
         is_watched.then(|| if clients.iter().any(is_slow) { LONG_DEPARTURE } else { DEPARTURE })
     }
 
-    fn run(&self, others: impl Fn() -> Peers, stopped: &Receiver<()>) {
-        let (sender, replies) = unbounded();
-        let mut chooser: Option<Chooser> = None;
-        let mut unnamed_rounds = 0;
-        let mut cut_off_rounds = 0;
-        loop {
-            Thread::checkpoint();
-            let status = self.front.store.status();
-            self.front.master.review(&status, self.front.is_fit(&status), Instant::now());
-            self.name_self_under_silent_leader(&status, &mut unnamed_rounds);
-            self.send_subscribers_away_if_cut_off(&mut cut_off_rounds);
+    fn begin_round(&self, others: &Peers) {
+        let status = self.front.store.status();
+        self.front.master.review(&status, self.front.is_fit(&status), Instant::now());
+        let mut spells = self.spells.lock();
+        self.name_self_under_silent_leader(&status, &mut spells.unnamed);
+        self.send_subscribers_away_if_cut_off(&mut spells.cut_off);
 
-            let others = others();
-            chooser = (status.leader == Some(self.me)).then(|| {
-                let of_term = chooser.filter(|chooser| chooser.term == status.term);
-                let mut chooser = of_term.unwrap_or_else(|| Chooser::new(self.me, status.term));
-                let nodes = others.keys().copied().chain([self.me]).collect();
-                chooser.begin_round(&nodes, status.majority());
-                chooser
-            });
-
-            let round_end = Instant::now() + ROUND;
-            loop {
-                if let Some(chooser) = &mut chooser {
-                    self.send_notices(chooser, &status, &others, &sender);
-                }
-                select! {
-                    recv(replies) -> reply => {
-                        self.take_reply(chooser.as_mut(), reply.expect("this thread has a sender"));
-                    }
-                    recv(stopped) -> _ => return,
-                    default(round_end.saturating_duration_since(Instant::now())) => break,
-                }
-            }
+        let leads = status.leader == Some(self.me);
+        let mut chooser = self.chooser.lock();
+        chooser.take_if(|chooser| !leads || chooser.term != status.term);
+        if leads {
+            let nodes = others.keys().copied().chain([self.me]).collect();
+            let chooser = chooser.get_or_insert_with(|| Chooser::new(self.me, status.term));
+            chooser.begin_round(&nodes, status.majority());
         }
     }
 
@@ -169,39 +145,25 @@ impl MasterNaming {
         }
     }
 
-    fn send_notices(
-        &self,
-        chooser: &mut Chooser,
-        status: &NodeStatus,
-        others: &Peers,
-        replies: &Sender<Reply>,
-    ) {
-        let decision = chooser.decision();
-        let term = chooser.term;
-        for node in chooser.take_due() {
-            let notice = self.front.master.notice(status, decision, chooser.fit_nodes());
-            let replies = replies.clone();
-            // A thread that has ended needs no reply.
-            let report = move |candidacy| _ = replies.send(Reply { term, node, candidacy });
-            let Some(end) = others.get(&node) else {
-                report(Some(self.take_notice(notice)));
-                continue;
-            };
-
-            let args = codec::encode(&notice).expect("a notice is short");
-            let done =
-                Completion::new(move |reply| report(reply.and_then(|it| codec::decode(&it).ok())));
-            // An inquiry fails only at a node that is down, but dials that node each time.
-            if decision.naming.is_none_or(|naming| naming.node == node) {
-                end.start_inquiry(NOTICE, args, done);
-            } else {
-                end.start(NOTICE, args, done);
-            }
-        }
+    /// This node's term as the leader and its decision, if `node` is due for a notice.
+    fn due_for(&self, node: PeerId) -> Option<(Term, Decision)> {
+        let chooser = self.chooser.lock();
+        chooser.as_ref().filter(|it| it.is_due(node)).map(|it| (it.term, it.decision()))
     }
 
-    fn take_reply(&self, chooser: Option<&mut Chooser>, Reply { term, node, candidacy }: Reply) {
-        let Some(chooser) = chooser.filter(|chooser| chooser.term == term) else { return };
+    /// The notice that is now sent to `node`.
+    fn notice_for(&self, node: PeerId) -> Notice {
+        let status = self.front.store.status();
+        let mut chooser = self.chooser.lock();
+        let chooser = chooser.as_mut().expect("only the next round ends the leadership");
+        chooser.on_sent(node);
+        self.front.master.notice(&status, chooser.decision(), chooser.fit_nodes())
+    }
+
+    /// Takes the reply of `node` to a notice of the leader of `term`.
+    fn take_reply(&self, term: Term, node: PeerId, candidacy: Option<Candidacy>) {
+        let mut chooser = self.chooser.lock();
+        let Some(chooser) = chooser.as_mut().filter(|chooser| chooser.term == term) else { return };
         chooser.on_reply(node, candidacy.as_ref());
         if let Some(candidacy) = candidacy {
             self.front.master.take_candidacy(node, candidacy);
@@ -221,6 +183,33 @@ impl MasterNaming {
             if let Some(handle) = client.handle.as_ref().filter(|_| client.is_subscriber()) {
                 handle.announce(event);
             }
+        }
+    }
+}
+
+impl Section for MasterNaming {
+    fn on_beat(self: Arc<Self>, beat: &Beat<'_>) {
+        if beat.is_every(BEAT) {
+            self.begin_round(&beat.others);
+        }
+        while let Some((term, _)) = self.due_for(self.me) {
+            let candidacy = self.take_notice(self.notice_for(self.me));
+            self.take_reply(term, self.me, Some(candidacy));
+        }
+
+        for (&node, end) in &beat.others {
+            let Some((term, decision)) = self.due_for(node) else { continue };
+            // An inquiry fails only at a node that is down, but dials that node each time.
+            let may_be_master = decision.naming.is_none_or(|naming| naming.node == node);
+            let topic = if may_be_master { Topic::inquiry(NOTICE) } else { Topic::call(NOTICE) };
+
+            let args = || codec::encode(&self.notice_for(node)).expect("a notice is short");
+            let naming = Arc::downgrade(&self);
+            let hear = move |reply: Option<Vec<u8>>| {
+                let Some(naming) = naming.upgrade() else { return };
+                naming.take_reply(term, node, reply.and_then(|it| codec::decode(&it).ok()));
+            };
+            beat.heartbeat.ask((node, &**end), topic, args, hear);
         }
     }
 }

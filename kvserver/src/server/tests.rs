@@ -319,6 +319,7 @@ pub(crate) fn client_with_ends(
         is_first_group: false,
         step: SharedStep::default(),
         pauses: Arc::default(),
+        heartbeat: Arc::clone(&node.heartbeat),
         on_new_leader: std::sync::OnceLock::new(),
         timekeeper: Arc::clone(&node.timekeeper),
         caught_up_in: 0.into(),

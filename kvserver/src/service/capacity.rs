@@ -1,6 +1,6 @@
 //! Keeps the store's limits in step with its members' machines.
 //!
-//! A leader asks the members for their [`Capacity`], and writes two numbers into the log when they change:
+//! A leader asks the members for their [`Capacity`] in its heartbeat, and writes two numbers into the log when they change:
 //!
 //! - The memory of the smallest member, which the [size limits](oarlock_keyspace::SizeLimits) follow. It falls as soon
 //!   as one member has less, and rises only when all have answered. The first group keeps it among its settings.
@@ -9,15 +9,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use oarlock_raft::{Configuration, Index, PeerId, Raft, Term};
+use oarlock_rpc::Method;
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{Completion, Method};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::maintenance::Maintenance;
+use crate::heartbeat::{Beat, Heartbeat, Section, Topic};
 use crate::machine::PublishedMaintenance;
 
 /// The method that asks a member for its [`Capacity`].
@@ -76,18 +77,62 @@ pub(super) struct Recorded {
     pub(super) is_unused: bool,
 }
 
-/// The rounds of one replica.
+/// What one replica knows of its members' capacities.
 pub(crate) struct CapacityKeeper {
     pub(crate) host: Arc<Host>,
     pub(crate) state: Arc<PublishedMaintenance>,
-    round: Mutex<Option<Round>>,
+    answers: Arc<Mutex<Answers>>,
 }
 
-struct Round {
-    began: Instant,
+/// The latest answers of the other members, to this replica as the leader of `term`.
+#[derive(Default)]
+struct Answers {
     term: Term,
-    commit_index: Index,
-    answers: Arc<Mutex<BTreeMap<PeerId, Capacity>>>,
+    /// The commit index at the last questions.
+    asked_at: Index,
+    by_member: BTreeMap<PeerId, Capacity>,
+}
+
+/// The section of the heartbeat that asks the members of one group.
+pub(crate) struct CapacitySection {
+    pub(crate) keeper: Arc<CapacityKeeper>,
+    pub(crate) raft: Raft,
+    pub(crate) group: u64,
+}
+
+impl Section for CapacitySection {
+    fn on_beat(self: Arc<Self>, beat: &Beat<'_>) {
+        let (term, leads) = self.raft.get_state();
+        let is_new_term = self.keeper.answers.lock().term != term;
+        if !leads || !(is_new_term || beat.is_every(ROUND_INTERVAL)) || self.keeper.own().is_none()
+        {
+            return;
+        }
+
+        let commit_index = self.raft.status().commit_index;
+        let mut answers = self.keeper.answers.lock();
+        let is_idle = answers.asked_at == commit_index && self.keeper.state.disk_limit().is_none();
+        if is_new_term {
+            *answers = Answers { term, ..Answers::default() };
+        } else if is_idle && !beat.is_every(IDLE_ROUND_INTERVAL) {
+            return;
+        }
+        answers.asked_at = commit_index;
+        drop(answers);
+
+        let topic = Topic::call(KV_CAPACITY).of_group(self.group);
+        for (member, end) in self.raft.ends() {
+            let answers = Arc::clone(&self.keeper.answers);
+            let hear = move |reply: Option<Vec<u8>>| {
+                let by_member = &mut answers.lock().by_member;
+                match reply.and_then(|bytes| codec::decode(&bytes).ok()) {
+                    Some(capacity) => by_member.insert(member, capacity),
+                    None => by_member.remove(&member),
+                };
+            };
+            beat.heartbeat.ask((member, &*end), topic, Vec::new, hear);
+        }
+    }
 }
 
 impl CapacityKeeper {
@@ -96,7 +141,7 @@ impl CapacityKeeper {
         replicas.retain(|replica| replica.strong_count() > 0);
         replicas.push(Arc::downgrade(&state));
         drop(replicas);
-        Arc::new(Self { host, state, round: Mutex::default() })
+        Arc::new(Self { host, state, answers: Arc::default() })
     }
 
     /// What the node's other replicas leave for this one; `None` if the node does not know its capacity.
@@ -109,49 +154,22 @@ impl CapacityKeeper {
         Some(Capacity { state_bytes: whole.state_bytes.saturating_sub(taken_bytes), ..whole })
     }
 
-    /// Asks the members, if that is due for the leader `me` of `term`. Does not wait for their answers.
-    pub(super) fn ask_if_due(&self, me: PeerId, raft: &Raft, term: Term, commit_index: Index) {
-        let Some(own) = self.own() else { return };
-        let mut round = self.round.lock();
-        let is_recent = |last: &Round| {
-            let is_idle = last.commit_index == commit_index && self.state.disk_limit().is_none();
-            let interval = if is_idle { IDLE_ROUND_INTERVAL } else { ROUND_INTERVAL };
-            last.term == term && last.began.elapsed() < interval
-        };
-        if round.as_ref().is_some_and(is_recent) {
-            return;
-        }
-        let answers = Arc::new(Mutex::new(BTreeMap::from([(me, own)])));
-        *round = Some(Round {
-            began: Instant::now(),
-            term,
-            commit_index,
-            answers: Arc::clone(&answers),
-        });
-        drop(round);
-
-        for (member, end) in raft.ends().into_iter().filter(|(member, _)| *member != me) {
-            let answers = Arc::clone(&answers);
-            let on_reply = move |reply: Option<Vec<u8>>| {
-                let capacity = reply.and_then(|bytes| codec::decode(&bytes).ok());
-                answers.lock().extend(capacity.map(|capacity| (member, capacity)));
-            };
-            end.start(KV_CAPACITY, Vec::new(), Completion::new(on_reply));
-        }
-    }
-
-    /// The entries that the answers of `term` call for.
+    /// The entries that the answers to the leader `me` of `term` call for. Those of silent members do not count.
     pub(super) fn due_entries(
         &self,
-        term: Term,
+        (term, me): (Term, PeerId),
         members: &Configuration,
+        heartbeat: &Heartbeat,
         recorded: Recorded,
     ) -> Vec<Maintenance> {
-        let round = self.round.lock();
-        let Some(round) = round.as_ref().filter(|round| round.term == term) else {
-            return Vec::new();
+        let Some(own) = self.own() else { return Vec::new() };
+        let mut answers = match &*self.answers.lock() {
+            answers if answers.term == term => answers.by_member.clone(),
+            _ => return Vec::new(),
         };
-        let answers = round.answers.lock();
+        answers.retain(|member, _| !heartbeat.is_silent(*member));
+        answers.insert(me, own);
+
         let entries =
             [new_memory, new_disk_limit].map(|decide| decide(&answers, members, recorded));
         entries.into_iter().flatten().collect()

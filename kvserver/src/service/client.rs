@@ -15,11 +15,11 @@ use crate::deprecated::RequestLine;
 use crate::error::ExecuteError;
 use crate::listeners::Listeners;
 use crate::machine::KeyCounts;
+use crate::service::group::{GroupClient, LocalMember};
 use crate::service::level::report::LevelReport;
 use crate::service::node::Node;
-use crate::service::relay::{HasRead, Relay};
+use crate::service::relay::HasRead;
 use crate::service::request::{RequestOutcome, ServiceRequest};
-use crate::service::requester::Requester;
 use crate::service::step::Step;
 use crate::service::watcher;
 use crate::status::NodeStatus;
@@ -27,38 +27,35 @@ use crate::status::NodeStatus;
 /// Executes operations on behalf of this process. Any number of threads may do so at once.
 pub struct LocalClient {
     pub(super) node: Arc<Node>,
-    pub(super) requester: Requester,
-    /// Present in the first group. Each other group has its relay in its [`GroupClient`](super::group::GroupClient).
-    relay: Option<Arc<Relay>>,
+    group: Arc<GroupClient>,
 }
 
 impl LocalClient {
     /// Starts a client of the cluster of `node`. It abandons a request after `request_timeout`.
     pub(crate) fn start(node: Arc<Node>, request_timeout: Duration) -> io::Result<Self> {
-        let name = format!("kv{}-requests", node.me);
-        let level = Arc::clone(&node.level_keeper.known);
-        let long_work = Arc::clone(&node.workload.long_work);
-        let requester = Requester::start(
-            name,
-            Box::new(Arc::clone(&node)),
-            level,
-            long_work,
-            Arc::clone(&node.pauses),
-            request_timeout,
-        )?;
-        let relay = || {
-            Relay::new(Box::new(Arc::clone(&node)), Arc::clone(&node.listeners), request_timeout)
-        };
-        let relay = node.is_first_group.then(relay);
-        Ok(Self { node, requester, relay })
+        let group = Arc::new(GroupClient::of_member(Arc::clone(&node), request_timeout)?);
+        Ok(Self { node, group })
+    }
+
+    /// This client without what the local peer knows.
+    #[doc(hidden)]
+    pub fn group(&self) -> &Arc<GroupClient> {
+        &self.group
+    }
+
+    /// The local peer, for another client of its group.
+    #[doc(hidden)]
+    pub fn member(&self) -> LocalMember {
+        LocalMember(Arc::clone(&self.node))
     }
 
     /// The body of a thread that the caller must start. It watches the leader, and returns
     /// when the peer stops.
     pub(crate) fn leader_watcher(&self) -> impl FnOnce() + Send + use<> {
         let node = Arc::clone(&self.node);
-        let attempts = Arc::clone(&self.requester.attempts);
-        let relay = self.relay.clone();
+        let attempts = Arc::clone(&self.group.requester.attempts);
+        // The news of a further group are read by a client that outlasts this peer.
+        let relay = node.is_first_group.then(|| Arc::clone(&self.group.relay));
         move || watcher::run(&node, &attempts.requests, relay.as_ref())
     }
 
@@ -81,7 +78,7 @@ impl LocalClient {
         ops: Vec<Op>,
         done: impl FnOnce(Result<Answers, ExecuteError>) + Send + 'static,
     ) {
-        self.requester.attempts.execute(ops, None, done);
+        self.group.requester.attempts.execute(ops, None, done);
     }
 
     /// Like [`execute_with`](Self::execute_with), for the commands of independent clients, which `batch`
@@ -93,7 +90,7 @@ impl LocalClient {
         batch: Batch,
         done: impl FnOnce(Result<Answers, ExecuteError>) + Send + 'static,
     ) {
-        self.requester.attempts.execute(ops, Some(batch), done);
+        self.group.requester.attempts.execute(ops, Some(batch), done);
     }
 
     /// Like [`execute_shared`](Self::execute_shared), for any request, and with a typed outcome.
@@ -103,14 +100,14 @@ impl LocalClient {
         request: ServiceRequest,
         done: impl FnOnce(Result<RequestOutcome, ExecuteError>) + Send + 'static,
     ) {
-        self.requester.attempts.submit(request, Box::new(done));
+        self.group.requester.attempts.submit(request, Box::new(done));
     }
 
     /// A queue whose requests are executed one at a time, in the order of their arrival.
     #[deprecated(note = "give operations that belong together to one `execute_with`")]
     #[expect(deprecated, reason = "this makes one")]
     pub fn line(&self) -> RequestLine {
-        let attempts = Arc::clone(&self.requester.attempts);
+        let attempts = Arc::clone(&self.group.requester.attempts);
         RequestLine::new(move |ops, done| attempts.execute(ops, None, done))
     }
 
@@ -137,7 +134,7 @@ impl LocalClient {
     /// The highest level that this node knows the store to have. Its own state may have a lower one.
     #[doc(hidden)]
     pub fn known_level(&self) -> Level {
-        self.requester.attempts.level.get()
+        self.group.context().known_level()
     }
 
     /// See [`Store::is_in_step`](crate::resp::Store::is_in_step).
@@ -200,9 +197,10 @@ impl LocalClient {
 
     /// Calls `done` once the listeners have the news of all answered writes, which this peer may not have applied.
     pub(crate) fn read_news(&self, done: HasRead) {
-        match &self.relay {
-            Some(relay) => relay.catch_up_with(&self.requester, done),
-            None => self.requester.attempts.ask_read_index(done),
+        if self.node.is_first_group {
+            self.group.relay.catch_up_with(&self.group.requester, done);
+        } else {
+            self.group.requester.attempts.ask_read_index(done);
         }
     }
 
@@ -218,7 +216,7 @@ impl LocalClient {
 
     /// Fails all pending requests, and rejects further ones. A second call does nothing.
     pub(crate) fn close(&self) {
-        self.requester.close();
+        self.group.close();
     }
 }
 

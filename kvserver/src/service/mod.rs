@@ -7,14 +7,15 @@
 //! | `clock`, `timekeeper` | the node's time, with which the leader stamps requests |
 //! | `level` | how the members agree on the level of the store |
 //! | `node` | submits a request to the local peer, or sends it to the leader |
+//! | `leader_cache` | where the leader of a group is |
 //! | `pending`, `requester` | retry a request until it is answered |
 //! | `deadline_clock` | the time by which requests time out |
 //! | `watcher` | notices a new or a lost leader |
 //! | `step` | how far the local peer can be relied on |
 //! | `pauses` | notices that this process was paused |
 //! | `news`, `relay` | bring a group's journal to this node's waiters, subscribers and trackers |
-//! | `client` | the client inside a node, which the Redis front end uses |
-//! | `group` | the same for each further group, wherever its replicas are |
+//! | `group` | a node's client of one group, wherever its replicas are |
+//! | `client` | that client for the group of a local peer, with what the peer knows |
 //! | `turns` | when a request may work for long |
 //! | `workload` | lets other requests wait for it |
 //! | `maintenance` | the entries that a leader appends for its store |
@@ -32,6 +33,7 @@ mod deadline_clock;
 mod evictor;
 pub(crate) mod group;
 pub(crate) mod handler;
+pub(crate) mod leader_cache;
 pub(crate) mod level;
 pub(crate) mod lock;
 pub(crate) mod logged;

@@ -17,6 +17,7 @@ use oarlock_sessions::table::Refused;
 use oarlock_sync::large_work::TRANSFER_BYTES_MIN;
 use parking_lot::Mutex;
 
+use crate::heartbeat::Heartbeat;
 use crate::listeners::Listeners;
 use crate::listeners::journal::Journal;
 use crate::machine::sharded::CommandCheck;
@@ -82,6 +83,7 @@ pub(crate) struct Node {
     pub(crate) is_first_group: bool,
     pub(crate) step: SharedStep,
     pub(crate) pauses: Arc<Pauses>,
+    pub(crate) heartbeat: Arc<Heartbeat>,
     /// The leader watcher calls this whenever a new leader is known.
     pub(crate) on_new_leader: OnceLock<Box<dyn Fn() + Send + Sync>>,
     pub(crate) timekeeper: Arc<Timekeeper>,
@@ -163,7 +165,8 @@ impl Node {
             is_unused: self.level_keeper.is_unused(),
         };
         let (term, _) = self.replicated.leader();
-        self.capacity.due_entries(term, &self.replicated.raft().configuration(), recorded)
+        let members = self.replicated.raft().configuration();
+        self.capacity.due_entries((term, self.me), &members, &self.heartbeat, recorded)
     }
 
     /// Appends `entry`, if this peer leads and its level allows. `done` runs when the entry is applied or has failed.

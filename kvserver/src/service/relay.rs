@@ -25,9 +25,10 @@ use crate::error::ExecuteError;
 use crate::listeners::Listeners;
 use crate::listeners::journal::{AGE_MAX, HOLD, NewsBatch};
 use crate::mistake::NodeMistake;
+use crate::service::leader_cache::LeaderCache;
 use crate::service::news::Question;
 use crate::service::node::{Node, Route};
-use crate::service::requester::{Requester, Resolver};
+use crate::service::requester::Requester;
 use crate::service::step::{Step, Stopwatch};
 
 /// The relay goes on for this long after the last listener has left. A worker leaves with each job.
@@ -77,7 +78,7 @@ impl Drop for Drain {
 }
 
 pub(super) struct Relay {
-    resolver: Box<dyn Resolver>,
+    leader_cache: Arc<LeaderCache>,
     listeners: Arc<Listeners>,
     /// How long clients wait for a leader, and so for news.
     patience: Duration,
@@ -142,12 +143,12 @@ impl State {
 
 impl Relay {
     pub(super) fn new(
-        resolver: Box<dyn Resolver>,
+        leader_cache: Arc<LeaderCache>,
         listeners: Arc<Listeners>,
         request_timeout: Duration,
     ) -> Arc<Self> {
         let patience = request_timeout.max(QUESTION_TIMEOUT);
-        Arc::new(Self { resolver, listeners, patience, state: Mutex::default() })
+        Arc::new(Self { leader_cache, listeners, patience, state: Mutex::default() })
     }
 
     /// Begins or ends reading, changes the source, and notices silence. Call it several times a second.
@@ -277,7 +278,7 @@ impl Relay {
         let is_current = |node: &Arc<Node>| {
             node.step.get().is_current() || NodeMistake::WaitersStayBlind.is_made()
         };
-        self.resolver.sound_member().filter(is_current)
+        self.leader_cache.sound_member().filter(is_current)
     }
 
     /// The best member to ask that is not among those `asked`. If the node `lacks_users`, a late member goes first,
@@ -287,12 +288,12 @@ impl Relay {
             return Some((Source::Own, Route::Here(node)));
         }
         let is_late = |node: &Arc<Node>| node.step.get() == Step::Late;
-        let late = self.resolver.sound_member().filter(is_late);
+        let late = self.leader_cache.sound_member().filter(is_late);
         let late = late.filter(|_| !asked.contains(&Source::Late));
         let late = late.map(|node| (Source::Late, Route::Here(node)));
 
-        let ((_, leader), _) = self.resolver.route();
-        let mut replicas = self.resolver.replicas();
+        let ((_, leader), _) = self.leader_cache.route();
+        let mut replicas = self.leader_cache.replicas();
         replicas.retain(|(id, _)| !asked.contains(&Source::Replica(*id)));
         let replica = replicas.into_iter().min_by_key(|(id, _)| Some(*id) != leader);
         let replica = replica.map(|(id, route)| (Source::Replica(id), route));

@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oarlock_keyspace::{Answers, Batch, Op};
-use oarlock_raft::{EntryId, Index, PeerId};
+use oarlock_raft::EntryId;
 use oarlock_rpc::Completion;
 use oarlock_sessions::request_ids::RequestIds;
 use oarlock_sync::threads::{LossHandler, LostThread, Thread, ThreadSupervisor};
 use parking_lot::Mutex;
 
 use crate::error::ExecuteError;
+use crate::service::leader_cache::LeaderCache;
 use crate::service::level::known::KnownLevel;
 use crate::service::messages::KvReply;
 use crate::service::node::{Node, Route, decode};
@@ -26,72 +27,6 @@ use crate::service::pending::{
 use crate::service::request::{Action, RequestOutcome, ServiceRequest};
 use crate::service::workload::{KV_WORKLOAD, LongWork};
 
-/// An error message calls a member silent if it has not answered the leader for this long, or for
-/// half of the request time-out.
-const SILENT_AFTER: Duration = Duration::from_secs(1);
-
-/// Knows where the leader of a group is. No method may block.
-pub(super) trait Resolver: Send + Sync {
-    /// The leader, and the way to it.
-    fn route(&self) -> (Leader, Route);
-
-    /// Learns that the attempt at `asked` has not reached a leader, and that its reply has named
-    /// `hint`. Returns whether the next attempt is likely to succeed at once.
-    fn on_miss(&self, asked: Leader, hint: Option<PeerId>) -> bool {
-        let _ = (asked, hint);
-        false
-    }
-
-    /// This node's member of the group, unless it may be unaware of what the group does.
-    fn sound_member(&self) -> Option<Arc<Node>>;
-
-    /// The replicas that this node can reach now, and the way to each.
-    fn replicas(&self) -> Vec<(PeerId, Route)>;
-
-    /// An index that the group has applied, as high as is known.
-    fn applied(&self) -> Index;
-
-    /// The error for a request that has timed out. `asked` is the leader that still has it.
-    fn why_unanswered(&self, asked: Option<PeerId>, timeout: Duration) -> ExecuteError;
-}
-
-/// A member knows the leader from Raft.
-impl Resolver for Arc<Node> {
-    fn route(&self) -> (Leader, Route) {
-        let (term, leader) = self.replicated.leader();
-        ((term, leader), self.route_to(leader))
-    }
-
-    fn sound_member(&self) -> Option<Arc<Node>> {
-        Some(Arc::clone(self))
-    }
-
-    fn replicas(&self) -> Vec<(PeerId, Route)> {
-        let others = self.replicated.raft().ends().into_iter();
-        let reached = others.filter(|(id, end)| *id != self.me && end.is_connected());
-        let own = (self.me, Route::Here(Arc::clone(self)));
-        reached.map(|(id, end)| (id, Route::Peer(end))).chain([own]).collect()
-    }
-
-    fn applied(&self) -> Index {
-        self.replicated.status().last_applied
-    }
-
-    fn why_unanswered(&self, asked: Option<PeerId>, timeout: Duration) -> ExecuteError {
-        let status = self.status();
-        let silent_after = SILENT_AFTER.min(timeout / 2);
-
-        // A leader drops replies while too many are unsent, so a lost reply says little about it.
-        let is_connected = matches!(self.route(), (_, Route::Peer(end)) if end.is_connected());
-        let is_in_touch = is_connected && self.replicated.raft().hears_leader();
-        let in_touch = if is_in_touch { status.leader } else { asked.map(PeerId::node) };
-        if status.is_leader_busy(in_touch, silent_after) {
-            return ExecuteError::Busy;
-        }
-        ExecuteError::NoLeader { reason: status.why_no_leader(silent_after) }
-    }
-}
-
 /// The handle of the retry thread. Dropping it fails all pending requests.
 pub(super) struct Requester {
     pub(super) attempts: Arc<Attempts>,
@@ -100,7 +35,7 @@ pub(super) struct Requester {
 
 /// The state that the callers and the retry thread share.
 pub(super) struct Attempts {
-    resolver: Box<dyn Resolver>,
+    leader_cache: Arc<LeaderCache>,
     pub(super) requests: PendingRequests,
     ids: Arc<RequestIds>,
     /// The level of the first group, to which every other group rises by itself.
@@ -113,7 +48,7 @@ impl Requester {
     /// Starts the retry thread, with this `name`. It abandons a request after `request_timeout`.
     pub(super) fn start(
         name: String,
-        resolver: Box<dyn Resolver>,
+        leader_cache: Arc<LeaderCache>,
         level: Arc<KnownLevel>,
         long_work: Arc<LongWork>,
         pauses: Arc<Pauses>,
@@ -121,7 +56,7 @@ impl Requester {
     ) -> io::Result<Self> {
         let requests = PendingRequests::new(request_timeout);
         let ids = Arc::new(RequestIds::default());
-        let attempts = Arc::new(Attempts { resolver, requests, ids, level, long_work, pauses });
+        let attempts = Arc::new(Attempts { leader_cache, requests, ids, level, long_work, pauses });
         if let Some(supervisor) = ThreadSupervisor::current() {
             supervisor.stop_on_loss(&attempts);
         }
@@ -171,7 +106,7 @@ impl Attempts {
     pub(super) fn submit(self: &Arc<Self>, request: ServiceRequest, done: OnOutcome) {
         let request = PendingRequest::new(request, done);
         if !request.is_read_only {
-            self.ids.begin(|| self.resolver.applied());
+            self.ids.begin(|| self.leader_cache.applied());
         }
         if let Some(id) = self.requests.add(request) {
             self.attempt(id);
@@ -198,14 +133,14 @@ impl Attempts {
     /// is known or no request id is free, schedules a retry instead.
     fn attempt(self: &Arc<Self>, id: PendingId) {
         // The request is already pending, so it is retried if the leader changes after this line.
-        let (leader, route) = self.resolver.route();
+        let (leader, route) = self.leader_cache.route();
         if matches!(route, Route::Nowhere) {
             return self.requests.retry(id, RETRY_PAUSE);
         }
 
         match self.requests.begin_attempt(id, leader, &self.ids, &self.pauses) {
             Some(Attempt::Send(request, attempt)) => {
-                // A reply that never comes must not keep the peer alive, which the resolver owns.
+                // A reply that never comes must not keep the peer alive, which the leader cache owns.
                 let attempts = Arc::downgrade(self);
                 let on_reply = move |reply| {
                     if let Some(attempts) = attempts.upgrade() {
@@ -239,8 +174,8 @@ impl Attempts {
         }
 
         let has_better_route = match reply {
-            Some(KvReply::NotLeader { leader }) => self.resolver.on_miss(asked, leader),
-            None | Some(KvReply::Stopped { .. }) => self.resolver.on_miss(asked, None),
+            Some(KvReply::NotLeader { leader }) => self.leader_cache.on_miss(asked, leader),
+            None | Some(KvReply::Stopped { .. }) => self.leader_cache.on_miss(asked, None),
             Some(_) => false,
         };
         self.requests.on_reply(id, attempt, reply);
@@ -251,7 +186,7 @@ impl Attempts {
 
     /// Asks the leader whether a long command is why it has not answered.
     fn ask_leader(self: &Arc<Self>) {
-        let (leader, route) = self.resolver.route();
+        let (leader, route) = self.leader_cache.route();
         let attempts = Arc::downgrade(self);
         let hear = move |workload| {
             if let Some((attempts, workload)) = attempts.upgrade().zip(workload)
@@ -285,9 +220,10 @@ impl Attempts {
                     let asked = request.awaited_leader();
                     // The call has no time-out of its own, so the next request must not wait for the same peer.
                     if asked.is_some() {
-                        self.resolver.on_miss((0, asked), None);
+                        self.leader_cache.on_miss((0, asked), None);
                     }
-                    request.give_up(|| self.resolver.why_unanswered(asked, self.requests.timeout));
+                    request
+                        .give_up(|| self.leader_cache.why_unanswered(asked, self.requests.timeout));
                 }
             }
         }

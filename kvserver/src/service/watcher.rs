@@ -87,6 +87,7 @@ impl Watcher<'_> {
         let (term, id) = leader;
         let leads = id == Some(self.node.me);
         self.node.timekeeper.set_leader(leads.then_some(term));
+        self.node.heartbeat.hurry();
         self.node.journal.is_of_leader.store(leads, Ordering::Relaxed);
         // The writes that have waited at the earlier leader get their grace at this one.
         if self.node.capacity.state.is_expiry_paused() {
@@ -148,7 +149,6 @@ impl Watcher<'_> {
             }
         }
         self.node.evict_if_due();
-        capacity.ask_if_due(*me, replicated.raft(), status.term, status.commit_index);
     }
 
     /// The first group has the users, and names the other groups. Without its entries this node cannot tell who may

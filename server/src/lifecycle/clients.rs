@@ -3,20 +3,15 @@
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use oarlock_kvserver::resp::{
-    Exchange, FrontEnd, MasterNaming, OtherProtocol, RespListener, RespOptions,
-};
+use oarlock_kvserver::resp::{FrontEnd, OtherProtocol, RespOptions};
 use oarlock_raft::memory::{Watch, watch};
-use oarlock_rpc::tcp::{Caller, FIRST_BYTE, Identity, Listener, ServerOptions, TcpServer};
+use oarlock_rpc::tcp::{Caller, FIRST_BYTE, Identity, ServerOptions, TcpServer};
 use oarlock_rpc::{Router, Service};
-use oarlock_shards::node::ShardedNode;
-use oarlock_sync::threads::Thread;
 
 use super::memory;
 use crate::admin::gate;
 use crate::admin::writes::WriteCounter;
 use crate::config::Config;
-use crate::error::Error;
 
 /// Each event loop has its own requests in flight, whose answers need room.
 const CLIENTS_BYTES_PER_EVENT_LOOP: usize = 64 << 20;
@@ -76,29 +71,6 @@ pub(super) fn rpc_on_client_address(
     let serving = Arc::clone(&server);
     let serve = move |stream: TcpStream| serving.serve_stream(stream);
     (OtherProtocol { first_byte: FIRST_BYTE, serve: Arc::new(serve) }, server)
-}
-
-/// Lets the front end count the clients of all nodes, until the result is dropped.
-pub(super) fn start_exchange(
-    exchange: Arc<Exchange>,
-    groups: Arc<ShardedNode>,
-) -> Result<Thread, Error> {
-    let started = exchange.start(move || groups.first().replicated().raft().ends());
-    started.map_err(|reason| Error::io("cannot start the thread that counts clients", reason))
-}
-
-/// Opens the Sentinel address, if there is one, and follows the named master until the result is dropped.
-pub(super) fn start_naming(
-    naming: &Arc<MasterNaming>,
-    groups: Arc<ShardedNode>,
-    port: &RespListener,
-    sentinel: Option<Listener>,
-) -> Result<Thread, Error> {
-    let failed = |reason| Error::io("cannot start the threads for Sentinel clients", reason);
-    if let Some(listener) = sentinel {
-        port.serve_as_sentinel(listener).map_err(failed)?;
-    }
-    Arc::clone(naming).start(move || groups.first().replicated().raft().ends()).map_err(failed)
 }
 
 /// Lets the rescuer in, and warns of what the node's own passwords leave open. The users may not be

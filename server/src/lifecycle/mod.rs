@@ -33,9 +33,7 @@ use oarlock_kvserver::resp::{Exchange, FrontEnd, MasterNaming, RespListener, Res
 use oarlock_node::{Site, listen_on_all};
 use oarlock_shards::node::ShardedNode;
 
-use self::clients::{
-    ClientLimits, allow_own_passwords, rpc_on_client_address, start_exchange, start_naming,
-};
+use self::clients::{ClientLimits, allow_own_passwords, rpc_on_client_address};
 use self::end::{linger_if_removed, stop_reason, wait_for_end};
 use self::groups::{Groups, site_options};
 use self::hints::hints;
@@ -150,12 +148,18 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     monitoring.start(&monitor, &front, config)?;
     let reports = reports::thread::start(&reporter, rounds, Arc::clone(&front))
         .map_err(|reason| Error::io("cannot start the thread for reports", reason))?;
-    let exchange = start_exchange(exchange, Arc::clone(&groups))?;
+    let heartbeat = groups.first().heartbeat();
+    let exchange = exchange
+        .start(heartbeat)
+        .map_err(|reason| Error::io("cannot start the thread that counts clients", reason))?;
     let unguarded = tls.without_client_certificates(&serving.client_addrs).map_err(unreadable)?;
     let resp_tls = tls.start(&front, &rpc_server, groups.first())?;
     let resp = RespListener::start_with_tls(client_listener, front.clone(), Some(other), resp_tls);
     let resp = resp.map_err(|reason| Error::io("cannot start the threads for clients", reason))?;
-    let naming_thread = start_naming(&naming, Arc::clone(&groups), &resp, sentinel_listener)?;
+    let as_sentinel = sentinel_listener.map_or(Ok(()), |listener| resp.serve_as_sentinel(listener));
+    as_sentinel
+        .map_err(|reason| Error::io("cannot start the threads for Sentinel clients", reason))?;
+    let naming_section = Arc::clone(&naming).start(heartbeat);
 
     log_start(config, &serving);
     exposure::warn_if_open(&unguarded, &front, groups.first())?;
@@ -182,7 +186,7 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     rpc_server.shutdown();
     peer_server.shutdown();
     groups.kill();
-    drop((reports, exchange, naming_thread, archiving));
+    drop((reports, exchange, naming_section, archiving));
     reporter.schedule.wait_until_idle();
 
     if let Some(reason) = reason {

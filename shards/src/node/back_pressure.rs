@@ -1,11 +1,13 @@
 //! Finds out whether writes must wait for the eviction in a group of which this node has no replica.
 //!
-//! The node asks the group's leader, and only while its clients write under a policy. The regular reports are too rare.
+//! The node asks the group's leader, and only while its clients write under a policy. The regular beats are too rare.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use oarlock_rpc::{Completion, End, Method, codec};
+use oarlock_kvserver::heartbeat::{Heartbeat, Topic};
+use oarlock_raft::PeerId;
+use oarlock_rpc::{Method, codec};
 use parking_lot::Mutex;
 
 use crate::config::GroupId;
@@ -23,35 +25,36 @@ pub(super) struct RemotePressure(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     holds_writes: bool,
-    answered_at: Option<Instant>,
-    is_asking: bool,
+    asked_at: Option<Instant>,
 }
 
 impl RemotePressure {
     /// Until when writes to `group` wait, by the last answer. Asks the `leader` again if that answer is old.
     pub(super) fn holds_until(
         &self,
+        heartbeat: &Arc<Heartbeat>,
         group: GroupId,
-        leader: impl FnOnce() -> Option<Arc<dyn End>>,
+        leader: impl FnOnce() -> Option<PeerId>,
     ) -> Option<Instant> {
         let now = Instant::now();
         let mut state = self.0.lock();
         let until = state.holds_writes.then_some(now + ASK_INTERVAL);
-        if state.is_asking || state.answered_at.is_some_and(|at| now < at + ASK_INTERVAL) {
+        if state.asked_at.is_some_and(|at| now < at + ASK_INTERVAL) {
             return until;
         }
-        state.is_asking = true;
+        state.asked_at = Some(now);
         drop(state);
 
         let shared = Arc::clone(&self.0);
-        let on_reply = move |reply: Option<Vec<u8>>| {
-            let holds_writes = reply.is_some_and(|bytes| codec::decode(&bytes).unwrap_or(false));
-            *shared.lock() =
-                State { holds_writes, answered_at: Some(Instant::now()), is_asking: false };
+        let hear = move |reply: Option<Vec<u8>>| {
+            shared.lock().holds_writes =
+                reply.is_some_and(|bytes| codec::decode(&bytes).unwrap_or(false));
         };
-        match leader().zip(codec::encode(&group.0).ok()) {
-            Some((end, args)) => end.start_inquiry(BACK_PRESSURE, args, Completion::new(on_reply)),
-            None => on_reply(None),
+        let args = || codec::encode(&group.0).expect("a group is one number");
+        let topic = Topic::inquiry(BACK_PRESSURE).of_group(group.0);
+        match leader().and_then(|node| heartbeat.others().remove_entry(&node)) {
+            Some((node, end)) => heartbeat.ask((node, &*end), topic, args, hear),
+            None => hear(None),
         }
         until
     }

@@ -24,11 +24,6 @@ impl LocalGroups {
         !self.is_at_level_one()
     }
 
-    /// Whether a group can be asked for the source of a script.
-    pub(super) fn can_fetch_scripts(&self) -> bool {
-        !self.is_at_level_one()
-    }
-
     /// Fails, with a sentence for the operator, if the cluster's level does not know `change`. May wait
     /// for the other nodes.
     pub(super) fn check_level_for(&self, change: &GroupChange) -> Result<(), String> {
@@ -94,7 +89,7 @@ impl LocalGroups {
         if !self.is_at_level_one() {
             return false;
         }
-        let output = self.ask_controller(&ShardCommand::Placement);
+        let output = self.clients.ask_controller(&ShardCommand::Placement);
         let own = &self.view.get().controller.placement;
         matches!(output, Ok(ShardOutput::Placement(placement)) if placement == *own)
     }

@@ -13,9 +13,11 @@
 //! | `messages` | the commands for that state, and the calls of `oarlock group` |
 //! | `command_check` | finds the commands that a member could not read |
 //! | `view` | this node's copy of the controller's state, and which group owns which slot |
-//! | `host`, `local_groups` | the replicas on this node, and its client of each group |
-//! | `surveyor` | learns from the other nodes where replicas and leaders are |
+//! | `host`, `local_groups` | the replicas on this node |
+//! | `group_clients` | its client of each group |
+//! | `census`, `surveyor` | learn from the other nodes where replicas and leaders are, and tell those clients |
 //! | `router` | sends each operation of a client or a clerk to its group, and combines the groups' answers |
+//! | `store` | the router and this node's replicas, as the front end's store |
 //! | `settings` | carries the settings to all groups |
 //! | `supervisor` | creates and deletes replicas, changes members and leaders, and runs the migrator |
 //! | `steps` | carries the migrator's steps to their groups, through another node if need be |
@@ -30,7 +32,9 @@
 //! | `stepped` | groups without a node, for the simulation |
 
 mod back_pressure;
+mod census;
 mod command_check;
+mod group_clients;
 mod host;
 mod level_one;
 mod links;
@@ -48,6 +52,7 @@ mod settings;
 mod shard_state;
 pub(crate) mod stepped;
 mod steps;
+mod store;
 mod supervisor;
 mod surveyor;
 #[cfg(test)]

@@ -63,7 +63,7 @@ impl LocalGroups {
             }
             if let Some(step) = input.begin_drain(change)? {
                 let version = input.desired().version;
-                self.call(FIRST, &ShardCommand::Reconcile { version, step }, drop);
+                self.clients.call(FIRST, &ShardCommand::Reconcile { version, step }, drop);
             }
             Ok(ChangeState::Committing(input.nodes.clone()))
         }))

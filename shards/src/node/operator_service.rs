@@ -68,7 +68,7 @@ fn begin_change(groups: Arc<LocalGroups>, settled: u64, change: GroupChange, slo
 
 /// Sends `command` to the controller, and replies with a report.
 fn pass_on(groups: Arc<LocalGroups>, command: &ShardCommand, slot: ReplySlot) {
-    Arc::clone(&groups).call(FIRST, command, move |result| {
+    Arc::clone(&groups).clients.call(FIRST, command, move |result| {
         let report = match result {
             Ok(ShardOutput::Placement(placement)) => Ok(report(&groups, placement)),
             Ok(ShardOutput::Failed(error)) => Err(error),

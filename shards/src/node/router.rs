@@ -1,4 +1,5 @@
-//! Sends each operation of a request to the group that owns its slot.
+//! Sends each operation of a request to the group that owns its slot. It has a view of the placement and a client of each
+//! group, and needs no replica.
 //!
 //! A request is executed in *rounds*. A round makes one call to each group involved, so operations
 //! on the same slot keep their order, and a transaction becomes a single log entry.
@@ -11,11 +12,10 @@
 //! operations before it have been answered.
 
 pub(super) mod clerk_service;
-mod origin;
+pub(super) mod origin;
 mod replies;
 mod request;
 mod scripts;
-mod store;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -24,22 +24,23 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crossbeam_channel::{Receiver, Sender, at, never, select};
-use oarlock_kvserver::sharding::{Action, RequestOutcome, ServiceRequest, typed_scan_of};
-use oarlock_kvserver::{Answers, Batch, ExecuteError, Op};
+use oarlock_kvserver::resp::{Destination, Done};
+use oarlock_kvserver::sharding::{Action, RequestOutcome, ServiceRequest, scope_of, typed_scan_of};
+use oarlock_kvserver::{Answers, Batch, ExecuteError, Level, Op};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use self::origin::{OnResult, Origin};
-use self::request::{Atomicity, GroupCall, PendingRequest};
+use self::request::{Atomicity, GroupCall, PendingRequest, slot_of};
 use self::scripts::{Hash, KnownScripts, Supply};
-use super::local_groups::LocalGroups;
+use super::group_clients::GroupClients;
 use super::messages::{ShardCommand, ShardOutput};
 use crate::config::GroupId;
 
-/// Presents all groups as one [`Store`](oarlock_kvserver::resp::Store).
+/// Executes requests at all groups.
 #[derive(Clone)]
 pub(super) struct Router {
-    pub(super) groups: Arc<LocalGroups>,
+    pub(super) clients: Arc<GroupClients>,
     /// Leads to the router thread, which starts every round of a request but the first.
     pub(super) next_rounds: Sender<NextRound>,
     pub(super) scripts: Arc<KnownScripts>,
@@ -80,26 +81,65 @@ struct Round {
 }
 
 impl Router {
+    /// Executes `ops`, of which each range of `transactions` is atomic.
+    pub(super) fn execute_batch(&self, ops: Vec<Op>, transactions: Vec<Range<usize>>, done: Done) {
+        if self.clients.view.is_sharded() {
+            return self.route(
+                ops,
+                Atomicity::Transactions(transactions),
+                Origin::of_program(done),
+            );
+        }
+        let done = self.route_if_handed_back(transactions, OnResult::Whole(done));
+        self.clients.first.submit(ServiceRequest::new(Action::Execute(ops), None), done);
+    }
+
+    /// Whether `ops` would wait for a group that has no leader.
+    pub(super) fn must_wait(&self, ops: &[Op]) -> bool {
+        if !self.clients.view.is_sharded() {
+            return false;
+        }
+        let view = self.clients.view.get();
+        let lacks_leader = |op| match scope_of(op).map(slot_of) {
+            Ok(Some(slot)) => view.leaderless.contains(&view.likely_owner(slot)),
+            Ok(None) => true,
+            Err(_) => false,
+        };
+        !view.leaderless.is_empty() && ops.iter().any(lacks_leader)
+    }
+
+    /// Who executes `ops`.
+    pub(super) fn destination_of(&self, ops: &[Op]) -> Destination {
+        if !self.clients.view.is_sharded() {
+            return Destination::OnlyGroup;
+        }
+        let view = self.clients.view.get();
+        let mut owners = ops.iter().map(|op| Some(view.likely_owner(slot_of(scope_of(op).ok()?)?)));
+        let only_owner =
+            owners.next().flatten().filter(|first| owners.all(|it| it == Some(*first)));
+        only_owner.map_or(Destination::SeveralGroups, |group| Destination::Group(group.0))
+    }
+
     /// Executes `ops` at their groups, and passes the answers to their `origin`. Each transaction is
     /// either executed atomically or refused as a whole.
     fn route(&self, ops: Vec<Op>, atomicity: Atomicity, origin: Origin) {
-        let level = || self.groups.first_client.known_level();
+        let level = || self.clients.context().known_level();
         let ops: Vec<Op> =
             ops.into_iter().map(|op| typed_scan_of(&op, level).unwrap_or(op)).collect();
 
-        let is_moving = self.groups.view.get().is_moving();
+        let is_moving = self.clients.view.get().is_moving();
         self.start_round(PendingRequest::new(ops, atomicity, origin, is_moving));
     }
 
     /// Executes the commands of independent clients.
-    fn execute_in_batch(&self, ops: Vec<Op>, batch: Batch, origin: Origin) {
-        if self.groups.view.is_sharded() {
+    pub(super) fn execute_in_batch(&self, ops: Vec<Op>, batch: Batch, origin: Origin) {
+        if self.clients.view.is_sharded() {
             return self.route(ops, Atomicity::Batch(batch), origin);
         }
         let mut request = ServiceRequest::new(Action::Execute(ops), Some(batch));
         request.admitted_at = Some(origin.admitted_at);
         let done = self.route_if_handed_back(Vec::new(), origin.done);
-        self.groups.first_client.submit(request.on_behalf_of(origin.callers), done);
+        self.clients.first.submit(request.on_behalf_of(origin.callers), done);
     }
 
     /// The callback for a request that goes to the first group without routing, as it may while there
@@ -134,7 +174,7 @@ impl Router {
     fn start_round(&self, mut request: PendingRequest) {
         let Some(first) = request.first_unanswered() else { return };
 
-        let view = self.groups.view.get();
+        let view = self.clients.view.get();
         let calls = request.next_calls(first, &view);
         let missing = &self.missing_scripts(&calls) - &request.sought;
         if !missing.is_empty() {
@@ -151,24 +191,24 @@ impl Router {
         });
         for GroupCall { group, command, positions, batch, callers } in calls {
             let round = Arc::clone(&round);
-            let groups = Arc::clone(&self.groups);
+            let clients = Arc::clone(&self.clients);
             let scripts = Arc::clone(&self.scripts);
             let record = move |result: Result<ShardOutput, _>| match result {
                 Ok(ShardOutput::ConfiguredFor { groups: others, answer, settings }) => {
                     let record = move |output| round.record(&positions, Ok(output));
-                    groups.spread_settings(others, settings, answer, record);
+                    clients.spread_settings(others, settings, answer, record);
                 }
                 Ok(ShardOutput::Configured { answer, settings }) => {
-                    let others = groups.view.get().open_groups().split_off(1);
+                    let others = clients.view.get().open_groups().split_off(1);
                     let record = move |output| round.record(&positions, Ok(output));
-                    groups.spread_settings(others, settings, answer, record);
+                    clients.spread_settings(others, settings, answer, record);
                 }
                 other => {
                     scripts.check(group, other.as_ref().map_or(&[], ShardOutput::answers));
                     round.record(&positions, other);
                 }
             };
-            self.groups.call_shared(group, &command, batch, callers, admitted_at, record);
+            self.clients.call_shared(group, &command, batch, callers, admitted_at, record);
         }
     }
 
@@ -182,7 +222,8 @@ impl Router {
                 hashes.filter(|it| !self.scripts.contains(*group, *it)).map(|it| (*group, it)),
             );
         }
-        missing.retain(|_| self.groups.can_fetch_scripts());
+        // A group of level 1 cannot be asked for the source of a script.
+        missing.retain(|_| self.clients.context().known_level() >= Level::TWO);
         missing
     }
 
@@ -192,9 +233,9 @@ impl Router {
         let round =
             Arc::new(Round { request, positions: 0..0, next_rounds: self.next_rounds.clone() });
         for (group, hash) in missing {
-            let groups = Arc::clone(&self.groups);
+            let clients = Arc::clone(&self.clients);
             let known = Arc::clone(&self.scripts);
-            Supply { groups, known, group, hash, _waiting: Arc::clone(&round) as _ }.begin();
+            Supply { clients, known, group, hash, _waiting: Arc::clone(&round) as _ }.begin();
         }
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
+use oarlock_kvserver::heartbeat::Attachment;
 use oarlock_kvserver::resp::Store;
 use oarlock_kvserver::{KvExtras, KvOptions, KvServer, Level};
 use oarlock_raft::{Change, ChangeError, ChangeState, Cluster, Configuration, OpenError, PeerId};
@@ -14,6 +15,7 @@ use oarlock_storage::{DiskOptions, Persister};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
+use super::census::{Census, ReportService};
 use super::host::{Host, PlacementOptions};
 use super::links::{Links, MemberService};
 use super::local_groups::LocalGroups;
@@ -23,11 +25,12 @@ use super::router::clerk_service::ClerkService;
 use super::router::{Router, UnstartedRouter};
 use super::shard_state::GroupShardState;
 use super::steps::RelayService;
+use super::store::NodeStore;
 use super::supervisor;
 use super::supervisor::directories::group_dirs;
 use super::supervisor::hosting::{Alarm, Hosting, ReplicaFactory};
 use super::supervisor::leading::LEADERSHIP_TRANSFER_TIMEOUT;
-use super::surveyor::{ReportService, Surveyor};
+use super::surveyor::Surveyor;
 use super::view::SharedView;
 use crate::config::{FIRST, GroupId};
 
@@ -43,8 +46,8 @@ pub struct ShardedNode {
     /// Receives the supervisor's reason when a group cannot go on.
     failures: Receiver<String>,
     alarm: Arc<Alarm>,
-    /// Dropping this sender stops the `threads`.
-    stop: Mutex<Option<Sender<()>>>,
+    /// Dropping this stops the `threads`, and the census.
+    stop: Mutex<Option<(Sender<()>, Attachment)>>,
     threads: Arc<Mutex<Vec<Thread>>>,
 }
 
@@ -91,7 +94,7 @@ impl ShardedNode {
 
         let (round_sender, next_rounds) = unbounded();
         let router = Router {
-            groups: Arc::clone(&groups),
+            clients: Arc::clone(&groups.clients),
             next_rounds: round_sender,
             scripts: Arc::default(),
         };
@@ -103,6 +106,7 @@ impl ShardedNode {
             ReplicaFactory { links, dir: dir.to_owned(), disk, options, verify_every, log_tap };
         let hosting = Hosting::new(Arc::clone(&groups), factory, Arc::clone(&alarm));
 
+        let census = groups.first.heartbeat().attach(Arc::new(Census::new(Arc::clone(&groups))));
         let (stop_sender, stop) = bounded(0);
         let node = Self {
             groups,
@@ -110,7 +114,7 @@ impl ShardedNode {
             dir: dir.to_owned(),
             failures,
             alarm,
-            stop: Mutex::new(Some(stop_sender)),
+            stop: Mutex::new(Some((stop_sender, census))),
             threads: Arc::default(),
         };
         let supervisor_stop = stop.clone();
@@ -183,7 +187,7 @@ impl ShardedNode {
 
     /// All groups as one store, for the Redis front end.
     pub fn store(&self) -> Arc<dyn Store> {
-        Arc::new(self.router.clone())
+        Arc::new(NodeStore { router: self.router.clone(), groups: Arc::clone(&self.groups) })
     }
 
     /// The RPC services for clerks and for `oarlock group`.

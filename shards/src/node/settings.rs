@@ -13,6 +13,7 @@ use std::sync::Arc;
 use oarlock_kvserver::{Answer, NodeMistake, Settings};
 use parking_lot::Mutex;
 
+use super::group_clients::GroupClients;
 use super::local_groups::LocalGroups;
 use super::messages::{ShardCommand, ShardOutput};
 use crate::config::GroupId;
@@ -48,7 +49,7 @@ impl Drop for HeldAnswer {
     }
 }
 
-impl LocalGroups {
+impl GroupClients {
     /// Passes `settings` on to the other `groups`, and then gives `done` the first group's `answer`.
     pub(super) fn spread_settings(
         &self,
@@ -70,7 +71,9 @@ impl LocalGroups {
             });
         }
     }
+}
 
+impl LocalGroups {
     /// Whether `group` is known to have the settings of this node's member of the first group.
     pub(super) fn has_settings_of_first(&self, group: GroupId) -> bool {
         let changes = self.figures(group).map_or(0, |figures| figures.settings_changes);
@@ -80,7 +83,11 @@ impl LocalGroups {
     /// Passes the settings on to `group` if it has missed a change. Does not wait.
     pub(super) fn catch_up_settings(&self, group: GroupId) {
         if !self.has_settings_of_first(group) {
-            self.call(group, &ShardCommand::AdoptSettings(self.first_client.settings()), drop);
+            self.clients.call(
+                group,
+                &ShardCommand::AdoptSettings(self.first_client.settings()),
+                drop,
+            );
         }
     }
 }

@@ -65,7 +65,8 @@ impl StepCall {
         let Move { num, to, .. } = self.slot_move;
         let view = groups.view.get();
         let is_known = view.controller.placement.configs().any(|config| config.num() >= num);
-        let generation = groups.clients.read().get(&to).map(|client| client.first_generation);
+        let generation =
+            groups.clients.others.read().get(&to).map(|client| client.first_generation);
         let is_reached =
             view.replica_set(to).is_none_or(|it| Some(it.first_generation) == generation);
 
@@ -83,7 +84,7 @@ impl StepCall {
             return;
         }
 
-        groups.call(self.group, &ShardCommand::Step(self.slot_move, self.step), |result| {
+        groups.clients.call(self.group, &ShardCommand::Step(self.slot_move, self.step), |result| {
             if let Ok(ShardOutput::Progress(progress)) = result {
                 let reply = Reply::Done(Output::Progress(progress));
                 done.complete(codec::encode(&reply).ok());

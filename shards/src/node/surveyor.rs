@@ -1,6 +1,5 @@
-//! The surveyor thread keeps the observed placement, and tells this node's clients of the groups where
-//! their leaders are. It waits for no call, so a node that hangs delays nothing. With a single group it
-//! sleeps.
+//! The surveyor thread tells this node's clients of the groups what the observed placement says of their leaders.
+//! With a single group it sleeps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,21 +9,15 @@ use crossbeam_channel::{Receiver, after, never, select};
 use oarlock_kvserver::NodeMistake;
 use oarlock_kvserver::resp::Store as _;
 use oarlock_kvserver::sharding::{GroupClient, LeaderHint, Soundness};
-use oarlock_raft::{Change, PeerId};
-use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod, codec};
+use oarlock_raft::PeerId;
 use oarlock_sync::threads::Thread;
-use parking_lot::Mutex;
 
-use super::back_pressure::BACK_PRESSURE;
+use super::group_clients::Client;
 use super::links::Links;
-use super::local_groups::{Client, LocalGroups, Member, figures_of};
+use super::local_groups::{LocalGroups, Member};
 use super::router::UnstartedRouter;
 use super::view::{Pace, View};
 use crate::config::GroupId;
-use crate::replicas::observed::{NodeReport, ObservedPlacement, ReplicaReport};
-
-/// Asks a node for its [`NodeReport`].
-const REPORT: Method = Method::urgent("Census.Report");
 
 /// How often the clients are tended. The first waiter on a node may be woken this much later.
 const TEND_INTERVAL: Duration = Duration::from_millis(100);
@@ -35,13 +28,11 @@ const CLIENT_LINGER: Duration = Duration::from_secs(5);
 pub(super) struct Surveyor {
     groups: Arc<LocalGroups>,
     links: Arc<Links>,
-    /// The nodes that have a question. Their answers so arrive in order.
-    asked: Arc<Mutex<BTreeSet<PeerId>>>,
 }
 
 impl Surveyor {
     pub(super) fn new(groups: Arc<LocalGroups>, links: Arc<Links>) -> Self {
-        Self { groups, links, asked: Arc::default() }
+        Self { groups, links }
     }
 
     /// Works periodically and at each of the `wakeups`, until `stop` is closed.
@@ -52,7 +43,6 @@ impl Surveyor {
         stop: &Receiver<()>,
     ) {
         let mut pace = Pace::default();
-        let mut asked_at: Option<Instant> = None;
         let mut router = Some(router);
         let mut round = None;
         loop {
@@ -66,15 +56,9 @@ impl Surveyor {
                 Thread::report_failure(format_args!("cannot start the router: {error}"));
                 break;
             }
-            if !is_sharded {
-                *self.groups.observed.lock() = ObservedPlacement::default();
-            } else if asked_at.is_none_or(|at| at.elapsed() >= interval) {
-                asked_at = Some(Instant::now());
-                self.ask_all();
-            }
             self.tend_groups(&view);
 
-            let has_work = is_sharded || !self.groups.departed.lock().is_empty();
+            let has_work = is_sharded || !self.groups.clients.departed.lock().is_empty();
             let next = if has_work { after(interval.min(TEND_INTERVAL)) } else { never() };
             let rounds = router.as_ref().map_or_else(never, |it| it.next_rounds.clone());
             select! {
@@ -85,37 +69,10 @@ impl Surveyor {
             }
         }
 
-        let clients = std::mem::take(&mut *self.groups.clients.write()).into_values();
-        let departed = std::mem::take(&mut *self.groups.departed.lock());
+        let clients = std::mem::take(&mut *self.groups.clients.others.write()).into_values();
+        let departed = std::mem::take(&mut *self.groups.clients.departed.lock());
         for client in clients.chain(departed.into_iter().map(|(_, client)| client)) {
             client.calls.close();
-        }
-    }
-
-    /// Asks each other node for its report, unless that node still has a question.
-    pub(super) fn ask_all(&self) {
-        let groups = &self.groups;
-        let nodes = groups.cluster_members();
-        let own = own_report(groups);
-        let mut observed = groups.observed.lock();
-        observed.expect(&nodes, Instant::now());
-        observed.hear(groups.me, Some(own), Instant::now());
-        drop(observed);
-
-        for (node, end) in groups.first.replicated().raft().ends() {
-            if !self.asked.lock().insert(node) {
-                continue;
-            }
-            let groups = Arc::downgrade(groups);
-            let asked = Arc::clone(&self.asked);
-            let on_reply = move |reply: Option<Vec<u8>>| {
-                let report = reply.and_then(|bytes| codec::decode(&bytes).ok());
-                if let Some(groups) = groups.upgrade() {
-                    groups.observed.lock().hear(node, report, Instant::now());
-                }
-                asked.lock().remove(&node);
-            };
-            end.start_inquiry(REPORT, Vec::new(), Completion::new(on_reply));
         }
     }
 
@@ -130,12 +87,12 @@ impl Surveyor {
     fn tend_clients(&mut self, view: &View) {
         let now = Instant::now();
         let groups = view.groups();
-        self.groups.prepare_drains();
+        self.groups.clients.prepare_drains();
         let is_outdated = |group: &GroupId, client: &mut Client| {
             !groups.contains(group) || client.first_generation != view.first_generation(*group)
         };
-        let mut clients = self.groups.clients.write();
-        let mut departed = self.groups.departed.lock();
+        let mut clients = self.groups.clients.others.write();
+        let mut departed = self.groups.clients.departed.lock();
         let mut leaving = Vec::new();
         clients.retain(|group, client| {
             let must_go = is_outdated(group, client);
@@ -161,7 +118,9 @@ impl Surveyor {
                 Err(error) => {
                     log::warn!(target: "MOVE", "no client of {group}: {error}");
                     if view.is_open(group) {
-                        self.groups.on_missed_news("this node cannot start its client of a group");
+                        self.groups
+                            .clients
+                            .on_missed_news("this node cannot start its client of a group");
                     }
                 }
             }
@@ -177,12 +136,12 @@ impl Surveyor {
     }
 
     fn client(&self, view: &View, group: GroupId) -> std::io::Result<Client> {
-        if let Some(client) = self.groups.clients.read().get(&group) {
+        if let Some(client) = self.groups.clients.others.read().get(&group) {
             return Ok(client.clone());
         }
         let links = Arc::clone(&self.links);
         let end_to = Box::new(move |replica| links.end_to(group, replica));
-        let calls = Arc::new(GroupClient::start(group.0, &self.groups.first_client, end_to)?);
+        let calls = Arc::new(GroupClient::start(group.0, self.groups.clients.context(), end_to)?);
         let first_generation = view.first_generation(group);
         Ok(Client { calls, first_generation, soundness: Soundness::Doubtful })
     }
@@ -192,8 +151,9 @@ impl Surveyor {
             self.groups.member(group).filter(|it| it.id.generation() >= client.first_generation);
         client.soundness =
             member.as_ref().map_or(Soundness::Doubtful, |it| soundness(view, group, it));
-        let local = member.map(|member| member.server.client());
-        client.calls.set_member(local.as_deref().map(|local| (local, client.soundness)));
+        client
+            .calls
+            .set_member(member.as_ref().map(|it| (it.server.client().member(), client.soundness)));
 
         let replica_set = view.replica_set(group);
         let observed = self.groups.observed.lock().clone();
@@ -212,14 +172,14 @@ impl Surveyor {
         client.calls.hear(leader_hint);
 
         if let Some(owned) = leader.map(|leader| &leader.figures.owned)
-            && local.is_none()
+            && member.is_none()
             && view.owned.get(&group) != Some(owned)
         {
             self.groups.view.update(|view| _ = view.owned.insert(group, owned.clone()));
         }
 
         // A client that a subscriber could not find when its group left must bring that subscriber no old messages.
-        self.groups.clients.write().insert(group, client.clone());
+        self.groups.clients.others.write().insert(group, client.clone());
         // At level 1 a group is open before its first election, whose time must not count as silence.
         let has_begun = replica_set.is_some() || leader.is_some() || view.slot_counts()[&group] > 0;
         if view.is_open(group) && has_begun && !self.groups.view.get().controller.has_left(group) {
@@ -236,59 +196,4 @@ fn soundness(view: &View, group: GroupId, member: &Member) -> Soundness {
     let runs = member.server.replicated().raft().stopped().is_none();
     let is_in_step = member.server.client().is_in_step();
     if stays && counts && runs && is_in_step { Soundness::Sound } else { Soundness::Doubtful }
-}
-
-fn own_report(groups: &LocalGroups) -> NodeReport {
-    // The version is read first. It promises that the members below are not older.
-    let view = groups.view.get();
-    let members = groups.members().into_iter();
-    let running =
-        members.filter(|(_, member)| member.server.replicated().raft().stopped().is_none());
-    let replicas =
-        running.map(|(group, it)| (group, report_of(groups, &view, group, &it))).collect();
-
-    let first = groups.first.replicated().status();
-    NodeReport {
-        process: groups.host.process,
-        zone: groups.host.options.zone.clone(),
-        is_fit: first.has_room && first.trouble.is_none() && !groups.host.has_lacked_room(),
-        roster_version: view.controller.desired().version,
-        replicas,
-    }
-}
-
-fn report_of(groups: &LocalGroups, view: &View, group: GroupId, member: &Member) -> ReplicaReport {
-    let replicated = member.server.replicated();
-    let status = replicated.status();
-    if !status.has_room && !status.configuration.is_voter(member.id) {
-        groups.host.note_room(false);
-    }
-
-    let state = replicated.raft().pursue_change(&Change::default());
-    let lead = (status.term, status.leader);
-    let report =
-        ReplicaReport::new(member.id, lead, status.configuration, &state, status.trouble.as_ref());
-    ReplicaReport { figures: figures_of(&member.server, view, group), ..report }
-}
-
-/// Answers the surveyors of the other nodes, and their questions about back-pressure.
-pub(super) struct ReportService {
-    pub(super) groups: Arc<LocalGroups>,
-}
-
-impl Service for ReportService {
-    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
-        if method == BACK_PRESSURE.name {
-            let server =
-                codec::decode(args).ok().and_then(|group| self.groups.server(GroupId(group)));
-            let until = server.and_then(|it| it.client().as_ref().back_pressure_until(None));
-            reply.complete(codec::encode(&until.is_some()).ok());
-            return Ok(());
-        }
-        if method != REPORT.name {
-            return Err(UnknownMethod(method.to_owned()));
-        }
-        reply.complete(codec::encode(&own_report(&self.groups)).ok());
-        Ok(())
-    }
 }

@@ -135,7 +135,7 @@ impl Conversation {
             Awaited::Waiters => self.precedence.has_passed_barrier(),
             Awaited::Announcement(version) => {
                 let client = (self.state.client.id, self.waker());
-                self.front.subscriptions.announcer.is_known(version, client, now)
+                self.front.subscriptions.announcer.is_known(version, client)
             }
         };
         if self.state.is_closing || self.node_wait.is_some_and(is_over) {

@@ -34,7 +34,6 @@ pub(super) struct Chooser {
 /// The questions to one node. An answer counts for the round of its question, and 0 means never.
 #[derive(Default)]
 struct Progress {
-    is_in_flight: bool,
     asked_in: u64,
     told: Decision,
     answered_in: u64,
@@ -68,26 +67,25 @@ impl Chooser {
         }
     }
 
-    /// The nodes that are due for a notice. The caller must report the [reply](Self::on_reply) of each.
-    pub(super) fn take_due(&mut self) -> Vec<PeerId> {
+    /// Whether `node` lacks this round's notice, or the present decision.
+    pub(super) fn is_due(&self, node: PeerId) -> bool {
+        self.nodes
+            .get(&node)
+            .is_some_and(|it| it.asked_in < self.round || it.told != self.decision())
+    }
+
+    /// Notes that `node` is sent a notice. The caller must report its [reply](Self::on_reply) before the next.
+    pub(super) fn on_sent(&mut self, node: PeerId) {
         let decision = self.decision();
-        let mut due = Vec::new();
-        for (node, progress) in &mut self.nodes {
-            let has_news = progress.asked_in < self.round || progress.told != decision;
-            if has_news && !progress.is_in_flight {
-                progress.is_in_flight = true;
-                progress.asked_in = self.round;
-                progress.told = decision;
-                due.push(*node);
-            }
+        if let Some(progress) = self.nodes.get_mut(&node) {
+            progress.asked_in = self.round;
+            progress.told = decision;
         }
-        due
     }
 
     /// Takes the reply of `node`, which is `None` if the call has failed.
     pub(super) fn on_reply(&mut self, node: PeerId, candidacy: Option<&Candidacy>) {
         let Some(progress) = self.nodes.get_mut(&node) else { return };
-        progress.is_in_flight = false;
         progress.is_down = candidacy.is_none();
         if let Some(candidacy) = candidacy {
             progress.answered_in = progress.asked_in;

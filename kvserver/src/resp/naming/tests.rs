@@ -20,6 +20,8 @@ struct Scene {
     chooser: Chooser,
     /// The naming that each node had before this term.
     known: [Option<Naming>; 3],
+    /// The nodes that have left a notice unanswered.
+    hanging: Vec<PeerId>,
 }
 
 fn naming(term: Term, node: u64) -> Naming {
@@ -28,7 +30,7 @@ fn naming(term: Term, node: u64) -> Naming {
 
 impl Scene {
     fn knowing(known: [Option<Naming>; 3]) -> Self {
-        Self { chooser: Chooser::new(PeerId(1), 5), known }
+        Self { chooser: Chooser::new(PeerId(1), 5), known, hanging: Vec::new() }
     }
 
     fn with_master(node: u64) -> Self {
@@ -37,11 +39,17 @@ impl Scene {
         scene
     }
 
+    fn due(&self) -> Vec<PeerId> {
+        let nodes = (1..=3).map(PeerId);
+        nodes.filter(|node| self.chooser.is_due(*node) && !self.hanging.contains(node)).collect()
+    }
+
     /// Returns the master after the round.
     fn round(&mut self, nodes: [Node; 3]) -> Option<u64> {
         self.chooser.begin_round(&[1, 2, 3].map(PeerId).into(), 2);
-        while let due @ [_, ..] = &*self.chooser.take_due() {
+        while let due @ [_, ..] = &*self.due() {
             for &node in due {
+                self.chooser.on_sent(node);
                 let nth = node.0 as usize - 1;
                 let naming = self.known[nth];
                 match nodes[nth] {
@@ -50,7 +58,7 @@ impl Scene {
                         self.chooser.on_reply(node, Some(&candidacy));
                     }
                     Refuses => self.chooser.on_reply(node, None),
-                    Hangs => {}
+                    Hangs => self.hanging.push(node),
                 }
             }
         }

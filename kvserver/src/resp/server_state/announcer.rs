@@ -1,25 +1,26 @@
 //! Decides what this node announces of its subscribers to each other node, and when.
 //!
-//! Each node has at most one announcement in flight, and the changes that come meanwhile share the next.
+//! The heartbeat sends each node one announcement at a time, and the changes that come meanwhile share the next.
 //! After a failure or a refusal the announcer begins anew: with an empty first announcement, which costs
 //! little while that node is down, and then with all numbers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
 use std::task::Waker;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{iter, mem};
 
-use crossbeam_channel::{Receiver, Sender, bounded};
 use oarlock_raft::PeerId;
 use parking_lot::Mutex;
 
 use super::tallies::{Announcement, Subject};
+use crate::heartbeat::Heartbeat;
 
 /// A client waits at most this long for another node.
 pub(in crate::resp) const PATIENCE: Duration = Duration::from_secs(1);
 
-/// How often a node with subscribers says that it lives, and how often a node that is down is tried.
-pub(in crate::resp) const HEARTBEAT: Duration = Duration::from_millis(500);
+/// How often a node with subscribers says that it lives, and how often a silent node is tried.
+pub(in crate::resp) const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The most subjects in one announcement.
 const SUBJECTS_MAX: usize = 1024;
@@ -47,11 +48,11 @@ pub(in crate::resp) enum Outcome {
     Unanswered,
 }
 
+#[derive(Default)]
 pub(in crate::resp) struct Announcer {
     state: Mutex<State>,
-    wake: Sender<()>,
-    /// Has a message while an announcement may be due.
-    pub(in crate::resp) wakeups: Receiver<()>,
+    /// Absent in a front end that has no calls to other nodes.
+    pub(in crate::resp) heartbeat: OnceLock<Arc<Heartbeat>>,
 }
 
 #[derive(Default)]
@@ -74,25 +75,16 @@ struct Link {
     untold: Option<BTreeSet<Subject>>,
     known: Version,
     in_flight: Option<InFlight>,
-    /// `None` if an announcement is due at once.
-    next_heartbeat: Option<Instant>,
-    is_down: bool,
+    /// Whether an announcement is due even without news.
+    is_probed: bool,
     /// Whether the node has closed a connection since the last announcement was sent.
     has_hung_up: bool,
 }
 
 struct InFlight {
-    sent_at: Instant,
     /// The version that the node knows once it has taken this announcement.
     brings: Version,
     follows_hang_up: bool,
-}
-
-impl Default for Announcer {
-    fn default() -> Self {
-        let (wake, wakeups) = bounded(1);
-        Self { state: Mutex::default(), wake, wakeups }
-    }
 }
 
 impl Announcer {
@@ -113,13 +105,12 @@ impl Announcer {
 
     /// From now on announces only the subscribers whose counting is at most as wide as `counting`.
     pub(in crate::resp) fn set_widest(&self, counting: Counting) {
-        self.change(|State { counts, widest, links, .. }| {
-            if mem::replace(widest, counting) != counting {
-                for untold in links.values_mut().filter_map(|link| link.untold.as_mut()) {
-                    untold.extend(counts.keys().cloned());
-                }
+        let State { counts, widest, links, .. } = &mut *self.state.lock();
+        if mem::replace(widest, counting) != counting {
+            for untold in links.values_mut().filter_map(|link| link.untold.as_mut()) {
+                untold.extend(counts.keys().cloned());
             }
-        });
+        }
     }
 
     pub(in crate::resp) fn version(&self) -> Version {
@@ -140,10 +131,9 @@ impl Announcer {
         &self,
         version: Version,
         (client, waker): (u64, Waker),
-        now: Instant,
     ) -> bool {
         let mut state = self.state.lock();
-        let is_known = version <= state.known_everywhere(now);
+        let is_known = version <= self.known_everywhere(&state);
         if !is_known {
             state.waiters.insert(client, (version, waker));
         }
@@ -161,39 +151,40 @@ impl Announcer {
         }
     }
 
-    /// The announcements of the node `me` that are due, each with its receiver. The caller must report the
-    /// [outcome](Self::on_outcome) of each.
-    pub(in crate::resp) fn take_due(
-        &self,
-        me: PeerId,
-        now: Instant,
-    ) -> Vec<(PeerId, Announcement)> {
-        let State { counts, widest, version, links, .. } = &mut *self.state.lock();
-        let mut due = Vec::new();
-        for (&node, link) in links.iter_mut().filter(|(_, it)| it.is_due(!counts.is_empty(), now)) {
-            let subjects = iter::from_fn(|| link.untold.as_mut()?.pop_first()).take(SUBJECTS_MAX);
-            let with_count = |subject| {
-                let count =
-                    counts.get(&subject).map_or(0, |it| it[..=*widest as usize].iter().sum());
-                (subject, count)
-            };
-            let told = subjects.map(with_count).collect();
+    /// Whether `node` is due for an announcement. Some are due only `at_renewal`.
+    pub(in crate::resp) fn is_due(&self, node: PeerId, at_renewal: bool) -> bool {
+        let state = self.state.lock();
+        let Some(link) = state.links.get(&node) else { return false };
+        let is_silent = self.is_silent(node);
+        let has_news = link.untold.as_ref().map_or(!is_silent, |untold| !untold.is_empty());
+        has_news || link.is_probed || (at_renewal && (is_silent || !state.counts.is_empty()))
+    }
 
-            let is_complete = link.untold.as_ref().is_some_and(BTreeSet::is_empty);
-            link.in_flight = Some(InFlight {
-                sent_at: now,
-                brings: if is_complete { *version } else { link.known },
-                follows_hang_up: mem::take(&mut link.has_hung_up),
-            });
-            link.next_heartbeat = Some(now + HEARTBEAT);
-            link.serial = link.serial.wrapping_add(1);
-            let is_first = link.untold.is_none();
-            due.push((
-                node,
-                Announcement { node: me, serial: link.serial, is_first, counts: told },
-            ));
+    /// The next announcement of the node `me` to `node`. The caller must report its [outcome](Self::on_outcome) before
+    /// it takes another.
+    pub(in crate::resp) fn take(&self, me: PeerId, node: PeerId) -> Announcement {
+        let State { counts, widest, version, links, .. } = &mut *self.state.lock();
+        let link = links.get_mut(&node).expect("a node that is due has a link");
+        let subjects = iter::from_fn(|| link.untold.as_mut()?.pop_first()).take(SUBJECTS_MAX);
+        let with_count = |subject| {
+            let count = counts.get(&subject).map_or(0, |it| it[..=*widest as usize].iter().sum());
+            (subject, count)
+        };
+        let told = subjects.map(with_count).collect();
+
+        let is_complete = link.untold.as_ref().is_some_and(BTreeSet::is_empty);
+        link.in_flight = Some(InFlight {
+            brings: if is_complete { *version } else { link.known },
+            follows_hang_up: mem::take(&mut link.has_hung_up),
+        });
+        link.is_probed = false;
+        link.serial = link.serial.wrapping_add(1);
+        Announcement {
+            node: me,
+            serial: link.serial,
+            is_first: link.untold.is_none(),
+            counts: told,
         }
-        due
     }
 
     /// Takes the outcome of the announcement to `node`. Returns whether that node has died: it has hung up,
@@ -203,23 +194,25 @@ impl Announcer {
             let Some(link) = links.get_mut(&node) else { return false };
             let Some(sent) = link.in_flight.take() else { return false };
 
-            link.is_down = outcome == Outcome::Unanswered;
             match outcome {
                 Outcome::Taken if link.untold.is_some() => link.known = sent.brings,
                 Outcome::Taken => {
                     link.untold = Some(counts.keys().cloned().collect());
-                    link.next_heartbeat = None;
+                    link.is_probed = true;
                 }
                 Outcome::Refused => *link = Link { serial: link.serial, ..Link::default() },
                 Outcome::Unanswered => link.untold = None,
             }
-            link.is_down && sent.follows_hang_up
+            outcome == Outcome::Unanswered && sent.follows_hang_up
         })
     }
 
     /// Takes the news that `node` begins anew. If it has restarted, it refuses the next announcement.
     pub(in crate::resp) fn on_first_announcement(&self, node: PeerId) {
-        self.probe(node, |link| link.is_down = false);
+        if let Some(heartbeat) = self.heartbeat.get() {
+            heartbeat.note_call_of(node);
+        }
+        self.probe(node, |_| {});
     }
 
     /// Takes the news that `node` has closed a connection. If it has died, the next announcement fails.
@@ -228,11 +221,11 @@ impl Announcer {
     }
 
     /// The nodes that are worth waiting for. An announcement to each finds out whether they still are.
-    pub(in crate::resp) fn probe_all(&self, now: Instant) -> Vec<PeerId> {
+    pub(in crate::resp) fn probe_all(&self) -> Vec<PeerId> {
         self.change(|state| {
             let mut nodes = Vec::new();
-            for (node, link) in state.links.iter_mut().filter(|(_, link)| link.answers(now)) {
-                link.next_heartbeat = None;
+            for (node, link) in state.links.iter_mut().filter(|(node, _)| !self.is_silent(**node)) {
+                link.is_probed = true;
                 nodes.push(*node);
             }
             nodes
@@ -240,9 +233,9 @@ impl Announcer {
     }
 
     /// Wakes the clients whose waits are over.
-    pub(in crate::resp) fn wake_waiters(&self, now: Instant) {
+    pub(in crate::resp) fn wake_waiters(&self) {
         let mut state = self.state.lock();
-        let known = state.known_everywhere(now);
+        let known = self.known_everywhere(&state);
         let (over, waiting): (BTreeMap<_, _>, _) =
             mem::take(&mut state.waiters).into_iter().partition(|(_, (it, _))| *it <= known);
         state.waiters = waiting;
@@ -256,7 +249,7 @@ impl Announcer {
     fn probe(&self, node: PeerId, change: impl FnOnce(&mut Link)) {
         self.change(|state| {
             if let Some(link) = state.links.get_mut(&node) {
-                link.next_heartbeat = None;
+                link.is_probed = true;
                 change(link);
             }
         });
@@ -264,29 +257,19 @@ impl Announcer {
 
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let result = change(&mut self.state.lock());
-        // If the channel is full, a wake-up is pending already.
-        _ = self.wake.try_send(());
+        if let Some(heartbeat) = self.heartbeat.get() {
+            heartbeat.hurry();
+        }
         result
     }
-}
 
-impl State {
+    fn is_silent(&self, node: PeerId) -> bool {
+        self.heartbeat.get().is_some_and(|heartbeat| heartbeat.is_silent(node))
+    }
+
     /// The latest version that all nodes know which are worth waiting for.
-    fn known_everywhere(&self, now: Instant) -> Version {
-        let answering = self.links.values().filter(|link| link.answers(now));
-        answering.map(|link| link.known).min().unwrap_or(self.version)
-    }
-}
-
-impl Link {
-    fn answers(&self, now: Instant) -> bool {
-        !self.is_down && self.in_flight.as_ref().is_none_or(|it| now < it.sent_at + PATIENCE)
-    }
-
-    fn is_due(&self, has_subscribers: bool, now: Instant) -> bool {
-        let has_news = self.untold.as_ref().is_some_and(|untold| !untold.is_empty());
-        let needs_heartbeats = has_subscribers || self.is_down;
-        let is_time = self.next_heartbeat.is_none_or(|at| needs_heartbeats && at <= now);
-        self.in_flight.is_none() && (has_news || is_time)
+    fn known_everywhere(&self, state: &State) -> Version {
+        let answering = state.links.iter().filter(|(node, _)| !self.is_silent(**node));
+        answering.map(|(_, link)| link.known).min().unwrap_or(state.version)
     }
 }

@@ -10,7 +10,8 @@ use oarlock_sync::threads::Thread;
 use super::port::{Port, exchange, expect_replies, read_all};
 use super::subscribers::array;
 use super::*;
-use crate::resp::server_state::announcer::{Announcer, Counting, HEARTBEAT, Outcome, PATIENCE};
+use crate::heartbeat::Heartbeat;
+use crate::resp::server_state::announcer::{Announcer, Counting, Outcome, PATIENCE};
 use crate::resp::server_state::awaited::BARRIER_MAX;
 use crate::resp::server_state::tallies::{Announcement, LIFETIME, Subject, Tallies};
 
@@ -53,7 +54,7 @@ impl Route {
 pub(super) struct Pair {
     pub(super) ports: [Port; 2],
     routes: [Arc<Route>; 2],
-    _threads: [Thread; 2],
+    _threads: [[Thread; 2]; 2],
 }
 
 impl Pair {
@@ -72,7 +73,8 @@ impl Pair {
         let threads = [0, 1].map(|nth| {
             let other = (PeerId(2 - nth as u64), Arc::clone(&routes[1 - nth]) as Arc<dyn End>);
             let service = routes[nth].service.lock().clone().unwrap();
-            service.start(move || [other.clone()].into()).unwrap()
+            let heartbeat = Heartbeat::new(move || [other.clone()].into());
+            [service.start(&heartbeat).unwrap(), heartbeat.start(PeerId(nth as u64 + 1)).unwrap()]
         });
         Self { ports, routes, _threads: threads }
     }
@@ -213,16 +215,17 @@ fn a_transaction_kills_a_client_of_another_node_only_if_it_is_executed() {
     assert_eq!(read_all(victim), "");
 }
 
-/// Passes announcements from node 1 to node 2 until none is due.
+/// Passes announcements from node 1 to node 2, from a renewal on until none is due.
 fn announce_all(announcer: &Announcer, tallies: &Tallies, now: Instant) {
-    while let Some((node, announcement)) = announcer.take_due(PeerId(1), now).pop() {
-        let is_taken = tallies.take(announcement, usize::MAX, now);
-        announcer.on_outcome(node, if is_taken { Outcome::Taken } else { Outcome::Refused });
+    let mut at_renewal = true;
+    while announcer.is_due(PeerId(2), std::mem::take(&mut at_renewal)) {
+        let is_taken = tallies.take(announcer.take(PeerId(1), PeerId(2)), usize::MAX, now);
+        announcer.on_outcome(PeerId(2), if is_taken { Outcome::Taken } else { Outcome::Refused });
     }
 }
 
 #[test]
-fn tallies_are_right_again_one_heartbeat_after_any_loss_or_restart() {
+fn tallies_are_right_again_one_renewal_after_any_loss_or_restart() {
     const CHANNELS: usize = 3000;
     for seed in 0..10 {
         let mut rng = fastrand::Rng::with_seed(seed);
@@ -230,7 +233,7 @@ fn tallies_are_right_again_one_heartbeat_after_any_loss_or_restart() {
         announcer.set_nodes(&[PeerId(2)].into());
         let mut tallies = Tallies::default();
         let mut counts = vec![0; CHANNELS];
-        let mut now = Instant::now();
+        let now = Instant::now();
         for _ in 0..10 {
             for _ in 0..rng.usize(1..CHANNELS) {
                 let channel = rng.usize(..CHANNELS);
@@ -239,9 +242,8 @@ fn tallies_are_right_again_one_heartbeat_after_any_loss_or_restart() {
                 announcer.count(Subject::Channel(channel as u64), Counting::OneNode, change);
             }
 
-            let (node, late) = announcer.take_due(PeerId(1), now).pop().unwrap();
-            announcer.on_outcome(node, Outcome::Unanswered);
-            now += HEARTBEAT;
+            let late = announcer.take(PeerId(1), PeerId(2));
+            announcer.on_outcome(PeerId(2), Outcome::Unanswered);
             announce_all(&announcer, &tallies, now);
             match rng.u8(..3) {
                 0 => tallies = Tallies::default(),
@@ -249,7 +251,6 @@ fn tallies_are_right_again_one_heartbeat_after_any_loss_or_restart() {
                 _ => _ = tallies.take(late, usize::MAX, now),
             }
 
-            now += HEARTBEAT;
             announce_all(&announcer, &tallies, now);
             let found =
                 (0..CHANNELS as u64).map(|it| i32::try_from(tallies.subscribers(it)).unwrap());

@@ -12,7 +12,6 @@ use super::*;
 use crate::server::KvOptions;
 use crate::server::tests::{Cluster, append, disturbed_client, get, steady, text};
 use crate::service::pending::REQUESTS_MAX;
-use crate::service::requester::Resolver as _;
 
 type Results = Receiver<Result<Answers, ExecuteError>>;
 
@@ -206,5 +205,8 @@ fn a_follower_that_hears_its_leader_calls_it_busy_when_replies_are_lost() {
     let cluster = Cluster::new(3, steady());
     let client = disturbed_client(&cluster, |_, _, _, done| drop(done));
     client.execute(append("k", "a")).unwrap();
-    assert_eq!(client.node.why_unanswered(None, Duration::from_secs(5)), ExecuteError::Busy);
+    assert_eq!(
+        client.group.leader_cache.why_unanswered(None, Duration::from_secs(5)),
+        ExecuteError::Busy
+    );
 }

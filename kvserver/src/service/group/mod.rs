@@ -1,63 +1,122 @@
-//! A node's client of a group other than the first, whether or not the node has a member of it.
+//! A node's client of one group, whether or not the node has a member of it.
 //!
 //! The client outlasts the node's members. So a request, a waiter or a subscriber notices nothing when
 //! a replica arrives at this node or leaves it.
 
-mod leader_cache;
-
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use oarlock_keyspace::{Batch, Op};
+use oarlock_keyspace::{Batch, Level, Op};
 
-use self::leader_cache::LeaderCache;
-pub use self::leader_cache::{LeaderHint, Soundness};
-use super::client::LocalClient;
-use super::node::EndTo;
+use super::leader_cache::{LeaderCache, LeaderHint, Soundness};
+use super::level::known::KnownLevel;
+use super::node::{EndTo, Node};
+use super::pauses::Pauses;
 use super::relay::Relay;
 use super::request::{RequestOutcome, ServiceRequest};
 use super::requester::Requester;
+use super::workload::LongWork;
 use crate::error::{CaughtUp, Done, ExecuteError};
+use crate::listeners::Listeners;
+
+/// What the clients of all groups at one node share.
+#[derive(Clone)]
+pub struct ClientContext {
+    request_timeout: Duration,
+    level: Arc<KnownLevel>,
+    long_work: Arc<LongWork>,
+    pauses: Arc<Pauses>,
+    listeners: Arc<Listeners>,
+}
+
+impl ClientContext {
+    /// The context of a node without any replica. Its clients abandon a request after `request_timeout`.
+    pub fn new(request_timeout: Duration) -> Self {
+        let (long_work, pauses, listeners) = Default::default();
+        Self {
+            request_timeout,
+            level: KnownLevel::new(Arc::default()),
+            long_work,
+            pauses,
+            listeners,
+        }
+    }
+
+    /// The highest level that the first group is known to have.
+    pub fn known_level(&self) -> Level {
+        self.level.get()
+    }
+
+    /// The clients of the node that wait for changes.
+    pub fn listeners(&self) -> &Listeners {
+        &self.listeners
+    }
+}
+
+/// A node's own member of a group, as a short cut for its [`GroupClient`].
+pub struct LocalMember(pub(super) Arc<Node>);
 
 /// Executes operations at one group. Any number of threads may do so at once.
 pub struct GroupClient {
-    leader_cache: Arc<LeaderCache>,
-    requester: Requester,
-    relay: Arc<Relay>,
+    context: ClientContext,
+    pub(super) leader_cache: Arc<LeaderCache>,
+    pub(super) requester: Requester,
+    pub(super) relay: Arc<Relay>,
 }
 
 impl GroupClient {
-    /// Starts a client of `group` at the node whose client of the first group is `first`. `end_to` gives
-    /// the way to a replica of the group on another node.
-    pub fn start(group: u64, first: &LocalClient, end_to: EndTo) -> io::Result<Self> {
-        let timeout = first.requester.attempts.requests.timeout;
-        let leader_cache = Arc::new(LeaderCache::new(group, end_to));
-        let resolver = Box::new(Arc::clone(&leader_cache));
-        let level = Arc::clone(&first.requester.attempts.level);
-        let long_work = Arc::clone(&first.node.workload.long_work);
-        let requester = Requester::start(
+    /// Starts a client of `group`. `end_to` gives the way to a replica of the group on another node.
+    pub fn start(group: u64, context: &ClientContext, end_to: EndTo) -> io::Result<Self> {
+        Self::with(
             format!("group{group}-requests"),
-            resolver,
-            level,
-            long_work,
-            Arc::clone(&first.node.pauses),
-            timeout,
-        )?;
-        let relay = Relay::new(Box::new(Arc::clone(&leader_cache)), first.listeners(), timeout);
-        Ok(Self { leader_cache, requester, relay })
+            LeaderCache::new(group, end_to),
+            context.clone(),
+        )
+    }
+
+    /// Starts a client that always goes by its `member`.
+    pub(super) fn of_member(member: Arc<Node>, request_timeout: Duration) -> io::Result<Self> {
+        let context = ClientContext {
+            request_timeout,
+            level: Arc::clone(&member.level_keeper.known),
+            long_work: Arc::clone(&member.workload.long_work),
+            pauses: Arc::clone(&member.pauses),
+            listeners: Arc::clone(&member.listeners),
+        };
+        Self::with(format!("kv{}-requests", member.me), LeaderCache::of_member(member), context)
+    }
+
+    fn with(
+        thread_name: String,
+        leader_cache: LeaderCache,
+        context: ClientContext,
+    ) -> io::Result<Self> {
+        let ClientContext { request_timeout, level, long_work, pauses, listeners } =
+            context.clone();
+        let leader_cache = Arc::new(leader_cache);
+        let cache = || Arc::clone(&leader_cache);
+        let requester =
+            Requester::start(thread_name, cache(), level, long_work, pauses, request_timeout)?;
+        let relay = Relay::new(cache(), listeners, request_timeout);
+        Ok(Self { context, leader_cache, requester, relay })
+    }
+
+    /// What this client shares with those of the other groups.
+    pub fn context(&self) -> &ClientContext {
+        &self.context
     }
 
     /// Tells the client of this node's member of the group, or that there is none.
-    pub fn set_member(&self, member: Option<(&LocalClient, Soundness)>) {
-        if let Some((client, _)) = member {
-            client.node.on_new_leader.get_or_init(|| {
+    pub fn set_member(&self, member: Option<(LocalMember, Soundness)>) {
+        let member = member.map(|(LocalMember(node), soundness)| (node, soundness));
+        if let Some((node, _)) = &member {
+            node.on_new_leader.get_or_init(|| {
                 let attempts = Arc::downgrade(&self.requester.attempts);
                 Box::new(move || attempts.upgrade().iter().for_each(|it| it.requests.retry_all()))
             });
         }
-        self.leader_cache
-            .set_member(member.map(|(it, soundness)| (Arc::clone(&it.node), soundness)));
+        self.leader_cache.set_member(member);
     }
 
     /// Tells the client what the other nodes say of the group.
@@ -69,15 +128,16 @@ impl GroupClient {
 
     /// Keeps the group's news flowing. The owner must call this several times a second.
     pub fn tend(&self, now: Instant) {
+        self.context.pauses.last_end(Instant::now());
         self.relay.tend(now);
     }
 
-    /// Like [`LocalClient::execute_shared`], or without a `batch` like [`LocalClient::execute_with`].
+    /// Executes `ops` atomically and at most once. A `batch` tells their clients apart. `done` must not block.
     pub fn execute(&self, ops: Vec<Op>, batch: Option<Batch>, done: Done) {
         self.requester.attempts.execute(ops, batch, done);
     }
 
-    /// Like [`LocalClient::submit`].
+    /// Like [`execute`](Self::execute), for any request, and with a typed outcome.
     pub fn submit(
         &self,
         request: ServiceRequest,

@@ -52,8 +52,12 @@ impl Scene {
 
         let end = holder.end_to_further("second", &second);
         let first = node.servers[0].client();
-        let client =
-            GroupClient::start(2, &first, Box::new(move |_| Some(Arc::clone(&end)))).unwrap();
+        let client = GroupClient::start(
+            2,
+            first.group().context(),
+            Box::new(move |_| Some(Arc::clone(&end))),
+        )
+        .unwrap();
         client.hear(LeaderHint { replicas: vec![PeerId(0)], ..LeaderHint::default() });
 
         let (tell, heard) = channel();
@@ -144,7 +148,7 @@ fn subscribers_are_cut_off_if_the_client_is_closed_before_its_drain_has_ended() 
 fn subscribers_wait_for_a_silent_group_as_long_as_its_journals_reach_back() {
     let scene = Scene::new(KvOptions::default().request_timeout);
     let first = scene.node.servers[0].client();
-    let unreachable = GroupClient::start(3, &first, Box::new(|_| None)).unwrap();
+    let unreachable = GroupClient::start(3, first.group().context(), Box::new(|_| None)).unwrap();
     let began = Instant::now();
 
     let has_gap_at = |time: &Duration| {
@@ -159,7 +163,7 @@ fn subscribers_wait_for_a_silent_group_as_long_as_its_journals_reach_back() {
 fn a_pause_of_the_node_is_no_silence_of_a_group() {
     let scene = Scene::new(KvOptions::default().request_timeout);
     let first = scene.node.servers[0].client();
-    let unreachable = GroupClient::start(3, &first, Box::new(|_| None)).unwrap();
+    let unreachable = GroupClient::start(3, first.group().context(), Box::new(|_| None)).unwrap();
 
     unreachable.tend(Instant::now());
     unreachable.tend(Instant::now() + Duration::from_secs(3600));

@@ -10,28 +10,28 @@ use oarlock_kvserver::resp::Done;
 use oarlock_kvserver::sharding::{BatchDone, BatchResult, Callers};
 use oarlock_kvserver::{Answer, Answers, Batch, ExecuteError, NodeMistake};
 
-use crate::node::local_groups::UNKNOWN_RESULT;
+use crate::node::group_clients::UNKNOWN_RESULT;
 use crate::sessions::RequestId;
 
 /// The sender of a request.
-pub(super) struct Origin {
+pub(in crate::node) struct Origin {
     /// Set for the request of a clerk.
-    pub(super) id: Option<RequestId>,
-    pub(super) callers: Option<Callers>,
+    pub(in crate::node) id: Option<RequestId>,
+    pub(in crate::node) callers: Option<Callers>,
     /// See [`ServiceRequest::admitted_at`](oarlock_kvserver::sharding::ServiceRequest::admitted_at).
-    pub(super) admitted_at: Instant,
-    pub(super) done: OnResult,
+    pub(in crate::node) admitted_at: Instant,
+    pub(in crate::node) done: OnResult,
 }
 
 impl Origin {
     /// A thread of this node, whose operations need no right.
-    pub(super) fn of_program(done: Done) -> Self {
+    pub(in crate::node) fn of_program(done: Done) -> Self {
         Self { id: None, callers: None, admitted_at: Instant::now(), done: OnResult::Whole(done) }
     }
 }
 
 /// The callback that gets the result of a request.
-pub(super) enum OnResult {
+pub(in crate::node) enum OnResult {
     Whole(Done),
     /// That of the front end, whose clients must not fail for each other's groups.
     ByClient(BatchDone),

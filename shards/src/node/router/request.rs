@@ -12,7 +12,7 @@ use super::origin::{OnResult, Origin, Progress};
 use super::replies::merge;
 use super::scripts::Hash;
 use crate::config::{FIRST, GroupId};
-use crate::node::local_groups::UNKNOWN_RESULT;
+use crate::node::group_clients::UNKNOWN_RESULT;
 use crate::node::messages::{ShardCommand, ShardOutput};
 use crate::node::view::View;
 use crate::sessions::RequestId;

@@ -11,7 +11,7 @@ use oarlock_kvserver::{Answer, Bytes, Op};
 use parking_lot::Mutex;
 
 use crate::config::GroupId;
-use crate::node::local_groups::LocalGroups;
+use crate::node::group_clients::GroupClients;
 use crate::node::messages::{ShardCommand, ShardOutput};
 
 /// With this many known scripts the router forgets them all.
@@ -57,7 +57,7 @@ impl KnownScripts {
 
 /// The search for one script. It ends by being dropped, whether or not the script was found.
 pub(super) struct Supply {
-    pub(super) groups: Arc<LocalGroups>,
+    pub(super) clients: Arc<GroupClients>,
     pub(super) known: Arc<KnownScripts>,
     /// The group that needs the script.
     pub(super) group: GroupId,
@@ -69,8 +69,9 @@ pub(super) struct Supply {
 impl Supply {
     /// Asks the group itself first, and then the others that have a leader.
     pub(super) fn begin(self) {
-        let mut sources = self.groups.view.get().open_groups();
-        sources.retain(|it| *it != self.group && self.groups.leader(*it).is_some());
+        let view = self.clients.view.get();
+        let mut sources = view.open_groups();
+        sources.retain(|it| *it != self.group && !view.leaderless.contains(it));
         sources.push(self.group);
         self.ask_last_of(sources);
     }
@@ -78,7 +79,7 @@ impl Supply {
     fn ask_last_of(self, mut sources: Vec<GroupId>) {
         let Some(source) = sources.pop() else { return };
         let command = ShardCommand::Script(self.hash[..].into());
-        Arc::clone(&self.groups).call(source, &command, move |result| match result {
+        Arc::clone(&self.clients).call(source, &command, move |result| match result {
             Ok(ShardOutput::Script(Some(_))) if source == self.group => {
                 self.known.insert(self.group, self.hash);
             }
@@ -91,7 +92,7 @@ impl Supply {
     fn load(self, script: Bytes) {
         let words = vec!["SCRIPT".into(), "LOAD".into(), script];
         let load = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
-        Arc::clone(&self.groups).call(self.group, &ShardCommand::Broadcast(load), move |result| {
+        Arc::clone(&self.clients).call(self.group, &ShardCommand::Broadcast(load), move |result| {
             if result.is_ok() {
                 self.known.insert(self.group, self.hash);
             }

@@ -3,18 +3,21 @@
 
 use crossbeam_channel::{bounded, unbounded};
 use oarlock_kvserver::resp::Done;
-use oarlock_kvserver::resp::{Protocol, Store};
-use oarlock_kvserver::sharding::Action;
+use oarlock_kvserver::resp::Protocol;
+use oarlock_kvserver::sharding::{Action, ClientContext, GroupClient, LeaderHint, Soundness};
 use oarlock_kvserver::{
     Answer, Batch, ClientId, KV_REQUEST, KvCall, KvReply, Level, Request, key_slot,
 };
-use oarlock_raft::PeerId;
-use oarlock_rpc::{ReplySlot, Service, codec};
+use oarlock_raft::{Cluster, Connect, PeerId};
+use oarlock_rpc::{Completion, End, Method, ReplySlot, Service, codec};
 
 use super::clerk_service::ClerkService;
 use super::*;
 use crate::config::FIRST;
+use crate::node::group_clients::Client;
+use crate::node::links::Links;
 use crate::node::tests::single_node::{PATIENCE, SingleNode};
+use crate::node::view::SharedView;
 
 const SECOND: GroupId = GroupId(2);
 const OF_FIRST: &str = "b";
@@ -28,14 +31,18 @@ struct TestRouter {
 
 impl TestRouter {
     fn new() -> Self {
+        Self::with(|single| Arc::clone(&single.groups().clients))
+    }
+
+    fn with(clients_of: impl FnOnce(&SingleNode) -> Arc<GroupClients>) -> Self {
         let single = SingleNode::with_two_groups();
         let view = single.groups().view.get();
         let owners = [OF_FIRST, OF_SECOND].map(|key| view.likely_owner(key_slot(key.as_bytes())));
         assert_eq!(owners, [FIRST, SECOND]);
 
         let (sender, next_rounds) = unbounded();
-        let groups = Arc::clone(single.groups());
-        let router = Router { groups, next_rounds: sender, scripts: Arc::default() };
+        let clients = clients_of(&single);
+        let router = Router { clients, next_rounds: sender, scripts: Arc::default() };
         Self { router, next_rounds, single }
     }
 
@@ -58,7 +65,7 @@ impl TestRouter {
     fn command(&self, words: &[&str]) -> (Vec<Answer>, usize) {
         let words = words.iter().map(|word| (*word).into()).collect();
         let op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
-        self.run(|done| self.router.execute_with(vec![op], done))
+        self.run(|done| self.router.execute_batch(vec![op], Vec::new(), done))
     }
 
     fn keys_in(&self, group: GroupId) -> u64 {
@@ -92,7 +99,7 @@ fn a_request_that_the_first_group_hands_back_is_routed_and_takes_effect_once() {
     let (answers, _) = test.run(|done| {
         let route = test.router.route_if_handed_back(Vec::new(), OnResult::Whole(done));
         let action = Action::Execute(vec![increment(OF_FIRST), increment(OF_SECOND)]);
-        test.router.groups.first_client.submit(
+        test.router.clients.first.submit(
             ServiceRequest::new(action, Some(batch)),
             move |outcome| {
                 sender.send(matches!(outcome, Ok(RequestOutcome::HandedBack(_)))).unwrap();
@@ -103,6 +110,51 @@ fn a_request_that_the_first_group_hands_back_is_routed_and_takes_effect_once() {
 
     assert!(was_handed_back.recv().unwrap());
     assert_eq!(answers, [Answer::Integer(1), Answer::Integer(1)]);
+    assert_eq!([FIRST, SECOND].map(|group| test.keys_in(group)), [1, 1]);
+}
+
+/// The way to a node's services for its peers.
+struct Way(oarlock_rpc::Router);
+
+impl End for Way {
+    fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
+        self.0.handle(method.name, &args, done).unwrap();
+    }
+}
+
+/// Clients that share nothing with the node but a copy of its placement.
+fn clients_without_replica(single: &SingleNode) -> Arc<GroupClients> {
+    let way: Arc<dyn End> = Arc::new(Way(single.node.to_peers()));
+    let links = Links::new(Cluster::of(PeerId(9), [(PeerId(1), way)].into()).connect);
+    let to_first = links.connect(PeerId(1), "").unwrap();
+    let replica = single.groups().member(SECOND).unwrap().id;
+    let to_second = links.end_to(SECOND, replica).unwrap();
+
+    let context = ClientContext::new(PATIENCE);
+    let start = |group: GroupId, replica, end: Arc<dyn End>| {
+        let end_to = Box::new(move |_| Some(Arc::clone(&end)));
+        let client = GroupClient::start(group.0, &context, end_to).unwrap();
+        let mut hint = LeaderHint::default();
+        hint.replicas = vec![replica];
+        client.hear(hint);
+        Arc::new(client)
+    };
+    let view = SharedView::unwatched();
+    view.update(|view| view.controller = Arc::clone(&single.groups().view.get().controller));
+    let clients = GroupClients::new(view, start(FIRST, PeerId(1), to_first));
+    let calls = start(SECOND, replica, to_second);
+    let second = Client { calls, first_generation: 0, soundness: Soundness::Doubtful };
+    clients.others.write().insert(SECOND, second);
+    clients
+}
+
+#[test]
+fn a_router_without_any_replica_reaches_all_groups() {
+    let test = TestRouter::with(clients_without_replica);
+    let ops = vec![increment(OF_FIRST), increment(OF_SECOND), increment(OF_SECOND), Op::DbSize];
+    let (answers, _) = test.run(|done| test.router.execute_batch(ops, Vec::new(), done));
+
+    assert_eq!(answers, [1, 1, 2, 2].map(Answer::Integer));
     assert_eq!([FIRST, SECOND].map(|group| test.keys_in(group)), [1, 1]);
 }
 
@@ -148,7 +200,7 @@ fn a_script_is_brought_to_another_group_in_a_round_of_its_own_and_only_once() {
 fn the_slots_of_each_group_are_listed_with_its_leader() {
     let test = TestRouter::new();
     let halves = vec![(0..8192, PeerId(1)), (8192..16384, PeerId(1))];
-    assert_eq!(test.router.slot_leaders(), Some(halves));
+    assert_eq!(test.single.node.store().slot_leaders(), Some(halves));
 }
 
 #[test]
@@ -160,7 +212,7 @@ fn the_counts_of_keys_and_the_peak_of_memory_are_sums_over_the_groups() {
     let peak_of =
         |group| test.single.node.member_of(group).unwrap().client().key_counts().data_bytes_peak;
 
-    let counts = test.router.key_counts();
+    let counts = test.single.node.store().key_counts();
     assert_eq!((counts.keys[0], counts.expiring[0]), (2, 2));
     assert_eq!(counts.data_bytes_peak, peak_of(FIRST) + peak_of(SECOND));
 }

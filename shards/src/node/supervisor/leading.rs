@@ -88,7 +88,7 @@ fn act(groups: &LocalGroups, input: PlannerInput<'_>, action: &Action) {
             pursue(FIRST, raft, &Change::default().removing(node));
         }
     } else if let Some(command) = ShardCommand::of_action(input.controller, action)
-        && let Ok(ShardOutput::Placement(_)) = groups.ask_controller(&command)
+        && let Ok(ShardOutput::Placement(_)) = groups.clients.ask_controller(&command)
     {
         log::info!(target: "MOVE", "{action}");
     }

@@ -51,7 +51,7 @@ pub(super) fn carry_out(
         migrator.run().then_some(ShardCommand::Settle(num))
     };
     // If this call fails, the supervisor starts another migrator, which repeats it.
-    match report.map(|report| groups.ask_controller(&report)) {
+    match report.map(|report| groups.clients.ask_controller(&report)) {
         Some(Ok(_)) if direction.withdraws() => log::info!(target: "MOVE", "the move has halted"),
         Some(Ok(_)) => log::info!(target: "MOVE", "all slots have arrived at their new groups"),
         _ => {}

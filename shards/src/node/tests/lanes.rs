@@ -17,7 +17,7 @@ fn only_a_read_whose_answer_may_be_long_takes_the_bulk_connection() {
     node.survey();
     let is_bulk = |command: ShardCommand| {
         let (sender, outputs) = mpsc::channel();
-        node.groups.call(SECOND, &command, move |it| _ = sender.send(it));
+        node.groups.clients.call(SECOND, &command, move |it| _ = sender.send(it));
         outputs.recv_timeout(PATIENCE).unwrap().unwrap();
         wire.bulk_calls.swap(0, Ordering::SeqCst) > 0
     };

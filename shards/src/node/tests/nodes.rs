@@ -19,6 +19,7 @@ use tempfile::TempDir;
 
 use crate::config::{FIRST, GroupId};
 use crate::controller::cluster::GroupChange;
+use crate::node::census::{Census, ReportService};
 use crate::node::host::{Host, PlacementOptions};
 use crate::node::links::{Links, MemberService};
 use crate::node::local_groups::LocalGroups;
@@ -27,7 +28,7 @@ use crate::node::shard_state::GroupShardState;
 use crate::node::supervisor::directories::group_dir;
 use crate::node::supervisor::hosting::{Alarm, Hosting, ReplicaFactory};
 use crate::node::supervisor::leading;
-use crate::node::surveyor::{ReportService, Surveyor};
+use crate::node::surveyor::Surveyor;
 use crate::node::view::SharedView;
 use crate::replicas::desired::PLACED_BY_CONTROLLER;
 
@@ -146,9 +147,9 @@ impl Node {
         Self { groups, wire, hosting, alarm, failures, surveyor, dir }
     }
 
-    /// One round of the surveyor.
+    /// One round of the census and the surveyor.
     pub(super) fn survey(&mut self) {
-        self.surveyor.ask_all();
+        Census::new(Arc::clone(&self.groups)).ask_all(&self.groups.first.heartbeat().full_beat());
         self.surveyor.tend_groups(&self.groups.view.get());
     }
 
@@ -203,7 +204,7 @@ impl Nodes {
         let change = GroupChange::Replicas(Some(replicas));
         let members = vec![PLACED_BY_CONTROLLER.to_owned()];
         let command = ShardCommand::Change { settled: 1, change, members };
-        let output = self.node(1).groups.ask_controller(&command);
+        let output = self.node(1).groups.clients.ask_controller(&command);
         assert!(matches!(output, Ok(ShardOutput::Placement(_))), "{output:?}");
         self.wait_until("all know of the group", |nodes| {
             nodes.all.iter().all(|it| it.groups.view.is_sharded())

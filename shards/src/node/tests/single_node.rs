@@ -61,7 +61,7 @@ impl SingleNode {
         let single = Self::with_one_group();
         let members = vec![PLACED_BY_CONTROLLER.to_owned()];
         let add = ShardCommand::Change { settled: 1, change: GroupChange::Add(1), members };
-        let output = single.groups().ask_controller(&add);
+        let output = single.groups().clients.ask_controller(&add);
         assert!(matches!(output, Ok(ShardOutput::Placement(_))), "{output:?}");
 
         let deadline = Instant::now() + PATIENCE;

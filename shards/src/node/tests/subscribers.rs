@@ -76,7 +76,7 @@ fn stays_connected(story: impl FnOnce(&mut Node)) -> bool {
 
     leave(node);
     node.survey();
-    for (_, client) in node.groups.departed.lock().iter() {
+    for (_, client) in node.groups.clients.departed.lock().iter() {
         client.calls.close();
     }
     subscriber.is_answered("PING", "pong")
@@ -106,7 +106,7 @@ fn subscribers_are_told_of_a_group_that_opened_and_went_between_two_surveys() {
 fn no_subscription_begins_with_the_client_of_an_earlier_founding() {
     let mut nodes = Nodes::with_second_group(1);
     let node = nodes.node(1);
-    node.groups.clients.write().get_mut(&SECOND).unwrap().first_generation += 1;
+    node.groups.clients.others.write().get_mut(&SECOND).unwrap().first_generation += 1;
 
     let result = catch_up(node);
     assert!(matches!(result, Err(ExecuteError::NoLeader { .. })), "{result:?}");

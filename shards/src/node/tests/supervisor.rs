@@ -39,7 +39,7 @@ fn a_drained_node_deletes_its_replica_only_after_another_one_votes() {
     let groups = &nodes.node(old).groups;
     let version = groups.view.get().controller.desired().version;
     let step = PlacementStep::Drain([PeerId(old)].into());
-    groups.ask_controller(&ShardCommand::Reconcile { version, step }).unwrap();
+    groups.clients.ask_controller(&ShardCommand::Reconcile { version, step }).unwrap();
 
     nodes.run_until("the old replica is deleted", |nodes| !nodes.holders().contains(&old));
     let new = nodes.holders().pop_first().expect("another node has the group");

@@ -58,7 +58,9 @@ fn a_node_without_a_replica_reaches_the_leader_and_notices_when_that_is_silent()
     assert_eq!(node.groups.leader(SECOND), Some(PeerId(holder)));
     assert!(!node.groups.view.get().leaderless.contains(&SECOND));
     let (sender, outputs) = mpsc::channel();
-    node.groups.call(SECOND, &ShardCommand::Broadcast(Op::DbSize), move |it| _ = sender.send(it));
+    node.groups
+        .clients
+        .call(SECOND, &ShardCommand::Broadcast(Op::DbSize), move |it| _ = sender.send(it));
     let output = outputs.recv_timeout(PATIENCE).unwrap();
     assert!(matches!(output, Ok(ShardOutput::Broadcast { .. })), "{output:?}");
 
@@ -75,10 +77,10 @@ fn a_group_has_a_client_only_while_it_is_in_the_cluster() {
     nodes.want_second_group(1);
     let node = nodes.node(1);
     node.survey();
-    assert!(node.groups.clients.read().keys().eq([&SECOND]));
+    assert!(node.groups.clients.others.read().keys().eq([&SECOND]));
 
     let without_group = ClusterController { last_group: SECOND.0, ..ClusterController::new() };
     node.groups.view.update(|view| view.controller = Arc::new(without_group));
     node.survey();
-    assert!(node.groups.clients.read().is_empty());
+    assert!(node.groups.clients.others.read().is_empty());
 }

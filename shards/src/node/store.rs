@@ -1,4 +1,4 @@
-//! The router as the front end's [`Store`]: all groups as one.
+//! All groups as one [`Store`]. The router executes its requests, and this node's replicas tell how the store is.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -7,21 +7,26 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use oarlock_kvserver::resp::{CaughtUp, Destination, Done, Store};
-use oarlock_kvserver::sharding::{Action, BatchDone, Callers, ServiceRequest, scope_of};
+use oarlock_kvserver::sharding::{BatchDone, Callers};
 use oarlock_kvserver::{
     Batch, KeyCounts, Level, LevelReport, Listeners, NodeStatus, Op, Settings, SizeLimits,
 };
 use oarlock_raft::PeerId;
 use oarlock_sync::threads::ThreadSupervisor;
 
-use super::Router;
-use super::origin::{OnResult, Origin};
-use super::request::{Atomicity, slot_of};
+use super::local_groups::LocalGroups;
+use super::router::Router;
+use super::router::origin::{OnResult, Origin};
 use crate::config::FIRST;
 use crate::replicas::observed::Figures;
 use crate::slots::Slots;
 
-impl Store for Router {
+pub(super) struct NodeStore {
+    pub(super) router: Router,
+    pub(super) groups: Arc<LocalGroups>,
+}
+
+impl Store for NodeStore {
     fn thread_supervisor(&self) -> Option<ThreadSupervisor> {
         Some(self.groups.first.replicated().raft().thread_supervisor().clone())
     }
@@ -32,19 +37,11 @@ impl Store for Router {
     }
 
     fn execute_batch(&self, ops: Vec<Op>, transactions: Vec<Range<usize>>, done: Done) {
-        if self.groups.view.is_sharded() {
-            return self.route(
-                ops,
-                Atomicity::Transactions(transactions),
-                Origin::of_program(done),
-            );
-        }
-        let done = self.route_if_handed_back(transactions, OnResult::Whole(done));
-        self.groups.first_client.submit(ServiceRequest::new(Action::Execute(ops), None), done);
+        self.router.execute_batch(ops, transactions, done);
     }
 
     fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
-        self.execute_in_batch(ops, batch, Origin::of_program(done));
+        self.router.execute_in_batch(ops, batch, Origin::of_program(done));
     }
 
     fn execute_for(
@@ -61,7 +58,7 @@ impl Store for Router {
             admitted_at,
             done: OnResult::ByClient(done),
         };
-        self.execute_in_batch(ops, batch, origin);
+        self.router.execute_in_batch(ops, batch, origin);
     }
 
     fn may_lag(&self) -> bool {
@@ -85,16 +82,7 @@ impl Store for Router {
     }
 
     fn must_wait(&self, ops: &[Op]) -> bool {
-        if !self.groups.view.is_sharded() {
-            return false;
-        }
-        let view = self.groups.view.get();
-        let lacks_leader = |op| match scope_of(op).map(slot_of) {
-            Ok(Some(slot)) => view.leaderless.contains(&view.likely_owner(slot)),
-            Ok(None) => true,
-            Err(_) => false,
-        };
-        !view.leaderless.is_empty() && ops.iter().any(lacks_leader)
+        self.router.must_wait(ops)
     }
 
     fn settings(&self) -> Settings {
@@ -163,14 +151,7 @@ impl Store for Router {
     }
 
     fn destination_of(&self, ops: &[Op]) -> Destination {
-        if !self.groups.view.is_sharded() {
-            return Destination::OnlyGroup;
-        }
-        let view = self.groups.view.get();
-        let mut owners = ops.iter().map(|op| Some(view.likely_owner(slot_of(scope_of(op).ok()?)?)));
-        let only_owner =
-            owners.next().flatten().filter(|first| owners.all(|it| it == Some(*first)));
-        only_owner.map_or(Destination::SeveralGroups, |group| Destination::Group(group.0))
+        self.router.destination_of(ops)
     }
 
     fn check_level(&self, needed: Level) -> Result<(), String> {
@@ -187,7 +168,9 @@ impl Store for Router {
     }
 
     fn catch_up_with(&self, slots: &[u16], done: CaughtUp) {
-        self.groups.catch_up_with(slots, done);
+        if let Err(done) = self.groups.clients.catch_up_with_owners(slots, done) {
+            self.groups.catch_up(done);
+        }
     }
 
     fn slot_leaders(&self) -> Option<Vec<(Slots, PeerId)>> {

@@ -13,7 +13,10 @@ use parking_lot::Mutex;
 use crate::error::ExecuteError;
 use crate::service::node::{EndTo, Node, Route};
 use crate::service::pending::Leader;
-use crate::service::requester::Resolver;
+
+/// An error message calls a member silent if it has not answered the leader for this long, or for
+/// half of the request time-out.
+const SILENT_AFTER: Duration = Duration::from_secs(1);
 
 /// Whether a node can rely on its own member of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,8 +40,10 @@ pub struct LeaderHint {
     pub applied: Index,
 }
 
+/// No method blocks.
 pub(super) struct LeaderCache {
-    group: u64,
+    /// The number by which errors name the group, unless the cache belongs to one member.
+    group: Option<u64>,
     end_to: EndTo,
     /// No lock of Raft is taken under this one.
     state: Mutex<State>,
@@ -56,7 +61,13 @@ struct State {
 
 impl LeaderCache {
     pub(super) fn new(group: u64, end_to: EndTo) -> Self {
-        Self { group, end_to, state: Mutex::default() }
+        Self { group: Some(group), end_to, state: Mutex::default() }
+    }
+
+    /// A cache that always goes by `member`.
+    pub(super) fn of_member(member: Arc<Node>) -> Self {
+        let state = State { member: Some((member, Soundness::Sound)), ..State::default() };
+        Self { group: None, end_to: Box::new(|_| None), state: Mutex::new(state) }
     }
 
     pub(super) fn set_member(&self, member: Option<(Arc<Node>, Soundness)>) {
@@ -85,12 +96,12 @@ impl LeaderCache {
             _ => (self.end_to)(replica).filter(|end| end.is_connected()).map(Route::Peer),
         }
     }
-}
 
-impl Resolver for Arc<LeaderCache> {
-    fn route(&self) -> (Leader, Route) {
+    /// The leader, and the way to it.
+    pub(super) fn route(&self) -> (Leader, Route) {
         if let Some(member) = self.sound_member() {
-            return member.route();
+            let (term, leader) = member.replicated.leader();
+            return ((term, leader), member.route_to(leader));
         }
 
         let mut state = self.state.lock();
@@ -105,7 +116,9 @@ impl Resolver for Arc<LeaderCache> {
         ((term, leader), route.unwrap_or(Route::Nowhere))
     }
 
-    fn on_miss(&self, (_, asked): Leader, hint: Option<PeerId>) -> bool {
+    /// Learns that the attempt at `asked` has not reached a leader, and that its reply has named
+    /// `hint`. Returns whether the next attempt is likely to succeed at once.
+    pub(super) fn on_miss(&self, (_, asked): Leader, hint: Option<PeerId>) -> bool {
         if self.sound_member().is_some() {
             return false;
         }
@@ -119,39 +132,76 @@ impl Resolver for Arc<LeaderCache> {
         hint.is_some()
     }
 
-    fn sound_member(&self) -> Option<Arc<Node>> {
+    /// This node's member of the group, unless it may be unaware of what the group does.
+    pub(super) fn sound_member(&self) -> Option<Arc<Node>> {
         let member = self.state.lock().member.clone();
         member.filter(|(_, soundness)| *soundness == Soundness::Sound).map(|(node, _)| node)
     }
 
-    fn replicas(&self) -> Vec<(PeerId, Route)> {
+    /// The replicas that this node can reach now, and the way to each.
+    pub(super) fn replicas(&self) -> Vec<(PeerId, Route)> {
+        if let Some(member) = self.sound_member() {
+            let others = member.replicated.raft().ends().into_iter();
+            let reached = others.filter(|(id, end)| *id != member.me && end.is_connected());
+            let own = (member.me, Route::Here(Arc::clone(&member)));
+            return reached.map(|(id, end)| (id, Route::Peer(end))).chain([own]).collect();
+        }
+
         let state = self.state.lock();
         let known: BTreeSet<_> =
             state.leader_hint.replicas.iter().chain(&state.presumed_leader).collect();
         known.into_iter().filter_map(|&id| Some((id, self.route_to(&state, id)?))).collect()
     }
 
-    fn applied(&self) -> Index {
-        let of_member = self.sound_member().map_or(0, |member| member.applied());
+    /// An index that the group has applied, as high as is known.
+    pub(super) fn applied(&self) -> Index {
+        let of_member =
+            self.sound_member().map_or(0, |member| member.replicated.status().last_applied);
         self.state.lock().leader_hint.applied.max(of_member)
     }
 
-    fn why_unanswered(&self, asked: Option<PeerId>, timeout: Duration) -> ExecuteError {
-        let group = self.group;
-        let reason = match self.sound_member().map(|it| it.why_unanswered(asked, timeout)) {
-            Some(ExecuteError::NoLeader { reason }) => format!("in group {group}, {reason}"),
-            Some(error) => return error,
-            None => {
-                let LeaderHint { leader, replicas, .. } = self.state.lock().leader_hint.clone();
-                // The last attempt may have gone to a follower, after the leader was too slow.
-                if asked.is_some() && leader.is_some() {
-                    return ExecuteError::Busy;
-                }
-                let nodes: Vec<_> = replicas.iter().map(|it| format!("n{it}")).collect();
-                let nodes = nodes.join(", ");
-                format!("no replica of group {group} ({nodes}) leads; see `oarlock health`")
-            }
+    /// The error for a request that has timed out. `asked` is the leader that still has it.
+    pub(super) fn why_unanswered(&self, asked: Option<PeerId>, timeout: Duration) -> ExecuteError {
+        let reason = match self.sound_member() {
+            Some(member) => self.why_no_leader_at(&member, asked, timeout),
+            None => self.why_no_leader_by_hint(asked),
         };
-        ExecuteError::NoLeader { reason }
+        reason.map_or(ExecuteError::Busy, |reason| ExecuteError::NoLeader { reason })
+    }
+
+    /// `None` if the leader is merely busy.
+    fn why_no_leader_at(
+        &self,
+        member: &Node,
+        asked: Option<PeerId>,
+        timeout: Duration,
+    ) -> Option<String> {
+        let status = member.status();
+        let silent_after = SILENT_AFTER.min(timeout / 2);
+
+        // A leader drops replies while too many are unsent, so a lost reply says little about it.
+        let is_connected = matches!(self.route(), (_, Route::Peer(end)) if end.is_connected());
+        let is_in_touch = is_connected && member.replicated.raft().hears_leader();
+        let in_touch = if is_in_touch { status.leader } else { asked.map(PeerId::node) };
+        if status.is_leader_busy(in_touch, silent_after) {
+            return None;
+        }
+        let place = self.group.map(|group| format!("in group {group}, ")).unwrap_or_default();
+        Some(place + &status.why_no_leader(silent_after))
+    }
+
+    /// `None` if the leader is merely busy.
+    fn why_no_leader_by_hint(&self, asked: Option<PeerId>) -> Option<String> {
+        let LeaderHint { leader, replicas, .. } = self.state.lock().leader_hint.clone();
+        // The last attempt may have gone to a follower, after the leader was too slow.
+        if asked.is_some() && leader.is_some() {
+            return None;
+        }
+        let Some(group) = self.group else { return Some(ExecuteError::Stopped.to_string()) };
+        let nodes: Vec<_> = replicas.iter().map(|it| format!("n{it}")).collect();
+        Some(format!(
+            "no replica of group {group} ({}) leads; see `oarlock health`",
+            nodes.join(", ")
+        ))
     }
 }

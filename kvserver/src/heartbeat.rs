@@ -1,0 +1,292 @@
+//! The one timer by which a node asks the other nodes how they are, and its one verdict on each of them.
+//!
+//! The thread `kvN-heartbeat` *beats* ten times a second, and also after each reply. In a beat each [`Section`] asks
+//! the questions that are due. A node has one question of each kind open at a time. So its replies arrive in order, and
+//! a node that hangs delays no other and collects no calls.
+//!
+//! Each question is a call of its own, which the network sends together with the others. So the nodes of earlier
+//! releases answer it, and an upgrade needs no second way.
+//!
+//! A node is *silent* if an inquiry has failed since its last reply, or if it has left a question open for a second.
+//! Time is counted in beats, so a node does not take its own pause for the silence of the others.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, Sender, at, bounded, select};
+use oarlock_raft::{PeerId, Peers, Raft};
+use oarlock_rpc::{Completion, End, Method};
+use oarlock_sync::threads::Thread;
+use parking_lot::Mutex;
+
+/// The time from one regular beat to the next.
+pub const BEAT: Duration = Duration::from_millis(100);
+
+/// A node is silent once a question has been open for this many regular beats.
+const SILENT_AFTER_BEATS: u64 = 10;
+
+/// One part of a node that asks the other nodes.
+pub trait Section: Send + Sync + 'static {
+    /// Asks the questions that are due. It runs on the heartbeat's thread, and must not block.
+    fn on_beat(self: Arc<Self>, beat: &Beat<'_>);
+}
+
+/// One beat, as the sections see it.
+pub struct Beat<'a> {
+    /// The heartbeat that takes the questions.
+    pub heartbeat: &'a Arc<Heartbeat>,
+    /// The ends to the other nodes.
+    pub others: Peers,
+    /// `None` between two regular beats.
+    number: Option<u64>,
+}
+
+impl Beat<'_> {
+    /// True for one regular beat in each `period`.
+    pub fn is_every(&self, period: Duration) -> bool {
+        let beats = (period.as_millis() / BEAT.as_millis()).max(1) as u64;
+        self.number.is_some_and(|number| number % beats == 0)
+    }
+}
+
+/// A kind of question.
+#[derive(Clone, Copy, Debug)]
+pub struct Topic {
+    method: Method,
+    group: u64,
+    is_inquiry: bool,
+}
+
+impl Topic {
+    /// A call whose failure says nothing about its node.
+    pub const fn call(method: Method) -> Self {
+        Self { method, group: 0, is_inquiry: false }
+    }
+
+    /// An [inquiry](End::start_inquiry): it dials its node if need be, and its failure makes that node silent.
+    pub const fn inquiry(method: Method) -> Self {
+        Self { is_inquiry: true, ..Self::call(method) }
+    }
+
+    /// The same question about one `group`. Those about different groups are open side by side.
+    #[must_use]
+    pub const fn of_group(self, group: u64) -> Self {
+        Self { group, ..self }
+    }
+}
+
+/// The heartbeat of one node.
+pub struct Heartbeat {
+    others: Box<dyn Fn() -> Peers + Send + Sync>,
+    /// Held during a beat.
+    sections: Mutex<Vec<Arc<dyn Section>>>,
+    /// No other lock is taken under this one.
+    contacts: Mutex<BTreeMap<PeerId, Contact>>,
+    /// The number of the last regular beat.
+    number: AtomicU64,
+    wake: Sender<()>,
+    wakeups: Receiver<()>,
+}
+
+#[derive(Default)]
+struct Contact {
+    /// The beat in which each open question was asked, by its method and group.
+    open: BTreeMap<(&'static str, u64), u64>,
+    has_failed: bool,
+}
+
+/// Keeps a section in its heartbeat. Dropping it waits for the present beat, so no section may do that.
+#[must_use]
+pub struct Attachment {
+    heartbeat: Arc<Heartbeat>,
+    section: Arc<dyn Section>,
+}
+
+impl Drop for Attachment {
+    fn drop(&mut self) {
+        self.heartbeat.sections.lock().retain(|section| !Arc::ptr_eq(section, &self.section));
+    }
+}
+
+impl Heartbeat {
+    /// A heartbeat without a thread. `others` gives the ends to the other nodes.
+    pub fn new(others: impl Fn() -> Peers + Send + Sync + 'static) -> Arc<Self> {
+        let (wake, wakeups) = bounded(1);
+        let (sections, contacts, number) = Default::default();
+        Arc::new(Self { others: Box::new(others), sections, contacts, number, wake, wakeups })
+    }
+
+    /// Like [`new`](Self::new), for the node of the peer `first`, whose members are the nodes.
+    pub fn among(first: Raft) -> Arc<Self> {
+        Self::new(move || first.ends())
+    }
+
+    /// Starts the thread of the node `me`, which ends when the result is dropped.
+    pub fn start(self: &Arc<Self>, me: PeerId) -> io::Result<Thread> {
+        let (stop, stopped) = bounded(0);
+        let heartbeat = Arc::clone(self);
+        let thread =
+            Thread::needed(format!("kv{me}-heartbeat")).spawn(move || heartbeat.run(&stopped))?;
+        Ok(thread.stopped_by(move || drop(stop)))
+    }
+
+    /// Lets `section` take part in each beat from now on.
+    pub fn attach(self: &Arc<Self>, section: Arc<dyn Section>) -> Attachment {
+        self.sections.lock().push(Arc::clone(&section));
+        self.hurry();
+        Attachment { heartbeat: Arc::clone(self), section }
+    }
+
+    /// The ends to the other nodes.
+    pub fn others(&self) -> Peers {
+        (self.others)()
+    }
+
+    /// Asks for a beat before the next regular one. Never blocks.
+    pub fn hurry(&self) {
+        // If the channel is full, that beat is asked for already.
+        _ = self.wake.try_send(());
+    }
+
+    /// Asks `node` through `end`, unless it has an open question on this `topic`. Only then is `args` called. `hear` gets
+    /// the reply, or `None` if the call has failed, and must not block.
+    pub fn ask(
+        self: &Arc<Self>,
+        (node, end): (PeerId, &dyn End),
+        topic: Topic,
+        args: impl FnOnce() -> Vec<u8>,
+        hear: impl FnOnce(Option<Vec<u8>>) + Send + 'static,
+    ) {
+        let key = (topic.method.name, topic.group);
+        let number = self.number.load(Ordering::Relaxed);
+        let mut contacts = self.contacts.lock();
+        let open = &mut contacts.entry(node.node()).or_default().open;
+        if open.contains_key(&key) {
+            return;
+        }
+        open.insert(key, number);
+        drop(contacts);
+
+        let heartbeat = Arc::downgrade(self);
+        let done = Completion::new(move |reply: Option<Vec<u8>>| {
+            let Some(heartbeat) = heartbeat.upgrade() else { return };
+            if reply.is_some() || topic.is_inquiry {
+                heartbeat.update(node, |contact| contact.has_failed = reply.is_none());
+            }
+            hear(reply);
+            heartbeat.update(node, |contact| _ = contact.open.remove(&key));
+            heartbeat.hurry();
+        });
+        if topic.is_inquiry {
+            end.start_inquiry(topic.method, args(), done);
+        } else {
+            end.start(topic.method, args(), done);
+        }
+    }
+
+    /// The verdict on the node of `peer`.
+    pub fn is_silent(&self, peer: PeerId) -> bool {
+        let number = self.number.load(Ordering::Relaxed);
+        self.contacts.lock().get(&peer.node()).is_some_and(|contact| {
+            contact.has_failed || contact.open.values().any(|it| it + SILENT_AFTER_BEATS <= number)
+        })
+    }
+
+    /// Notes that `node` has called, and so is up again.
+    pub fn note_call_of(&self, node: PeerId) {
+        self.update(node, |contact| contact.has_failed = false);
+    }
+
+    /// A beat in which all regular questions are due, for a caller that runs a section itself.
+    pub fn full_beat(self: &Arc<Self>) -> Beat<'_> {
+        Beat { heartbeat: self, others: self.others(), number: Some(0) }
+    }
+
+    fn update(&self, peer: PeerId, change: impl FnOnce(&mut Contact)) {
+        change(self.contacts.lock().entry(peer.node()).or_default());
+    }
+
+    fn run(self: &Arc<Self>, stopped: &Receiver<()>) {
+        let mut next_regular = Instant::now();
+        loop {
+            Thread::checkpoint();
+            let now = Instant::now();
+            let number = (next_regular <= now).then(|| {
+                next_regular = now + BEAT;
+                self.number.fetch_add(1, Ordering::Relaxed) + 1
+            });
+
+            let beat = Beat { heartbeat: self, others: self.others(), number };
+            for section in &*self.sections.lock() {
+                Arc::clone(section).on_beat(&beat);
+            }
+            // An end that a sleeping thread kept would stay open after its node has left.
+            drop(beat);
+
+            select! {
+                recv(self.wakeups) -> _ => {}
+                recv(at(next_regular)) -> _ => {}
+                recv(stopped) -> _ => return,
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODE: PeerId = PeerId(2);
+    const METHOD: Method = Method::urgent("Test.Question");
+
+    /// A node that leaves all calls open.
+    #[derive(Default)]
+    struct Hanging(Mutex<Vec<Completion>>);
+
+    impl End for Hanging {
+        fn start(&self, _: Method, _: Vec<u8>, done: Completion) {
+            self.0.lock().push(done);
+        }
+    }
+
+    impl Hanging {
+        fn end_calls(&self, reply: Option<&[u8]>) -> usize {
+            let calls = std::mem::take(&mut *self.0.lock());
+            calls.into_iter().map(|call| call.complete(reply.map(Vec::from))).count()
+        }
+    }
+
+    #[test]
+    fn a_node_that_hangs_has_one_question_of_each_kind_and_is_silent_after_a_second() {
+        let (heartbeat, end) = (Heartbeat::new(Peers::new), Hanging::default());
+        for number in 1..=SILENT_AFTER_BEATS {
+            assert!(!heartbeat.is_silent(NODE));
+            for group in [1, 2] {
+                heartbeat.ask((NODE, &end), Topic::call(METHOD).of_group(group), Vec::new, drop);
+            }
+            heartbeat.number.store(number, Ordering::Relaxed);
+        }
+        assert!(heartbeat.is_silent(NODE) && !heartbeat.is_silent(PeerId(3)));
+
+        assert_eq!(end.end_calls(Some(&[])), 2);
+        assert!(!heartbeat.is_silent(NODE));
+    }
+
+    #[test]
+    fn only_a_failed_inquiry_makes_a_node_silent_and_any_reply_ends_that() {
+        let (heartbeat, end) = (Heartbeat::new(Peers::new), Hanging::default());
+        for (topic, reply, is_silent) in [
+            (Topic::call(METHOD), None, false),
+            (Topic::inquiry(METHOD), None, true),
+            (Topic::call(METHOD), None, true),
+            (Topic::call(METHOD), Some(&[][..]), false),
+        ] {
+            heartbeat.ask((NODE, &end), topic, Vec::new, drop);
+            assert_eq!(end.end_calls(reply), 1);
+            assert_eq!(heartbeat.is_silent(NODE), is_silent, "{topic:?}, {reply:?}");
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The section of the heartbeat that keeps the observed placement, and the service that answers it. With a single group
+//! it asks nothing.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use oarlock_kvserver::heartbeat::{Beat, Section, Topic};
+use oarlock_raft::Change;
+use oarlock_rpc::{Method, ReplySlot, Service, UnknownMethod, codec};
+use parking_lot::Mutex;
+
+use super::back_pressure::BACK_PRESSURE;
+use super::local_groups::{LocalGroups, Member, figures_of};
+use super::view::{Pace, View};
+use crate::config::GroupId;
+use crate::replicas::observed::{NodeReport, ObservedPlacement, ReplicaReport};
+
+/// Asks a node for its [`NodeReport`].
+const REPORT: Method = Method::urgent("Census.Report");
+
+pub(super) struct Census {
+    groups: Arc<LocalGroups>,
+    pace: Mutex<Pace>,
+}
+
+impl Census {
+    pub(super) fn new(groups: Arc<LocalGroups>) -> Self {
+        Self { groups, pace: Mutex::default() }
+    }
+
+    /// Asks each other node for its report.
+    pub(super) fn ask_all(&self, beat: &Beat<'_>) {
+        let nodes = self.groups.cluster_members();
+        let own = own_report(&self.groups);
+        let mut observed = self.groups.observed.lock();
+        observed.expect(&nodes, Instant::now());
+        observed.hear(self.groups.me, Some(own), Instant::now());
+        drop(observed);
+
+        for (&node, end) in &beat.others {
+            let groups = Arc::downgrade(&self.groups);
+            let hear = move |reply: Option<Vec<u8>>| {
+                let report = reply.and_then(|bytes| codec::decode(&bytes).ok());
+                if let Some(groups) = groups.upgrade() {
+                    groups.observed.lock().hear(node, report, Instant::now());
+                }
+            };
+            beat.heartbeat.ask((node, &**end), Topic::inquiry(REPORT), Vec::new, hear);
+        }
+    }
+}
+
+impl Section for Census {
+    fn on_beat(self: Arc<Self>, beat: &Beat<'_>) {
+        let interval = self.pace.lock().interval(&self.groups.view.get());
+        if !beat.is_every(interval) {
+            return;
+        }
+        if self.groups.view.is_sharded() {
+            self.ask_all(beat);
+        } else {
+            *self.groups.observed.lock() = ObservedPlacement::default();
+        }
+    }
+}
+
+fn own_report(groups: &LocalGroups) -> NodeReport {
+    // The version is read first. It promises that the members below are not older.
+    let view = groups.view.get();
+    let members = groups.members().into_iter();
+    let running =
+        members.filter(|(_, member)| member.server.replicated().raft().stopped().is_none());
+    let replicas =
+        running.map(|(group, it)| (group, report_of(groups, &view, group, &it))).collect();
+
+    let first = groups.first.replicated().status();
+    NodeReport {
+        process: groups.host.process,
+        zone: groups.host.options.zone.clone(),
+        is_fit: first.has_room && first.trouble.is_none() && !groups.host.has_lacked_room(),
+        roster_version: view.controller.desired().version,
+        replicas,
+    }
+}
+
+fn report_of(groups: &LocalGroups, view: &View, group: GroupId, member: &Member) -> ReplicaReport {
+    let replicated = member.server.replicated();
+    let status = replicated.status();
+    if !status.has_room && !status.configuration.is_voter(member.id) {
+        groups.host.note_room(false);
+    }
+
+    let state = replicated.raft().pursue_change(&Change::default());
+    let lead = (status.term, status.leader);
+    let report =
+        ReplicaReport::new(member.id, lead, status.configuration, &state, status.trouble.as_ref());
+    ReplicaReport { figures: figures_of(&member.server, view, group), ..report }
+}
+
+/// Answers the census of the other nodes, and their questions about back-pressure.
+pub(super) struct ReportService {
+    pub(super) groups: Arc<LocalGroups>,
+}
+
+impl Service for ReportService {
+    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+        if method == BACK_PRESSURE.name {
+            let server =
+                codec::decode(args).ok().and_then(|group| self.groups.server(GroupId(group)));
+            let until = server.and_then(|it| it.client().as_ref().back_pressure_until(None));
+            reply.complete(codec::encode(&until.is_some()).ok());
+            return Ok(());
+        }
+        if method != REPORT.name {
+            return Err(UnknownMethod(method.to_owned()));
+        }
+        reply.complete(codec::encode(&own_report(&self.groups)).ok());
+        Ok(())
+    }
+}

@@ -1,0 +1,211 @@
+//! A node's client of each group. They need no replica on this node.
+//!
+//! A client finds its group's leader and retries a call there, under a session that lets the call take
+//! effect only once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use oarlock_kvserver::resp::CaughtUp;
+use oarlock_kvserver::sharding::{
+    Callers, ClientContext, GroupClient, RequestOutcome, ServiceRequest, Soundness,
+};
+use oarlock_kvserver::{Answer, Batch, ExecuteError, NodeMistake};
+use oarlock_rpc::codec;
+use parking_lot::{Mutex, RwLock};
+
+use super::messages::{ShardCommand, ShardOutput};
+use super::view::{Departure, SharedView, View};
+use crate::config::{FIRST, GroupId};
+
+/// The error for a call that may or may not have taken effect.
+pub(super) const UNKNOWN_RESULT: ExecuteError = ExecuteError::UnknownResult { id: None, term: 0 };
+
+pub(super) struct GroupClients {
+    pub(super) view: Arc<SharedView>,
+    /// The first group never leaves, so a request reaches its client without a lock.
+    pub(super) first: Arc<GroupClient>,
+    /// Only the surveyor changes these.
+    pub(super) others: RwLock<BTreeMap<GroupId, Client>>,
+    /// The clients of groups that have left, and when they did. The surveyor moves a client here while it
+    /// holds the lock of `others`.
+    pub(super) departed: Mutex<Vec<(Instant, Client)>>,
+}
+
+/// The way to a group.
+#[derive(Clone)]
+pub(super) struct Client {
+    pub(super) calls: Arc<GroupClient>,
+    /// The client knows only replicas of the bootstrap that began with this generation.
+    pub(super) first_generation: u16,
+    /// Whether the client relies on this node's member.
+    pub(super) soundness: Soundness,
+}
+
+impl GroupClients {
+    pub(super) fn new(view: Arc<SharedView>, first: Arc<GroupClient>) -> Arc<Self> {
+        Arc::new(Self { view, first, others: RwLock::default(), departed: Mutex::default() })
+    }
+
+    pub(super) fn context(&self) -> &ClientContext {
+        self.first.context()
+    }
+
+    fn client(&self, group: GroupId) -> Option<Arc<GroupClient>> {
+        if group == FIRST {
+            return Some(Arc::clone(&self.first));
+        }
+        self.others.read().get(&group).map(|client| Arc::clone(&client.calls))
+    }
+
+    /// `None` also if the group was founded anew, and the surveyor has yet to replace its client. The new client will
+    /// bring all the group's messages, so no subscription may begin before it.
+    fn current_client(&self, view: &View, group: GroupId) -> Option<Arc<GroupClient>> {
+        if group == FIRST {
+            return self.client(group);
+        }
+        self.client_of_founding(group, view.first_generation(group))
+    }
+
+    fn client_of_founding(
+        &self,
+        group: GroupId,
+        first_generation: u16,
+    ) -> Option<Arc<GroupClient>> {
+        let clients = self.others.read();
+        let client = clients.get(&group).filter(|it| it.first_generation == first_generation)?;
+        Some(Arc::clone(&client.calls))
+    }
+
+    /// Calls `done` once the listeners have the news of all groups but the first. The view must be current.
+    pub(super) fn catch_up_with_others(&self, done: CaughtUp) {
+        let view = self.view.get();
+        let others = view.open_groups().into_iter().skip(1);
+        let Some(clients) = others.map(|group| self.current_client(&view, group)).collect() else {
+            let reason = "a group is starting on this node".to_owned();
+            return done(Err(ExecuteError::NoLeader { reason }));
+        };
+        let leaving = self.leaving_clients(&view.groups());
+        drain_in_turn(leaving, Box::new(|| catch_up_in_turn(clients, done)));
+    }
+
+    /// Calls `done` once the listeners have the news of the groups that own the `slots`. Gives `done` back if the view
+    /// does not tell which those are.
+    pub(super) fn catch_up_with_owners(
+        &self,
+        slots: &[u16],
+        done: CaughtUp,
+    ) -> Result<(), CaughtUp> {
+        let view = self.view.get();
+        let owners: BTreeSet<_> = slots.iter().map(|slot| view.likely_owner(*slot)).collect();
+        // The first group has the users, so it goes first.
+        let clients = owners.into_iter().rev().map(|group| self.current_client(&view, group));
+        match clients.collect::<Option<Vec<_>>>().filter(|_| !slots.is_empty()) {
+            Some(clients) => catch_up_in_turn(clients, done),
+            None => return Err(done),
+        }
+        Ok(())
+    }
+
+    /// The clients of the groups that are not among the `present` ones. A new subscriber must not get the last
+    /// messages of those, which were answered before it came. The first group's applier calls this, so no group
+    /// can join between the reading of `present` and this call.
+    fn leaving_clients(&self, present: &[GroupId]) -> Vec<Arc<GroupClient>> {
+        if NodeMistake::SubscribesBeforeDrain.is_made()
+            || NodeMistake::ClosesGroupWithoutGap.is_made()
+        {
+            return Vec::new();
+        }
+        self.prepare_drains();
+        let clients = self.others.read();
+        let departed = self.departed.lock();
+        let unnoticed = clients.iter().filter(|(group, _)| !present.contains(group));
+        let leaving =
+            unnoticed.map(|(_, client)| client).chain(departed.iter().map(|(_, client)| client));
+        leaving.map(|client| Arc::clone(&client.calls)).collect()
+    }
+
+    /// The subscribers are owed the messages of each group that was open, even if the surveyor never saw it so. They
+    /// get them by the drain of the group's client. Without a client of the right founding they are cut off.
+    pub(super) fn prepare_drains(&self) {
+        self.view.take_departures(|Departure { group, first_generation }| {
+            match self.client_of_founding(group, first_generation) {
+                Some(client) => client.count_subscribers(),
+                None => self.on_missed_news("a group has come and gone while this node was behind"),
+            }
+        });
+    }
+
+    /// Cuts this node's subscribers off, and lets its waiters ask again.
+    pub(super) fn on_missed_news(&self, why: &'static str) {
+        self.context().listeners().on_missed_news(why);
+    }
+
+    /// Sends `command` to `group`, and returns without waiting.
+    ///
+    /// `done` gets the result within a bounded time. It may run on the calling thread, and must not
+    /// block. The error is `Stopped` if this node has no client of the group.
+    pub(super) fn call(
+        &self,
+        group: GroupId,
+        command: &ShardCommand,
+        done: impl FnOnce(Result<ShardOutput, ExecuteError>) + Send + 'static,
+    ) {
+        self.call_shared(group, command, None, None, None, done);
+    }
+
+    /// Like [`call`](Self::call). A `batch` tells apart the clients whose operations are in `command`,
+    /// and `callers` names their users.
+    pub(super) fn call_shared(
+        &self,
+        group: GroupId,
+        command: &ShardCommand,
+        batch: Option<Batch>,
+        callers: Option<Callers>,
+        admitted_at: Option<Instant>,
+        done: impl FnOnce(Result<ShardOutput, ExecuteError>) + Send + 'static,
+    ) {
+        let Ok(action) = command.to_action() else { return done(Err(ExecuteError::TooLarge)) };
+        let done = |outcome: Result<RequestOutcome, _>| done(outcome.and_then(decode_output));
+        let mut request = ServiceRequest::new(action, batch).on_behalf_of(callers);
+        request.admitted_at = admitted_at;
+
+        match self.client(group) {
+            Some(client) => client.submit(request, done),
+            None => done(Err(ExecuteError::Stopped)),
+        }
+    }
+
+    /// Like [`call`](Self::call) to the first group, and waits for the result.
+    pub(super) fn ask_controller(
+        &self,
+        command: &ShardCommand,
+    ) -> Result<ShardOutput, ExecuteError> {
+        let (promise, awaited) = oarlock_rpc::promise();
+        self.call(FIRST, command, |result| promise.keep(result));
+        awaited.wait().unwrap_or(Err(ExecuteError::Stopped))
+    }
+}
+
+fn drain_in_turn(mut clients: Vec<Arc<GroupClient>>, done: Box<dyn FnOnce() + Send>) {
+    let Some(client) = clients.pop() else { return done() };
+    client.drain(|| drain_in_turn(clients, done));
+}
+
+fn catch_up_in_turn(mut clients: Vec<Arc<GroupClient>>, done: CaughtUp) {
+    let Some(client) = clients.pop() else { return done(Ok(())) };
+    client.catch_up(Box::new(move |result| match result {
+        Ok(()) => catch_up_in_turn(clients, done),
+        Err(error) => done(Err(error)),
+    }));
+}
+
+/// Unwraps the answer of a shard state.
+fn decode_output(outcome: RequestOutcome) -> Result<ShardOutput, ExecuteError> {
+    let RequestOutcome::Answered(answers) = outcome else { return Err(UNKNOWN_RESULT) };
+    match &*answers {
+        [Answer::Bytes(bytes)] => codec::decode(bytes).map_err(|_| UNKNOWN_RESULT),
+        _ => Err(UNKNOWN_RESULT),
+    }
+}
