@@ -281,6 +281,7 @@ impl KvServer {
 
         let capacity_section = CapacitySection {
             keeper: Arc::clone(&node.capacity),
+            levels: Arc::clone(&node.level_keeper),
             raft: node.replicated.raft().clone(),
             group: node.group,
         };

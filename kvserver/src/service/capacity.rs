@@ -17,6 +17,7 @@ use oarlock_rpc::codec::{self, Wire};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::level::keeper::LevelKeeper;
 use super::maintenance::Maintenance;
 use crate::heartbeat::{Beat, Heartbeat, Section, Topic};
 use crate::machine::PublishedMaintenance;
@@ -96,6 +97,7 @@ struct Answers {
 /// The section of the heartbeat that asks the members of one group.
 pub(crate) struct CapacitySection {
     pub(crate) keeper: Arc<CapacityKeeper>,
+    pub(crate) levels: Arc<LevelKeeper>,
     pub(crate) raft: Raft,
     pub(crate) group: u64,
 }
@@ -104,8 +106,10 @@ impl Section for CapacitySection {
     fn on_beat(self: Arc<Self>, beat: &Beat<'_>) {
         let (term, leads) = self.raft.get_state();
         let is_new_term = self.keeper.answers.lock().term != term;
-        if !leads || !(is_new_term || beat.is_every(ROUND_INTERVAL)) || self.keeper.own().is_none()
-        {
+        if !leads || !(is_new_term || beat.is_every(ROUND_INTERVAL)) {
+            return;
+        }
+        if self.keeper.own().is_none() || !self.levels.may_reach(Maintenance::LEVEL) {
             return;
         }
 

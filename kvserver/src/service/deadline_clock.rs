@@ -20,10 +20,15 @@ impl DeadlineClock {
         Self { time: Duration::ZERO, read_at: now, step_max, stands_until: now }
     }
 
+    /// The clock's time, for a thread whose look does not show that the node listens.
+    pub(super) fn peek(&self, now: Instant) -> Duration {
+        let has_run = now.saturating_duration_since(self.read_at.max(self.stands_until));
+        self.time + has_run.min(self.step_max)
+    }
+
     /// The clock's time. `now` must not be earlier than in the last call.
     pub(super) fn read(&mut self, now: Instant) -> Duration {
-        let has_run = now.saturating_duration_since(self.read_at.max(self.stands_until));
-        self.time += has_run.min(self.step_max);
+        self.time = self.peek(now);
         self.read_at = now;
         self.time
     }
@@ -55,6 +60,7 @@ mod tests {
         clock.stop_for(millis(1000), at(1200));
         assert_eq!(clock.reaches(millis(2000)), at(3950));
         assert_eq!(clock.read(at(2300)), millis(350));
+        assert_eq!([30_000, 40_000].map(|time| clock.peek(at(time))), [millis(850); 2]);
         assert_eq!(clock.read(at(60_000)), millis(850));
     }
 }

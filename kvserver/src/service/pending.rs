@@ -311,7 +311,10 @@ impl PendingRequests {
         let now = Instant::now();
         let late_at = now + self.timeout / LATE_DIVISOR;
         request.added_at = now;
-        request.deadline = state.clock.read(now) + self.timeout;
+        // The retry thread advances the clock while any request waits.
+        let time =
+            if state.requests.is_empty() { state.clock.read(now) } else { state.clock.peek(now) };
+        request.deadline = time + self.timeout;
         state.requests.insert(id, request);
 
         let must_wake = state.wakes_at.is_none_or(|at| late_at < at);

@@ -28,6 +28,11 @@ impl Conversation {
         self.parser.unread_bytes()
     }
 
+    /// Whether a command has begun to arrive, and is not complete.
+    pub(in crate::resp) fn is_within_command(&self) -> bool {
+        self.parser.is_within_command()
+    }
+
     /// How many received bytes have been parsed.
     pub(in crate::resp) fn parsed_bytes(&self) -> u64 {
         self.parser.fed() - self.parser.unread_bytes() as u64

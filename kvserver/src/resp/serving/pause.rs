@@ -2,6 +2,7 @@
 //!
 //! A client has left if it has closed its side. But the end of a full socket's input waits at the client, behind the
 //! bytes that did not fit. So such a connection is *drained*: its first write waits while the node reads on.
+//! These bytes count like any others, so the largest client is evicted if they do not fit.
 
 use std::io;
 use std::mem;
@@ -9,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use super::Driver;
 use crate::resp::connection::{ClientSocket, Drain};
+use crate::resp::conversation::Conversation;
 use crate::resp::pipeline::StoreRequest;
 use crate::service::pauses::BACKLOG_READ_WITHIN;
 
@@ -62,45 +64,49 @@ impl Driver {
         if unread > 0 { check_client_waits(socket) } else { Ok(()) }
     }
 
-    /// Fails if the client of a write has left, and its bytes may have arrived before the end of a pause. It may have
-    /// written at another node since.
+    /// Fails if the client of a write has left. It may have written at another node since.
     pub(super) fn check_write_of_pause(&self, socket: &ClientSocket) -> io::Result<()> {
-        let times = self.pause.end.zip(socket.input.silent_since);
-        if times.is_some_and(|(end, read_at)| read_at < end + PAUSE_AFTERMATH) {
-            check_client_waits(socket)?;
-        }
-        Ok(())
+        if self.may_have_lain_through_pause(socket) { check_client_waits(socket) } else { Ok(()) }
     }
 
-    /// Whether `request` waits for a drain. Only the first request after the pause may begin one, since its reply
-    /// provokes a reset if the client has left. A single command that has emptied the socket needs none.
+    /// Whether `request` waits for a drain. The first write after the pause begins it, unless that is all that the
+    /// client has sent.
     pub(super) fn holds_for_drain(
         &self,
         socket: &mut ClientSocket,
         request: &StoreRequest,
     ) -> bool {
-        if mem::take(&mut socket.input.was_full_after_pause)
-            && !request.only_reads()
-            && (request.ops.len() > 1 || socket.unread_in_socket() > 0)
-        {
-            let bytes_max =
-                socket.unparsed_bytes() + socket.unread_in_socket() + SENT_AFTER_PAUSE_BYTES;
-            socket.input.drain = Some(Drain { until: self.now + DRAIN_TIME, bytes_max });
+        if socket.input.was_full_after_pause && !request.only_reads() {
+            socket.input.was_full_after_pause = false;
+            let bytes = socket.unparsed_bytes() + socket.unread_in_socket();
+            let is_all = request.ops.len() == 1
+                && bytes == 0
+                && !socket.conversation().is_some_and(Conversation::is_within_command);
+            if !is_all && self.may_have_lain_through_pause(socket) {
+                let bytes_max = bytes + SENT_AFTER_PAUSE_BYTES;
+                socket.input.drain = Some(Drain { until: self.now + DRAIN_TIME, bytes_max });
+            }
         }
         socket.input.drain.is_some()
     }
 
-    /// Ends the connection's drain if it is over, or would take the memory of other clients. Fails if its client has left.
+    /// Ends the connection's drain if it is over. Fails if its client has left, or if the node reads no further.
     pub(super) fn tend_drain(&self, socket: &mut ClientSocket) -> io::Result<()> {
         let Some(Drain { until, bytes_max }) = socket.input.drain else { return Ok(()) };
-        let memory = &self.port.front.memory;
-        if until <= self.now
-            || socket.unparsed_bytes() >= bytes_max
-            || !memory.has_room_for(memory.bytes_max() / 4)
-        {
+        if until <= self.now || socket.unparsed_bytes() >= bytes_max || socket.is_evicted() {
             socket.input.drain = None;
         }
-        check_client_waits(socket)
+        check_client_waits(socket)?;
+        if socket.input.has_ended {
+            return Err(io::Error::other("its client may have left while this node was paused"));
+        }
+        Ok(())
+    }
+
+    /// Whether the connection's last bytes may have arrived before the end of a pause.
+    fn may_have_lain_through_pause(&self, socket: &ClientSocket) -> bool {
+        let times = self.pause.end.zip(socket.input.silent_since);
+        times.is_some_and(|(end, read_at)| read_at < end + PAUSE_AFTERMATH)
     }
 }
 

@@ -31,8 +31,10 @@ const PIPELINE_GROWTH: usize = 8;
 impl Driver {
     /// Whether the connection may read now. Otherwise it waits for a permit.
     pub(super) fn may_read(&mut self, token: u64, socket: &mut ClientSocket) -> bool {
-        let is_exempt =
-            socket.permit != Permit::None || socket.has_replies() || socket.is_evicted();
+        let is_exempt = socket.permit != Permit::None
+            || socket.has_replies()
+            || socket.is_evicted()
+            || socket.input.drain.is_some();
         if is_exempt || !self.port.front.memory.is_scarce() {
             return true;
         }

@@ -248,6 +248,36 @@ fn after_a_pause_the_end_of_a_pipeline_that_did_not_fit_tells_whether_its_client
 }
 
 #[test]
+fn after_a_pause_a_write_that_is_not_all_of_a_full_socket_waits_for_the_rest() {
+    let value = "x".repeat(50_000);
+    let behind_reads = "EXISTS n\r\n".repeat(5000) + "INCR n\r\nINCR n\r\n";
+    let before_a_part = format!("SET n {value}\r\n*3\r\n$3\r\nSET\r\n");
+    for pipeline in [behind_reads, before_a_part] {
+        let port = Port::with_one_event_loop();
+        let mut client = port.connect();
+        exchange(&mut client, "PING\r\n", "+PONG\r\n");
+
+        let gate = Arc::new(Barrier::new(2));
+        port.store.state.lock().gate = Some(Arc::clone(&gate));
+        let mut other = Client::of(&port);
+        other.send("GET k");
+        gate.wait();
+        let bytes = port.listener.bytes_in() + pipeline.len() as u64;
+        client.write_all(pipeline.as_bytes()).unwrap();
+        let woke_at = Instant::now();
+        port.store.state.lock().pause_end = Some(woke_at);
+        gate.wait();
+
+        // Over a network the end of the input arrives only after the node has made room.
+        port.wait_for_bytes(bytes);
+        client.shutdown(Shutdown::Write).unwrap();
+        let is_in_time = woke_at.elapsed() < Duration::from_millis(500);
+        _ = BufReader::new(client).lines().map_while(Result::ok).count();
+        assert!(Client::of(&port).ask("EXISTS n") == ":0" || !is_in_time);
+    }
+}
+
+#[test]
 fn killed_client_that_keeps_sending_is_disconnected() {
     let port = Port::open(RespOptions::default(), None);
     let mut busy = port.connect();
