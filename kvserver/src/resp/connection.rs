@@ -2,48 +2,45 @@
 //! event loop has to wait for next.
 
 mod backlog;
+mod closing;
+mod encrypting;
+mod evicting;
 mod eviction;
 pub(super) mod permit;
 pub(super) mod plaintext;
+mod pushes;
 pub(super) mod replies;
 pub(super) mod tls;
 pub(super) mod unconfirmed;
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Shutdown, TcpStream};
-use std::sync::Arc;
+use std::net::TcpStream;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::{Answer, Bytes, Message};
-use oarlock_rpc::tcp::{TlsError, TlsSession};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use oarlock_keyspace::Answer;
 use socket2::{SockRef, TcpKeepalive};
 
 use self::backlog::Backlog;
 use self::eviction::Eviction;
 use self::permit::Permit;
 use self::plaintext::PlaintextRefusal;
-use self::replies::{Replies, SharedPayload, count_replies};
+use self::replies::{Replies, count_replies};
 use self::tls::Tls;
 use self::unconfirmed::{LastByteApart, Unconfirmed, acknowledged_bytes};
 use super::batch::closed_loop::ClosedLoopDetector;
 use super::conversation::{Conversation, Next};
+use super::event_queue::Entrance;
 use super::event_queue::Hold;
 use super::event_queue::poller::Interest;
-use super::event_queue::{CatchUpResult, Entrance};
 use super::pipeline::StoreRequest;
-use super::server_state::account::{Counted, MemoryAccount};
+use super::server_state::account::Counted;
 use super::server_state::subscriptions::BACKLOG_BYTES_MAX;
 use super::server_state::{FrontEnd, is_retried_by_clients};
 use crate::error::ExecuteError;
-use crate::mistake::NodeMistake;
 
 /// A client that reads no replies restarts its write time-out each time it sends this many bytes.
 const PROGRESS_BYTES: usize = 16 << 10;
-
-/// In one time slice, the commands in this many pieces of an evicted client's backlog are counted.
-const COUNTED_PIECES_MAX: usize = 8;
 
 /// While a client waits for the store, reading pauses at about this many unparsed bytes.
 const READ_AHEAD_BYTES: usize = 64 << 10;
@@ -521,238 +518,6 @@ impl ClientSocket {
     /// See [`Conversation::is_paused`].
     pub(super) fn is_paused(&self) -> bool {
         self.conversation().is_some_and(Conversation::is_paused)
-    }
-
-    // Closing: the input is cut off, and the connection lingers after its last reply.
-
-    /// Limits reading to the bytes that have arrived by now. An earlier cutoff stays in force.
-    pub(super) fn cut_off_input(&mut self) {
-        let unread = self.unread_in_socket();
-        let is_waiting = self.conversation().is_some_and(Conversation::is_waiting);
-        let is_busy = unread > 0 || is_waiting || self.has_replies();
-
-        let mut cutoff = InputCutoff { bytes_left: unread, was_busy: is_busy };
-        if let Some(earlier) = self.input.cutoff {
-            cutoff.bytes_left = cutoff.bytes_left.min(earlier.bytes_left);
-            cutoff.was_busy |= earlier.was_busy;
-        }
-        self.input.cutoff = Some(cutoff);
-        self.input.has_ended |= cutoff.bytes_left == 0;
-    }
-
-    /// Drops the commands of a killed client that are not at the store. The others still get their replies.
-    pub(super) fn drop_commands_if_killed(&mut self) {
-        if !self.request.is_killed {
-            return;
-        }
-        let Phase::Active(conversation) = &mut self.phase else { return };
-        if self.request.retry.take().is_some() {
-            conversation.abandon_request();
-        }
-        conversation.close();
-    }
-
-    /// How many bytes have been read, and have not been parsed.
-    pub(super) fn unparsed_bytes(&self) -> usize {
-        self.conversation().map_or(0, Conversation::unread_bytes) + self.input.backlog.len()
-    }
-
-    /// How many bytes have arrived, and have not been read.
-    pub(super) fn unread_in_socket(&self) -> usize {
-        usize::try_from(unread_bytes(&self.stream)).unwrap_or(usize::MAX)
-    }
-
-    /// Whether the client has closed its side, even behind bytes that have not been read.
-    pub(super) fn has_client_left(&self) -> bool {
-        let mut polled = [PollFd::new(&self.stream, PollFlags::RDHUP)];
-        // The call fails only for lack of memory.
-        poll(&mut polled, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
-            && !NodeMistake::WritesForDepartedClients.is_made()
-    }
-
-    /// Whether the cutoff has been reached on a busy connection, whose client may still be sending.
-    pub(super) fn was_cut_off_while_busy(&self) -> bool {
-        matches!(self.input.cutoff, Some(InputCutoff { bytes_left: 0, was_busy: true }))
-    }
-
-    /// Closes the sending direction, and waits at most `timeout` for the client to close its own.
-    pub(super) fn linger(&mut self, now: Instant, timeout: Duration) -> io::Result<()> {
-        self.phase = Phase::Lingering { until: now + timeout };
-        self.input.backlog = Backlog::default();
-        self.input.drain = None;
-        self.eviction = None;
-        self.arrival.login_deadline = None;
-        self.end_tls();
-        self.stream.shutdown(Shutdown::Write)?;
-        self.input.cutoff = None;
-        self.input.has_ended = false;
-        self.extend_linger(now);
-        Ok(())
-    }
-
-    /// Postpones the closing of a lingering connection, because its client has sent more bytes.
-    pub(super) fn extend_linger(&mut self, now: Instant) {
-        if let Phase::Lingering { until } = self.phase {
-            self.deadline = Some(until.min(now + SILENCE_MAX));
-        }
-    }
-
-    // TLS.
-
-    /// From now on the connection's bytes pass through `session`.
-    pub(super) fn begin_tls(
-        &mut self,
-        session: Box<dyn TlsSession>,
-        account: Arc<MemoryAccount>,
-    ) -> io::Result<()> {
-        self.unconfirmed.is_encrypted = true;
-        self.tls = Some(Box::new(Tls::new(session, account)));
-        self.stream.set_nodelay(true)
-    }
-
-    /// Whether the connection has begun a handshake or must make one, and has not completed it.
-    pub(super) fn owes_handshake(&self) -> bool {
-        let is_required = self.arrival.entrance.requires_tls();
-        matches!(self.phase, Phase::Detecting { .. })
-            && self.tls.as_ref().map_or(is_required, |tls| tls.is_handshaking())
-    }
-
-    /// The plaintext that the `received` bytes yield: they themselves, or else what TLS has put into
-    /// `buffer`.
-    pub(super) fn decrypt<'a>(
-        &mut self,
-        received: &'a [u8],
-        buffer: &'a mut Vec<u8>,
-    ) -> Result<&'a [u8], TlsError> {
-        let Some(tls) = &mut self.tls else { return Ok(received) };
-        buffer.clear();
-        self.input.has_ended |= tls.open(received, buffer)?;
-        Ok(buffer)
-    }
-
-    /// Ends TLS, and tells the client so if the socket takes that at once. Replies that are unsent
-    /// stay so, and the client then sees a connection that was cut off.
-    pub(super) fn end_tls(&mut self) {
-        let is_whole = self.out.is_empty();
-        if let Some(tls) = self.tls.take().filter(|tls| is_whole && tls.sealed_bytes() == 0) {
-            self.wire_bytes += tls.end(&self.stream);
-        }
-    }
-
-    // Eviction: the client's memory is freed in steps, and it gets errors.
-
-    /// Frees memory of this client by the next step, and returns that step.
-    pub(super) fn evict(&mut self, now: Instant) -> EvictionStep {
-        let Phase::Active(conversation) = &mut self.phase else { return EvictionStep::MustClose };
-        match &mut self.eviction {
-            None => {
-                let (parser, refused) = conversation.abandon_input(&mut self.out.open);
-                let mut eviction = Eviction::new(parser, refused, now);
-                if self.request.retry.take().is_some() {
-                    eviction.add_unanswered(conversation.abandon_request());
-                }
-                self.eviction = Some(Box::new(eviction));
-                EvictionStep::RefusedCommands
-            }
-            Some(eviction) if !eviction.are_replies_dropped => {
-                eviction.are_replies_dropped = true;
-                eviction.add_dropped(self.out.drop_unsent());
-                EvictionStep::DroppedReplies
-            }
-            Some(_) => EvictionStep::MustClose,
-        }
-    }
-
-    pub(super) fn is_evicted(&self) -> bool {
-        self.eviction.is_some()
-    }
-
-    /// Queues the next errors for an evicted client. Returns false if none is due.
-    pub(super) fn push_errors(&mut self, now: Instant) -> bool {
-        let is_due = !self.has_replies() && !self.is_waiting_for_store();
-        let eviction = self.eviction.as_mut().filter(|_| is_due);
-        eviction.is_some_and(|eviction| eviction.write_errors(&mut self.out.open, now))
-    }
-
-    /// Counts the commands in a part of an evicted client's backlog. Returns true if more remains.
-    pub(super) fn count_backlog(&mut self, now: Instant) -> bool {
-        let Some(eviction) = &mut self.eviction else { return false };
-        for piece in std::iter::from_fn(|| self.input.backlog.pop()).take(COUNTED_PIECES_MAX) {
-            eviction.feed(&piece, now);
-        }
-        !self.input.backlog.is_empty()
-    }
-
-    /// When to close the connection of an evicted client that has all its replies.
-    pub(super) fn eviction_ends_at(&self, now: Instant) -> Option<Instant> {
-        if self.input.has_ended {
-            return Some(now);
-        }
-        self.eviction.as_ref()?.closes_at(self.input.silent_since.unwrap_or(now))
-    }
-
-    // Messages, which join the replies of a subscriber up to a limit.
-
-    pub(super) fn is_subscriber(&self) -> bool {
-        self.conversation().is_some_and(Conversation::is_subscriber)
-    }
-
-    /// See [`Conversation::redirect_invalidations`].
-    pub(super) fn redirect_invalidations(&mut self) {
-        if let Phase::Active(conversation) = &mut self.phase {
-            conversation.redirect_invalidations(&mut self.out.open);
-        }
-    }
-
-    /// See [`Conversation::takes_pushes`].
-    pub(super) fn takes_pushes(&self) -> bool {
-        self.conversation().is_some_and(Conversation::takes_pushes)
-    }
-
-    /// The bytes of the unsent payloads that this client shares with others.
-    pub(super) fn shared_bytes(&self) -> usize {
-        self.out.shared_bytes()
-    }
-
-    /// Queues a message, whose payload may be `shared`. Returns false if the client is too far
-    /// behind for it.
-    pub(super) fn push_message(
-        &mut self,
-        message: &Message,
-        shared: Option<&Arc<SharedPayload>>,
-        pattern: Option<&Bytes>,
-    ) -> bool {
-        let Phase::Active(conversation) = &mut self.phase else { return true };
-        conversation.review_login();
-        if !conversation.subscribes_to(message, pattern) {
-            return true;
-        }
-        if self.out.unsent_bytes() + conversation.held_message_bytes() > BACKLOG_BYTES_MAX {
-            return false;
-        }
-
-        // A message that must wait for a reply is kept in one piece.
-        let shared = shared.filter(|_| !conversation.holds_messages());
-        conversation.push_message(message, pattern, shared.is_none(), &mut self.out.open);
-        match shared {
-            Some(payload) => self.out.push_shared(Arc::clone(payload)),
-            None => self.out.seal(),
-        }
-        true
-    }
-
-    /// Begins to close the connection of a subscriber. It still gets the messages that are queued.
-    pub(super) fn close_subscriber(&mut self) {
-        if let Phase::Active(conversation) = &mut self.phase {
-            conversation.close();
-            self.cut_off_input();
-        }
-    }
-
-    pub(super) fn on_caught_up(&mut self, caught_up: &CatchUpResult, now: Instant) {
-        if let Phase::Active(conversation) = &mut self.phase {
-            conversation.on_caught_up(caught_up.offset, &caught_up.result, now);
-        }
     }
 }
 

@@ -1,18 +1,20 @@
 //! Makes one attempt to execute a request: at this peer if it leads, or else at the leader. Nothing
 //! here blocks or retries.
 
+mod limits;
+mod turn_taking;
+
 use std::collections::BTreeMap;
 use std::convert::identity;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
 
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::eviction::Chooser;
-use oarlock_keyspace::{Answer, Answers, Batch, Level, OpError, SizeLimits};
+use oarlock_keyspace::{Answer, Answers, Batch, Level, OpError};
 use oarlock_raft::{HealthIssue, PeerId, Raft, ReadError, Replicated, SubmitError};
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{Completion, End, promise};
+use oarlock_rpc::{Completion, End};
 use oarlock_sessions::table::Refused;
 use oarlock_sync::large_work::TRANSFER_BYTES_MIN;
 use parking_lot::Mutex;
@@ -24,7 +26,7 @@ use crate::machine::sharded::CommandCheck;
 use crate::machine::{
     ApplyResult, Gauges, KeyCounts, KvMachine, PublishedLevel, PublishedSettings,
 };
-use crate::service::capacity::{CapacityKeeper, Recorded};
+use crate::service::capacity::CapacityKeeper;
 use crate::service::level::keeper::LevelKeeper;
 use crate::service::maintenance::Maintenance;
 use crate::service::messages::{KV_LONG_REQUEST, KvCall, KvReply, QueuedCall, REQUEST_BYTES_MAX};
@@ -37,15 +39,6 @@ use crate::service::turns::lane::{Lanes, Turn};
 use crate::service::uploads::Uploads;
 use crate::service::workload::{Workload, WorkloadWatch};
 use crate::status::NodeStatus;
-
-/// A request's encoding may be this many times as long as the commands that its client has sent.
-const ENCODING_FACTOR: usize = 2;
-
-/// A clerk that has waited this long for a turn has sent its request again.
-const CLERK_WAIT_MAX: Duration = Duration::from_secs(1);
-
-/// How long the first requests of a level wait for the limits that come with it.
-const FIRST_LIMITS_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// A reply takes twice its length while it is decoded. So a process decodes one long reply at a time, however many
 /// leaders send it one. The reply's callback decodes it further, and so runs under this lock too.
@@ -140,65 +133,6 @@ impl Node {
         }
     }
 
-    /// The body of the level thread: see [`LevelKeeper::run`].
-    pub(crate) fn keep_level(self: &Arc<Self>, was_empty: bool) {
-        let resume = |(request, done): QueuedCall| self.execute_here(request, done);
-        self.level_keeper.run(was_empty, &self.replicated, resume, || {
-            let deadline = Instant::now() + FIRST_LIMITS_WAIT_MAX;
-            for entry in self.due_limits() {
-                let (promise, applied) = promise();
-                self.append_maintenance(&entry, move || promise.keep(()));
-                // If the entry is late or lost, the leader watcher appends it again.
-                _ = applied.wait_until(deadline);
-            }
-        });
-    }
-
-    /// The entries by which this leader would bring the limits in step with the members' capacities.
-    pub(super) fn due_limits(&self) -> Vec<Maintenance> {
-        let settings = self.settings.get();
-        let recorded = Recorded {
-            member_memory: self.is_first_group.then(|| settings.member_memory()),
-            wants_disk_limit: settings.wants_disk_limit(),
-            disk_limit: self.capacity.state.disk_limit(),
-            state_bytes: self.capacity.state.state_bytes(),
-            is_unused: self.level_keeper.is_unused(),
-        };
-        let (term, _) = self.replicated.leader();
-        let members = self.replicated.raft().configuration();
-        self.capacity.due_entries((term, self.me), &members, &self.heartbeat, recorded)
-    }
-
-    /// Appends `entry`, if this peer leads and its level allows. `done` runs when the entry is applied or has failed.
-    pub(super) fn append_maintenance(
-        &self,
-        entry: &Maintenance,
-        done: impl FnOnce() + Send + 'static,
-    ) {
-        if self.level.get() < Maintenance::LEVEL {
-            return done();
-        }
-        self.replicated.submit_encoded_with(codec::encode(entry), move |_| done());
-    }
-
-    /// The limits by which this node takes commands. Until it knows the members' memory it goes by its own, so that
-    /// it refuses nothing just after its start. The store checks again.
-    pub(crate) fn size_limits(&self) -> SizeLimits {
-        let settings = self.settings.get();
-        let is_unknown =
-            settings.member_memory() == 0 && self.level_keeper.may_reach(Maintenance::LEVEL);
-        match is_unknown.then(|| self.capacity.own()).flatten() {
-            Some(own) => settings.size_limits_at(own.memory_bytes),
-            None => settings.size_limits(),
-        }
-    }
-
-    /// Whether this peer takes a request of `len` bytes, which are too many for one entry.
-    pub(super) fn takes_request_of(&self, len: usize) -> bool {
-        let limit = self.size_limits().request_bytes;
-        limit > REQUEST_BYTES_MAX && len <= ENCODING_FACTOR * limit
-    }
-
     /// See [`Workload`].
     pub(crate) fn workload(&self) -> Workload {
         let status = self.replicated.status();
@@ -221,10 +155,11 @@ impl Node {
         mut request: Arc<ServiceRequest>,
         done: impl FnOnce(KvReply) + Send + 'static,
     ) {
-        // A member of a lower level could not read an entry that has a later note. A new leader may not
-        // have applied the last raise yet, and must not take out notes that the entry's level needs.
-        let is_cut_at = |level| !request.fits(level) && !request.is_read();
-        if is_cut_at(self.level_keeper.known.get()) && !self.has_caught_up() {
+        // A new leader may not have applied the last raise yet, and must not take out notes that the entry's level needs.
+        if !request.is_read()
+            && !request.fits(self.level_keeper.known.get())
+            && !self.has_caught_up()
+        {
             let done: Box<dyn FnOnce(KvReply) + Send> = Box::new(done);
             return self.catch_up(move |node| match node {
                 Ok(node) => node.execute_now(request, done),
@@ -232,25 +167,8 @@ impl Node {
             });
         }
         let level = self.level_keeper.known.get();
-        if is_cut_at(level) {
-            Arc::make_mut(&mut request).cut_down_for(level);
-        }
-        // This group is about to follow the first one to that level. The request comes again.
-        if level < Batch::LEVEL_OF_LINKS && request.batch.as_ref().is_some_and(Batch::has_links) {
-            return done(KvReply::Superseded);
-        }
-        // Nor could a member read a later settlement. Those travel alone, and without them a delivery returns.
-        if request.ops().iter().any(|op| op.is_settlement_above(level)) {
-            let answers = vec![Answer::Error(OpError::LeaderOnly); request.list_len()];
-            return done(KvReply::Answers(answers.into()));
-        }
-
-        if let Action::CallShard { command, .. } = &request.action
-            && !request.is_read()
-            && let Err(error) = (self.check_shard_command)(command, level)
-        {
-            log::warn!(target: "CLNT", "refused a command for this group: {error}");
-            return done(KvReply::Answers(vec![Answer::Nil].into()));
+        if let Err(refusal) = self.fit_to_level(&mut request, level) {
+            return done(refusal);
         }
 
         self.evict_if_due();
@@ -265,6 +183,30 @@ impl Node {
             Scheduling::Trial => self.try_first((request, Box::new(done))),
             Scheduling::Turn => self.ask_for_turn((request, Box::new(done))),
         }
+    }
+
+    /// Leaves nothing in `request` that a member of this `level` could not read, or else gives the reply that refuses it.
+    fn fit_to_level(&self, request: &mut Arc<ServiceRequest>, level: Level) -> Result<(), KvReply> {
+        if !request.is_read() && !request.fits(level) {
+            Arc::make_mut(request).cut_down_for(level);
+        }
+        // This group is about to follow the first one to that level. The request comes again.
+        if level < Batch::LEVEL_OF_LINKS && request.batch.as_ref().is_some_and(Batch::has_links) {
+            return Err(KvReply::Superseded);
+        }
+        // Settlements travel alone, and without them a delivery returns.
+        if request.ops().iter().any(|op| op.is_settlement_above(level)) {
+            let answers = vec![Answer::Error(OpError::LeaderOnly); request.list_len()];
+            return Err(KvReply::Answers(answers.into()));
+        }
+        if let Action::CallShard { command, .. } = &request.action
+            && !request.is_read()
+            && let Err(error) = (self.check_shard_command)(command, level)
+        {
+            log::warn!(target: "CLNT", "refused a command for this group: {error}");
+            return Err(KvReply::Answers(vec![Answer::Nil].into()));
+        }
+        Ok(())
     }
 
     /// Whether this peer leads, and was seen to have applied the entries of all earlier terms.
@@ -288,104 +230,6 @@ impl Node {
             (Ok(_), None) => then(Err(KvReply::Stopped { may_have_taken_effect: false })),
             (Err(error), _) => then(Err(error.into())),
         });
-    }
-
-    /// Appends a write to the log as soon as no long command is in front of it.
-    fn pass_gate(self: &Arc<Self>, write: QueuedCall) {
-        let Some((request, done)) = self.gate.pass(write) else { return };
-        if self.workload.commands.running().is_none() {
-            return self.submit(request, done);
-        }
-
-        // An earlier leader has appended that command.
-        self.catch_up(move |node| match node {
-            Ok(node) => node.pass_gate((request, done)),
-            Err(reply) => done(reply),
-        });
-    }
-
-    /// Executes a request as a trial. If that is postponed, the request itself asks for a turn.
-    fn try_first(self: &Arc<Self>, (request, done): QueuedCall) {
-        let node = Arc::downgrade(self);
-        let trial = Arc::new(request.to_trial());
-        let pending_read = trial.is_read().then(|| Arc::clone(&trial));
-        self.submit(trial, move |reply| {
-            drop(pending_read);
-            let needs_turn = match &reply {
-                KvReply::Answers(answers) => Batch::trial().is_postponed_trial(answers),
-                // The request may fit into an entry without the note.
-                KvReply::TooLarge => true,
-                _ => false,
-            };
-            match (needs_turn, node.upgrade()) {
-                (false, _) => done(reply),
-                (true, Some(node)) => node.ask_for_turn((request, done)),
-                (true, None) => done(KvReply::Stopped { may_have_taken_effect: false }),
-            }
-        });
-    }
-
-    fn ask_for_turn(self: &Arc<Self>, (request, done): QueuedCall) {
-        let (_, leader) = self.replicated.leader();
-        if leader != Some(self.me) {
-            return done(KvReply::NotLeader { leader });
-        }
-
-        let counted = Arc::clone(&self.workload.claims);
-        let done: Box<dyn FnOnce(KvReply) + Send> = Box::new(move |reply| {
-            done(reply);
-            drop(counted);
-        });
-
-        let node = Arc::downgrade(self);
-        let asked_at = Instant::now();
-        let claim = move |turn| match (turn, node.upgrade()) {
-            _ if !request.takes_turn() && asked_at.elapsed() > CLERK_WAIT_MAX => {
-                done(KvReply::Busy);
-            }
-            (Some(turn), Some(node)) => node.take_turn((request, done), turn),
-            (None, _) => done(KvReply::Busy),
-            (_, None) => done(KvReply::Stopped { may_have_taken_effect: false }),
-        };
-        self.lanes.ask(self.group, Box::new(claim));
-    }
-
-    /// Executes a request that has the turn, and then ends the turn.
-    fn take_turn(self: &Arc<Self>, (request, done): QueuedCall, turn: Turn) {
-        let node = Arc::downgrade(self);
-        let overruns = self.workload.commands.overruns();
-        self.gate.close();
-        self.submit(request, move |reply| {
-            let Some(node) = node.upgrade() else { return done(reply) };
-
-            // Below that level there may be nodes that do not wait for long.
-            if node.workload.commands.overruns() != overruns
-                || node.level.get() < Maintenance::LEVEL
-            {
-                turn.set_wasted();
-            }
-            for (write, done) in node.gate.open() {
-                node.submit(write, done);
-            }
-            done(reply);
-
-            if node.workload.has_noted_stall.swap(false, Ordering::Relaxed) {
-                *node.resting_turn.lock() = Some(turn);
-            } else {
-                node.end_turn(turn);
-            }
-        });
-    }
-
-    pub(super) fn end_rest(&self) {
-        let Some(turn) = self.resting_turn.lock().take() else { return };
-        self.end_turn(turn);
-    }
-
-    /// A read is served after all entries that are committed by now, and after all earlier reads. So each request that
-    /// has waited for this turn is served before the next turn.
-    fn end_turn(&self, turn: Turn) {
-        self.replicated.read_with(move |_| drop(turn));
     }
 
     /// Serves `request` as a read, or appends it to the log.

@@ -1,0 +1,86 @@
+//! How a connection ends: its input is cut off, and it lingers after its last reply.
+
+use std::io;
+use std::net::Shutdown;
+use std::time::{Duration, Instant};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+use super::backlog::Backlog;
+use super::{ClientSocket, InputCutoff, Phase, SILENCE_MAX, unread_bytes};
+use crate::mistake::NodeMistake;
+use crate::resp::conversation::Conversation;
+
+impl ClientSocket {
+    /// Limits reading to the bytes that have arrived by now. An earlier cutoff stays in force.
+    pub(in crate::resp) fn cut_off_input(&mut self) {
+        let unread = self.unread_in_socket();
+        let is_waiting = self.conversation().is_some_and(Conversation::is_waiting);
+        let is_busy = unread > 0 || is_waiting || self.has_replies();
+
+        let mut cutoff = InputCutoff { bytes_left: unread, was_busy: is_busy };
+        if let Some(earlier) = self.input.cutoff {
+            cutoff.bytes_left = cutoff.bytes_left.min(earlier.bytes_left);
+            cutoff.was_busy |= earlier.was_busy;
+        }
+        self.input.cutoff = Some(cutoff);
+        self.input.has_ended |= cutoff.bytes_left == 0;
+    }
+
+    /// Drops the commands of a killed client that are not at the store. The others still get their replies.
+    pub(in crate::resp) fn drop_commands_if_killed(&mut self) {
+        if !self.request.is_killed {
+            return;
+        }
+        let Phase::Active(conversation) = &mut self.phase else { return };
+        if self.request.retry.take().is_some() {
+            conversation.abandon_request();
+        }
+        conversation.close();
+    }
+
+    /// How many bytes have been read, and have not been parsed.
+    pub(in crate::resp) fn unparsed_bytes(&self) -> usize {
+        self.conversation().map_or(0, Conversation::unread_bytes) + self.input.backlog.len()
+    }
+
+    /// How many bytes have arrived, and have not been read.
+    pub(in crate::resp) fn unread_in_socket(&self) -> usize {
+        usize::try_from(unread_bytes(&self.stream)).unwrap_or(usize::MAX)
+    }
+
+    /// Whether the client has closed its side, even behind bytes that have not been read.
+    pub(in crate::resp) fn has_client_left(&self) -> bool {
+        let mut polled = [PollFd::new(&self.stream, PollFlags::RDHUP)];
+        // The call fails only for lack of memory.
+        poll(&mut polled, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
+            && !NodeMistake::WritesForDepartedClients.is_made()
+    }
+
+    /// Whether the cutoff has been reached on a busy connection, whose client may still be sending.
+    pub(in crate::resp) fn was_cut_off_while_busy(&self) -> bool {
+        matches!(self.input.cutoff, Some(InputCutoff { bytes_left: 0, was_busy: true }))
+    }
+
+    /// Closes the sending direction, and waits at most `timeout` for the client to close its own.
+    pub(in crate::resp) fn linger(&mut self, now: Instant, timeout: Duration) -> io::Result<()> {
+        self.phase = Phase::Lingering { until: now + timeout };
+        self.input.backlog = Backlog::default();
+        self.input.drain = None;
+        self.eviction = None;
+        self.arrival.login_deadline = None;
+        self.end_tls();
+        self.stream.shutdown(Shutdown::Write)?;
+        self.input.cutoff = None;
+        self.input.has_ended = false;
+        self.extend_linger(now);
+        Ok(())
+    }
+
+    /// Postpones the closing of a lingering connection, because its client has sent more bytes.
+    pub(in crate::resp) fn extend_linger(&mut self, now: Instant) {
+        if let Phase::Lingering { until } = self.phase {
+            self.deadline = Some(until.min(now + SILENCE_MAX));
+        }
+    }
+}

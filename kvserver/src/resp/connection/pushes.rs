@@ -1,0 +1,76 @@
+//! Messages and invalidations, which join a client's replies up to a limit.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use oarlock_keyspace::{Bytes, Message};
+
+use super::replies::SharedPayload;
+use super::{ClientSocket, Phase};
+use crate::resp::conversation::Conversation;
+use crate::resp::event_queue::CatchUpResult;
+use crate::resp::server_state::subscriptions::BACKLOG_BYTES_MAX;
+
+impl ClientSocket {
+    pub(in crate::resp) fn is_subscriber(&self) -> bool {
+        self.conversation().is_some_and(Conversation::is_subscriber)
+    }
+
+    /// See [`Conversation::redirect_invalidations`].
+    pub(in crate::resp) fn redirect_invalidations(&mut self) {
+        if let Phase::Active(conversation) = &mut self.phase {
+            conversation.redirect_invalidations(&mut self.out.open);
+        }
+    }
+
+    /// See [`Conversation::takes_pushes`].
+    pub(in crate::resp) fn takes_pushes(&self) -> bool {
+        self.conversation().is_some_and(Conversation::takes_pushes)
+    }
+
+    /// The bytes of the unsent payloads that this client shares with others.
+    pub(in crate::resp) fn shared_bytes(&self) -> usize {
+        self.out.shared_bytes()
+    }
+
+    /// Queues a message, whose payload may be `shared`. Returns false if the client is too far
+    /// behind for it.
+    pub(in crate::resp) fn push_message(
+        &mut self,
+        message: &Message,
+        shared: Option<&Arc<SharedPayload>>,
+        pattern: Option<&Bytes>,
+    ) -> bool {
+        let Phase::Active(conversation) = &mut self.phase else { return true };
+        conversation.review_login();
+        if !conversation.subscribes_to(message, pattern) {
+            return true;
+        }
+        if self.out.unsent_bytes() + conversation.held_message_bytes() > BACKLOG_BYTES_MAX {
+            return false;
+        }
+
+        // A message that must wait for a reply is kept in one piece.
+        let shared = shared.filter(|_| !conversation.holds_messages());
+        conversation.push_message(message, pattern, shared.is_none(), &mut self.out.open);
+        match shared {
+            Some(payload) => self.out.push_shared(Arc::clone(payload)),
+            None => self.out.seal(),
+        }
+        true
+    }
+
+    /// Begins to close the connection of a subscriber. It still gets the messages that are queued.
+    pub(in crate::resp) fn close_subscriber(&mut self) {
+        if let Phase::Active(conversation) = &mut self.phase {
+            conversation.close();
+            self.cut_off_input();
+        }
+    }
+
+    pub(in crate::resp) fn on_caught_up(&mut self, caught_up: &CatchUpResult, now: Instant) {
+        if let Phase::Active(conversation) = &mut self.phase {
+            conversation.on_caught_up(caught_up.offset, &caught_up.result, now);
+        }
+    }
+}
