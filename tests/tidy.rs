@@ -98,7 +98,7 @@ fn few_files_are_unsafe() {
         "mapreduce/src/engine/simd.rs",
         "lua/build.rs",
         "lua/src/vm",
-        "kvserver/src/resp/connection/unconfirmed.rs",
+        "kvserver/front/src/resp/connection/unconfirmed.rs",
         "src/cmd/shared/process/allocator.rs",
         "testing/kernel/src/c_library",
     ];

@@ -2,12 +2,11 @@
 //!
 //! The data and the commands on it are in `oarlock-keyspace`, and `oarlock-sessions` lets each request take effect
 //! once. This crate replicates them:
-//! - [`Listeners`] wakes the clients of this node that wait for data, and feeds its subscribers.
 //! - `machine` joins the keyspace and the sessions into a replicated state machine, [`KvMachine`].
 //! - `service` carries requests to the leader, and retries them. Its clients are [`LocalClient`] inside
 //!   this process, and [`Clerk`] outside.
 //! - [`KvServer`] is one node, made of all these.
-//! - [`resp`] is the front end for Redis clients.
+//! - [`resp`] is the front end for Redis clients, with its [`Listeners`]. It is the crate `oarlock-front-end`.
 //! - [`command`] lets a Rust program send Redis commands through either client, and wait for a list.
 //!
 //! **Boundary:** `oarlock-raft` does the consensus, and nothing here looks at its messages or its log.
@@ -17,28 +16,26 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod command;
-mod deprecated;
-mod error;
-#[doc(hidden)]
-pub mod heartbeat;
-mod listeners;
 mod machine;
-mod mistake;
 pub mod resp;
 mod server;
 mod service;
-mod status;
 
+pub use machine::{ApplyResult, FrozenKv, Gauges, KvMachine, Outcome};
 #[expect(deprecated, reason = "programs that were written for earlier releases name it")]
-pub use deprecated::RequestLine;
-pub use deprecated::session;
-pub use error::{ClerkError, ExecuteError};
-pub use listeners::Listeners;
+#[doc(inline)]
+pub use oarlock_front_end::RequestLine;
 #[doc(hidden)]
-pub use listeners::Waiter;
-pub use machine::{ApplyResult, FrozenKv, Gauges, KeyCounts, KvMachine, Outcome};
+pub use oarlock_front_end::heartbeat;
 #[doc(hidden)]
-pub use mistake::NodeMistake;
+pub use oarlock_front_end::listeners::Waiter;
+#[doc(hidden)]
+pub use oarlock_front_end::mistake::NodeMistake;
+#[doc(inline)]
+pub use oarlock_front_end::{
+    ClerkError, ExecuteError, KeyCounts, LevelReport, Listeners, MemberRole, MemberStatus,
+    NodeRole, NodeStatus, REQUEST_BYTES_MAX,
+};
 pub use oarlock_keyspace::SizeLimits;
 pub use oarlock_keyspace::clock::{Stamp, Timing};
 pub use oarlock_keyspace::{
@@ -55,17 +52,20 @@ pub use service::capacity::KV_CAPACITY;
 pub use service::clerk::Clerk;
 pub use service::client::LocalClient;
 pub use service::clock::{ClockReport, NodeClock, Now};
-pub use service::level::report::{LevelQuestion, LevelReport};
+pub use service::level::report::LevelQuestion;
 #[doc(hidden)]
 pub use service::level::round::LevelRound;
 pub use service::lock::Lock;
-pub use service::messages::{KV_REQUEST, KV_STATUS, KvCall, KvReply, REQUEST_BYTES_MAX, Request};
-pub use status::{MemberRole, MemberStatus, NodeRole, NodeStatus};
+pub use service::messages::{KV_REQUEST, KV_STATUS, KvCall, KvReply, Request};
+
+/// Another path to [`Limits`](crate::Limits) and [`Refused`](crate::Refused).
+pub mod session {
+    pub use oarlock_sessions::table::{Limits, Refused};
+}
 
 /// What `oarlock-shards` needs to make a server one of several groups.
 #[doc(hidden)]
 pub mod sharding {
-    pub use crate::error::{BatchDone, BatchResult};
     pub use crate::machine::sharded::{CommandCheck, ShardState};
     pub use crate::machine::tap::LogTap;
     pub use crate::service::group::{ClientContext, GroupClient, LocalMember};
@@ -79,6 +79,7 @@ pub mod sharding {
     pub use crate::service::messages::{KV_LONG_REQUEST, with_batch};
     pub use crate::service::request::may_have_long_answer;
     pub use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall};
+    pub use oarlock_front_end::{BatchDone, BatchResult};
     pub use oarlock_keyspace::commands::{Merge, Scope};
     pub use oarlock_keyspace::key::{CHUNKS, DELIVERIES, Key, Kind};
     pub use oarlock_keyspace::{

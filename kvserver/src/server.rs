@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use oarlock_front_end::NodeStatus;
+use oarlock_front_end::heartbeat::{Attachment, Heartbeat};
 use oarlock_keyspace::Level;
 use oarlock_raft::{
     Cluster, OpenError, Options, PeerId, Peers, Raft, Replicated, ReplicatedOptions,
@@ -15,7 +17,6 @@ use oarlock_storage::Persister;
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
-use crate::heartbeat::{Attachment, Heartbeat};
 use crate::machine::KvMachine;
 use crate::machine::sharded::ShardState;
 use crate::machine::tap::LogTap;
@@ -31,7 +32,6 @@ use crate::service::turns::gate::Gate;
 use crate::service::uploads::Uploads;
 use crate::service::waits::Waits;
 use crate::service::workload::WorkloadWatch;
-use crate::status::NodeStatus;
 
 /// The options of a node.
 #[derive(Clone, Debug)]

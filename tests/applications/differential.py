@@ -7,7 +7,7 @@ the other's DUMP of them, and compares them again. It prints a shortened case fo
 
 With --record it starts only Redis, and writes the dialogues that `cargo test recorded` replays. Each run writes the same file:
 
-    tests/applications/differential.py --record kvserver/testdata/redis-dialogues.txt /usr/bin/redis-server
+    tests/applications/differential.py --record kvserver/front/testdata/redis-dialogues.txt /usr/bin/redis-server
 """
 
 import argparse

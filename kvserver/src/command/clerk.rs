@@ -3,15 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use oarlock_front_end::ClerkError;
+use oarlock_front_end::command::call::{self, Link};
+use oarlock_front_end::command::{Error, Value};
 use oarlock_keyspace::commands::{Attempt, DataCommand, Finding, WaitingCall};
 use oarlock_keyspace::{Answer, Batch, Op};
 use oarlock_rpc::{Call, End, codec};
 use oarlock_sessions::table::ClientId;
 
-use super::call::{self, Link};
-use super::error::Error;
-use super::value::Value;
-use crate::error::ClerkError;
 use crate::service::clerk::{Clerk, earlier, pause_until};
 use crate::service::messages::with_batch;
 use crate::service::waits::messages::{HOLD, KV_WAIT, Step, WaitCall, WaitReply};

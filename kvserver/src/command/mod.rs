@@ -52,14 +52,10 @@
 //! or `XREADGROUP` to keep a job until it is done. And a pop that does not block, such as `LPOP`, may
 //! have lost its element if it fails with [`Error::UnknownResult`].
 
-mod call;
 mod clerk;
-mod error;
 mod local;
-mod parse;
 #[cfg(test)]
 mod tests;
-mod value;
 
-pub use error::Error;
-pub use value::{FromValue, Value};
+#[doc(inline)]
+pub use oarlock_front_end::command::{Error, FromValue, Value};

@@ -13,11 +13,11 @@ use oarlock_raft::PeerId;
 use oarlock_rpc::{Completion, End, Method, codec};
 use oarlock_storage::MemoryPersister;
 
-use super::parse::value_of;
 use super::{Error, Value};
 use crate::server::tests::{Cluster, steady};
 use crate::service::waits::messages::{HOLD, KV_WAIT, Step, WaitCall};
 use crate::{Clerk, KV_REQUEST, KvCall, KvExtras, KvOptions, KvServer};
+use oarlock_front_end::command::parse::value_of;
 
 const LONG: Duration = Duration::from_secs(30);
 

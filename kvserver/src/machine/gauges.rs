@@ -1,14 +1,11 @@
 //! The numbers that the state machine publishes for `INFO` and `oarlock status`.
 
-use std::array;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-use oarlock_keyspace::key::{DEADLINES, DELIVERIES, SCRIPTS};
 use oarlock_keyspace::tree::totals::Totals;
 use oarlock_keyspace::{DATABASES, Keyspace, Level, Settings};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
 use super::back_pressure::BackPressure;
 
@@ -151,40 +148,4 @@ impl PublishedSettings {
 
 fn slow_log_micros(settings: &Settings) -> u64 {
     settings.slow_log_threshold().map_or(u64::MAX, |threshold| threshold.as_micros() as u64)
-}
-
-/// How many keys a peer has. Like the [`Gauges`], these numbers are for display only.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct KeyCounts {
-    /// The number of keys in each database.
-    pub keys: [u64; DATABASES as usize],
-    /// The number of keys with an expiry in each database.
-    pub expiring: [u64; DATABASES as usize],
-    /// How many expired keys this process has removed.
-    pub expired: u64,
-    /// How many scripts are cached.
-    pub scripts: u64,
-    /// How many deliveries no node has confirmed yet. A pop of many elements counts several times.
-    pub pending_deliveries: u64,
-    /// How many elements of unconfirmed deliveries this process has returned to their keys.
-    pub returned_elements: u64,
-    /// The most bytes that the keys and values have had since this process began.
-    pub data_bytes_peak: u64,
-    /// How many expired fields of hashes this process has removed. The reports between nodes lack this number.
-    #[serde(skip)]
-    pub expired_fields: u64,
-    /// How many keys this process has evicted. They lack this one too.
-    #[serde(skip)]
-    pub evicted: u64,
-}
-
-impl KeyCounts {
-    pub(super) fn set_data(&mut self, totals: &Totals) {
-        self.keys = array::from_fn(|db| totals[db as u8].records);
-        self.expiring = array::from_fn(|db| totals[DEADLINES + db as u8].records);
-        self.scripts = totals[SCRIPTS].records;
-        self.pending_deliveries = totals[DELIVERIES].records;
-        self.data_bytes_peak = self.data_bytes_peak.max(totals.data_bytes());
-    }
 }

@@ -6,11 +6,11 @@
 
 use std::collections::VecDeque;
 
+use oarlock_front_end::mistake::NodeMistake;
 use oarlock_keyspace::{Answers, Keyspace, SizeLimits};
 use oarlock_sessions::table::ClientId;
 
 use super::kept_answers::cost_bytes;
-use crate::mistake::NodeMistake;
 
 /// One of several groups keeps this fraction of the longest reply, and so does a node with the least memory.
 const REPLY_DIVISOR: usize = 6;

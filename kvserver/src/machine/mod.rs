@@ -1,7 +1,6 @@
 //! The replicated state machine: the keyspace, and the sessions that make each request take effect once.
 //! Its state depends on the log alone.
 
-mod audience;
 mod back_pressure;
 mod frozen;
 mod gauges;
@@ -19,6 +18,10 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::{fmt, mem};
 
+use oarlock_front_end::listeners::Listeners;
+use oarlock_front_end::listeners::audience::Audience;
+use oarlock_front_end::listeners::journal::Journal;
+use oarlock_front_end::mistake::NodeMistake;
 use oarlock_keyspace::clock::{Stamp, Timing};
 use oarlock_keyspace::tree::compaction::{
     Policy, all_parts_kept, parts_kept, parts_kept_beside_merges,
@@ -37,18 +40,15 @@ use oarlock_storage::Payload;
 use parking_lot::Mutex;
 
 pub use frozen::FrozenKv;
-pub use gauges::{Gauges, KeyCounts};
+pub use gauges::Gauges;
 pub(crate) use gauges::{PublishedLevel, PublishedMaintenance, PublishedSettings};
+pub(crate) use oarlock_front_end::KeyCounts;
 
 use self::kept_answers::KeptAnswers;
 use self::reclaim::{Reclaim, Reclaimer};
-use crate::listeners::Listeners;
-use crate::listeners::journal::Journal;
-use crate::mistake::NodeMistake;
 use crate::service::maintenance::Maintenance;
 use crate::service::messages::{AnyLength, REQUEST_BYTES_MAX, Request};
 use crate::service::request::{Action, ServiceRequest, Work};
-use audience::Audience;
 use long_answers::LongAnswers;
 use snapshot::Head;
 use tap::LogTap;

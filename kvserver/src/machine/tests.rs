@@ -332,3 +332,27 @@ fn answers_that_their_session_has_no_room_for_are_kept_until_the_client_has_them
     machine.apply_at(8, append(5, 5, "")).unwrap();
     assert_eq!(machine.apply_at(9, get(4, 2, 2)), Err(Refused::Forgotten));
 }
+
+#[test]
+fn settings_and_the_counted_size_hold_in_a_replay() {
+    let run = |machine: &mut KvMachine, line: &str| {
+        let words = line.split(' ').map(Into::into).collect();
+        let protocol = oarlock_keyspace::Protocol::Resp2;
+        machine.execute_at(2, &[Op::Command { db: 0, protocol, writes: true, words }])[0].clone()
+    };
+    let mut machine = KvMachine::default();
+    machine.apply_at(1, Request::raise_level(Level::HIGHEST)).unwrap();
+    run(&mut machine, "CONFIG SET maxmemory 100");
+    run(&mut machine, "SETRANGE a 49 x");
+
+    let mut restarted = KvMachine::default();
+    restarted.replace_by(&machine.to_bytes()).unwrap();
+    restarted.set_replaying(true);
+    let is_refused = |line| {
+        let answer = run(&mut restarted, line);
+        matches!(answer, Answer::Error(_))
+            || matches!(answer, Answer::Reply(it) if it.starts_with(b"-OOM"))
+    };
+    let lines = ["SETRANGE b 46 x", "SET c ", "SET d ", "SET e "];
+    assert_eq!(lines.map(is_refused), [false, false, false, true]);
+}

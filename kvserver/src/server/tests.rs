@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::time::Instant;
 
+use oarlock_front_end::{ClerkError, ExecuteError};
 use oarlock_keyspace::{Answer, Op};
 use oarlock_labrpc::Network;
 use oarlock_raft::Vouch;
@@ -13,7 +14,6 @@ use oarlock_sessions::table::ClientId;
 use oarlock_storage::MemoryPersister;
 
 use super::*;
-use crate::error::{ClerkError, ExecuteError};
 use crate::service::clerk::Clerk;
 use crate::service::messages::{KV_REQUEST, KV_STATUS, KvCall, Request};
 

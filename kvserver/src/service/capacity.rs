@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use oarlock_front_end::heartbeat::{Beat, Heartbeat, Section, Topic};
 use oarlock_raft::{Configuration, Index, PeerId, Raft, Term};
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::{self, Wire};
@@ -19,7 +20,6 @@ use serde::{Deserialize, Serialize};
 
 use super::level::keeper::LevelKeeper;
 use super::maintenance::Maintenance;
-use crate::heartbeat::{Beat, Heartbeat, Section, Topic};
 use crate::machine::PublishedMaintenance;
 
 /// The method that asks a member for its [`Capacity`].

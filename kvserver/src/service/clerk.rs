@@ -7,12 +7,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use oarlock_front_end::ClerkError;
 use oarlock_keyspace::{Answer, Answers, Condition, Op};
 use oarlock_raft::Index;
 use oarlock_rpc::{Call, Denial, End, codec};
 use oarlock_sessions::table::{ClientId, Refused};
 
-use crate::error::ClerkError;
 use crate::service::messages::{KV_REQUEST, KvCall, KvReply};
 
 /// How long the clerk waits for one server before it tries the next. A server that has lost its

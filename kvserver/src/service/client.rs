@@ -6,14 +6,15 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
+use oarlock_front_end::ExecuteError;
+use oarlock_front_end::NodeStatus;
+#[expect(deprecated, reason = "`LocalClient::line` returns it")]
+use oarlock_front_end::RequestLine;
+use oarlock_front_end::listeners::Listeners;
 use oarlock_keyspace::{Answers, Batch, Level, Op, Settings, SizeLimits};
 use oarlock_rpc::promise;
 use oarlock_sync::threads::ThreadSupervisor;
 
-#[expect(deprecated, reason = "`LocalClient::line` returns it")]
-use crate::deprecated::RequestLine;
-use crate::error::ExecuteError;
-use crate::listeners::Listeners;
 use crate::machine::KeyCounts;
 use crate::service::group::{GroupClient, LocalMember};
 use crate::service::level::report::LevelReport;
@@ -22,7 +23,6 @@ use crate::service::relay::HasRead;
 use crate::service::request::{RequestOutcome, ServiceRequest};
 use crate::service::step::Step;
 use crate::service::watcher;
-use crate::status::NodeStatus;
 
 /// Executes operations on behalf of this process. Any number of threads may do so at once.
 pub struct LocalClient {

@@ -5,10 +5,11 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use oarlock_front_end::mistake::NodeMistake;
+use oarlock_front_end::pauses::BACKLOG_READ_WITHIN;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{End, ReplySlot, Service, UnknownMethod};
 
-use crate::mistake::NodeMistake;
 use crate::service::capacity::KV_CAPACITY;
 use crate::service::level::known::KnownLevel;
 use crate::service::level::report::KV_LEVEL;
@@ -17,7 +18,6 @@ use crate::service::messages::{
 };
 use crate::service::news::{KV_NEWS, Question};
 use crate::service::node::{Node, Route};
-use crate::service::pauses::BACKLOG_READ_WITHIN;
 use crate::service::request::{RequestOutcome, ServiceRequest};
 use crate::service::waits::Waits;
 use crate::service::waits::messages::KV_WAIT;

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use oarlock_front_end::ExecuteError;
 use oarlock_raft::{Index, PeerId, Term};
 use parking_lot::Mutex;
 
-use crate::error::ExecuteError;
 use crate::service::node::{EndTo, Node, Route};
 use crate::service::pending::Leader;
 

@@ -8,10 +8,10 @@
 
 use std::time::{Duration, Instant};
 
+use oarlock_front_end::ClerkError;
 use oarlock_keyspace::{Answer, Bytes, Condition, Expiry, Op};
 use oarlock_sessions::table::ClientId;
 
-use crate::error::ClerkError;
 use crate::service::clerk::{Clerk, pause_until};
 
 /// How often a waiting clerk reads the key. The store sends no notification when a lock is freed.

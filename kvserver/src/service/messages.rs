@@ -23,6 +23,7 @@
 
 use std::sync::Arc;
 
+pub(crate) use oarlock_front_end::REQUEST_BYTES_MAX;
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::{Answer, Answers, Batch, Bytes, Callers, Level, Op, OpError, Protocol};
 use oarlock_raft::{EntryId, PeerId, Vouch};
@@ -33,10 +34,6 @@ use serde::ser::SerializeSeq;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall, Work};
-
-/// The largest encoded request of a clerk, and the largest entry of the log, in bytes. The requests of a node may be
-/// as long as its [`SizeLimits`](crate::SizeLimits) allow.
-pub const REQUEST_BYTES_MAX: usize = 8 << 20;
 
 /// The method that carries a [`KvCall`].
 pub const KV_REQUEST: Method = Method::urgent("Kv.Request");

@@ -12,7 +12,6 @@
 //! | `deadline_clock` | the time by which requests time out |
 //! | `watcher` | notices a new or a lost leader |
 //! | `step` | how far the local peer can be relied on |
-//! | `pauses` | notices that this process was paused |
 //! | `news`, `relay` | bring a group's journal to this node's waiters, subscribers and trackers |
 //! | `group` | a node's client of one group, wherever its replicas are |
 //! | `client` | that client for the group of a local peer, with what the peer knows |
@@ -41,7 +40,6 @@ pub(crate) mod maintenance;
 pub(crate) mod messages;
 mod news;
 pub(crate) mod node;
-pub(crate) mod pauses;
 mod pending;
 mod relay;
 pub(crate) mod request;

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use oarlock_front_end::listeners::journal::NewsBatch;
+use oarlock_front_end::mistake::NodeMistake;
 use oarlock_raft::{EntryId, Index};
 use oarlock_rpc::codec::{self, CodecError, Wire};
 use oarlock_rpc::{Completion, Method, ReplySlot};
 use serde::{Deserialize, Serialize};
 
-use crate::listeners::journal::NewsBatch;
-use crate::mistake::NodeMistake;
 use crate::service::node::{Node, Route};
 
 /// The method that takes a [`Question`], and replies with a [`NewsBatch`].

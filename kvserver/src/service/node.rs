@@ -9,6 +9,11 @@ use std::convert::identity;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use oarlock_front_end::NodeStatus;
+use oarlock_front_end::heartbeat::Heartbeat;
+use oarlock_front_end::listeners::Listeners;
+use oarlock_front_end::listeners::journal::Journal;
+use oarlock_front_end::pauses::Pauses;
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::eviction::Chooser;
 use oarlock_keyspace::{Answer, Answers, Batch, Level, OpError};
@@ -19,9 +24,6 @@ use oarlock_sessions::table::Refused;
 use oarlock_sync::large_work::TRANSFER_BYTES_MIN;
 use parking_lot::Mutex;
 
-use crate::heartbeat::Heartbeat;
-use crate::listeners::Listeners;
-use crate::listeners::journal::Journal;
 use crate::machine::sharded::CommandCheck;
 use crate::machine::{
     ApplyResult, Gauges, KeyCounts, KvMachine, PublishedLevel, PublishedSettings,
@@ -30,7 +32,6 @@ use crate::service::capacity::CapacityKeeper;
 use crate::service::level::keeper::LevelKeeper;
 use crate::service::maintenance::Maintenance;
 use crate::service::messages::{KV_LONG_REQUEST, KvCall, KvReply, QueuedCall, REQUEST_BYTES_MAX};
-use crate::service::pauses::Pauses;
 use crate::service::request::{Action, RequestOutcome, Scheduling, ServiceRequest};
 use crate::service::step::SharedStep;
 use crate::service::timekeeper::Timekeeper;
@@ -38,7 +39,6 @@ use crate::service::turns::gate::Gate;
 use crate::service::turns::lane::{Lanes, Turn};
 use crate::service::uploads::Uploads;
 use crate::service::workload::{Workload, WorkloadWatch};
-use crate::status::NodeStatus;
 
 /// A reply takes twice its length while it is decoded. So a process decodes one long reply at a time, however many
 /// leaders send it one. The reply's callback decodes it further, and so runs under this lock too.
@@ -330,7 +330,12 @@ impl Node {
     pub(crate) fn status(&self) -> NodeStatus {
         let raft = self.replicated.status();
         let waits = matches!(raft.trouble, Some(HealthIssue::WaitsForCluster { .. }));
-        let mut status = NodeStatus::new(raft, &self.gauges, &self.client_addrs.lock());
+        let mut status = NodeStatus {
+            keys: self.gauges.keys.load(Ordering::Relaxed),
+            data_bytes: self.gauges.data_bytes.load(Ordering::Relaxed),
+            sessions: self.gauges.sessions.load(Ordering::Relaxed),
+            ..NodeStatus::new(raft, &self.client_addrs.lock())
+        };
         if waits && let Some(why) = &self.objection_to_bootstrap {
             status.trouble = Some(format!("node {} is empty, and waits: {why}", status.id));
         }

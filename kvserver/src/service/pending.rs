@@ -15,17 +15,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use oarlock_front_end::ExecuteError;
+use oarlock_front_end::mistake::NodeMistake;
+use oarlock_front_end::pauses::Pauses;
 use oarlock_raft::{EntryId, PeerId, Term};
 use oarlock_rpc::Completion;
 use oarlock_sessions::request_ids::{RequestId, RequestIds};
 use oarlock_sessions::table::Refused;
 use parking_lot::{Condvar, Mutex};
 
-use crate::error::ExecuteError;
-use crate::mistake::NodeMistake;
 use crate::service::deadline_clock::DeadlineClock;
 use crate::service::messages::KvReply;
-use crate::service::pauses::Pauses;
 use crate::service::request::{RequestOutcome, ServiceRequest};
 use crate::service::workload::Workload;
 

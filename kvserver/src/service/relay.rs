@@ -17,14 +17,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use oarlock_front_end::ExecuteError;
+use oarlock_front_end::listeners::Listeners;
+use oarlock_front_end::listeners::journal::{AGE_MAX, HOLD, NewsBatch};
+use oarlock_front_end::mistake::NodeMistake;
 use oarlock_keyspace::Change;
 use oarlock_raft::{EntryId, Index, PeerId};
 use parking_lot::Mutex;
 
-use crate::error::ExecuteError;
-use crate::listeners::Listeners;
-use crate::listeners::journal::{AGE_MAX, HOLD, NewsBatch};
-use crate::mistake::NodeMistake;
 use crate::service::leader_cache::LeaderCache;
 use crate::service::news::Question;
 use crate::service::node::{Node, Route};

@@ -8,6 +8,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use oarlock_front_end::ExecuteError;
+use oarlock_front_end::pauses::Pauses;
 use oarlock_keyspace::{Answers, Batch, Op};
 use oarlock_raft::EntryId;
 use oarlock_rpc::Completion;
@@ -15,12 +17,10 @@ use oarlock_sessions::request_ids::RequestIds;
 use oarlock_sync::threads::{LossHandler, LostThread, Thread, ThreadSupervisor};
 use parking_lot::Mutex;
 
-use crate::error::ExecuteError;
 use crate::service::leader_cache::LeaderCache;
 use crate::service::level::known::KnownLevel;
 use crate::service::messages::KvReply;
 use crate::service::node::{Node, Route, decode};
-use crate::service::pauses::Pauses;
 use crate::service::pending::{
     Attempt, DueRequest, Leader, OnOutcome, PendingId, PendingRequest, PendingRequests, RETRY_PAUSE,
 };

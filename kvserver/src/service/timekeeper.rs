@@ -12,6 +12,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use oarlock_front_end::mistake::NodeMistake;
 use oarlock_keyspace::Op;
 use oarlock_keyspace::clock::{Stamp, Timing};
 use oarlock_raft::{PeerId, Raft, Replicated, Term};
@@ -20,7 +21,6 @@ use oarlock_sync::threads::Thread;
 use parking_lot::{Condvar, Mutex};
 
 use crate::machine::KvMachine;
-use crate::mistake::NodeMistake;
 use crate::service::clock::{ClockReport, NodeClock, Now};
 use crate::service::messages::{KV_CLOCK, KvReply, QueuedCall, Request};
 

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use oarlock_front_end::mistake::NodeMistake;
 use oarlock_sync::threads::Thread;
 
-use crate::mistake::NodeMistake;
 use crate::service::maintenance::Maintenance;
 use crate::service::node::Node;
 use crate::service::pending::{Leader, PendingRequests};

@@ -37,7 +37,7 @@ pub(crate) fn text_of(path: &str) -> String {
 
 /// Short sequences of inline commands on data, from the dialogues that were recorded from Redis.
 pub(crate) fn data_dialogues() -> Vec<Vec<String>> {
-    let recording = text_of("kvserver/testdata/redis-dialogues.txt");
+    let recording = text_of("kvserver/front/testdata/redis-dialogues.txt");
     // Each section follows once more in RESP3.
     let lines = recording.split("\n[").filter(|it| it.starts_with("RESP2]")).flat_map(str::lines);
     let commands = lines.filter_map(|line| Some(line.split_once(" => ")?.0));

@@ -12,9 +12,8 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use oarlock_front_end::mistake::NodeMistake;
 use oarlock_raft::PeerId;
-
-use crate::mistake::NodeMistake;
 
 /// Wall clocks agree if they differ by at most this much.
 const AGREED_MICROS: i64 = 1_000_000;

@@ -7,18 +7,19 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use oarlock_front_end::ExecuteError;
+use oarlock_front_end::listeners::Listeners;
+use oarlock_front_end::pauses::Pauses;
+use oarlock_front_end::resp::{CaughtUp, Done};
 use oarlock_keyspace::{Batch, Level, Op};
 
 use super::leader_cache::{LeaderCache, LeaderHint, Soundness};
 use super::level::known::KnownLevel;
 use super::node::{EndTo, Node};
-use super::pauses::Pauses;
 use super::relay::Relay;
 use super::request::{RequestOutcome, ServiceRequest};
 use super::requester::Requester;
 use super::workload::LongWork;
-use crate::error::{CaughtUp, Done, ExecuteError};
-use crate::listeners::Listeners;
 
 /// What the clients of all groups at one node share.
 #[derive(Clone)]

@@ -3,12 +3,12 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
+use oarlock_front_end::listeners::feeds::{Broadcast, FeedUser};
 use oarlock_keyspace::Protocol;
 use oarlock_raft::PeerId;
 use oarlock_storage::MemoryPersister;
 
 use super::*;
-use crate::listeners::feeds::{Broadcast, FeedUser};
 use crate::server::tests::{Cluster, steady};
 use crate::{KvExtras, KvOptions, KvServer};
 

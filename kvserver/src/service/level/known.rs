@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use oarlock_front_end::mistake::NodeMistake;
 use oarlock_keyspace::Level;
 
 use crate::machine::PublishedLevel;
-use crate::mistake::NodeMistake;
 
 /// The level of this node's own state, or a higher one that another member has told.
 ///

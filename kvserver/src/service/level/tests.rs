@@ -78,7 +78,8 @@ fn an_excuse_does_not_overrule_an_answer() {
 /// Nodes of later releases must be able to read a report.
 #[test]
 fn a_report_is_encoded_as_it_always_was() {
-    let report = LevelReport { hold: Some(Level::TWO), ..LevelReport::of_first_release() };
+    let mut report = LevelReport::of_first_release();
+    report.hold = Some(Level::TWO);
     assert_encoded(&report, "0105(7)302e312e3001(3)0102(3)01(3)");
 }
 

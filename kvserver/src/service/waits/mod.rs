@@ -1,4 +1,4 @@
-//! Keeps the places of clerks among this node's [waiters](crate::listeners::waiters).
+//! Keeps the places of clerks among this node's [waiters](oarlock_front_end::listeners::waiters).
 //!
 //! The node only tells a clerk when to make an attempt, by replying to a call that it has held. One
 //! thread serves all clerks, and starts with the first of them. The place of a clerk that does not call
@@ -13,6 +13,7 @@ use std::task::Wake;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
+use oarlock_front_end::listeners::{Listeners, Waiter};
 use oarlock_keyspace::commands::{Attempt, DATA_COMMANDS, Finding, WaitingCall};
 use oarlock_keyspace::{Bytes, Protocol};
 use oarlock_rpc::{ReplySlot, codec};
@@ -20,7 +21,6 @@ use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use self::messages::{HOLD, Step, WaitCall, WaitReply};
-use crate::listeners::{Listeners, Waiter};
 use crate::service::node::Node;
 
 /// A place lapses if its clerk does not call within this time after a reply.

@@ -1,0 +1,172 @@
+//! The course of one command, which is the same inside a node and outside.
+//!
+//! The caller's thread makes every attempt of a blocking command itself, as an ordinary request. A
+//! node only tells it when. So the attempts take effect once, and a caller that has gone takes nothing.
+
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::commands::{
+    Arguments, Attempt, CommandError, DATA_COMMANDS, DataCommand, Finding, WaitingCall,
+};
+use oarlock_keyspace::{Answer, Batch, Bytes, Level, Op, OpError, Protocol, Settlement};
+
+use super::error::Error;
+use super::parse::value_of;
+use super::value::Value;
+use crate::resp::front_end_command_of;
+
+/// A time-out of this length, about a century, is as good as none.
+const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
+/// The way to the store, for one command.
+pub trait Link {
+    /// Fails with the reason if the store is known to lack `command`.
+    fn check(&self, command: &DataCommand) -> Result<(), String>;
+
+    /// Executes `op` at most once. There is a `batch` only if the store's level knows batches.
+    fn execute(&mut self, op: Op, batch: Option<Batch>) -> Result<Answer, Error>;
+
+    /// Blocks until the next attempt of `call` is due, after one with this `finding`. Returns `None` at
+    /// `deadline`. The first call joins a node's waiters, and dropping the link leaves them.
+    fn next_attempt(
+        &mut self,
+        call: &WaitingCall,
+        finding: Finding,
+        deadline: Option<Instant>,
+    ) -> Result<Option<Attempt>, Error>;
+
+    /// Notes that the call has got its data.
+    fn set_taken(&mut self);
+}
+
+/// Takes the first element of the list at `key`, and waits up to `timeout` for one.
+pub fn pop(link: &mut dyn Link, key: &[u8], timeout: Duration) -> Result<Option<Vec<u8>>, Error> {
+    // To `BLPOP`, 0 means for ever.
+    let seconds = if timeout < FOREVER { timeout.as_secs_f64().max(0.001) } else { 0.0 };
+    let reply = run(link, [b"BLPOP", key, format!("{seconds:.3}").as_bytes()])?;
+    let popped: Option<(Value, Vec<u8>)> = reply.to()?;
+    Ok(popped.map(|(_key, element)| element))
+}
+
+/// Executes the command that has these `words`.
+pub fn run(
+    link: &mut dyn Link,
+    words: impl IntoIterator<Item = impl AsRef<[u8]>>,
+) -> Result<Value, Error> {
+    let arguments: Arguments = words.into_iter().map(|word| Bytes::from(word.as_ref())).collect();
+    let command = resolve(&arguments)?;
+    link.check(command).map_err(|reason| Error::unsupported(command.name, reason))?;
+
+    let answer = if let Some(call) = WaitingCall::of(command, &arguments, 0, Protocol::Resp3) {
+        wait(link, call)?
+    } else {
+        let planned = command.plan(arguments, 0, Protocol::Resp3);
+        link.execute(planned.map_err(|error| Error::refused(&error))?.op, None)?
+    };
+    value_of(&answer).map_err(|error| explain(command, error))
+}
+
+/// The row of the command on data that `arguments` are a call of.
+fn resolve(arguments: &[Bytes]) -> Result<&'static DataCommand, Error> {
+    let command = DATA_COMMANDS.resolve(arguments).map_err(|unknown| {
+        let reason = "it is about a connection or a node, not about data; use a Redis client";
+        let name = front_end_command_of(arguments);
+        name.map_or_else(|| Error::refused(&unknown), |name| Error::unsupported(name, reason))
+    })?;
+    if !command.accepts(arguments.len()) {
+        return Err(Error::refused(&CommandError::WrongArity(command.name)));
+    }
+    Ok(command)
+}
+
+/// Replaces the error of a store that does not know `command`, although this build does.
+fn explain(command: &DataCommand, error: Error) -> Error {
+    let is_unknown = matches!(&error, Error::Reply { message, .. }
+        if message.starts_with("unknown command") || message.starts_with("unknown subcommand"));
+    if !is_unknown || command.level == Level::ONE {
+        return error;
+    }
+    let reason = format!(
+        "it needs level {}, which the store has not reached; `oarlock status` shows why",
+        command.level
+    );
+    Error::unsupported(command.name, reason)
+}
+
+/// Makes attempts until one finds data, or the call's time is up.
+fn wait(link: &mut dyn Link, mut call: WaitingCall) -> Result<Answer, Error> {
+    let deadline = call.timeout().and_then(|timeout| Instant::now().checked_add(timeout));
+
+    // The first attempt is a plain read. So a store of a lower level, whose nodes may be of an earlier
+    // release, refuses the command before it is sent anything that it cannot decode.
+    let mut attempt = Attempt::Probe;
+    let mut has_waited = false;
+    loop {
+        let op = call.plan(attempt).op;
+        let answer = if op.is_read() { link.execute(op, None)? } else { take(link, &op)? };
+        let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());
+
+        attempt = match call.on_answer(&answer) {
+            Finding::Reply => {
+                confirm(link, &answer);
+                return Ok(answer);
+            }
+            Finding::Nothing if is_late => {
+                return Ok(call.error_at_time_out().map_or(Answer::Nil, Answer::Error));
+            }
+            Finding::Ready if is_late || !has_waited => Attempt::Take,
+            Finding::Due => Attempt::Take,
+            finding => {
+                has_waited = true;
+                let next = link.next_attempt(&call, finding, deadline)?;
+                next.unwrap_or_else(|| call.attempt_at_time_out(finding))
+            }
+        };
+    }
+}
+
+/// Executes `op` so that the store keeps what it pops, until that is confirmed.
+fn take(link: &mut dyn Link, op: &Op) -> Result<Answer, Error> {
+    let mut batch = batch_of_one();
+    batch.notes_deliveries = true;
+    execute_in_batch(op, batch, |op, batch| link.execute(op, Some(batch)))
+}
+
+/// Tells the store that the final `answer` of a blocking command has arrived.
+fn confirm(link: &mut dyn Link, answer: &Answer) {
+    match answer {
+        Answer::Error(_) => {}
+        Answer::Reply(reply) if reply.starts_with(b"-") => {}
+        _ => link.set_taken(),
+    }
+
+    // A failed confirmation may still take effect, so the caller must get the elements in any case.
+    if let Answer::Delivered(delivered) = answer {
+        let op = Op::Settle { receipt: delivered.receipt, settlement: Settlement::Confirm };
+        if let Err(error) = link.execute(op, None) {
+            log::warn!(target: "CLNT", "a pop is unconfirmed, so its elements may return: {error}");
+        }
+    }
+}
+
+/// The batch of a single command.
+pub(super) fn batch_of_one() -> Batch {
+    let mut batch = Batch::default();
+    batch.push(1, false);
+    batch
+}
+
+/// Passes `op` to `send`, and does so again for as long as the store postpones it.
+pub(super) fn execute_in_batch(
+    op: &Op,
+    mut batch: Batch,
+    mut send: impl FnMut(Op, Batch) -> Result<Answer, Error>,
+) -> Result<Answer, Error> {
+    loop {
+        match send(op.clone(), batch.clone())? {
+            Answer::Error(OpError::NeedsTurn) => batch.takes_turn = true,
+            Answer::Error(OpError::Deferred) => {}
+            answer => return Ok(answer),
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Commands from a thread of a node's own process.
+
+use std::sync::Arc;
+use std::task::Wake;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+use oarlock_keyspace::commands::{Attempt, DataCommand, Finding, WaitingCall};
+use oarlock_keyspace::{Answer, Batch, Op};
+use oarlock_rpc::promise;
+
+use super::call::{self, Link, batch_of_one, execute_in_batch};
+use super::error::Error;
+use super::value::Value;
+use crate::error::ExecuteError;
+use crate::listeners::Waiter;
+use crate::resp::Store;
+
+impl dyn Store {
+    /// Executes a Redis command on data, and returns its reply. Fails if the store gives no answer in its time.
+    pub fn command(
+        &self,
+        words: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Value, Error> {
+        call::run(&mut LocalLink { store: self, waiter: None }, words)
+    }
+
+    /// Takes the first element of the list at `key`, as `BLPOP` does. Returns `None` if there is none within `timeout`.
+    pub fn pop(&self, key: impl AsRef<[u8]>, timeout: Duration) -> Result<Option<Vec<u8>>, Error> {
+        call::pop(&mut LocalLink { store: self, waiter: None }, key.as_ref(), timeout)
+    }
+}
+
+struct LocalLink<'a> {
+    store: &'a dyn Store,
+    /// The call's place among the node's waiters, and the channel by which it is woken.
+    waiter: Option<(Waiter, Receiver<()>)>,
+}
+
+struct Bell(Sender<()>);
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        _ = self.0.try_send(());
+    }
+}
+
+impl Link for LocalLink<'_> {
+    fn check(&self, command: &DataCommand) -> Result<(), String> {
+        if !command.is_supported() {
+            return Err("this build lacks the feature `scripts`".to_owned());
+        }
+        self.store.check_level(command.level)
+    }
+
+    /// Every command goes as a batch, so that a long one takes its turn. The store leaves the batch out
+    /// if its level is too low.
+    fn execute(&mut self, op: Op, batch: Option<Batch>) -> Result<Answer, Error> {
+        execute_in_batch(&op, batch.unwrap_or_else(batch_of_one), |op, batch| {
+            let (promise, awaited) = promise();
+            self.store.execute_shared(vec![op], batch, Box::new(|result| promise.keep(result)));
+            let answers = awaited.wait().unwrap_or(Err(ExecuteError::Stopped))?;
+            answers.first().cloned().ok_or(Error::UnknownResult)
+        })
+    }
+
+    fn next_attempt(
+        &mut self,
+        call: &WaitingCall,
+        finding: Finding,
+        deadline: Option<Instant>,
+    ) -> Result<Option<Attempt>, Error> {
+        let Some((waiter, rings)) = &self.waiter else {
+            let cannot_wait = || Error::unsupported("blocking", "this store has no listeners");
+            let listeners = self.store.listeners().ok_or_else(cannot_wait)?;
+            let (bell, rings) = bounded(1);
+            let (waiter, first) = Waiter::join(listeners, call, false, Arc::new(Bell(bell)).into());
+            self.waiter = Some((waiter, rings));
+            return Ok(Some(first));
+        };
+
+        let mut next = waiter.next_attempt(finding);
+        while next.is_none() {
+            let has_rung = match deadline {
+                Some(deadline) => rings.recv_deadline(deadline).is_ok(),
+                None => rings.recv().is_ok(),
+            };
+            if !has_rung {
+                break;
+            }
+            next = waiter.take_call();
+        }
+        Ok(next)
+    }
+
+    fn set_taken(&mut self) {
+        if let Some((waiter, _)) = &mut self.waiter {
+            waiter.set_taken();
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! What a node tells of its version and its levels, and the words for a node that holds the level.
+
+use oarlock_keyspace::Level;
+use oarlock_raft::PeerId;
+use oarlock_rpc::codec::Wire;
+use serde::{Deserialize, Serialize};
+
+/// The version of the builds that give no report.
+const VERSION_WITHOUT_LEVELS: &str = "0.1.0";
+
+/// A node's version and levels.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LevelReport {
+    /// The version of the node's build.
+    pub version: String,
+    /// The highest level that the build knows.
+    pub highest: Level,
+    /// The level above which the operator lets the node agree to no raise.
+    pub hold: Option<Level>,
+    /// The level of the node's state.
+    pub level: Level,
+}
+
+impl Wire for LevelReport {}
+
+impl LevelReport {
+    /// The report of a node of this build.
+    #[doc(hidden)]
+    pub fn new(hold: Option<Level>, level: Level) -> Self {
+        Self { version: env!("CARGO_PKG_VERSION").to_owned(), highest: Level::HIGHEST, hold, level }
+    }
+
+    /// The report that stands for a node of release 0.1.0, which answers other calls but gives no
+    /// report.
+    pub fn of_first_release() -> Self {
+        let version = VERSION_WITHOUT_LEVELS.to_owned();
+        Self { version, highest: Level::ONE, hold: None, level: Level::ONE }
+    }
+
+    /// The highest level to which the node agrees.
+    pub fn offer(&self) -> Level {
+        self.hold.map_or(self.highest, |hold| hold.min(self.highest))
+    }
+
+    /// Says which of `nodes` keep the level below `needed`, and what the operator can do about each.
+    /// A node without a report has not answered. Returns `None` if all nodes offer `needed`.
+    pub fn obstacles<'a>(
+        needed: Level,
+        nodes: impl IntoIterator<Item = (PeerId, Option<&'a Self>)>,
+    ) -> Option<String> {
+        let obstacle = |(id, report): (PeerId, Option<&Self>)| match report {
+            None => Some(format!(
+                "node {id} does not answer (start it, or if it is gone for good, type \
+                 `oarlock member remove {id}`)"
+            )),
+            Some(Self { version, highest, .. }) if *highest < needed => {
+                let release = needed.first_release().unwrap_or("the newest version");
+                Some(format!("node {id} runs version {version} (upgrade it to {release})"))
+            }
+            Some(report) => (report.offer() < needed).then(|| {
+                let hold = report.offer();
+                format!("node {id} holds level {hold} (start it without `--hold-level`)")
+            }),
+        };
+
+        let obstacles: Vec<String> = nodes.into_iter().filter_map(obstacle).collect();
+        (!obstacles.is_empty()).then(|| obstacles.join("; "))
+    }
+}

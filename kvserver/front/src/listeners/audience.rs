@@ -1,0 +1,153 @@
+//! Tells the node's listeners what the entries have done, and tells Raft when to hurry for their sake.
+
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use oarlock_keyspace::{Callers, Keyspace, Settings};
+use oarlock_raft::Index;
+
+use crate::listeners::Listeners;
+use crate::listeners::journal::{Journal, News};
+
+/// A follower stays prompt for this many entries after its last listener has left. A worker leaves
+/// with each job, and comes back for the next.
+const WATCHED_ENTRIES: u32 = 1000;
+
+/// The listeners, as one state machine sees them.
+#[derive(Debug, Default)]
+pub struct Audience {
+    pub listeners: Arc<Listeners>,
+    /// A machine that a program runs without Raft has no journal, and passes its news on itself.
+    pub journal: Option<Arc<Journal>>,
+    pub is_of_further_group: bool,
+    /// What the present entry has done so far, for the journal.
+    news: News,
+    /// Whether listeners of other nodes may be waiting for one of the last entries.
+    has_news: bool,
+    watched_entries_left: u32,
+    /// How often the settings had been changed when they were last published.
+    settings_changes: u64,
+}
+
+impl Audience {
+    /// Lets `keyspace` note the changes of the next entry, if clients may cache its keys. A client that begins to
+    /// cache during the entry misses nothing: the entry is committed, so its reads see the entry.
+    pub fn begin_entry(&self, keyspace: &mut Keyspace, callers: Option<&Callers>) {
+        keyspace.activity.script_calls.is_on = self.listeners.taps.are_open()
+            && self.journal.as_ref().is_none_or(|it| it.is_of_leader.load(Ordering::Relaxed));
+
+        let changes = &mut keyspace.activity.changes;
+        changes.is_on = self.listeners.caches.are_in_use()
+            || self.journal.as_ref().is_some_and(|journal| journal.wants_changes());
+        if changes.is_on {
+            changes.trackers = callers.into_iter().flat_map(Callers::trackers).collect();
+        }
+    }
+
+    /// Passes on all that has happened to `keyspace` since the last call.
+    pub fn report(&mut self, keyspace: &mut Keyspace) {
+        self.watched_entries_left = if self.listeners.is_in_use() {
+            WATCHED_ENTRIES
+        } else {
+            self.watched_entries_left.saturating_sub(1)
+        };
+
+        keyspace.note_room_for_deliveries();
+        let messages = keyspace.take_messages();
+        self.has_news |= keyspace.activity.has_news() || !messages.is_empty();
+        self.news.messages.extend((!messages.is_empty()).then(|| messages.into()));
+        self.news.positions.extend(keyspace.activity.awaitable_positions());
+        self.news.has_flushed |= keyspace.activity.has_flushed();
+
+        self.listeners.on_entry(keyspace);
+        keyspace.activity.reset();
+    }
+
+    /// Reports that the machine has published these `settings`.
+    pub fn report_settings(&mut self, settings: &Settings) {
+        let changes = settings.changes();
+        let is_new = mem::replace(&mut self.settings_changes, changes) != changes;
+        if is_new && !self.is_of_further_group {
+            // Every node must learn soon that a user has lost a right, and may withhold messages until then.
+            self.has_news = true;
+            self.listeners.on_settings(settings);
+        }
+    }
+
+    /// Ends the reports on the entry at `index`.
+    pub fn end_entry(&mut self, keyspace: &mut Keyspace, index: Index) {
+        for call in keyspace.activity.script_calls.take() {
+            self.listeners.taps.show_call(call.db, &call.words);
+        }
+
+        let changes = keyspace.activity.changes.take();
+        let settings_changes = self.settings_changes;
+        let news = News { index, changes, settings_changes, ..mem::take(&mut self.news) };
+        if let Some(journal) = &self.journal {
+            journal.append(news);
+        } else {
+            self.listeners.caches.on_changes(news.changes());
+            self.listeners.on_messages(&news.messages);
+        }
+    }
+
+    /// Reports that a snapshot, which ends at `index`, has replaced the state.
+    pub fn skip_to(&self, index: Index) {
+        self.listeners.wake_all();
+        match &self.journal {
+            Some(journal) => journal.skip_to(index),
+            None => self.listeners.on_gap("this node has skipped entries by installing a snapshot"),
+        }
+    }
+
+    /// See [`StateMachine::take_news`](oarlock_raft::StateMachine::take_news).
+    pub fn take_news(&mut self) -> bool {
+        mem::take(&mut self.has_news)
+    }
+
+    /// See [`StateMachine::is_watched`](oarlock_raft::StateMachine::is_watched).
+    pub fn is_watched(&self) -> bool {
+        self.watched_entries_left > 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use oarlock_keyspace::{Database, Level, Op, Protocol, execute};
+
+    use super::*;
+
+    #[test]
+    fn only_entries_that_may_end_a_wait_are_news() {
+        let mut keyspace = Keyspace::default();
+        keyspace.raise_level(Level::HIGHEST);
+        keyspace.activity.is_on = true;
+        let mut audience = Audience::default();
+
+        for (line, is_news) in [
+            ("SET k v", false),
+            ("RPUSH q a", true),
+            ("RPUSH q b", false),
+            ("RENAME q r", true),
+            ("LPOP r", false),
+            ("ZADD z 1 m", true),
+            ("XADD s 1 f v", true),
+            ("XADD s 2 f v", true),
+            ("XGROUP CREATE s g 0", false),
+            ("XREADGROUP GROUP g c STREAMS s >", false),
+            ("XCLAIM s g d 0 1", false),
+            ("XACK s g 1", false),
+            ("XDEL s 1", false),
+            ("XGROUP SETID s g 0", true),
+            ("XGROUP DESTROY s g", true),
+            ("PUBLISH c m", true),
+        ] {
+            let words = line.split(' ').map(Into::into).collect();
+            let op: Op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
+            execute(Database::writing(&mut keyspace, 1, None), &[op]);
+            audience.report(&mut keyspace);
+            assert_eq!(audience.take_news(), is_news, "{line}");
+        }
+    }
+}

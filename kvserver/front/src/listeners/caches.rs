@@ -1,0 +1,345 @@
+//! Which clients of this node cache which keys, and what a change of a key means for them.
+//!
+//! No change is missed, because a key enters the table before its read is sent. A write that the read does not
+//! see is committed later, so it finds the key in the table, or finds it invalidated already. The connection holds
+//! its invalidations back while a request is in flight, so that the client gets them after the value.
+//!
+//! Only the store knows the keys that a script reads. They come with the changes of the script's entry, and so
+//! before all later changes in that group.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Waker;
+
+use oarlock_keyspace::{Bytes, Change, TrackerId};
+use oarlock_sync::threads::Thread;
+use parking_lot::Mutex;
+
+use super::invalidations::{Invalidation, Invalidations};
+use super::tracking_table::{REMOVALS_MAX, TrackingTable};
+use crate::mistake::NodeMistake;
+
+/// The caches of one node's clients.
+#[derive(Default)]
+pub struct Caches {
+    /// Wakers are called under this lock.
+    state: Mutex<State>,
+    /// The number of [`Demand`]s.
+    demands: AtomicUsize,
+}
+
+#[derive(Default)]
+struct State {
+    members: BTreeMap<TrackerId, Member>,
+    /// A tracker that has left stays in here until its keys change or make room.
+    keys: TrackingTable,
+    prefixes: TrackingTable,
+    limits: TableLimits,
+}
+
+/// The size from which keys are invalidated although they have not changed.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct TableLimits {
+    /// 0 for no limit.
+    pub(crate) keys: usize,
+    pub(crate) bytes: usize,
+}
+
+#[derive(Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts, not a state")]
+struct Member {
+    invalidations: Arc<Invalidations>,
+    waker: Waker,
+    skips_own_writes: bool,
+    /// Whether it is told of all keys with some prefixes, whose names this node does not know.
+    has_prefixes: bool,
+    /// Whether it has sent a script whose reads may not have come yet.
+    awaits_reads: bool,
+    /// Whether it has ever sent one. While a slot moves, reads may come later than they are awaited.
+    tracks_scripts: bool,
+}
+
+/// The numbers for `INFO`.
+#[derive(Default)]
+pub(crate) struct CacheCounts {
+    pub(crate) clients: usize,
+    pub(crate) keys: usize,
+    pub(crate) items: usize,
+    pub(crate) prefixes: usize,
+    pub(crate) bytes: usize,
+}
+
+impl Caches {
+    /// Whether the appliers must note the changed keys.
+    pub fn are_in_use(&self) -> bool {
+        self.demands.load(Ordering::SeqCst) > 0
+    }
+
+    pub(crate) fn demand(self: &Arc<Self>) -> Demand {
+        self.demands.fetch_add(1, Ordering::SeqCst);
+        Demand(Arc::clone(self))
+    }
+
+    /// Adds a cache without keys. `waker` must not block.
+    pub(crate) fn join(
+        self: &Arc<Self>,
+        id: TrackerId,
+        waker: Waker,
+        limits: TableLimits,
+    ) -> Cache {
+        let invalidations = Arc::default();
+        let member = Member {
+            invalidations: Arc::clone(&invalidations),
+            waker,
+            skips_own_writes: false,
+            has_prefixes: false,
+            awaits_reads: false,
+            tracks_scripts: false,
+        };
+        let mut state = self.state.lock();
+        state.limits = limits;
+        state.members.insert(id, member);
+        Cache { id, invalidations, prefixes: BTreeSet::new(), demand: self.demand() }
+    }
+
+    /// Takes the changes of one entry.
+    pub fn on_changes(&self, changes: &[Change]) {
+        if changes.is_empty() || !self.are_in_use() {
+            return;
+        }
+        let mut state = self.state.lock();
+        for change in changes {
+            state.on_change(change);
+        }
+        state.broadcast(changes);
+        state.make_room();
+    }
+
+    /// Invalidates all cached keys, because this node may miss changes.
+    pub fn invalidate_all(&self) {
+        if self.are_in_use() {
+            self.state.lock().invalidate_all();
+        }
+    }
+
+    /// Whether a client is told if one of the `keys` is written, by the tracker `writer` or by a client without a cache.
+    pub(crate) fn would_tell<'a>(
+        &self,
+        mut keys: impl Iterator<Item = &'a [u8]>,
+        writer: Option<TrackerId>,
+    ) -> bool {
+        let State { members, keys: tracked, prefixes, .. } = &*self.state.lock();
+        let is_told = |id: &TrackerId| {
+            members.get(id).is_some_and(|member| !member.skips_own_writes || writer != Some(*id))
+        };
+        keys.any(|key| {
+            let by_prefix =
+                prefixes.prefixes_of(key).flat_map(|prefix| prefixes.trackers_of(prefix));
+            tracked.trackers_of(key).chain(by_prefix).any(is_told)
+        })
+    }
+
+    pub(crate) fn limit_keys(&self, keys_max: usize) {
+        let mut state = self.state.lock();
+        state.limits.keys = keys_max;
+        state.make_room();
+    }
+
+    pub(crate) fn counts(&self) -> CacheCounts {
+        let State { members, keys, prefixes, .. } = &*self.state.lock();
+        CacheCounts {
+            clients: members.len(),
+            keys: keys.len(),
+            items: keys.items(),
+            prefixes: prefixes.len(),
+            bytes: keys.bytes() + prefixes.bytes(),
+        }
+    }
+}
+
+impl State {
+    fn on_change(&mut self, change: &Change) {
+        match change {
+            Change::Written(key, writer) => self.invalidate(key, *writer),
+            Change::Read(key, reader) => {
+                if self.members.get(reader).is_some_and(|member| member.tracks_scripts) {
+                    self.keys.insert(key, *reader);
+                }
+            }
+            // The writes in the slots' new group may come before a script's reads in their old one.
+            Change::SlotsMoved => {
+                for member in self.members.values().filter(|member| member.awaits_reads) {
+                    member.tell(Invalidation::All);
+                }
+            }
+            _ => {
+                self.members.values().for_each(|member| member.tell(Invalidation::All));
+                self.keys.clear();
+            }
+        }
+    }
+
+    /// Redis leaves the names out only at a flush, and some libraries drop nothing then. So a client is told to drop
+    /// all only if it may cache keys that are not in the table, or if a thread must list them first.
+    fn invalidate_all(&mut self) {
+        if NodeMistake::InvalidatesWithoutNames.is_made() {
+            return self.on_change(&Change::Everything);
+        }
+        let table = mem::take(&mut self.keys);
+        let is_large = table.len() > REMOVALS_MAX;
+        let members = if table.len() == 0 { BTreeMap::new() } else { self.members.clone() };
+        let name_keys = move || {
+            for (id, keys) in table.into_names_by_tracker() {
+                if let Some(member) = members.get(&id) {
+                    member.tell(Invalidation::Keys(keys.into()));
+                }
+            }
+        };
+        if is_large {
+            _ = Thread::optional("tracking-free").spawn_detached(name_keys);
+        } else {
+            name_keys();
+        }
+
+        for member in self.members.values() {
+            if is_large || member.has_prefixes || member.awaits_reads {
+                member.tell(Invalidation::All);
+            }
+        }
+    }
+
+    /// A `writer` that is not told keeps its place, since it may cache the value that it has written.
+    fn invalidate(&mut self, key: &Bytes, writer: Option<TrackerId>) {
+        let mut shared = None;
+        self.keys.retain(key, |id| {
+            let Some(member) = self.members.get(id) else { return false };
+            let is_skipped = member.skips_own_writes && writer == Some(*id);
+            if !is_skipped {
+                member.tell(
+                    shared.get_or_insert_with(|| Invalidation::Keys([key.clone()].into())).clone(),
+                );
+            }
+            is_skipped
+        });
+    }
+
+    /// Sends one invalidation for each prefix that has written keys.
+    fn broadcast(&self, changes: &[Change]) {
+        // A key that several clients have written has no writer here.
+        let mut by_prefix: BTreeMap<&Bytes, BTreeMap<&Bytes, Option<TrackerId>>> = BTreeMap::new();
+        for change in changes {
+            let Change::Written(key, writer) = change else { continue };
+            for prefix in self.prefixes.prefixes_of(key) {
+                let only_writer =
+                    by_prefix.entry(prefix).or_default().entry(key).or_insert(*writer);
+                only_writer.take_if(|it| Some(*it) != *writer);
+            }
+        }
+
+        for (prefix, written) in by_prefix {
+            let all: Arc<[Bytes]> = written.keys().copied().cloned().collect();
+            let writers: BTreeSet<_> = written.values().flatten().collect();
+            for id in self.prefixes.trackers_of(prefix) {
+                let member = &self.members[id];
+                let keys = if member.skips_own_writes && writers.contains(id) {
+                    let of_others = written.iter().filter(|(_, writer)| **writer != Some(*id));
+                    of_others.map(|(&key, _)| key.clone()).collect()
+                } else {
+                    Arc::clone(&all)
+                };
+                if !keys.is_empty() {
+                    member.tell(Invalidation::Keys(keys));
+                }
+            }
+        }
+    }
+
+    fn make_room(&mut self) {
+        let TableLimits { keys, bytes } = self.limits;
+        if keys > 0 && self.keys.len().saturating_sub(keys) > REMOVALS_MAX {
+            return self.invalidate_all();
+        }
+        while ((keys > 0 && self.keys.len() > keys) || self.keys.bytes() > bytes)
+            && let Some(key) = self.keys.next_victim()
+        {
+            self.invalidate(&key, None);
+        }
+    }
+}
+
+impl Member {
+    fn tell(&self, invalidation: Invalidation) {
+        if self.invalidations.push(invalidation) {
+            self.waker.wake_by_ref();
+        }
+    }
+}
+
+/// Makes the node learn of all changed keys, until it is dropped.
+pub(crate) struct Demand(Arc<Caches>);
+
+impl Drop for Demand {
+    fn drop(&mut self) {
+        self.0.demands.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+/// The cache of one client. Dropping it ends the invalidations.
+pub(crate) struct Cache {
+    pub(crate) id: TrackerId,
+    pub(crate) invalidations: Arc<Invalidations>,
+    prefixes: BTreeSet<Bytes>,
+    demand: Demand,
+}
+
+impl Cache {
+    /// Notes that the client is about to read `keys`.
+    pub(crate) fn add_keys(&self, keys: &[Bytes]) {
+        let mut state = self.demand.0.state.lock();
+        for key in keys {
+            state.keys.insert(key, self.id);
+        }
+        state.make_room();
+    }
+
+    pub(crate) fn add_prefix(&mut self, prefix: Bytes) {
+        self.demand.0.state.lock().prefixes.insert(&prefix, self.id);
+        self.prefixes.insert(prefix);
+        self.update(|member| member.has_prefixes = true);
+    }
+
+    pub(crate) fn prefixes(&self) -> &BTreeSet<Bytes> {
+        &self.prefixes
+    }
+
+    pub(crate) fn set_skips_own_writes(&self, skips: bool) {
+        self.update(|member| member.skips_own_writes = skips);
+    }
+
+    /// Says whether a tracked script of the client is under way.
+    pub(crate) fn set_awaits_reads(&self, awaits: bool) {
+        self.update(|member| {
+            member.awaits_reads = awaits;
+            member.tracks_scripts |= awaits;
+        });
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Member)) {
+        change(self.demand.0.state.lock().members.get_mut(&self.id).expect("a cache is a member"));
+    }
+}
+
+impl Drop for Cache {
+    fn drop(&mut self) {
+        let mut state = self.demand.0.state.lock();
+        state.members.remove(&self.id);
+        for prefix in &self.prefixes {
+            state.prefixes.retain(prefix, |id| *id != self.id);
+        }
+        if state.members.is_empty() {
+            state.keys.clear();
+        }
+    }
+}

@@ -1,0 +1,429 @@
+//! What the latest entries of a group mean for waiters, subscribers and trackers, on whichever node these are.
+//!
+//! Every member writes the same journal, so a reader can go on at another member from the index that it
+//! has reached. A member remembers no reader. It only holds a question until there is news.
+
+use std::collections::VecDeque;
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::{Change, Level, Message};
+use oarlock_raft::Index;
+use oarlock_rpc::codec::{self, CodecError, Wire};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+/// A question without news is answered after this time, so that the reader knows that its source lives.
+pub const HOLD: Duration = Duration::from_millis(500);
+
+/// The journal keeps news for this long, and no more than this many bytes besides the latest entry.
+pub const AGE_MAX: Duration = Duration::from_secs(60);
+const BYTES_MAX: usize = 16 << 20;
+
+/// A member notes the changed keys for this long after a node has asked for them.
+const CHANGES_WANTED_FOR: Duration = Duration::from_secs(5);
+
+/// A batch ends with the entry that takes it past this size.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// About how much memory a piece of news or a message takes, besides its contents.
+const OVERHEAD_BYTES: usize = 192;
+
+/// What one entry has done.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct News {
+    pub index: Index,
+    /// The messages that it has published, in their order.
+    pub messages: Vec<Arc<[Message]>>,
+    /// The positions of the written keys for which clients may wait.
+    pub(crate) positions: Vec<u64>,
+    pub has_flushed: bool,
+    /// What it means for caches; `None` if the member has not noted that. It travels with the [`NewsBatch`].
+    #[serde(skip)]
+    pub(crate) changes: Option<Vec<Change>>,
+    /// How often the group's settings had been changed by then. It travels with the [`NewsBatch`].
+    #[serde(skip)]
+    pub settings_changes: u64,
+}
+
+impl News {
+    pub fn changes(&self) -> &[Change] {
+        self.changes.as_deref().unwrap_or_default()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+            && self.positions.is_empty()
+            && !self.has_flushed
+            && self.changes().is_empty()
+    }
+
+    fn bytes(&self) -> usize {
+        let of_messages: usize = self.messages.iter().map(|it| bytes_of(it)).sum();
+        let of_changes: usize = self.changes().iter().map(Change::bytes).sum();
+        OVERHEAD_BYTES + of_messages + of_changes + size_of_val(&*self.positions)
+    }
+}
+
+/// About how much memory `messages` take.
+fn bytes_of(messages: &[Message]) -> usize {
+    messages.iter().map(|it| OVERHEAD_BYTES + it.channel.len() + it.payload.len()).sum()
+}
+
+/// The length of the longest of `messages`, if only large machines take it. Such a message may fill a queue alone. It
+/// then does not count for that queue's limit, or the next message would make a gap for all subscribers.
+pub(crate) fn exempt_bytes_of(messages: &[Message]) -> usize {
+    let lens = messages.iter().map(|it| it.payload.len());
+    lens.filter(|len| *len > oarlock_keyspace::VALUE_BYTES_MAX).max().unwrap_or(0)
+}
+
+/// All news of the entries after the index `after`, up to and including `through`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct NewsBatch {
+    /// It is above the reader's index if the journal does not reach back that far.
+    pub after: Index,
+    pub through: Index,
+    pub news: Vec<Arc<News>>,
+    /// Whether the member has applied entries after `through`.
+    pub is_cut_short: bool,
+    /// The member has noted the changes of all entries after this one.
+    #[serde(skip)]
+    pub changes_after: Index,
+    /// How often the group's settings had been changed at the last news; 0 if another node does not tell.
+    #[serde(skip)]
+    pub settings_changes: u64,
+}
+
+impl Wire for NewsBatch {
+    const IS_LONG: bool = true;
+}
+
+/// A batch from level 3 on: the changes of the settings, the index after which the changed keys are noted, and
+/// those keys for each news.
+#[derive(Serialize, Deserialize)]
+struct WithChanges<B = NewsBatch, C = Vec<Change>>(B, u64, Index, Vec<C>);
+
+impl Wire for WithChanges {
+    const IS_LONG: bool = true;
+}
+
+impl NewsBatch {
+    /// The reply of a member whose state has `level`. From level 3 on the changes of settings and keys follow
+    /// the other fields. Below that level, the node that asks may be unable to read them.
+    pub fn encode(&self, level: Level) -> Result<Vec<u8>, CodecError> {
+        if level < Level::THREE {
+            return codec::encode(self);
+        }
+        let changes: Vec<_> = self.news.iter().map(|news| news.changes()).collect();
+        codec::encode_as::<WithChanges>(&WithChanges(
+            self,
+            self.settings_changes,
+            self.changes_after,
+            changes,
+        ))
+    }
+
+    /// Reads the reply of a member of any level.
+    pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        let whole = codec::decode::<WithChanges>(bytes);
+        let Ok(WithChanges(mut batch, settings_changes, changes_after, changes)) = whole else {
+            return codec::decode(bytes).map(|it: Self| Self { changes_after: it.through, ..it });
+        };
+
+        for (news, changes) in batch.news.iter_mut().zip(changes) {
+            Arc::get_mut(news).expect("decoded news is not shared").changes = Some(changes);
+        }
+        Ok(Self { changes_after, settings_changes, ..batch })
+    }
+}
+
+/// Takes a batch. It runs on the applier, and must not block.
+pub(crate) type Reader = Box<dyn FnOnce(NewsBatch) + Send>;
+
+/// The journal of one member.
+#[derive(Default)]
+pub struct Journal {
+    /// No other lock is taken under this one, and no reader is called.
+    state: Mutex<State>,
+    /// Whether `changes_wanted_at` is set. It saves the applier the lock.
+    wants_changes: AtomicBool,
+    /// Whether the member leads. Only then does it show the calls of scripts, so that monitors see each once.
+    pub is_of_leader: AtomicBool,
+}
+
+impl std::fmt::Debug for Journal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Journal").finish_non_exhaustive()
+    }
+}
+
+#[derive(Default)]
+struct State {
+    /// `news` is complete for the entries after this one, up to `applied`.
+    after: Index,
+    applied: Index,
+    news: VecDeque<(Instant, Arc<News>)>,
+    bytes: usize,
+    /// See [`exempt_bytes_of`].
+    exempt_bytes: usize,
+    held: Vec<Question>,
+    /// See [`NewsBatch::changes_after`].
+    changes_after: Index,
+    /// When a node whose clients cache values has last asked for news.
+    changes_wanted_at: Option<Instant>,
+}
+
+struct Question {
+    after: Index,
+    since: Instant,
+    reader: Reader,
+}
+
+impl Journal {
+    /// Records an entry that the member has applied.
+    pub(crate) fn append(&self, news: News) {
+        let mut state = self.state.lock();
+        state.applied = news.index;
+        if news.changes.is_none() {
+            state.changes_after = news.index;
+        }
+        if news.is_empty() {
+            return;
+        }
+
+        let index = news.index;
+        while state.bytes > BYTES_MAX + state.exempt_bytes {
+            state.forget_oldest();
+        }
+        if state.bytes <= BYTES_MAX {
+            state.exempt_bytes =
+                news.messages.iter().map(|it| exempt_bytes_of(it)).max().unwrap_or(0);
+        }
+        state.bytes += news.bytes();
+        state.news.push_back((Instant::now(), Arc::new(news)));
+        drop(state);
+        self.answer(|question| question.after < index);
+    }
+
+    /// Lets the member note the changed keys, for some seconds. Returns whether it has them for the
+    /// entries `after` this one.
+    pub fn ask_for_changes(&self, after: Option<Index>, now: Instant) -> bool {
+        let mut state = self.state.lock();
+        state.changes_wanted_at = Some(now);
+        self.wants_changes.store(true, Ordering::SeqCst);
+        Some(state.changes_after) <= after
+    }
+
+    pub(crate) fn wants_changes(&self) -> bool {
+        self.wants_changes.load(Ordering::SeqCst)
+    }
+
+    /// Begins anew behind a snapshot that ends at `index`.
+    pub(crate) fn skip_to(&self, index: Index) {
+        let mut state = self.state.lock();
+        let held = mem::take(&mut state.held);
+        *state = State {
+            after: index,
+            applied: index,
+            held,
+            changes_wanted_at: state.changes_wanted_at,
+            ..State::default()
+        };
+        drop(state);
+        self.answer(|question| question.after < index);
+    }
+
+    /// The news after the entry `after`. Without one, the batch only tells where the journal ends.
+    pub fn read(&self, after: Option<Index>) -> NewsBatch {
+        self.state.lock().batch(after)
+    }
+
+    /// Like [`read`](Self::read), as soon as there is news, and after [`HOLD`] at the latest.
+    pub fn follow(&self, after: Option<Index>, reader: Reader) {
+        let mut state = self.state.lock();
+        let latest = state.news.back().map_or(state.after, |(_, news)| news.index);
+        if let Some(after) = after.filter(|after| latest <= *after) {
+            return state.held.push(Question { after, since: Instant::now(), reader });
+        }
+        let batch = state.batch(after);
+        drop(state);
+        reader(batch);
+    }
+
+    /// Forgets old news, and answers the questions that have been held long enough.
+    pub fn expire(&self, now: Instant) {
+        let mut state = self.state.lock();
+        if state.changes_wanted_at.take_if(|at| *at + CHANGES_WANTED_FOR <= now).is_some() {
+            self.wants_changes.store(false, Ordering::SeqCst);
+        }
+        while state.news.front().is_some_and(|(time, _)| *time + AGE_MAX <= now) {
+            state.forget_oldest();
+        }
+        drop(state);
+        self.answer(|question| question.since + HOLD <= now);
+    }
+
+    /// Drops the held questions, because the member has stopped.
+    pub fn close(&self) {
+        let held = mem::take(&mut self.state.lock().held);
+        drop(held);
+    }
+
+    fn answer(&self, is_due: impl Fn(&Question) -> bool) {
+        let mut state = self.state.lock();
+        let due: Vec<Question> = state.held.extract_if(.., |question| is_due(question)).collect();
+        let answer = |question: Question| (question.reader, state.batch(Some(question.after)));
+        let answers: Vec<_> = due.into_iter().map(answer).collect();
+        drop(state);
+
+        for (reader, batch) in answers {
+            reader(batch);
+        }
+    }
+}
+
+impl State {
+    fn forget_oldest(&mut self) {
+        if let Some((_, news)) = self.news.pop_front() {
+            self.bytes -= news.bytes();
+            self.after = news.index;
+        }
+    }
+
+    fn batch(&self, after: Option<Index>) -> NewsBatch {
+        let after = after.filter(|after| *after >= self.after).unwrap_or(self.applied);
+        let mut batch = NewsBatch {
+            after,
+            through: self.applied,
+            news: Vec::new(),
+            is_cut_short: false,
+            changes_after: self.changes_after,
+            settings_changes: 0,
+        };
+
+        let begin = self.news.partition_point(|(_, news)| news.index <= after);
+        let mut bytes = 0;
+        for (_, news) in self.news.range(begin..) {
+            if bytes > BATCH_BYTES {
+                batch.through = news.index - 1;
+                batch.is_cut_short = true;
+                break;
+            }
+            bytes += news.bytes();
+            batch.news.push(Arc::clone(news));
+            batch.settings_changes = news.settings_changes;
+        }
+        batch
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Receiver, channel};
+
+    use super::*;
+
+    fn written(index: Index, positions: usize) -> News {
+        News { index, positions: vec![7; positions], ..News::default() }
+    }
+
+    fn follow(journal: &Journal, after: Index) -> Receiver<NewsBatch> {
+        let (sender, receiver) = channel();
+        journal.follow(Some(after), Box::new(move |batch| _ = sender.send(batch)));
+        receiver
+    }
+
+    fn span(batch: &NewsBatch) -> (Index, Vec<Index>, Index) {
+        (batch.after, batch.news.iter().map(|news| news.index).collect(), batch.through)
+    }
+
+    #[test]
+    fn a_question_is_held_until_there_is_news_for_it_or_its_time_is_over() {
+        let journal = Journal::default();
+        let level_reader = follow(&journal, 0);
+        let reader_ahead = follow(&journal, 5);
+        journal.append(written(1, 0));
+        assert!(level_reader.try_recv().is_err());
+
+        journal.append(written(2, 1));
+        assert_eq!(span(&level_reader.try_recv().unwrap()), (0, vec![2], 2));
+        assert!(reader_ahead.try_recv().is_err());
+
+        journal.expire(Instant::now() + HOLD);
+        assert_eq!(span(&reader_ahead.try_recv().unwrap()), (5, vec![], 2));
+    }
+
+    #[test]
+    fn a_reader_learns_that_news_was_forgotten_or_skipped() {
+        let journal = Journal::default();
+        journal.append(written(3, 1));
+        journal.expire(Instant::now() + AGE_MAX);
+        journal.append(written(4, 1));
+        assert_eq!(span(&journal.read(Some(3))), (3, vec![4], 4));
+        assert_eq!(span(&journal.read(Some(2))), (4, vec![], 4));
+
+        let reader = follow(&journal, 4);
+        journal.skip_to(9);
+        assert_eq!(span(&reader.try_recv().unwrap()), (9, vec![], 9));
+    }
+
+    #[test]
+    fn one_message_that_is_longer_than_the_journal_makes_no_gap() {
+        let payload = vec![0; BYTES_MAX + 1].into();
+        let long: Arc<[_]> = [Message::new("c".into(), payload)].into();
+        let journal = Journal::default();
+        for index in [1, 3] {
+            journal.append(News { messages: vec![Arc::clone(&long)], ..written(index, 0) });
+            journal.append(written(index + 1, 1));
+            assert_eq!(journal.read(Some(0)).after == 0, index == 1);
+        }
+    }
+
+    #[test]
+    fn a_batch_names_the_changes_of_the_settings_only_from_level_three_on() {
+        type NewsOfLevelTwo = (Index, Vec<Vec<Message>>, Vec<u64>, bool);
+
+        let journal = Journal::default();
+        journal.append(News { settings_changes: 5, ..written(1, 0) });
+        journal.append(News { settings_changes: 6, ..written(2, 1) });
+        let [old, new] =
+            [Level::TWO, Level::THREE].map(|it| journal.read(Some(0)).encode(it).unwrap());
+
+        codec::decode_as::<NewsBatch, (Index, Index, Vec<NewsOfLevelTwo>, bool)>(&old).unwrap();
+        for (bytes, settings_changes) in [(old, 0), (new, 6)] {
+            let batch = NewsBatch::decode(&bytes).unwrap();
+            assert_eq!(span(&batch), (0, vec![2], 2));
+            assert_eq!(batch.settings_changes, settings_changes);
+        }
+    }
+
+    #[test]
+    fn changes_are_noted_on_demand_and_a_reader_learns_which_entries_lack_them() {
+        let journal = Journal::default();
+        let now = Instant::now();
+        journal.append(written(1, 0));
+        assert!(!journal.ask_for_changes(Some(0), now) && journal.wants_changes());
+        journal.append(News { changes: Some(vec![Change::Everything]), ..written(2, 0) });
+
+        for (level, changes_after, count) in [(Level::TWO, 2, 0), (Level::THREE, 1, 1)] {
+            let batch = NewsBatch::decode(&journal.read(Some(0)).encode(level).unwrap()).unwrap();
+            assert_eq!(batch.changes_after, changes_after);
+            assert_eq!(batch.news[0].changes().len(), count);
+        }
+        journal.expire(now + CHANGES_WANTED_FOR);
+        assert!(!journal.wants_changes());
+    }
+
+    #[test]
+    fn much_news_comes_in_several_batches_and_takes_bounded_memory() {
+        let journal = Journal::default();
+        (1..=40).for_each(|index| journal.append(written(index, BATCH_BYTES / 8)));
+        assert_ne!(journal.read(Some(20)).after, 20);
+
+        let batch = journal.read(Some(30));
+        assert_eq!(span(&batch), (30, vec![31], 31));
+        assert!(batch.is_cut_short && !journal.read(Some(39)).is_cut_short);
+    }
+}

@@ -1,0 +1,230 @@
+//! The way from a node's appliers to its clients that wait for data, subscribe to messages, or cache values.
+//!
+//! Such a client is known to its own node only, so no entry or snapshot has to mention it. Each member of a group
+//! writes a [`journal`], and the node reads one of them for each group. Only waiters have a short cut: a member on
+//! this node wakes them itself, since it knows how many elements a key has.
+
+#[doc(hidden)]
+pub mod audience;
+pub(crate) mod caches;
+#[doc(hidden)]
+pub mod feeds;
+pub(crate) mod invalidations;
+#[doc(hidden)]
+pub mod journal;
+pub(crate) mod taps;
+mod tracking_table;
+pub(crate) mod waiters;
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::Waker;
+
+use oarlock_keyspace::commands::{Attempt, AwaitedKey, Finding, WaitingCall};
+use oarlock_keyspace::{Keyspace, Message, Settings};
+use parking_lot::Mutex;
+
+use self::caches::Caches;
+use self::feeds::{Broadcast, Feeds};
+use self::journal::News;
+use self::waiters::{Hold, Supply, WaiterId, Waiters};
+
+/// The clients of one node that wait for changes. The state machines of all its groups share it.
+#[derive(Default)]
+pub struct Listeners {
+    /// Wakers are called under this lock.
+    waiters: Mutex<Waiters<Waker>>,
+    /// Saves the appliers the lock while no client waits.
+    has_waiters: AtomicBool,
+    /// How often the settings, which have the users, had been changed in this node's state of the first group.
+    settings_changes: AtomicU64,
+    /// How many waits have begun.
+    waits: AtomicU64,
+    #[doc(hidden)]
+    pub feeds: Arc<Feeds>,
+    #[doc(hidden)]
+    pub caches: Arc<Caches>,
+    pub(crate) taps: Arc<taps::Taps>,
+}
+
+impl fmt::Debug for Listeners {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Listeners").finish_non_exhaustive()
+    }
+}
+
+impl Listeners {
+    /// Whether any client waits, subscribes or caches.
+    #[doc(hidden)]
+    pub fn is_in_use(&self) -> bool {
+        self.has_waiters.load(Ordering::SeqCst) || self.feeds.are_open() || self.caches.are_in_use()
+    }
+
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.has_waiters.load(Ordering::SeqCst)
+    }
+
+    /// Whether a client waits for the key at `position`.
+    pub(crate) fn is_awaited(&self, position: u64) -> bool {
+        self.has_waiters() && self.waiters.lock().has_line_at(position)
+    }
+
+    pub(crate) fn awaited_positions(&self) -> Vec<u64> {
+        self.waiters.lock().positions()
+    }
+
+    /// See `Waiters::hold`.
+    pub(crate) fn hold(&self, positions: &[u64], hold: &Hold) -> usize {
+        let mut waiters = self.waiters.lock();
+        positions.iter().map(|position| waiters.hold(*position, hold)).sum()
+    }
+
+    /// How many waits have begun so far.
+    #[doc(hidden)]
+    pub fn waits(&self) -> u64 {
+        self.waits.load(Ordering::Relaxed)
+    }
+
+    /// The number of keys that calls wait for in a way that meets `condition`.
+    pub(crate) fn count_keys(&self, condition: fn(&AwaitedKey) -> bool) -> usize {
+        self.waiters.lock().count_keys(condition)
+    }
+
+    /// Hands on the messages of an entry.
+    #[doc(hidden)]
+    pub fn on_messages(&self, messages: &[Arc<[Message]>]) {
+        for messages in messages.iter().filter(|_| self.feeds.are_open()) {
+            self.feeds.send(&Broadcast::Messages(Arc::clone(messages)));
+        }
+    }
+
+    /// Notes that the front end now goes by these `settings`.
+    pub(crate) fn on_settings(&self, settings: &Settings) {
+        self.settings_changes.store(settings.changes(), Ordering::SeqCst);
+        self.caches.limit_keys(settings.tracked_keys_max());
+    }
+
+    /// Whether there are subscribers, who are judged by older users than a group with these `settings_changes` has.
+    #[doc(hidden)]
+    pub fn lack_users_of(&self, settings_changes: u64) -> bool {
+        self.feeds.are_open() && self.settings_changes.load(Ordering::SeqCst) < settings_changes
+    }
+
+    /// Disconnects the subscribers, and logs `why`.
+    #[doc(hidden)]
+    pub fn send_subscribers_away(&self, why: &'static str) {
+        self.feeds.send(&Broadcast::Gap(why));
+    }
+
+    /// Tells the subscribers that they may miss messages, and `why`. The caches may miss changes too.
+    #[doc(hidden)]
+    pub fn on_gap(&self, why: &'static str) {
+        self.caches.invalidate_all();
+        self.send_subscribers_away(why);
+    }
+
+    /// Tells waiters and subscribers that this node may lack news of a group, and `why`.
+    #[doc(hidden)]
+    pub fn on_missed_news(&self, why: &'static str) {
+        self.wake_all();
+        self.on_gap(why);
+    }
+
+    /// Wakes the waiters of the keys that an entry has written.
+    ///
+    /// A waiter that joins too late for this call misses nothing: the entry is committed, so the
+    /// waiter's first attempt sees it.
+    pub(crate) fn on_entry(&self, keyspace: &mut Keyspace) {
+        if !self.has_waiters.load(Ordering::SeqCst) {
+            return;
+        }
+        let mut activity = std::mem::take(&mut keyspace.activity);
+        let mut waiters = self.waiters.lock();
+        let supply = |key: &AwaitedKey| Supply {
+            elements: key.supply(keyspace),
+            last_id: key.last_id(keyspace),
+        };
+        let all = activity.has_flushed().then(|| waiters.positions());
+        for position in all.as_deref().unwrap_or_else(|| activity.positions()) {
+            waiters.on_write(*position, supply, Waker::wake_by_ref);
+        }
+        keyspace.activity = activity;
+    }
+
+    /// Wakes the waiters of the keys that an entry has written which this node has not applied itself.
+    #[doc(hidden)]
+    pub fn on_distant_writes(&self, news: &News) {
+        if news.has_flushed {
+            self.wake_all();
+        } else if !news.positions.is_empty() && self.has_waiters() {
+            let mut waiters = self.waiters.lock();
+            for position in &news.positions {
+                waiters.on_distant_write(*position, Waker::wake_by_ref);
+            }
+        }
+    }
+
+    /// Lets every waiter ask the leader, because this node's state may not show all writes. If there is
+    /// no leader, the waiters so get the error that any command would.
+    #[doc(hidden)]
+    pub fn wake_all(&self) {
+        self.waiters.lock().call_all(Waker::wake_by_ref);
+    }
+}
+
+/// A call that waits at this node. Dropping it ends the wait. It is public for the simulation.
+#[derive(Debug)]
+pub struct Waiter {
+    listeners: Arc<Listeners>,
+    id: WaiterId,
+    has_taken: bool,
+}
+
+impl Waiter {
+    /// Begins a wait, and returns its first attempt: see `Waiters::join`. `waker` must not block.
+    pub fn join(
+        listeners: Arc<Listeners>,
+        call: &WaitingCall,
+        expects_data: bool,
+        waker: Waker,
+    ) -> (Self, Attempt) {
+        let mut waiters = listeners.waiters.lock();
+        let (id, attempt) = waiters.join(call, expects_data, waker);
+        listeners.has_waiters.store(true, Ordering::SeqCst);
+        listeners.waits.fetch_add(1, Ordering::Relaxed);
+        drop(waiters);
+        (Self { listeners, id, has_taken: false }, attempt)
+    }
+
+    /// The attempt that follows one with this `finding`; `None` if the waiter sleeps or is done.
+    pub fn next_attempt(&self, finding: Finding) -> Option<Attempt> {
+        match finding {
+            Finding::Nothing => self.listeners.waiters.lock().on_nothing(self.id),
+            Finding::Ready => self.listeners.waiters.lock().on_ready(self.id),
+            Finding::Due => Some(Attempt::Take),
+            Finding::Reply => None,
+        }
+    }
+
+    /// The attempt that the sleeping waiter has been woken for, if any.
+    pub fn take_call(&self) -> Option<Attempt> {
+        self.listeners.waiters.lock().take_call(self.id)
+    }
+
+    /// Notes that the call has got its data.
+    pub fn set_taken(&mut self) {
+        self.has_taken = true;
+    }
+}
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        let mut waiters = self.listeners.waiters.lock();
+        waiters.leave(self.id, self.has_taken, Waker::wake_by_ref);
+        self.listeners.has_waiters.store(!waiters.is_empty(), Ordering::SeqCst);
+    }
+}
+
+#[cfg(test)]
+mod tests;

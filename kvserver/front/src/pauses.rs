@@ -1,0 +1,86 @@
+//! Notices that this process was paused, as by `SIGSTOP`, a frozen container or a stopped virtual machine.
+//!
+//! The clients of a paused node give up, and go on at another node. What they have left behind must not be executed
+//! when the node wakes: it would overwrite their later writes. The leader watcher looks at the clock five times a
+//! second, so a long time without a look was a pause. Any thread that asks notices it, also before the watcher runs.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+/// A shorter pause delays a write no more than an election may.
+pub(crate) const PAUSE_MIN: Duration = Duration::from_secs(2);
+
+/// After a pause, the reading of all that has arrived meanwhile begins within this time.
+pub const BACKLOG_READ_WITHIN: Duration = Duration::from_millis(250);
+
+/// A look is recorded only if the last one is this old, so that busy threads do not write to one cache line.
+const RECORDING_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The pauses of one node. All its groups share this.
+pub struct Pauses {
+    /// The other times are microseconds after this one.
+    started: Instant,
+    looked_at: AtomicU64,
+    /// 0 if there was no pause.
+    ended_at: AtomicU64,
+    /// Held while the two times are changed.
+    recording: Mutex<()>,
+}
+
+impl Default for Pauses {
+    fn default() -> Self {
+        Self {
+            started: Instant::now(),
+            looked_at: 0.into(),
+            ended_at: 0.into(),
+            recording: Mutex::default(),
+        }
+    }
+}
+
+impl Pauses {
+    /// When the last pause has ended. `now` must have been read just before the call.
+    pub fn last_end(&self, now: Instant) -> Option<Instant> {
+        let age = now.saturating_duration_since(self.started);
+        let since_look =
+            || age.saturating_sub(Duration::from_micros(self.looked_at.load(Ordering::Acquire)));
+
+        if since_look() >= RECORDING_INTERVAL {
+            let _alone = self.recording.lock();
+            let micros = u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
+            // The end is stored first, so that a thread which sees the new look sees the pause too.
+            if since_look() >= PAUSE_MIN {
+                self.ended_at.store(micros, Ordering::Release);
+            }
+            self.looked_at.fetch_max(micros, Ordering::AcqRel);
+        }
+
+        let ended_at = self.ended_at.load(Ordering::Acquire);
+        (ended_at > 0).then(|| self.started + Duration::from_micros(ended_at))
+    }
+
+    /// Whether a pause has ended after this `time`.
+    pub fn has_any_after(&self, time: Instant) -> bool {
+        self.last_end(Instant::now()).is_some_and(|end| time < end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_time_without_a_look_is_a_pause() {
+        let pauses = Pauses::default();
+        let at = |millis| pauses.started + Duration::from_millis(millis);
+
+        for millis in [200, 2100, 4000] {
+            assert_eq!(pauses.last_end(at(millis)), None);
+        }
+        for millis in [6000, 6001, 7000] {
+            assert_eq!(pauses.last_end(at(millis)), Some(at(6000)));
+        }
+    }
+}

@@ -1,0 +1,419 @@
+//! Combines the commands of many connections into one request to the store.
+//!
+//! A request costs one log entry, one sync on a majority of disks and one message to each follower,
+//! however many commands it holds. While two requests are in flight, further commands wait and go
+//! with the next request, after 10 ms at the latest. Reads, writes and postponed commands are
+//! batched separately, and so are the commands for each group.
+//!
+//! Clients that were answered together usually send their next command within 150 µs. The batch
+//! waits that long for them (1 ms at most), so that they share a request again. A single client
+//! never waits. Neither do the commands of 32 clients: the store then works on their request while
+//! the event loop reads the next one.
+//!
+//! An operation that fails does so alone, and a group that fails does so only for its own clients. The
+//! pipelines that need several groups share their requests, and wait for the slowest of these. So commands
+//! for a group without a leader go with the postponed ones.
+
+pub(super) mod answer_room;
+pub(super) mod closed_loop;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::{Batch, Callers, Op};
+use oarlock_sync::stages;
+
+use self::answer_room::{AnswerRoom, AnswerSize, Charge};
+use self::closed_loop::Forecast;
+use super::event_queue::{AnsweredBatch, BatchPart, EventQueue, RequestKind};
+use super::pipeline::{BYTES_MAX, COMMANDS_MAX, Sharing, StoreRequest, answers_fit};
+use super::{Destination, Store};
+use crate::error::{BatchResult, ExecuteError};
+use crate::mistake::NodeMistake;
+use crate::pauses::PAUSE_MIN;
+
+/// While this many requests of one kind are in flight, further commands are held back to fill the
+/// next request.
+const IN_FLIGHT_TARGET: usize = 2;
+
+/// The longest time for which a command is held back because requests are in flight.
+const HOLD_MAX: Duration = Duration::from_millis(10);
+
+/// The batch stops waiting for expected clients when no command has arrived for this long.
+const ARRIVAL_GAP_MAX: Duration = Duration::from_micros(150);
+
+/// The longest time for which a command waits for expected clients.
+const GATHER_MAX: Duration = Duration::from_millis(1);
+
+/// The commands of this many clients, or this many commands, are worth a request of their own.
+const ENOUGH_CLIENTS: usize = 32;
+const ENOUGH_COMMANDS: usize = 512;
+
+/// A new request reserves memory for at most this many commands: not all waiting commands may fit.
+const RESERVED_COMMANDS_MAX: usize = 64;
+
+/// The operations that the store adds to a request: the batch, the callers, and the leader's stamp.
+const NOTES_MAX: usize = 3;
+
+/// With this many requests of one kind in flight, no more are sent, however long commands wait.
+const IN_FLIGHT_MAX: usize = 256;
+
+/// While the waiting commands of one kind exceed this size, further commands are rejected.
+const WAITING_BYTES_MAX: usize = 64 << 20;
+
+/// One client's commands count at most this much, so that they alone get no other client's rejected.
+const COUNTED_BYTES_MAX: usize = 16 << 20;
+
+/// The commands that one event loop's connections have for the store.
+pub(super) struct Batches {
+    pub(super) store: Arc<dyn Store>,
+    /// The event loop's queue, which receives the store's answers.
+    pub(super) events: Arc<EventQueue>,
+    /// Indexed by [`RequestKind`].
+    queues: [CommandQueue; 3],
+}
+
+impl Batches {
+    pub(super) fn new(store: Arc<dyn Store>, events: Arc<EventQueue>) -> Self {
+        Self { store, events, queues: Default::default() }
+    }
+
+    /// Queues commands of the connection `token`. Fails if too many commands are waiting already.
+    pub(super) fn push(
+        &mut self,
+        token: u64,
+        request: StoreRequest,
+        forecast: Forecast,
+        now: Instant,
+    ) -> Result<(), ExecuteError> {
+        let is_read = request.ops.iter().all(Op::is_read);
+        // A very long request fills the room of its queue, where it must not hold up the renewal of a lock.
+        let is_slow = request.bytes > COUNTED_BYTES_MAX || self.store.must_wait(&request.ops);
+        let kind = match (is_slow, is_read) {
+            (true, _) => RequestKind::Repeats,
+            (false, true) => RequestKind::Reads,
+            (false, false) => RequestKind::Writes,
+        };
+        self.push_as(kind, token, request, forecast, now)
+    }
+
+    /// Like [`push`](Self::push), for commands that the store has postponed.
+    pub(super) fn push_again(
+        &mut self,
+        token: u64,
+        request: StoreRequest,
+        forecast: Forecast,
+        now: Instant,
+    ) -> Result<(), ExecuteError> {
+        // The wait for a turn is bounded by the leader, and must not begin in a long queue.
+        if request.sharing == Sharing::Turn {
+            return self.push(token, request, forecast, now);
+        }
+        self.push_as(RequestKind::Repeats, token, request, forecast, now)
+    }
+
+    fn push_as(
+        &mut self,
+        kind: RequestKind,
+        token: u64,
+        request: StoreRequest,
+        forecast: Forecast,
+        now: Instant,
+    ) -> Result<(), ExecuteError> {
+        let queue = &mut self.queues[kind as usize];
+        if queue.bytes > WAITING_BYTES_MAX {
+            return Err(ExecuteError::Busy);
+        }
+
+        queue.bytes += request.bytes.min(COUNTED_BYTES_MAX);
+        let group = match self.store.destination_of(&request.ops) {
+            // The wait for a turn must not hold up the group's other commands.
+            Destination::Group(_) if request.sharing == Sharing::Turn => Destination::SeveralGroups,
+            group => group,
+        };
+        let lane = queue.lanes.entry(group).or_default();
+        lane.is_divided = group == Destination::SeveralGroups;
+        lane.ops += request.ops.len();
+        let next_is_expected = forecast.next_is_expected;
+        lane.waiting.push_back(Waiting { token, request, next_is_expected, since: now });
+        if forecast.was_expected {
+            queue.expected_clients = queue.expected_clients.saturating_sub(1);
+        }
+        queue.last_activity = Some(now);
+        Ok(())
+    }
+
+    /// Records that a request is no longer in flight, and begins to expect the next commands of its
+    /// clients.
+    pub(super) fn on_answered(&mut self, batch: &AnsweredBatch, now: Instant) {
+        let queue = &mut self.queues[batch.kind as usize];
+        queue.in_flight -= 1;
+        let lane = queue.lanes.get_mut(&batch.group).expect("lanes stay");
+        lane.in_flight -= 1;
+        let answer_bytes = batch.answer_bytes();
+        if batch.has_timed_out() {
+            lane.timed_out_at = Some(now);
+        } else if answer_bytes.is_some() {
+            lane.timed_out_at = None;
+        }
+        queue.room.release(batch.charge, answer_bytes);
+        queue.expected_clients += batch.parts.iter().filter(|part| part.next_is_expected).count();
+        queue.last_activity = Some(now);
+    }
+
+    /// Sets the memory that the requests in flight and their answers may take.
+    pub(super) fn set_room(&mut self, bytes: usize) {
+        let for_each = bytes / self.queues.len();
+        self.queues.iter_mut().for_each(|queue| queue.room.bytes_max = for_each);
+    }
+
+    /// Sends all requests that are due to the store.
+    pub(super) fn submit(&mut self, now: Instant) {
+        for kind in [RequestKind::Writes, RequestKind::Reads, RequestKind::Repeats] {
+            while let Some(due) = self.queues[kind as usize].pop_due_request(&*self.store, now) {
+                let DueRequest { group, since, ops, batch, callers, parts, charge } = due;
+                let completion = Completion {
+                    events: Arc::clone(&self.events),
+                    kind,
+                    group,
+                    submitted_at: now,
+                    charge: charge.unwrap_or_default(),
+                    parts,
+                    result: STOPPED,
+                };
+                if charge.is_none() {
+                    completion.complete(BatchResult::Whole(Err(ExecuteError::Busy)));
+                    continue;
+                }
+                let done = Box::new(move |result| completion.complete(result));
+                self.store.execute_for(callers, since, ops, batch, done);
+            }
+        }
+    }
+
+    /// Like [`submit`](Self::submit), for the middle of a round: only if enough commands are waiting.
+    pub(super) fn submit_if_enough(&mut self, now: Instant) {
+        if self.queues.iter().flat_map(|queue| queue.lanes.values()).any(Lane::has_enough) {
+            self.submit(now);
+        }
+    }
+
+    /// Whether commands that write to `group` are waiting for their request.
+    pub(super) fn has_waiting_writes(&self, group: Destination) -> bool {
+        self.queues[RequestKind::Writes as usize]
+            .lanes
+            .get(&group)
+            .is_some_and(|lane| !lane.waiting.is_empty())
+    }
+
+    /// When the next request is due, unless a command or an answer arrives before then.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.queues.iter().filter_map(CommandQueue::next_due).map(|(deadline, _)| deadline).min()
+    }
+}
+
+/// The waiting commands of one [`RequestKind`].
+#[derive(Default)]
+struct CommandQueue {
+    lanes: BTreeMap<Destination, Lane>,
+    /// The approximate size of all waiting commands.
+    bytes: usize,
+    /// The number of requests that the store has not answered yet.
+    in_flight: usize,
+    room: AnswerRoom,
+    /// The number of clients that were just answered, and whose next command is expected at once.
+    expected_clients: usize,
+    /// When a command or an answer last arrived.
+    last_activity: Option<Instant>,
+}
+
+/// Commands that may share a request.
+#[derive(Default)]
+struct Lane {
+    /// Whether each of its requests is divided among several groups.
+    is_divided: bool,
+    /// When a request has last had no answer in time, unless one was answered since.
+    timed_out_at: Option<Instant>,
+    /// Oldest first.
+    waiting: VecDeque<Waiting>,
+    /// The number of their operations.
+    ops: usize,
+    /// The number of its requests that the store has not answered yet.
+    in_flight: usize,
+}
+
+/// The commands of one connection that wait for a request.
+struct Waiting {
+    token: u64,
+    request: StoreRequest,
+    /// See [`Forecast::next_is_expected`].
+    next_is_expected: bool,
+    since: Instant,
+}
+
+/// A request that is made of waiting commands.
+struct DueRequest {
+    group: Destination,
+    /// When the oldest of them was queued.
+    since: Instant,
+    ops: Vec<Op>,
+    /// Which operations belong together: once for the store, and once for the event loop.
+    batch: Batch,
+    parts: Vec<BatchPart>,
+    callers: Callers,
+    /// The room that is set aside for it. `None` if it has waited for room in vain, and fails.
+    charge: Option<Charge>,
+}
+
+impl Lane {
+    /// Whether the waiting commands are worth a request, whichever clients are still expected.
+    fn has_enough(&self) -> bool {
+        let enough_commands = if self.is_divided { COMMANDS_MAX } else { ENOUGH_COMMANDS };
+        self.waiting.len() >= ENOUGH_CLIENTS || self.ops >= enough_commands
+    }
+}
+
+impl CommandQueue {
+    /// When the next request is due, unless a command or an answer arrives before then, and its group.
+    fn next_due(&self) -> Option<(Instant, Destination)> {
+        self.lanes
+            .iter()
+            .filter_map(|(group, lane)| Some((self.deadline_of(*group, lane)?, *group)))
+            .min()
+    }
+
+    fn deadline_of(&self, group: Destination, lane: &Lane) -> Option<Instant> {
+        // The other groups keep the nodes busy, so a group's second request must be a full one.
+        let in_flight_target = if matches!(group, Destination::Group(_)) && !lane.has_enough() {
+            1
+        } else {
+            IN_FLIGHT_TARGET
+        };
+        let oldest = lane.waiting.front()?.since;
+        if self.in_flight >= IN_FLIGHT_MAX {
+            None
+        } else if self.room.is_full() {
+            // The commands that have waited behind a request share its time-out.
+            lane.timed_out_at.filter(|at| oldest <= *at)
+        } else if lane.in_flight >= in_flight_target {
+            Some(oldest + HOLD_MAX)
+        } else if self.expected_clients > 0 && !lane.has_enough() {
+            let last_activity = self.last_activity.unwrap_or(oldest);
+            Some((last_activity + ARRIVAL_GAP_MAX).min(oldest + GATHER_MAX))
+        } else {
+            Some(oldest)
+        }
+    }
+
+    /// If a request is due, fills it with the oldest commands.
+    fn pop_due_request(&mut self, store: &dyn Store, now: Instant) -> Option<DueRequest> {
+        let (_, group) = self.next_due().filter(|(deadline, _)| *deadline <= now)?;
+        let lane = self.lanes.get_mut(&group)?;
+        let oldest = lane.waiting.front()?;
+        let sharing = oldest.request.sharing;
+        let since = oldest.since;
+        stages::asked(since);
+
+        // If the wait has run out, the clients that have not sent a command are no longer expected.
+        if !lane.has_enough() {
+            self.expected_clients = 0;
+        }
+        self.in_flight += 1;
+        lane.in_flight += 1;
+
+        let reserved = lane.waiting.len().min(RESERVED_COMMANDS_MAX);
+        let mut batch = Batch::default();
+        batch.takes_turn = sharing == Sharing::Turn;
+        batch.notes_deliveries = true;
+        let mut ops = Vec::with_capacity(lane.ops.min(COMMANDS_MAX) + NOTES_MAX);
+        let mut parts = Vec::with_capacity(reserved);
+        let mut callers = Callers::default();
+        let mut bytes = 0;
+        let mut answer_bytes_max = 0_usize;
+        while let Some(Waiting { request, since: queued_at, .. }) = lane.waiting.front() {
+            let bytes_with_it = bytes + request.bytes;
+            let answers_with_it = answer_bytes_max.saturating_add(request.answer_bytes_max);
+
+            // Reads whose answers turn out not to fit are sent again.
+            let answers_fit = sharing == Sharing::Reads || answers_fit(answers_with_it, store);
+            let commands_fit =
+                ops.len() + request.ops.len() <= COMMANDS_MAX && bytes_with_it <= BYTES_MAX;
+            let may_share =
+                matches!(sharing, Sharing::Reads | Sharing::Writes) && request.sharing == sharing;
+            // The commands from before a pause fail, and must not take later ones with them.
+            let is_of_same_time = *queued_at < since + PAUSE_MIN;
+            let may_join =
+                parts.is_empty() || (may_share && commands_fit && answers_fit && is_of_same_time);
+            if !may_join {
+                break;
+            }
+
+            let Some(waiting) = lane.waiting.pop_front() else { break };
+            (bytes, answer_bytes_max) = (bytes_with_it, answers_with_it);
+            self.bytes -= waiting.request.bytes.min(COUNTED_BYTES_MAX);
+            lane.ops -= waiting.request.ops.len();
+            batch.push_client(waiting.request.ops.len(), &waiting.request.transactions);
+            parts.push(BatchPart {
+                token: waiting.token,
+                ops: waiting.request.ops.len(),
+                next_is_expected: waiting.next_is_expected,
+            });
+            let caller = waiting.request.caller.filter(|_| !NodeMistake::TrustsOwnUsers.is_made());
+            callers.push(waiting.request.ops.len(), caller);
+            ops.extend(waiting.request.ops);
+        }
+
+        let size = if batch.takes_turn {
+            AnswerSize::OfTurn
+        } else if ops.iter().any(|op| op.words().is_some()) {
+            AnswerSize::OpenEnded(answer_bytes_max)
+        } else {
+            AnswerSize::AtMost(answer_bytes_max)
+        };
+        let charge = (!self.room.is_full()).then(|| self.room.charge(bytes, size));
+        Some(DueRequest { group, since, ops, batch, parts, callers, charge })
+    }
+}
+
+/// Carries the result of a request to the event loop.
+///
+/// The result is sent on drop, so the clients get an answer even if the store drops the callback
+/// without calling it.
+struct Completion {
+    events: Arc<EventQueue>,
+    kind: RequestKind,
+    group: Destination,
+    submitted_at: Instant,
+    charge: Charge,
+    parts: Vec<BatchPart>,
+    /// [`STOPPED`] until the store answers.
+    result: BatchResult,
+}
+
+const STOPPED: BatchResult = BatchResult::Whole(Err(ExecuteError::Stopped));
+
+impl Completion {
+    fn complete(mut self, result: BatchResult) {
+        self.result = result;
+    }
+}
+
+impl Drop for Completion {
+    fn drop(&mut self) {
+        let answered = AnsweredBatch {
+            kind: self.kind,
+            group: self.group,
+            submitted_at: self.submitted_at,
+            charge: self.charge,
+            write: stages::answering(),
+            parts: std::mem::take(&mut self.parts),
+            result: std::mem::replace(&mut self.result, STOPPED),
+        };
+        // If the event loop has ended, no connection is left to answer.
+        let _ = self.events.push(|events| events.answered.push(answered));
+    }
+}
+
+#[cfg(test)]
+mod tests;

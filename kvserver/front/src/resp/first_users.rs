@@ -1,0 +1,175 @@
+//! The users with which a cluster begins, from a text in the form of Redis's `aclfile`.
+
+use std::sync::mpsc;
+
+use oarlock_keyspace::commands::{Arguments, CommandResult, DATA_COMMANDS};
+use oarlock_keyspace::users::{DEFAULT_USER, Users};
+use oarlock_keyspace::{Answer, Bytes, Database, Keyspace, Level, Op, Protocol};
+
+use super::commands::acl::setuser::{check_names, is_password};
+use super::commands::table::COMMANDS;
+use super::server_state::FrontEnd;
+
+/// The hash of no known password. The default user has it while the users are made one by one. So the cluster is closed
+/// from the first step on, and any node can tell after a crash that steps are missing.
+const UNFINISHED: &str = "0000000000000000000000000000000000000000000000000000000000000000";
+
+/// How the error begins for a change that the first group has made, and that another group gets later.
+const MADE_IN_FIRST_GROUP: &str = "UNKNOWNRESULT the change is made";
+
+/// Calls of `ACL SETUSER`, with hashes in place of passwords.
+#[derive(Clone, Debug)]
+pub struct FirstUsers {
+    /// Gives the default user the hash [`UNFINISHED`].
+    closing: Op,
+    /// One for each user, with its name. The last is for the default user, and takes that hash away.
+    users: Vec<(String, Op)>,
+}
+
+impl FirstUsers {
+    /// Reads the lines `user NAME RULE…`. Unless one names the default user, that is off, or keeps the node's password if
+    /// the node has a `password`. No error repeats a word of the text, which may be a password.
+    pub fn parse(text: &str, password: Option<&str>) -> Result<Self, String> {
+        let text = text.replace("\r\n", "\n");
+        let own_password = password.map(|password| format!(">{password}"));
+        let own_password = own_password.as_deref();
+        let mut users: Vec<(String, &str, Vec<&str>)> = Vec::new();
+        for (number, line) in (1..).zip(text.split(['\n', '\r'])) {
+            match line.split_whitespace().collect::<Vec<_>>()[..] {
+                [] => {}
+                [first, ..] if first.starts_with('#') => {}
+                ["user", name, ..] if is_password(name.as_bytes()) => {
+                    return Err(format!(
+                        "line {number} has a password in place of the user's name"
+                    ));
+                }
+                ["user", name, ..] if users.iter().any(|it| it.1 == name) => {
+                    return Err(format!("line {number} repeats a user; join its rules"));
+                }
+                ["user", name, ref rules @ ..] => {
+                    users.push((format!("line {number}"), name, [&["reset"], rules].concat()));
+                }
+                _ => {
+                    return Err(format!(
+                        "line {number} is not of the form `user NAME on >PASSWORD ~* &* +@all`"
+                    ));
+                }
+            }
+        }
+        if users.iter().all(|it| it.1 != DEFAULT_USER) {
+            let rules = own_password.map_or(["off", "nopass"], |rule| ["resetpass", rule]);
+            users.push(("the default user is off".to_owned(), DEFAULT_USER, rules.into()));
+        }
+        // The store lets the default user go only once another can change users.
+        users.sort_by_key(|it| it.1 == DEFAULT_USER);
+
+        let mut trial = Keyspace::default();
+        trial.raise_level(Level::HIGHEST);
+        let mut try_out = |op: &Op| {
+            oarlock_keyspace::execute(
+                Database::writing(&mut trial, 1, None),
+                std::slice::from_ref(op),
+            )
+        };
+        let check = |(place, name, rules): &(String, &str, Vec<&str>)| {
+            let error = match operation_for(name, rules) {
+                Err(error) => error.to_string(),
+                Ok(op) => match error_in(&try_out(&op)[0]) {
+                    None => return Ok(((*name).to_owned(), op)),
+                    Some(error) => error,
+                },
+            };
+            if error.contains("no user that can run ACL SETUSER") {
+                return Err("it has no user that can change users; add the line `user admin on >PASSWORD ~* &* +@all`".to_owned());
+            }
+            Err(format!("{place}: {}", error.rsplit("': ").next().unwrap_or_default()))
+        };
+        let users = users.iter().map(check).collect::<Result<_, _>>()?;
+
+        let unfinished = format!("#{UNFINISHED}");
+        let rules: Vec<&str> = own_password.into_iter().chain([&*unfinished]).collect();
+        let closing = operation_for(DEFAULT_USER, &rules).map_err(|error| error.to_string())?;
+        Ok(Self { closing, users })
+    }
+
+    /// Whether a store with these `users` has none yet, or only some of the first ones.
+    pub fn are_missing_in(users: &Users) -> bool {
+        let hashes = users.get(DEFAULT_USER.as_bytes()).and_then(|user| user.passwords());
+        users.is_empty() || hashes.into_iter().flatten().any(|hash| hash.to_string() == UNFINISHED)
+    }
+
+    /// Lets `front` serve no client before the store has users.
+    pub fn close(front: &FrontEnd) {
+        front.users.await_first();
+    }
+
+    /// Whether the store lacks first users, according to its leader; `None` if that does not answer.
+    pub fn are_missing(front: &FrontEnd) -> Option<bool> {
+        let (op, read) = front.users.begin_read();
+        front
+            .users
+            .take_answer(read, &execute(front, vec![op])?[0])
+            .then(|| Self::are_missing_in(&front.users.stored()))
+    }
+
+    /// Makes the users, and returns whether that has succeeded. It may be repeated. They come in one step, unless the
+    /// store `has_groups`; such a store is not new.
+    pub fn make(&self, front: &FrontEnd, has_groups: bool) -> bool {
+        if front.store.check_level(Level::TWO).is_err() {
+            return false;
+        }
+        if has_groups
+            && front.users.stored().is_empty()
+            && !change(front, vec![self.closing.clone()])
+        {
+            return false;
+        }
+
+        let step_len = if has_groups { 1 } else { self.users.len() };
+        self.users.chunks(step_len).all(|step| {
+            // Another node may have finished meanwhile, and an admin may have changed any user that exists.
+            if Self::are_missing(front) != Some(true) {
+                return false;
+            }
+            let stored = front.users.stored();
+            let missing = step
+                .iter()
+                .filter(|(name, _)| name == DEFAULT_USER || stored.get(name.as_bytes()).is_none());
+            let ops: Vec<_> = missing.map(|(_, op)| op.clone()).collect();
+            ops.is_empty() || change(front, ops)
+        })
+    }
+}
+
+/// Changes users, and returns whether the first group has the change.
+fn change(front: &FrontEnd, ops: Vec<Op>) -> bool {
+    let Some(answers) = execute(front, ops) else { return false };
+    let Some(error) = answers.iter().find_map(error_in) else { return true };
+    let Some(rest) = error.strip_prefix(MADE_IN_FIRST_GROUP) else { return false };
+    let reservation = rest.split(';').next().unwrap_or_default();
+    log::warn!("a step of --users-file is made{reservation}; see `oarlock health`");
+    true
+}
+
+fn operation_for(name: &str, rules: &[&str]) -> CommandResult<Op> {
+    let mut arguments: Arguments =
+        ["ACL", "SETUSER", name].iter().chain(rules).map(|word| Bytes::from(*word)).collect();
+    check_names(&COMMANDS, &mut arguments)?;
+    Ok(DATA_COMMANDS.resolve(&arguments)?.plan(arguments, 0, Protocol::Resp2)?.op)
+}
+
+fn execute(front: &FrontEnd, ops: Vec<Op>) -> Option<Vec<Answer>> {
+    let (sender, receiver) = mpsc::sync_channel(1);
+    front.store.execute_with(ops, Box::new(move |result| drop(sender.send(result))));
+    Some(receiver.recv().ok()?.ok()?.to_vec())
+}
+
+fn error_in(answer: &Answer) -> Option<String> {
+    match answer {
+        Answer::Error(error) => Some(error.to_string()),
+        Answer::Reply(reply) => {
+            Some(String::from_utf8_lossy(reply.strip_prefix(b"-")?).trim().to_owned())
+        }
+        _ => None,
+    }
+}

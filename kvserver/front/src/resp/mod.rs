@@ -1,0 +1,343 @@
+//! The front end for Redis clients. Every node serves RESP2 and RESP3.
+//!
+//! Redis clients retry on their own, which could execute a command twice. So the front end makes
+//! these promises:
+//! - A follower forwards commands to the leader. Clients never see a redirection.
+//! - A command waits through an election, but gets its reply (an error if need be) before a client
+//!   would time out and send it again.
+//! - While the process lives, it closes no connection that has a command in flight. Clients retry
+//!   after a lost connection.
+//! - The code of an error tells whether a retry is safe. After `CLUSTERDOWN` and `TRYAGAIN` the
+//!   command was not executed; after `UNKNOWNRESULT` it may have been.
+//!
+//! Each module imports only from modules above it in this table.
+//!
+//! | module | job |
+//! |---|---|
+//! | `parse` | turns bytes into commands |
+//! | `event_queue` | the sockets and events that an event loop waits for |
+//! | `libraries` | the table of all that is known of client libraries |
+//! | `server_state` | the options, users, client list, counters and memory that all connections share |
+//! | `visitor` | applies the users to programs that are no Redis clients |
+//! | `exchange` | the calls by which the front ends of a cluster count their clients |
+//! | `naming` | the calls by which they name one master to Sentinel clients |
+//! | `pipeline` | turns one client's pipelined commands into one request to the store |
+//! | `commands` | the command table, transactions, and the commands about connection and node |
+//! | `rejection` | rejects the rest of a pipeline after an error that clients retry |
+//! | `conversation` | one client's commands and replies, without a socket and without blocking |
+//! | `blocking` | a blocking conversation, for programs that bring their own sockets |
+//! | `batch` | combines the commands of many connections into one request to the store |
+//! | `connection` | one non-blocking socket, its buffers and its TLS |
+//! | `serving` | handles each event of one connection, and shares out the clients' memory |
+//! | `event_loop` | a thread that serves many connections |
+//! | `listener` | accepts connections and distributes them over the event loops |
+//!
+//! **Boundary:** the front end reaches replicated state only through [`Store`].
+
+mod batch;
+mod blocking;
+mod commands;
+mod connection;
+mod conversation;
+mod event_loop;
+mod event_queue;
+mod exchange;
+mod first_users;
+mod libraries;
+mod listener;
+mod naming;
+mod parse;
+mod pipeline;
+mod rejection;
+mod released_reply;
+mod server_state;
+mod serving;
+#[cfg(test)]
+mod tests;
+mod visitor;
+
+#[expect(deprecated, reason = "programs that were written for earlier releases name it")]
+pub use crate::deprecated::Line;
+pub use blocking::{Connection, Flow};
+pub(crate) use commands::table::front_end_command_of;
+#[doc(hidden)]
+pub use exchange::Exchange;
+#[doc(hidden)]
+pub use first_users::FirstUsers;
+pub use listener::{RespListener, RespTls};
+#[doc(hidden)]
+pub use naming::MasterNaming;
+pub use oarlock_keyspace::Protocol;
+pub use oarlock_keyspace::commands::Arguments as Words;
+pub use parse::{ParseLimits, Parser, ProtocolError};
+pub use released_reply::{Reply, Writer};
+#[doc(hidden)]
+pub use server_state::admin_right::AdminRight;
+#[doc(hidden)]
+pub use server_state::audit::AUDIT_TARGET;
+pub use server_state::figures::FrontEndFigures;
+pub use server_state::health::{HealthSummary, NodeHealth};
+#[doc(hidden)]
+pub use server_state::saving::Saver;
+pub use server_state::slow_log::SlowCommand;
+pub use server_state::{FrontEnd, RespOptions};
+pub use serving::OtherProtocol;
+#[doc(hidden)]
+pub use visitor::{Claim, Guest, NotAllowed};
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+use oarlock_raft::PeerId;
+use oarlock_rpc::promise;
+use oarlock_sync::threads::ThreadSupervisor;
+
+#[expect(deprecated, reason = "`Store::line` makes one")]
+use crate::deprecated::RequestLine;
+use crate::error::{BatchDone, BatchResult, ExecuteError};
+pub use crate::error::{CaughtUp, Done};
+use crate::key_counts::KeyCounts;
+use crate::level_report::LevelReport;
+use crate::listeners::Listeners;
+use crate::status::NodeStatus;
+use oarlock_keyspace::commands::{ReplyForm, make_typed};
+use oarlock_keyspace::{Answer, Answers, Batch, Callers, Level, Op, Settings, SizeLimits};
+
+/// The store, as the front end uses it.
+///
+/// An implementation that runs a `KvMachine` itself also needs a
+/// `NodeClock`. Without one, the machine's time stands still and no key
+/// expires.
+pub trait Store: Send + Sync + 'static {
+    /// Executes `ops` atomically, in order, and at most once.
+    ///
+    /// Must not block. Calls `done` with the result exactly once and within a bounded time,
+    /// possibly on the caller's thread. `done` does not block either.
+    fn execute_with(&self, ops: Vec<Op>, done: Done);
+
+    /// Like [`execute_with`](Self::execute_with), for the commands of many clients. Only the
+    /// operations within each range of `transactions` must be atomic. By default all operations
+    /// are.
+    fn execute_batch(&self, ops: Vec<Op>, transactions: Vec<Range<usize>>, done: Done) {
+        drop(transactions);
+        self.execute_with(ops, done);
+    }
+
+    /// Like [`execute_batch`](Self::execute_batch), with a [`Batch`] that tells the clients apart. The
+    /// front end calls this method, and sends an operation again if its answer says that it
+    /// [is postponed](Answer::is_postponed). By default no operation is.
+    ///
+    /// Most commands arrive here as [`Op::Command`]. The default turns the commands on strings in
+    /// database 0 into typed operations, so the two methods above see `DEL` as [`Op::Del`] and `INCR` as
+    /// [`Op::IncrBy`]. A store that overrides this method saves that work, and sees the words.
+    fn execute_shared(&self, mut ops: Vec<Op>, batch: Batch, done: Done) {
+        let forms: Vec<_> = ops.iter_mut().map(make_typed).collect();
+        let reply = move |answers: Answers| {
+            let reply_to = |(answer, form): (&Answer, Option<ReplyForm>)| {
+                form.map_or_else(|| answer.clone(), |form| form.reply_to(answer))
+            };
+            Answers(answers.iter().zip(forms).map(reply_to).collect())
+        };
+        let done = Box::new(move |result: Result<Answers, _>| done(result.map(reply)));
+        self.execute_batch(ops, batch.transactions().collect(), done);
+    }
+
+    /// Like [`execute_shared`](Self::execute_shared), with the users on whose behalf the front end has
+    /// admitted the operations. A store whose nodes [may lag](Self::may_lag) checks them again. It begins no write
+    /// after a [pause](Self::last_pause_end) that has ended later than `admitted_at`.
+    #[doc(hidden)]
+    fn execute_for(
+        &self,
+        callers: Callers,
+        admitted_at: Instant,
+        ops: Vec<Op>,
+        batch: Batch,
+        done: BatchDone,
+    ) {
+        drop((callers, admitted_at));
+        self.execute_shared(ops, batch, Box::new(|result| done(BatchResult::Whole(result))));
+    }
+
+    /// Whether the users of this node can be older than those of the store, also after it has
+    /// [caught up](Self::catch_up). By default they cannot.
+    #[doc(hidden)]
+    fn may_lag(&self) -> bool {
+        false
+    }
+
+    /// False while this node knows that the store goes on without it. The front end asks before each
+    /// command, so this should take no lock. By default a node is always in step.
+    #[doc(hidden)]
+    fn is_in_step(&self) -> bool {
+        true
+    }
+
+    /// Whether this node's users and settings are those of the store, but for the last two seconds. By default they are.
+    #[doc(hidden)]
+    fn is_current(&self) -> bool {
+        true
+    }
+
+    /// When this process last woke from a pause of seconds, if it ever did. The front end asks in each round, so this
+    /// should take no lock. By default no pause is noticed.
+    #[doc(hidden)]
+    fn last_pause_end(&self, _now: Instant) -> Option<Instant> {
+        None
+    }
+
+    /// Whether this node knows the leader of any group. Must not block.
+    #[doc(hidden)]
+    fn has_leader(&self) -> bool {
+        self.status().leader.is_some()
+    }
+
+    /// Whether `ops` would wait for a part of the store that has no leader, while other parts work. A
+    /// request fails as a whole, so the front end keeps them apart from the operations of other clients.
+    /// Must not block. By default the store has no such parts.
+    fn must_wait(&self, ops: &[Op]) -> bool {
+        let _ = ops;
+        false
+    }
+
+    /// The ranges of slots in ascending order, each with the node that leads it, or `None` if the
+    /// store has only one group. Must not block.
+    fn slot_leaders(&self) -> Option<Vec<(Range<u16>, PeerId)>> {
+        None
+    }
+
+    /// Like [`execute_with`](Self::execute_with), but blocks until the result is there.
+    fn execute(&self, ops: Vec<Op>) -> Result<Answers, ExecuteError> {
+        let (promise, awaited) = promise();
+        self.execute_with(ops, Box::new(move |result| promise.keep(result)));
+        awaited.wait().unwrap_or(Err(ExecuteError::Stopped))
+    }
+
+    /// The supervisor of the store's threads. A port of the store puts its own threads under it, so
+    /// that store and port stop together.
+    #[doc(hidden)]
+    fn thread_supervisor(&self) -> Option<ThreadSupervisor> {
+        None
+    }
+
+    /// A queue whose requests are executed one at a time, in the order of their arrival.
+    #[deprecated(note = "the front end does not need it; an implementation may leave it out")]
+    #[expect(deprecated, reason = "this makes one")]
+    fn line(self: Arc<Self>) -> Box<dyn Line> {
+        Box::new(RequestLine::new(move |ops, done| self.execute_with(ops, done)))
+    }
+
+    /// The settings as far as this node has applied them. Must not block. By default none is changed.
+    fn settings(&self) -> Settings {
+        Settings::default()
+    }
+
+    /// One of the [`settings`](Self::settings). The front end asks for each request, so this should
+    /// take no lock.
+    fn slow_log_threshold(&self) -> Option<Duration> {
+        self.settings().slow_log_threshold()
+    }
+
+    /// The [changes](Settings::changes) of these settings. The front end asks before each command.
+    fn settings_changes(&self) -> u64 {
+        self.settings().changes()
+    }
+
+    /// The limits by which the front end takes commands. It asks again when the settings change.
+    fn size_limits(&self) -> SizeLimits {
+        self.settings().size_limits()
+    }
+
+    /// Whether a long command is why answers are late. The front end then lets no wait time out. Must not block.
+    #[doc(hidden)]
+    fn is_working_long(&self) -> bool {
+        false
+    }
+
+    /// Until when a write that adds to `slot` waits for eviction, before it asks again. The `writer`, a client's id
+    /// and waker, may be woken earlier. Must not block.
+    #[doc(hidden)]
+    fn back_pressure_until(&self, slot: u16, writer: (u64, Waker)) -> Option<Instant> {
+        drop((slot, writer));
+        None
+    }
+
+    /// The status of this node. Must not block.
+    fn status(&self) -> NodeStatus;
+
+    /// The size of the keys and values of which this node has a replica. Must not block. By default that
+    /// is all the data of the status.
+    #[doc(hidden)]
+    fn local_data_bytes(&self) -> u64 {
+        self.status().data_bytes
+    }
+
+    /// The number of keys in the store, as far as this node knows. Must not block. By default all keys
+    /// of the status are counted in database 0.
+    fn key_counts(&self) -> KeyCounts {
+        let mut counts = KeyCounts::default();
+        counts.keys[0] = self.status().keys;
+        counts
+    }
+
+    /// This node's version and levels, if the store knows them. Must not block.
+    fn level_report(&self) -> Option<LevelReport> {
+        None
+    }
+
+    /// A level that all parts of the store are known to have. Must not block. By default the lowest.
+    #[doc(hidden)]
+    fn known_level(&self) -> Level {
+        Level::ONE
+    }
+
+    /// Who executes `ops`. The front end makes separate requests for each group. Must not block.
+    #[doc(hidden)]
+    fn destination_of(&self, ops: &[Op]) -> Destination {
+        let _ = ops;
+        Destination::OnlyGroup
+    }
+
+    /// Fails if the store is known to stay below the level `needed`. The error is a sentence that
+    /// names the nodes that are behind. Must not block.
+    ///
+    /// A node's own state may lag, so success does not promise the level: the state machine has the
+    /// last word. By default the check succeeds.
+    fn check_level(&self, needed: Level) -> Result<(), String> {
+        let _ = needed;
+        Ok(())
+    }
+
+    /// The listeners of this node's state machines. The front end asks
+    /// once. By default there are none, and the commands that wait or subscribe are refused.
+    fn listeners(&self) -> Option<Arc<Listeners>> {
+        None
+    }
+
+    /// Calls `done` once this node has applied every write that was answered before this call, so that
+    /// a new subscriber gets no old message. Neither may block. By default `done` is called at once,
+    /// which is right for a store without followers.
+    fn catch_up(&self, done: CaughtUp) {
+        done(Ok(()));
+    }
+
+    /// Calls `done` once this node's listeners know the answered writes to the keys in these `slots` at least.
+    #[doc(hidden)]
+    fn catch_up_with(&self, _slots: &[u16], done: CaughtUp) {
+        self.catch_up(done);
+    }
+}
+
+/// The part of a [`Store`] that executes some operations.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Destination {
+    /// The store has one group.
+    OnlyGroup,
+    /// The group with this number.
+    Group(u64),
+    /// More than one group, or none.
+    SeveralGroups,
+}

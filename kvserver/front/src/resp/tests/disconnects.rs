@@ -1,0 +1,349 @@
+//! Which replies a client still gets when it, another client or the node closes its connection.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::{Shutdown, TcpStream};
+use std::sync::Barrier;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Instant;
+
+use super::line_client::Client;
+use super::other_nodes::Pair;
+use super::port::{Port, exchange, read_all};
+use super::*;
+
+/// Sends `INCR` without a pause until the node closes the connection. Returns the number of
+/// replies.
+fn send_until_disconnected(stream: &TcpStream) -> usize {
+    let is_over = AtomicBool::new(false);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            // The node must still execute the megabytes that wait in the socket. A long key keeps
+            // the number of those commands low.
+            let commands = format!("INCR {:0200}\r\n", 0).repeat(100);
+            let mut stream = stream;
+            let mut is_connected = true;
+            while is_connected && !is_over.load(Ordering::Relaxed) {
+                is_connected = stream.write_all(commands.as_bytes()).is_ok();
+            }
+            // An error means that the connection has ended, as it should.
+            let _ = stream.shutdown(Shutdown::Write);
+        });
+
+        let deadline = Instant::now() + Duration::from_secs(20);
+        let replies = BufReader::new(stream).lines();
+        let count = replies.take_while(|reply| reply.is_ok() && Instant::now() < deadline).count();
+        is_over.store(true, Ordering::Relaxed);
+        assert!(Instant::now() < deadline, "the connection is never ended");
+        count
+    })
+}
+
+impl Port {
+    /// The number of operations that the store has executed.
+    fn executed(&self) -> usize {
+        self.store.state.lock().requests.iter().sum()
+    }
+}
+
+#[test]
+fn shutdown_answers_received_commands_and_joins_all_threads() {
+    let shutdown_grace = Duration::from_secs(60);
+    let port = Port::open(RespOptions { shutdown_grace, ..RespOptions::default() }, None);
+    let mut idle = port.connect();
+    exchange(&mut idle, "PING\r\n", "+PONG\r\n");
+    let mut busy = port.connect();
+    exchange(&mut busy, "PING\r\n", "+PONG\r\n");
+
+    port.store.state.lock().delay = Some(Duration::from_millis(300));
+    busy.write_all(b"SET k v\r\n").unwrap();
+    port.wait_for_bytes("PING\r\nPING\r\nSET k v\r\n".len() as u64);
+
+    let began = Instant::now();
+    port.listener.shutdown();
+    assert!(began.elapsed() < shutdown_grace / 2, "the shutdown waited for closed connections");
+    assert_eq!(read_all(busy), "+OK\r\n");
+    assert_eq!(read_all(idle), "");
+    assert!(TcpStream::connect(port.listener.local_addr()).is_err(), "the port is closed");
+    port.listener.shutdown();
+}
+
+#[test]
+fn unauthenticated_clients_give_way_to_authenticated_ones() {
+    let password = Some("secret".to_owned());
+    let port = Port::open(RespOptions { clients_max: 2, password, ..RespOptions::default() }, None);
+    let mut first = port.connect();
+    let mut second = port.connect();
+    for stranger in [&mut first, &mut second] {
+        exchange(stranger, "GET k\r\n", "-NOAUTH Authentication required.\r\n");
+    }
+
+    let known: Vec<TcpStream> = (0..2)
+        .map(|_| {
+            let mut stream = port.connect();
+            exchange(&mut stream, "AUTH secret\r\nPING\r\n", "+OK\r\n+PONG\r\n");
+            stream
+        })
+        .collect();
+
+    assert_eq!((read_all(first), read_all(second)), (String::new(), String::new()));
+    assert_eq!(read_all(port.connect()), "-ERR max number of clients reached\r\n");
+    for mut stream in known {
+        exchange(&mut stream, "PING\r\n", "+PONG\r\n");
+    }
+}
+
+#[test]
+fn each_drop_is_counted_under_its_reason() {
+    let port = Port::open(RespOptions { clients_max: 3, ..RespOptions::default() }, None);
+    let mut clients = [(); 3].map(|()| port.connect());
+    for (id, client) in (1..).zip(&mut clients) {
+        exchange(client, "CLIENT ID\r\n", &format!(":{id}\r\n"));
+    }
+    let [mut garbled, killed, mut halved] = clients;
+    let mut surplus = port.connect();
+    exchange(&mut surplus, "PING\r\n", "-ERR max number of clients reached\r\n");
+
+    exchange(&mut garbled, "CLIENT KILL ID 2\r\n*x\r\n", ":1\r\n");
+    halved.write_all(b"*2\r\n$3\r\nGET\r\n$5\r\nke").unwrap();
+    halved.shutdown(Shutdown::Write).unwrap();
+    drop([garbled, killed, halved].map(read_all));
+
+    let mut reader = port.connect();
+    reader.write_all(b"INFO stats\r\nQUIT\r\n").unwrap();
+    let info = read_all(reader);
+    for count in ["_maxclients:1", "_killed:1", "_protocol:1", "_lost:1", ":4"] {
+        assert!(info.contains(&format!("dropped_clients{count}\r\n")), "{count}: {info}");
+    }
+}
+
+#[test]
+fn a_client_can_disconnect_another() {
+    let port = Port::open(RespOptions::default(), None);
+    let mut first = port.connect();
+    let mut second = port.connect();
+    exchange(&mut first, "CLIENT ID\r\n", ":1\r\n");
+    exchange(&mut second, "CLIENT KILL ID 1\r\n", ":1\r\n");
+    assert_eq!(read_all(first), "");
+    exchange(&mut second, "CLIENT KILL ID 1\r\n", ":0\r\n");
+}
+
+#[test]
+fn killed_client_gets_its_pending_answers() {
+    let port = Port::open(RespOptions::default(), None);
+    let mut first = port.connect();
+    let mut second = port.connect();
+    exchange(&mut first, "CLIENT ID\r\n", ":1\r\n");
+    exchange(&mut second, "CLIENT ID\r\n", ":2\r\n");
+
+    port.store.state.lock().delay = Some(Duration::from_millis(200));
+    let before = port.listener.bytes_in();
+    first.write_all(b"SET k v\r\n").unwrap();
+    port.wait_for_bytes(before + "SET k v\r\n".len() as u64);
+
+    exchange(&mut second, "CLIENT KILL ID 1\r\n", ":1\r\n");
+    assert_eq!(read_all(first), "+OK\r\n");
+}
+
+#[test]
+fn a_kill_is_answered_after_the_request_in_flight_and_drops_the_later_commands() {
+    let pair = Pair::start();
+    for (nth, killers_port) in pair.ports.iter().enumerate() {
+        let port = &pair.ports[0];
+        let mut runaway = Client::of(port);
+        let id = runaway.ask("CLIENT ID");
+        let release = Arc::new(Barrier::new(2));
+        port.store.state.lock().release = Some(Arc::clone(&release));
+        runaway.send(&format!("INCR n{nth}\r\nPING\r\nINCR n{nth}"));
+        port.wait_for(|state| state.release.is_none());
+
+        let mut admin = Client::of(killers_port);
+        admin.send(&format!("CLIENT KILL ID {}\r\nINCR repair{nth}", &id[1..]));
+        port.wait_for_info("dropped_clients_killed", |count| count > nth);
+        let mut observer = Client::of(killers_port);
+        for _ in 0..20 {
+            assert_eq!(observer.ask(&format!("EXISTS repair{nth}")), ":0");
+        }
+
+        release.wait();
+        assert_eq!([admin.reply(), admin.reply()], [":1", ":1"]);
+        assert_eq!([runaway.reply(), runaway.reply()], [":1", ""]);
+        assert_eq!(Client::of(port).ask(&format!("GET n{nth}")), "1");
+    }
+}
+
+#[test]
+fn after_a_pause_of_the_node_only_clients_that_still_wait_may_write() {
+    let padding = "x".repeat(50_000);
+    let socketful = format!("INCR n\r\nSET pad {padding}");
+    let one_value = format!("SET n {padding}");
+    let reads = format!("EXISTS n\r\nEXISTS {padding}");
+    for (has_paused, has_left, commands, reply) in [
+        (true, true, "INCR n", ""),
+        (true, true, "CLIENT PAUSE 600000", ""),
+        (true, false, "INCR n", ":1"),
+        (true, false, &socketful, ":1"),
+        (true, false, &one_value, "+OK"),
+        (true, false, &reads, ":0"),
+        (false, true, &socketful, ":1"),
+    ] {
+        let port = Port::with_one_event_loop();
+        let mut client = Client::of(&port);
+        client.ask("PING");
+
+        // The event loop stands still in another client's request, while this client writes.
+        let gate = Arc::new(Barrier::new(2));
+        port.store.state.lock().gate = Some(Arc::clone(&gate));
+        let mut other = Client::of(&port);
+        other.send("GET k");
+        gate.wait();
+        client.send(commands);
+        if has_left {
+            client.0.get_ref().shutdown(Shutdown::Write).unwrap();
+        }
+        port.store.state.lock().pause_end = has_paused.then(Instant::now);
+        gate.wait();
+
+        // A socket that is closed with unread bytes resets its connection.
+        let mut line = String::new();
+        _ = client.0.read_line(&mut line);
+        assert_eq!(line.trim_end(), reply, "paused: {has_paused}, left: {has_left}");
+        assert_eq!(
+            Client::of(&port).ask("EXISTS n"),
+            if matches!(reply, "" | ":0") { ":0" } else { ":1" }
+        );
+    }
+}
+
+#[test]
+fn after_a_pause_the_end_of_a_pipeline_that_did_not_fit_tells_whether_its_client_has_left() {
+    const COMMANDS: usize = 40_000;
+    for has_left in [true, false] {
+        let port = Port::with_one_event_loop();
+        let mut client = port.connect();
+        exchange(&mut client, "PING\r\n", "+PONG\r\n");
+
+        let gate = Arc::new(Barrier::new(2));
+        port.store.state.lock().gate = Some(Arc::clone(&gate));
+        let mut other = Client::of(&port);
+        other.send("GET k");
+        gate.wait();
+
+        // The kernel takes all bytes, and keeps most of them at the client.
+        socket2::SockRef::from(&client).set_send_buffer_size(1 << 20).unwrap();
+        client.write_all("INCR n\r\n".repeat(COMMANDS).as_bytes()).unwrap();
+        if has_left {
+            client.shutdown(Shutdown::Write).unwrap();
+        }
+        port.store.state.lock().pause_end = Some(Instant::now());
+        gate.wait();
+
+        let replies = BufReader::new(client).lines().map_while(Result::ok).take(COMMANDS).count();
+        assert_eq!(replies, if has_left { 0 } else { COMMANDS });
+        assert_eq!(Client::of(&port).ask("EXISTS n"), if has_left { ":0" } else { ":1" });
+    }
+}
+
+#[test]
+fn after_a_pause_a_write_that_is_not_all_of_a_full_socket_waits_for_the_rest() {
+    let value = "x".repeat(50_000);
+    let behind_reads = "EXISTS n\r\n".repeat(5000) + "INCR n\r\nINCR n\r\n";
+    let before_a_part = format!("SET n {value}\r\n*3\r\n$3\r\nSET\r\n");
+    for pipeline in [behind_reads, before_a_part] {
+        let port = Port::with_one_event_loop();
+        let mut client = port.connect();
+        exchange(&mut client, "PING\r\n", "+PONG\r\n");
+
+        let gate = Arc::new(Barrier::new(2));
+        port.store.state.lock().gate = Some(Arc::clone(&gate));
+        let mut other = Client::of(&port);
+        other.send("GET k");
+        gate.wait();
+        let bytes = port.listener.bytes_in() + pipeline.len() as u64;
+        client.write_all(pipeline.as_bytes()).unwrap();
+        let woke_at = Instant::now();
+        port.store.state.lock().pause_end = Some(woke_at);
+        gate.wait();
+
+        // Over a network the end of the input arrives only after the node has made room.
+        port.wait_for_bytes(bytes);
+        client.shutdown(Shutdown::Write).unwrap();
+        let is_in_time = woke_at.elapsed() < Duration::from_millis(500);
+        _ = BufReader::new(client).lines().map_while(Result::ok).count();
+        assert!(Client::of(&port).ask("EXISTS n") == ":0" || !is_in_time);
+    }
+}
+
+#[test]
+fn killed_client_that_keeps_sending_is_disconnected() {
+    let port = Port::open(RespOptions::default(), None);
+    let mut busy = port.connect();
+    let mut other = port.connect();
+    exchange(&mut busy, "CLIENT ID\r\n", ":1\r\n");
+    thread::scope(|scope| {
+        let replies = scope.spawn(|| send_until_disconnected(&busy));
+        port.wait_for(|state| state.requests.len() > 10);
+        exchange(&mut other, "CLIENT KILL ID 1\r\n", ":1\r\n");
+        assert_eq!(replies.join().unwrap(), port.executed(), "each executed command was answered");
+    });
+}
+
+#[test]
+fn shutdown_answers_every_executed_command_while_clients_keep_sending() {
+    let shutdown_grace = Duration::from_secs(60);
+    let port = Port::open(RespOptions { shutdown_grace, ..RespOptions::default() }, None);
+    let clients: Vec<TcpStream> = (0..4).map(|_| port.connect()).collect();
+    thread::scope(|scope| {
+        let replies: Vec<_> =
+            clients.iter().map(|stream| scope.spawn(|| send_until_disconnected(stream))).collect();
+        port.wait_for(|state| state.requests.len() > 10);
+        port.listener.shutdown();
+        let replies: usize = replies.into_iter().map(|thread| thread.join().unwrap()).sum();
+        assert_eq!(replies, port.executed());
+    });
+}
+
+#[test]
+fn silent_connections_give_way_to_authenticated_clients() {
+    let password = Some("secret".to_owned());
+    let port = Port::open(RespOptions { clients_max: 2, password, ..RespOptions::default() }, None);
+    let mut known = port.connect();
+    exchange(&mut known, "AUTH secret\r\n", "+OK\r\n");
+    let silent: Vec<TcpStream> = (0..200).map(|_| port.connect()).collect();
+    let mut late = port.connect();
+    exchange(&mut late, "AUTH secret\r\nPING\r\n", "+OK\r\n+PONG\r\n");
+    exchange(&mut known, "PING\r\n", "+PONG\r\n");
+    drop(silent);
+}
+
+#[test]
+fn error_does_not_spread_to_a_command_that_is_sent_after_its_reply() {
+    let port = Port::open(RespOptions::default(), None);
+    let mut stream = port.connect();
+    port.store.state.lock().delay = Some(Duration::from_millis(80));
+    for _ in 0..5 {
+        port.store.state.lock().failures.push_back(ExecuteError::Stopped);
+        exchange(&mut stream, "SET k v\r\n", "-CLUSTERDOWN this node is shutting down\r\n");
+        exchange(&mut stream, "SET k v\r\n", "+OK\r\n");
+    }
+}
+
+#[test]
+fn a_client_that_has_left_a_busy_store_takes_no_turn() {
+    let port = Port::open(RespOptions::default(), None);
+    let postpone_slowly = || {
+        let mut state = port.store.state.lock();
+        state.needs_turn = true;
+        state.delay = Some(Duration::from_millis(300));
+    };
+
+    postpone_slowly();
+    let mut leaving = port.connect();
+    leaving.write_all(b"INCR n\r\n").unwrap();
+    leaving.shutdown(Shutdown::Write).unwrap();
+    let reply = read_all(leaving);
+    assert!(reply.starts_with("-TRYAGAIN this is a long"), "{reply}");
+
+    postpone_slowly();
+    exchange(&mut port.connect(), "INCR n\r\n", ":1\r\n");
+}

@@ -1,0 +1,113 @@
+//! Transactions that join a pipeline, and reads among its writes.
+
+use std::fmt::Write as _;
+
+use super::*;
+
+/// A client of a store at `level` that is given batches.
+fn client_at(level: oarlock_keyspace::Level) -> TestClient {
+    let client = TestClient::new();
+    let mut state = client.store.state.lock();
+    state.keeps_batches = true;
+    state.index += 1;
+    state.machine.raise_level(level);
+    drop(state);
+    client
+}
+
+#[test]
+fn a_pipeline_is_one_request_as_soon_as_the_level_allows() {
+    use oarlock_keyspace::Level;
+    for (level, transactions, mixed) in [(Level::TWO, 50, 1), (Level::THREE, 1, 1)] {
+        let mut client = client_at(level);
+        let replies = client.send_lines(&"MULTI\nINCR n\nEXPIRE n 60\nEXEC\n".repeat(50));
+        let mut expected = String::new();
+        (1..=50).for_each(|n| {
+            write!(expected, "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:{n}\r\n:1\r\n").unwrap();
+        });
+        assert_eq!(replies, expected);
+        assert_eq!(client.requests().len(), transactions, "level {level}");
+
+        assert_eq!(
+            client.send_lines(&"SET k v\nGET k\n".repeat(100)),
+            "+OK\r\n$1\r\nv\r\n".repeat(100)
+        );
+        assert_eq!(client.requests().len(), mixed, "level {level}");
+    }
+}
+
+/// It outlasts its trial, so the store postpones it with all that follows.
+#[cfg(feature = "scripts")]
+const LONG_SCRIPT: &str = "EVAL \"for i = 1, 1500000 do end return redis.call('incr', 'n')\" 0";
+
+#[test]
+#[cfg(feature = "scripts")]
+fn nothing_overtakes_a_postponed_command_of_its_pipeline() {
+    let mut client = client_at(Level::THREE);
+    let replies = client
+        .send_lines(&format!("MULTI\nINCR n\n{LONG_SCRIPT}\nEXEC\nINCR n\nMULTI\nINCR n\nEXEC"));
+    assert_eq!(replies.replace("\r\n", " "), "+OK +QUEUED +QUEUED *2 :1 :2 :3 +OK +QUEUED *1 :4 ");
+    assert_eq!(client.requests()[..2], [5, 3], "the long transaction comes again alone");
+}
+
+#[test]
+#[cfg(feature = "scripts")]
+fn commands_get_the_same_replies_however_they_arrive() {
+    let usual = [
+        "MULTI",
+        "MULTI",
+        "EXEC",
+        "EXEC",
+        "INCR n",
+        "SET k a",
+        "APPEND k b",
+        "GET k",
+        "RPOP l",
+        "LPUSH l x",
+    ];
+    let rare = [
+        "DISCARD",
+        "PING",
+        "NONSENSE",
+        "INCR k",
+        "INCRBY n x",
+        "WATCH n",
+        "UNWATCH",
+        "SELECT 1",
+        "SELECT 0",
+        "CLIENT REPLY SKIP",
+        "PUBLISH c m",
+        "ACL SETUSER u on",
+        "CONFIG SET maxmemory 1",
+        "CONFIG SET maxmemory 0",
+        "RESET",
+        LONG_SCRIPT,
+    ];
+    for seed in 0..200 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut line =
+            |_| if random.u8(..6) > 0 { random.choice(usual) } else { random.choice(rare) };
+        let lines: Vec<&str> = (0..50).filter_map(&mut line).collect();
+
+        let mut one_by_one = client_at(Level::THREE);
+        let expected: String = lines.iter().map(|line| one_by_one.send_lines(line)).collect();
+        let mut together = client_at(Level::THREE);
+        let bytes = lines.join("\n") + "\n";
+        let pieces = bytes.as_bytes().chunks(random.usize(20..600));
+        let replies: String = pieces.map(|piece| together.send(piece).0).collect();
+        assert_eq!(replies, expected, "seed {seed}: {lines:?}");
+    }
+}
+
+#[test]
+#[cfg(feature = "scripts")]
+fn the_rest_of_a_pipeline_is_not_logged_again_for_each_postponed_command() {
+    let mut client = client_at(Level::THREE);
+    let long_commands = format!("{LONG_SCRIPT}\n").repeat(20);
+    let replies =
+        client.send_lines(&(long_commands + &"MULTI\nINCR n\nINCR n\nINCR n\nEXEC\n".repeat(300)));
+    let numbers = replies.lines().filter_map(|line| line.strip_prefix(':')?.parse::<u32>().ok());
+    assert!(numbers.eq(1..=920), "{replies}");
+    let requests = client.requests();
+    assert!(requests.len() > 10 && requests.iter().sum::<usize>() < 3 * 920, "{requests:?}");
+}

@@ -1,0 +1,218 @@
+//! Commands that wait for data, on real sockets.
+
+use std::io::Write;
+use std::net::{Shutdown, TcpStream};
+use std::thread;
+
+use super::port::{Port, exchange, expect_replies, read_all};
+use super::*;
+
+impl Port {
+    /// A new client that sleeps in `command`, as the `nth` one that does.
+    fn waiter(&self, nth: usize, command: &str) -> TcpStream {
+        let mut client = self.connect();
+        client.write_all(format!("{command}\r\n").as_bytes()).unwrap();
+        self.wait_for_info("blocked_clients", |count| count == nth);
+        client
+    }
+
+    fn entries(&self) -> u64 {
+        self.store.state.lock().index
+    }
+}
+
+fn popped(key: &str, element: &str) -> String {
+    format!("*2\r\n${}\r\n{key}\r\n${}\r\n{element}\r\n", key.len(), element.len())
+}
+
+#[test]
+fn waiters_are_served_in_order_with_one_write_each() {
+    let port = Port::at_highest_level(1);
+    let mut waiters: Vec<_> = (1..=20).map(|nth| port.waiter(nth, "BLPOP q 0")).collect();
+    assert_eq!(port.entries(), 0, "waiting writes nothing");
+    port.wait_for_info("total_blocking_keys", |count| count == 1);
+
+    let mut producer = port.connect();
+    exchange(&mut producer, "RPUSH q a\r\n", ":1\r\n");
+    expect_replies(&mut waiters[0], &popped("q", "a"));
+    assert_eq!(port.entries(), 2);
+
+    exchange(&mut producer, "RPUSH q b c\r\n", ":2\r\n");
+    expect_replies(&mut waiters[1], &popped("q", "b"));
+    expect_replies(&mut waiters[2], &popped("q", "c"));
+    port.wait_for_info("blocked_clients", |count| count == 17);
+    assert_eq!(port.entries(), 4, "the two pops share an entry");
+}
+
+#[test]
+fn earlier_replies_are_sent_before_the_wait_and_later_commands_follow_it() {
+    let port = Port::at_highest_level(1);
+    let mut client = port.waiter(1, "INCR n\r\nBZPOPMIN z 0\r\nINCR n");
+    expect_replies(&mut client, ":1\r\n");
+
+    exchange(
+        &mut port.connect(),
+        "MULTI\r\nZADD z 5 m\r\nEXEC\r\n",
+        "+OK\r\n+QUEUED\r\n*1\r\n:1\r\n",
+    );
+    expect_replies(&mut client, "*3\r\n$1\r\nz\r\n$1\r\nm\r\n$1\r\n5\r\n:2\r\n");
+}
+
+#[test]
+fn a_wait_ends_with_its_time_out_or_an_error_and_never_begins_in_a_transaction() {
+    let port = Port::at_highest_level(1);
+    let mut client = port.connect();
+    exchange(&mut client, "BLMOVE a b LEFT LEFT 0.01\r\n", "*-1\r\n");
+    assert_eq!(port.entries(), 0);
+
+    exchange(&mut client, "BLMOVE a b UP LEFT 0\r\n", "-ERR syntax error\r\n");
+    exchange(&mut client, "BLPOP a -1\r\n", "-ERR timeout is negative\r\n");
+    exchange(&mut client, "MULTI\r\nBLPOP a 0\r\nEXEC\r\n", "+OK\r\n+QUEUED\r\n*1\r\n*-1\r\n");
+    exchange(&mut client, "SET s v\r\nBLPOP a s 0\r\n", "+OK\r\n-WRONGTYPE");
+}
+
+#[test]
+fn a_pop_does_not_time_out_beside_an_element_that_no_older_waiter_was_woken_for() {
+    let port = Port::at_highest_level(1);
+    let _older = port.waiter(1, "BLPOP q 0");
+
+    // The push goes to a state whose entries this node does not hear of.
+    let mut unseen = TestMachine::default();
+    unseen.raise_level(Level::HIGHEST);
+    port.store.state.lock().machine = unseen;
+    let mut client = port.connect();
+    exchange(&mut client, "RPUSH q a\r\n", ":1\r\n");
+
+    exchange(&mut client, "BLPOP q 0.05\r\n", &popped("q", "a"));
+}
+
+#[test]
+fn a_pop_that_was_not_woken_looks_once_more_at_its_time_out() {
+    for (write, expected) in [("RPUSH q a", popped("q", "a")), ("APPEND q a", "*-1\r\n".to_owned())]
+    {
+        let unseen = Port::at_highest_level(1);
+        exchange(&mut unseen.connect(), &format!("{write}\r\n"), ":1\r\n");
+
+        // The first probe is answered from the empty state, and then the state is exchanged.
+        let port = Port::at_highest_level(1);
+        let release = Arc::new(std::sync::Barrier::new(2));
+        port.store.state.lock().release = Some(Arc::clone(&release));
+        let mut client = port.connect();
+        let asked = std::time::Instant::now();
+        client.write_all(b"BLPOP q 0.5\r\n").unwrap();
+        port.wait_for(|state| state.requests.len() == 1);
+        let mut state = port.store.state.lock();
+        state.machine = std::mem::take(&mut unseen.store.state.lock().machine);
+        state.index = 1;
+        drop(state);
+        release.wait();
+
+        // On a machine that stalls for the whole time-out, the first probe is the last.
+        let mut observer = port.redis("");
+        while asked.elapsed() < Duration::from_millis(500) {
+            let info: String = redis::cmd("INFO").arg("clients").query(&mut observer).unwrap();
+            if info.contains("blocked_clients:1") {
+                expect_replies(&mut client, &expected);
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn a_waiter_that_takes_nothing_passes_its_turn_on() {
+    let port = Port::at_highest_level(2);
+    let mut first = port.waiter(1, "BRPOPLPUSH q text 0");
+    let mut second = port.waiter(2, "BLPOP q 0");
+
+    exchange(&mut port.connect(), "SET text v\r\nRPUSH q a\r\n", "+OK\r\n:1\r\n");
+    expect_replies(&mut first, "-WRONGTYPE");
+    expect_replies(&mut second, &popped("q", "a"));
+}
+
+#[test]
+fn the_end_of_the_input_ends_a_wait_even_behind_unread_commands() {
+    let port = Port::at_highest_level(1);
+    for later_commands in [0, 24_000] {
+        let mut client = port.waiter(1, "BLPOP q 0");
+        client.write_all(&b"PING\r\n".repeat(later_commands)).unwrap();
+        client.shutdown(Shutdown::Write).unwrap();
+        assert_eq!(read_all(client), "");
+    }
+    exchange(&mut port.connect(), "RPUSH q a\r\nLLEN q\r\n", ":1\r\n:1\r\n");
+}
+
+#[test]
+fn an_operator_sees_and_unblocks_a_waiter() {
+    let port = Port::at_highest_level(2);
+    let mut operator = port.redis("");
+    for (reason, reply) in [("TIMEOUT", "*-1\r\n"), ("ERROR", "-UNBLOCKED")] {
+        let mut client = port.waiter(1, "BRPOP q 0");
+        let list: String = redis::cmd("client").arg("list").query(&mut operator).unwrap();
+        let line = list.lines().find(|line| line.contains(" flags=b ")).unwrap();
+        assert!(line.contains(" cmd=brpop "), "{line}");
+
+        let id = line["id=".len()..].split(' ').next().unwrap();
+        let mut unblock = redis::cmd("client");
+        unblock.arg("unblock").arg(id).arg(reason);
+        assert_eq!(unblock.query(&mut operator), Ok(1));
+        expect_replies(&mut client, reply);
+        assert_eq!(unblock.query(&mut operator), Ok(0));
+    }
+}
+
+#[test]
+fn a_waiter_finds_what_came_with_a_snapshot() {
+    let other = Port::at_highest_level(1);
+    exchange(&mut other.connect(), "RPUSH q a\r\n", ":1\r\n");
+    let snapshot = std::mem::take(&mut other.store.state.lock().machine.keyspace);
+
+    let port = Port::at_highest_level(1);
+    let mut client = port.waiter(1, "BLPOP q 0");
+    let mut state = port.store.state.lock();
+    state.index = 1;
+    state.machine.keyspace = snapshot;
+    state.machine.audience.skip_to(1);
+    drop(state);
+    expect_replies(&mut client, &popped("q", "a"));
+}
+
+#[test]
+fn a_conversation_without_a_socket_waits_too() {
+    let mut producer = TestClient::new();
+    producer.store.state.lock().machine.raise_level(Level::HIGHEST);
+    assert_eq!(producer.send_lines("BLPOP q 0.001"), "*-1\r\n");
+
+    let front = Arc::clone(&producer.front);
+    let connection = front.connect().unwrap();
+    let mut worker = TestClient { store: Arc::clone(&producer.store), connection, front };
+    let worker = thread::spawn(move || worker.send_lines("BLPOP q 0"));
+    while !producer.send_lines("INFO clients").contains("blocked_clients:1") {
+        thread::yield_now();
+    }
+    producer.send_lines("RPUSH q a");
+    assert_eq!(worker.join().unwrap(), popped("q", "a"));
+}
+
+#[test]
+fn each_consumer_that_takes_an_entry_wakes_the_next_and_a_reader_of_later_ids_sleeps() {
+    let port = Port::at_highest_level(1);
+    let mut producer = port.connect();
+    exchange(&mut producer, "XGROUP CREATE s g 0 MKSTREAM\r\n", "+OK\r\n");
+    let entry = |id| format!("*1 *2 $1 s *1 *2 $3 {id}-0 *2 $1 f $1 v ").replace(' ', "\r\n");
+
+    let consume = "XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS s >";
+    let consumers = [1, 2].map(|nth| (nth, port.waiter(nth, consume)));
+    exchange(&mut producer, "XADD s 1 f v\r\nXADD s 2 f v\r\n", "$3\r\n1-0\r\n$3\r\n2-0\r\n");
+    for (nth, mut consumer) in consumers {
+        expect_replies(&mut consumer, &entry(nth));
+    }
+
+    let mut reader = port.waiter(1, "XREAD BLOCK 0 STREAMS s 8");
+    port.store.state.lock().requests.clear();
+    for id in 3..=9 {
+        exchange(&mut producer, &format!("XADD s {id} f v\r\n"), &format!("$3\r\n{id}-0\r\n"));
+    }
+    expect_replies(&mut reader, &entry(9));
+    assert_eq!(port.store.state.lock().requests.iter().sum::<usize>(), 7 + 1, "it reads once");
+}

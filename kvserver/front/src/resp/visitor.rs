@@ -1,0 +1,214 @@
+//! Applies the users to programs that are no Redis clients: tools, clerks, and browsers at the console.
+//!
+//! A visitor's login, and each call that needs an admin's right, are judged by users that were just read from
+//! a leader. A clerk's request names its caller instead, so that the store can check it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::Caller;
+use oarlock_keyspace::users::{DEFAULT_USER, Denial, PasswordHash, User};
+use parking_lot::Mutex;
+
+use super::server_state::FrontEnd;
+use super::server_state::admin_right::AdminRight;
+use super::server_state::denials::Refusal;
+use super::server_state::users::{Login, Proof, Review};
+
+/// How long a login waits for the leader. A tool gives up a handshake after two seconds, and a leader
+/// that has just lost its majority answers later than that.
+const LOGIN_WAIT_MAX: Duration = Duration::from_millis(750);
+
+/// Who a visitor says it is.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Claim<'a> {
+    /// It names no user, and so is the default user if that needs no password.
+    None,
+    /// A user and its password.
+    Password(&'a str, &'a [u8]),
+    /// The name in a verified client certificate. If no user has it, this is like `None`.
+    Certificate(&'a str),
+}
+
+/// Why a visitor may not do something.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum NotAllowed {
+    /// The node has not learnt the users from a leader yet. A later try may succeed.
+    #[error("this node cannot tell who may do that before it has found a leader")]
+    UsersUnknown,
+    /// The visitor has given no password, and needs one.
+    #[error("this needs a user and its password")]
+    NeedsPassword,
+    /// The password is wrong, or the user is switched off or deleted.
+    #[error("the user or the password is wrong")]
+    WrongPassword,
+    /// The visitor's user lacks a right.
+    #[error("{0}")]
+    NoRight(String),
+}
+
+/// The login of one connection that is no Redis client. Its methods may block while the node asks its leader.
+pub struct Guest {
+    front: Arc<FrontEnd>,
+    name: String,
+    proof: Proof,
+    /// Describes the visitor in `ACL LOG`.
+    address: String,
+    login: Mutex<Option<Login>>,
+    /// Whether a leader has told the users since the visitor came.
+    has_read_users: AtomicBool,
+}
+
+impl Guest {
+    /// A visitor of `front` from `address`. Its `claim` is checked when it first does something.
+    pub fn new(front: Arc<FrontEnd>, claim: Claim<'_>, address: String) -> Self {
+        let (name, proof) = match claim {
+            Claim::None => (DEFAULT_USER, Proof::None),
+            Claim::Password(name, password) => (name, Proof::Password(PasswordHash::of(password))),
+            Claim::Certificate(name) => (name, Proof::Certificate),
+        };
+        let has_read_users = AtomicBool::new(!front.store.may_lag());
+        Self {
+            front,
+            name: name.to_owned(),
+            proof,
+            address,
+            login: Mutex::default(),
+            has_read_users,
+        }
+    }
+
+    /// Fails unless the visitor is a user. If the leader does not answer soon, the users are unknown.
+    pub fn check_login(&self) -> Result<(), NotAllowed> {
+        self.login(Some(Instant::now() + LOGIN_WAIT_MAX)).map(drop)
+    }
+
+    /// Fails unless the visitor's user has `right`.
+    pub fn check(&self, right: AdminRight) -> Result<(), NotAllowed> {
+        if self.front.store.may_lag() {
+            self.read_users(Some(Instant::now() + LOGIN_WAIT_MAX));
+        }
+        self.decide(|login| login.user.check(&right.row(), &[]))
+    }
+
+    /// Logs this `deed` with the visitor's user and address.
+    #[doc(hidden)]
+    pub fn log_deed(&self, deed: &str) {
+        self.front.audit.record(&self.name, &self.address, deed);
+    }
+
+    /// Whether a leader has told the users since the visitor came.
+    pub fn has_read_users(&self) -> bool {
+        self.has_read_users.load(Ordering::Acquire)
+    }
+
+    /// Reads the users from a leader.
+    pub fn require_users(&self) -> Result<(), NotAllowed> {
+        if self.read_users(None) { Ok(()) } else { Err(NotAllowed::UsersUnknown) }
+    }
+
+    /// Lets `check` judge the visitor's user, whom a request names as this caller.
+    pub fn authorize<T>(
+        &self,
+        check: impl Fn(&User, Option<Caller>) -> Result<T, Denial>,
+    ) -> Result<T, NotAllowed> {
+        self.decide(|login| check(&login.user, login.caller()))
+    }
+
+    /// As for a Redis client, a refusal stands only once the users have been read from the leader.
+    fn decide<T>(&self, check: impl Fn(&Login) -> Result<T, Denial>) -> Result<T, NotAllowed> {
+        if let Ok(allowed) = check(&self.login(None)?) {
+            return Ok(allowed);
+        }
+        self.read_users(None);
+
+        let login = self.login(None)?;
+        check(&login).map_err(|denial| {
+            self.record(Refusal::of_command(login.user.name(), &denial, false));
+            NotAllowed::NoRight(denial.describe(&login.user))
+        })
+    }
+
+    fn login(&self, deadline: Option<Instant>) -> Result<Login, NotAllowed> {
+        if !self.front.users.are_current() && !self.read_users(deadline) {
+            return Err(NotAllowed::UsersUnknown);
+        }
+        if let Some(login) = self.log_in() {
+            return Ok(login);
+        }
+        if !matches!(self.proof, Proof::None)
+            && self.read_users(deadline)
+            && let Some(login) = self.log_in()
+        {
+            return Ok(login);
+        }
+
+        if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+            return Err(NotAllowed::UsersUnknown);
+        }
+        if !matches!(self.proof, Proof::Password(_)) {
+            return Err(NotAllowed::NeedsPassword);
+        }
+        self.record(Refusal::of_login(self.name.as_bytes()));
+        Err(NotAllowed::WrongPassword)
+    }
+
+    /// The login by what this node knows now. It lasts only once a leader has told the users.
+    fn log_in(&self) -> Option<Login> {
+        let is_lasting = self.has_read_users.load(Ordering::Acquire);
+        let users = &self.front.users;
+        let mut login = self.login.lock();
+        login.take_if(|login| matches!(users.review(login), Review::Lapsed | Review::Deleted));
+        let mut present = login.take().or_else(|| users.log_in(self.name.as_bytes(), self.proof));
+        if is_lasting {
+            present.iter_mut().for_each(Login::confirm);
+            login.clone_from(&present);
+        }
+
+        // A visitor without a login of its own gets one for each call, and so loses it with its right.
+        let anonymous =
+            || users.log_in_anonymously().filter(|_| matches!(self.proof, Proof::Certificate));
+        present.or_else(anonymous)
+    }
+
+    /// Returns whether the leader has answered.
+    fn read_users(&self, deadline: Option<Instant>) -> bool {
+        let has_read = self.front.store.has_leader() && self.front.users.read_now(deadline).is_ok();
+        self.has_read_users.fetch_or(has_read, Ordering::AcqRel);
+        has_read
+    }
+
+    fn record(&self, refusal: Refusal) {
+        self.front
+            .denials
+            .record(refusal, format!("addr={} user={}", self.address, self.name.escape_debug()));
+    }
+}
+
+impl FrontEnd {
+    /// Whether `ACL SETUSER` has made or changed a user, as far as this node knows.
+    pub fn has_users(&self) -> bool {
+        self.users.lacks_first() || !self.users.stored().is_empty()
+    }
+
+    /// Whether a client without a password may do everything, as far as this node is sure of the users.
+    #[doc(hidden)]
+    pub fn is_open(&self) -> bool {
+        self.users.are_current()
+            && self.users.log_in_anonymously().is_some_and(|login| login.user.is_unrestricted())
+    }
+
+    /// The latest changes by admins at this node, the newest first.
+    #[doc(hidden)]
+    pub fn recent_changes(&self) -> Vec<(Instant, String)> {
+        self.audit.recent()
+    }
+
+    /// Lets the user `oarlock-rescue` in at this node with `password`, and gives it all rights.
+    pub fn set_rescue_password(&self, password: &str) {
+        self.users.set_rescue_password(password);
+    }
+}

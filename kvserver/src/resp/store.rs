@@ -1,0 +1,114 @@
+//! One group as the store of a front end.
+
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+use oarlock_front_end::resp::{CaughtUp, Done, Store};
+use oarlock_front_end::{BatchDone, BatchResult, KeyCounts, LevelReport, Listeners, NodeStatus};
+use oarlock_keyspace::{Answers, Batch, Callers, Level, Op, Settings, SizeLimits};
+use oarlock_sync::threads::ThreadSupervisor;
+
+use crate::service::client::LocalClient;
+use crate::service::request::{Action, ServiceRequest};
+
+impl Store for LocalClient {
+    fn execute_with(&self, ops: Vec<Op>, done: Done) {
+        LocalClient::execute_with(self, ops, done);
+    }
+
+    fn thread_supervisor(&self) -> Option<ThreadSupervisor> {
+        Some(LocalClient::thread_supervisor(self).clone())
+    }
+
+    fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
+        LocalClient::execute_shared(self, ops, batch, done);
+    }
+
+    fn execute_for(
+        &self,
+        callers: Callers,
+        admitted_at: Instant,
+        ops: Vec<Op>,
+        batch: Batch,
+        done: BatchDone,
+    ) {
+        let mut request = ServiceRequest::new(Action::Execute(ops), Some(batch));
+        request.admitted_at = Some(admitted_at);
+        self.submit(request.on_behalf_of(Some(callers)), |result| {
+            done(BatchResult::Whole(result.map(Answers::from)));
+        });
+    }
+
+    fn may_lag(&self) -> bool {
+        true
+    }
+
+    fn is_in_step(&self) -> bool {
+        LocalClient::is_in_step(self)
+    }
+
+    fn is_current(&self) -> bool {
+        LocalClient::is_current(self)
+    }
+
+    fn last_pause_end(&self, now: Instant) -> Option<Instant> {
+        LocalClient::last_pause_end(self, now)
+    }
+
+    fn settings(&self) -> Settings {
+        LocalClient::settings(self)
+    }
+
+    fn slow_log_threshold(&self) -> Option<Duration> {
+        LocalClient::slow_log_threshold(self)
+    }
+
+    fn settings_changes(&self) -> u64 {
+        LocalClient::settings_changes(self)
+    }
+
+    fn size_limits(&self) -> SizeLimits {
+        LocalClient::size_limits(self)
+    }
+
+    fn is_working_long(&self) -> bool {
+        LocalClient::is_working_long(self)
+    }
+
+    fn back_pressure_until(&self, _: u16, writer: (u64, Waker)) -> Option<Instant> {
+        LocalClient::back_pressure_until(self, Some(writer))
+    }
+
+    fn status(&self) -> NodeStatus {
+        LocalClient::status(self)
+    }
+
+    fn key_counts(&self) -> KeyCounts {
+        LocalClient::key_counts(self)
+    }
+
+    fn level_report(&self) -> Option<LevelReport> {
+        Some(LocalClient::level_report(self))
+    }
+
+    fn check_level(&self, needed: Level) -> Result<(), String> {
+        LocalClient::check_level(self, needed)
+    }
+
+    fn known_level(&self) -> Level {
+        LocalClient::known_level(self)
+    }
+
+    fn listeners(&self) -> Option<Arc<Listeners>> {
+        Some(LocalClient::listeners(self))
+    }
+
+    fn catch_up(&self, done: CaughtUp) {
+        LocalClient::catch_up(self, done);
+    }
+
+    fn catch_up_with(&self, _: &[u16], done: CaughtUp) {
+        self.read_news(Box::new(|entry| done(entry.map(drop))));
+    }
+}

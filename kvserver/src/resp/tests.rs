@@ -1,0 +1,577 @@
+//! Front ends on real nodes, one of which lags behind the others.
+
+#[path = "../../front/src/resp/tests/line_client.rs"]
+mod line_client;
+
+use std::io::BufReader;
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use oarlock_front_end::{BatchDone, BatchResult, ExecuteError, KeyCounts, Listeners, NodeStatus};
+use oarlock_keyspace::{Answer, Batch, Callers, Op, OpError, Settings};
+use oarlock_rpc::{codec, promise};
+use oarlock_sync::threads::Thread;
+use parking_lot::Mutex;
+
+use self::line_client::{Client, PATIENCE};
+use super::*;
+use crate::LocalClient;
+use crate::server::tests::{Cluster, get, steady};
+use crate::service::messages::{KV_REQUEST, KvCall, KvReply};
+
+const NOAUTH: &str = "-NOAUTH Authentication required.";
+const RIGHT_IS_GONE: &str =
+    "-NOPERM the user has lost the right to this command, or to its keys or channels";
+
+/// A node that applies no further change of the users, and does not know that it lags.
+struct Frozen {
+    client: Arc<LocalClient>,
+    settings: Mutex<Settings>,
+    /// The settings that the node applies after all, during its next request or `INFO keyspace`.
+    late_settings: Mutex<Option<Settings>>,
+    /// The error with which its next request fails.
+    failure: Mutex<Option<ExecuteError>>,
+    is_in_step: AtomicBool,
+}
+
+impl Frozen {
+    fn apply_late_settings(&self) {
+        if let Some(settings) = self.late_settings.lock().take() {
+            *self.settings.lock() = settings;
+        }
+    }
+}
+
+impl Store for Frozen {
+    fn execute_with(&self, ops: Vec<Op>, done: Done) {
+        self.client.execute_with(ops, done);
+    }
+
+    fn execute_for(
+        &self,
+        callers: Callers,
+        at: Instant,
+        ops: Vec<Op>,
+        batch: Batch,
+        done: BatchDone,
+    ) {
+        let failure = self.failure.lock().take();
+        if let Some(error) = failure {
+            return done(BatchResult::Whole(Err(error)));
+        }
+        self.apply_late_settings();
+        self.client.execute_for(callers, at, ops, batch, done);
+    }
+
+    fn key_counts(&self) -> KeyCounts {
+        self.apply_late_settings();
+        self.client.key_counts()
+    }
+
+    fn may_lag(&self) -> bool {
+        true
+    }
+
+    fn is_in_step(&self) -> bool {
+        self.is_in_step.load(Ordering::SeqCst)
+    }
+
+    fn settings(&self) -> Settings {
+        self.settings.lock().clone()
+    }
+
+    fn status(&self) -> NodeStatus {
+        self.client.status()
+    }
+
+    fn listeners(&self) -> Option<Arc<Listeners>> {
+        Store::listeners(&*self.client)
+    }
+}
+
+impl Client {
+    #[track_caller]
+    fn wait_for(&mut self, line: &str, holds: impl Fn(&str) -> bool) {
+        let deadline = Instant::now() + PATIENCE;
+        while !holds(&self.ask(line)) {
+            assert!(Instant::now() < deadline, "{line}: {}", self.ask(line));
+            std::thread::yield_now();
+        }
+    }
+}
+
+/// The port of one node.
+struct Node {
+    front: Arc<FrontEnd>,
+    listener: RespListener,
+}
+
+impl Node {
+    fn on(store: Arc<dyn Store>) -> Self {
+        let front = FrontEnd::new(store, RespOptions::default());
+        let socket = TcpListener::bind("127.0.0.1:0").unwrap();
+        Self { listener: RespListener::start(socket, Arc::clone(&front), None).unwrap(), front }
+    }
+
+    fn connect(&self) -> Client {
+        let stream = TcpStream::connect(self.listener.local_addr()).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        Client(BufReader::new(stream))
+    }
+}
+
+/// A cluster with the user `app`, and an admin's connection to its leader.
+struct Scene {
+    admin: Client,
+    leader: Node,
+    cluster: Cluster,
+}
+
+impl Scene {
+    fn new() -> Self {
+        let cluster = Cluster::new(3, steady());
+        let leader = Node::on(cluster.servers[cluster.leader()].client());
+        let mut admin = leader.connect();
+        assert_eq!(admin.ask("ACL SETUSER admin on >a ~* &* +@all; AUTH admin a"), "+OK");
+        assert_eq!(admin.ask("ACL SETUSER app on >a ~* &* +@all"), "+OK");
+
+        // No node lags at first. One that has not applied the raise would tell a clerk to send again.
+        let applied = cluster.servers[cluster.leader()].status().last_applied;
+        let deadline = Instant::now() + PATIENCE;
+        while cluster.servers.iter().any(|it| it.status().last_applied < applied) {
+            assert!(Instant::now() < deadline, "a node does not catch up");
+            std::thread::yield_now();
+        }
+        Self { admin, leader, cluster }
+    }
+
+    fn settings(&self) -> Settings {
+        self.cluster.servers[self.cluster.leader()].client().settings()
+    }
+
+    /// A follower that has the present users, and will apply no later ones.
+    fn frozen_store(&self) -> Arc<Frozen> {
+        let client = self.cluster.servers[self.cluster.a_follower()].client();
+        client.execute(get("k")).unwrap();
+        let settings = Mutex::new(self.settings());
+        Arc::new(Frozen {
+            client,
+            settings,
+            late_settings: Mutex::default(),
+            failure: Mutex::default(),
+            is_in_step: AtomicBool::new(true),
+        })
+    }
+
+    fn frozen_node(&self) -> Node {
+        Node::on(self.frozen_store())
+    }
+
+    /// A client of such a follower, after it has given the commands in `lines`.
+    fn frozen_client(&self, lines: &str) -> (Node, Client) {
+        let node = self.frozen_node();
+        let mut client = node.connect();
+        assert!(client.ask(lines).starts_with('+'), "{lines}");
+        (node, client)
+    }
+}
+
+#[test]
+fn a_right_that_was_taken_away_is_gone_at_a_node_that_does_not_know_it() {
+    let mut scene = Scene::new();
+    let mut cases = vec![
+        ("-set", "PING", "SET k v", RIGHT_IS_GONE),
+        ("-get", "PING", "GET k", RIGHT_IS_GONE),
+        ("resetkeys ~other", "PING", "LPUSH q job", RIGHT_IS_GONE),
+        ("-@blocking", "PING", "BLPOP q 0", RIGHT_IS_GONE),
+        ("resetchannels", "PING", "PUBLISH news m", RIGHT_IS_GONE),
+        ("-del", "MULTI; SET k v; DEL j", "EXEC", RIGHT_IS_GONE),
+        ("-acl", "PING", "ACL SETUSER app +@all", RIGHT_IS_GONE),
+        ("-config", "PING", "CONFIG GET maxmemory", RIGHT_IS_GONE),
+        // These leave the command allowed, and must not disturb it.
+        ("-flushall", "PING", "INCR n", ":1"),
+        ("-exists", "PING", "WATCH k", "+OK"),
+        ("resetpass off", "PING", "INCR n", ":2"),
+    ];
+    if cfg!(feature = "scripts") {
+        let script = r#"EVAL "return redis.call('set', 'k', 'v')" 0"#;
+        cases.push(("-set", "PING", script, "ACL failure in script"));
+    }
+
+    for (rules, before, command, expected) in cases {
+        scene.admin.ask("ACL SETUSER app on >a ~* &* +@all");
+        let (_node, mut app) = scene.frozen_client(&format!("AUTH app a; {before}"));
+        assert_eq!(scene.admin.ask(&format!("ACL SETUSER app {rules}")), "+OK");
+
+        let reply = app.ask(command);
+        assert!(reply.contains(expected), "after {rules}, {command} gives {reply}");
+        assert_eq!(scene.admin.ask("EXISTS k q"), ":0", "after {rules}, {command} has written");
+    }
+}
+
+#[test]
+fn a_node_that_is_out_of_step_grants_no_right_by_wrong_users_of_the_present_version() {
+    let [mut scene, mut diverged] = [(); 2].map(|()| Scene::new());
+    scene.admin.ask("ACL SETUSER app -set");
+    diverged.admin.ask("ACL SETUSER app -del");
+    assert_eq!(scene.settings().changes(), diverged.settings().changes());
+
+    let store = scene.frozen_store();
+    *store.settings.lock() = diverged.settings();
+    store.is_in_step.store(false, Ordering::SeqCst);
+    let node = Node::on(store);
+    assert_eq!(node.connect().ask("AUTH app a; SET k v"), RIGHT_IS_GONE);
+}
+
+#[test]
+fn a_denial_leaves_the_other_commands_of_the_request_alone() {
+    let mut scene = Scene::new();
+    let (_node, mut app) = scene.frozen_client("AUTH app a");
+    scene.admin.ask("ACL SETUSER app -set");
+
+    app.send("INCR n\r\nSET k v\r\nINCR n");
+    let replies = [(); 3].map(|()| app.reply());
+    assert_eq!(replies, [":1", RIGHT_IS_GONE, ":2"]);
+
+    // The node has learnt from the denial.
+    assert_eq!(app.ask("SET k v"), "-NOPERM User app has no permissions to run the 'set' command");
+}
+
+#[test]
+fn a_deleted_user_gets_nothing_at_such_a_node_even_if_its_name_is_used_again() {
+    let mut scene = Scene::new();
+    let (_node, mut app) = scene.frozen_client("AUTH app a");
+    scene.admin.ask("ACL DELUSER app; ACL SETUSER app on >b ~* +@all");
+
+    assert_eq!(app.ask("SET k v"), NOAUTH);
+    assert_eq!(app.ask("PING"), "", "the connection is closed");
+    assert_eq!(scene.admin.ask("EXISTS k"), ":0");
+}
+
+#[test]
+fn a_deleted_user_that_has_logged_in_during_an_election_does_not_go_on_as_the_default_user() {
+    let mut scene = Scene::new();
+    let store = scene.frozen_store();
+    let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
+    let mut app = node.connect();
+    *store.failure.lock() = Some(ExecuteError::NoLeader { reason: "election".to_owned() });
+    assert_eq!(app.ask("AUTH app a"), "+OK");
+
+    scene.admin.ask("ACL DELUSER app");
+    assert_eq!(app.ask("INCR n"), "", "the connection is closed");
+    assert_eq!(scene.admin.ask("EXISTS n"), ":0");
+}
+
+#[test]
+fn a_login_that_has_lapsed_does_not_become_the_default_user_when_that_loses_its_password() {
+    let mut scene = Scene::new();
+    scene.admin.ask("ACL SETUSER default >secret");
+    let store = scene.frozen_store();
+    let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
+    let mut app = node.connect();
+    *store.failure.lock() = Some(ExecuteError::NoLeader { reason: "election".to_owned() });
+    assert_eq!(app.ask("AUTH app a"), "+OK");
+    scene.admin.ask("ACL DELUSER app");
+    assert_eq!(app.ask("INCR n"), NOAUTH);
+
+    scene.admin.ask("ACL SETUSER default nopass");
+    *store.settings.lock() = scene.settings();
+    assert_eq!(app.ask("INCR n"), "", "the connection is closed");
+    assert_eq!(scene.admin.ask("EXISTS n"), ":0");
+}
+
+#[test]
+fn a_user_that_is_deleted_between_two_commands_of_one_time_slice_is_disconnected() {
+    let mut scene = Scene::new();
+    for command in ["PING", "RESET"] {
+        scene.admin.ask("ACL SETUSER app on >a ~* +@all");
+        let store = scene.frozen_store();
+        let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
+        let mut app = node.connect();
+        assert_eq!(app.ask("AUTH app a"), "+OK");
+        scene.admin.ask("ACL DELUSER app");
+
+        *store.late_settings.lock() = Some(scene.settings());
+        app.send(&format!("INFO keyspace\r\n{command}\r\nINCR n"));
+        assert!(app.reply().starts_with("# Keyspace"));
+        assert_eq!([app.reply(), app.reply()], ["", ""], "{command}");
+    }
+}
+
+#[test]
+fn such_a_node_admits_no_new_connection_by_a_removed_password_or_a_default_user_that_is_off() {
+    let mut scene = Scene::new();
+    let (node, mut old) = scene.frozen_client("SET k v");
+    let other_node = scene.frozen_node();
+    scene.admin.ask("ACL SETUSER app >b <a; ACL SETUSER default off");
+
+    // An error that no group has given must not count as the store's consent.
+    let mut new = node.connect();
+    assert!(new.ask("SET k v EX").starts_with('-'));
+    assert_eq!(node.connect().ask("GET k"), NOAUTH);
+    assert_eq!(new.ask("GET k"), NOAUTH);
+    assert_eq!(old.ask("GET k"), "v", "as in Redis, a login outlasts the rule `off`");
+
+    assert!(other_node.connect().ask("AUTH app a").starts_with("-WRONGPASS"));
+    assert_eq!(other_node.connect().ask("AUTH app b; GET k"), "v");
+}
+
+#[test]
+fn a_command_that_waits_behind_a_pipeline_is_judged_by_the_users_that_arrive_meanwhile() {
+    let mut scene = Scene::new();
+    for command in ["BLPOP q 0", "CONFIG GET maxmemory"] {
+        scene.admin.ask("ACL SETUSER app +@all; DEL n q; RPUSH q job");
+        let store = scene.frozen_store();
+        let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
+        let mut app = node.connect();
+        assert_eq!(app.ask("AUTH app a"), "+OK");
+        assert_eq!(scene.admin.ask("ACL SETUSER app -blpop -config"), "+OK");
+
+        *store.late_settings.lock() = Some(scene.settings());
+        app.send(&format!("INCR n\r\n{command}"));
+        assert_eq!(app.reply(), ":1");
+        let reply = app.reply();
+        assert!(reply.starts_with("-NOPERM User app"), "{command} gives {reply}");
+        assert_eq!(scene.admin.ask("LLEN q"), ":1");
+    }
+}
+
+#[test]
+fn an_answer_of_the_store_does_not_confirm_a_password_that_no_read_has_checked() {
+    let mut scene = Scene::new();
+    let store = scene.frozen_store();
+    let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
+    assert_eq!(scene.admin.ask("ACL SETUSER app >b <a"), "+OK");
+
+    // The read of the users fails, and the request of `CONFIG GET` is answered.
+    *store.failure.lock() = Some(ExecuteError::Busy);
+    let mut app = node.connect();
+    app.send("AUTH app a\r\nCONFIG GET maxmemory");
+    assert_eq!(app.reply(), "+OK");
+    assert!(app.reply().starts_with("maxmemory"));
+
+    assert_eq!(app.ask("ACL WHOAMI"), "", "the connection is closed");
+}
+
+#[test]
+fn a_subscription_reads_the_users_again_if_that_has_failed_for_the_command_before() {
+    let scene = Scene::new();
+    let store = scene.frozen_store();
+    let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
+    let mut app = node.connect();
+    *store.failure.lock() = Some(ExecuteError::NoLeader { reason: "election".to_owned() });
+    app.send("AUTH app a\r\nSUBSCRIBE news");
+    assert_eq!(app.reply(), "+OK");
+    assert_eq!(app.reply(), "subscribe news :1");
+}
+
+#[test]
+fn a_clerk_and_a_tool_lose_their_rights_at_such_a_node_too() {
+    let mut scene = Scene::new();
+    let node = scene.frozen_node();
+    let visitor =
+        || Visitor::new(Arc::clone(&node.front), Claim::Password("app", b"a"), String::new());
+    let follower = scene.cluster.end("visitor", scene.cluster.a_follower());
+    let read_as = |visitor: &Visitor| {
+        let args = codec::encode(&KvCall::reading(get("k"))).unwrap();
+        let args = visitor.check_call(KV_REQUEST.name, &args)?.into_owned();
+        let (promise, reply) = promise();
+        follower.start(KV_REQUEST, args, oarlock_rpc::Completion::new(|it| promise.keep(it)));
+        Ok(codec::decode::<KvReply>(&reply.wait().flatten().unwrap()).unwrap())
+    };
+    let answered = |answer| Ok(KvReply::Answers(vec![answer].into()));
+
+    let clerk = visitor();
+    assert_eq!(read_as(&clerk), answered(Answer::Nil));
+    scene.admin.ask("ACL SETUSER app -get");
+    assert_eq!(read_as(&clerk), answered(Answer::Error(OpError::RightIsGone)));
+
+    assert_eq!(clerk.check(AdminRight::Backup), Ok(()));
+    scene.admin.ask("ACL SETUSER app -@admin");
+    assert!(matches!(clerk.check(AdminRight::Backup), Err(NotAllowed::NoRight(_))));
+
+    scene.admin.ask("ACL SETUSER app +get resetpass");
+    assert_eq!(read_as(&visitor()), Err(NotAllowed::WrongPassword));
+}
+
+#[test]
+fn a_node_that_gets_no_entries_serves_its_waiters_from_the_leader_and_sends_others_away() {
+    const JOBS: usize = 30;
+    const FIND_MASTER: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
+
+    let mut scene = Scene::new();
+    let follower = scene.cluster.a_follower();
+    let node = Node::on(scene.cluster.servers[follower].client());
+    let [mut subscriber, mut observer, mut app] = [(); 3].map(|()| node.connect());
+    assert_eq!(subscriber.ask("SUBSCRIBE news"), "subscribe news :1");
+    assert_eq!(app.ask("AUTH app a"), "+OK");
+    let mut workers: Vec<Client> = (0..JOBS).map(|_| node.connect()).collect();
+    for worker in &mut workers {
+        worker.send("BLPOP jobs 0");
+    }
+    observer.wait_for("INFO clients", |info| info.contains(&format!("blocked_clients:{JOBS}\r")));
+    assert!(observer.ask(FIND_MASTER).starts_with("127.0.0.1"));
+
+    scene.cluster.starve(follower);
+    let applied = scene.cluster.servers[follower].status().last_applied;
+    scene.admin.ask(&format!("RPUSH jobs{}; PUBLISH news m; ACL DELUSER app", " job".repeat(JOBS)));
+
+    for worker in &mut workers {
+        assert_eq!(worker.reply(), "jobs job");
+    }
+    assert_eq!(observer.ask(FIND_MASTER), "*-1");
+    // The message is older than the change of users, but may come in one batch with it.
+    let mut reply = subscriber.reply();
+    if reply == "message news m" {
+        reply = subscriber.reply();
+    }
+    assert_eq!(reply, "", "this node cannot tell who may get the next message");
+    assert_eq!(app.ask("CLIENT LIST"), "", "the node has read the users from the leader");
+    assert!(
+        scene.cluster.servers[follower].status().last_applied <= applied + 1,
+        "it has not lagged"
+    );
+
+    scene.cluster.feed(follower);
+    observer.wait_for(FIND_MASTER, |reply| reply.starts_with("127.0.0.1"));
+}
+
+#[test]
+fn monitor_and_sync_are_judged_by_the_users_of_the_leader() {
+    let mut scene = Scene::new();
+    for command in ["MONITOR", "SYNC"] {
+        let store = scene.frozen_store();
+        let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
+        let mut app = node.connect();
+        assert_eq!(app.ask("AUTH app a; REPLCONF RDB-ONLY 1"), "+OK");
+        assert_eq!(scene.admin.ask(&format!("ACL SETUSER app -{command}")), "+OK");
+
+        *store.failure.lock() = Some(ExecuteError::Busy);
+        for code in ["-TRYAGAIN", "-NOPERM"] {
+            let reply = app.ask(command);
+            assert!(reply.starts_with(code), "{command} gives {reply}");
+        }
+    }
+}
+
+#[test]
+fn a_node_that_is_cut_off_disconnects_its_monitors() {
+    let scene = Scene::new();
+    let follower = scene.cluster.a_follower();
+    let node = Node::on(scene.cluster.servers[follower].client());
+    let mut monitor = node.connect();
+    monitor.wait_for("MONITOR", |reply| reply == "+OK");
+
+    scene.cluster.connect(follower, false);
+    assert_eq!(monitor.reply(), "");
+}
+
+#[test]
+#[cfg(feature = "scripts")]
+fn only_the_leader_shows_the_calls_of_a_script_and_each_once() {
+    let mut scene = Scene::new();
+    let follower = Node::on(scene.cluster.servers[scene.cluster.a_follower()].client());
+    let [mut at_leader, mut at_follower] = [scene.leader.connect(), follower.connect()];
+    assert_eq!([at_leader.ask("MONITOR"), at_follower.ask("MONITOR")], ["+OK"; 2]);
+
+    // The script outlasts its trial, and runs again in a turn.
+    let script = "redis.call('incr','n') for i=1,1500000 do end return redis.call('get','n')";
+    assert_eq!(scene.admin.ask(&format!("EVAL \"{script}\" 0")), "1");
+    scene.admin.ask("ECHO end");
+    assert!(at_leader.reply().contains("EVAL"));
+    for expected in [r#"[0 lua] "incr" "n""#, r#"[0 lua] "get" "n""#, r#""ECHO" "end""#] {
+        let line = at_leader.reply();
+        assert!(line.ends_with(expected), "{line}");
+    }
+
+    let applied = scene.cluster.servers[scene.cluster.leader()].status().last_applied;
+    let deadline = Instant::now() + PATIENCE;
+    while scene.cluster.servers.iter().any(|it| it.status().last_applied < applied) {
+        assert!(Instant::now() < deadline, "a node does not catch up");
+        std::thread::yield_now();
+    }
+    follower.connect().ask("ECHO end");
+    assert!(at_follower.reply().ends_with(r#""ECHO" "end""#));
+}
+
+#[test]
+fn a_node_whose_applier_lags_invalidates_the_keys_of_its_trackers() {
+    let mut scene = Scene::new();
+    let follower = scene.cluster.a_follower();
+    let node = Node::on(scene.cluster.servers[follower].client());
+    let mut tracker = node.connect();
+    tracker.wait_for("HELLO 3; CLIENT TRACKING ON", |reply| reply == "+OK");
+    assert_eq!(tracker.ask("GET k"), "_");
+
+    // The follower applies no entry during this read.
+    let told = scene.cluster.node(follower).replicated.read_stale(|_| {
+        scene.admin.ask("SET k v");
+        tracker.reply()
+    });
+    assert_eq!(told.unwrap(), "invalidate k");
+}
+
+#[test]
+fn a_node_that_gets_no_entries_reads_the_changes_and_messages_at_another_replica() {
+    let mut scene = Scene::new();
+    let follower = scene.cluster.a_follower();
+    let client = scene.cluster.servers[follower].client();
+    let node = Node::on(Arc::clone(&client) as Arc<dyn Store>);
+    let [mut subscriber, mut tracker] = [(); 2].map(|()| node.connect());
+    assert_eq!(subscriber.ask("SUBSCRIBE news"), "subscribe news :1");
+    tracker.wait_for("HELLO 3; CLIENT TRACKING ON", |reply| reply == "+OK");
+
+    scene.cluster.starve(follower);
+    scene.admin.ask("PUBLISH news m");
+    assert_eq!(subscriber.reply(), "message news m");
+    assert!(!client.is_in_step());
+
+    assert_eq!(tracker.ask("GET k"), "_");
+    scene.admin.ask("SET k v");
+    assert_eq!(tracker.reply(), "invalidate k");
+}
+
+#[cfg(feature = "scripts")]
+#[test]
+fn a_follower_tracks_the_reads_of_scripts_and_knows_whose_write_it_applies() {
+    const EXTEND: &str = r#"EVAL "redis.call('set', 'k', 1) return redis.call('get', 'k')" 0"#;
+
+    let cluster = Cluster::new(3, steady());
+    let node = Node::on(cluster.servers[cluster.a_follower()].client());
+    let [mut tracker, mut writer] = [node.connect(), node.connect()];
+    writer.wait_for("CONFIG SET tracking-table-max-keys 9", |reply| reply == "+OK");
+
+    assert_eq!(
+        tracker
+            .ask(&format!("HELLO 3; CLIENT TRACKING ON OPTOUT NOLOOP; {EXTEND}; {EXTEND}; PING")),
+        "+PONG"
+    );
+    writer.ask(EXTEND);
+    assert_eq!(tracker.reply(), "invalidate k");
+
+    assert_eq!(tracker.ask(&format!("CLIENT TRACKING ON OPTOUT; {EXTEND}")), "1");
+    for _ in 0..3 {
+        assert_eq!(tracker.ask(EXTEND), "1");
+        assert_eq!(tracker.reply(), "invalidate k");
+    }
+
+    tracker.ask(r#"EVAL_RO "return redis.call('get', 'read')" 1 unread"#);
+    tracker.ask("CLIENT CACHING NO; GET unwanted");
+    writer.ask("MSET unread 1 unwanted 1 read 1");
+    assert_eq!(tracker.reply(), "invalidate read");
+}
+
+#[test]
+fn a_port_disconnects_its_clients_when_its_node_loses_a_thread() {
+    let cluster = Cluster::new(1, steady());
+    let server = &cluster.servers[0];
+    let node = Node::on(server.client());
+    let mut client = node.connect();
+    assert_eq!(client.ask("PING"), "+PONG");
+
+    let _entered = server.replicated().raft().thread_supervisor().enter();
+    let _lost = Thread::needed("lost").spawn_fallible(|| Err("the test ends it")).unwrap();
+    assert_eq!(client.reply(), "");
+}
