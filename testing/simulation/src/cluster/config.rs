@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use oarlock_kvserver::Limits;
+use oarlock_kvserver::{Level, Limits};
 use oarlock_raft::Options;
 use oarlock_sync::random::SplitMix64;
 
@@ -71,7 +71,7 @@ pub(super) struct SimulationConfig {
     pub(super) faults: FaultConfig,
     pub(super) workload: WorkloadConfig,
     pub(super) membership: MembershipConfig,
-    /// `None` if the cluster stays at level 1.
+    /// `None` if the cluster has the highest level from the start.
     pub(super) upgrade: Option<UpgradeConfig>,
 }
 
@@ -217,6 +217,11 @@ impl SimulationConfig {
             config.workload.awaited_queue = Some(random.pick(&Queue::ALL));
         }
         Self { upgrade: Some(upgrade), ..config }
+    }
+
+    /// The level of an empty store.
+    pub(super) fn first_level(&self) -> Level {
+        if self.upgrade.is_some() { Level::ONE } else { Level::HIGHEST }
     }
 
     /// Whether sessions may be evicted, so that requests are refused.

@@ -221,7 +221,8 @@ impl Cluster {
             snapshot_log_bytes: Some(self.config.snapshot_log_bytes),
             order_seed: self.engine.random.next_u64(),
         };
-        let mut store = Store::new(self.config.session_limits, self.mutant);
+        let mut store =
+            Store::new(self.config.first_level(), self.config.session_limits, self.mutant);
         store.watches_queues = self.config.workload.has_queues;
         let node = &self.nodes[id];
         if node.incarnation > 0 {

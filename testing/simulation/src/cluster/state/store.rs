@@ -63,8 +63,12 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn new(limits: Limits, mutant: Option<ServiceMutant>) -> Self {
+    /// An empty store at `level`.
+    pub(crate) fn new(level: Level, limits: Limits, mutant: Option<ServiceMutant>) -> Self {
         let mut machine = KvMachine::new(limits);
+        if level > Level::ONE {
+            machine.apply_at(0, Request::raise_level(level)).expect("a raise is not refused");
+        }
         // Only large states reuse parts of their previous snapshot. These small ones do it too,
         // and keep an arbitrary number of parts.
         machine.set_keep(|parts, new, whole| (new ^ whole) as usize % (parts.len() + 1));
