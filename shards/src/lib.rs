@@ -116,7 +116,7 @@ pub mod rules {
         Command, Cursor, MoveProgress, Output, Release, Request, Response, Step,
     };
     pub use crate::migrator::migration::{Goal, Migration};
-    pub use crate::node::stepped::{GroupView, NodeGroup, ShardRequest};
+    pub use crate::node::stepped::{GroupView, ShardRequest};
     pub use crate::replicas::desired::{
         DesiredPlacement, Founding, PLACED_BY_CONTROLLER, PlacementStep, ProcessId, ReplicaSet,
         decode_voters, encode_voters,

@@ -1,16 +1,16 @@
 //! Mutation testing: deliberate bugs that the simulation must find.
 //!
-//! `mistake!(Name)` is true on a thread that has switched that bug on. Without the feature
-//! `mistakes` it is the constant `false`, and the compiler removes the bug.
+//! `mistake!(Name)` is true on a thread that has switched that bug on. Outside the unit tests and
+//! without the feature `mistakes` it is the constant `false`, and the compiler removes the bug.
 
-#[cfg(feature = "mistakes")]
+#[cfg(any(test, feature = "mistakes"))]
 macro_rules! mistake {
     ($name:ident) => {
         crate::mistake::ACTIVE.get() == Some(crate::mistake::Mistake::$name)
     };
 }
 
-#[cfg(not(feature = "mistakes"))]
+#[cfg(not(any(test, feature = "mistakes")))]
 macro_rules! mistake {
     ($name:ident) => {
         false
@@ -19,7 +19,7 @@ macro_rules! mistake {
 
 pub(crate) use mistake;
 
-#[cfg(feature = "mistakes")]
+#[cfg(any(test, feature = "mistakes"))]
 thread_local! {
     /// The bug that is switched on for this thread.
     pub(crate) static ACTIVE: std::cell::Cell<Option<Mistake>> =
@@ -30,7 +30,8 @@ thread_local! {
 macro_rules! mistakes {
     ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
         /// A deliberate bug in the moving of shards, or in the placing of replicas.
-        #[cfg(feature = "mistakes")]
+        #[cfg(any(test, feature = "mistakes"))]
+        #[cfg_attr(not(feature = "mistakes"), allow(unreachable_pub))]
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Mistake {
             $($(#[doc = $doc])+ $name,)+
@@ -43,12 +44,14 @@ macro_rules! mistakes {
 
             /// Whether the bug shows only in groups that have collections.
             pub fn needs_collections(self) -> bool {
-                self as usize >= Self::MissesChangedChunks as usize && !self.needs_nodes()
+                let bugs = Self::MissesChangedChunks as usize..=Self::ChangesForeignSlots as usize;
+                bugs.contains(&(self as usize))
             }
 
-            /// Whether the bug shows only where the controller places groups on nodes.
-            pub fn needs_nodes(self) -> bool {
-                self as usize >= Self::NeverBootstrapsAgain as usize
+            /// Whether the bug is in code that only the labs' [`Group`](crate::Group) runs. No
+            /// simulation finds such a bug; a unit test beside this list does.
+            pub fn is_of_labs(self) -> bool {
+                self == Self::ForgetsChangedKeys
             }
 
             /// Switches `mistake` on for the calling thread, and all other bugs off.
@@ -76,7 +79,7 @@ mistakes! {
     LeavesHorizon,
     /// The old group does not tell the new group of keys that were deleted during the copy.
     SkipsDeletions,
-    /// A group loses its dirty keys when it restores a snapshot.
+    /// A group of the labs loses its dirty keys when it restores a snapshot.
     ForgetsChangedKeys,
 
     // The next bugs need collections.
@@ -91,7 +94,7 @@ mistakes! {
     /// A group expires collections and returns deliveries in slots of which it has only a part.
     ChangesForeignSlots,
 
-    // The bugs from here on need nodes.
+    // The bugs from here on are in the placing of replicas, and in withdrawals.
     /// The planner never begins a bootstrap again that a node has failed.
     NeverBootstrapsAgain,
     /// A new group gets slots as soon as it has a leader.
@@ -112,4 +115,41 @@ mistakes! {
     LaggingRosterRemoves,
     /// A new replica gets the id that a dropped one had on its node.
     WantsDroppedIdAgain,
+}
+
+#[cfg(test)]
+mod tests {
+    use oarlock_kvserver::Op;
+    use oarlock_raft::{EntryId, StateMachine};
+
+    use super::{ACTIVE, Mistake};
+    use crate::rules::{Command, Cursor, Numbering, Release, Request, Step};
+    use crate::{Group, GroupId, Move, SLOTS};
+
+    /// Writes a key while its slot is leaving. Returns whether a snapshot gives the same state.
+    fn is_leaving_group_restored() -> bool {
+        let old = GroupId(1);
+        let slot_move = Move { num: 1, slots: 0..SLOTS, from: Some(old), to: GroupId(2) };
+        let export = Step::Export { from: Cursor::default(), page_bytes: 1, release: Release::No };
+        let put = Op::Put { key: "key".into(), value: "value".into() };
+        let write = Request::Write(Numbering::new(1).next(1), vec![put]);
+
+        let mut group = Group::standalone(old);
+        group.apply(EntryId::new(1, 1), Command::Step(slot_move, export));
+        group.apply(EntryId::new(2, 1), Command::Request(write));
+
+        let mut restored = Group::new(old);
+        restored.restore(&group.snapshot()).unwrap();
+        restored.snapshot() == group.snapshot()
+    }
+
+    #[test]
+    fn a_group_of_the_labs_keeps_its_dirty_keys_in_a_snapshot() {
+        assert!(is_leaving_group_restored());
+
+        ACTIVE.set(Some(Mistake::ForgetsChangedKeys));
+        let is_restored_with_mistake = is_leaving_group_restored();
+        ACTIVE.set(None);
+        assert!(!is_restored_with_mistake);
+    }
 }

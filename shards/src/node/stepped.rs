@@ -2,20 +2,22 @@
 
 use std::sync::Arc;
 
-use oarlock_kvserver::sharding::{Scope, scope_of, with_batch};
-use oarlock_kvserver::{Answer, Batch, ClientId, KvMachine, Level, Op, OpError, Stamp};
+use oarlock_kvserver::sharding::{Scope, ShardState, scope_of, with_batch};
+use oarlock_kvserver::{Answer, Batch, ClientId, KvMachine, Level, Op, OpError};
 use oarlock_raft::Index;
 use oarlock_rpc::codec;
 
 use super::messages::{ShardCommand, ShardOutput};
-use super::shard_state::GroupShardState;
+use super::shard_state::{GroupShardState, NodeGroupState};
 use super::view::SharedView;
 use crate::config::{Change, Config, FIRST, GroupId};
 use crate::controller::cluster::{ClusterController, GroupChange};
 use crate::group::messages::{Command, MoveProgress, Output, Request, Response};
+use crate::group::state::GroupState;
 use crate::placement::Move;
 use crate::replicas::desired::PLACED_BY_CONTROLLER;
 use crate::replicas::plan::Action;
+use crate::sessions::SESSIONS_MAX;
 
 /// What the shard state of one store publishes to its node.
 pub struct GroupView {
@@ -27,6 +29,16 @@ impl GroupView {
     /// The empty store of a replica of `group`, at level 2, and its view. The controller divides the slots
     /// into only `shards` shards, so that a change has few moves.
     pub fn with_store(group: GroupId, shards: u16) -> (Self, KvMachine) {
+        Self::with_store_at(Level::TWO, group, shards, SESSIONS_MAX)
+    }
+
+    /// Like [`with_store`](Self::with_store), at `level` and with room for `sessions_max` clerks.
+    pub fn with_store_at(
+        level: Level,
+        group: GroupId,
+        shards: u16,
+        sessions_max: usize,
+    ) -> (Self, KvMachine) {
         let settled = Config::new(shards)
             .and_then(|empty| empty.changed(&Change::join(FIRST, ["all nodes"])))
             .expect("the number of shards is valid");
@@ -35,13 +47,13 @@ impl GroupView {
         controller.placement.settled = settled.with_num(settled.num() + 1);
 
         let view = SharedView::unwatched();
+        let mut shard_state =
+            GroupShardState::with_controller(group, controller, Arc::clone(&view));
+        limit_sessions(&mut shard_state, sessions_max);
+
         let mut store = KvMachine::default();
-        store.set_shard_state(GroupShardState::with_controller(
-            group,
-            controller,
-            Arc::clone(&view),
-        ));
-        let raise = oarlock_kvserver::Request::raise_level(Level::TWO);
+        store.set_shard_state(shard_state);
+        let raise = oarlock_kvserver::Request::raise_level(level);
         store.apply_at(0, raise).expect("a raise is not refused");
         (Self { group, view }, store)
     }
@@ -55,6 +67,18 @@ impl GroupView {
     pub fn controller(&self) -> Arc<ClusterController> {
         Arc::clone(&self.view.get().controller)
     }
+}
+
+/// Gives a new `shard_state` a session table of this size. Only a snapshot can set the size.
+fn limit_sessions(shard_state: &mut GroupShardState, sessions_max: usize) {
+    let mut state = NodeGroupState::from_extension(&shard_state.snapshot_extension())
+        .expect("a shard state reads its own snapshot");
+    let ownership = state.group.ownership;
+    state.group = GroupState::new(ownership.group, sessions_max);
+    state.group.ownership = ownership;
+
+    let extension = codec::encode(&state).expect("a new state is small");
+    shard_state.restore(&extension).expect("the state is of the same group");
 }
 
 /// A command for the shard state of a group.
@@ -113,6 +137,32 @@ impl ShardRequest {
         oarlock_kvserver::Request { client, seq: index, acked_below: index, ops }
     }
 
+    /// Like [`to_entry`](Self::to_entry), as a batch whose pops note deliveries.
+    pub fn to_batch(&self, index: Index) -> oarlock_kvserver::Request {
+        let mut batch = Batch::default();
+        batch.notes_deliveries = true;
+        if let ShardCommand::Ops { ops, .. } = &self.0 {
+            batch.push(ops.len(), false);
+        }
+
+        let mut entry = self.to_entry(index);
+        entry.ops = with_batch(entry.ops, Some(batch));
+        entry
+    }
+
+    /// The step of a move or the clerk's write in `entry`, if the entry holds one.
+    pub fn command_in(entry: &oarlock_kvserver::Request) -> Option<Command> {
+        let Op::Sharded { call, .. } = entry.ops.first()? else { return None };
+        match codec::decode::<ShardCommand>(call).ok()? {
+            ShardCommand::Step(slot_move, step) => Some(Command::Step(slot_move, step)),
+            ShardCommand::Ops { ops, request_id } => {
+                let ops = ops.into_iter().map(|(_, op)| op).collect();
+                Some(Command::Request(Request::Write(request_id?, ops)))
+            }
+            _ => None,
+        }
+    }
+
     /// What the store's `answers` to a request say. A change that the controller accepts counts as done.
     pub fn output_of(answers: &[Answer]) -> Output {
         let [Answer::Bytes(encoded)] = answers else { panic!("{answers:?} are of no shard state") };
@@ -129,48 +179,6 @@ impl ShardRequest {
             other => panic!("no request here is answered with {other:?}"),
         };
         Output::Response(response)
-    }
-}
-
-/// A store with the shard state of a node, behind the messages of a [`Group`](crate::Group).
-pub struct NodeGroup {
-    /// The store. Its snapshots include the shard state.
-    pub store: KvMachine,
-    view: GroupView,
-}
-
-impl NodeGroup {
-    /// A group that owns no slots. Its id must be above that of the first group.
-    pub fn new(group: GroupId) -> Self {
-        let view = SharedView::unwatched();
-        let mut store = KvMachine::default();
-        store.set_shard_state(GroupShardState::new(group, Arc::clone(&view)));
-        Self { store, view: GroupView { group, view } }
-    }
-
-    /// Whether the group serves `slot`.
-    pub fn owns(&self, slot: u16) -> bool {
-        self.view.owns(slot)
-    }
-
-    /// Applies a step or a request of one slot, as the entry at `index`. Pops note deliveries.
-    pub fn apply(&mut self, index: Index, stamp: Stamp, command: Command) -> Output {
-        let command = ShardRequest::of_command(command);
-        let mut request = command.to_entry(index);
-        if self.store.level() >= Batch::LEVEL {
-            let mut batch = Batch::default();
-            batch.notes_deliveries = true;
-            if let ShardCommand::Ops { ops, .. } = &command.0 {
-                batch.push(ops.len(), false);
-            }
-            request.ops = with_batch(request.ops, Some(batch));
-        }
-        request.stamp(stamp);
-
-        let answers = self.store.apply_at(index, request);
-        ShardRequest::output_of(
-            &answers.unwrap_or_else(|it| panic!("{command:?} is refused: {it:?}")),
-        )
     }
 }
 

@@ -15,7 +15,6 @@ use crate::engine::invariant::{Checks, Invariant};
 use crate::mutant::Mutant;
 use crate::nodes::process::{Ending, run_in_child};
 use crate::placement::world::World;
-use crate::shards::world::ShardedStore;
 
 /// The system that a run simulates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,11 +23,7 @@ pub enum Subject {
     Cluster,
     /// The same cluster, whose nodes are upgraded and set back until its level is raised.
     Upgrade,
-    /// Several groups between which slots migrate.
-    Shards,
-    /// The same with the groups of the program, which have levels, clocks and job queues.
-    Moves,
-    /// Nodes on which the controller places the replicas of groups, while nodes come and go.
+    /// Nodes that come and go, on which the controller places groups and moves slots between them.
     Placement,
     /// Whole nodes as they ship, with Redis clients. Each run has a process of its own.
     Nodes,
@@ -43,11 +38,7 @@ impl Subject {
             Mutant::Service(mutant) if mutant.needs_upgrade() => Self::Upgrade,
             Mutant::Service(_) => Self::Cluster,
             #[cfg(feature = "mistakes")]
-            Mutant::Shards(mutant) if mutant.needs_collections() => Self::Moves,
-            #[cfg(feature = "mistakes")]
-            Mutant::Shards(mutant) if mutant.needs_nodes() => Self::Placement,
-            #[cfg(feature = "mistakes")]
-            Mutant::Shards(_) => Self::Shards,
+            Mutant::Shards(_) => Self::Placement,
             #[cfg(feature = "mistakes")]
             Mutant::Node(_) => Self::Nodes,
         }
@@ -58,8 +49,6 @@ impl Subject {
         match self {
             Self::Cluster => Invariant::OF_CLUSTER,
             Self::Upgrade => Invariant::OF_UPGRADE,
-            Self::Shards => Invariant::OF_SHARDS,
-            Self::Moves => Invariant::OF_MOVES,
             Self::Placement => Invariant::OF_PLACEMENT,
             Self::Nodes => Invariant::OF_NODES,
         }
@@ -128,11 +117,10 @@ pub fn run_seed(seed: u64, options: RunOptions) -> Result<PassedRun, FailedRun> 
     match options.subject {
         Subject::Cluster => run(seed, Cluster::random(seed, mutant, options.show)),
         Subject::Upgrade => run(seed, Cluster::random_upgrade(seed, mutant, options.show)),
-        Subject::Shards | Subject::Moves => {
-            let has_queues = options.subject == Subject::Moves;
-            run(seed, ShardedStore::random(seed, has_queues, options.show))
+        Subject::Placement => {
+            let needs_queues = options.mutant.is_some_and(Mutant::needs_queues);
+            run(seed, World::random(seed, needs_queues, options.show))
         }
-        Subject::Placement => run(seed, World::random(seed, options.show)),
         Subject::Nodes => run_nodes(seed, options),
     }
 }

@@ -8,17 +8,16 @@
 //! - `driver`: runs one seed ([`run_seed`]) or many ([`run_seeds`]).
 //! - `cluster`: one Raft cluster with its disks and the key-value service, under random faults.
 //!   A [`Scene`] is the same cluster under the control of a test.
-//! - `shards`: several groups between which slots migrate.
-//! - `placement`: nodes on which the controller places groups, each on real Raft.
+//! - `placement`: nodes on which the controller places groups, each on real Raft, and moves slots.
 //! - `nodes`: whole nodes with their threads, on a simulated operating system.
-//! - `queues`: job queues, as a workload and a reference model for `cluster` and `shards`.
+//! - `queues`: job queues, as a workload and a reference model for `cluster` and `placement`.
 //! - `mutant`: bugs that can be switched on, to show that the simulations find them.
 //! - `engine`: the event queue and its clock, the network, the trace, and the [`Invariant`]s.
 //!
 //! ```
 //! use oarlock_simulation::{RunOptions, Subject, run_seed};
 //!
-//! let options = RunOptions::new(Subject::Shards);
+//! let options = RunOptions::new(Subject::Placement);
 //! let first = run_seed(7, options).expect("every invariant holds");
 //! let second = run_seed(7, options).expect("every invariant holds");
 //! assert_eq!(first.fingerprint, second.fingerprint);
@@ -31,7 +30,6 @@ mod mutant;
 mod nodes;
 mod placement;
 mod queues;
-mod shards;
 
 pub use cluster::scene::{Scene, SceneConfig};
 pub use driver::{Campaign, FailedRun, PassedRun, RunOptions, Subject, run_seed, run_seeds};

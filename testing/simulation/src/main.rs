@@ -26,11 +26,8 @@ enum Command {
     Run(RunArguments),
     /// Run many seeds of a Raft cluster that is upgraded under faults.
     Upgrade(RunArguments),
-    /// Run many seeds of a sharded store whose groups join and leave.
-    Shards(RunArguments),
-    /// Run many seeds of the program's groups, between which job queues move.
-    Moves(RunArguments),
-    /// Run many seeds of nodes that come and go, on which the controller places groups.
+    /// Run many seeds of nodes that come and go, on which the controller places groups and moves slots.
+    #[command(aliases = ["shards", "moves"])]
     Placement(RunArguments),
     /// Run many seeds of whole nodes with Redis clients, on a simulated operating system.
     Nodes(RunArguments),
@@ -47,20 +44,14 @@ enum Command {
     Replay {
         /// The seed to run.
         seed: u64,
-        /// Simulate the sharded store instead of a Raft cluster.
-        #[arg(long)]
-        shards: bool,
         /// Upgrade the cluster during the run.
-        #[arg(long, conflicts_with = "shards")]
+        #[arg(long)]
         upgrade: bool,
-        /// Simulate the program's groups, with job queues.
-        #[arg(long, conflicts_with_all = ["shards", "upgrade"])]
-        moves: bool,
-        /// Simulate nodes on which the controller places groups.
-        #[arg(long, conflicts_with_all = ["shards", "upgrade", "moves"])]
+        /// Simulate nodes on which the controller places groups and moves slots.
+        #[arg(long, aliases = ["shards", "moves"], conflicts_with = "upgrade")]
         placement: bool,
         /// Simulate whole nodes.
-        #[arg(long, conflicts_with_all = ["shards", "upgrade", "moves", "placement"])]
+        #[arg(long, conflicts_with_all = ["upgrade", "placement"])]
         nodes: bool,
         /// Switch this bug on.
         #[arg(long, alias = "mistake")]
@@ -98,16 +89,12 @@ fn main() -> ExitCode {
     let passed = match Arguments::parse().command {
         Command::Run(arguments) => run(Subject::Cluster, &arguments),
         Command::Upgrade(arguments) => run(Subject::Upgrade, &arguments),
-        Command::Shards(arguments) => run(Subject::Shards, &arguments),
-        Command::Moves(arguments) => run(Subject::Moves, &arguments),
         Command::Placement(arguments) => run(Subject::Placement, &arguments),
         Command::Nodes(arguments) => run(Subject::Nodes, &arguments),
         Command::SeedOfNodes { seed, mutant, show } => run_nodes_and_exit(seed, mutant, show),
-        Command::Replay { seed, shards, upgrade, moves, placement, nodes, mutant } => {
+        Command::Replay { seed, upgrade, placement, nodes, mutant } => {
             let subject = match () {
-                () if shards => Subject::Shards,
                 () if upgrade => Subject::Upgrade,
-                () if moves => Subject::Moves,
                 () if placement => Subject::Placement,
                 () if nodes => Subject::Nodes,
                 () => Subject::Cluster,

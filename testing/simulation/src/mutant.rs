@@ -26,17 +26,34 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// Every mutant of this build.
+    /// Every mutant of this build that a simulation can find.
     pub fn all() -> Vec<Self> {
         let mut all = Vec::new();
         #[cfg(feature = "mistakes")]
         all.extend(oarlock_raft::Mistake::ALL.iter().copied().map(Self::Raft));
         all.extend(ServiceMutant::ALL.map(Self::Service));
         #[cfg(feature = "mistakes")]
-        all.extend(oarlock_shards::Mistake::ALL.iter().copied().map(Self::Shards));
+        all.extend(
+            oarlock_shards::Mistake::ALL
+                .iter()
+                .copied()
+                .filter(|it| !it.is_of_labs())
+                .map(Self::Shards),
+        );
         #[cfg(feature = "mistakes")]
         all.extend(oarlock_kvserver::NodeMistake::ALL.iter().copied().map(Self::Node));
         all
+    }
+
+    /// Whether the mutant changes nothing in a run without job queues.
+    pub(crate) fn needs_queues(self) -> bool {
+        match self {
+            Self::Service(mutant) => mutant.needs_queues(),
+            #[cfg(feature = "mistakes")]
+            Self::Shards(mistake) => mistake.needs_collections(),
+            #[cfg(feature = "mistakes")]
+            Self::Raft(_) | Self::Node(_) => false,
+        }
     }
 
     /// Switches a mutant of whole nodes on, for this process.

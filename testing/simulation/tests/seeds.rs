@@ -16,8 +16,6 @@ fn run_clean_seeds(subject: Subject, default_count: u64) -> Counters {
     let flag = match subject {
         Subject::Cluster => "",
         Subject::Upgrade => " --upgrade",
-        Subject::Shards => " --shards",
-        Subject::Moves => " --moves",
         Subject::Placement => " --placement",
         Subject::Nodes => " --nodes",
     };
@@ -95,32 +93,8 @@ fn every_invariant_holds_during_an_upgrade() {
 }
 
 #[test]
-fn every_invariant_of_shards_holds_under_faults() {
-    let counters = run_clean_seeds(Subject::Shards, 200);
-    let rare = [
-        Counter::WritesRepeatedElsewhere,
-        Counter::ForcedReleases,
-        Counter::DeposedMigratorSteps,
-        Counter::ResultsUnknown,
-    ];
-    assert_more_than(0, &counters, &rare);
-}
-
-#[test]
-fn no_job_and_no_chunk_is_lost_while_queues_move() {
-    let counters = run_clean_seeds(Subject::Moves, 20);
-    let events = [
-        Counter::QueuesMoved,
-        Counter::JobsConfirmed,
-        Counter::JobsReturned,
-        Counter::CollectionsExpired,
-    ];
-    assert_more_than(20, &counters, &events);
-}
-
-#[test]
-fn every_change_ends_while_nodes_come_and_go() {
-    let counters = run_clean_seeds(Subject::Placement, 30);
+fn every_change_ends_and_nothing_is_lost_while_nodes_come_and_go() {
+    let counters = run_clean_seeds(Subject::Placement, 60);
     let events = [
         Counter::FoldersLost,
         Counter::DirectoriesLost,
@@ -130,8 +104,21 @@ fn every_change_ends_while_nodes_come_and_go() {
         Counter::ReplicasAdded,
         Counter::SlotsReturned,
         Counter::MajoritiesLost,
+        Counter::WritesRepeatedElsewhere,
+        Counter::ForcedReleases,
+        Counter::DeposedMigratorSteps,
+        Counter::MigratorsRestarted,
+        Counter::ResultsUnknown,
     ];
     assert_more_than(0, &counters, &events);
+
+    let of_queues = [
+        Counter::QueuesMoved,
+        Counter::JobsConfirmed,
+        Counter::JobsReturned,
+        Counter::CollectionsExpired,
+    ];
+    assert_more_than(10, &counters, &of_queues);
 
     // Most runs must reach the demands for progress.
     let lost = counters.get(Counter::MajoritiesLost);
@@ -168,8 +155,8 @@ fn a_seed_is_the_same_run_in_every_process() {
     let seeds = [1, 2, 3, 4, 5, 60, 700];
     let subjects = [
         (Subject::Cluster, &[][..], &seeds[..]),
-        (Subject::Shards, &["--shards"], &seeds),
         (Subject::Placement, &["--placement"], &seeds[..2]),
+        (Subject::Placement, &["--shards"], &seeds[2..3]),
         (Subject::Nodes, &["--nodes"], &seeds[..1]),
     ];
     for (subject, flags, seeds) in subjects {

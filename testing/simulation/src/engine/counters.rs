@@ -69,7 +69,7 @@ counters! {
     ProbesAbove "entries that depend on the level, at a higher level",
     Batches "batches applied by a peer",
 
-    // The shards simulation.
+    // Moves of slots, in the placement simulation.
     WritesRepeated "writes repeated at the same group",
     WritesRepeatedElsewhere "writes repeated at another group",
     RequestsRejected "requests rejected",
@@ -79,14 +79,11 @@ counters! {
     OtherMigrationSteps "other migration steps",
     DeposedMigratorSteps "steps of deposed migrators",
     ConfigurationsSettled "configurations settled",
-    GroupSnapshots "snapshots of groups",
-    GroupFailovers "failovers of groups",
-    ControllerSnapshots "snapshots of the controller",
-    ControllerFailovers "failovers of the controller",
+    LateCopies "late copies of calls",
+    MigratorsRestarted "migrators that began anew in the middle of a move",
     QueuesMoved "queues that arrived at another group",
-    StepsAboveLevel "pages refused by a group of a lower level",
 
-    // The placement simulation.
+    // Replicas, in the placement simulation.
     FoldersLost "folders of groups lost",
     NodesVanished "nodes gone for good",
     MajoritiesLost "runs in which a group lost a majority for good",

@@ -30,19 +30,9 @@ macro_rules! invariants {
             /// The invariants of the cluster simulation with an upgrade, by number.
             pub const OF_UPGRADE: &[Self] =
                 &[$(Self::$cluster,)+ $(Self::$upgrade,)+ $(Self::$queues,)+ $(Self::$waiters,)+];
-            /// The invariants of the shards simulation, by number.
-            pub const OF_SHARDS: &[Self] = &[$(Self::$shards,)+];
-            /// The invariants of the shards simulation with the groups of the program, by number.
-            pub const OF_MOVES: &[Self] = &[$(Self::$shards,)+ $(Self::$queues,)+];
             /// The invariants of the placement simulation, by number.
-            pub const OF_PLACEMENT: &[Self] = &[
-                Self::OneOwner,
-                Self::NothingLost,
-                Self::NothingTwice,
-                Self::NothingLeftBehind,
-                Self::NoErrors,
-                $(Self::$placement,)+
-            ];
+            pub const OF_PLACEMENT: &[Self] =
+                &[$(Self::$shards,)+ $(Self::$queues,)+ $(Self::$placement,)+];
             /// The invariants of the simulation of whole nodes, by number.
             pub const OF_NODES: &[Self] = &[$(Self::$nodes,)+];
         }
@@ -172,11 +162,12 @@ invariants! {
         /// When a configuration is settled, each key is served by its owner in that configuration,
         /// and no other group holds the key.
         NothingLeftBehind = 104,
-        /// A leader that starts from a snapshot and the log has the state of the previous leader.
+        /// A replica that starts from a snapshot and the log has the state that the whole log gives.
         RecoveredAlike = 105,
-        /// No migration step is refused, and clerks see errors only if sessions are evicted.
+        /// No step of a move is refused unless its change is withdrawn, and clients see errors only if
+        /// sessions are evicted.
         NoErrors = 106,
-        /// Once faults end, all migrations finish in bounded time while clerks write, and every
+        /// Once faults end, all migrations finish in bounded time while clients write, and every
         /// request is answered.
         MigrationsFinish = 107,
     }
@@ -220,7 +211,7 @@ invariants! {
         /// as it is to have, or one on each sound node.
         ReplicasAreMadeAnew = 308,
         /// Once broken nodes are removed too, every change ends or is withdrawn, each group has
-        /// exactly its wanted replicas, and every request is answered.
+        /// exactly its wanted replicas, and every replica catches up.
         ChangesEnd = 309,
         /// In the end no move of one replica spreads its group better over the zones, or the
         /// replicas better over the nodes. Nor does any transfer spread the leaders better.
@@ -346,20 +337,23 @@ impl Checks {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
     use super::*;
 
     #[test]
     fn the_invariants_of_each_simulation_are_numbered_without_gaps() {
         let queues_at = Invariant::OF_UPGRADE.partition_point(|it| *it < Invariant::JobsAreKept);
         let (of_upgrade, of_queues) = Invariant::OF_UPGRADE.split_at(queues_at);
-        let own_at =
-            Invariant::OF_PLACEMENT.partition_point(|it| *it < Invariant::BootstrappedOnce);
-        let of_placement = &Invariant::OF_PLACEMENT[own_at..];
+        let of_placement = |numbers: Range<usize>| -> Vec<Invariant> {
+            let all = Invariant::OF_PLACEMENT.iter().copied();
+            all.filter(|it| numbers.contains(&it.number())).collect()
+        };
         let tables = [
             (1, of_upgrade),
-            (101, Invariant::OF_SHARDS),
+            (101, &of_placement(101..201)),
             (201, of_queues),
-            (301, of_placement),
+            (301, &of_placement(301..401)),
             (401, Invariant::OF_NODES),
         ];
         for (first, table) in tables {

@@ -124,8 +124,6 @@ fn first_failure(
     let subcommand = match Subject::of(mutant) {
         Subject::Cluster => "run",
         Subject::Upgrade => "upgrade",
-        Subject::Shards => "shards",
-        Subject::Moves => "moves",
         Subject::Placement => "placement",
         Subject::Nodes => "nodes",
     };

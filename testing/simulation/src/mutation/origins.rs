@@ -80,7 +80,6 @@ const ORIGINS: &[(&str, &str)] = &[
     ("LeavesSessions", "lab 4B: a retry at the new group counts again"),
     ("LeavesHorizon", "dissertation, 6.3: sessions expire"),
     ("SkipsDeletions", "a deleted key comes back after a copy"),
-    ("ForgetsChangedKeys", "lab 4B: a restart in the middle of a migration"),
     ("MissesChangedChunks", "a key is tracked, and the records below it are not"),
     ("LeavesChunks", "a deletion by key leaks the records below it"),
     ("LeavesDeliveries", "a job is in no list while its delivery is pending"),

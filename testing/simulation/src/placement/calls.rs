@@ -7,21 +7,25 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use oarlock_kvserver::{KvMachine, NodeClock, Now, Request, Stamp};
 use oarlock_raft::PeerId;
+use oarlock_raft::simulation::Peer;
 use oarlock_rpc::codec;
 use oarlock_shards::GroupId;
 use oarlock_shards::node::FIRST;
 use oarlock_shards::rules::ShardRequest;
 
-use super::config::CALL_TIMEOUT;
-use super::event::{Caller, Event, Outcome, Ticket};
+use super::config::{CALL_TIMEOUT, CLOCK_SPEED};
+use super::event::{Caller, Event, Outcome, Run, Ticket};
 use super::world::World;
-use crate::engine::random::{Draw, millis};
+use crate::engine::counters::Counter;
+use crate::engine::random::{Draw, millis, secs};
 
 /// The pause before a call that has had no effect is sent again.
 const RETRY_PAUSE: Range<Duration> = millis(20)..millis(400);
 /// The share of calls that go to any wanted replica, although a leader is known.
 const GUESS_PERMILLE: u64 = 50;
+const LATE_COPY_DELAY: Range<Duration> = millis(50)..secs(5);
 
 impl World {
     pub(super) fn new_ticket(&mut self, caller: Caller, node: PeerId) -> Ticket {
@@ -51,9 +55,41 @@ impl World {
         request: Option<ShardRequest>,
     ) -> bool {
         let Some(replica) = self.route(ticket.node, group) else { return false };
-        let call = Event::Call { ticket, group, replica, request: request.map(Rc::new) };
-        self.send_between(ticket.node, replica.node(), &call);
+        let node = ticket.node;
+        let request = request.map(Rc::new);
+        if let Some(request) = request.clone().filter(|it| !it.is_read())
+            && self.engine.random.permille(self.config.faults.late_copy_permille)
+        {
+            self.engine.schedule_within(LATE_COPY_DELAY, Event::LateCopy { node, group, request });
+        }
+        self.send_between(node, replica.node(), &Event::Call { ticket, group, replica, request });
         true
+    }
+
+    /// Sends `request` once more, unless the faults have ended. It stands for a call that has waited in
+    /// a paused node or on a slow link.
+    pub(super) fn send_late_copy(
+        &mut self,
+        node: PeerId,
+        group: GroupId,
+        request: Rc<ShardRequest>,
+    ) {
+        if !self.engine.healed
+            && let Some(replica) = self.route(node, group)
+        {
+            self.engine.count(Counter::LateCopies);
+            let ticket = self.new_ticket(Caller::Informant, node);
+            let call = Event::Call { ticket, group, replica, request: Some(request) };
+            self.send_between(node, replica.node(), &call);
+        }
+    }
+
+    /// Sends a late copy of `request` to `group` now, from the group's own leaders.
+    pub(super) fn repeat_at(&mut self, group: GroupId, request: ShardRequest) {
+        let request = Rc::new(request);
+        for node in self.leaders(group) {
+            self.send_late_copy(node, group, Rc::clone(&request));
+        }
     }
 
     pub(super) fn retry_soon(&mut self, ticket: Ticket) {
@@ -92,18 +128,24 @@ impl World {
         };
         let answered = |answers: &[_]| Outcome::Answered(ShardRequest::output_of(answers));
 
+        let time = self.config.has_queues.then(|| self.store_time());
         self.step_peer(run, |peer, now| {
             let Some(request) = request else {
                 return peer.ask_read_index(now, move |result| {
                     end(result.ok().flatten().map(|entry| Outcome::ReadIndex(entry.index)));
                 });
             };
-            let entry = request.to_entry(peer.last().index + 1);
+            let index = peer.last().index + 1;
             if request.is_read() {
+                let entry = request.to_entry(index);
                 peer.read_with(now, move |store| {
                     end(store.ok().map(|store| answered(&store.read(&entry.ops))));
                 });
             } else {
+                let mut entry = request.to_batch(index);
+                if let Some(time) = time {
+                    entry.stamp(stamp(peer, time));
+                }
                 let command = codec::encode(&entry).expect("the request is small");
                 peer.submit_with(command.into(), now, move |result| {
                     end(result.ok().map(|it| answered(&it.expect("the store refuses no request"))));
@@ -111,4 +153,27 @@ impl World {
             }
         });
     }
+
+    /// The true time, at the speed of the stores' clocks.
+    pub(super) fn store_time(&self) -> Duration {
+        self.engine.elapsed() * CLOCK_SPEED
+    }
+
+    /// The leader `run` advances its group's clock, if a key or a delivery has a deadline.
+    pub(super) fn tick(&mut self, run: Run) {
+        let time = self.store_time();
+        if self.replica(run).is_some_and(|it| it.peer.machine().timing().next_deadline.is_some()) {
+            self.step_peer(run, |peer, now| {
+                let tick =
+                    codec::encode(&Request::tick(stamp(peer, time))).expect("a tick is small");
+                peer.submit_with(tick.into(), now, drop);
+            });
+        }
+    }
+}
+
+/// A leader's stamp. It has no reading of the former leader's clock, so a group's clock stands still
+/// between two leaders, and falls behind those of the other groups.
+fn stamp(leader: &Peer<KvMachine>, time: Duration) -> Stamp {
+    NodeClock::default().stamp(leader.current_term(), Now { monotonic: time, wall: time })
 }

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use oarlock_kvserver::{KvMachine, Level};
 use oarlock_raft::Options;
+use oarlock_shards::GroupId;
+use oarlock_shards::rules::GroupView;
 use oarlock_sync::random::SplitMix64;
 
 use crate::engine::network::NetworkConfig;
@@ -12,6 +15,11 @@ use crate::engine::random::{Draw, millis, secs};
 pub(super) const SHARDS: u16 = 12;
 /// The clients use this many keys.
 pub(super) const KEYS: usize = 24;
+/// This many clients work all the time. The others write only to slots that are being copied.
+pub(super) const STEADY_CLIENTS: usize = 2;
+pub(super) const CLIENTS: usize = 4;
+/// The stores' clocks run this many times as fast as the network, so that deliveries return during moves.
+pub(super) const CLOCK_SPEED: u32 = 5;
 /// A call that has had no reply for this long has failed.
 pub(super) const CALL_TIMEOUT: Duration = millis(1_500);
 
@@ -55,8 +63,13 @@ pub(super) struct RunConfig {
     pub(super) replace_after: Duration,
     /// The longest time between two looks of a node at the cluster.
     pub(super) look_interval_max: Duration,
+    /// With 1, a page holds a single record.
     pub(super) page_bytes: u32,
     pub(super) snapshot_log_bytes: u64,
+    /// For how many clients a group has sessions.
+    pub(super) sessions_max: usize,
+    /// Whether the clients also work on job queues.
+    pub(super) has_queues: bool,
     /// The longest duration of a write of a log.
     pub(super) write_max: Duration,
     pub(super) network: NetworkConfig,
@@ -74,6 +87,8 @@ pub(super) struct FaultConfig {
     pub(super) kinds: Vec<FaultKind>,
     /// The share of the controller's steps after which a fault strikes at once.
     pub(super) after_step_permille: u64,
+    /// The share of calls that arrive once more, seconds later.
+    pub(super) late_copy_permille: u64,
     /// Whether a loss may leave a group without a majority.
     pub(super) may_lose_majority: bool,
 }
@@ -94,6 +109,7 @@ impl RunConfig {
             interval_max: secs(random.pick(&[2, 6, 15])),
             kinds,
             after_step_permille: random.pick(&[0, 100, 300]),
+            late_copy_permille: random.pick(&[0, 200, 500]),
             may_lose_majority,
         };
         let network = NetworkConfig {
@@ -105,19 +121,30 @@ impl RunConfig {
             ..NetworkConfig::default()
         };
 
+        // A job has 700 bytes.
+        let has_queues = random.permille(300);
+        let size_factor = if has_queues { 4 } else { 1 };
+
         Self {
             size: random.pick(&[3, 3, 4, 4, 5, 6]),
             zones: random.pick(&[0, 0, 2, 3]),
             replace_after: secs(random.pick(&[3, 3, 12])),
             look_interval_max: millis(random.pick(&[250, 500])),
-            page_bytes: random.pick(&[100, 300, 24 << 10]),
-            snapshot_log_bytes: random.pick(&[2_000, 8_000, 50_000]),
+            page_bytes: random.pick(&[1, 300, 24 << 10]),
+            snapshot_log_bytes: size_factor * random.pick(&[2_000, 8_000, 50_000]),
+            sessions_max: random.pick(&[1, 2, CLIENTS, CLIENTS]),
+            has_queues,
             write_max: millis(random.pick(&[1, 5, 25])),
             network,
             faults,
             command_interval_max: millis(random.pick(&[1_500, 4_000])),
             cancel_permille: random.pick(&[0, 200, 400]),
         }
+    }
+
+    /// The empty store of a replica of `group`, and its view.
+    pub(super) fn new_store(&self, group: GroupId) -> (GroupView, KvMachine) {
+        GroupView::with_store_at(Level::HIGHEST, group, SHARDS, self.sessions_max)
     }
 }
 

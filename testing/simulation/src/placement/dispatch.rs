@@ -36,6 +36,7 @@ impl Simulation for World {
                 self.on_call(ticket, (group, replica), request.as_deref());
             }
             Event::CallEnded(ticket, outcome) => self.on_call_ended(ticket, outcome),
+            Event::LateCopy { node, group, request } => self.send_late_copy(node, group, request),
             Event::Retry(ticket) => match ticket.caller {
                 Caller::Client(client) => self.on_client_retry(client, ticket),
                 Caller::Migration(position) => self.on_migration_retry(position, ticket),

@@ -35,7 +35,7 @@ pub(super) enum Caller {
     Migration(usize),
     /// A process that must catch up with the first group.
     Newcomer(ProcessId),
-    /// A node that tells the controller something, and sees the result only in its state.
+    /// A node that tells a group something, and waits for no answer.
     Informant,
 }
 
@@ -79,6 +79,12 @@ pub(crate) enum Event {
         request: Option<Rc<ShardRequest>>,
     },
     CallEnded(Ticket, Outcome),
+    /// A copy of an earlier call leaves `node`. No caller waits for its answer.
+    LateCopy {
+        node: PeerId,
+        group: GroupId,
+        request: Rc<ShardRequest>,
+    },
     /// The caller tries again, unless this attempt has been answered.
     Retry(Ticket),
 

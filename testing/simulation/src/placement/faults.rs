@@ -27,6 +27,8 @@ const CUT_DURATION: Range<Duration> = millis(50)..secs(5);
 const LAG_DURATION: Range<Duration> = secs(1)..secs(10);
 /// About the time from the release of slots to their arrival.
 const HAND_OVER_TAKES: Duration = millis(10);
+/// The share of releases after which the migrator begins anew, as it does under a new leader.
+const NEW_MIGRATOR_PERMILLE: u64 = 150;
 /// A write that is under way at a crash ends within this many disk operations.
 const CRASH_WITHIN_OPERATIONS: u64 = 6;
 /// Each power cut draws from this list the share of unsynced writes that survive.
@@ -133,6 +135,13 @@ impl World {
         if self.engine.random.permille(self.config.cancel_permille / 2) {
             self.engine
                 .schedule_within(Duration::ZERO..HAND_OVER_TAKES, Event::AdministratorCancels);
+        }
+
+        if !self.engine.healed && self.engine.random.permille(NEW_MIGRATOR_PERMILLE) {
+            for node in self.leaders(FIRST) {
+                let had_migrator = self.take_migrator(node).is_some();
+                self.engine.counters.add(Counter::MigratorsRestarted, had_migrator.into());
+            }
         }
     }
 

@@ -1,16 +1,18 @@
-//! The simulation of a cluster whose controller places groups on nodes.
+//! The simulation of a cluster whose controller places groups on nodes, and moves slots between the groups.
 //!
 //! Every replica is a real Raft peer with the program's store and shard state, on a simulated disk of its
 //! own. Every node decides by the shipped rules, from its own copy of the controller's state and its own
-//! observed placement. An administrator changes groups and nodes while faults strike; then all changes
-//! must end.
+//! observed placement. An administrator changes groups and nodes while clients work and faults strike;
+//! then all changes must end.
 //!
 //! - `config`, `event`, `node`, `records`: the parameters of a run, its events, the state of a node, and
 //!   what the groups have committed.
+//! - `oracle`: a single store, as the reference for the keys and job queues of all groups.
 //! - `world`: [`world::World`], which holds all of the above. The other files add methods to it.
 //! - `dispatch`, `peers`, `calls`: deliver each event, run the replicas, and carry calls to the groups.
 //! - `actors/`: the threads of a node, the clients and the administrator.
-//! - `faults`, `safety`: the faults, and the invariants that are checked after each step.
+//! - `faults`: the faults.
+//! - `safety`, `entries`: the invariants that are checked after each step, and after each entry.
 //! - `phases`: the course of a run, and what must be true at its end.
 //!
 //! In traces and failures, `S2` is node 2, `G3` is group 3, and `2.1` is the replica of generation 1 on
@@ -20,9 +22,11 @@ mod actors;
 mod calls;
 mod config;
 mod dispatch;
+mod entries;
 mod event;
 mod faults;
 mod node;
+mod oracle;
 mod peers;
 mod phases;
 mod records;

@@ -30,6 +30,8 @@ pub(super) struct Replica {
     pub(super) is_removed: bool,
     /// Whether the peer had a log, or led, after its previous step.
     pub(super) had_log: bool,
+    /// Where its log began when its state was last compared with the reference.
+    pub(super) compared_at_base: Option<Index>,
 }
 
 /// A node's folder of one group.

@@ -9,10 +9,9 @@ use oarlock_raft::simulation::{Output, Peer, PeerOptions, Reply, Request};
 use oarlock_raft::{Configuration, PeerId};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::FIRST;
-use oarlock_shards::rules::GroupView;
 use oarlock_storage::{DiskOptions, DiskPersister};
 
-use super::config::{CALL_TIMEOUT, SHARDS, raft_options};
+use super::config::{CALL_TIMEOUT, raft_options};
 use super::event::{Event, RaftCall, Run};
 use super::node::{Fate, Folder, Replica};
 use super::world::World;
@@ -48,7 +47,7 @@ impl World {
             snapshot_log_bytes: Some(self.config.snapshot_log_bytes),
             order_seed: self.engine.random.next_u64(),
         };
-        let (view, store) = GroupView::with_store(group, SHARDS);
+        let (view, store) = self.config.new_store(group);
         let peer = Peer::open(id, initial, Box::new(persister), store, options, self.engine.now)
             .unwrap_or_else(|error| panic!("S{id} cannot start {group}: {error}"));
         let had_log = peer.last().index > 0;
@@ -60,6 +59,7 @@ impl World {
             timer: None,
             is_removed: false,
             had_log,
+            compared_at_base: None,
         }
     }
 

@@ -12,6 +12,8 @@ use oarlock_shards::GroupId;
 use oarlock_shards::node::FIRST;
 use oarlock_shards::rules::Plan;
 
+use super::config::{CLOCK_SPEED, STEADY_CLIENTS};
+use super::entries::check_same_state;
 use super::event::Event;
 use super::node::{Fate, names};
 use super::safety::Summary;
@@ -20,6 +22,7 @@ use crate::engine::Simulation;
 use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
+use crate::queues::model::RETURNED_WITHIN;
 
 const FAULTS_LAST: Duration = secs(20);
 /// After this time, no message from before the healing is in flight.
@@ -39,6 +42,10 @@ fn demand(holds: bool, lack: impl FnOnce() -> String) -> Demand {
 
 impl World {
     pub(super) fn run_phases(&mut self) {
+        if self.is_skipped {
+            return;
+        }
+
         for _ in 0..self.config.size {
             self.add_node();
         }
@@ -47,7 +54,7 @@ impl World {
             demand(first.is_some_and(|it| is_bootstrapped(&it.members)), || "no cluster".to_owned())
         });
 
-        for client in 0..self.clients.len() {
+        for client in 0..STEADY_CLIENTS {
             self.engine.schedule(Duration::ZERO, Event::ClientWakes(client));
         }
         self.engine.schedule(Duration::ZERO, Event::AdministratorWakes);
@@ -60,12 +67,15 @@ impl World {
         self.wait_for(Invariant::ReplicasAreMadeAnew, Self::have_groups_their_replicas);
 
         self.administrator.only_repairs = true;
+        self.wait_for(Invariant::MigrationsFinish, Self::have_moves_ended);
         self.wait_for(Invariant::ChangesEnd, Self::have_changes_ended);
         self.are_clients_resting = true;
+        self.wait_for(Invariant::MigrationsFinish, Self::are_requests_answered);
         self.wait_for(Invariant::PlacementIsEven, Self::are_leaders_even);
         self.wait_for(Invariant::NothingLeftBehind, Self::are_folders_as_wanted);
+        self.check_deliveries_end();
         self.wait_for(Invariant::ChangesEnd, |world| {
-            world.have_changes_ended().and(world.is_idle())
+            world.have_changes_ended().and(world.have_replicas_caught_up())
         });
 
         if self.records.is_beyond_repair {
@@ -75,7 +85,7 @@ impl World {
         }
         let spread = self.are_replicas_spread();
         self.engine.require(Invariant::PlacementIsEven, spread.is_ok(), || format!("{spread:?}"));
-        self.check_values();
+        self.check_final_states();
     }
 
     /// Runs until `is_met`, or until a group has lost a majority. Breaks `invariant` if that takes too long.
@@ -124,11 +134,15 @@ impl World {
         Some(self.outlook(leader)?.input().plan())
     }
 
+    fn have_moves_ended(&self) -> Demand {
+        demand(self.records.controller.placement.next.is_none(), || "slots are moving".to_owned())
+    }
+
     fn have_changes_ended(&self) -> Demand {
         let controller = &self.records.controller;
         let desired = controller.desired();
         let hosts = self.sound_hosts();
-        demand(controller.placement.next.is_none(), || "slots are moving".to_owned())?;
+        self.have_moves_ended()?;
         demand(self.administrator.change.is_none(), || "the nodes are changing".to_owned())?;
         demand(desired.leaving.is_empty(), || "nodes are leaving".to_owned())?;
 
@@ -206,9 +220,23 @@ impl World {
         Ok(())
     }
 
-    /// Whether all requests are answered, and all replicas have applied all entries.
-    fn is_idle(&self) -> Demand {
-        demand(self.clients.iter().all(|it| it.open.is_none()), || "a request is open".to_owned())?;
+    fn are_requests_answered(&self) -> Demand {
+        demand(self.clients.iter().all(|it| it.open.is_none()), || "a request is open".to_owned())
+    }
+
+    /// Lets the time pass after which every forgotten delivery has returned.
+    fn check_deliveries_end(&mut self) {
+        if self.records.is_beyond_repair || self.oracle.queues.are_deliveries_over() {
+            return;
+        }
+        self.run_for(RETURNED_WITHIN / CLOCK_SPEED + 2 * self.config.look_interval_max);
+        let are_over = self.oracle.queues.are_deliveries_over();
+        self.engine.require(Invariant::DeliveriesEnd, are_over, || {
+            "a forgotten delivery has not returned".to_owned()
+        });
+    }
+
+    fn have_replicas_caught_up(&self) -> Demand {
         self.records.groups.iter().try_for_each(|(group, record)| {
             let applied =
                 |id: &PeerId| Some(self.nodes[&id.node()].replica(*group)?.peer.applied());
@@ -218,18 +246,16 @@ impl World {
         })
     }
 
-    /// Every replica of a key's owner has all answered writes, and no other group has the key.
-    fn check_values(&mut self) {
+    /// Each group has the keys of its slots and no others, at each of its replicas.
+    fn check_final_states(&mut self) {
         let settled = self.records.controller.placement.settled.clone();
         self.check_settled(&settled);
-        for history in &mut self.histories {
-            let owner =
-                settled.owner(settled.shard_of(history.slot)).expect("each slot has an owner");
-            for id in self.records.groups[&owner].members.voters() {
-                let store =
-                    self.nodes[&id.node()].replica(owner).expect("it is sound").peer.machine();
-                let value = store.value(&history.key).unwrap_or_default();
-                history.see(history.len(), value.len(), value, &mut self.engine.checks);
+        for (group, record) in &self.records.groups {
+            let Some(reference) = &record.reference else { continue };
+            self.oracle.check_served_keys(*group, reference, &mut self.engine.checks);
+            for id in record.members.voters() {
+                let replica = self.nodes[&id.node()].replica(*group).expect("it is sound");
+                check_same_state(replica, reference, &mut self.engine.checks);
             }
         }
     }

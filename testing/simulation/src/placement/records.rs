@@ -1,19 +1,20 @@
-//! What the groups have committed, what the clients have seen, and what faults have destroyed. No node
-//! can read these records; only the checks, the faults and the administrator do.
+//! What the groups have committed, and what faults have destroyed. No node can read these records;
+//! only the checks, the faults and the administrator do.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_kvserver::{Bytes, key_slot};
-use oarlock_raft::{Configuration, Index, PeerId, Term};
+use oarlock_kvserver::{Bytes, KvMachine};
+use oarlock_raft::{Configuration, Entry, Index, PeerId, Term};
 use oarlock_shards::GroupId;
-use oarlock_shards::rules::{ClusterController, ReplicaSet};
+use oarlock_shards::rules::{ClusterController, Command, GroupView, ReplicaSet};
 
-use crate::engine::invariant::{Checks, Invariant};
-
-/// Each write appends a token of this length, which no other write has.
-pub(super) const TOKEN_BYTES: usize = 4;
+/// A store that applies each entry of a group as soon as any replica has. It never starts from a snapshot.
+pub(super) struct Reference {
+    pub(super) store: KvMachine,
+    pub(super) view: GroupView,
+}
 
 /// The latest state of one group, at any replica of its last bootstrap.
 #[derive(Default)]
@@ -27,6 +28,12 @@ pub(super) struct GroupRecord {
     /// The configurations that leaders have appended since `members`. Each may come into force.
     pub(super) proposed: Vec<Configuration>,
     pub(super) applied: Index,
+    /// The entries after `applied`, in the log of the latest leader.
+    pub(super) unapplied: VecDeque<Entry>,
+    /// `None` until the group has applied a command.
+    pub(super) reference: Option<Reference>,
+    /// The steps of moves that the group has applied.
+    pub(super) steps: Vec<Command>,
     /// The shards that the group serves.
     pub(super) shards: BTreeSet<u16>,
 }
@@ -50,6 +57,10 @@ pub(super) struct Records {
     pub(super) dropped: BTreeSet<(GroupId, PeerId)>,
     /// The nodes that a leader took for broken, and began to replace in one step.
     pub(super) replaced: BTreeSet<PeerId>,
+    /// The encoded commands that have begun a change of slots.
+    pub(super) changes: BTreeSet<Bytes>,
+    /// The numbers of the configurations that were withdrawn.
+    pub(super) withdrawn: BTreeSet<u64>,
     pub(super) losses: Losses,
     /// Whether a group has lost a majority for good. The run then demands no progress.
     pub(super) is_beyond_repair: bool,
@@ -82,52 +93,5 @@ impl Records {
         self.groups.get(&group).is_some_and(|record| {
             record.proposed.iter().chain([&record.members]).any(|it| !it.has_majority(is_intact))
         })
-    }
-}
-
-/// What the clients have seen of one key, whose value is a list of tokens.
-pub(super) struct KeyHistory {
-    pub(super) key: Bytes,
-    pub(super) slot: u16,
-    /// The tokens that were seen, by their positions.
-    tokens: BTreeMap<usize, [u8; TOKEN_BYTES]>,
-}
-
-impl KeyHistory {
-    pub(super) fn new(key: Bytes) -> Self {
-        Self { slot: key_slot(&key), key, tokens: BTreeMap::new() }
-    }
-
-    /// The most tokens that the key was seen to have.
-    pub(super) fn len(&self) -> usize {
-        self.tokens.last_key_value().map_or(0, |(position, _)| position + 1)
-    }
-
-    /// Checks the last `tokens` of a value of `len_bytes`. The operation that saw them began when the key
-    /// had `len_before` tokens.
-    pub(super) fn see(
-        &mut self,
-        len_before: usize,
-        len_bytes: usize,
-        tokens: &[u8],
-        checks: &mut Checks,
-    ) {
-        let key = &self.key;
-        let len = len_bytes / TOKEN_BYTES;
-        checks.require(Invariant::NothingLost, len >= len_before, || {
-            format!("{key:?} had {len_before} writes, and now has {len}")
-        });
-
-        let (tokens, _) = tokens.as_chunks::<TOKEN_BYTES>();
-        for (position, token) in (len - tokens.len()..).zip(tokens) {
-            let is_elsewhere = self.tokens.iter().any(|(at, it)| it == token && *at != position);
-            checks.require(Invariant::NothingTwice, !is_elsewhere, || {
-                format!("{key:?} has the write {} twice", token.escape_ascii())
-            });
-            let known = *self.tokens.entry(position).or_insert(*token);
-            checks.require(Invariant::NothingLost, known == *token, || {
-                format!("{key:?} has lost the write {}", known.escape_ascii())
-            });
-        }
     }
 }

@@ -36,17 +36,12 @@ impl World {
             self.on_bootstrap(group, id);
         }
 
-        let Replica { peer, view, .. } = self.nodes[&node].replica(group).expect("it runs");
+        let Replica { peer, .. } = self.nodes[&node].replica(group).expect("it runs");
         let record = self.records.groups.entry(group).or_default();
-        let has_applied = peer.applied() > record.applied;
-        record.applied = record.applied.max(peer.applied());
+        let applied = peer.applied();
         let has_committed = peer.commit_index() > record.commit_index;
         record.commit_index = record.commit_index.max(peer.commit_index());
 
-        let config = &self.records.controller.placement.settled;
-        let owns = |shard: &u16| view.owns(config.slots_of(*shard).start);
-        let shards = has_applied.then(|| (0..SHARDS).filter(owns).collect());
-        let controller = (has_applied && group == FIRST).then(|| view.controller());
         let committed = peer.committed_configuration();
         let members = (has_committed && *committed != record.members).then(|| committed.clone());
 
@@ -57,11 +52,10 @@ impl World {
             members.is_none() && (*latest == record.members || record.proposed.contains(latest));
         let proposed = (is_latest_leader && !is_known).then(|| latest.clone());
 
-        if let Some(shards) = shards {
-            self.on_shards(group, shards);
-        }
-        if let Some(controller) = controller {
-            self.on_controller(controller);
+        self.apply_entries(group, applied);
+        self.compare_with_reference(run);
+        if is_latest_leader {
+            self.note_unapplied_entries(run);
         }
         if let Some(members) = members {
             self.on_members(group, members);
@@ -87,7 +81,8 @@ impl World {
         });
     }
 
-    fn on_shards(&mut self, group: GroupId, shards: BTreeSet<u16>) {
+    /// `group` has applied an entry, and now serves `shards`.
+    pub(super) fn on_shards(&mut self, group: GroupId, shards: BTreeSet<u16>) {
         for (other, record) in self.records.groups.iter().filter(|(other, _)| **other != group) {
             self.engine.require(Invariant::OneOwner, record.shards.is_disjoint(&shards), || {
                 format!(
@@ -100,12 +95,7 @@ impl World {
         self.engine.require(Invariant::SlotsAfterAllVote, may_serve, || {
             format!("{group} serves {shards:?} during its bootstrap")
         });
-        let record = self.records.groups.entry(group).or_default();
-        let has_released = shards.len() < record.shards.len();
-        record.shards = shards;
-        if has_released {
-            self.stir_up_move(group);
-        }
+        self.records.groups.entry(group).or_default().shards = shards;
     }
 
     /// A leader of `group` has appended `proposed`.
@@ -150,8 +140,8 @@ impl World {
         }
     }
 
-    /// The first group has applied entries, and the controller's state is now `latest`.
-    fn on_controller(&mut self, latest: Arc<ClusterController>) {
+    /// The first group has applied an entry, and the controller's state is now `latest`.
+    pub(super) fn on_controller(&mut self, latest: Arc<ClusterController>) {
         if latest == self.records.controller {
             return;
         }
@@ -160,6 +150,10 @@ impl World {
         let numbers =
             [placement.settled.num(), placement.next.is_some().into(), latest.desired().version];
         self.engine.record("CTRL", &numbers, format_args!("{}", Summary(&latest)));
+
+        if latest.direction().withdraws() {
+            self.records.withdrawn.extend(placement.next.iter().map(Config::num));
+        }
 
         let mut touched = self.leaders(FIRST);
         for (group, replica_set) in &latest.desired().groups {
@@ -240,7 +234,7 @@ impl World {
         self.engine.counters.add(Counter::SlotsReturned, latest.placement.next.is_some().into());
     }
 
-    /// Each group serves the shards that `settled` gives it, and holds no key of any other.
+    /// Each group serves the shards that `settled` gives it, and holds no record of any other.
     pub(super) fn check_settled(&mut self, settled: &Config) {
         self.engine.count(Counter::ConfigurationsSettled);
         for (group, record) in &self.records.groups {
@@ -249,17 +243,13 @@ impl World {
                 format!("{group} serves the shards {:?}, and should serve {due:?}", record.shards)
             });
 
-            let mut replicas = self.nodes.values().filter_map(|node| node.replica(*group));
-            let latest = replicas.find(|replica| replica.peer.applied() == record.applied);
-            let Some(latest) = latest.filter(|_| !self.records.controller.has_left(*group)) else {
-                continue;
-            };
-            for history in
-                self.histories.iter().filter(|it| !due.contains(&settled.shard_of(it.slot)))
-            {
-                let is_gone = latest.peer.machine().value(&history.key).is_none();
-                self.engine.require(Invariant::NothingLeftBehind, is_gone, || {
-                    format!("{group} still holds {:?}", history.key)
+            let has_left = self.records.controller.has_left(*group);
+            let Some(reference) = record.reference.as_ref().filter(|_| !has_left) else { continue };
+            for shard in (0..SHARDS).filter(|shard| !due.contains(shard)) {
+                let keyspace = reference.store.keyspace();
+                let left = keyspace.moving_records(settled.slots_of(shard), None).count();
+                self.engine.require(Invariant::NothingLeftBehind, left == 0, || {
+                    format!("{group} still holds {left} records of shard {shard}")
                 });
             }
         }

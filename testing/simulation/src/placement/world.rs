@@ -7,26 +7,24 @@ use std::time::Instant;
 use oarlock_raft::{Change, PeerId};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::FIRST;
-use oarlock_shards::rules::{GroupView, Numbering, ProcessId, Request};
+use oarlock_shards::rules::{Numbering, ProcessId, Request};
 use oarlock_sync::random::SplitMix64;
 use parking_lot::Mutex;
 
-use super::config::{KEYS, RunConfig, SHARDS};
+use super::config::{CLIENTS, RunConfig};
 use super::event::{Event, Outcome, Run, Ticket};
 use super::node::{Fate, Node, Outlook, Process, Replica};
-use super::records::{KeyHistory, Records};
+use super::oracle::Oracle;
+use super::records::Records;
 use crate::engine::Engine;
 use crate::engine::random::Draw;
-
-const CLIENTS: u64 = 2;
 
 /// The request that a client repeats until it is answered.
 pub(super) struct OpenRequest {
     pub(super) request: Request,
-    /// The position of its key among the histories.
-    pub(super) key: usize,
-    /// How many tokens the key was known to have when the request began.
-    pub(super) len_before: usize,
+    pub(super) slot: u16,
+    /// How many writes the groups had executed when the request began.
+    pub(super) writes_before: usize,
     /// The attempt whose answer the client waits for.
     pub(super) attempt: u64,
 }
@@ -56,30 +54,34 @@ pub(crate) struct World {
     /// The calls that a replica has ended in its present step.
     pub(super) outbox: Arc<Mutex<Vec<(Ticket, Outcome)>>>,
     pub(super) records: Records,
-    pub(super) histories: Vec<KeyHistory>,
+    pub(super) oracle: Oracle,
+    /// Whether the run ends at once, because it cannot find its mutant.
+    pub(super) is_skipped: bool,
     last_number: u64,
 }
 
 impl World {
-    pub(crate) fn random(seed: u64, show: bool) -> Self {
+    /// A cluster whose parameters are drawn from `seed`. If the run `needs_queues` and the seed has none,
+    /// the run is skipped.
+    pub(crate) fn random(seed: u64, needs_queues: bool, show: bool) -> Self {
         // New directories take their storage ids from this generator.
         fastrand::seed(seed);
         let mut random = SplitMix64::new(seed);
         let config = RunConfig::random(&mut random);
         let client = |number| Client { numbering: Numbering::new(number), open: None };
-        let history = |number| KeyHistory::new(format!("key{number}").as_str().into());
-        let (view, _) = GroupView::with_store(FIRST, SHARDS);
+        let (view, _) = config.new_store(FIRST);
 
         Self {
             engine: Engine::new(random, config.network.clone(), show),
+            is_skipped: needs_queues && !config.has_queues,
             config,
             nodes: BTreeMap::new(),
-            clients: (1..=CLIENTS).map(client).collect(),
+            clients: (1..=CLIENTS as u64).map(client).collect(),
             are_clients_resting: false,
             administrator: Administrator::default(),
             outbox: Arc::default(),
             records: Records { controller: view.controller(), ..Records::default() },
-            histories: (0..KEYS).map(history).collect(),
+            oracle: Oracle::new(),
             last_number: 0,
         }
     }

@@ -1,4 +1,4 @@
-//! Job queues, as a workload and a reference model for both simulations: invariants 201 to 203.
+//! Job queues, as a workload and a reference model for `cluster` and `placement`: invariants 201 to 203.
 //!
 //! Jobs are so long that a few fill a chunk. Producers push them, and workers pop them with a
 //! delivery, which they confirm, hand back or forget. Other clients copy, rename, expire and delete

@@ -79,7 +79,16 @@ pub(crate) struct Queues {
 impl Queues {
     /// Begins a random action at the true time `now`.
     pub(crate) fn begin(&mut self, random: &mut SplitMix64, now: Duration) -> (ActionId, Op) {
-        let queue = random.pick(&Queue::ALL);
+        self.begin_at(random.pick(&Queue::ALL), random, now)
+    }
+
+    /// Like [`Self::begin`], at `queue`.
+    pub(crate) fn begin_at(
+        &mut self,
+        queue: Queue,
+        random: &mut SplitMix64,
+        now: Duration,
+    ) -> (ActionId, Op) {
         let state = &self.states[queue as usize];
         let spare = random.index(2);
         let settled = state.deliveries.iter().find(|delivery| !delivery.is_forgotten);

@@ -1,45 +1,93 @@
-//! The clients append tokens to a few keys and read them, through any node. They repeat a request, at any
-//! group, until it is answered.
+//! The clients write and read a few keys, and work on the job queues, through any node. They repeat a
+//! request, at any group, until it is answered.
 
 use std::ops::Range;
 use std::time::Duration;
 
-use oarlock_kvserver::{Answer, Op};
+use oarlock_kvserver::{Bytes, Op, key_slot};
 use oarlock_shards::rules::{Command, Output, Request, Response, ShardRequest};
+use oarlock_shards::{Error, GroupId, SLOTS, Slots};
 
 use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{Draw, millis};
+use crate::placement::config::{CLIENTS, STEADY_CLIENTS};
 use crate::placement::event::{Caller, Event, Ticket};
-use crate::placement::records::TOKEN_BYTES;
+use crate::placement::oracle::Write;
 use crate::placement::world::{OpenRequest, World};
+use crate::queues::action::Queue;
 
 const THINK_TIME: Range<Duration> = millis(1)..millis(500);
-const READ_PERMILLE: u64 = 300;
+/// The share of requests that are about queues, in a run that has any.
+const QUEUE_PERMILLE: u64 = 800;
 
 impl World {
     pub(in crate::placement) fn on_client_wakes(&mut self, client: usize) {
+        self.begin_request(client, &(0..SLOTS));
+    }
+
+    /// A page of `slots` was exported. Random times would seldom put a write between two pages, so the
+    /// clients that wait for this moment begin a request.
+    pub(in crate::placement) fn write_during_copy(&mut self, slots: &Slots) {
+        for client in STEADY_CLIENTS..CLIENTS {
+            if self.clients[client].open.is_none() {
+                self.begin_request(client, slots);
+            }
+        }
+    }
+
+    /// `slots` have arrived at `group`. Late copies of the last writes to them follow.
+    pub(in crate::placement) fn repeat_last_writes(&mut self, slots: &Slots, group: GroupId) {
+        let writes = self.oracle.writes.iter().rev().filter(|it| slots.contains(&it.slot));
+        let request = |write: &Write| Request::Write(write.id, vec![write.op.clone()]);
+        let requests: Vec<Request> = writes.take(CLIENTS).map(request).collect();
+        for request in requests {
+            self.repeat_at(group, ShardRequest::of_command(Command::Request(request)));
+        }
+    }
+
+    /// Begins a request about a queue or a key in `slots`, if they have any.
+    fn begin_request(&mut self, client: usize, slots: &Slots) {
         if self.are_clients_resting {
             return;
         }
-        let position = self.engine.random.index(self.histories.len());
-        let history = &self.histories[position];
-        let key = history.key.clone();
-        let len_before = history.len();
+        let id = self.clients[client].numbering.next(self.engine.elapsed().as_micros() as u64);
+        let mut queues = Queue::ALL.to_vec();
+        queues.retain(|queue| self.config.has_queues && slots.contains(&queue.slot()));
 
-        let request = if self.engine.random.permille(READ_PERMILLE) {
-            Request::Read(vec![Op::Get { key }])
+        let (slot, op) = if let Some(queue) = self.pick(&queues)
+            && self.engine.random.permille(QUEUE_PERMILLE)
+        {
+            let now = self.store_time();
+            let (action, op) = self.oracle.queues.begin_at(queue, &mut self.engine.random, now);
+            self.oracle.actions.insert(id, action);
+            (queue.slot(), op)
         } else {
-            // A client has one request at a time, so the number of answered writes makes its token unique.
-            let writes = self.engine.counters.get(Counter::Writes);
-            let value =
-                format!("{client}{writes:0width$x}", width = TOKEN_BYTES - 1).as_str().into();
-            let id = self.clients[client].numbering.next(self.engine.elapsed().as_micros() as u64);
-            Request::Write(id, vec![Op::Append { key, value }])
+            let keys: Vec<&Bytes> =
+                self.oracle.keys().filter(|it| slots.contains(&key_slot(it))).collect();
+            if keys.is_empty() {
+                return;
+            }
+            let key = keys[self.engine.random.index(keys.len())].clone();
+            (key_slot(&key), self.random_op(key))
         };
-        self.clients[client].open =
-            Some(OpenRequest { request, key: position, len_before, attempt: 0 });
+
+        let request =
+            if op.is_read() { Request::Read(vec![op]) } else { Request::Write(id, vec![op]) };
+        let writes_before = self.oracle.writes.len();
+        self.clients[client].open = Some(OpenRequest { request, slot, writes_before, attempt: 0 });
         self.send_attempt(client);
+    }
+
+    /// An operation on the string at `key`. No two write the same value.
+    fn random_op(&mut self, key: Bytes) -> Op {
+        let value = format!("{:x} ", self.new_number()).as_str().into();
+        match self.engine.random.below(10) {
+            0..2 => Op::Get { key },
+            2..4 => Op::GetDel { key },
+            4 => Op::Put { key, value },
+            _ => Op::Append { key, value },
+        }
     }
 
     /// Sends the open request through any node, to a group that owns the key as far as that node knows.
@@ -50,7 +98,7 @@ impl World {
         let open = self.clients[client].open.as_mut().expect("the client has a request");
         open.attempt = ticket.attempt;
         let request = ShardRequest::of_command(Command::Request(open.request.clone()));
-        let slot = self.histories[open.key].slot;
+        let slot = open.slot;
 
         let Some(controller) = self.nodes[&node].first().map(|first| first.view.controller())
         else {
@@ -86,42 +134,47 @@ impl World {
             return self.retry_soon(ticket);
         }
 
-        let OpenRequest { request, key, len_before, .. } =
+        let OpenRequest { request, writes_before, .. } =
             self.clients[client].open.take().expect("it waits");
-        let history = &mut self.histories[key];
-        let checks = &mut self.engine.checks;
-        let answer = match &output {
-            Output::Response(Response::Answers(answers)) => answers.first(),
-            _ => None,
-        };
-        let counter = match (&request, answer) {
-            (Request::Write(_, ops), Some(Answer::Integer(len))) => {
-                let [Op::Append { value, .. }] = &ops[..] else {
-                    unreachable!("clients only append")
-                };
-                history.see(len_before + 1, len.cast_unsigned() as usize, value, checks);
-                Some(Counter::Writes)
-            }
-            (Request::Read(_), Some(Answer::Bytes(value))) => {
-                history.see(len_before, value.len(), value, checks);
-                Some(Counter::Reads)
-            }
-            (Request::Read(_), Some(Answer::Nil)) => {
-                history.see(len_before, 0, &[], checks);
-                Some(Counter::Reads)
-            }
-            _ => None,
-        };
-        checks.require(Invariant::NoErrors, counter.is_some(), || {
-            format!("{request:?} is answered with {output:?}")
-        });
-
-        self.engine.count(counter.expect("it was required"));
+        self.check_answer(&request, writes_before, &output);
         self.engine.record(
             "DONE",
             &[ticket.attempt],
-            format_args!("C{client} {request:?}: {answer:?}"),
+            format_args!("C{client} {request:?}: {output:?}"),
         );
-        self.engine.schedule_within(THINK_TIME, Event::ClientWakes(client));
+        if client < STEADY_CLIENTS {
+            self.engine.schedule_within(THINK_TIME, Event::ClientWakes(client));
+        }
+    }
+
+    fn check_answer(&mut self, request: &Request, writes_before: usize, output: &Output) {
+        match (request, output) {
+            (Request::Read(ops), Output::Response(Response::Answers(answers))) => {
+                self.oracle.check_read(
+                    &ops[0],
+                    writes_before,
+                    &answers[0],
+                    &mut self.engine.checks,
+                );
+                self.engine.count(Counter::Reads);
+            }
+            (Request::Write(id, _), Output::Response(Response::Answers(answers))) => {
+                let first = self.oracle.answer_to(*id);
+                self.engine.require(Invariant::NothingTwice, first == answers.first(), || {
+                    format!(
+                        "{request:?} is answered with {answers:?}, but was executed with {first:?}"
+                    )
+                });
+            }
+            _ => {
+                let is_unknown =
+                    matches!(output, Output::Response(Response::Failed(Error::UnknownResult)));
+                let evicts_sessions = self.config.sessions_max < CLIENTS;
+                self.engine.require(Invariant::NoErrors, is_unknown && evicts_sessions, || {
+                    format!("{request:?} is answered with {output:?}")
+                });
+                self.engine.count(Counter::ResultsUnknown);
+            }
+        }
     }
 }

@@ -34,7 +34,7 @@ impl World {
         self.node(node).process.as_mut()?.migrator.as_mut()
     }
 
-    fn take_migrator(&mut self, node: PeerId) -> Option<Migrator> {
+    pub(in crate::placement) fn take_migrator(&mut self, node: PeerId) -> Option<Migrator> {
         self.node(node).process.as_mut()?.migrator.take()
     }
 

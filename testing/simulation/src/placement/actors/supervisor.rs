@@ -89,6 +89,7 @@ impl World {
         let first_leader = node.replica(FIRST).and_then(|first| first.peer.leader());
         let preferred = input.due_leaders(&plan, first_leader);
         for run in runs {
+            self.tick(run);
             if run.group == FIRST {
                 if let Some(action) = &plan.action {
                     self.act(run, input, action);
