@@ -46,6 +46,24 @@ struct Detection {
     invariant: String,
 }
 
+/// The seeds that are known to pass without a mutant. Many mutants are found by the same seed.
+#[derive(Default)]
+struct CleanSeeds(Mutex<Vec<(Subject, u64)>>);
+
+impl CleanSeeds {
+    /// Whether `seed` passes without a mutant. Runs the seed unless that is known.
+    fn passes(&self, subject: Subject, seed: u64) -> bool {
+        if self.0.lock().contains(&(subject, seed)) {
+            return true;
+        }
+        let passes = run_seed(seed, RunOptions::new(subject)).is_ok();
+        if passes {
+            self.0.lock().push((subject, seed));
+        }
+        passes
+    }
+}
+
 /// Tries the mutants and prints a table. Returns whether all were found.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let began = Instant::now();
@@ -89,12 +107,13 @@ fn detect_all(
     let mut results: Vec<_> = mutants.iter().map(|_| Ok(None)).collect();
     let pending = Mutex::new(mutants.iter().zip(&mut results));
     let next = || pending.lock().next();
+    let clean = CleanSeeds::default();
 
     thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
                 while let Some((&mutant, result)) = next() {
-                    *result = detect(mutant, seeds);
+                    *result = detect(mutant, seeds, &clean);
                 }
             });
         }
@@ -103,11 +122,10 @@ fn detect_all(
 }
 
 /// Finds the first seed up to `last_seed` that fails with `mutant` and passes without it.
-fn detect(mutant: Mutant, last_seed: u64) -> anyhow::Result<Option<Detection>> {
-    let unmodified = RunOptions::new(Subject::of(mutant));
+fn detect(mutant: Mutant, last_seed: u64, clean: &CleanSeeds) -> anyhow::Result<Option<Detection>> {
     let mut first_seed = 1;
     while let Some(detection) = first_failure(mutant, first_seed, last_seed)? {
-        if run_seed(detection.seed, unmodified).is_ok() {
+        if clean.passes(Subject::of(mutant), detection.seed) {
             return Ok(Some(detection));
         }
         first_seed = detection.seed + 1;
