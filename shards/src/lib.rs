@@ -109,7 +109,6 @@ pub use slots::{SLOTS, Slots};
 /// The messages and the deterministic logic, which the simulation drives without threads.
 #[doc(hidden)]
 pub mod rules {
-    pub use crate::clerk::routes::Routes;
     pub use crate::controller::cluster::{ClusterController, ControllerState, Direction};
     pub use crate::controller::machine::{ControllerCommand, ControllerOutput};
     pub use crate::group::messages::{

@@ -2,7 +2,7 @@
 //! owner until a group executes it.
 
 pub(crate) mod lock;
-pub(crate) mod routes;
+mod routes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

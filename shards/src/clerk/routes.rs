@@ -10,7 +10,7 @@ use crate::placement::Placement;
 
 /// A clerk's cached knowledge of which group owns which shard.
 #[derive(Debug, Default)]
-pub struct Routes {
+pub(super) struct Routes {
     /// The placement that the controller reported last.
     placement: Option<Placement>,
     /// The moving shards that the clerk presumes to have reached their new owners.
@@ -19,7 +19,7 @@ pub struct Routes {
 
 impl Routes {
     /// The presumed owner of `slot`, and the addresses of its servers.
-    pub fn owner(&self, slot: u16) -> Option<(GroupId, &[String])> {
+    pub(super) fn owner(&self, slot: u16) -> Option<(GroupId, &[String])> {
         let placement = self.placement.as_ref()?;
         let shard = placement.settled.shard_of(slot);
         let config = match &placement.next {
@@ -36,7 +36,7 @@ impl Routes {
     ///
     /// For a moving shard the clerk tries the old owner, then the new owner, then the controller,
     /// and then begins again.
-    pub fn try_another(&mut self, slot: u16) -> bool {
+    pub(super) fn try_another(&mut self, slot: u16) -> bool {
         let Some(Placement { settled, next: Some(next) }) = &self.placement else { return false };
         let shard = settled.shard_of(slot);
         if settled.owner(shard) == next.owner(shard) {
@@ -51,7 +51,7 @@ impl Routes {
     }
 
     /// Stores the controller's `placement`. Returns whether it differs from the cached one.
-    pub fn learn(&mut self, placement: Placement) -> bool {
+    pub(super) fn learn(&mut self, placement: Placement) -> bool {
         let has_changed = self.placement.as_ref() != Some(&placement);
         if has_changed {
             self.placement = Some(placement);

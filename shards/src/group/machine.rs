@@ -43,7 +43,9 @@ impl Wire for SnapshotExtension {}
 impl Group {
     /// A group that owns no slots until it has joined a controller.
     pub fn new(group: GroupId) -> Self {
-        Self::with_sessions_max(group, SESSIONS_MAX)
+        let state = GroupState::new(group, SESSIONS_MAX);
+        let extension = SnapshotExtension { state, is_bootstrapped: false };
+        Self { store: KvMachine::default(), extension }
     }
 
     /// A group that owns all slots and needs no controller; see
@@ -54,14 +56,6 @@ impl Group {
         let mut group = Self::new(group);
         group.extension.state.ownership.owned.set(&(0..SLOTS), true);
         group
-    }
-
-    /// A group with a small session table, so that tests reach eviction with few clients.
-    #[doc(hidden)]
-    pub fn with_sessions_max(group: GroupId, sessions_max: usize) -> Self {
-        let state = GroupState::new(group, sessions_max);
-        let extension = SnapshotExtension { state, is_bootstrapped: false };
-        Self { store: KvMachine::default(), extension }
     }
 
     /// Whether the group serves `slot`.

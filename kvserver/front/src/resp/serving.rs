@@ -22,7 +22,6 @@ use oarlock_keyspace::{Answer, OpError};
 use oarlock_rpc::tcp::{Stream, TlsAcceptor};
 
 use self::memory::{ClientMemory, LoopHandle};
-use self::pause::LastPause;
 use self::permits::{LARGE_BYTES_MIN, Permits};
 use super::batch::Batches;
 use super::connection::permit::{Permit, Purpose};
@@ -120,6 +119,14 @@ pub(super) enum Disposition {
 struct HandshakeTime {
     round: Instant,
     spent: Duration,
+}
+
+/// What an event loop knows of the last pause of its process.
+#[derive(Default)]
+struct LastPause {
+    end: Option<Instant>,
+    /// The first round after the pause.
+    woke_at: Option<Instant>,
 }
 
 /// Drives the connections of one event loop. An error from any method means that the client is

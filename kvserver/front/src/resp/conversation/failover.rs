@@ -37,16 +37,6 @@ const JOBS_WITHHELD: Duration = Duration::from_millis(1500);
 /// For how long it begins no write of a client with [`Need::WritesWithheldAtSwitch`].
 const WRITES_WITHHELD: Duration = Duration::from_millis(400);
 
-/// What a connection's own commands tell of its client.
-#[derive(Default)]
-pub(super) struct Signs {
-    /// Whether it has given a command that is typical of Sentinel clients.
-    follows_master: bool,
-    /// Whether it has named a key of a worker that exits at an error.
-    exits_at_errors: bool,
-    has_used_data: bool,
-}
-
 impl Conversation {
     /// Takes the client's next command. Returns whether that is the first write of its burst.
     pub(super) fn note_signs(&mut self, command: &Command, arguments: &[Bytes]) -> bool {

@@ -8,6 +8,7 @@ use crossbeam_channel::TryRecvError;
 use oarlock_keyspace::commands::Flag;
 use oarlock_keyspace::{Bytes, Op};
 
+use super::unshown::UnshownLines;
 use super::{Conversation, Next};
 use crate::listeners::taps::line_of;
 use crate::resp::commands::context::{Command, Handler, Transaction};
@@ -21,20 +22,6 @@ const SHEBANG_BYTES_MAX: usize = 256;
 
 /// A longer transaction is shown while it is queued. All its lines at once would overflow a monitor's queue.
 const UNSHOWN_BYTES_MAX: usize = 1 << 20;
-
-/// The lines for monitors of a transaction that has not been executed.
-#[derive(Default)]
-pub(super) struct UnshownLines {
-    lines: Vec<Bytes>,
-    pub(super) bytes: usize,
-}
-
-impl UnshownLines {
-    fn add(&mut self, line: Option<Bytes>) {
-        self.bytes += line.as_ref().map_or(0, |line| line.len());
-        self.lines.extend(line);
-    }
-}
 
 impl Conversation {
     /// As in Redis, monitors see no command of admins, and the commands of a transaction only when it is executed.

@@ -26,14 +26,6 @@ const DRAIN_TIME: Duration = Duration::from_millis(500);
 /// A socket of Linux keeps at most 4 MiB of unsent bytes by default. So a client that sends this many has not left.
 const SENT_AFTER_PAUSE_BYTES: usize = 5 << 20;
 
-/// What an event loop knows of the last pause of its process.
-#[derive(Default)]
-pub(super) struct LastPause {
-    end: Option<Instant>,
-    /// The first round after the pause.
-    woke_at: Option<Instant>,
-}
-
 impl Driver {
     /// Reads the clock for a round of the event loop. Returns whether the process has just woken from a pause.
     pub(in crate::resp) fn begin_round(&mut self) -> bool {
