@@ -9,14 +9,8 @@
 //! | `rounds` | lets another thread request a round, and wait for its result |
 //! | `thread` | the thread `reports`, which has the timer |
 //!
-//! The observed placement of `oarlock_shards` is no section. A `ShardedNode` places its replicas without
-//! this crate, so it needs `Census.Report` anyway. It also asks by other rules: at least twice a second,
-//! more often while the placement changes, and never with a single group. It keeps one question in flight
-//! for each node, so that no report follows a newer one, and waits for no node. A round here begins once a
-//! second, asks every node anew, and waits for the slowest.
-//!
-//! The questions for the level and those of discovery stay apart too, because their safety depends on
-//! rules of their own.
+//! This is no section of the node's heartbeat, which keeps one question open and waits for no node. A round asks every
+//! node anew and waits for the slowest, because the turns to stop and to back up count only answers to later questions.
 
 pub(crate) mod message;
 mod poller;
