@@ -116,6 +116,13 @@ impl LeaderCache {
         ((term, leader), route.unwrap_or(Route::Nowhere))
     }
 
+    pub(super) fn has_leader(&self) -> bool {
+        match self.sound_member() {
+            Some(member) => member.replicated.leader().1.is_some(),
+            None => self.state.lock().leader_hint.leader.is_some(),
+        }
+    }
+
     /// Learns that the attempt at `asked` has not reached a leader, and that its reply has named
     /// `hint`. Returns whether the next attempt is likely to succeed at once.
     pub(super) fn on_miss(&self, (_, asked): Leader, hint: Option<PeerId>) -> bool {

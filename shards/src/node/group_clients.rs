@@ -52,6 +52,11 @@ impl GroupClients {
         self.first.context()
     }
 
+    /// Whether the client of `group` knows a leader now.
+    pub(super) fn has_leader(&self, group: GroupId) -> bool {
+        self.client(group).is_some_and(|client| client.has_leader())
+    }
+
     fn client(&self, group: GroupId) -> Option<Arc<GroupClient>> {
         if group == FIRST {
             return Some(Arc::clone(&self.first));

@@ -451,7 +451,7 @@ impl Driver {
         socket: &mut ClientSocket,
         request: &StoreRequest,
     ) -> bool {
-        self.holds_for_drain(socket, request) || self.hold_publisher(token, request)
+        self.holds_for_drain(token, socket, request) || self.hold_publisher(token, request)
     }
 
     /// Sends the replies of a conversation that sleeps. No other connection may wait for its permit meanwhile.

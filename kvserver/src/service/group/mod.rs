@@ -127,6 +127,11 @@ impl GroupClient {
         }
     }
 
+    /// Whether this node's member, or else another node, names a leader.
+    pub fn has_leader(&self) -> bool {
+        self.leader_cache.has_leader()
+    }
+
     /// Keeps the group's news flowing. The owner must call this several times a second.
     pub fn tend(&self, now: Instant) {
         self.context.pauses.last_end(Instant::now());

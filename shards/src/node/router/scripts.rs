@@ -69,9 +69,8 @@ pub(super) struct Supply {
 impl Supply {
     /// Asks the group itself first, and then the others that have a leader.
     pub(super) fn begin(self) {
-        let view = self.clients.view.get();
-        let mut sources = view.open_groups();
-        sources.retain(|it| *it != self.group && !view.leaderless.contains(it));
+        let mut sources = self.clients.view.get().open_groups();
+        sources.retain(|it| *it != self.group && self.clients.has_leader(*it));
         sources.push(self.group);
         self.ask_last_of(sources);
     }

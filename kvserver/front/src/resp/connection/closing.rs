@@ -44,6 +44,12 @@ impl ClientSocket {
         self.conversation().map_or(0, Conversation::unread_bytes) + self.input.backlog.len()
     }
 
+    /// Whether the client has sent a part of a further command.
+    pub(in crate::resp) fn is_within_command(&self) -> bool {
+        self.conversation().is_some_and(Conversation::is_within_command)
+            || self.tls.as_ref().is_some_and(|tls| tls.is_within_record())
+    }
+
     /// How many bytes have arrived, and have not been read.
     pub(in crate::resp) fn unread_in_socket(&self) -> usize {
         usize::try_from(unread_bytes(&self.stream)).unwrap_or(usize::MAX)

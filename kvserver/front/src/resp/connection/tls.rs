@@ -84,6 +84,11 @@ impl RecordBounds {
 }
 
 impl Tls {
+    /// Whether a part of a record has been received, whose plaintext is still to come.
+    pub(super) fn is_within_record(&self) -> bool {
+        self.records.is_within_record()
+    }
+
     pub(super) fn new(session: Box<dyn TlsSession>, account: Arc<MemoryAccount>) -> Self {
         account.connections.replace(0, SESSION_BYTES);
         Self {

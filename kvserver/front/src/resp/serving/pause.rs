@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use super::Driver;
 use crate::pauses::BACKLOG_READ_WITHIN;
+use crate::resp::connection::permit::Permit;
 use crate::resp::connection::{ClientSocket, Drain};
-use crate::resp::conversation::Conversation;
 use crate::resp::pipeline::StoreRequest;
 
 /// Commands that are read this soon after a pause of the process may have arrived during the pause.
@@ -56,25 +56,32 @@ impl Driver {
         if unread > 0 { check_client_waits(socket) } else { Ok(()) }
     }
 
-    /// Fails if the client of a write has left. It may have written at another node since.
+    /// Fails if the client of a write has left, and its bytes may have arrived before the end of a pause. It may have
+    /// written at another node since.
     pub(super) fn check_write_of_pause(&self, socket: &ClientSocket) -> io::Result<()> {
-        if self.may_have_lain_through_pause(socket) { check_client_waits(socket) } else { Ok(()) }
+        let times = self.pause.end.zip(socket.input.silent_since);
+        if times.is_some_and(|(end, read_at)| read_at < end + PAUSE_AFTERMATH) {
+            check_client_waits(socket)?;
+        }
+        Ok(())
     }
 
     /// Whether `request` waits for a drain. The first write after the pause begins it, unless that is all that the
     /// client has sent.
     pub(super) fn holds_for_drain(
-        &self,
+        &mut self,
+        token: u64,
         socket: &mut ClientSocket,
         request: &StoreRequest,
     ) -> bool {
         if socket.input.was_full_after_pause && !request.only_reads() {
             socket.input.was_full_after_pause = false;
             let bytes = socket.unparsed_bytes() + socket.unread_in_socket();
-            let is_all = request.ops.len() == 1
-                && bytes == 0
-                && !socket.conversation().is_some_and(Conversation::is_within_command);
-            if !is_all && self.may_have_lain_through_pause(socket) {
+            if request.ops.len() > 1 || bytes > 0 || socket.is_within_command() {
+                // A connection that waits for a permit is not read.
+                if matches!(socket.permit, Permit::Awaited(_)) {
+                    self.end_permit(token, socket);
+                }
                 let bytes_max = bytes + SENT_AFTER_PAUSE_BYTES;
                 socket.input.drain = Some(Drain { until: self.now + DRAIN_TIME, bytes_max });
             }
@@ -93,12 +100,6 @@ impl Driver {
             return Err(io::Error::other("its client may have left while this node was paused"));
         }
         Ok(())
-    }
-
-    /// Whether the connection's last bytes may have arrived before the end of a pause.
-    fn may_have_lain_through_pause(&self, socket: &ClientSocket) -> bool {
-        let times = self.pause.end.zip(socket.input.silent_since);
-        times.is_some_and(|(end, read_at)| read_at < end + PAUSE_AFTERMATH)
     }
 }
 
