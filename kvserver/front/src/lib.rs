@@ -17,6 +17,7 @@ mod error;
 pub mod heartbeat;
 mod key_counts;
 mod level_report;
+#[doc(hidden)]
 pub mod listeners;
 #[doc(hidden)]
 pub mod mistake;
@@ -32,5 +33,6 @@ pub use error::{BatchDone, BatchResult};
 pub use error::{ClerkError, ExecuteError, REQUEST_BYTES_MAX};
 pub use key_counts::KeyCounts;
 pub use level_report::LevelReport;
+#[doc(inline)]
 pub use listeners::Listeners;
 pub use status::{MemberRole, MemberStatus, NodeRole, NodeStatus};

@@ -4,6 +4,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
+use oarlock_front_end::listeners::feeds::Broadcast;
 use oarlock_keyspace::{Answer, Bytes};
 use oarlock_sessions::table::ClientId;
 use oarlock_storage::{SnapshotBytes, StorageError};
@@ -355,4 +356,22 @@ fn settings_and_the_counted_size_hold_in_a_replay() {
     };
     let lines = ["SETRANGE b 46 x", "SET c ", "SET d ", "SET e "];
     assert_eq!(lines.map(is_refused), [false, false, false, true]);
+}
+
+#[test]
+fn a_machine_that_has_installed_a_snapshot_cuts_its_subscribers_off_and_still_notes_pushes() {
+    let mut machine = KvMachine::default();
+    machine.apply_at(1, Request::raise_level(Level::HIGHEST)).unwrap();
+    let (tell, heard) = std::sync::mpsc::channel();
+    let is_gap = move |broadcast: &Broadcast| _ = tell.send(matches!(broadcast, Broadcast::Gap(_)));
+    let _feed = machine.listeners().feeds.open(0, is_gap);
+
+    machine.replace_by(&machine.to_bytes()).unwrap();
+    assert_eq!(heard.try_recv(), Ok(true));
+
+    machine.take_news();
+    let words = ["RPUSH", "q", "a"].map(Into::into).into();
+    let protocol = oarlock_keyspace::Protocol::Resp2;
+    machine.execute_at(2, &[Op::Command { db: 0, protocol, writes: true, words }]);
+    assert!(machine.take_news());
 }

@@ -1,4 +1,5 @@
-//! The front end for Redis clients, which is the crate [`oarlock_front_end`]. A [`LocalClient`](crate::LocalClient) is
+//! The front end for Redis clients, which is [`oarlock_front_end::resp`]. That page has its promises.
+//! A [`LocalClient`](crate::LocalClient) is
 //! a [`Store`] for it.
 
 mod store;

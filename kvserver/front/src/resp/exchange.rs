@@ -40,6 +40,7 @@ const REPLY_BYTES_MAX: usize = codec::MAX_BYTES / 2;
 const ANSWERING_MAX: Duration = Duration::from_millis(250);
 
 /// The service `Clients` of one front end.
+#[doc(hidden)]
 pub struct Exchange {
     me: PeerId,
     front: Arc<FrontEnd>,
@@ -303,7 +304,7 @@ impl Service for Exchange {
 fn warn_of_omission() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        log::warn!(
+        log::warn!(target: "CLNT",
             "a reply to CLIENT or PUBSUB leaves out a node, because it needs too much memory or time; \
              ask for less, by a pattern, TYPE or ID, or give the nodes more memory"
         );

@@ -60,29 +60,22 @@ mod visitor;
 pub use crate::deprecated::Line;
 pub use blocking::{Connection, Flow};
 pub(crate) use commands::table::front_end_command_of;
-#[doc(hidden)]
 pub use exchange::Exchange;
-#[doc(hidden)]
 pub use first_users::FirstUsers;
 pub use listener::{RespListener, RespTls};
-#[doc(hidden)]
 pub use naming::MasterNaming;
 pub use oarlock_keyspace::Protocol;
 pub use oarlock_keyspace::commands::Arguments as Words;
 pub use parse::{ParseLimits, Parser, ProtocolError};
 pub use released_reply::{Reply, Writer};
-#[doc(hidden)]
 pub use server_state::admin_right::AdminRight;
-#[doc(hidden)]
 pub use server_state::audit::AUDIT_TARGET;
 pub use server_state::figures::FrontEndFigures;
 pub use server_state::health::{HealthSummary, NodeHealth};
-#[doc(hidden)]
 pub use server_state::saving::Saver;
 pub use server_state::slow_log::SlowCommand;
 pub use server_state::{FrontEnd, RespOptions};
 pub use serving::OtherProtocol;
-#[doc(hidden)]
 pub use visitor::{Claim, Guest, NotAllowed};
 
 use std::ops::Range;

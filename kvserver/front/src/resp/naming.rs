@@ -43,6 +43,7 @@ const DEPARTURE: Duration = Duration::from_millis(1300);
 const LONG_DEPARTURE: Duration = Duration::from_millis(5500);
 
 /// The service `Master` of one front end.
+#[doc(hidden)]
 pub struct MasterNaming {
     me: PeerId,
     front: Arc<FrontEnd>,
@@ -177,7 +178,7 @@ impl MasterNaming {
 
     fn announce(&self, event: SentinelEvent) {
         if let SentinelEvent::Switch { from, to } = event {
-            log::info!("Sentinel clients are now sent to node {to}, and no longer to node {from}");
+            log::info!(target: "CLNT","Sentinel clients are now sent to node {to}, and no longer to node {from}");
         }
         for client in self.front.clients.all() {
             if let Some(handle) = client.handle.as_ref().filter(|_| client.is_subscriber()) {

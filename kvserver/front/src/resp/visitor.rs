@@ -23,6 +23,7 @@ const LOGIN_WAIT_MAX: Duration = Duration::from_millis(750);
 /// Who a visitor says it is.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub enum Claim<'a> {
     /// It names no user, and so is the default user if that needs no password.
     None,
@@ -35,6 +36,7 @@ pub enum Claim<'a> {
 /// Why a visitor may not do something.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub enum NotAllowed {
     /// The node has not learnt the users from a leader yet. A later try may succeed.
     #[error("this node cannot tell who may do that before it has found a leader")]
@@ -51,6 +53,7 @@ pub enum NotAllowed {
 }
 
 /// The login of one connection that is no Redis client. Its methods may block while the node asks its leader.
+#[doc(hidden)]
 pub struct Guest {
     front: Arc<FrontEnd>,
     name: String,

@@ -7,6 +7,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 /// The target of these lines in the node's log. A logger should leave none of them out.
+#[doc(hidden)]
 pub const AUDIT_TARGET: &str = "AUDIT";
 
 /// The console shows this many.

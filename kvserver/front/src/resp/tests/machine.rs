@@ -11,8 +11,8 @@ use crate::listeners::audience::Audience;
 /// The wall time at which each test begins, in microseconds.
 const START_MICROS: i64 = 2_000_000_000_000_000;
 
-/// More keys than expire at once in any test.
-const SWEPT_KEYS: usize = 1024;
+/// An entry removes this many expired keys, and one more for each of its operations.
+const SWEPT_KEYS: usize = 512;
 
 pub(super) struct TestMachine {
     pub(super) keyspace: Keyspace,
@@ -49,7 +49,7 @@ impl TestMachine {
         self.keyspace.clock = self.clock_after(passed);
         let Self { keyspace, audience } = self;
         audience.begin_entry(keyspace, None);
-        keyspace.sweep(SWEPT_KEYS);
+        keyspace.sweep(SWEPT_KEYS + list.len());
         keyspace.return_deliveries(index, SWEPT_KEYS);
         keyspace.sweep_fields(index);
 
