@@ -45,6 +45,8 @@ pub struct Config {
     /// The `host:port` at which the node is a Redis Sentinel and nothing else. It has the users and the TLS of
     /// the client address.
     pub sentinel_addr: Option<String>,
+    /// Whether cluster clients are told of one master for all slots, however many groups there are.
+    pub shows_one_master: bool,
     /// Whether a node with an empty directory may bootstrap a new cluster. Default: `true`.
     pub may_bootstrap: bool,
     /// Keeps the cluster from rising above this level.
@@ -93,6 +95,7 @@ impl Config {
             listen_host: None,
             http_addr: None,
             sentinel_addr: None,
+            shows_one_master: false,
             may_bootstrap: true,
             hold_level: None,
             password: None,

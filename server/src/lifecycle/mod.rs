@@ -115,6 +115,9 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
         bytes_per_client: tls.bytes_per_client(),
     };
     let front = FrontEnd::new(groups.store(), limits.resp_options(config.password.clone()));
+    if config.shows_one_master {
+        front.show_one_master();
+    }
     first_users::start(config, &front, &groups)?;
     let services = groups.to_clients().with("Node", Arc::clone(&node) as _);
     front.save_with(NodeSaver::new(Arc::clone(&groups), services, &config.dir));

@@ -20,6 +20,7 @@ use crate::cmd::shared::process::logging::LogArgs;
 
 /// Run one node of a cluster. The same command line starts it again.
 #[derive(clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Args {
     #[command(flatten)]
     discovery: ListArgs,
@@ -47,6 +48,10 @@ pub(crate) struct Args {
     /// of the client address.
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
     sentinel_addr: Option<String>,
+    /// Tell cluster clients of one master for all slots, also with several groups. Those that ask every
+    /// master for DBSIZE, KEYS or SCAN then get each key once.
+    #[arg(long)]
+    one_master: bool,
     /// Serve the console, /metrics, /livez and /readyz at this address. --listen-host does not apply
     /// to it.
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
@@ -150,6 +155,7 @@ impl Args {
         let mut config = Config::new(&self.dir, self.membership());
         config.listen_host.clone_from(&self.listen_host);
         config.sentinel_addr.clone_from(&self.sentinel_addr);
+        config.shows_one_master = self.one_master;
         config.http_addr.clone_from(&self.http_addr);
         config.may_bootstrap = !(self.no_bootstrap || self.founded);
         config.hold_level = self.hold_level.map(Level::new);

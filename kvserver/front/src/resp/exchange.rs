@@ -136,8 +136,7 @@ impl Exchange {
 
     /// The widest way of counting that still reaches only one node.
     fn widest_counting(&self) -> Counting {
-        let store = &self.front.store;
-        match (store.settings().is_cluster_enabled(), store.slot_leaders()) {
+        match (self.front.store.settings().is_cluster_enabled(), self.front.slot_masters()) {
             (false, _) => Counting::AllNodes,
             (true, None) => Counting::AllMasters,
             (true, Some(_)) => Counting::OneNode,

@@ -30,7 +30,8 @@ pub(super) mod users;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -144,6 +145,7 @@ pub struct FrontEnd {
     pub(super) started: Instant,
     pub(super) master: NamedMaster,
     tls_addrs: TlsAddrs,
+    shows_one_master: AtomicBool,
     health: OnceLock<HealthSource>,
 }
 
@@ -173,6 +175,7 @@ impl FrontEnd {
             started: Instant::now(),
             master: NamedMaster::default(),
             tls_addrs: TlsAddrs::default(),
+            shows_one_master: AtomicBool::new(false),
             health: OnceLock::new(),
         })
     }
@@ -203,6 +206,17 @@ impl FrontEnd {
             displaced.disconnect();
         }
         Some(client)
+    }
+
+    /// From now on `CLUSTER` names one master for all slots, however many groups the store has. A cluster client that
+    /// adds up what all masters answer to `DBSIZE`, `KEYS` or `SCAN` then gets each key once.
+    pub fn show_one_master(&self) {
+        self.shows_one_master.store(true, Ordering::Relaxed);
+    }
+
+    /// The ranges of slots with the masters that cluster clients are told; `None` if one master has all.
+    pub(super) fn slot_masters(&self) -> Option<Vec<(Range<u16>, PeerId)>> {
+        self.store.slot_leaders().filter(|_| !self.shows_one_master.load(Ordering::Relaxed))
     }
 
     /// Sets the address that `member` has for TLS alone: `host:port`, or `:port` for the host of its

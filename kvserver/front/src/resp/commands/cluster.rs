@@ -1,6 +1,6 @@
 //! `CLUSTER`: describes the members as a Redis cluster, so that cluster clients can use them.
 //!
-//! With one group, the leader is the master of all slots, and the other members are its replicas. With
+//! With one group, or on request, the leader is the master of all slots, and the other members are its replicas. With
 //! several groups, each node is a master without replicas, and has the slots of the groups that it leads.
 //!
 //! Every node takes every command. A client that follows this description only saves the forwarding.
@@ -223,14 +223,14 @@ pub(super) fn myid(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     Ok(Reply::bulk(member_name(context.front.store.status().id)))
 }
 
-/// `CLUSTER MYSHARDID`. With one group all nodes are one shard, and otherwise each node is one.
+/// `CLUSTER MYSHARDID`. With one master all nodes are one shard, and otherwise each node is one.
 fn myshardid(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     /// Keeps the names of shards apart from those of nodes.
     const PREFIX: char = 'f';
 
     check_enabled(context)?;
     let store = &context.front.store;
-    let number = if store.slot_leaders().is_some() { store.status().id.0 } else { 0 };
+    let number = if context.front.slot_masters().is_some() { store.status().id.0 } else { 0 };
     Ok(Reply::bulk(format!("{PREFIX}{number:039x}")))
 }
 
@@ -409,7 +409,7 @@ pub(super) fn member_name(id: PeerId) -> String {
 /// The shards, made of the members whose address is known.
 fn shards_of<'a>(context: &Context<'_>, status: &'a NodeStatus) -> Vec<Shard<'a>> {
     let mut nodes = nodes_of(status);
-    let Some(slot_leaders) = context.front.store.slot_leaders() else {
+    let Some(slot_leaders) = context.front.slot_masters() else {
         let Some(master) = position_of_master(context, status, &nodes) else { return Vec::new() };
         let master = nodes.remove(master);
         return vec![Shard { master, replicas: nodes, slots: iter::once(0..SLOTS).collect() }];
@@ -431,7 +431,7 @@ fn shards_of<'a>(context: &Context<'_>, status: &'a NodeStatus) -> Vec<Shard<'a>
     shards
 }
 
-/// Which of the `nodes` has all slots, if there is only one group, or if no group has a leader.
+/// Which of the `nodes` has all slots, if there is only one master, or if no group has a leader.
 ///
 /// Clients ask just when the leader has died, and give up at a map without slots. A node without a leader may
 /// be cut off, and cannot tell which of the others work. So it names each of them in turn, for a second.

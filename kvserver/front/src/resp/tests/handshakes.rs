@@ -321,3 +321,17 @@ fn info_has_the_sections_that_monitoring_tools_ask_for() {
         client.send_lines("INFO everything").contains("# Commandstats\r\ncmdstat_info:calls=3,")
     );
 }
+
+#[test]
+fn a_store_of_several_groups_shows_one_master_on_request_and_keeps_their_rules() {
+    let mut client = TestClient::new();
+    client.store.state.lock().has_two_groups = true;
+    let masters =
+        |client: &mut TestClient| client.send_lines("CLUSTER NODES").matches("master").count();
+    assert_eq!(masters(&mut client), 3);
+
+    client.front.show_one_master();
+    assert_eq!(masters(&mut client), 1);
+    assert!(client.send_lines("CLUSTER SLOTS").starts_with("*1\r\n*5\r\n:0\r\n:16383\r\n"));
+    assert!(client.send_lines("SELECT 1").starts_with("-ERR"));
+}

@@ -74,6 +74,7 @@ struct TestState {
     is_eviction_behind: bool,
     has_no_leader: bool,
     listens_on_all: bool,
+    has_two_groups: bool,
     pause_end: Option<Instant>,
     /// Whether a request keeps its batch, as in a real store of level 2.
     keeps_batches: bool,
@@ -138,6 +139,13 @@ impl Store for TestStore {
 
     fn last_pause_end(&self, _: Instant) -> Option<Instant> {
         self.state.lock().pause_end
+    }
+
+    fn slot_leaders(&self) -> Option<Vec<(Range<u16>, PeerId)>> {
+        self.state
+            .lock()
+            .has_two_groups
+            .then(|| vec![(0..8192, PeerId(1)), (8192..16384, PeerId(3))])
     }
 
     fn check_level(&self, _: oarlock_keyspace::Level) -> Result<(), String> {
