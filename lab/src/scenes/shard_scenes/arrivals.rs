@@ -1,59 +1,16 @@
 //! Scenes in which a group loses its leader while a shard arrives.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use super::stage::{MOMENT, PATIENCE, await_that};
+use super::theatre::{HANDOVER, ShardTheatre, VALUE_BYTES};
 use crate::harness::{ShardCluster, Shards, StoredShards};
-use crate::kv::LabKvServer;
 use crate::net::Leg;
 use crate::rt::{self, sleep};
-use crate::shards::{
-    GroupId, LabControllerClerk, LabControllerServer, LabShardClerk, LabShardServer, SHARDS,
-};
-use crate::simulated::{Simulated, shards_on, stored_shards_on};
-use crate::stored::{LabGroupClerk, LabStoredController};
+use crate::scenes::stage::{MOMENT, PATIENCE, await_that};
+use crate::shards::{GroupId, SHARDS};
+use crate::simulated::Simulated;
 use crate::suites::lab_2022::{A, B, Data};
 use crate::suites::{ELECTION_TIMEOUT, lab_2022, lab_2025};
-use crate::versioned::LabVersionedServer;
-
-/// Enough time for a group to restart and to hand its shards over.
-const HANDOVER: Duration = Duration::from_secs(3);
-const VALUE_BYTES: usize = 5;
-
-/// The sharded service under test, on a platform that can stage scenes.
-pub struct ShardTheatre<S> {
-    service: S,
-    simulated: Arc<Simulated>,
-}
-
-impl ShardTheatre<Shards> {
-    /// The service of [`shards`](crate::simulated::shards).
-    pub fn of<K, M, S, C>(seed: u64) -> Self
-    where
-        K: LabControllerServer,
-        M: LabControllerClerk,
-        S: LabShardServer,
-        C: LabShardClerk,
-    {
-        let simulated = Simulated::new(seed);
-        Self { service: shards_on::<K, M, S, C>(Arc::clone(&simulated)), simulated }
-    }
-}
-
-impl ShardTheatre<StoredShards> {
-    /// The service of [`stored_shards`](crate::simulated::stored_shards).
-    pub fn of_stored<V, K, S, C>(seed: u64) -> Self
-    where
-        V: LabVersionedServer,
-        K: LabStoredController,
-        S: LabKvServer,
-        C: LabGroupClerk,
-    {
-        let simulated = Simulated::new(seed);
-        Self { service: stored_shards_on::<V, K, S, C>(Arc::clone(&simulated)), simulated }
-    }
-}
 
 /// Waits for a leader of `group`, and returns its position in the group.
 fn leader_of(simulated: &Simulated, cluster: &ShardCluster, group: GroupId) -> usize {
