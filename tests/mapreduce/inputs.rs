@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::program::{mr, printed, printed_of, refused};
 
-fn folder_with(files: &[(&str, &[u8])]) -> TempDir {
+pub(crate) fn folder_with(files: &[(&str, &[u8])]) -> TempDir {
     let folder = tempfile::tempdir().expect("a folder");
     for (name, bytes) in files {
         let path = folder.path().join(name);
@@ -20,7 +20,7 @@ fn folder_with(files: &[(&str, &[u8])]) -> TempDir {
 
 /// Runs `oarlock mr`, which must succeed. Returns its standard output and its standard error.
 #[track_caller]
-fn printed_and_said(folder: &Path, args: &[&str]) -> (String, String) {
+pub(crate) fn printed_and_said(folder: &Path, args: &[&str]) -> (String, String) {
     let output = mr(folder, args).output().expect("the program starts");
     let said = String::from_utf8(output.stderr).expect("text");
     assert!(output.status.success(), "{said}");
@@ -162,7 +162,7 @@ fn a_limit_on_address_space_is_heeded() {
 /// Checks that counting `text` with `args` draws a `warning`, which names the last of `cure`, and
 /// that `cure` gives the `cured` result without a word.
 #[track_caller]
-fn check_cure(text: &str, args: &[&str], warning: &str, cure: &[&str], cured: &str) {
+pub(crate) fn check_cure(text: &str, args: &[&str], warning: &str, cure: &[&str], cured: &str) {
     let folder = folder_with(&[("in", text.as_bytes())]);
     let args = [&["count", "in"], args].concat();
 

@@ -3,6 +3,7 @@
 //! - `program`: starts the program; `folder`: input and scripts for jobs (no tests).
 //! - `count`: `oarlock mr count`.
 //! - `inputs`: encodings, skipped files and outputs among the input, for `count` and `index`.
+//! - `records`: bad records, quotes, several columns and dotted names, for `count`.
 //! - `commands`: jobs of commands on one machine, and what goes wrong with them.
 //! - `streaming`: keys, counters, tables and small files; `failures`: jobs that fail or are stopped.
 //! - `binary`: archives and compressed files as the input of commands.
@@ -18,4 +19,5 @@ mod inputs;
 mod killed;
 mod machines;
 mod program;
+mod records;
 mod streaming;

@@ -13,9 +13,10 @@ pub(super) struct KeyArgs {
     /// Count field N of each line, from 1; blanks separate fields, unless there is a --delimiter
     #[arg(long, value_name = "N", group = "keys", value_parser = field_number)]
     field: Option<NonZeroUsize>,
-    /// Count a column of CSV or TSV, by its name in the header or else by its number, from 1
+    /// Count a column of CSV or TSV, by its name in the header or else by its number, from 1;
+    /// `a,b` or a repeated --csv counts several columns together
     #[arg(long, value_name = "COLUMN", group = "keys")]
-    csv: Option<String>,
+    csv: Vec<String>,
     /// Count a value of JSON lines or of a JSON array, such as `user.name`, `tags[0]` or `tags[]`;
     /// a name with a dot is written as in `/user.name/x`
     #[arg(long, value_name = "PATH", group = "keys")]
@@ -34,7 +35,7 @@ pub(super) struct KeyArgs {
 impl KeyArgs {
     pub(super) fn keys(&self) -> anyhow::Result<Keys> {
         let delimiter = self.delimiter;
-        if delimiter.is_some() && self.field.is_none() && self.csv.is_none() {
+        if delimiter.is_some() && self.field.is_none() && self.csv.is_empty() {
             bail!("--delimiter goes with --field or --csv");
         }
 
@@ -42,8 +43,8 @@ impl KeyArgs {
             Keys::Lines
         } else if let Some(number) = self.field {
             Keys::Field { number: number.get(), delimiter }
-        } else if let Some(column) = &self.csv {
-            Keys::Csv { column: self.column(column)?, delimiter }
+        } else if !self.csv.is_empty() {
+            Keys::Csv { column: self.columns()?, delimiter }
         } else if let Some(path) = &self.json {
             Keys::Json { path: json_path(path) }
         } else {
@@ -59,7 +60,21 @@ impl KeyArgs {
         (steps != json_path(text)).then_some(steps)
     }
 
-    fn column(&self, text: &str) -> anyhow::Result<Column> {
+    fn columns(&self) -> anyhow::Result<Column> {
+        let (texts, name): (Vec<&str>, _) = match &self.csv[..] {
+            [list] if list.contains(',') && list.split(',').all(|it| !it.trim().is_empty()) => {
+                (list.split(',').map(str::trim).collect(), (!self.no_header).then(|| list.clone()))
+            }
+            [text] => return self.column(text, self.header),
+            texts => (texts.iter().map(String::as_str).collect(), None),
+        };
+
+        let has_header = self.header || texts.iter().any(|text| text.parse::<usize>().is_err());
+        let columns = texts.iter().map(|text| self.column(text, has_header));
+        Ok(Column::Several { columns: columns.collect::<Result<_, _>>()?, name })
+    }
+
+    fn column(&self, text: &str, has_header: bool) -> anyhow::Result<Column> {
         let Ok(number) = text.parse() else {
             ensure!(!self.no_header, "with --no-header, --csv takes the number of a column");
             return Ok(Column::Name(text.to_owned()));
@@ -68,7 +83,7 @@ impl KeyArgs {
         Ok(if self.no_header {
             Column::Number(number)
         } else {
-            Column::NameOrNumber { digits: text.to_owned(), has_header: self.header }
+            Column::NameOrNumber { digits: text.to_owned(), has_header }
         })
     }
 }
@@ -122,7 +137,8 @@ fn split_subscripts(mut part: &str) -> (&str, Vec<&str>) {
 }
 
 fn field_number(text: &str) -> Result<NonZeroUsize, &'static str> {
-    text.parse().map_err(|_| "fields count from 1; --csv takes the name of a column")
+    text.parse()
+        .map_err(|_| "fields count from 1; --csv takes the name of a column, and several columns")
 }
 
 fn delimiter(text: &str) -> Result<u8, String> {

@@ -57,6 +57,19 @@ pub(crate) struct Args {
     /// With --csv: leave out rows of totals or units, ruled lines and repeated headers
     #[arg(long, requires = "csv")]
     data_only: bool,
+    /// With --csv: quotes are ordinary text, so each line is a row
+    #[arg(long, requires = "csv")]
+    no_quotes: bool,
+    /// With --csv: a quoted field is one value, even if its lines look like rows
+    #[arg(long, requires = "csv", conflicts_with = "no_quotes")]
+    quotes: bool,
+    /// With --json or --csv: leave out records that are not JSON, and a last record that never
+    /// ends, and say how many there were
+    #[arg(long)]
+    skip_bad_records: bool,
+    /// With --json: `{"a.b": 1}` and `{"a": {"b": 1}}` have the same member
+    #[arg(long, requires = "json")]
+    merge_dotted: bool,
     /// Write only the N most frequent keys
     #[arg(long, value_name = "N")]
     top: Option<usize>,
@@ -90,6 +103,9 @@ impl Args {
         reading.ignored.extend(self.trim_dot.then_some(Difference::FinalDot));
         reading.skips_empty = self.skip_empty;
         reading.is_data_only = self.data_only;
+        reading.has_quotes = (self.quotes || self.no_quotes).then_some(self.quotes);
+        reading.skips_bad_records = self.skip_bad_records;
+        reading.merges_dotted_names = self.merge_dotted;
         reading.keeps_padding = self.spelling.exact;
         reading.literal_json_path = self.keys.literal_json_path();
         reading

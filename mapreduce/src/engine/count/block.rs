@@ -3,11 +3,12 @@
 use super::table::PADDING;
 
 /// How the records of an input are laid out. The head of the input decides.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Layout {
     /// Whether lines end with carriage returns alone.
     pub(super) has_return_ends: bool,
-    pub(super) csv: CsvLayout,
+    /// One for each counted column of a table. They cut the text into the same rows.
+    pub(super) csv: Vec<CsvLayout>,
     pub(super) json: JsonFraming,
 }
 
@@ -16,16 +17,24 @@ pub(super) struct Layout {
 pub(super) struct CsvLayout {
     /// The column that is counted, from 0.
     pub(super) column: usize,
-    /// The byte between fields. A table of one column has a line feed here.
-    pub(super) delimiter: u8,
+    pub(super) syntax: CsvSyntax,
     /// The number of fields in the header. A row with more is suspect.
     pub(super) width: usize,
-    /// Whether blanks around fields are padding, as in `1, Oslo`.
-    pub(super) is_padded: bool,
     /// `None` if the table has no header.
     pub(super) header: Option<HeaderMark>,
     /// Whether rows of totals and other rows without data are left out.
     pub(super) is_data_only: bool,
+}
+
+/// How the text of a table is cut into fields.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct CsvSyntax {
+    /// The byte between fields. A table of one column has a line feed here.
+    pub(super) delimiter: u8,
+    /// Whether blanks around fields are padding, as in `1, Oslo`.
+    pub(super) is_padded: bool,
+    /// Whether a quote at the beginning of a field opens a quoted field.
+    pub(super) has_quotes: bool,
 }
 
 /// Enough of a table's header to recognise it if it is repeated.
@@ -69,6 +78,17 @@ pub(super) struct Flaw {
     pub(super) at: usize,
     /// The cause and the cure.
     pub(super) why: String,
+}
+
+/// The result of a search for keys.
+#[derive(Default)]
+pub(super) struct Found {
+    /// How many numbers were written to the spans: two for each key.
+    pub(super) span_numbers: usize,
+    /// Records that may have been misread: the first one of each kind.
+    pub(super) suspects: Vec<Flaw>,
+    /// The first bad record that was left out, and the number of all such records.
+    pub(super) skipped: Option<(Flaw, u64)>,
 }
 
 /// Whole records, followed by the keys that had to be rewritten, for example to undo escapes.

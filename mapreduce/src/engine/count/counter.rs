@@ -21,6 +21,7 @@ use crate::engine::Error;
 
 pub(super) struct Counter<'a> {
     options: &'a Options<'a>,
+    reading: &'a Reading,
     record_bytes_max: usize,
     steps: Steps<'a>,
     pub(super) tally: Tally<'a>,
@@ -42,6 +43,7 @@ impl<'a> Counter<'a> {
             |keys| Tally::new(keys, reading, &options.folder, Table::new(seed, budget.table_bytes));
         Self {
             options,
+            reading,
             record_bytes_max: budget.record_bytes_max,
             steps: Steps::new(thread, options.on_step),
             tally: tally_of(&options.keys),
@@ -55,7 +57,8 @@ impl<'a> Counter<'a> {
         let mut spans = Vec::new();
 
         while let Some(mut reader) = feed.take()? {
-            let has_block = reader.read(&mut block, &self.options.keys, self.record_bytes_max)?;
+            let has_block =
+                reader.read(&mut block, &self.options.keys, self.reading, self.record_bytes_max)?;
             (self.options.on_read)(reader.newly_taken());
 
             if has_block {
@@ -65,7 +68,7 @@ impl<'a> Counter<'a> {
                 self.count_block(&mut block, &mut spans, &source)?;
             } else {
                 feed.end();
-                self.tally.findings.column_names.extend(reader.column_name.take());
+                self.tally.findings.column_names.extend(reader.column_names.take());
                 self.tally.findings.warnings.extend(reader.into_warnings());
             }
         }

@@ -33,6 +33,8 @@ pub struct Counts {
     pub(super) threads: usize,
     /// The number of keys that were counted, with repetitions.
     pub total: u64,
+    /// The number of cells in a key.
+    pub(super) columns: usize,
     /// The keys that repeated headers of tables would give.
     pub(super) column_names: Vec<Vec<u8>>,
     pub(super) warnings: Vec<Warning>,

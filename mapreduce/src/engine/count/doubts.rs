@@ -6,6 +6,7 @@ use std::io;
 
 use super::counts::{Counts, KeyRange, Run};
 use super::keys::Keys;
+use super::rewrite::CELL_SEPARATOR;
 use crate::engine::spelling::{Difference, KeySample};
 
 /// All keys are compared if no thread has found more than this many.
@@ -26,7 +27,10 @@ impl Counts {
             Keys::Lines | Keys::Field { .. } => &[Form, Spaces, Case],
             Keys::Csv { .. } | Keys::Json { .. } => &[Form, Spaces, FinalDot, Case],
         };
-        let mut doubts = self.sample(differences)?.into_warnings();
+        let mut doubts = Vec::new();
+        for column in 0..self.columns {
+            doubts.extend(self.sample(differences, column)?.into_warnings());
+        }
         doubts.extend(self.repeated_header()?);
 
         let cause = match keys {
@@ -45,7 +49,12 @@ impl Counts {
         Ok(doubts)
     }
 
-    fn sample(&self, differences: &'static [Difference]) -> io::Result<KeySample> {
+    /// The cell of `key` in `column`. A key of one column may contain the separator.
+    fn cell<'a>(&self, key: &'a [u8], column: usize) -> &'a [u8] {
+        key.splitn(self.columns, |&byte| byte == CELL_SEPARATOR).nth(column).unwrap_or_default()
+    }
+
+    fn sample(&self, differences: &'static [Difference], column: usize) -> io::Result<KeySample> {
         let mut sample = KeySample::new(differences);
         let is_small =
             |run: &Run| matches!(run, Run::Memory(keys) if keys.len() <= COMPARED_KEYS_MAX);
@@ -54,7 +63,7 @@ impl Counts {
             let sample_of = |range: &mut KeyRange| {
                 let mut sample = KeySample::new(differences);
                 while let Some((key, _)) = range.next()? {
-                    sample.add(key);
+                    sample.add(self.cell(key, column));
                 }
                 Ok(sample)
             };
@@ -73,7 +82,7 @@ impl Counts {
         let upper = middle.to_ascii_uppercase();
         let capitalized = upper.iter().take(1).chain(lower.iter().skip(1)).copied().collect();
         for start in [middle.to_vec(), [b" ", middle].concat(), lower, upper, capitalized] {
-            self.each_in_window(&start, |key, _| sample.add(key))?;
+            self.each_in_window(&start, |key, _| sample.add(self.cell(key, column)))?;
         }
         Ok(sample)
     }

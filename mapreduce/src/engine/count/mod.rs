@@ -1,8 +1,8 @@
 //! Counts the words, lines or fields of files, on all processors and within a bound on memory.
 //!
 //! 1. The threads (`counter`) take blocks of whole records from the inputs (`feed`, `reader`).
-//! 2. Each thread finds the keys of its block (`keys`) and counts them in its own `table`
-//!    (`tally`).
+//! 2. Each thread finds the keys of its block (`keys`, `rewrite`) and counts them in its own
+//!    `table` (`tally`).
 //! 3. A full table is written to a file as a sorted run (`spill`).
 //! 4. The threads merge the runs, each thread some ranges of keys (`counts`).
 //! 5. On request, the result is searched for keys that may be meant as one (`doubts`).
@@ -29,6 +29,7 @@ mod findings;
 mod keys;
 mod options;
 mod reader;
+mod rewrite;
 mod spill;
 mod steps;
 mod table;
@@ -51,7 +52,6 @@ use self::reader::BlockReader;
 use self::table::Seed;
 use super::Error;
 use super::input::{self, InputFile, Warning};
-use super::spelling::fold;
 
 /// Large files are cut into pieces of this length, so that several threads can read at once.
 const PIECE_BYTES: u64 = 8 << 20;
@@ -111,11 +111,12 @@ pub fn count_as(
         runs: runs.into_iter().flatten().collect(),
         threads: budget.threads,
         total: findings.total,
+        columns: findings.columns.max(1),
         column_names: findings
             .column_names
             .iter()
             .take(COLUMN_NAMES_MAX)
-            .map(|name| fold(name.as_bytes(), &reading.ignored).into_owned())
+            .map(|names| rewrite::key_of(names, reading))
             .collect(),
         warnings: findings.into_warnings(),
     })

@@ -19,7 +19,6 @@ pub(super) struct Source {
 pub(super) struct BlockReader {
     pub(super) source: Arc<Source>,
     text: Decoded,
-    is_data_only: bool,
     /// `None` until the head of the file has been read.
     layout: Option<Layout>,
     /// The incomplete record that followed the previous block.
@@ -28,10 +27,9 @@ pub(super) struct BlockReader {
     offset: u64,
     /// The bytes of the file that were reported as read.
     taken: u64,
-    /// The key that a repeated header of a table would give.
-    pub(super) column_name: Option<String>,
-    /// The texts of the warnings about the piece as a whole.
-    warnings: Vec<String>,
+    /// The cells that a repeated header of a table would give.
+    pub(super) column_names: Option<Vec<String>>,
+    warnings: Vec<Warning>,
 }
 
 impl BlockReader {
@@ -44,12 +42,11 @@ impl BlockReader {
         Ok(Self {
             source,
             text,
-            is_data_only: reading.is_data_only,
             layout,
             rest: Vec::new(),
             offset: 0,
             taken: 0,
-            column_name: None,
+            column_names: None,
             warnings: Vec::new(),
         })
     }
@@ -74,9 +71,8 @@ impl BlockReader {
 
     /// The warnings about the piece, after its last block.
     pub(super) fn into_warnings(mut self) -> Vec<Warning> {
-        let path = &self.source.piece.path;
         let mut warnings = self.text.take_warnings();
-        warnings.extend(self.warnings.into_iter().map(|text| Warning::new(path, text)));
+        warnings.append(&mut self.warnings);
         warnings
     }
 
@@ -86,6 +82,7 @@ impl BlockReader {
         &mut self,
         block: &mut Block,
         keys: &Keys,
+        reading: &Reading,
         record_bytes_max: usize,
     ) -> Result<bool, Error> {
         let mut filled = self.rest.len();
@@ -97,16 +94,19 @@ impl BlockReader {
         let end = loop {
             filled = self.fill(block, filled, wanted)?;
             if filled == 0 {
-                let unfinished = self.layout.and_then(Keys::unfinished_at_end);
-                let last_byte = self.offset.saturating_sub(1);
-                return unfinished.map_or(Ok(false), |why| Err(self.source.error(last_byte, why)));
+                if let Some(why) = self.layout.as_ref().and_then(Keys::unfinished_at_end) {
+                    self.end_early(self.offset.saturating_sub(1), why, &[], reading)?;
+                }
+                return Ok(false);
             }
 
-            if let Some(end) = self.find_records(block, &mut filled, keys)? {
+            if let Some(end) = self.find_records(block, &mut filled, keys, reading)? {
                 break end;
             }
             if self.text.is_exhausted() {
-                return Err(self.source.error(self.offset, keys.unfinished_record()));
+                let rest = &block.bytes[..filled];
+                self.end_early(self.offset, keys.unfinished_record(), rest, reading)?;
+                return Ok(false);
             }
             if filled > record_bytes_max {
                 let why = format!(
@@ -127,6 +127,36 @@ impl BlockReader {
         block.offset = self.offset;
         self.offset += end as u64;
         Ok(true)
+    }
+
+    /// Handles a text that ends too early, for the reason `why`. `rest` is the incomplete record at
+    /// `offset`. That is an error, or a warning if bad records are skipped.
+    fn end_early(
+        &mut self,
+        offset: u64,
+        why: &str,
+        rest: &[u8],
+        reading: &Reading,
+    ) -> Result<(), Error> {
+        if !reading.skips_bad_records {
+            let why = format!("{why}; --skip-bad-records counts the records up to here");
+            return Err(self.source.error(offset, why));
+        }
+
+        let text = match memchr::memchr_iter(b'\n', rest).count() {
+            0 => why.to_owned(),
+            1 => format!("skipped the last record: {why}"),
+            lines => format!("skipped the last {lines} lines: {why}"),
+        };
+        self.warnings.push(self.source.warning(offset, text));
+        Ok(())
+    }
+
+    /// Adds a warning about the piece as a whole, unless the piece has that warning already.
+    fn warn(&mut self, text: &str) {
+        if !self.warnings.iter().any(|old| old.text == text) {
+            self.warnings.push(Warning::new(&self.source.piece.path, text));
+        }
     }
 
     /// Reads until `block` has `wanted` bytes or the text ends, and returns how many it has. Adds
@@ -156,27 +186,30 @@ impl BlockReader {
         block: &mut Block,
         filled: &mut usize,
         keys: &Keys,
+        reading: &Reading,
     ) -> Result<Option<usize>, Error> {
-        let warning = keys.convert_line_ends(&mut block.bytes[..*filled], self.layout);
-        if let Some(warning) = warning.filter(|new| !self.warnings.iter().any(|old| old == new)) {
-            self.warnings.push(warning.to_owned());
+        let text = &mut block.bytes[..*filled];
+        if let Some(warning) = keys.convert_line_ends(text, self.layout.as_ref(), reading) {
+            self.warn(warning);
         }
 
         if self.layout.is_none() {
-            let head = keys.read_head(&mut block.bytes[..*filled], self.is_data_only);
+            let head = keys.read_head(text, reading);
             let head = head.map_err(|Flaw { at, why }| self.source.error(at as u64, why))?;
             let Some(head) = head else { return Ok(None) };
 
             self.layout = Some(head.layout);
-            self.column_name = head.column_name;
-            self.warnings.extend(head.warnings);
+            self.column_names = head.column_names;
+            for warning in &head.warnings {
+                self.warn(warning);
+            }
             block.bytes.copy_within(head.records_start..*filled, 0);
             *filled -= head.records_start;
             self.offset += head.records_start as u64;
         }
 
         let layout = self.layout.as_mut().expect("the head has been read");
-        block.layout = *layout;
+        block.layout.clone_from(layout);
         if *filled == 0 {
             return Ok(Some(0));
         }
@@ -190,9 +223,14 @@ impl Source {
         Error::Record { path: self.piece.path.clone(), place: self.place(offset), why: why.into() }
     }
 
+    /// A warning about the record at `offset` in the decoded text.
+    pub(super) fn warning(&self, offset: u64, text: String) -> Warning {
+        Warning { path: self.piece.path.clone(), place: Some(self.place(offset)), text }
+    }
+
     /// Names the line at `offset` in the decoded text, or the byte if the input cannot be read
     /// again. Lines are counted only now, so that counting keys does not pay for it.
-    pub(super) fn place(&self, offset: u64) -> String {
+    fn place(&self, offset: u64) -> String {
         match self.line_at(offset) {
             Some(line) => format!("line {line}"),
             None if offset == 0 => "line 1".to_owned(),

@@ -1,7 +1,6 @@
 //! The counts that one thread has made of one kind of keys: a table, and the runs that were
 //! spilled when the table was full.
 
-use std::borrow::Cow;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,11 +10,11 @@ use super::findings::{Findings, Mismatch, Suspect};
 use super::keys::Keys;
 use super::options::Reading;
 use super::reader::Source;
+use super::rewrite::rewrite_keys;
 use super::spill::Spill;
 use super::steps::Steps;
 use super::table::Table;
 use crate::engine::Error;
-use crate::engine::spelling::fold;
 
 pub(super) struct Tally<'a> {
     keys: &'a Keys,
@@ -47,29 +46,31 @@ impl<'a> Tally<'a> {
     ) -> Result<(), Error> {
         let keys = self.keys;
         let block_offset = block.offset;
-        let found = keys.find(block, self.reading.keeps_padding, spans);
-        let mut found =
+        let found = keys.find(block, self.reading, spans);
+        let found =
             found.map_err(|Flaw { at, why }| source.error(block_offset + at as u64, why))?;
 
-        if let Some(Flaw { at, why }) = found.suspect.take() {
-            let offset = block_offset + at as u64;
-            self.findings.add_suspect(Suspect { source: source.clone(), offset, why });
+        let suspect_of = |Flaw { at, why }| Suspect {
+            source: source.clone(),
+            offset: block_offset + at as u64,
+            why,
+        };
+        for flaw in found.suspects {
+            self.findings.add_suspect(suspect_of(flaw));
+        }
+        if let Some((first, records)) = found.skipped {
+            self.findings.add_skipped(suspect_of(first), records);
         }
         if !self.findings.has_match {
-            self.findings.has_match = keys.has_match(block);
+            self.findings.has_match = keys.has_match(block, self.reading);
             if !self.findings.has_match && self.findings.mismatch.is_none() {
                 let path = source.piece.path.clone();
                 self.findings.mismatch = keys.mismatch(block).map(|why| Mismatch { path, why });
             }
         }
 
-        if self.reading.skips_empty || !self.reading.ignored.is_empty() {
-            spans.truncate(found.span_numbers);
-            rewrite_keys(block, spans, self.reading);
-            found.span_numbers = spans.len();
-        }
-
-        let mut spans = &spans[..found.span_numbers];
+        self.findings.columns = self.findings.columns.max(block.layout.csv.len());
+        let mut spans = rewrite_keys(block, &mut spans[..found.span_numbers], self.reading);
         self.findings.total += spans.len() as u64 / 2;
         while !spans.is_empty() {
             let taken = self.table.add(&block.bytes, spans);
@@ -113,24 +114,4 @@ impl<'a> Tally<'a> {
         }
         Ok(runs)
     }
-}
-
-/// Gives the keys at `spans` the spelling that `reading` asks for, and drops the empty ones if it
-/// asks for that.
-fn rewrite_keys(block: &mut Block, spans: &mut Vec<u32>, reading: &Reading) {
-    let pairs = spans.as_chunks_mut::<2>().0;
-    let mut kept = 0;
-    for index in 0..pairs.len() {
-        let [start, end] = pairs[index];
-        let key = fold(&block.bytes[start as usize..end as usize], &reading.ignored);
-        if reading.skips_empty && key.trim_ascii().is_empty() {
-            continue;
-        }
-        pairs[kept] = match key {
-            Cow::Borrowed(_) => [start, end],
-            Cow::Owned(key) => block.add(&key),
-        };
-        kept += 1;
-    }
-    spans.truncate(2 * kept);
 }

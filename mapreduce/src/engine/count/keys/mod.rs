@@ -10,7 +10,8 @@ pub(crate) mod words;
 
 pub use self::csv::Column;
 pub use self::json::EACH_ELEMENT;
-use super::block::{Block, Flaw, JsonFraming, Layout};
+use super::block::{Block, Flaw, Found, JsonFraming, Layout};
+use super::options::Reading;
 use crate::engine::input::line_ends;
 
 const MOSTLY_LINE_FEEDS: &str = "carriage returns inside its lines were kept as part of the lines; \
@@ -34,7 +35,7 @@ pub enum Keys {
         /// The byte between two fields. `None` stands for any run of blanks and tabs.
         delimiter: Option<u8>,
     },
-    /// A column of CSV. Quoted fields may hold delimiters, line ends and doubled quotes.
+    /// A column of CSV, or several. Quoted fields may hold delimiters, line ends and doubled quotes.
     Csv {
         /// The column.
         column: Column,
@@ -58,17 +59,9 @@ pub(super) struct Head {
     pub(super) layout: Layout,
     /// The offset of the first record, after any titles and the header.
     pub(super) records_start: usize,
-    /// The key that a repeated header of a table would give.
-    pub(super) column_name: Option<String>,
+    /// The cells that a repeated header of a table would give.
+    pub(super) column_names: Option<Vec<String>>,
     pub(super) warnings: Vec<String>,
-}
-
-/// The result of a search for keys.
-pub(super) struct Found {
-    /// How many numbers were written to the spans: two for each key.
-    pub(super) span_numbers: usize,
-    /// The first record that may have been misread.
-    pub(super) suspect: Option<Flaw>,
 }
 
 impl Keys {
@@ -87,11 +80,12 @@ impl Keys {
     pub(super) fn convert_line_ends(
         &self,
         text: &mut [u8],
-        layout: Option<Layout>,
+        layout: Option<&Layout>,
+        reading: &Reading,
     ) -> Option<&'static str> {
         match (self, layout) {
             (Self::Csv { delimiter, .. }, _) => {
-                csv::replace_lone_returns(text, *delimiter);
+                csv::replace_lone_returns(text, *delimiter, reading.has_quotes != Some(false));
                 None
             }
             (Self::Lines | Self::Field { .. }, Some(layout)) if layout.has_return_ends => {
@@ -110,7 +104,7 @@ impl Keys {
     pub(super) fn read_head(
         &self,
         text: &mut [u8],
-        is_data_only: bool,
+        reading: &Reading,
     ) -> Result<Option<Head>, Flaw> {
         let mut head = Head::default();
         match self {
@@ -120,7 +114,7 @@ impl Keys {
                 if head.layout.has_return_ends && text.trim_ascii_end().contains(&b'\n') {
                     head.warnings.push(MOSTLY_RETURNS.to_owned());
                 }
-                let warning = self.convert_line_ends(text, Some(head.layout));
+                let warning = self.convert_line_ends(text, Some(&head.layout), reading);
                 head.warnings.extend(warning.map(str::to_owned));
 
                 if let Self::Field { number, delimiter: None } = self {
@@ -129,12 +123,12 @@ impl Keys {
                 }
             }
             Self::Csv { column, delimiter } => {
-                let Some(table) = csv::find_table(text, column, *delimiter, is_data_only)? else {
+                let Some(table) = csv::find_table(text, column, *delimiter, reading)? else {
                     return Ok(None);
                 };
-                head.layout.csv = table.layout;
+                head.layout.csv = table.layouts;
                 head.records_start = table.rows_start;
-                head.column_name = table.column_name;
+                head.column_names = table.column_names;
                 head.warnings = table.warnings;
             }
             Self::Json { path } => head.layout.json = json::framing(text, path),
@@ -147,7 +141,7 @@ impl Keys {
         match self {
             Self::Words => words::last_end(text),
             Self::Lines | Self::Field { .. } => lines::last_end(text),
-            Self::Csv { .. } => csv::last_end(text, layout.csv),
+            Self::Csv { .. } => csv::last_end(text, layout.csv[0].syntax),
             Self::Json { .. } => json::last_end(text, &mut layout.json),
         }
     }
@@ -156,22 +150,22 @@ impl Keys {
     pub(super) fn unfinished_record(&self) -> &'static str {
         match self {
             Self::Json { .. } => "the JSON value that begins here never ends",
-            _ => "a quote is opened here and never closed",
+            _ => "a quote is opened here and never closed; --no-quotes takes quotes for text",
         }
     }
 
     /// The error for an input that ends after a whole record with this `layout`, if that is one.
-    pub(super) fn unfinished_at_end(layout: Layout) -> Option<&'static str> {
+    pub(super) fn unfinished_at_end(layout: &Layout) -> Option<&'static str> {
         let is_in_array = layout.json == JsonFraming::Elements { is_in_array: true };
         is_in_array.then_some("the JSON array is never closed; the file may be cut off")
     }
 
-    /// Finds the keys of `block`, and writes their spans to the front of `spans`. If the caller
-    /// `keeps_padding`, the blanks around the values of a padded table are part of the keys.
+    /// Finds the keys of `block`, and writes their spans to the front of `spans`. A row of a
+    /// table gives one span for each counted column.
     pub(super) fn find(
         &self,
         block: &mut Block,
-        keeps_padding: bool,
+        reading: &Reading,
         spans: &mut Vec<u32>,
     ) -> Result<Found, Flaw> {
         // The search for words overwrites old spans, which is faster than to push new ones.
@@ -179,28 +173,28 @@ impl Keys {
             spans.clear();
         }
 
-        let mut suspect = None;
+        let mut found = Found::default();
         match self {
             Self::Words => {
-                return Ok(Found { span_numbers: words::find(block.text(), spans), suspect });
+                return Ok(Found { span_numbers: words::find(block.text(), spans), ..found });
             }
             Self::Lines => lines::find(block.text(), spans),
             Self::Field { number, delimiter } => {
                 fields::find(block.text(), *number, *delimiter, spans);
             }
-            Self::Csv { .. } => suspect = csv::find(block, keeps_padding, spans),
-            Self::Json { path } => suspect = json::find(block, path, spans)?,
+            Self::Csv { .. } => found.suspects = csv::find(block, reading, spans),
+            Self::Json { path } => found = json::find(block, path, reading, spans)?,
         }
-        Ok(Found { span_numbers: spans.len(), suspect })
+        Ok(Found { span_numbers: spans.len(), ..found })
     }
 
     /// Whether a record of `block` has the field or the path that is counted.
-    pub(super) fn has_match(&self, block: &Block) -> bool {
+    pub(super) fn has_match(&self, block: &Block, reading: &Reading) -> bool {
         match self {
             Self::Field { number, delimiter } => {
                 fields::has_match(block.text(), *number, *delimiter)
             }
-            Self::Json { path } => json::has_match(block, path),
+            Self::Json { path } => json::has_match(block, path, reading),
             _ => true,
         }
     }

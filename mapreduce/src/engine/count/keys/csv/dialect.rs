@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 
 use super::split::{each_field, unquoted};
-use crate::engine::count::block::CsvLayout;
+use crate::engine::count::block::{CsvLayout, CsvSyntax};
 use crate::engine::count::keys::lines::DELIMITERS;
 
 /// The number of rows that a sample has at most.
@@ -24,8 +24,7 @@ pub(super) struct Row<'a> {
 
 /// The first rows of a table, read with one delimiter.
 pub(super) struct Sample<'a> {
-    pub(super) delimiter: u8,
-    is_padded: bool,
+    pub(super) syntax: CsvSyntax,
     pub(super) rows: Vec<Row<'a>>,
     /// The most frequent number of fields among the rows that have several, or else 1.
     pub(super) width: usize,
@@ -46,12 +45,15 @@ pub(super) struct Rating {
 
 /// One sample for each delimiter that may be the table's: the `given` one, or the usual ones that
 /// split a row of `text`.
-pub(super) fn samples(text: &[u8], given: Option<u8>) -> Vec<Sample<'_>> {
+pub(super) fn samples(text: &[u8], given: Option<u8>, has_quotes: bool) -> Vec<Sample<'_>> {
     if let Some(delimiter) = given {
-        return vec![Sample::new(text, delimiter)];
+        return vec![Sample::new(text, delimiter, has_quotes)];
     }
     let present = DELIMITERS.into_iter().filter(|&byte| memchr::memchr(byte, text).is_some());
-    present.map(|delimiter| Sample::new(text, delimiter)).filter(|it| it.width > 1).collect()
+    present
+        .map(|delimiter| Sample::new(text, delimiter, has_quotes))
+        .filter(|it| it.width > 1)
+        .collect()
 }
 
 impl Row<'_> {
@@ -86,14 +88,15 @@ impl Row<'_> {
 
 impl<'a> Sample<'a> {
     /// Reads the first rows of `text`, and decides whether blanks after `delimiter` are padding.
-    pub(super) fn new(text: &'a [u8], delimiter: u8) -> Self {
-        let strict = Self::read(text, delimiter, false);
+    pub(super) fn new(text: &'a [u8], delimiter: u8, has_quotes: bool) -> Self {
+        let syntax = CsvSyntax { delimiter, is_padded: false, has_quotes };
+        let strict = Self::read(text, syntax);
         let has_blank = |row: &Row| row.fields[1..].iter().any(|field| field.starts_with(b" "));
         if delimiter == b' ' || !strict.rows.iter().any(has_blank) {
             return strict;
         }
 
-        let padded = Self::read(text, delimiter, true);
+        let padded = Self::read(text, CsvSyntax { is_padded: true, ..syntax });
         let padded_rows = padded.fitting_rows().filter(|row| row.is_padded()).count();
         let fitting_rows = padded.fitting_rows().count();
         let is_mostly_padded = padded_rows * 2 > fitting_rows;
@@ -103,11 +106,11 @@ impl<'a> Sample<'a> {
         if is_mostly_padded || fits_better { padded } else { strict }
     }
 
-    fn read(text: &'a [u8], delimiter: u8, is_padded: bool) -> Self {
+    fn read(text: &'a [u8], syntax: CsvSyntax) -> Self {
         let mut rows = Vec::new();
         let mut fields = Vec::new();
         let mut row_start = 0;
-        each_field(text, delimiter, is_padded, |start, end, ends_row| {
+        each_field(text, syntax, |start, end, ends_row| {
             fields.push(&text[start..end]);
             if ends_row {
                 let row =
@@ -123,18 +126,12 @@ impl<'a> Sample<'a> {
         let widths = || rows.iter().map(|row| row.fields.len()).filter(|&width| width > 1);
         let frequency = |width: usize| widths().filter(|&other| other == width).count();
         let width = widths().max_by_key(|&width| (frequency(width), width)).unwrap_or(1);
-        Self { delimiter, is_padded, rows, width }
+        Self { syntax, rows, width }
     }
 
     /// The layout for counting `column` in a table of `width` columns.
     pub(super) fn layout(&self, column: usize, width: usize) -> CsvLayout {
-        CsvLayout {
-            column,
-            delimiter: self.delimiter,
-            width,
-            is_padded: self.is_padded,
-            ..CsvLayout::default()
-        }
+        CsvLayout { column, syntax: self.syntax, width, ..CsvLayout::default() }
     }
 
     /// Whether a row has column `number`, counted from 1.
@@ -163,7 +160,7 @@ impl<'a> Sample<'a> {
             is_convincing: self.is_regular() && !self.looks_like_text(),
             fitting_rows: self.fitting_rows().count(),
             stray_quotes: Reverse(fields.filter(has_stray_quote).count()),
-            is_tab: self.delimiter == b'\t',
+            is_tab: self.syntax.delimiter == b'\t',
         }
     }
 
@@ -176,7 +173,7 @@ impl<'a> Sample<'a> {
         neighbours.all(|pair| {
             let is_in_number = is_digit(pair[0].last()) && is_digit(pair[1].first());
             let is_punctuation = pair[1].starts_with(b" ");
-            match self.delimiter {
+            match self.syntax.delimiter {
                 b',' => is_in_number || is_punctuation,
                 b';' => is_punctuation,
                 _ => false,

@@ -63,7 +63,7 @@ const MISSING_VALUES: [&str; 9] = ["na", "n/a", "#n/a", "nan", "null", "none", "
 /// The warning about `row`, which has no line end, if it holds no data. A repeated header
 /// is not recognised here: it shows among the keys of the result, which is cheaper to search.
 fn classify(row: &[u8], layout: CsvLayout) -> Option<&'static str> {
-    let is_padding = |byte: &u8| *byte == layout.delimiter || b" \"".contains(byte);
+    let is_padding = |byte: &u8| *byte == layout.syntax.delimiter || b" \"".contains(byte);
     let filled = &row[row.iter().position(|byte| !is_padding(byte))?..];
     if filled[0].is_ascii_digit() {
         return None;
@@ -76,8 +76,8 @@ fn classify(row: &[u8], layout: CsvLayout) -> Option<&'static str> {
     }
 
     let is_comment = row.starts_with(b"# ")
-        && layout.delimiter != NO_DELIMITER
-        && !row.contains(&layout.delimiter);
+        && layout.syntax.delimiter != NO_DELIMITER
+        && !row.contains(&layout.syntax.delimiter);
     if is_comment || row == [END_MARK] || is_row_count(row) {
         return Some(COMMENT);
     }
@@ -90,9 +90,10 @@ fn classify(row: &[u8], layout: CsvLayout) -> Option<&'static str> {
 
 /// The first filled cell of `row`, and the cells after it.
 fn split_label(row: &[u8], layout: CsvLayout) -> Option<(&str, &[u8])> {
-    let start = row.iter().position(|byte| *byte != layout.delimiter && !b" \"".contains(byte))?;
+    let start =
+        row.iter().position(|byte| *byte != layout.syntax.delimiter && !b" \"".contains(byte))?;
     let filled = &row[start..];
-    let (label, values) = filled.split_at(memchr::memchr(layout.delimiter, filled)?);
+    let (label, values) = filled.split_at(memchr::memchr(layout.syntax.delimiter, filled)?);
     Some((str::from_utf8(label).ok()?.trim_end_matches([' ', '"', ':']), values))
 }
 
@@ -106,7 +107,7 @@ fn is_total_label(label: &str) -> bool {
 
 /// Whether one of `cells` has letters and no digit.
 fn has_text(cells: &[u8], layout: CsvLayout) -> bool {
-    cells.split(|&byte| byte == layout.delimiter).any(|cell| {
+    cells.split(|&byte| byte == layout.syntax.delimiter).any(|cell| {
         !cell.iter().any(u8::is_ascii_digit)
             && String::from_utf8_lossy(cell).contains(char::is_alphabetic)
     })

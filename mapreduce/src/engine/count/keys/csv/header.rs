@@ -6,6 +6,7 @@ use super::dialect::{self, NO_DELIMITER, Row, Sample};
 use super::extra_rows::{continues_header, looks_like_header};
 use crate::engine::count::block::{CsvLayout, Flaw, HeaderMark, NamesMark};
 use crate::engine::count::keys::lines::{DELIMITERS, delimiter_option, excerpt};
+use crate::engine::count::options::Reading;
 use crate::engine::spelling::is_same_name;
 
 /// This many rows of titles and comments may stand above the header.
@@ -14,7 +15,10 @@ const TITLE_ROWS_MAX: usize = 20;
 const UNCLEAR_DELIMITER: &str = "its delimiter is not clear, so it was split at commas; \
                                  --delimiter ',' confirms that, or names another character";
 
-/// A column of a table.
+const NO_COMMON_TABLE: &str = "the columns were not found with the same header and delimiter; \
+                               give --header or --no-header, or --delimiter";
+
+/// A column of a table, or several.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Column {
@@ -31,16 +35,44 @@ pub enum Column {
         /// header only if it has the name.
         has_header: bool,
     },
+    /// Several columns. A key is their cells in this order, with a tab between two. A tab inside
+    /// a cell is written as `\t`.
+    Several {
+        /// The columns, of which there must be at least one.
+        columns: Vec<Column>,
+        /// The list as the user wrote it, such as `a,b`. If a column of the table has that name,
+        /// this column is counted alone.
+        name: Option<String>,
+    },
 }
 
-/// A table whose counted column has been found.
+/// A table whose counted columns have been found.
 pub(in super::super) struct Table {
-    pub(in super::super) layout: CsvLayout,
-    /// The name of the column, if repeated headers are counted and would give that key.
-    pub(in super::super) column_name: Option<String>,
+    /// One for each counted column.
+    pub(in super::super) layouts: Vec<CsvLayout>,
+    /// The names of the columns, if repeated headers are counted and would give that key.
+    pub(in super::super) column_names: Option<Vec<String>>,
     /// The offset of the first row to count.
     pub(in super::super) rows_start: usize,
     pub(in super::super) warnings: Vec<String>,
+}
+
+impl Table {
+    fn new(layout: CsvLayout, rows_start: usize) -> Self {
+        Self { layouts: vec![layout], column_names: None, rows_start, warnings: Vec::new() }
+    }
+
+    /// Adds the columns of `other`. Both must have the same rows.
+    fn join(mut self, other: Self) -> Result<Self, String> {
+        if (self.rows_start, self.layouts[0].syntax) != (other.rows_start, other.layouts[0].syntax)
+        {
+            return Err(NO_COMMON_TABLE.to_owned());
+        }
+        self.layouts.extend(other.layouts);
+        self.column_names = self.column_names.zip(other.column_names).map(|(a, b)| [a, b].concat());
+        self.warnings.extend(other.warnings);
+        Ok(self)
+    }
 }
 
 /// The head of a file, read with each possible delimiter.
@@ -76,31 +108,27 @@ pub(in super::super) fn find_table(
     text: &[u8],
     column: &Column,
     delimiter: Option<u8>,
-    is_data_only: bool,
+    reading: &Reading,
 ) -> Result<Option<Table>, Flaw> {
     let (announced, skipped) = announced_delimiter(text).unzip();
     let skipped = skipped.unwrap_or(0);
-    let samples = Samples::new(&text[skipped..], delimiter.or(announced), is_data_only);
+    let samples = Samples::new(&text[skipped..], delimiter.or(announced), reading);
 
     let is_filler = |byte: &u8| byte.is_ascii_whitespace() || DELIMITERS.contains(byte);
     if text[skipped..].iter().all(is_filler) {
         let layout = samples.whole.layout(0, usize::MAX);
-        let empty =
-            Table { layout, column_name: None, rows_start: text.len(), warnings: Vec::new() };
+        let empty = Table::new(layout, text.len());
         return Ok(text.ends_with(b"\n").then_some(empty));
     }
     if samples.split.iter().chain([&samples.whole]).all(|sample| sample.rows.is_empty()) {
         return Ok(None);
     }
 
-    let table = match column {
-        Column::Name(name) => samples.by_name(name.trim()),
-        Column::Number(number) => samples.by_number(*number, Some(false)),
-        Column::NameOrNumber { digits, has_header } => samples.by_digits(digits, *has_header),
-    };
-    let mut table = table.map_err(|why| Flaw { at: skipped, why })?;
+    let mut table = samples.find(column).map_err(|why| Flaw { at: skipped, why })?;
     table.rows_start += skipped;
-    table.layout.is_data_only = is_data_only;
+    for layout in &mut table.layouts {
+        layout.is_data_only = reading.is_data_only;
+    }
     Ok(Some(table))
 }
 
@@ -115,11 +143,35 @@ fn announced_delimiter(text: &[u8]) -> Option<(u8, usize)> {
 }
 
 impl<'a> Samples<'a> {
-    fn new(text: &'a [u8], delimiter: Option<u8>, is_data_only: bool) -> Self {
-        let mut split = dialect::samples(text, delimiter);
+    fn new(text: &'a [u8], delimiter: Option<u8>, reading: &Reading) -> Self {
+        let is_data_only = reading.is_data_only;
+        let has_quotes = reading.has_quotes != Some(false);
+        let mut split = dialect::samples(text, delimiter, has_quotes);
         split.sort_by_cached_key(|sample| std::cmp::Reverse(sample.rating()));
-        let whole = Sample::new(text, NO_DELIMITER);
+        let whole = Sample::new(text, NO_DELIMITER, has_quotes);
         Self { text, is_delimiter_given: delimiter.is_some(), is_data_only, split, whole }
+    }
+
+    fn find(&self, column: &Column) -> Result<Table, String> {
+        match column {
+            Column::Name(name) => self.by_name(name.trim()),
+            Column::Number(number) => self.by_number(*number, Some(false)),
+            Column::NameOrNumber { digits, has_header } => self.by_digits(digits, *has_header),
+            Column::Several { columns, name } => self.by_list(columns, name.as_deref()),
+        }
+    }
+
+    fn by_list(&self, columns: &[Column], name: Option<&str>) -> Result<Table, String> {
+        let mut tables = columns.iter().map(|column| self.find(column));
+        let first = tables.next().unwrap_or_else(|| Err("no column was given".to_owned()));
+        let joined = first.and_then(|first| tables.try_fold(first, |all, next| all.join(next?)));
+
+        // A header line `a,b` is two columns before it is the name of one.
+        let names_one_column = |name: &&str| {
+            let is_whole_line = |header: Header| header.sample.syntax.delimiter == NO_DELIMITER;
+            self.header(name).is_some_and(|header| joined.is_err() || !is_whole_line(header))
+        };
+        name.map(str::trim).filter(names_one_column).map_or(joined, |name| self.by_name(name))
     }
 
     fn by_name(&self, name: &str) -> Result<Table, String> {
@@ -146,14 +198,14 @@ impl<'a> Samples<'a> {
             ));
         }
 
-        let is_single_column = header.sample.delimiter == NO_DELIMITER;
+        let is_single_column = header.sample.syntax.delimiter == NO_DELIMITER;
         let splits_rows_below =
             |sample: &&Sample| sample.fitting_rows().count() * 2 >= sample.rows.len();
         if let Some(other) = self.split.iter().find(splits_rows_below).filter(|_| is_single_column)
         {
             table.warnings.push(format!(
                 "its header has one column, so whole lines were counted, although they contain `{}`",
-                other.delimiter.escape_ascii()
+                other.syntax.delimiter.escape_ascii()
             ));
         }
         Ok(table)
@@ -211,13 +263,13 @@ impl<'a> Samples<'a> {
             Choice::Tie([first, second]) => format!(
                 "two delimiters fit `{}` equally well; add {} or {}",
                 self.first_row(),
-                delimiter_option(first.delimiter),
-                delimiter_option(second.delimiter)
+                delimiter_option(first.syntax.delimiter),
+                delimiter_option(second.syntax.delimiter)
             ),
         };
 
         // If the rows do not decide, CSV has commas.
-        let commas = Sample::new(self.text, b',');
+        let commas = Sample::new(self.text, b',', self.whole.syntax.has_quotes);
         if self.is_delimiter_given || !commas.has_column(number) {
             return Err(doubt);
         }
@@ -249,12 +301,8 @@ impl<'a> Samples<'a> {
             )
         });
         let layout = sample.layout(number - 1, width);
-        let mut table = Table {
-            layout,
-            column_name: None,
-            rows_start: rows[0].start,
-            warnings: warning.into_iter().collect(),
-        };
+        let mut table = Table::new(layout, rows[0].start);
+        table.warnings.extend(warning);
 
         if has_header == Some(true) {
             self.skip_header(&mut table, rows);
@@ -270,19 +318,21 @@ impl<'a> Samples<'a> {
 
     fn table_of(&self, header: &Header) -> Table {
         let layout = header.sample.layout(header.column, header.width());
-        let mut table = Table { layout, column_name: None, rows_start: 0, warnings: Vec::new() };
+        let mut table = Table::new(layout, 0);
         self.skip_header(&mut table, &header.sample.rows[header.index..]);
         table
     }
 
-    /// Lets `table` begin below its header, which is the first of `rows`.
+    /// Lets a `table` of one counted column begin below its header, which is the first of `rows`.
     fn skip_header(&self, table: &mut Table, rows: &[Row]) {
         let header = &rows[0];
         table.rows_start = header.end;
-        let names = NamesMark::of(header, table.layout.column);
-        table.layout.header = Some(HeaderMark::of(self.text_of(header), names));
-        let name = header.cells().nth(table.layout.column).map(Cow::into_owned);
-        table.column_name = name.filter(|name| !name.is_empty() && !self.is_data_only);
+        let layout = &mut table.layouts[0];
+        let names = NamesMark::of(header, layout.column);
+        layout.header = Some(HeaderMark::of(self.text_of(header), names));
+        let name = header.cells().nth(layout.column).map(Cow::into_owned);
+        let name = name.filter(|name| !name.is_empty() && !self.is_data_only);
+        table.column_names = name.map(|name| vec![name]);
 
         let [_, second, below @ ..] = rows else { return };
         if !continues_header(header, second, below) {
@@ -307,7 +357,10 @@ impl<'a> Samples<'a> {
         // A few semicolons in a list of values do not make a table, unless a later column is
         // wanted.
         let is_plausible = |sample: &&Sample| {
-            self.is_delimiter_given || sample.delimiter == b',' || sample.is_regular() || number > 1
+            self.is_delimiter_given
+                || sample.syntax.delimiter == b','
+                || sample.is_regular()
+                || number > 1
         };
         let mut plausible = self.split.iter().filter(is_plausible);
         let Some(best) = plausible.next() else { return Choice::Clear(&self.whole) };

@@ -3,6 +3,7 @@
 //! - `dialect` detects the delimiter from the first rows, and `header` finds the column there.
 //! - `split` cuts text into fields, and `extra_rows` recognises rows without data.
 //! - `moved_column` finds a later header that orders the columns differently.
+//! - `swallowed_rows` finds a quoted field that seems to hold rows.
 //! - This file picks the column from each row, and takes off quotes and padding.
 
 mod dialect;
@@ -10,35 +11,35 @@ mod extra_rows;
 mod header;
 mod moved_column;
 mod split;
+mod swallowed_rows;
 
 pub use self::header::Column;
 pub(super) use self::header::find_table;
 pub(super) use self::split::replace_lone_returns;
-use self::split::{FieldEnds, each_field, has_swallowed_rows, unquoted};
+use self::split::{FieldEnds, each_field, unquoted};
 use super::lines::{self, without_return};
-use crate::engine::count::block::{Block, CsvLayout, Flaw};
+use crate::engine::count::block::{Block, CsvLayout, CsvSyntax, Flaw};
+use crate::engine::count::options::Reading;
 use crate::engine::simd;
 
 const WIDE_ROW: &str = "this row has more fields than the first row of the table, so its columns \
                         may be shifted; a value that contains the delimiter needs quotes";
-const SWALLOWED_ROWS: &str = "a quoted field begins here, spans lines and has text after its closing \
-                              quote; if a quote is missing, the rows inside it were not counted";
 const SHORT_ROW: &str = "this row ends before the column; such rows were counted as the empty key";
 
 /// Where the last whole row of `text` ends.
-pub(super) fn last_end(text: &[u8], layout: CsvLayout) -> Option<usize> {
-    if memchr::memchr(b'"', text).is_none() {
+pub(super) fn last_end(text: &[u8], syntax: CsvSyntax) -> Option<usize> {
+    if !syntax.has_quotes || memchr::memchr(b'"', text).is_none() {
         return lines::last_end(text);
     }
 
-    let mut ends = FieldEnds::new(layout.delimiter, |_, _, _| ());
+    let mut ends = FieldEnds::new(syntax, |_, _, _| ());
     simd::scan(text, &mut ends);
     if !ends.has_stray_quote {
         return ends.last_row_end;
     }
 
     let mut last_row_end = None;
-    each_field(text, layout.delimiter, layout.is_padded, |_, end, ends_row| {
+    each_field(text, syntax, |_, end, ends_row| {
         if ends_row {
             last_row_end = Some(end + 1);
         }
@@ -47,32 +48,62 @@ pub(super) fn last_end(text: &[u8], layout: CsvLayout) -> Option<usize> {
     last_row_end
 }
 
-/// Appends the span of the counted column in each row of `block`. Returns the first row that is
-/// wider than the header, too short to have the column, or seems to lack a quote or to hold no
-/// data.
+/// Appends the spans of the counted columns, row by row. Returns the rows that may have been
+/// misread.
+pub(super) fn find(block: &mut Block, reading: &Reading, spans: &mut Vec<u32>) -> Vec<Flaw> {
+    let layouts = block.layout.csv.clone();
+    if let [layout] = layouts[..] {
+        return find_column(block, layout, reading, spans);
+    }
+
+    let mut suspects = Vec::new();
+    let mut cells = Vec::new();
+    for (nth, &layout) in layouts.iter().enumerate() {
+        cells.clear();
+        suspects.extend(find_column(block, layout, reading, &mut cells));
+
+        assert!(nth == 0 || spans.len() == cells.len() * layouts.len(), "the rows are the same");
+        spans.resize(cells.len() * layouts.len(), 0);
+        let places = spans.as_chunks_mut::<2>().0.iter_mut().skip(nth).step_by(layouts.len());
+        for (place, cell) in places.zip(cells.as_chunks().0) {
+            *place = *cell;
+        }
+    }
+    suspects
+}
+
+/// Appends the span of one column in each row of `block`. Returns the first row that is wider than
+/// the header, too short to have the column, or seems to hold no data; and the first quoted field
+/// that seems to hold rows.
 ///
 /// Blank lines are no rows. Nor are lines of delimiters alone, which is how spreadsheets save an
 /// empty row.
-pub(super) fn find(block: &mut Block, keeps_padding: bool, spans: &mut Vec<u32>) -> Option<Flaw> {
-    let layout = block.layout.csv;
+fn find_column(
+    block: &mut Block,
+    layout: CsvLayout,
+    reading: &Reading,
+    spans: &mut Vec<u32>,
+) -> Vec<Flaw> {
     let text = block.text();
 
     let mut picker = ColumnPicker::new(text, layout, spans);
     let mut ends = FieldEnds::new(
-        layout.delimiter,
+        layout.syntax,
         #[inline(always)]
         |start, end, ends_row| picker.on_field(start, end, ends_row),
     );
     simd::scan(text, &mut ends);
 
-    if ends.has_stray_quote || ends.may_have_swallowed_rows() || layout.is_data_only {
+    let has_stray_quote = ends.has_stray_quote;
+    let swallowed = ends
+        .may_have_quoted_line_feeds()
+        .then(|| swallowed_rows::find(text, layout, has_stray_quote, reading.has_quotes.is_some()));
+
+    if has_stray_quote || layout.is_data_only {
         spans.clear();
         picker = ColumnPicker::new(text, layout, spans);
         let mut spans_before_row = 0;
-        each_field(text, layout.delimiter, layout.is_padded, |start, end, ends_row| {
-            if has_swallowed_rows(&text[start..end]) {
-                picker.odd_row.get_or_insert((start, SWALLOWED_ROWS));
-            }
+        each_field(text, layout.syntax, |start, end, ends_row| {
             if ends_row && layout.is_data_only && picker.is_extra_row(end) {
                 picker.skip_row(end, spans_before_row);
             } else {
@@ -94,11 +125,15 @@ pub(super) fn find(block: &mut Block, keeps_padding: bool, spans: &mut Vec<u32>)
     // This warning comes first, because it concerns all the rows below.
     let odd_row = moved_column::find(text, layout).or(odd_row);
 
-    if layout.is_padded && !keeps_padding {
+    if layout.syntax.is_padded && !reading.keeps_padding {
         trim(text, spans);
     }
-    unquote(block, spans);
-    odd_row.map(|(at, why)| Flaw { at, why: why.to_owned() })
+    if layout.syntax.has_quotes {
+        unquote(block, spans);
+    }
+
+    let suspects = odd_row.into_iter().chain(swallowed.flatten());
+    suspects.map(|(at, why)| Flaw { at, why: why.to_owned() }).collect()
 }
 
 /// Is told of each field, and keeps those of one column.
@@ -174,7 +209,7 @@ impl<'a> ColumnPicker<'a> {
     fn check_width(&mut self, row_start: usize, start: usize, end: usize, column: usize) {
         let other_extra_fields = column - self.layout.width;
         let extra = &self.text[start - 1 - other_extra_fields..end];
-        if extra.iter().any(|&byte| byte != self.layout.delimiter && byte != b' ') {
+        if extra.iter().any(|&byte| byte != self.layout.syntax.delimiter && byte != b' ') {
             self.odd_row.get_or_insert((row_start, WIDE_ROW));
         }
     }

@@ -69,7 +69,7 @@ pub(super) fn find(text: &[u8], layout: CsvLayout) -> Option<(usize, &'static st
         let line = &text[start..end];
         let line = line.strip_prefix(BOM).unwrap_or(line);
         let mut row = Row { fields: Vec::new(), start, end };
-        each_field(line, layout.delimiter, layout.is_padded, |start, end, _| {
+        each_field(line, layout.syntax, |start, end, _| {
             row.fields.push(&line[start..end]);
             true
         });

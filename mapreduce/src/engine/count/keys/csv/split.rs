@@ -5,6 +5,7 @@
 //! an odd number of quotes precede it, and [`FieldEnds`] computes that for 64 bytes at once. Text
 //! with a stray quote, such as `5" pipe`, is read byte by byte by [`each_field`].
 
+use crate::engine::count::block::CsvSyntax;
 use crate::engine::count::keys::lines::DELIMITERS;
 use crate::engine::input::line_ends;
 use crate::engine::simd::{Scan, Vectors};
@@ -20,12 +21,12 @@ enum Position {
 }
 
 impl Position {
-    /// The position after `byte`. An unquoted byte that `is_separator` begins the next field.
+    /// The position after the next byte. An unquoted byte that `is_separator` begins the next field.
     #[inline(always)]
-    fn after(self, byte: u8, is_separator: bool) -> Self {
-        match (self, byte) {
-            (Self::Quoted, b'"') => Self::AfterQuote,
-            (Self::Quoted, _) | (Self::FieldStart | Self::AfterQuote, b'"') => Self::Quoted,
+    fn after(self, is_quote: bool, is_separator: bool) -> Self {
+        match (self, is_quote) {
+            (Self::Quoted, true) => Self::AfterQuote,
+            (Self::Quoted, false) | (Self::FieldStart | Self::AfterQuote, true) => Self::Quoted,
             _ if is_separator => Self::FieldStart,
             _ => Self::Unquoted,
         }
@@ -36,8 +37,7 @@ impl Position {
 /// its row, until `on_field` returns `false`. If the text `is_padded`, blanks may precede a quote.
 pub(super) fn each_field(
     text: &[u8],
-    delimiter: u8,
-    is_padded: bool,
+    CsvSyntax { delimiter, is_padded, has_quotes }: CsvSyntax,
     mut on_field: impl FnMut(usize, usize, bool) -> bool,
 ) {
     let mut start = 0;
@@ -47,7 +47,7 @@ pub(super) fn each_field(
         if is_padded && byte == b' ' && position == Position::FieldStart {
             continue;
         }
-        position = position.after(byte, byte == delimiter || byte == b'\n');
+        position = position.after(has_quotes && byte == b'"', byte == delimiter || byte == b'\n');
         if position == Position::FieldStart {
             if !on_field(start, at, byte == b'\n') {
                 return;
@@ -59,7 +59,11 @@ pub(super) fn each_field(
 
 /// Turns the lone carriage returns that end rows into line feeds, and leaves quoted ones alone.
 /// Without a `delimiter`, a quote may open a field after any of the usual delimiters.
-pub(in super::super) fn replace_lone_returns(text: &mut [u8], delimiter: Option<u8>) {
+pub(in super::super) fn replace_lone_returns(
+    text: &mut [u8],
+    delimiter: Option<u8>,
+    has_quotes: bool,
+) {
     if !line_ends::has_lone_return(text) {
         return;
     }
@@ -72,7 +76,7 @@ pub(in super::super) fn replace_lone_returns(text: &mut [u8], delimiter: Option<
             continue;
         }
         let is_separator = byte == b'\n' || byte == b'\r' || delimiters.contains(&byte);
-        position = position.after(byte, is_separator);
+        position = position.after(has_quotes && byte == b'"', is_separator);
 
         // A carriage return before another one becomes a blank line, which is no row.
         let is_lone = byte == b'\r' && text.get(at + 1).is_some_and(|&next| next != b'\n');
@@ -99,24 +103,22 @@ pub(super) fn unquoted(field: &[u8]) -> Vec<u8> {
     text
 }
 
-/// Whether `field` spans lines and has text after its closing quote. Then its opening quote was
-/// probably never closed, and the opening quote of a later row was taken for the closing one.
-pub(super) fn has_swallowed_rows(field: &[u8]) -> bool {
-    let [b'"', inner @ ..] = field.trim_ascii() else { return false };
-    if memchr::memchr(b'\n', inner).is_none() {
-        return false;
+/// Whether a quoted field has text after its closing quote. `inner` follows its opening quote.
+pub(super) fn has_text_after_quote(inner: &[u8]) -> bool {
+    let mut quotes = memchr::memchr_iter(b'"', inner);
+    while let Some(at) = quotes.next() {
+        if quotes.next() != Some(at + 1) {
+            return at + 1 < inner.len();
+        }
     }
-
-    let mut position = Position::Quoted;
-    inner.iter().any(|&byte| {
-        position = position.after(byte, false);
-        position == Position::Unquoted
-    })
+    false
 }
 
 /// Calls `on_field` for each field as [`each_field`] does, but looks at 64 bytes at a time.
 pub(super) struct FieldEnds<F> {
     delimiter: u8,
+    /// All ones if quotes have a meaning, and otherwise 0.
+    quote_mask: u64,
     on_field: F,
     field_start: usize,
     /// The end of the last whole row.
@@ -127,33 +129,28 @@ pub(super) struct FieldEnds<F> {
     allows_quote: u64,
     /// Whether a quote was found inside an unquoted field. All results are void then.
     pub(super) has_stray_quote: bool,
-    /// 1 if the previous byte was a closing quote.
-    after_closing_quote: u64,
     /// Not 0 if a line feed was quoted.
     quoted_line_feeds: u64,
-    /// Whether a closing quote was followed by something else than the end of its field.
-    has_text_after_quote: bool,
 }
 
 impl<F> FieldEnds<F> {
-    pub(super) fn new(delimiter: u8, on_field: F) -> Self {
+    pub(super) fn new(syntax: CsvSyntax, on_field: F) -> Self {
         Self {
-            delimiter,
+            delimiter: syntax.delimiter,
+            quote_mask: if syntax.has_quotes { u64::MAX } else { 0 },
             on_field,
             field_start: 0,
             last_row_end: None,
             quoted: 0,
             allows_quote: 1,
             has_stray_quote: false,
-            after_closing_quote: 0,
             quoted_line_feeds: 0,
-            has_text_after_quote: false,
         }
     }
 
-    /// Whether the text may have a field for which [`has_swallowed_rows`] holds.
-    pub(super) fn may_have_swallowed_rows(&self) -> bool {
-        self.quoted_line_feeds != 0 && self.has_text_after_quote
+    /// Whether the text may have a field that spans lines.
+    pub(super) fn may_have_quoted_line_feeds(&self) -> bool {
+        self.quoted_line_feeds != 0 || self.has_stray_quote
     }
 }
 
@@ -161,19 +158,14 @@ impl<F: FnMut(usize, usize, bool)> Scan for FieldEnds<F> {
     #[inline(always)]
     fn look<V: Vectors>(&mut self, at: usize, bytes: &[u8; 64]) {
         let line_feeds = V::equal(bytes, b'\n');
-        let quotes = V::equal(bytes, b'"');
+        let quotes = V::equal(bytes, b'"') & self.quote_mask;
         let mut ends = line_feeds | V::equal(bytes, self.delimiter);
         let allow_quote = ends | quotes;
 
-        if quotes | self.quoted | self.after_closing_quote != 0 {
+        if quotes | self.quoted != 0 {
             let inside = prefix_parity(quotes) ^ self.quoted;
             let opening_quotes = quotes & inside;
             self.has_stray_quote |= opening_quotes & !(allow_quote << 1 | self.allows_quote) != 0;
-
-            let closing_quotes = quotes & !inside;
-            let after_quotes = (closing_quotes << 1 | self.after_closing_quote) & !allow_quote;
-            self.has_text_after_quote |= after_quotes & !V::equal(bytes, b'\r') != 0;
-            self.after_closing_quote = closing_quotes >> 63;
             self.quoted_line_feeds |= line_feeds & inside;
 
             ends &= !inside;

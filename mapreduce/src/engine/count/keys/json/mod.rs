@@ -1,7 +1,9 @@
 //! Finds a value of each JSON record, as `jq -r` writes it.
 //!
-//! `records` cuts the text into records, and `path` follows the path inside one record.
+//! `records` cuts the text into records, and `path` follows the path inside one record. `dotted`
+//! finds the value in a record that has `a.b` for `a` and `b`, or the reverse.
 
+mod dotted;
 mod path;
 mod records;
 
@@ -11,11 +13,13 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use self::dotted::{DottedPath, Values};
 pub use self::path::EACH_ELEMENT;
 use self::records::Records;
 pub(super) use self::records::{framing, last_end};
 use super::lines::excerpt;
-use crate::engine::count::block::{Block, Flaw, JsonFraming};
+use crate::engine::count::block::{Block, Flaw, Found, JsonFraming};
+use crate::engine::count::options::Reading;
 use crate::engine::spelling::is_same_name;
 
 /// The key of a record that lacks the value.
@@ -24,56 +28,126 @@ const NULL: &str = "null";
 const NO_ARRAY: &str = "the path has `[]` where this record has no array; such values were counted \
                         as `null`";
 
+const OTHER_NESTING: &str = "this record has a dotted name where the path has nested ones, or the \
+                             reverse; such values were counted as `null`, and --merge-dotted \
+                             counts both forms";
+
 /// In each block, this many records that lack the value are searched for another spelling of its
 /// name, unless they are longer than this.
 const SEARCHED_RECORDS_MAX: usize = 4;
 const SEARCHED_RECORD_BYTES_MAX: usize = 16 << 10;
 
-/// Appends the span of the value at `path` in each record of `block`. Returns the first record that
-/// has another value where the path expects an array, or spells a name of the path differently.
+/// Appends the span of the value at `path` in each record of `block`.
 pub(super) fn find(
     block: &mut Block,
     path: &[String],
+    reading: &Reading,
     spans: &mut Vec<u32>,
-) -> Result<Option<Flaw>, Flaw> {
+) -> Result<Found, Flaw> {
     let text = block.text();
     let framing = block.layout.json;
+    let mut search = Search::new(path, reading);
     // The keys that differ from their text, each with the index of its span.
     let mut rewritten = Vec::new();
-    let mut suspect = None;
-    let mut searched_records = 0;
+    let mut skipped = None;
 
     for record in Records::new(text, framing) {
-        let mut has_gap = false;
-        let mut add = |value: Option<&RawValue>| {
-            has_gap |= value.is_none();
-            let key = value.map_or(Ok(Cow::Borrowed(NULL)), |value| key_of(value, framing))?;
-            let start = key.as_ptr().addr().wrapping_sub(text.as_ptr().addr());
-            if start < text.len() {
-                spans.extend_from_slice(&[start as u32, (start + key.len()) as u32]);
-            } else {
-                rewritten.push((spans.len(), key.into_owned()));
-                spans.extend_from_slice(&[0, 0]);
+        let before = (spans.len(), rewritten.len());
+        let added = search.values(&text[record.clone()], record.start).and_then(|values| {
+            for value in values {
+                let key = value.map_or(Ok(Cow::Borrowed(NULL)), |value| key_of(value, framing))?;
+                let start = key.as_ptr().addr().wrapping_sub(text.as_ptr().addr());
+                if start < text.len() {
+                    spans.extend_from_slice(&[start as u32, (start + key.len()) as u32]);
+                } else {
+                    rewritten.push((spans.len(), key.into_owned()));
+                    spans.extend_from_slice(&[0, 0]);
+                }
             }
             Ok(())
-        };
-        let value = serde_json::from_slice(&text[record.clone()]);
-        let followed = value.and_then(|value| path::follow(value, path, &mut add));
-        let lacks_array = followed.map_err(|error| flaw(text, record.start, &error))?;
-        if lacks_array {
-            suspect.get_or_insert_with(|| Flaw { at: record.start, why: NO_ARRAY.to_owned() });
+        });
+        let Err(error) = added else { continue };
+
+        let flaw = || flaw(text, record.start, &error);
+        if !records::can_skip(&text[record.clone()], framing) {
+            return Err(flaw());
         }
-        if has_gap && searched_records < SEARCHED_RECORDS_MAX && suspect.is_none() {
-            searched_records += 1;
-            suspect =
-                misspelling(&text[record.clone()], path).map(|why| Flaw { at: record.start, why });
+        if !reading.skips_bad_records {
+            let Flaw { at, why } = flaw();
+            let why = format!("{why}; --skip-bad-records counts the other records");
+            return Err(Flaw { at, why });
         }
+        spans.truncate(before.0);
+        rewritten.truncate(before.1);
+        skipped.get_or_insert_with(|| (flaw(), 0)).1 += 1;
     }
 
+    let suspects = search.suspects;
     for (index, key) in rewritten {
         spans[index..index + 2].copy_from_slice(&block.add(key.as_bytes()));
     }
-    Ok(suspect)
+    Ok(Found { span_numbers: spans.len(), suspects, skipped })
+}
+
+/// Looks up a path in the records of one block, and notes the records that seem to have the value
+/// in another form.
+struct Search<'a> {
+    path: &'a [String],
+    /// `None` if no other form of the path is sought any more.
+    dotted: Option<DottedPath<'a>>,
+    merges_dotted_names: bool,
+    /// The values of the latest record.
+    values: Values<'a>,
+    /// The number of records that were searched for a misspelt name.
+    searched_records: usize,
+    /// The first record for each warning.
+    suspects: Vec<Flaw>,
+}
+
+impl<'a> Search<'a> {
+    fn new(path: &'a [String], reading: &Reading) -> Self {
+        Self {
+            path,
+            dotted: DottedPath::new(path),
+            merges_dotted_names: reading.merges_dotted_names,
+            values: Vec::new(),
+            searched_records: 0,
+            suspects: Vec::new(),
+        }
+    }
+
+    /// The values at the path in the record `text`, which begins `at` this offset of the block.
+    fn values(&mut self, text: &'a [u8], at: usize) -> serde_json::Result<&Values<'a>> {
+        self.values.clear();
+        let record = serde_json::from_slice(text)?;
+        let lacks_array = path::follow(record, self.path, &mut |value| self.values.push(value))?;
+        if self.values.iter().all(Option::is_some) {
+            return Ok(&self.values);
+        }
+
+        match self.dotted.as_ref().and_then(|dotted| dotted.more_values(record, &self.values)) {
+            Some(values) if self.merges_dotted_names => self.values = values,
+            Some(_) => {
+                self.warn(at, OTHER_NESTING);
+                self.dotted = None;
+            }
+            None if lacks_array => self.warn(at, NO_ARRAY),
+            None if self.searched_records < SEARCHED_RECORDS_MAX => {
+                self.searched_records += 1;
+                if let Some(why) = misspelling(text, self.path) {
+                    self.warn(at, &why);
+                }
+            }
+            None => {}
+        }
+        Ok(&self.values)
+    }
+
+    fn warn(&mut self, at: usize, why: &str) {
+        if !self.suspects.iter().any(|old| old.why == why) {
+            self.suspects.push(Flaw { at, why: why.to_owned() });
+        }
+    }
 }
 
 /// The warning about `record` if it lacks a name of `path`, but has another spelling of that name.
@@ -98,35 +172,28 @@ fn misspelling(record: &[u8], path: &[String]) -> Option<String> {
 }
 
 /// Whether a record of `block` has a value at `path`, even if that value is `null`.
-pub(super) fn has_match(block: &Block, path: &[String]) -> bool {
+pub(super) fn has_match(block: &Block, path: &[String], reading: &Reading) -> bool {
     let text = block.text();
+    let mut search = Search::new(path, reading);
     Records::new(text, block.layout.json).any(|record| {
-        let mut has_value = false;
-        let mut has_gap = false;
-        let mut note = |value: Option<&RawValue>| {
-            *(if value.is_some() { &mut has_value } else { &mut has_gap }) = true;
-            Ok(())
-        };
-        let value = serde_json::from_slice(&text[record]);
-        let is_sound = value.and_then(|value| path::follow(value, path, &mut note)).is_ok();
         // An empty array on the way gives neither a value nor a gap.
-        is_sound && (has_value || !has_gap)
+        let values = search.values(&text[record.clone()], record.start);
+        values.is_ok_and(|values| values.is_empty() || values.iter().any(Option::is_some))
     })
 }
 
-/// The error if no record has a value at `path`, or `None` if `block` has no records.
+/// The error if no record has a value at `path`, or `None` if `block` has no sound records.
 pub(super) fn mismatch(block: &Block, path: &[String]) -> Option<String> {
-    let record = &block.text()[Records::new(block.text(), block.layout.json).next()?];
+    let text = block.text();
+    let mut all_records = Records::new(text, block.layout.json).map(|record| &text[record]);
+    let record = all_records.find(|record| records::is_json(record))?;
     let steps = path;
     let path = path.join(".");
 
     let names: BTreeMap<String, &RawValue> = serde_json::from_slice(record).unwrap_or_default();
     let has_value_inside = |value: &RawValue| {
         let mut has_value = false;
-        let mut note = |found: Option<&RawValue>| {
-            has_value |= found.is_some();
-            Ok(())
-        };
+        let mut note = |found: Option<&RawValue>| has_value |= found.is_some();
         path::follow(value, steps, &mut note).is_ok() && has_value
     };
 
@@ -134,6 +201,9 @@ pub(super) fn mismatch(block: &Block, path: &[String]) -> Option<String> {
         format!("try --json {outer}.{path}")
     } else if names.contains_key(&path) {
         format!("a name with a dot or a bracket is written as `/{path}`")
+    } else if path.split(',').all(|name| names.contains_key(name)) {
+        let members = path.replace(',', ",.");
+        format!("--json takes one path, and `jq -c '[.{members}]'` joins several for --lines")
     } else if names.is_empty() {
         format!("one record is `{}`", excerpt(record))
     } else {

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 pub const EACH_ELEMENT: &str = "[]";
 
 /// A path is followed through at most this many nested arrays, so that the stack cannot overflow.
-const ARRAY_DEPTH_MAX: usize = 128;
+pub(super) const ARRAY_DEPTH_MAX: usize = 128;
 
 /// Calls `on_value` for each value at `path` in `record`, and with `None` for each place where the
 /// path leads nowhere. Returns whether [`EACH_ELEMENT`] met a value that is neither an array nor
@@ -19,7 +19,7 @@ const ARRAY_DEPTH_MAX: usize = 128;
 pub(super) fn follow<'a>(
     record: &'a RawValue,
     path: &[String],
-    on_value: &mut impl FnMut(Option<&'a RawValue>) -> serde_json::Result<()>,
+    on_value: &mut impl FnMut(Option<&'a RawValue>),
 ) -> serde_json::Result<bool> {
     follow_at_depth(record, path, 0, on_value)
 }
@@ -28,7 +28,7 @@ fn follow_at_depth<'a>(
     mut value: &'a RawValue,
     mut path: &[String],
     array_depth: usize,
-    on_value: &mut impl FnMut(Option<&'a RawValue>) -> serde_json::Result<()>,
+    on_value: &mut impl FnMut(Option<&'a RawValue>),
 ) -> serde_json::Result<bool> {
     if array_depth > ARRAY_DEPTH_MAX {
         return Err(serde_json::Error::custom("arrays are nested too deeply"));
@@ -52,12 +52,14 @@ fn follow_at_depth<'a>(
         };
 
         let Some(inner) = inner else {
-            return on_value(None).map(|()| step == EACH_ELEMENT && text != "null");
+            on_value(None);
+            return Ok(step == EACH_ELEMENT && text != "null");
         };
         value = inner;
         path = rest;
     }
-    on_value(Some(value)).map(|()| false)
+    on_value(Some(value));
+    Ok(false)
 }
 
 /// Finds the member of an object that has this name. Of several, the last one counts.
@@ -85,4 +87,4 @@ impl<'a> Visitor<'a> for Member<'_> {
 
 /// The name of a member. It is copied only if it has escapes.
 #[derive(serde::Deserialize)]
-struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+pub(super) struct Name<'a>(#[serde(borrow)] pub(super) Cow<'a, str>);

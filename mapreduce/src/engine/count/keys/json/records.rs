@@ -3,12 +3,54 @@
 
 use std::ops::Range;
 
+use serde::de::IgnoredAny;
+
 use super::path::EACH_ELEMENT;
 use crate::engine::count::block::JsonFraming;
 use crate::engine::count::keys::lines;
 
 /// Decides by the `head` of a file how its records are separated.
 pub(in super::super) fn framing(head: &[u8], path: &[String]) -> JsonFraming {
+    let framing = framing_by_first_value(head, path);
+    // The first line of a log may be a banner, or the end of a record that was cut off.
+    if framing != JsonFraming::Lines && has_object_lines(head) && has_bad_record(head, framing) {
+        return JsonFraming::Lines;
+    }
+    framing
+}
+
+/// Whether most lines of `head` that begin with a brace are whole objects.
+fn has_object_lines(head: &[u8]) -> bool {
+    let lines = Records::new(head, JsonFraming::Lines).map(|line| head[line].trim_ascii_end());
+    let mut majority = 0_isize;
+    for line in lines.filter(|line| line.starts_with(b"{")) {
+        majority += if line.ends_with(b"}") && is_json(line) { 1 } else { -1 };
+    }
+    majority > 0
+}
+
+/// Whether a record of `head` is not JSON. The last record may go on after `head`.
+fn has_bad_record(head: &[u8], framing: JsonFraming) -> bool {
+    let mut records = Records::new(head, framing);
+    if records.any(|record| !is_json(&head[record])) {
+        return true;
+    }
+
+    let rest = &head[records.offset..];
+    let whole_lines = &rest[..lines::last_end(rest).unwrap_or(0)];
+    serde_json::from_slice::<IgnoredAny>(whole_lines).is_err_and(|error| !error.is_eof())
+}
+
+pub(super) fn is_json(text: &[u8]) -> bool {
+    serde_json::from_slice::<IgnoredAny>(text).is_ok()
+}
+
+/// Whether the next record is sure to begin after `record`, although `record` is not JSON.
+pub(super) fn can_skip(record: &[u8], framing: JsonFraming) -> bool {
+    framing == JsonFraming::Lines || matches!(record, [b'{', .., b'}'] | [b'[', .., b']'])
+}
+
+fn framing_by_first_value(head: &[u8], path: &[String]) -> JsonFraming {
     let head = head.trim_ascii_start();
     let first_end = value_length(head);
     let (first, rest) = head.split_at(first_end.unwrap_or(head.len()));
@@ -124,9 +166,10 @@ fn value_length(text: &[u8]) -> Option<usize> {
             b']' | b'}' => depth -= 1,
             b'"' => {
                 at = string_end(text, at)?;
-                // No string has a line feed. The parser reports that, with the right line.
+                // No string has a line feed. The parser reports that, with the right line. If
+                // no text follows, the file may have been cut off.
                 if text[at] == b'\n' {
-                    return Some(at + 1);
+                    return (at + 1 < text.len()).then_some(at + 1);
                 }
             }
             _ => {}
