@@ -101,6 +101,7 @@ fn few_files_are_unsafe() {
         "kvserver/front/src/resp/connection/unconfirmed.rs",
         "src/cmd/shared/process/allocator.rs",
         "testing/kernel/src/c_library",
+        "testing/tester/src/clock/c_library.rs",
     ];
     let block = ["unsafe", " {"].concat();
     check("only these have it", |path, text| {

@@ -25,7 +25,7 @@ impl Failure {
         self.seed
     }
 
-    /// How many commands, reads and faults are left after shrinking.
+    /// How many commands, reads and faults are left after shrinking. A failure of the long run lists none.
     pub fn steps(&self) -> usize {
         self.plan.steps.len()
     }

@@ -8,6 +8,10 @@ use std::fmt::Display;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 
+pub(crate) const DETERMINISM: &str = "The state, its snapshot and the answers may depend only on the commands. Look for \
+    the order of a `HashMap` or a `HashSet`, a clock, random numbers, a `static`, or a read that changes the state.";
+pub(crate) const WHOLE_SNAPSHOT: &str = "A snapshot must hold the whole state of one moment, and `restore` must replace or rebuild every field.";
+
 /// The kind of a [`Failure`](crate::Failure).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -56,7 +60,7 @@ pub(crate) fn guard<T>(what: impl Display, code: impl FnOnce() -> T) -> T {
         .unwrap_or_else(|_| found(Problem::Panic, format!("{what} {}", LAST_PANIC.take())))
 }
 
-/// Returns the result of `run`, or its first finding.
+/// Returns the result of `run`, or its first finding. A finding does not end an outer run.
 pub(crate) fn watch<T>(run: impl FnOnce() -> T) -> Result<T, Finding> {
     // Shrinking repeats a panic hundreds of times, so the panics of this thread are not printed meanwhile.
     static HOOK: Once = Once::new();
@@ -67,8 +71,11 @@ pub(crate) fn watch<T>(run: impl FnOnce() -> T) -> Result<T, Finding> {
         }));
     });
 
-    IS_WATCHING.set(true);
+    let was_watching = IS_WATCHING.replace(true);
+    let outer_finding = FIRST_FINDING.take();
     let result = panic::catch_unwind(AssertUnwindSafe(|| guard("The run", run)));
-    IS_WATCHING.set(false);
-    FIRST_FINDING.take().map_or_else(|| Ok(result.expect("each panic leaves a finding")), Err)
+    IS_WATCHING.set(was_watching);
+    FIRST_FINDING
+        .replace(outer_finding)
+        .map_or_else(|| Ok(result.expect("each panic leaves a finding")), Err)
 }

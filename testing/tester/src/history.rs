@@ -10,10 +10,8 @@ use oarlock_raft::{EntryId, Index};
 use crate::difference::{contrast, excerpt};
 use crate::finding::{Problem, found};
 use crate::plan::Plan;
-use crate::subject::{Fingerprint, Machine, Subject, new_machine};
-
-pub(crate) const DETERMINISM: &str = "The state, its snapshot and the answers may depend only on the commands. Look for \
-    the order of a `HashMap` or a `HashSet`, a clock, random numbers, a `static`, or a read that changes the state.";
+use crate::state::State;
+use crate::subject::{Machine, Subject, new_machine};
 
 pub(crate) struct History {
     pub(crate) plan: Plan,
@@ -30,12 +28,6 @@ struct Record {
     /// The step of the plan that has the command.
     step: usize,
     answer: String,
-}
-
-struct State {
-    fingerprint: Fingerprint,
-    query: Option<String>,
-    description: String,
 }
 
 impl History {
@@ -80,32 +72,29 @@ impl History {
     }
 
     fn note_state(&mut self) {
-        let description = self.machine.describe();
         if let Err(why) = self.machine.invariant() {
             let moment = self.moment(self.last_position());
-            let state = excerpt(&description, 0);
+            let state = excerpt(&self.machine.describe(), 0);
             found(
                 Problem::BrokenInvariant,
                 format!("The invariant is broken {moment}: {why}\n  state: {state}"),
             );
         }
-        self.states.push(State {
-            fingerprint: self.machine.fingerprint(),
-            query: self.machine.query(),
-            description,
-        });
+        self.states.push(State::of(&mut *self.machine));
     }
 
     /// A machine may keep books of the duplicates that it has seen, so the query decides if there is one.
     fn require_no_effect(&self, step: usize) {
         let [.., before, after] = &self.states[..] else { return };
-        let change = match (&before.query, &after.query) {
-            (Some(before), Some(after)) if before != after => contrast(after, before),
-            (None, _) if before.fingerprint != after.fingerprint => {
-                contrast(&after.description, &before.description)
-            }
-            _ => return,
+        let has_effect = match before.query {
+            Some(_) => before.query != after.query,
+            None => before.fingerprint != after.fingerprint,
         };
+        if !has_effect {
+            return;
+        }
+
+        let change = after.contrast(before, &self.subject);
         found(
             Problem::AppliedTwice,
             format!(
@@ -147,25 +136,24 @@ impl History {
             return Some(format!("breaks the invariant {}: {why}", self.moment(position)));
         }
 
+        let state = State { fingerprint, query: machine.query(), description: machine.describe() };
+        Some(state.difference(expected, &self.moment(position), &self.subject))
+    }
+
+    /// How the query's `answer` differs from that at `position`, as the end of a sentence.
+    pub(crate) fn query_difference(&self, position: usize, answer: &str) -> Option<String> {
+        let expected = self.states[position].query.as_deref().filter(|it| *it != answer)?;
         let moment = self.moment(position);
-        if fingerprint.snapshot == expected.fingerprint.snapshot {
-            return Some(format!("has another digest of its `view` {moment}."));
+        Some(format!("gives another answer to the query {moment}.{}", contrast(answer, expected)))
+    }
+
+    /// Whether a new copy that applies the log up to `position` answers the query as the history does.
+    pub(crate) fn replays_query(&self, position: usize) -> bool {
+        let mut machine = new_machine(&self.subject);
+        for record in &self.records[..position] {
+            machine.apply(record.id, self.plan.command(record.step));
         }
-        let description = machine.describe();
-        let (what, contrast) = match machine.query().zip(expected.query.as_ref()) {
-            Some((query, expected)) if query != *expected => ("state", contrast(&query, expected)),
-            _ if description != expected.description => {
-                (fingerprint.name(), contrast(&description, &expected.description))
-            }
-            _ => (
-                "snapshot",
-                contrast(
-                    &hex::encode(fingerprint.snapshot),
-                    &hex::encode(&expected.fingerprint.snapshot),
-                ),
-            ),
-        };
-        Some(format!("has another {what} {moment}.{contrast}"))
+        machine.query() == self.states[position].query
     }
 
     /// Whether `machine` has a state from after `position`.

@@ -29,22 +29,26 @@
 //!
 //! A seed gives a *plan* of commands, reads and faults. Three *replicas* play it in virtual time. A further copy of the
 //! machine applies the log without any fault, and its *history* is what the replicas and the clients' answers must
-//! agree with.
+//! agree with. Beside the cluster, a *pair* of copies checks large states, and that no clock has an effect.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod clock;
 mod cluster;
 mod difference;
 #[doc(hidden)]
 pub mod engine;
 mod failure;
+mod fields;
 mod finding;
 mod history;
 mod own_files;
+mod pair;
 mod plan;
 mod progress;
 mod recording;
 mod replica;
+mod state;
 mod subject;
 mod tester;
 

@@ -118,6 +118,14 @@ impl Plan {
         command
     }
 
+    pub(crate) fn commands(&self) -> Vec<Arc<Command>> {
+        let command_of = |step: &Step| match &step.action {
+            Action::Submit { command, .. } => Some(Arc::clone(command)),
+            _ => None,
+        };
+        self.steps.iter().filter_map(command_of).collect()
+    }
+
     /// The simplest part of this plan that `still_fails`.
     pub(crate) fn shrunk(mut self, mut still_fails: impl FnMut(&mut Self) -> bool) -> Self {
         let mut try_change = |plan: &mut Self, change: &dyn Fn(&mut Self)| {

@@ -6,12 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use oarlock_raft::{EntryId, Room, Snapshot, SnapshotMeta};
-use oarlock_rpc::codec;
+use oarlock_raft::EntryId;
 use serde::{Deserialize, Serialize};
 
+use crate::clock::Clock;
 use crate::difference::contrast;
-use crate::subject::{Command, Machine, Source, Subject, new_machine};
+use crate::state::State;
+use crate::subject::{Command, Machine, Subject, new_machine, restored_machine, stored_snapshot};
 
 const FORMAT: u32 = 1;
 const SNAPSHOTS: usize = 5;
@@ -82,14 +83,6 @@ pub(crate) fn check(
     recording.verify(subject)
 }
 
-/// The bytes that a node would write.
-fn stored_snapshot(machine: &mut dyn Machine) -> Vec<u8> {
-    let Some(frozen) = machine.freeze(None, Room::Enough) else { return machine.snapshot() };
-    let mut bytes = Vec::new();
-    codec::of_state(|| frozen.write_to(&mut bytes)).expect("a vector takes all bytes");
-    bytes
-}
-
 fn next(id: &mut EntryId) -> EntryId {
     *id = EntryId::new(id.index + 1, 1);
     *id
@@ -130,25 +123,18 @@ impl Recording {
                 entry.verify(&**subject, &mut *machine, next(&mut id))?;
             }
 
-            let mut restored = new_machine(subject);
-            let meta = SnapshotMeta { last_included: id, ..SnapshotMeta::default() };
-            restored
-                .restore(Source::Snapshot(&Snapshot::new(meta, Arc::new(period.snapshot.clone()))));
-            if restored.fingerprint() != machine.fingerprint()
-                || restored.query() != machine.query()
-            {
-                let queries =
-                    restored.query().zip(machine.query()).filter(|(one, other)| one != other);
-                let (found, expected) =
-                    queries.unwrap_or_else(|| (restored.describe(), machine.describe()));
+            let mut restored = restored_machine(subject, Clock::Real, id, period.snapshot.clone());
+            let found = State::of(&mut *restored);
+            let expected = State::of(&mut *machine);
+            if found.differs_from(&expected) {
                 return Err(format!(
                     "The snapshot after command {} restores to another state than its commands now give.{}\n\
                      Either `restore` misreads the old format, or a command has changed its effect.",
                     id.index,
-                    contrast(&found, &expected)
+                    found.contrast(&expected, subject)
                 ));
             }
-            let digests = machine.fingerprint().digest.zip(period.digest.as_ref());
+            let digests = expected.fingerprint.digest.zip(period.digest.as_ref());
             if digests.is_some_and(|(digest, recorded)| digest.to_string() != *recorded) {
                 return Err(format!(
                     "The `view` after command {} has another digest, so nodes of two builds would count as diverged.",

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use oarlock_raft::{EntryId, Frozen, Index, PeerId, RestoreError, Room, Snapshot, StateMachine};
 use parking_lot::Mutex;
 
-use crate::finding::{Problem, found};
-use crate::history::{DETERMINISM, History};
+use crate::finding::{DETERMINISM, Problem, WHOLE_SNAPSHOT, found};
+use crate::history::History;
 use crate::subject::{Machine, Source};
 
 /// A snapshot or a restart gets the blame only if so many new copies agree with the history.
@@ -30,7 +30,8 @@ pub(crate) struct Replica {
     origin: Origin,
     /// The applied index that the machine stated when it was opened.
     stated_index: Option<Index>,
-    is_compared: Cell<bool>,
+    /// The position in the history. It is `None` until a state that was opened or restored has been compared.
+    position: Cell<Option<usize>>,
 }
 
 impl Replica {
@@ -41,23 +42,27 @@ impl Replica {
         history: Arc<Mutex<History>>,
     ) -> Self {
         let stated_index = machine.applied_index();
-        Self {
-            node,
-            machine: machine.into(),
-            history,
-            origin,
-            stated_index,
-            is_compared: false.into(),
-        }
+        Self { node, machine: machine.into(), history, origin, stated_index, position: None.into() }
     }
 
+    /// A snapshot that loses something has the same bytes again after a restore, so the loss may first show here.
     pub(crate) fn query(&self) -> Option<String> {
-        self.machine.borrow().query()
+        let answer = self.machine.borrow().query()?;
+
+        if let Some(position) = self.position.get().filter(|_| self.origin == Origin::Snapshot) {
+            let history = self.history.lock();
+            if let Some(difference) = history.query_difference(position, &answer)
+                && (0..REPLAYS).all(|_| history.replays_query(position))
+            {
+                self.blame_snapshot(&difference);
+            }
+        }
+        Some(answer)
     }
 
     /// Compares a state that was opened or restored, now that its peer is at `applied`. Returns its origin then.
     pub(crate) fn compare_if_new(&self, applied: Index) -> Option<Origin> {
-        if self.is_compared.replace(true) {
+        if self.position.get().is_some() {
             return None;
         }
         let history = self.history.lock();
@@ -66,10 +71,17 @@ impl Replica {
             history.position_at(applied.max(self.stated_index.unwrap_or(0))),
             None,
         );
+        drop(history);
+
+        if self.origin == Origin::Snapshot {
+            // A read that waited for the snapshot was answered before the position was known.
+            self.query();
+        }
         Some(self.origin)
     }
 
     fn compare(&self, history: &History, position: usize, answer: Option<&str>) {
+        self.position.set(Some(position));
         let machine = &mut **self.machine.borrow_mut();
         let Some(difference) = history.difference(position, machine, answer) else { return };
         let node = self.node;
@@ -80,13 +92,7 @@ impl Replica {
             );
         }
         if self.origin == Origin::Snapshot {
-            found(
-                Problem::WrongSnapshot,
-                format!(
-                    "A snapshot does not restore to the same state: node {node} has restored one, and {difference}\n\
-                 A snapshot must hold the whole state of one moment, and `restore` must replace or rebuild every field."
-                ),
-            );
+            self.blame_snapshot(&difference);
         }
 
         let (problem, headline) = if answer.is_none() && history.is_ahead(position, machine) {
@@ -104,10 +110,21 @@ impl Replica {
         );
     }
 
+    fn blame_snapshot(&self, difference: &str) -> ! {
+        found(
+            Problem::WrongSnapshot,
+            format!(
+                "A snapshot does not restore to the same state: node {} has restored one, and {difference}\n\
+                 {WHOLE_SNAPSHOT}",
+                self.node
+            ),
+        )
+    }
+
     fn restore_source(&mut self, source: Source<'_>) {
         self.machine.get_mut().restore(source);
         self.origin = Origin::Snapshot;
-        self.is_compared.set(false);
+        self.position.set(None);
     }
 }
 

@@ -6,12 +6,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use oarlock_raft::{Digest, EntryId, Frozen, Index, Part, Room, Snapshot, StateMachine};
+use oarlock_raft::{
+    Digest, EntryId, Frozen, Index, Part, Room, Snapshot, SnapshotMeta, StateMachine,
+};
 use oarlock_rpc::codec::{self, CodecError, Wire};
 use oarlock_storage::{Payload, Spill};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
+use crate::clock::Clock;
 use crate::difference::{contrast, excerpt};
 use crate::finding::{Problem, found, guard};
 
@@ -52,7 +55,7 @@ pub(crate) type Home = Option<Arc<TempDir>>;
 
 pub(crate) trait Subject: Send + Sync {
     fn new_home(&self) -> Home;
-    fn open(self: Arc<Self>, home: Home) -> Box<dyn Machine>;
+    fn open(self: Arc<Self>, home: Home, clock: Clock) -> Box<dyn Machine>;
     fn draw(&self, random: &mut Rng) -> Command;
     /// The text of the command that is encoded in `bytes`.
     fn decode(&self, bytes: &[u8]) -> Result<String, CodecError>;
@@ -61,7 +64,28 @@ pub(crate) trait Subject: Send + Sync {
 
 /// A copy of the machine that has applied nothing.
 pub(crate) fn new_machine(subject: &Arc<dyn Subject>) -> Box<dyn Machine> {
-    Arc::clone(subject).open(subject.new_home())
+    Arc::clone(subject).open(subject.new_home(), Clock::Real)
+}
+
+/// A copy of the machine that has restored a `snapshot` of the entries up to `last_included`.
+pub(crate) fn restored_machine(
+    subject: &Arc<dyn Subject>,
+    clock: Clock,
+    last_included: EntryId,
+    snapshot: Vec<u8>,
+) -> Box<dyn Machine> {
+    let mut machine = Arc::clone(subject).open(subject.new_home(), clock);
+    let meta = SnapshotMeta { last_included, ..SnapshotMeta::default() };
+    machine.restore(Source::Snapshot(&Snapshot::new(meta, Arc::new(snapshot))));
+    machine
+}
+
+/// The bytes that a node would write.
+pub(crate) fn stored_snapshot(machine: &mut dyn Machine) -> Vec<u8> {
+    let Some(frozen) = machine.freeze(None, Room::Enough) else { return machine.snapshot() };
+    let mut bytes = Vec::new();
+    codec::of_state(|| frozen.write_to(&mut bytes)).expect("a vector takes all bytes");
+    bytes
 }
 
 /// One copy of the user's machine. Its answers are texts.
@@ -119,11 +143,17 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Subject for Functio
         self.is_on_disk.then(|| Arc::new(TempDir::new().expect("TMPDIR has room for a directory")))
     }
 
-    fn open(self: Arc<Self>, home: Home) -> Box<dyn Machine> {
+    fn open(self: Arc<Self>, home: Home, clock: Clock) -> Box<dyn Machine> {
         let dir = home.as_deref().map_or(Path::new(""), TempDir::path);
-        let mut machine = guard("Opening the machine", || (self.open)(dir));
+        let mut machine = guard("Opening the machine", || clock.during(|| (self.open)(dir)));
         guard("`set_spill`", || machine.set_spill(Arc::new(AmpleMemory)));
-        Box::new(Instance { machine, functions: self, encoded_answer: Vec::new(), _home: home })
+        Box::new(Instance {
+            machine,
+            functions: self,
+            clock,
+            encoded_answer: Vec::new(),
+            _home: home,
+        })
     }
 
     fn draw(&self, random: &mut Rng) -> Command {
@@ -176,6 +206,8 @@ fn text_of<T: Wire + Debug>(bytes: &[u8]) -> Result<String, CodecError> {
 struct Instance<M: StateMachine> {
     machine: M,
     functions: Arc<Functions<M>>,
+    /// What the machine sees while it changes or saves its state. The query and the invariant see the real time.
+    clock: Clock,
     encoded_answer: Vec<u8>,
     _home: Home,
 }
@@ -183,7 +215,8 @@ struct Instance<M: StateMachine> {
 impl<M: StateMachine<Output: Debug> + Debug> Machine for Instance<M> {
     fn apply(&mut self, id: EntryId, command: &Command) -> String {
         guard(format_args!("`apply` of {command}"), || {
-            let output = self.machine.apply_encoded(id, &command.bytes.clone().into());
+            let output =
+                self.clock.during(|| self.machine.apply_encoded(id, &command.bytes.clone().into()));
             let output = output.expect("`check_encoded` has accepted the command");
             self.encoded_answer = (self.functions.encode_output)(&output);
             format!("{output:?}")
@@ -211,12 +244,12 @@ impl<M: StateMachine<Output: Debug> + Debug> Machine for Instance<M> {
     fn fingerprint(&mut self) -> Fingerprint {
         let digest =
             || self.machine.view().map(|view| Digest::of(view).expect("a view can be digested"));
-        let digest = guard("`view`", || codec::of_state(digest));
+        let digest = guard("`view`", || self.clock.during(|| codec::of_state(digest)));
         Fingerprint { snapshot: self.snapshot(), digest }
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        guard("`snapshot`", || codec::of_state(|| self.machine.snapshot()))
+        guard("`snapshot`", || self.clock.during(|| codec::of_state(|| self.machine.snapshot())))
     }
 
     fn restore(&mut self, snapshot: Source<'_>) {
@@ -224,7 +257,7 @@ impl<M: StateMachine<Output: Debug> + Debug> Machine for Instance<M> {
             Source::Bytes(bytes) => self.machine.restore(bytes),
             Source::Snapshot(snapshot) => self.machine.restore_from(snapshot),
         };
-        if let Err(error) = guard("`restore`", || codec::of_state(restore)) {
+        if let Err(error) = guard("`restore`", || self.clock.during(|| codec::of_state(restore))) {
             found(
                 Problem::WrongSnapshot,
                 format!("`restore` refuses a snapshot of this machine: {error}."),
@@ -233,8 +266,9 @@ impl<M: StateMachine<Output: Debug> + Debug> Machine for Instance<M> {
     }
 
     fn freeze(&mut self, current: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>> {
-        let frozen = guard("`freeze`", || self.machine.freeze(current, room))?;
-        Some(Box::new(GuardedFrozen(frozen)))
+        let frozen =
+            guard("`freeze`", || self.clock.during(|| self.machine.freeze(current, room)))?;
+        Some(Box::new(GuardedFrozen(frozen, self.clock)))
     }
 
     fn published(&mut self, snapshot: &Snapshot) {
@@ -258,7 +292,7 @@ impl Spill for AmpleMemory {
     }
 }
 
-struct GuardedFrozen(Box<dyn Frozen>);
+struct GuardedFrozen(Box<dyn Frozen>, Clock);
 
 impl Frozen for GuardedFrozen {
     fn below(&self) -> &[Part] {
@@ -268,7 +302,9 @@ impl Frozen for GuardedFrozen {
     /// The buffer tells the machine's errors from those of the disk.
     fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut content = Vec::new();
-        if let Err(error) = guard("`Frozen::write_to`", || self.0.write_to(&mut content)) {
+        if let Err(error) =
+            guard("`Frozen::write_to`", || self.1.during(|| self.0.write_to(&mut content)))
+        {
             found(Problem::WrongSnapshot, format!("`Frozen::write_to` fails: {error}."));
         }
         out.write_all(&content)

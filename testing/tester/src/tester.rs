@@ -12,10 +12,12 @@ use oarlock_raft::StateMachine;
 use oarlock_rpc::codec::Wire;
 use parking_lot::Mutex;
 
-use crate::cluster::{Summary, play};
+use crate::clock;
+use crate::cluster::{self, Summary};
 use crate::failure::Failure;
-use crate::finding::{Finding, Problem, watch};
-use crate::history::{DETERMINISM, History};
+use crate::finding::{DETERMINISM, Finding, Problem, watch};
+use crate::history::History;
+use crate::pair;
 use crate::plan::{Plan, Reads, Retries, draw_steps};
 use crate::progress::Progress;
 use crate::recording;
@@ -136,11 +138,11 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
         }
     }
 
-    /// Makes the runs, and returns the first failure. Success takes at least a second, because the first run's log is
+    /// Makes the runs and one long run, and returns the first failure. Success takes at least a second, because the first run's log is
     /// applied again once the clock has moved.
     pub fn check(&self) -> Result<Summary, Failure> {
         let subject = self.subject();
-        let mut summary = Summary::default();
+        let mut summary = Summary { has_false_clocks: clock::take_over(), ..Summary::default() };
         let mut first_run = None;
         let progress = Progress::start();
         for seed in self.seeds.clone() {
@@ -160,6 +162,13 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
                     return Err(shrink(&subject, Failure { seed, finding, plan }, &progress));
                 }
             }
+        }
+
+        progress.begin("makes the long run".to_owned());
+        let seed = *self.seeds.start();
+        if let Err(finding) = watch(|| pair::check_long_run(&subject, seed)) {
+            let plan = Plan { steps: Vec::new(), ..self.plan(seed)? };
+            return Err(Failure { seed, finding, plan });
         }
 
         let late = first_run.expect("there is a seed");
@@ -199,6 +208,17 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
             Err(finding) => Err(Failure { seed, finding, plan }),
         }
     }
+}
+
+/// Plays `plan` on the cluster, and then its commands under false clocks.
+fn play(
+    subject: &Arc<dyn Subject>,
+    plan: &Plan,
+    summary: &mut Summary,
+) -> Result<Arc<Mutex<History>>, Finding> {
+    let history = cluster::play(subject, plan, summary)?;
+    watch(|| pair::check_clocks(subject, &plan.commands()))?;
+    Ok(history)
 }
 
 fn shrink(

@@ -10,6 +10,7 @@ use oarlock_storage::{DiskOptions, DiskPersister, SimFault};
 
 use super::served::Served;
 use super::world::{Call, Event, Process, ProcessId, World};
+use crate::clock::Clock;
 use crate::engine::random::{micros, millis};
 use crate::finding::{Problem, found};
 use crate::own_files;
@@ -50,7 +51,7 @@ impl<S: Served> World<'_, S> {
         } else {
             Origin::Commands
         };
-        let machine = Arc::clone(self.subject).open(node.home.clone());
+        let machine = Arc::clone(self.subject).open(node.home.clone(), Clock::Real);
         if let Some(stated) = machine.applied_index().filter(|it| *it > node.applied_max) {
             found(
                 Problem::LostAtRestart,

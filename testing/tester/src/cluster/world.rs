@@ -36,6 +36,8 @@ pub struct Summary {
     pub crashes: u64,
     /// The snapshots that were compared right after a node had restored them.
     pub restores: u64,
+    /// Whether this system lets the tester show the machine a false time.
+    pub has_false_clocks: bool,
 }
 
 pub(super) struct World<'a, S: Served> {

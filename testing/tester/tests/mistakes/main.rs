@@ -3,6 +3,7 @@
 mod bank;
 mod on_disk;
 mod recordings;
+mod scheduler;
 
 use std::time::Instant;
 
@@ -49,7 +50,7 @@ fn each_mistake_is_found_and_named() {
         (Mistake::RestoresNoTotal, Problem::WrongSnapshot, "breaks the invariant"),
         (Mistake::RefusesEmptySnapshots, Problem::WrongSnapshot, "no accounts"),
         (Mistake::FreezesSharedState, Problem::WrongSnapshot, "has restored one"),
-        (Mistake::KeepsCacheAtRestore, Problem::NotLinearizable, "no state since then"),
+        (Mistake::KeepsCacheAtRestore, Problem::WrongSnapshot, "another answer to the query"),
         (Mistake::ExpectsAccountToExist, Problem::Panic, "bank.rs"),
         (Mistake::MintsByTransferToSelf, Problem::BrokenInvariant, "the accounts have"),
         (Mistake::IgnoresRequestIds, Problem::AppliedTwice, "submitted it again"),

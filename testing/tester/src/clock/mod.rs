@@ -1,0 +1,106 @@
+//! Shows the user's code a false time, as another computer or a later restart would.
+//!
+//! A clock is false only on the tester's thread, and only during one call of the machine.
+
+#[cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
+mod c_library;
+
+use std::cell::Cell;
+use std::fmt::{self, Display};
+use std::time::Instant;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Clock {
+    Real,
+    /// The wall clock is ten years ahead, so deadlines near the present have passed.
+    Ahead,
+    /// The wall clock is at the beginning of 1970, so no deadline has passed.
+    Behind,
+    /// Time passes between the readings of any clock, as if the thread stalled.
+    Stalling,
+}
+
+pub(crate) const FALSE_CLOCKS: [Clock; 3] = [Clock::Ahead, Clock::Behind, Clock::Stalling];
+
+/// A call of the machine that is under way.
+#[derive(Clone, Copy)]
+struct Call {
+    clock: Clock,
+    /// How often the call has read any clock.
+    readings: u32,
+    /// The call's first reading of the real wall clock, in nanoseconds.
+    began_ns: Option<i64>,
+}
+
+thread_local! {
+    static CALL: Cell<Option<Call>> = const { Cell::new(None) };
+    static WAS_READ: Cell<bool> = const { Cell::new(false) };
+}
+
+impl Clock {
+    /// Runs `code` with this clock.
+    pub(crate) fn during<T>(self, code: impl FnOnce() -> T) -> T {
+        /// Also ends a call that panics.
+        struct End;
+
+        impl Drop for End {
+            fn drop(&mut self) {
+                if CALL.take().is_some_and(|call| call.readings > 0) {
+                    WAS_READ.set(true);
+                }
+            }
+        }
+
+        CALL.set(Some(Call { clock: self, readings: 0, began_ns: None }));
+        let _end = End;
+        code()
+    }
+}
+
+/// Takes over the clocks of the process. Returns whether that works on this system.
+pub(crate) fn take_over() -> bool {
+    #[cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
+    c_library::redirect();
+
+    Clock::Real.during(|| std::hint::black_box(Instant::now()));
+    take_was_read()
+}
+
+/// Whether a machine has read a clock on this thread since this function was last called.
+pub(crate) fn take_was_read() -> bool {
+    WAS_READ.take()
+}
+
+/// The time that this thread is to see if the real one is `real_ns`.
+#[allow(dead_code, reason = "only some systems have a caller")]
+fn reading(real_ns: i64, is_wall_clock: bool) -> i64 {
+    const SECOND_NS: i64 = 1_000_000_000;
+    const TEN_YEARS_NS: i64 = 3653 * 24 * 3600 * SECOND_NS;
+    const STALL_NS: i64 = 2 * SECOND_NS;
+
+    let Some(mut call) = CALL.get() else { return real_ns };
+    let shown_ns = match call.clock {
+        Clock::Ahead if is_wall_clock => real_ns + TEN_YEARS_NS,
+        Clock::Behind if is_wall_clock => real_ns - *call.began_ns.get_or_insert(real_ns),
+        // The clock begins late, and each reading halves its lag. If it ran ahead, a wait with a
+        // time-out would last until the kernel's clock had caught up.
+        Clock::Stalling => real_ns - STALL_NS.checked_shr(call.readings).unwrap_or(0),
+        _ => real_ns,
+    };
+
+    call.readings = call.readings.saturating_add(1);
+    CALL.set(Some(call));
+    shown_ns.max(0)
+}
+
+/// What sets a copy with this clock apart, as in "a copy that …".
+impl Display for Clock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Real => "that applies the same commands",
+            Self::Ahead => "whose wall clock is ten years ahead",
+            Self::Behind => "whose wall clock shows 1970",
+            Self::Stalling => "that stalls between two readings of a clock",
+        })
+    }
+}

@@ -1,0 +1,113 @@
+//! What the tester sees of a machine at one moment, and how it shows the difference between two states.
+//!
+//! Right copies differ in what `Debug` shows: in caches, statistics and paths. So a message takes its value from the
+//! query, or from a field that the snapshots are known to hold.
+
+use std::sync::Arc;
+
+use crate::difference::contrast;
+use crate::fields::{Field, differences};
+use crate::finding::watch;
+use crate::subject::{Fingerprint, Machine, Source, Subject, new_machine};
+
+pub(crate) struct State {
+    pub(crate) fingerprint: Fingerprint,
+    pub(crate) query: Option<String>,
+    pub(crate) description: String,
+}
+
+impl State {
+    pub(crate) fn of(machine: &mut dyn Machine) -> Self {
+        let description = machine.describe();
+        Self { fingerprint: machine.fingerprint(), query: machine.query(), description }
+    }
+
+    pub(crate) fn differs_from(&self, other: &Self) -> bool {
+        self.fingerprint != other.fingerprint || self.query != other.query
+    }
+
+    /// How this state differs from the `expected` one at that `moment`, as the end of a sentence.
+    pub(crate) fn difference(
+        &self,
+        expected: &Self,
+        moment: &str,
+        subject: &Arc<dyn Subject>,
+    ) -> String {
+        let what = if self.query != expected.query {
+            "state"
+        } else if self.fingerprint.snapshot == expected.fingerprint.snapshot {
+            return format!("has another digest of its `view` {moment}.");
+        } else {
+            self.fingerprint.name()
+        };
+        format!("has another {what} {moment}.{}", self.contrast(expected, subject))
+    }
+
+    /// The lines that show a value in which this state differs from the `expected` one.
+    pub(crate) fn contrast(&self, expected: &Self, subject: &Arc<dyn Subject>) -> String {
+        if let Some((found, expected)) = self.query.as_ref().zip(expected.query.as_ref())
+            && found != expected
+        {
+            return contrast(found, expected);
+        }
+
+        let snapshots = [self, expected].map(|state| &state.fingerprint.snapshot);
+        if snapshots[0] == snapshots[1] {
+            return String::new();
+        }
+        self.contrast_field(expected, subject).unwrap_or_else(|| {
+            let [found, expected] = snapshots.map(hex::encode);
+            format!("\nThe bytes of the snapshots:{}", contrast(&found, &expected))
+        })
+    }
+
+    /// Restores both snapshots into new copies, which then differ only in what the snapshots hold.
+    fn contrast_field(&self, expected: &Self, subject: &Arc<dyn Subject>) -> Option<String> {
+        let restored = |state: &Self| {
+            let copy = watch(|| {
+                let mut machine = new_machine(subject);
+                machine.restore(Source::Bytes(&state.fingerprint.snapshot));
+                (machine.describe(), machine.snapshot())
+            });
+            copy.ok()
+        };
+        let (found_copy, _) = restored(self)?;
+        let (expected_copy, saved_again) = restored(expected)?;
+        let (twin, saved_by_twin) = restored(expected)?;
+
+        // Even twins differ in a path, in the time of their start, or in the order of a `HashMap`.
+        let unstable = differences(&twin, &expected_copy);
+        let is_stable = |field: &&Field| unstable.iter().all(|other| other.path != field.path);
+        let saved = differences(&found_copy, &expected_copy);
+        if let Some(field) = saved.iter().find(is_stable) {
+            return Some(show(field));
+        }
+
+        let live = differences(&self.description, &expected.description);
+        if is_permutation(&self.fingerprint.snapshot, &expected.fingerprint.snapshot) {
+            let is_reordered = |it: &&Field| {
+                it.found.contains(", ")
+                    && is_permutation(it.found.as_bytes(), it.expected.as_bytes())
+            };
+            return live.iter().find(is_reordered).map(show);
+        }
+
+        // If `restore` drops a field, only the live copies show it. Of several fields, any could be that one.
+        let drops_field =
+            saved_again == saved_by_twin && saved_again != expected.fingerprint.snapshot;
+        let [field] = live.iter().filter(is_stable).collect::<Vec<_>>()[..] else { return None };
+        drops_field.then(|| show(field))
+    }
+}
+
+fn show(field: &Field) -> String {
+    let values = contrast(field.found, field.expected);
+    if field.path.is_empty() { values } else { format!("\n     field: {}{values}", field.path) }
+}
+
+fn is_permutation(one: &[u8], other: &[u8]) -> bool {
+    let [mut one, mut other] = [one, other].map(<[u8]>::to_vec);
+    one.sort_unstable();
+    other.sort_unstable();
+    one == other
+}

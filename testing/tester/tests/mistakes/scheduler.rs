@@ -1,0 +1,215 @@
+//! A scheduler of jobs with leases, whose mistakes need a false clock or a large state to show.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use oarlock_raft::{EntryId, RestoreError, StateMachine};
+use oarlock_rpc::codec::{self, Wire};
+use oarlock_tester::{Problem, Rng, Tester};
+use serde::{Deserialize, Serialize};
+
+const LEASE_MS: u64 = 300_000;
+const FINISHED_MAX: usize = 100;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Mistake {
+    #[default]
+    None,
+    ComparesLeaseWithWallClock,
+    RestoresOnlyLiveLeases,
+    SweepsForFiveMilliseconds,
+    SavesFirstSliceOnly,
+    RoundsDeadlines,
+    SavesLeasesInHashOrder,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Order {
+    Claim { job: u8, now_ms: u64 },
+    Finish { job: u8 },
+    Sweep { now_ms: u64 },
+}
+
+impl Wire for Order {}
+
+#[derive(Serialize, Deserialize)]
+struct Saved {
+    deadlines_ms: Vec<(u8, u64)>,
+    finished: Vec<u8>,
+}
+
+impl Wire for Saved {}
+
+/// No part of the state. It differs between right copies, so no message may show it.
+#[derive(Debug)]
+struct Statistics {
+    label: &'static str,
+    applied: u64,
+    #[expect(dead_code, reason = "only `Debug` shows it")]
+    opened_at: SystemTime,
+    busy: Duration,
+}
+
+#[derive(Debug)]
+struct Scheduler {
+    statistics: Statistics,
+    deadlines_ms: BTreeMap<u8, u64>,
+    finished: VecDeque<u8>,
+    mistake: Mistake,
+}
+
+fn wall_clock_ms() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap().as_millis() as u64
+}
+
+/// The commands carry times from `start_ms` on.
+fn tester(mistake: Mistake, start_ms: u64) -> Tester<Scheduler> {
+    let new = move || Scheduler {
+        statistics: Statistics {
+            label: "a \"label\", with {",
+            applied: 0,
+            opened_at: SystemTime::now(),
+            busy: Duration::ZERO,
+        },
+        deadlines_ms: BTreeMap::new(),
+        finished: VecDeque::new(),
+        mistake,
+    };
+    Tester::new(new, move |random: &mut Rng| {
+        let job = random.u8(..6);
+        let now_ms = start_ms + random.u64(..2 * LEASE_MS);
+        match random.u8(..5) {
+            0..2 => Order::Claim { job, now_ms },
+            2..4 => Order::Finish { job },
+            _ => Order::Sweep { now_ms },
+        }
+    })
+}
+
+impl Scheduler {
+    fn carry_out(&mut self, order: Order) -> bool {
+        match order {
+            Order::Claim { job, now_ms } => {
+                let compared_ms = match self.mistake {
+                    Mistake::ComparesLeaseWithWallClock => wall_clock_ms(),
+                    _ => now_ms,
+                };
+                let is_free = self.deadlines_ms.get(&job).is_none_or(|due| *due <= compared_ms);
+                if is_free {
+                    self.deadlines_ms.insert(job, now_ms + LEASE_MS);
+                }
+                is_free
+            }
+            Order::Finish { job } => {
+                if self.finished.len() == FINISHED_MAX {
+                    self.finished.pop_front();
+                }
+                self.finished.push_back(job);
+                self.deadlines_ms.remove(&job).is_some()
+            }
+            Order::Sweep { now_ms } => {
+                let began = Instant::now();
+                let is_limited = self.mistake == Mistake::SweepsForFiveMilliseconds;
+                let is_late = || is_limited && began.elapsed() > Duration::from_millis(5);
+                self.deadlines_ms.retain(|_, due| *due > now_ms || is_late());
+                true
+            }
+        }
+    }
+}
+
+impl StateMachine for Scheduler {
+    type Command = Order;
+    type Output = bool;
+
+    fn apply(&mut self, _: EntryId, order: Order) -> bool {
+        let began = Instant::now();
+        let output = self.carry_out(order);
+
+        self.statistics.applied += 1;
+        self.statistics.busy += began.elapsed();
+        if self.mistake == Mistake::None {
+            assert!(wall_clock_ms() > LEASE_MS, "the clock is not set: {}", self.statistics.label);
+        }
+        output
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        let deadlines = self.deadlines_ms.iter().map(|(job, due)| (*job, *due));
+        let deadlines_ms = match self.mistake {
+            Mistake::RoundsDeadlines => {
+                deadlines.map(|(job, due)| (job, due - due % 1000)).collect()
+            }
+            Mistake::SavesLeasesInHashOrder => {
+                deadlines.collect::<HashMap<_, _>>().into_iter().collect()
+            }
+            _ => deadlines.collect(),
+        };
+        let finished = match self.mistake {
+            Mistake::SavesFirstSliceOnly => self.finished.as_slices().0.to_vec(),
+            _ => self.finished.iter().copied().collect(),
+        };
+        codec::encode(&Saved { deadlines_ms, finished }).unwrap()
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+        let saved: Saved = codec::decode(snapshot)?;
+        self.deadlines_ms = saved.deadlines_ms.into_iter().collect();
+        if self.mistake == Mistake::RestoresOnlyLiveLeases {
+            self.deadlines_ms.retain(|_, due| *due > wall_clock_ms());
+        }
+        self.finished = VecDeque::with_capacity(FINISHED_MAX);
+        self.finished.extend(saved.finished);
+        Ok(())
+    }
+}
+
+#[track_caller]
+fn assert_found(tester: Tester<Scheduler>, problem: Problem, words: &str) {
+    let began = Instant::now();
+    let failure = tester.check().expect_err(words);
+    let text = failure.to_string();
+    println!("after {:?}: {text}\n", began.elapsed());
+    assert!(failure.problem() == problem && text.contains(words), "{text}");
+    assert!(!text.to_lowercase().contains("statistics"), "{text}");
+}
+
+#[test]
+fn a_scheduler_that_only_measures_itself_passes() {
+    let runs = std::env::var("OARLOCK_RUNS").map_or(5, |runs| runs.parse().unwrap());
+    let tester = tester(Mistake::None, wall_clock_ms()).query(|it| it.deadlines_ms.clone());
+    tester.seeds(1..=runs).run();
+}
+
+#[test]
+#[cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
+fn a_look_at_a_clock_is_found() {
+    let now_ms = wall_clock_ms();
+    for (mistake, start_ms, words) in [
+        (Mistake::ComparesLeaseWithWallClock, now_ms, "ten years ahead"),
+        (Mistake::ComparesLeaseWithWallClock, 0, "shows 1970"),
+        (Mistake::RestoresOnlyLiveLeases, now_ms, "field: deadlines_ms"),
+        // A real stall may come first, and has another headline.
+        (Mistake::SweepsForFiveMilliseconds, now_ms, "The replicas differ"),
+    ] {
+        assert_found(tester(mistake, start_ms), Problem::ReplicasDiffer, words);
+    }
+}
+
+#[test]
+fn a_snapshot_that_loses_a_part_of_a_large_state_is_found() {
+    let tester = tester(Mistake::SavesFirstSliceOnly, 0).seeds(1..=1);
+    assert_found(tester, Problem::WrongSnapshot, "field: finished");
+}
+
+#[test]
+fn a_snapshot_that_rounds_is_blamed_for_the_wrong_read() {
+    let tester = tester(Mistake::RoundsDeadlines, 0).query(|it| it.deadlines_ms.clone());
+    assert_found(tester, Problem::WrongSnapshot, "000}\n  expected: {");
+}
+
+#[test]
+fn bytes_are_shown_if_no_field_explains_the_difference() {
+    let tester = tester(Mistake::SavesLeasesInHashOrder, 0);
+    assert_found(tester, Problem::ReplicasDiffer, "The bytes of the snapshots");
+}
