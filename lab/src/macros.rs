@@ -72,6 +72,11 @@ macro_rules! shard_tests {
         $crate::suite! { run_shard_scene, shard_scenes in scenes:
             uncommitted_shard_4b,
             idle_new_leader_4b,
+            deposed_leader_4a,
+            deposed_leader_4b,
+            stale_clerk_4b,
+            refused_append_4b,
+            stalled_mover_4b,
         }
     };
 }
@@ -96,6 +101,8 @@ macro_rules! stored_shard_tests {
         }
         $crate::suite! { run_stored_shard_scene, stored_shard_scenes in scenes:
             uncommitted_shard_5a,
+            deposed_leader_5a,
+            stale_clerk_5a,
         }
     };
 }

@@ -19,6 +19,12 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         r#"if made("BalancesByChance") { groups.sort_by_cached_key(|_| oarlock_lab::rt::random(..)); } $"#,
     ),
     ("shardctrler/history.rs", "if is_new {", r#"if is_new || made("RepeatsChanges") {"#),
+    (
+        "shardctrler/server.rs",
+        "replica.submit(request)",
+        r#"if made("QueriesWithoutLog") && let Request::Query(num) = request && oarlock_lab::LabRaft::get_state(replica.raft()).1 { Ok(replica.peek(|history| history.get(num))) } else { $ }"#,
+    ),
+    ("shardctrler/history.rs", "fn get(", "pub(super) $"),
     // The groups of 4B.
     (
         "shardkv/store.rs",
@@ -57,6 +63,27 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         r#"if made("AcknowledgesAtStart") { return self.raft().start(oarlock_lab::encode(&(0u64, Command::Install(install)))).map(|_| Reply::Done(String::new())).ok_or(Refusal::NotLeader); } $"#,
     ),
     ("shardkv/server.rs", "term != committed_in", r#"$ && !made("StartsNothingInNewTerm")"#),
+    (
+        "shardkv/store.rs",
+        "    fn request(",
+        "pub(super) fn read(&self, key: &str) -> Option<Reply> { let shard = &self.shards[shard_of(key)]; (shard.status == Status::Served).then(|| Reply::Done(shard.content.data.get(key).cloned().unwrap_or_default())) } $",
+    ),
+    (
+        "shardkv/server.rs",
+        "self.replica.submit(Command::Request(request))",
+        r#"if made("GroupReadsWithoutLog") && matches!(request.operation, super::messages::Operation::Get) && self.raft().get_state().1 && let Some(reply) = self.replica.peek(|store| store.read(&request.key)) { return Ok(reply); } $"#,
+    ),
+    (
+        "shardkv/store.rs",
+        "let is_served = self.shards[shard_of(&key)].status == Status::Served;",
+        r#"$ let is_get = matches!(operation, Operation::Get); let its = &mut self.shards[shard_of(&key)]; if made("NotesRefusedWrites") && !is_served && !is_get { its.content.last_writes.insert(clerk, number); } let is_served = is_served || made("LeavingShardServesGets") && is_get && its.status == Status::Leaving;"#,
+    ),
+    (
+        "shardkv/store.rs",
+        "fn reconfigure(&mut self, next: Config) {\n        if",
+        r#"$ !(made("AppliesOldConfig") && next.num < self.config.num) &&"#,
+    ),
+    ("shardkv/store.rs", "if num == self.config.num", r#"$ || made("ObeysOldDelete")"#),
     // The groups of lab 5, and their clerk.
     ("shardgrp/store.rs", "Step::Delete =>", r#"Step::Delete if made("KeepsFrozenShard") => {} $"#),
     ("shardgrp/store.rs", "    status: Status,", r#"#[serde(serialize_with = "save_status")] $"#),
@@ -72,6 +99,21 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         "shardgrp/server.rs",
         "replica.submit(request)",
         r#"if made("AcknowledgesStepAtStart") && matches!(request, Request::Move { step: super::messages::Step::Install(_), .. }) { oarlock_lab::LabRaft::start(replica.raft(), oarlock_lab::encode(&(0u64, request))).map(|_| super::messages::Reply::Done).ok_or(crate::planted::rsm::Refusal::NotLeader) } else { $ }"#,
+    ),
+    (
+        "shardgrp/store.rs",
+        "Request::Get { key } =>",
+        r#"Request::Get { key } if made("FrozenShardServesGets") && self.0[shard_of(&key)].status == Status::Frozen => Reply::Found(self.0[shard_of(&key)].keys.get(&key).cloned()), $"#,
+    ),
+    (
+        "shardgrp/store.rs",
+        "impl Store {",
+        "$ pub(super) fn read(&self, key: &str) -> Option<Reply> { let shard = &self.0[shard_of(key)]; (shard.status == Status::Served).then(|| Reply::Found(shard.keys.get(key).cloned())) }",
+    ),
+    (
+        "shardgrp/server.rs",
+        "request: Request|",
+        r#"$ if made("GroupReadsWithoutLog") && let Request::Get { key } = &request && oarlock_lab::LabRaft::get_state(replica.raft()).1 && let Some(reply) = replica.peek(|store| store.read(key)) { Ok(reply) } else"#,
     ),
     // The controller of lab 5.
     (

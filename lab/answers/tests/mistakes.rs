@@ -33,8 +33,13 @@ oarlock_lab::stored_shard_suites!(run_on_stored_shards);
 oarlock_lab::suite! { run_kv_scene, kv_scenes in scenes:
     replaced_entry_3a, stalls_at_random_3a, repeat_after_restart_3b,
 }
-oarlock_lab::suite! { run_scene_4, shard_scenes in scenes: uncommitted_shard_4b, idle_new_leader_4b, }
-oarlock_lab::suite! { run_scene_5, stored_shard_scenes in scenes: uncommitted_shard_5a, }
+oarlock_lab::suite! { run_scene_4, shard_scenes in scenes:
+    uncommitted_shard_4b, idle_new_leader_4b, deposed_leader_4a, deposed_leader_4b, stale_clerk_4b,
+    refused_append_4b, stalled_mover_4b,
+}
+oarlock_lab::suite! { run_scene_5, stored_shard_scenes in scenes:
+    uncommitted_shard_5a, deposed_leader_5a, stale_clerk_5a,
+}
 
 fn run_scene_4(test: Test<ShardTheatre<Shards>>) {
     make_the_chosen_mistake();

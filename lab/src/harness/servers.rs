@@ -4,6 +4,7 @@
 //! *peer*. Each start creates a new peer with new client ends, so that a dead peer can never send
 //! again. The methods have the same names as in the labs.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -103,6 +104,11 @@ impl<P: Peer + Clone> Servers<P> {
             is_calm: AtomicBool::new(true),
             ended: AtomicBool::new(false),
         }
+    }
+
+    /// The numbers that the servers have in the network.
+    pub(crate) fn numbers(&self) -> Range<usize> {
+        self.first..self.first + self.n
     }
 
     /// Prints that the test or the part `name` begins, when the counters stand at `at_begin`.

@@ -94,7 +94,7 @@ impl End {
     fn plan(&self, method: &'static str, args: Message) -> (u64, Plan) {
         let state = &mut *self.network.state.lock();
         let link = &state.links[self.id];
-        let server = state.servers.get(&link.to).filter(|_| link.is_enabled).cloned();
+        let server = state.servers.get(&link.to).filter(|_| state.is_open(self.id)).cloned();
         let request = Request { from: link.from, to: link.to, method, args };
         let id = begin_call(state, &request);
         state.last_requests.insert((request.from, request.to), (id, request.clone()));
@@ -137,7 +137,7 @@ impl End {
     }
 
     fn reaches(&self, server: &Server) -> bool {
-        self.network.state.lock().links[self.id].is_enabled && !server.process.is_crashed()
+        self.network.state.lock().is_open(self.id) && !server.process.is_crashed()
     }
 }
 

@@ -28,6 +28,9 @@ pub(crate) enum Leg {
 /// The caller, the server that is called, and the leg of their calls.
 pub(crate) type Lane = (usize, usize, Leg);
 
+/// Tells whether the calls of a party to a server fail, even through an end that is enabled.
+type Barrier = Box<dyn Fn(usize, usize) -> bool + Send>;
+
 /// A request as it was sent.
 #[derive(Clone)]
 pub(crate) struct Request {
@@ -81,9 +84,18 @@ pub(super) struct State {
     pub(super) last_requests: BTreeMap<(usize, usize), (u64, Request)>,
     /// All requests since a scene began to listen; `None` if none listens.
     pub(super) overheard: Option<Vec<Request>>,
+    barrier: Option<Barrier>,
     holding: BTreeSet<Lane>,
     /// The held messages, oldest first, each with the flag that releases it.
     held: Vec<(Lane, Arc<Monitor<bool>>)>,
+}
+
+impl State {
+    /// Whether the calls through `end` get to its server.
+    pub(super) fn is_open(&self, end: usize) -> bool {
+        let Link { from, to, is_enabled } = self.links[end];
+        is_enabled && !self.barrier.as_ref().is_some_and(|is_barred| is_barred(from, to))
+    }
 }
 
 impl Network {
@@ -103,6 +115,7 @@ impl Network {
             bytes: 0,
             last_requests: BTreeMap::new(),
             overheard: None,
+            barrier: None,
             holding: BTreeSet::new(),
             held: Vec::new(),
         });
@@ -163,10 +176,31 @@ impl Network {
         self.state.lock().overheard.take().unwrap_or_default()
     }
 
+    /// Runs `meanwhile` while no call gets through for whose caller and server `is_barred` holds.
+    pub(crate) fn bar(
+        &self,
+        is_barred: impl Fn(usize, usize) -> bool + Send + 'static,
+        meanwhile: impl FnOnce(),
+    ) {
+        self.state.lock().barrier = Some(Box::new(is_barred));
+        meanwhile();
+        self.state.lock().barrier = None;
+    }
+
     /// Whether messages of `lane` are held back from now on. Those that are held stay so.
     pub(crate) fn set_holding(&self, lane: Lane, is_holding: bool) {
         let holding = &mut self.state.lock().holding;
         _ = if is_holding { holding.insert(lane) } else { holding.remove(&lane) };
+    }
+
+    /// Holds no further message back. Those that are held stay so.
+    pub(crate) fn stop_holding(&self) {
+        self.state.lock().holding.clear();
+    }
+
+    /// Whether a message is held.
+    pub(crate) fn has_held(&self) -> bool {
+        !self.state.lock().held.is_empty()
     }
 
     /// Lets the held messages of the chosen lanes arrive, oldest first.

@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::harness::{RaftCluster, Rafts, Retry, Setup};
+use crate::harness::{Peer, RaftCluster, Rafts, Retry, Servers, Setup};
 use crate::net::{Leg, Request, deliver_again};
 use crate::raft::{Index, Inspection, LabRaft};
 use crate::record::{Failure, Role};
@@ -133,20 +133,7 @@ impl Stage {
         voters: &[usize],
         is_enough: impl Fn() -> bool,
     ) -> bool {
-        trace!("TEST", "only the calls of S{candidate} to {voters:?} arrive");
-        self.relink(|from, to| Some(from == candidate && voters.contains(&to)));
-        let process = self.simulated.network.process(candidate).expect("a candidate is up");
-        let has_won = || {
-            let state = self.state(candidate);
-            let is_not_ahead = |&voter: &usize| self.state(voter).term <= state.term;
-            state.role == Role::Leader && voters.iter().all(is_not_ahead)
-        };
-        let deadline = now() + PATIENCE;
-        while !has_won() && !is_enough() && now() < deadline {
-            hurry(&process, LOOK_EVERY * HURRY);
-            sleep(LOOK_EVERY);
-        }
-        has_won()
+        elect_unless(&self.simulated, &self.cluster, candidate, voters, is_enough)
     }
 
     /// Every message takes about this long from now on.
@@ -197,6 +184,57 @@ impl Stage {
         }
         last_call() != before
     }
+}
+
+/// [`Stage::elect_unless`] for any cluster. Peers are named by their positions in `servers`.
+fn elect_unless(
+    simulated: &Simulated,
+    servers: &Servers<impl Peer + Clone>,
+    candidate: usize,
+    voters: &[usize],
+    is_enough: impl Fn() -> bool,
+) -> bool {
+    let first = servers.numbers().start;
+    let numbers: Vec<_> = voters.iter().map(|voter| first + voter).collect();
+    trace!("TEST", "only the calls of S{} to {numbers:?} arrive", first + candidate);
+    servers.relink(|from, to| Some(from == candidate && voters.contains(&to)));
+
+    let process = simulated.network.process(first + candidate).expect("a candidate is up");
+    let has_won = || {
+        let state = simulated.state(first + candidate);
+        let is_not_ahead = |&voter: &usize| simulated.state(voter).term <= state.term;
+        state.role == Role::Leader && numbers.iter().all(is_not_ahead)
+    };
+    let deadline = now() + PATIENCE;
+    while !has_won() && !is_enough() && now() < deadline {
+        hurry(&process, LOOK_EVERY * HURRY);
+        sleep(LOOK_EVERY);
+    }
+    has_won()
+}
+
+/// Waits for a leader of `servers`, and returns its position.
+pub(super) fn leader_of(simulated: &Simulated, servers: &Servers<impl Peer + Clone>) -> usize {
+    let leader = || simulated.leader_among(servers.numbers());
+    await_that(PATIENCE, || leader().is_some());
+    leader().map_or(0, |leader| leader - servers.numbers().start)
+}
+
+/// Lets the peer at position `candidate` catch up with the others, and then win an election. All
+/// `servers` are connected afterwards.
+pub(super) fn make_leader(
+    simulated: &Simulated,
+    servers: &Servers<impl Peer + Clone>,
+    candidate: usize,
+) {
+    let last_entry = |server| simulated.state(server).last_entry();
+    let number = servers.numbers().start + candidate;
+    servers.connect_all();
+    await_that(PATIENCE, || servers.numbers().all(|other| last_entry(other) == last_entry(number)));
+
+    let voters: Vec<_> = (0..servers.n).filter(|&voter| voter != candidate).collect();
+    elect_unless(simulated, servers, candidate, &voters, || false);
+    servers.connect_all();
 }
 
 /// Waits until `condition` holds, for at most `patience`. Returns whether it holds.

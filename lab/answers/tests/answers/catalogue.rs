@@ -149,9 +149,17 @@ mistakes! {
     theatre_4 => {
         AcknowledgesAtStart: shard_scenes::uncommitted_shard_4b, "only after it has applied it";
         StartsNothingInNewTerm: shard_scenes::idle_new_leader_4b, "one of its own term";
+        QueriesWithoutLog: shard_scenes::deposed_leader_4a, "put each read into the log";
+        GroupReadsWithoutLog: shard_scenes::deposed_leader_4b, "put each read into the log";
+        LeavingShardServesGets: shard_scenes::stale_clerk_4b, "must refuse gets too";
+        NotesRefusedWrites: shard_scenes::refused_append_4b, "only if it has taken effect";
+        AppliesOldConfig: shard_scenes::stalled_mover_4b, "a configuration is the next one";
+        ObeysOldDelete: shard_scenes::stalled_mover_4b, "belongs to the present configuration";
     }
     theatre_5 => {
         AcknowledgesStepAtStart: shard_scenes::uncommitted_shard_5a, "only after it has applied it";
+        GroupReadsWithoutLog: shard_scenes::deposed_leader_5a, "put each read into the log";
+        FrozenShardServesGets: shard_scenes::stale_clerk_5a, "must refuse gets too";
     }
     rsms::<rsm::Replica<_>> => {
         WaitsInAnyTerm: rsm_4a::leader_partition_4a, "return when the term changes";

@@ -6,19 +6,11 @@ use super::theatre::{HANDOVER, ShardTheatre, VALUE_BYTES};
 use crate::harness::{ShardCluster, Shards, StoredShards};
 use crate::net::Leg;
 use crate::rt::{self, sleep};
-use crate::scenes::stage::{MOMENT, PATIENCE, await_that};
+use crate::scenes::stage::{MOMENT, await_that, leader_of};
 use crate::shards::{GroupId, SHARDS};
 use crate::simulated::Simulated;
 use crate::suites::lab_2022::{A, B, Data};
 use crate::suites::{ELECTION_TIMEOUT, lab_2022, lab_2025};
-
-/// Waits for a leader of `group`, and returns its position in the group.
-fn leader_of(simulated: &Simulated, cluster: &ShardCluster, group: GroupId) -> usize {
-    let servers = cluster.servers_of(group);
-    let leader = || simulated.leader_among(servers.clone());
-    await_that(PATIENCE, || leader().is_some());
-    leader().map_or(0, |leader| leader - servers.start)
-}
 
 /// Lets the leader of `group` commit nothing during the move that `begin` begins, and then crashes it.
 fn lose_uncommitted(
@@ -27,8 +19,8 @@ fn lose_uncommitted(
     group: GroupId,
     begin: impl FnOnce(),
 ) {
-    let leader = leader_of(simulated, cluster, group);
     let servers = cluster.group(group);
+    let leader = leader_of(simulated, &servers);
     servers.disconnect_each(0..servers.n);
     begin();
     sleep(HANDOVER);
@@ -76,7 +68,7 @@ pub fn idle_new_leader_4b(theatre: ShardTheatre<Shards>) {
         &lab_2022::Lab::new(service, "(4B, scene): a new leader without requests", true, None);
     let mut data = await_shards(lab);
 
-    let position = leader_of(&simulated, lab, B);
+    let position = leader_of(&simulated, &lab.group(B));
     let leader = lab.servers_of(B).start + position;
     for follower in lab.servers_of(B) {
         simulated.network.set_holding((leader, follower, Leg::Reply), true);

@@ -3,11 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::harness::{Shards, StoredShards};
+use crate::harness::{ShardCluster, Shards, StoredShards};
 use crate::kv::LabKvServer;
-use crate::shards::{LabControllerClerk, LabControllerServer, LabShardClerk, LabShardServer};
+use crate::net::Leg;
+use crate::rt::{self, sleep};
+use crate::scenes::stage::{MOMENT, await_that, leader_of};
+use crate::shards::{
+    GroupId, LabControllerClerk, LabControllerServer, LabShardClerk, LabShardServer,
+};
 use crate::simulated::{Simulated, shards_on, stored_shards_on};
 use crate::stored::{LabGroupClerk, LabStoredController};
+use crate::suites::lab_2022::{B, Lab};
+use crate::trace;
 use crate::versioned::LabVersionedServer;
 
 /// Enough time for a group to restart and to hand its shards over.
@@ -46,4 +53,58 @@ impl ShardTheatre<StoredShards> {
         let simulated = Simulated::new(seed);
         Self { service: stored_shards_on::<V, K, S, C>(Arc::clone(&simulated)), simulated }
     }
+}
+
+/// The number that the leader of `group` has in the network.
+pub(super) fn leading_server(simulated: &Simulated, lab: &ShardCluster, group: GroupId) -> usize {
+    lab.servers_of(group).start + leader_of(simulated, &lab.group(group))
+}
+
+/// Lets group B join, while the calls of the leader of `group` to the controller are held back.
+pub(super) fn join_with_late_query(simulated: &Simulated, lab: &Lab, group: GroupId) {
+    let leader = leading_server(simulated, lab, group);
+    trace!("TEST", "the calls of S{leader} to the controller are held");
+    for controller in lab.root.numbers() {
+        simulated.network.set_holding((leader, controller, Leg::Request), true);
+    }
+    await_that(MOMENT, || simulated.network.has_held());
+
+    lab.admin().join(&[B]);
+    sleep(MOMENT);
+}
+
+/// Lets group B join, while the leader of `group` gets no reply from the leader of `other`.
+pub(super) fn join_with_late_replies(
+    simulated: &Simulated,
+    lab: &Lab,
+    group: GroupId,
+    other: GroupId,
+) {
+    // `other` gets the configuration first, so that its replies are no refusals.
+    join_with_late_query(simulated, lab, group);
+    simulated.network.stop_holding();
+
+    let caller = leading_server(simulated, lab, group);
+    let server = leading_server(simulated, lab, other);
+    trace!("TEST", "the replies of S{server} to S{caller} are held");
+    simulated.network.set_holding((caller, server, Leg::Reply), true);
+    simulated.network.release(|(_, _, leg)| leg == Leg::Request);
+    sleep(MOMENT);
+}
+
+/// Runs `story`, and lets the held messages arrive when it is over. They arrive after `patience` at
+/// the latest, because in a right service the story may wait for one of them.
+pub(super) fn release_after(
+    simulated: &Simulated,
+    patience: Duration,
+    story: impl FnOnce() + Send,
+) {
+    rt::scope(|scope| {
+        let story = scope.spawn(story);
+        await_that(patience, || story.is_finished());
+
+        trace!("TEST", "the held messages arrive");
+        simulated.network.stop_holding();
+        simulated.network.release(|_| true);
+    });
 }

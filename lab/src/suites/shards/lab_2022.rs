@@ -49,7 +49,7 @@ impl Deref for Lab {
 
 impl Lab {
     /// Starts a controller without groups.
-    pub(super) fn controller(shards: Shards, name: &'static str, reliable: bool) -> Self {
+    pub(crate) fn controller(shards: Shards, name: &'static str, reliable: bool) -> Self {
         Self::with_groups(shards, name, reliable, None, &[])
     }
 
@@ -101,19 +101,22 @@ impl Lab {
 
     /// A new clerk of the controller.
     pub fn admin(&self) -> Admin<'_> {
-        Admin { lab: self, clerk: self.clients.admin(self.new_client(), 0..CONTROLLERS) }
+        let party = self.new_client();
+        Admin { lab: self, party, clerk: self.clients.admin(party, 0..CONTROLLERS) }
     }
 
-    pub(super) fn client(&self) -> Client<'_> {
+    pub(crate) fn client(&self) -> Client<'_> {
         let party = self.new_client();
         let clerk = self.clients.clerk(party, 0..CONTROLLERS);
-        Client { lab: self, number: party - FIRST_CLERK, clerk }
+        Client { lab: self, party, clerk }
     }
 }
 
 /// A clerk of the controller. Changes can be chained.
 pub struct Admin<'a> {
     pub(super) lab: &'a Lab,
+    /// The clerk's number in the network.
+    pub(crate) party: usize,
     clerk: Box<dyn ShardAdmin>,
 }
 
@@ -152,9 +155,10 @@ impl Admin<'_> {
 }
 
 /// A clerk of the groups, whose calls are recorded.
-pub(super) struct Client<'a> {
+pub(crate) struct Client<'a> {
     lab: &'a Lab,
-    number: usize,
+    /// The clerk's number in the network.
+    pub(crate) party: usize,
     clerk: Box<dyn KvClerk>,
 }
 
@@ -165,19 +169,19 @@ impl Client<'_> {
         found
     }
 
-    pub(super) fn put(&mut self, key: &str, value: &str) {
+    pub(crate) fn put(&mut self, key: &str, value: &str) {
         let ((), times) = self.lab.call(describe("Put", key), || self.clerk.put(key, value));
         self.record(key, Action::Put(value.to_owned()), times);
     }
 
-    pub(super) fn append(&mut self, key: &str, value: &str) {
+    pub(crate) fn append(&mut self, key: &str, value: &str) {
         let ((), times) = self.lab.call(describe("Append", key), || self.clerk.append(key, value));
         self.record(key, Action::Append(value.to_owned()), times);
     }
 
     /// Checks the value of `key`, which no other client writes at the moment.
     #[track_caller]
-    pub(super) fn check(&mut self, key: &str, expected: &str) {
+    pub(crate) fn check(&mut self, key: &str, expected: &str) {
         let found = self.get(key);
         if found == expected {
             return;
@@ -194,7 +198,7 @@ impl Client<'_> {
     }
 
     fn record(&self, key: &str, action: Action, times: Range<Duration>) {
-        let client = self.number;
+        let client = self.party - FIRST_CLERK;
         let key = key.to_owned();
         let called = times.start;
         let returned = Some(times.end);
@@ -203,7 +207,7 @@ impl Client<'_> {
 }
 
 /// Those of the first ten keys that `group` owns in `config`.
-pub(super) fn keys_of(config: &Config, group: GroupId) -> Vec<usize> {
+pub(crate) fn keys_of(config: &Config, group: GroupId) -> Vec<usize> {
     (0..SHARDS).filter(|key| config.owners[shard_of(&key.to_string())] == group).collect()
 }
 
@@ -255,7 +259,7 @@ impl<'a> Data<'a> {
 
     /// Checks each key, and appends random text to it.
     #[track_caller]
-    pub(super) fn check_and_append(&mut self) {
+    pub(crate) fn check_and_append(&mut self) {
         for key in 0..self.values.len() {
             self.check(key);
             let suffix = self.client.lab.root.random.text(self.len);

@@ -98,8 +98,9 @@ impl Lab {
         self.cluster.end();
     }
 
-    pub(super) fn client(&self) -> Client<'_> {
-        Client { lab: self, clerk: self.clients.clerk(self.new_client()) }
+    pub(crate) fn client(&self) -> Client<'_> {
+        let party = self.new_client();
+        Client { lab: self, party, clerk: self.clients.clerk(party) }
     }
 
     /// A new controller.
@@ -116,12 +117,7 @@ impl Lab {
     pub fn put_all(&self) {
         let version = self.version.fetch_add(1, SeqCst);
         self.each_key(|client, key| {
-            let name = name_of(key);
-            if let Err(error @ (PutError::Version | PutError::NoKey)) =
-                client.put(&name, &self.values[key], version)
-            {
-                self.fail(&format!("Put({name:?}) at the key's version {version}: {error:?}"));
-            }
+            client.put_uncontended(&name_of(key), &self.values[key], version);
         });
     }
 
@@ -231,10 +227,17 @@ impl Lab {
     /// Lets `group` join, or leave if it is a member, through a new controller that has no rival.
     #[track_caller]
     pub fn toggle(&self, group: GroupId) {
+        self.toggle_as(self.new_client(), group);
+    }
+
+    /// Like [`toggle`](Self::toggle), with a controller that has the number `party` in the network.
+    #[track_caller]
+    pub(crate) fn toggle_as(&self, party: usize, group: GroupId) {
         let next = self.toggled(&self.query(), group);
         let what = describe_change(&next, group);
         trace!("TEST", "{what}");
-        let (result, _) = self.call(what.clone(), || self.controller().change_to(next.clone()));
+        let change = || self.clients.controller(party).change_to(next.clone());
+        let (result, _) = self.call(what.clone(), change);
         check_result(result, ChangeResult::Made, &what);
         self.check_current(&next, &what);
     }
@@ -341,24 +344,37 @@ pub(super) fn describe_change(next: &Config, group: GroupId) -> String {
 }
 
 /// A clerk of the groups, whose calls are recorded.
-pub(super) struct Client<'a> {
+pub(crate) struct Client<'a> {
     lab: &'a Lab,
+    /// The clerk's number in the network.
+    pub(crate) party: usize,
     clerk: Box<dyn VersionedClerk>,
 }
 
 impl Client<'_> {
     /// Checks the value and the version of one of the fixture's keys.
-    pub(super) fn check(&mut self, key: usize) {
-        let name = name_of(key);
-        let version = self.lab.version.load(SeqCst);
-        let what = match self.get(&name) {
+    pub(crate) fn check(&mut self, key: usize) {
+        let lab = self.lab;
+        self.check_key(&name_of(key), &lab.values[key], lab.version.load(SeqCst));
+    }
+
+    /// Checks the value and the version of any key.
+    pub(crate) fn check_key(&mut self, key: &str, value: &str, version: u64) {
+        let what = match self.get(key) {
             None => "no key".to_owned(),
             Some((_, found)) if found != version => format!("version {found}"),
-            Some((found, _)) if found != self.lab.values[key] => format!("the value {found:?}"),
+            Some((found, _)) if found != value => format!("the value {found:?}"),
             Some(_) => return,
         };
-        let call = describe("Get", &name);
+        let call = describe("Get", key);
         self.lab.fail(&format!("{call} found {what}, not what was put as version {version}"));
+    }
+
+    /// Puts a key that has this version, and that no other client writes. So the put must take effect.
+    pub(crate) fn put_uncontended(&mut self, key: &str, value: &str, version: u64) {
+        if let Err(error @ (PutError::Version | PutError::NoKey)) = self.put(key, value, version) {
+            self.lab.fail(&format!("Put({key:?}) at the key's version {version}: {error:?}"));
+        }
     }
 
     fn get(&mut self, key: &str) -> Option<(String, u64)> {

@@ -1,0 +1,100 @@
+//! Scenes in which a clerk reads at a leader that does not know that it is deposed.
+
+use super::theatre::ShardTheatre;
+use crate::harness::{Peer, Servers, ShardCluster, Shards, StoredShards};
+use crate::record::FIRST_CLERK;
+use crate::rt::{self, sleep};
+use crate::scenes::stage::{MOMENT, await_that, leader_of};
+use crate::simulated::Simulated;
+use crate::suites::lab_2022::{A, B};
+use crate::suites::lab_2025::FIRST;
+use crate::suites::{ELECTION_TIMEOUT, lab_2022, lab_2025};
+use crate::trace;
+
+/// Cuts the leader of `servers` off from the other servers, and from all clerks but `reader`. As
+/// soon as they have answered `write`, `read` begins at the old leader. A second later all are
+/// connected again.
+fn read_at_deposed_leader(
+    simulated: &Simulated,
+    cluster: &ShardCluster,
+    servers: &Servers<impl Peer + Clone>,
+    reader: usize,
+    write: impl FnOnce(),
+    read: impl FnOnce() + Send,
+) {
+    // A leader may trust its state only once it has committed an entry of its own.
+    sleep(MOMENT);
+    let position = leader_of(simulated, servers);
+    let numbers = servers.numbers();
+    let old = numbers.start + position;
+    let is_barred = move |from, to| {
+        from >= FIRST_CLERK && numbers.contains(&to) && (from == reader) != (to == old)
+    };
+
+    trace!("TEST", "clerk {} reaches only S{old}, and no other clerk does", reader - FIRST_CLERK);
+    servers.disconnect(position);
+    rt::scope(|scope| {
+        simulated.network.bar(is_barred, || {
+            write();
+            cluster.suspect(&format!(
+                "a clerk read at S{old}, which was cut off while a new leader answered a write: a \
+                 deposed leader does not know that its state is old, so put each read into the log"
+            ));
+            let read = scope.spawn(read);
+            await_that(ELECTION_TIMEOUT, || read.is_finished());
+        });
+        servers.connect_all();
+    });
+}
+
+/// A clerk asks a deposed leader of the controller for the newest configuration.
+///
+/// Finds a controller that answers a query without its log.
+pub fn deposed_leader_4a(theatre: ShardTheatre<Shards>) {
+    let ShardTheatre { service, simulated } = theatre;
+    let lab = &lab_2022::Lab::controller(service, "(4A, scene): a query at a deposed leader", true);
+    let mut reader = lab.admin();
+    let before = reader.join(&[A]).query(None).num;
+
+    let party = reader.party;
+    let write = || _ = lab.admin().join(&[B]);
+    let read = || {
+        let num = reader.query(None).num;
+        if num <= before {
+            lab.fail(&format!("Query(None) returned configuration {num}, without Join([{B}])"));
+        }
+    };
+    read_at_deposed_leader(&simulated, lab, &lab.root, party, write, read);
+    lab.end();
+}
+
+/// A clerk asks a deposed leader of a group for a key that the new leader has changed.
+///
+/// Finds a leader that answers a get from its own state.
+pub fn deposed_leader_4b(theatre: ShardTheatre<Shards>) {
+    let ShardTheatre { service, simulated } = theatre;
+    let lab = &lab_2022::Lab::new(service, "(4B, scene): a get at a deposed leader", true, None);
+    lab.admin().join(&[A]);
+    let mut reader = lab.client();
+    reader.put("k", "old");
+
+    let party = reader.party;
+    let write = || lab.client().put("k", "new");
+    let read = || reader.check("k", "new");
+    read_at_deposed_leader(&simulated, lab, &lab.group(A), party, write, read);
+    lab.end();
+}
+
+/// As [`deposed_leader_4b`], for the groups of lab 5.
+pub fn deposed_leader_5a(theatre: ShardTheatre<StoredShards>) {
+    let ShardTheatre { service, simulated } = theatre;
+    let lab = &lab_2025::Lab::new(service, "(5A, scene): a get at a deposed leader", true);
+    let mut reader = lab.client();
+    reader.check(0);
+
+    let party = reader.party;
+    let write = || lab.put_all();
+    let read = || reader.check(0);
+    read_at_deposed_leader(&simulated, lab, &lab.group(FIRST), party, write, read);
+    lab.end();
+}

@@ -1,0 +1,87 @@
+//! A scene in which a group's *mover* stalls: the thread of the leader that fetches configurations
+//! and moves shards. It stalls in a call, because the scene holds the call's request or reply back.
+
+use std::time::Duration;
+
+use super::theatre::{
+    ShardTheatre, VALUE_BYTES, join_with_late_query, join_with_late_replies, release_after,
+};
+use crate::harness::Shards;
+use crate::rt::sleep;
+use crate::scenes::stage::{MOMENT, PATIENCE, await_that, leader_of, make_leader};
+use crate::shards::{GroupId, SHARDS};
+use crate::simulated::Simulated;
+use crate::suites::lab_2022::{A, B, Data, Lab};
+
+/// No mover stalls much longer. It may hold a lock, and a thread that waits for that lock must not be
+/// taken for deadlocked.
+const STALL_MAX: Duration = Duration::from_secs(7);
+
+/// A mover stalls while group B joins. Its server is deposed, the next leader finishes that move and
+/// later ones, and the server is elected again. Only then does the mover go on. It stalls once in
+/// its call to the controller, and once in the call that sends or fetches a shard.
+///
+/// Finds a group that applies an old configuration, or an old step of a move.
+pub fn stalled_mover_4b(theatre: ShardTheatre<Shards>) {
+    let ShardTheatre { service, simulated } = theatre;
+    let lab = &Lab::new(service, "(4B, scene): a mover stalls through two elections", true, None);
+    lab.admin().join(&[A]);
+    let data = &mut Data::put(lab, SHARDS, VALUE_BYTES);
+
+    join_with_late_query(&simulated, lab, A);
+    overtake_mover(&simulated, lab, data, A, "a configuration is the next one");
+
+    // One of the two groups calls the other for a move, or both do.
+    for (group, other) in [(A, B), (B, A)] {
+        join_with_late_replies(&simulated, lab, group, other);
+        overtake_mover(&simulated, lab, data, group, "a step belongs to the present configuration");
+    }
+    lab.end();
+}
+
+/// Group B has just joined, and the mover of `group` may be stalled. Lets that mover go on when later
+/// moves have given `group` the same shards once more. Group B has left afterwards, unless it is `group`.
+fn overtake_mover(
+    simulated: &Simulated,
+    lab: &Lab,
+    data: &mut Data<'_>,
+    group: GroupId,
+    to_check: &str,
+) {
+    simulated.network.stop_holding();
+    if !simulated.network.has_held() {
+        lab.admin().leave(&[B]);
+        return await_move(data);
+    }
+
+    let servers = &lab.group(group);
+    let position = leader_of(simulated, servers);
+    let old = servers.numbers().start + position;
+    release_after(simulated, STALL_MAX, || {
+        servers.disconnect(position);
+        await_that(PATIENCE, || simulated.leader_among(servers.numbers()) != Some(old));
+        servers.connect(position);
+        await_move(data);
+
+        lab.admin().leave(&[B]);
+        await_move(data);
+        if group == B {
+            lab.admin().join(&[B]);
+            await_move(data);
+        }
+        make_leader(simulated, servers, position);
+    });
+
+    lab.suspect(&format!(
+        "a call of S{old} returned two elections and some moves later, when S{old} led again: an \
+         old command can get into the log, so check that {to_check} when you apply it"
+    ));
+    sleep(MOMENT);
+    data.check_all();
+}
+
+/// Gives the groups the time to learn of a change, and then writes to each shard.
+fn await_move(data: &mut Data<'_>) {
+    sleep(MOMENT);
+    data.check_and_append();
+}
