@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::common::ELECTION_TIMEOUT;
 use super::kv_scenario::{Scenario, check_appends, speed, token};
-use crate::harness::{KvCluster, KvSetup, Stores};
+use crate::harness::{KvClient, KvCluster, KvSetup, Stores};
 use crate::rt::{self, sleep};
 
 const FIVE: usize = 5;
@@ -16,6 +16,10 @@ const ONE_KEY_SERVERS: usize = 3;
 const ONE_KEY_CLIENTS: usize = 5;
 const ONE_KEY_APPENDS: usize = 10;
 
+/// How often `one_partition_3a` tries to get a new leader while the old one still leads.
+const PARTITIONS_MAX: usize = 5;
+/// The time for all servers to learn of the highest term after a partition.
+const REUNION: Duration = Duration::from_millis(500);
 /// How long a call to a minority must stay unanswered.
 const NO_PROGRESS: Duration = Duration::from_secs(1);
 /// How long that call may take once there is a majority again.
@@ -90,7 +94,8 @@ pub fn unreliable_one_key_3a(stores: Stores) {
 /// Goal: a majority serves its clients, a minority serves none, and calls that wait there are
 /// answered when it is over.
 /// Method: cut the leader off with one follower; a put and a get there must not end before all
-/// servers are connected again, and then soon.
+/// servers are connected again, and then soon. The get begins as soon as the majority has answered a
+/// put, while the old leader still leads.
 pub fn one_partition_3a(stores: Stores) {
     let cluster = KvCluster::new(
         stores,
@@ -101,51 +106,86 @@ pub fn one_partition_3a(stores: Stores) {
             maxraftstate: None,
         },
     );
-    let mut clerk = cluster.make_client(0, 0..FIVE);
-    clerk.put("1", "13");
-    let (p1, p2) = cluster.make_partition();
-    // The client opens its session before the partition. Otherwise its put would not be sent until
-    // the partition ends, and would reach no log of the minority.
-    let mut putter = cluster.make_client(2, p2.clone());
-    putter.put("1", "13");
-    cluster.partition(&p1, &p2);
-    let mut in_majority = cluster.make_client(1, p1);
-    let mut getter = cluster.make_client(3, p2);
-    in_majority.put("1", "14");
-    in_majority.check("1", "14");
+    let [mut in_majority, mut putter, mut getter] = depose_leader(&cluster);
 
-    cluster.next_part("(3A): no progress in minority");
     let (put_done, put_is_done) = rt::channel();
     let (got_done, get_is_done) = rt::channel();
     rt::scope(|scope| {
         let waiting = [putter.ends(), getter.ends()];
-        scope.spawn(move || {
-            putter.put("1", "15");
-            put_done.send(()).expect("the test holds the other end");
-        });
+        let heal = || {
+            cluster.connect_all();
+            for ends in &waiting {
+                cluster.connect_client(ends, 0..FIVE);
+            }
+        };
         scope.spawn(move || {
             getter.get("1");
             got_done.send(()).expect("the test holds the other end");
         });
+        in_majority.check("1", "14");
+
+        cluster.next_part("(3A): no progress in minority");
+        scope.spawn(move || {
+            putter.put("1", "15");
+            put_done.send(()).expect("the test holds the other end");
+        });
         sleep(NO_PROGRESS);
-        assert!(put_is_done.try_recv().is_err(), "a put in the minority is done");
-        assert!(get_is_done.try_recv().is_err(), "a get in the minority is done");
+        for (call, is_done) in [("put", &put_is_done), ("get", &get_is_done)] {
+            if is_done.try_recv().is_ok() {
+                // The scope waits for the other call, also after a panic.
+                heal();
+                panic!("a {call} in the minority is done");
+            }
+        }
         in_majority.check("1", "14");
         in_majority.put("1", "16");
         in_majority.check("1", "16");
 
         cluster.next_part("(3A): completion after heal");
-        cluster.connect_all();
-        for ends in &waiting {
-            cluster.connect_client(ends, 0..FIVE);
-        }
+        heal();
         sleep(ELECTION_TIMEOUT);
         put_is_done.recv_timeout(COMPLETION_MAX).expect("the put did not complete");
         get_is_done.recv_timeout(COMPLETION_MAX).expect("the get did not complete");
     });
-    clerk.check("1", "15");
-    drop((clerk, in_majority));
+    drop(in_majority);
+    cluster.make_client(3, 0..FIVE).check("1", "15");
     cluster.end();
+}
+
+/// Cuts the leader off with one follower. Returns a client of the majority and two of the minority, as
+/// soon as the majority has answered a put.
+///
+/// A leader that hears no majority may step down before that answer, and then no get can show
+/// whether it trusts its own state. In that case the partition is healed and made again.
+fn depose_leader(cluster: &KvCluster) -> [KvClient<'_>; 3] {
+    let mut clients = [0, 1, 2].map(|client| cluster.make_client(client, 0..FIVE));
+    for partitions in 1.. {
+        // Each client opens its session and finds the leader before the partition. Otherwise the put
+        // would reach no log of the minority, and the get would come late.
+        for client in &mut clients {
+            cluster.connect_client(&client.ends(), 0..FIVE);
+            client.put("1", "13");
+        }
+
+        let (majority, minority) = cluster.make_partition();
+        cluster.partition(&majority, &minority);
+        for (client, other_side) in clients.iter().zip([&minority, &majority, &majority]) {
+            let ends = client.ends();
+            for &server in other_side {
+                cluster.platform.enable(ends[server], false);
+            }
+        }
+        clients[0].put("1", "14");
+
+        let leads =
+            |&server: &usize| cluster.peer(server).and_then(|it| it.leading_term()).is_some();
+        if minority.iter().any(leads) || partitions == PARTITIONS_MAX {
+            break;
+        }
+        cluster.connect_all();
+        sleep(REUNION);
+    }
+    clients
 }
 
 /// `TestManyPartitionsOneClient3A`
