@@ -1,7 +1,8 @@
 //! Searches the record of a failed run for the earlier event that explains the failure.
 //!
 //! The searches guess what a student's messages mean from the names of their fields. So they only
-//! explain a run that has failed, and never fail one.
+//! explain a run that has failed, and never fail one. A search names a cause only if the record shows
+//! the mistake itself: a wrong diagnosis is worse than none.
 
 mod raft;
 mod requests;
@@ -60,7 +61,8 @@ fn name_last_stall(events: &[Event], failure: &mut Failure) {
     });
     if let Some(stall) = stall {
         failure.message = format!(
-            "{}\nJust before, {stall} after a stall. What it has read in an earlier hold of a lock may be outdated. \
+            "{}\nJust before, {stall} after a stall. That need not be the cause. But if only tests with stalls fail, \
+             see whether the thread acts on what it has read in an earlier hold of a lock. \
              If that line is in a helper, give the helper `#[track_caller]`.",
             failure.message
         );

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::Value;
+
 use super::{Cause, last_state, state_in};
 use crate::record::{Event, FIRST_CLERK, Failure, Fate, Kind, Role};
 
@@ -10,70 +12,159 @@ const WRONG_VALUES: [&str; 3] = [") returned ", "append", "not linearizable"];
 /// A clerk that has not repeated a request after this time has taken the reply for a success.
 const REPEAT_MICROS_MAX: u64 = 400_000;
 
-/// A leader appends a clerk's request, loses that entry, and answers the request all the same.
+/// A call of a clerk, with the positions of its events.
+struct Call<'a> {
+    clerk: usize,
+    server: usize,
+    method: &'a str,
+    args: &'a Value,
+    /// Where the handler began.
+    delivered: Option<usize>,
+    /// Where the handler ended, and its reply.
+    replied: Option<(usize, &'a Value)>,
+    /// Where the clerk got the reply.
+    returned: Option<usize>,
+    /// The server led at some moment while the handler ran, so the request may be in its log.
+    has_met_leader: bool,
+    /// The server stopped to lead while the handler ran.
+    has_seen_deposal: bool,
+}
+
+impl Call<'_> {
+    fn has_request_of(&self, other: &Self) -> bool {
+        (self.clerk, self.method, self.args) == (other.clerk, other.method, other.args)
+    }
+}
+
+/// A leader appends a clerk's request, commits another entry in its place, and answers the request
+/// all the same.
 pub(super) fn answer_for_a_replaced_entry(events: &[Event], failure: &Failure) -> Option<Cause> {
     let headline = failure.message.lines().next()?;
     if failure.rule.is_some() || !WRONG_VALUES.iter().any(|piece| headline.contains(piece)) {
         return None;
     }
+
+    let calls = calls_of_clerks(events);
+    let mut suspects = (0..calls.len()).filter(|&call| calls[call].has_seen_deposal);
+    suspects.find_map(|call| {
+        let is_suspect =
+            is_only_chance(&calls, call) && is_taken_for_success(events, &calls, call, failure);
+        is_suspect.then(|| replaced_entry(events, &calls[call]))?
+    })
+}
+
+/// All calls of clerks, oldest first.
+fn calls_of_clerks(events: &[Event]) -> Vec<Call<'_>> {
     let mut calls = BTreeMap::new();
-    // For each server, the position at which it last stopped to lead.
-    let mut deposed = BTreeMap::new();
-    let mut roles = BTreeMap::new();
+    let mut leads = BTreeMap::new();
+    // The server of each call whose handler runs.
+    let mut running = BTreeMap::new();
     for (position, event) in events.iter().enumerate() {
-        match event.kind {
-            Kind::State { server, role, .. } => {
-                let has_led = roles.insert(server, role) == Some(Role::Leader);
-                deposed.extend((has_led && role != Role::Leader).then_some((server, position)));
+        match &event.kind {
+            Kind::Call { id, from, to, method, args, .. } if *from >= FIRST_CLERK => {
+                let call = Call {
+                    clerk: *from,
+                    server: *to,
+                    method,
+                    args,
+                    delivered: None,
+                    replied: None,
+                    returned: None,
+                    has_met_leader: false,
+                    has_seen_deposal: false,
+                };
+                calls.insert(id, call);
             }
-            Kind::Call { id, from, to, .. } if from >= FIRST_CLERK => {
-                calls.insert(id, (position, to));
+            Kind::Deliver { id } => {
+                let Some(call) = calls.get_mut(id) else { continue };
+                call.delivered = Some(position);
+                call.has_met_leader = leads.get(&call.server) == Some(&true);
+                running.insert(id, call.server);
+            }
+            Kind::State { server, role, .. } => {
+                let is_leader = *role == Role::Leader;
+                let has_led = leads.insert(*server, is_leader) == Some(true);
+                for (id, _) in running.iter().filter(|(_, at)| *at == server) {
+                    let Some(call) = calls.get_mut(id) else { continue };
+                    call.has_met_leader |= is_leader;
+                    call.has_seen_deposal |= has_led && !is_leader;
+                }
+            }
+            Kind::Crash { server } => running.retain(|_, at| at != server),
+            Kind::Reply { id, reply, .. } => {
+                let Some(call) = calls.get_mut(id) else { continue };
+                call.replied = Some((position, reply));
+                running.remove(id);
             }
             Kind::Return { id, fate: Fate::Ok } => {
-                if let Some((called, server)) = calls.remove(&id)
-                    && deposed.get(&server).is_some_and(|&at| at > called)
-                    && let Some(cause) = check_call(events, called, position, failure)
-                {
-                    return Some(cause);
-                }
+                let Some(call) = calls.get_mut(id) else { continue };
+                call.returned = Some(position);
             }
             _ => {}
         }
     }
-    None
+    calls.into_values().collect()
 }
 
-/// Checks the call whose events begin at `called` and end at `returned`.
-fn check_call(
+/// Whether only the call at position `call` can have put its request into a log. If an earlier attempt
+/// has done so too, a right server answers when it applies that attempt's entry.
+fn is_only_chance(calls: &[Call<'_>], call: usize) -> bool {
+    let is_attempt = |other: &&Call<'_>| other.has_request_of(&calls[call]);
+    let is_in_earlier_log = calls[..call].iter().filter(is_attempt).any(|it| it.has_met_leader);
+    let is_repeated = calls[call + 1..].iter().any(|other| is_attempt(&other));
+    !is_in_earlier_log && !is_repeated
+}
+
+/// Whether the clerk has taken the reply to the call at position `call` for a success.
+fn is_taken_for_success(
     events: &[Event],
-    called: usize,
-    returned: usize,
+    calls: &[Call<'_>],
+    call: usize,
     failure: &Failure,
-) -> Option<Cause> {
-    let Kind::Call { id, from: clerk, to: server, ref args, .. } = events[called].kind else {
-        return None;
+) -> bool {
+    let Call { method, replied: Some((_, reply)), returned: Some(returned), .. } = calls[call]
+    else {
+        return false;
     };
-    let is_repeat = |event: &Event| matches!(&event.kind, Kind::Call { from, args: again, .. } if *from == clerk && again == args);
-    let deadline = events[returned].t + REPEAT_MICROS_MAX;
-    let mut soon = events[returned..].iter().take_while(|event| event.t <= deadline);
-    let is_own_failure = failure.t == events[returned].t;
-    let has_gone_on =
-        soon.any(|event| matches!(event.kind, Kind::Call { from, .. } if from == clerk));
-    if events[called + 1..].iter().any(is_repeat)
-        || !(is_own_failure || has_gone_on || failure.t > deadline)
-    {
-        return None;
+
+    // A reply after which a clerk has repeated its request is a refusal.
+    let next_of = |at: usize| calls[at + 1..].iter().find(|next| next.clerk == calls[at].clerk);
+    let has_reply = |it: &Call<'_>| it.returned.and(it.replied).is_some_and(|it| it.1 == reply);
+    let is_repeated = |at: usize| next_of(at).is_some_and(|next| next.has_request_of(&calls[at]));
+    if (0..calls.len()).any(|at| has_reply(&calls[at]) && is_repeated(at)) {
+        return false;
     }
 
+    // A clerk that calls another method next may be asking its controller for another group.
+    let waited_micros = failure.t.saturating_sub(events[returned].t);
+    match next_of(call) {
+        Some(next) => next.method == method,
+        None => waited_micros == 0 || waited_micros > REPEAT_MICROS_MAX,
+    }
+}
+
+/// The cause, if the server has committed an entry of another term in place of the call's entry
+/// before its reply.
+fn replaced_entry(events: &[Event], call: &Call<'_>) -> Option<Cause> {
+    let Call { clerk, server, .. } = *call;
+    let delivered = call.delivered?;
+    let (replied, _) = call.replied?;
+
     // The request's entry is the first one after its arrival, or lies behind that one.
-    let arrived = (called..returned).find(|&at| events[at].kind == Kind::Deliver { id })?;
     let before =
-        last_state(&events[..arrived], server).filter(|state| state.role == Role::Leader)?;
+        last_state(&events[..delivered], server).filter(|state| state.role == Role::Leader)?;
     let index = before.last_index() + 1;
     let term = before.term;
     let term_at = |at: usize| state_in(&events[at], server)?.term_at(index);
-    let appended = (arrived..returned).find(|&at| term_at(at) == Some(term))?;
-    let position = (appended..returned).find(|&at| term_at(at).is_some_and(|new| new != term))?;
+    let appended = (delivered..replied).find(|&at| term_at(at) == Some(term))?;
+
+    // The state in which the handler has replied is recorded after the reply, at the same time.
+    let is_by_reply = |&at: &usize| events[at].t <= events[replied].t;
+    let mut until_reply = (appended..events.len()).take_while(is_by_reply);
+    let position = until_reply.find(|&at| {
+        let is_committed = state_in(&events[at], server).is_some_and(|it| it.commit_index >= index);
+        is_committed && term_at(at).is_some_and(|new| new != term)
+    })?;
 
     let what = format!(
         "S{server} answers a request of clerk {}, though {index}@{} has replaced its entry \
@@ -85,4 +176,72 @@ fn check_call(
         position,
         mistake: Failure::of_rule("section 8", what, &[server]).at_index(index),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn state(server: usize, role: Role, commit_index: u64, log: &[(u64, u64)]) -> Kind {
+        let (term, log) = (if role == Role::Leader { 2 } else { 3 }, log.to_vec());
+        let (voted_for, snapshot_index, snapshot_term) = (None, 0, 0);
+        Kind::State {
+            server,
+            term,
+            voted_for,
+            role,
+            commit_index,
+            snapshot_index,
+            snapshot_term,
+            log,
+        }
+    }
+
+    /// The events of a call of clerk 0, with `meanwhile` in its handler.
+    fn call(id: u64, to: usize, request: &str, meanwhile: &[Kind], reply: &str) -> Vec<Kind> {
+        let method = "Request".to_owned();
+        let begin = [
+            Kind::Call { id, from: FIRST_CLERK, to, method, bytes: 0, args: request.into() },
+            Kind::Deliver { id },
+        ];
+        let end = [
+            Kind::Reply { id, bytes: 0, reply: reply.into() },
+            Kind::Return { id, fate: Fate::Ok },
+        ];
+        [&begin[..], meanwhile, &end].concat()
+    }
+
+    /// Whether S0 is blamed if it answers the request `b` with `Done` after the events `earlier`. By
+    /// then another entry has replaced the request's, and S0 has this commit index.
+    fn is_blamed(earlier: &[Vec<Kind>], commit_index: u64) -> bool {
+        let meanwhile = [
+            state(0, Role::Leader, 0, &[(2, 1)]),
+            state(0, Role::Follower, commit_index, &[(3, 1)]),
+        ];
+        let last = [vec![state(0, Role::Leader, 0, &[])], call(9, 0, "b", &meanwhile, "Done")];
+        let kinds = earlier.iter().chain(&last).flatten().cloned();
+        let events: Vec<_> = (0..).zip(kinds).map(|(t, kind)| Event { t, kind }).collect();
+        let failure = Failure { t: 1_000_000, ..Failure::new("the history is not linearizable") };
+        answer_for_a_replaced_entry(&events, &failure).is_some()
+    }
+
+    #[test]
+    fn an_answer_for_a_replaced_entry_is_blamed_unless_another_leader_has_got_the_request() {
+        let earlier = |role| [vec![state(1, role, 0, &[])], call(1, 1, "b", &[], "TryAnother")];
+        assert!(is_blamed(&earlier(Role::Follower), 1));
+        assert!(!is_blamed(&earlier(Role::Leader), 1));
+    }
+
+    #[test]
+    fn an_answer_before_the_index_is_committed_is_not_blamed_on_waiting_by_index() {
+        assert!(is_blamed(&[], 1));
+        assert!(!is_blamed(&[], 0));
+    }
+
+    #[test]
+    fn a_reply_after_which_a_clerk_has_repeated_a_request_is_no_answer() {
+        let earlier = |reply| [call(1, 1, "a", &[], reply), call(2, 2, "a", &[], "Other")];
+        assert!(is_blamed(&earlier("TryAnother"), 1));
+        assert!(!is_blamed(&earlier("Done"), 1));
+    }
 }

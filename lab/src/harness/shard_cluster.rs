@@ -155,9 +155,11 @@ impl ShardCluster {
         (result, began - self.began..self.began.elapsed())
     }
 
-    /// Adds `sentence` to the failures from here on: what a scene has staged, and its lesson.
+    /// Adds `sentence` to the failures from here on: what a scene has staged, and its lesson. The
+    /// run does not show that this is the cause, so the failure says first what was seen.
     pub(crate) fn suspect(&self, sentence: &str) {
-        self.calls.lock().suspicion = format!("; {sentence}");
+        self.calls.lock().suspicion =
+            format!("\nA hint from this step of the test, not a finding: {sentence}");
     }
 
     /// Fails the test because of `what`.

@@ -186,15 +186,11 @@ impl Client<'_> {
         if found == expected {
             return;
         }
-        let cause = if found.len() > expected.len() {
-            "an append took effect twice"
-        } else {
-            "a write was lost"
-        };
+        let difference = difference(&found, expected);
         let call = describe("Get", key);
         let found = shown(&found);
         let expected = shown(expected);
-        self.lab.fail(&format!("{call} returned {found}, not {expected}: {cause}"));
+        self.lab.fail(&format!("{call} returned {found}, not {expected}{difference}"));
     }
 
     fn record(&self, key: &str, action: Action, times: Range<Duration>) {
@@ -213,6 +209,22 @@ pub(crate) fn keys_of(config: &Config, group: GroupId) -> Vec<usize> {
 
 fn describe(call: &str, key: &str) -> String {
     format!("{call}({key:?}) of shard {}", shard_of(key))
+}
+
+/// Names the piece that `found` lacks or has too much, if that is all that differs. The value does not
+/// show why: a piece is missing after a lost write, and also in a stale read.
+fn difference(found: &str, expected: &str) -> String {
+    let extra_piece = |long: &str, short: &str| {
+        let same = long.bytes().zip(short.bytes()).take_while(|(a, b)| a == b).count();
+        long.get(same..)?.strip_suffix(short.get(same..)?).map(shown)
+    };
+    if let Some(piece) = extra_piece(expected, found) {
+        format!(": it lacks {piece}")
+    } else if let Some(piece) = extra_piece(found, expected) {
+        format!(": it has {piece} too much")
+    } else {
+        String::new()
+    }
 }
 
 fn shown(value: &str) -> String {
@@ -335,4 +347,11 @@ impl<'a> Data<'a> {
         });
         self.check_all();
     }
+}
+
+#[test]
+fn a_wrong_value_is_described_by_the_piece_that_differs() {
+    assert_eq!(difference("abef", "abcdef"), ": it lacks \"cd\"");
+    assert_eq!(difference("abcdcd", "abcd"), ": it has \"cd\" too much");
+    assert_eq!(difference("older", "new"), "");
 }

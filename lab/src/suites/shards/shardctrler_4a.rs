@@ -68,6 +68,12 @@ fn step<'a>(
 #[track_caller]
 fn check_is_next(before: &Config, after: &Config) {
     assert!(
+        after.num > before.num,
+        "Query(None) returned configuration {} before a change, and {} after it",
+        before.num,
+        after.num
+    );
+    assert!(
         after.num == before.num + 1,
         "one change led from configuration {} to {}: each change makes exactly one \
          configuration, also if the clerk repeats it",
@@ -80,6 +86,13 @@ fn check_is_next(before: &Config, after: &Config) {
 #[track_caller]
 fn check_same(admin: &mut Admin<'_>, num: Option<u64>, config: &Config) {
     let found = admin.query(num);
+    assert!(
+        found.num == config.num,
+        "Query({num:?}) returned configuration {}, though it must return configuration {}, which \
+         an earlier query has seen",
+        found.num,
+        config.num
+    );
     assert!(
         found == *config,
         "Query({num:?}) differs from its earlier result: all servers must compute the same \
