@@ -33,7 +33,9 @@ macro_rules! kv_tests {
         $crate::suite! { run_kv_scene, kv_scenes in scenes:
             replaced_entry_3a,
             stalls_at_random_3a,
+            repeated_entry_3a,
             repeat_after_restart_3b,
+            repeat_after_install_3b,
         }
     };
 }

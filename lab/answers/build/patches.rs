@@ -233,7 +233,11 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         r#"if made("Polls") { drop(state); rt::sleep(std::time::Duration::from_millis(10)); state = self.0.state.lock(); } else { $ }"#,
     ),
     // The key-value service.
-    ("kv/store.rs", "_ if is_repeat", r#"$ && !made("AppliesDuplicates")"#),
+    (
+        "kv/store.rs",
+        "_ if is_repeat",
+        r#"$ && !made("AppliesDuplicates") && !made("DetectsRepeatsInHandler")"#,
+    ),
     (
         "kv/server.rs",
         "decode(&snapshot) };",
@@ -242,7 +246,7 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
     (
         "kv/server.rs",
         "=> store = decode(&snapshot),",
-        r#"=> { store = decode(&snapshot); if made("SnapshotWithoutSessions") { store.last_writes.clear(); } }"#,
+        r#"=> { let old = std::mem::replace(&mut store, decode(&snapshot)); if made("InstallKeepsSessions") { store.last_writes = old.last_writes; } if made("SnapshotWithoutSessions") { store.last_writes.clear(); } }"#,
     ),
     ("kv/store.rs", "    last_writes:", "pub(super) last_writes:"),
     ("kv/store.rs", "    data:", "pub(super) data:"),
@@ -250,18 +254,27 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
     (
         "kv/server.rs",
         "waiters: Arc<Mutex<Waiters>>,",
-        "$ copy: Arc<Mutex<BTreeMap<String, String>>>,",
+        "$ copy: Arc<Mutex<BTreeMap<String, String>>>, sessions: Arc<Mutex<BTreeMap<u64, u64>>>,",
     ),
-    ("kv/server.rs", "waiters: Arc::default()", "$, copy: Arc::default()"),
+    (
+        "kv/server.rs",
+        "waiters: Arc::default()",
+        "$, copy: Arc::default(), sessions: Arc::default()",
+    ),
     (
         "kv/server.rs",
         "let value = store.apply(request);",
-        r#"$ if made("ReadsWithoutRound") { self.copy.lock().clone_from(&store.data); }"#,
+        r#"$ if made("ReadsWithoutRound") { self.copy.lock().clone_from(&store.data); } if made("DetectsRepeatsInHandler") { self.sessions.lock().clone_from(&store.last_writes); }"#,
     ),
     (
         "kv/server.rs",
         "let (sender, answer) =",
         r#"if made("ReadsWithoutRound") && matches!(request.operation, super::request::Operation::Get) && self.raft.get_state().1 { return Reply::Done(self.copy.lock().get(&request.key).cloned().unwrap_or_default()); } $"#,
+    ),
+    (
+        "kv/server.rs",
+        "let id = (request.clerk, request.number);",
+        r#"$ if made("DetectsRepeatsInHandler") && self.sessions.lock().get(&id.0).is_some_and(|&last| id.1 <= last) { return Reply::Done(String::new()); }"#,
     ),
     (
         "kv/server.rs",

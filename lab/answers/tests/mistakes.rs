@@ -31,7 +31,8 @@ oarlock_lab::kvraft_suites!(run_on_group, 6);
 oarlock_lab::shard_suites!(run_on_shards);
 oarlock_lab::stored_shard_suites!(run_on_stored_shards);
 oarlock_lab::suite! { run_kv_scene, kv_scenes in scenes:
-    replaced_entry_3a, stalls_at_random_3a, repeat_after_restart_3b,
+    replaced_entry_3a, stalls_at_random_3a, repeated_entry_3a, repeat_after_restart_3b,
+    repeat_after_install_3b,
 }
 oarlock_lab::suite! { run_scene_4, shard_scenes in scenes:
     uncommitted_shard_4b, idle_new_leader_4b, deposed_leader_4a, deposed_leader_4b, stale_clerk_4b,

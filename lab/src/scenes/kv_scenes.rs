@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::stage::{MOMENT, PATIENCE, await_that, require};
-use crate::harness::{KvCluster, KvSetup, Stores};
+use super::stage::{MOMENT, PATIENCE, await_that, leader_of, make_leader, require};
+use crate::harness::{KvClient, KvCluster, KvSetup, Stores};
 use crate::kv::{LabKvClerk, LabKvServer};
-use crate::net::deliver_again;
+use crate::net::{Leg, Request, deliver_again};
 use crate::record::FIRST_CLERK;
 use crate::rt::{self, sleep};
 use crate::simulated::{Simulated, stores_on};
@@ -13,6 +13,8 @@ use crate::suites::kv_scenario::{check_appends, token};
 use crate::trace;
 
 const SERVERS: usize = 3;
+/// The text of an append that is repeated.
+const ONCE: &str = "once";
 
 /// The key-value service under test, on a platform that can stage scenes.
 pub struct KvTheatre {
@@ -86,37 +88,122 @@ pub fn stalls_at_random_3a(theatre: KvTheatre) {
     cluster.end();
 }
 
+/// A leader copies an append to its followers, and crashes before it can commit the append. The clerk
+/// repeats the append at the next leader, whose log then holds it twice.
+///
+/// Finds a server that detects a repeated request in its handler, and not when it applies the request.
+pub fn repeated_entry_3a(theatre: KvTheatre) {
+    let KvTheatre { stores, simulated } = theatre;
+    let name = "(3A, scene): a request is in the log twice";
+    let setup = KvSetup { name, servers: SERVERS, reliable: true, maxraftstate: None };
+    let cluster = KvCluster::new(stores, setup);
+    let mut clerk = cluster.make_client(0, 0..SERVERS);
+    clerk.put("k", "");
+    sleep(MOMENT);
+
+    let old = leader_of(&simulated, &cluster);
+    let before = simulated.state(old).last_index();
+    (0..SERVERS).for_each(|to| simulated.network.set_holding((old, to, Leg::Reply), true));
+    rt::scope(|scope| {
+        scope.spawn(|| clerk.append("k", ONCE));
+        await_that(MOMENT, || (0..SERVERS).all(|it| simulated.state(it).last_index() > before));
+        cluster.crash1(old);
+    });
+
+    require_once(
+        &mut clerk,
+        "an append that its clerk repeated at a new leader took effect twice: a request can be in \
+         the log twice, so detect repeats where you apply them",
+    );
+    drop(clerk);
+    cluster.end();
+}
+
 /// A clerk repeats an append, as if the reply had been lost. Meanwhile the append has gone into a
 /// snapshot, and all servers have restarted.
 ///
 /// Finds a snapshot without the record of the clerks' requests.
 pub fn repeat_after_restart_3b(theatre: KvTheatre) {
+    let KvTheatre { stores, simulated } = theatre;
+    let cluster = with_snapshots(stores, "(3B, scene): an append is repeated after a restart");
+    let mut other = cluster.make_client(1, 0..SERVERS);
+    let append = append_into_snapshot(&simulated, &cluster, &mut other);
+
+    (0..SERVERS).for_each(|i| cluster.start_server(i));
+    cluster.connect_all();
+    repeat(
+        &simulated,
+        &append,
+        &mut other,
+        "a repeated append took effect again after a restart, and not before it: a snapshot must \
+         also hold which requests were applied",
+    );
+    drop(other);
+    cluster.end();
+}
+
+/// A server misses an append, gets it in its leader's snapshot, and is elected. The clerk then
+/// repeats the append, as if the reply had been lost.
+///
+/// Finds a server that takes the keys from `ApplyMsg::Snapshot`, and keeps its own record of the
+/// clerks' requests.
+pub fn repeat_after_install_3b(theatre: KvTheatre) {
+    let KvTheatre { stores, simulated } = theatre;
+    let cluster = with_snapshots(stores, "(3B, scene): an append is repeated after a snapshot");
+    let mut other = cluster.make_client(1, 0..SERVERS);
+    other.put("k", "");
+    let lagging = (leader_of(&simulated, &cluster) + 1) % SERVERS;
+    cluster.disconnect(lagging);
+    let append = append_into_snapshot(&simulated, &cluster, &mut other);
+
+    make_leader(&simulated, &cluster, lagging);
+    let what = format!(
+        "a repeated append took effect again after S{lagging} had got its leader's snapshot, and \
+         not before: `ApplyMsg::Snapshot` must also replace the record of the applied requests"
+    );
+    repeat(&simulated, &append, &mut other, &what);
+    drop(other);
+    cluster.end();
+}
+
+fn with_snapshots(stores: Stores, name: &'static str) -> KvCluster {
+    KvCluster::new(
+        stores,
+        KvSetup { name, servers: SERVERS, reliable: true, maxraftstate: Some(1000) },
+    )
+}
+
+/// Lets clerk 0 append [`ONCE`], and `other` put until that append is in a snapshot. Returns the
+/// append's request.
+fn append_into_snapshot(
+    simulated: &Simulated,
+    cluster: &KvCluster,
+    other: &mut KvClient<'_>,
+) -> Request {
     /// Enough for several snapshots.
     const PUTS: usize = 100;
-    let KvTheatre { stores, simulated } = theatre;
-    let name = "(3B, scene): an append is repeated after a restart";
-    let setup = KvSetup { name, servers: SERVERS, reliable: true, maxraftstate: Some(1000) };
-    let cluster = KvCluster::new(stores, setup);
-
-    cluster.make_client(0, 0..SERVERS).append("k", "once");
+    cluster.make_client(0, 0..SERVERS).append("k", ONCE);
     let requests = (0..SERVERS).filter_map(|to| simulated.network.last_request(FIRST_CLERK, to));
     let (_, append) = requests.max_by_key(|(id, _)| *id).expect("the clerk must call a server");
 
-    let mut other = cluster.make_client(1, 0..SERVERS);
+    // A server that detects no repeat at all must not be told to mend its snapshots.
+    repeat(simulated, &append, other, "an append arrived twice, and took effect twice");
     (0..PUTS).for_each(|i| other.put("other", &i.to_string()));
-    (0..SERVERS).for_each(|i| cluster.start_server(i));
-    cluster.connect_all();
-    other.check("k", "once");
+    append
+}
 
+/// Delivers `append` to every server, and fails with `what` if it takes effect again.
+fn repeat(simulated: &Simulated, append: &Request, reader: &mut KvClient<'_>, what: &str) {
+    reader.check("k", ONCE);
     trace!("TEST", "the append arrives again, at every server");
     (0..SERVERS).for_each(|to| deliver_again(&simulated.network, append.redirected(to)));
     sleep(MOMENT);
-    let found = other.get("k");
-    let what = format!(
-        "a repeated append took effect again after a restart, and the value is {found:?}: a \
-         snapshot must also hold which requests were applied"
-    );
-    require(found == "once", "section 8", &[], what);
-    drop(other);
-    cluster.end();
+    require_once(reader, what);
+}
+
+/// Checks that the value is [`ONCE`]. Fails with `what` only if the value shows the append again.
+fn require_once(reader: &mut KvClient<'_>, what: &str) {
+    let found = reader.get("k");
+    require(found.matches(ONCE).count() <= 1, "section 8", &[], what.to_owned());
+    assert!(found == ONCE, "Get(\"k\") returned {found:?}, not {ONCE:?}");
 }
