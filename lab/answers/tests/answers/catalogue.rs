@@ -31,6 +31,20 @@ pub(crate) const HABITS: [&str; 10] = [
     "TruncatesOnMismatch",
 ];
 
+/// A piece of each diagnosis that the record of a failed run can get, and the mistakes for which that
+/// diagnosis is right.
+pub(crate) const DIAGNOSES: [(&str, &[&str]); 6] = [
+    ("its restart finds no snapshot", &["PersistLosesSnapshot"]),
+    ("its restart finds an older snapshot", &["KeepsFirstSnapshot"]),
+    ("which it does not lead", &["ReadsTermInThread"]),
+    (
+        "lacks the previous entry",
+        &["ChecksIndexOnly", "HeartbeatsSkipChecks", "HeartbeatsReturnEarly"],
+    ),
+    ("and does not commit it", &["HeartbeatsReturnEarly"]),
+    ("has replaced its entry", &["WaitsByIndex"]),
+];
+
 pub(crate) struct Mistake {
     pub(crate) name: &'static str,
     pub(crate) test_name: &'static str,
@@ -143,6 +157,8 @@ mistakes! {
     }
     KvTheatre::of::<Server, Clerk> => {
         SnapshotWithoutSessions: kv_scenes::repeat_after_restart_3b, "took effect again";
+        InstallKeepsSessions: kv_scenes::repeat_after_install_3b, "must also replace the record";
+        DetectsRepeatsInHandler: kv_scenes::repeated_entry_3a, "where you apply them";
         WaitsByIndex: kv_scenes::replaced_entry_3a, "has replaced its entry";
         WaitsTooLate: kv_scenes::stalls_at_random_3a, "a hang";
     }
@@ -185,6 +201,7 @@ mistakes! {
         DealsShardsAnew: shardctrler_4a::controller_minimal_again_4a, "would do";
         RemainderGoesByIds: shardctrler_4a::controller_unreliable_4a, "would do";
         BalancesByChance: shardctrler_4a::controller_multi_4a, "compute the same configurations";
+        QueriesWithoutLog: shardctrler_4a::controller_multi_4a, "which an earlier query has seen";
         RepeatsChanges: shardctrler_4a::controller_unreliable_4a, "exactly one configuration";
         ServesAnyShard: shardkv_4b::rejection_4b, "a key of group 2";
         DeletesTooEarly: shardkv_4b::join_leave_4b, "Group 2 has fetched configuration";

@@ -79,6 +79,11 @@ fn each_known_mistake_is_found_and_explained() {
             mistake.name,
             messages().count()
         );
+        for (piece, right_for) in catalogue::DIAGNOSES {
+            let is_right = right_for.contains(&mistake.name);
+            let wrong = messages().find(|message| message.contains(piece) && !is_right);
+            assert_eq!(wrong, None, "a wrong diagnosis of {}", mistake.name);
+        }
         if explained == 0 {
             missed.push(mistake.name);
         }
