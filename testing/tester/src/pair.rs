@@ -139,6 +139,7 @@ fn replay(
 
 impl<'a> Pair<'a> {
     fn new(subject: &'a Arc<dyn Subject>, treatment: Treatment) -> Self {
+        clock::reset();
         Self {
             subject,
             first: new_machine(subject),

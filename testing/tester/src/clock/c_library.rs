@@ -10,13 +10,27 @@
 )]
 
 use std::ffi::{c_int, c_void};
-use std::ptr;
+use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Once, OnceLock};
+use std::{ptr, slice};
 
-use libc::{clockid_t, dl_phdr_info, timespec};
+use libc::{Elf64_Rela, clockid_t, dl_phdr_info, timespec};
 
 const SECOND_NS: i64 = 1_000_000_000;
+
+/// The tags of the dynamic section for the address and the size of each table of relocations: `DT_RELA` and
+/// `DT_RELASZ`, `DT_JMPREL` and `DT_PLTRELSZ`.
+const RELOCATION_TAGS: [[usize; 2]; 2] = [[7, 8], [23, 2]];
+
+/// The relocations that fill the global offset table: `GLOB_DAT` and `JUMP_SLOT`.
+const TABLE_RELOCATIONS: &[u32] = if cfg!(target_arch = "x86_64") {
+    &[6, 7]
+} else if cfg!(target_arch = "aarch64") {
+    &[1025, 1026]
+} else {
+    &[]
+};
 
 type ClockGettime = unsafe extern "C" fn(clockid_t, *mut timespec) -> c_int;
 
@@ -26,6 +40,10 @@ static REAL: OnceLock<ClockGettime> = OnceLock::new();
 /// Changes the table, once for the process. It does nothing if the program has no such entry.
 pub(super) fn redirect() {
     static REDIRECTED: Once = Once::new();
+
+    if cfg!(miri) || TABLE_RELOCATIONS.is_empty() {
+        return;
+    }
     REDIRECTED.call_once(|| {
         // SAFETY: the callback has the contract that this function asks for, and needs no data.
         unsafe { libc::dl_iterate_phdr(Some(redirect_in_program), ptr::null_mut()) };
@@ -41,29 +59,70 @@ unsafe extern "C" fn redirect_in_program(
     // SAFETY: the loader passes a valid description.
     let info = unsafe { &*info };
     // SAFETY: the description points at so many headers.
-    let headers = unsafe { std::slice::from_raw_parts(info.dlpi_phdr, info.dlpi_phnum.into()) };
+    let headers = unsafe { slice::from_raw_parts(info.dlpi_phdr, info.dlpi_phnum.into()) };
+    let base = info.dlpi_addr as usize;
+    let segment = |kind| {
+        let header = headers.iter().find(|header| header.p_type == kind)?;
+        let start = base.wrapping_add(header.p_vaddr as usize);
+        Some(start..start + header.p_memsz as usize)
+    };
 
-    if let Some(header) = headers.iter().find(|header| header.p_type == libc::PT_GNU_RELRO) {
-        let start = info.dlpi_addr.wrapping_add(header.p_vaddr) as usize;
-        // SAFETY: this is the segment that the loader has made read-only after it filled it.
-        unsafe { redirect_in_segment(start, start + header.p_memsz as usize) };
+    if let Some((dynamic, read_only)) = segment(libc::PT_DYNAMIC).zip(segment(libc::PT_GNU_RELRO)) {
+        // SAFETY: these are the program's segments, and the loader holds its lock during this call.
+        unsafe { redirect_entries(&table_entries(base, dynamic), read_only) };
     }
     1
 }
 
-/// Replaces each pointer to the real function between the addresses `start` and `end`.
+/// The addresses of the entries of the global offset table. The table shares its segment with Rust's immutable
+/// statics, which must not change, and with the gaps between them, which a sanitizer forbids to read.
 ///
 /// # Safety
-/// The range is the program's `PT_GNU_RELRO` segment, and no other thread changes its protection.
-unsafe fn redirect_in_segment(start: usize, end: usize) {
-    const WORD_BYTES: usize = size_of::<usize>();
+/// `dynamic` is the `PT_DYNAMIC` segment of the program, which is loaded at `base`.
+unsafe fn table_entries(base: usize, dynamic: Range<usize>) -> Vec<usize> {
+    // SAFETY: the segment consists of pairs of a tag and a value.
+    let pairs = unsafe { items_at::<[usize; 2]>(dynamic) };
+    let value_of = |tag: usize| {
+        let mut used = pairs.iter().take_while(|pair| pair[0] != 0);
+        used.find(|pair| pair[0] == tag).map(|pair| pair[1]).filter(|value| *value != 0)
+    };
 
+    let mut entries = Vec::new();
+    for tags in RELOCATION_TAGS {
+        let [Some(address), Some(bytes)] = tags.map(value_of) else { continue };
+        // The loader has added the base, unless the segment is read-only.
+        let start = if address < base { base + address } else { address };
+        // SAFETY: the dynamic section says that the relocations are there.
+        for relocation in unsafe { items_at::<Elf64_Rela>(start..start + bytes) } {
+            if TABLE_RELOCATIONS.contains(&(relocation.r_info as u32)) {
+                entries.push(base.wrapping_add(relocation.r_offset as usize));
+            }
+        }
+    }
+    entries
+}
+
+/// # Safety
+/// `addresses` hold an array of `T` that no longer changes.
+unsafe fn items_at<T>(addresses: Range<usize>) -> &'static [T] {
+    let first = ptr::with_exposed_provenance(addresses.start);
+    // SAFETY: the caller guarantees it.
+    unsafe { slice::from_raw_parts(first, addresses.len() / size_of::<T>()) }
+}
+
+/// Changes those `entries` in the `read_only` segment that point to the real function.
+///
+/// # Safety
+/// `entries` belong to the program's global offset table. `read_only` is its `PT_GNU_RELRO` segment, and no other
+/// thread changes that segment's protection.
+unsafe fn redirect_entries(entries: &[usize], read_only: Range<usize>) {
     let real = *REAL.get_or_init(|| libc::clock_gettime) as usize;
     // SAFETY: `sysconf` has no precondition.
     let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) }.unsigned_abs() as usize;
 
     // The loader rounds both ends down. A last, partial page stays writable.
-    let [first_page, pages_end] = [start, end].map(|address| address - address % page_bytes);
+    let [first_page, pages_end] =
+        [read_only.start, read_only.end].map(|address| address - address % page_bytes);
     let protect = |protection| {
         let pages = ptr::with_exposed_provenance_mut(first_page);
         // SAFETY: the pages hold data only, and stay readable.
@@ -73,8 +132,7 @@ unsafe fn redirect_in_segment(start: usize, end: usize) {
         return;
     }
 
-    for address in (start.next_multiple_of(WORD_BYTES)..end - end % WORD_BYTES).step_by(WORD_BYTES)
-    {
+    for &address in entries.iter().filter(|address| read_only.contains(address)) {
         // SAFETY: the word is aligned, mapped and writable. Another thread that calls through it gets one of two
         // functions with the same contract.
         let word = unsafe { AtomicUsize::from_ptr(ptr::with_exposed_provenance_mut(address)) };

@@ -28,13 +28,13 @@ struct Call {
     clock: Clock,
     /// How often the call has read any clock.
     readings: u32,
-    /// The call's first reading of the real wall clock, in nanoseconds.
-    began_ns: Option<i64>,
 }
 
 thread_local! {
     static CALL: Cell<Option<Call>> = const { Cell::new(None) };
     static WAS_READ: Cell<bool> = const { Cell::new(false) };
+    /// How far a false wall clock is from the real one. It outlasts a call, so that the wall clock never goes back.
+    static WALL_OFFSET_NS: Cell<Option<i64>> = const { Cell::new(None) };
 }
 
 impl Clock {
@@ -51,7 +51,7 @@ impl Clock {
             }
         }
 
-        CALL.set(Some(Call { clock: self, readings: 0, began_ns: None }));
+        CALL.set(Some(Call { clock: self, readings: 0 }));
         let _end = End;
         code()
     }
@@ -64,6 +64,11 @@ pub(crate) fn take_over() -> bool {
 
     Clock::Real.during(|| std::hint::black_box(Instant::now()));
     take_was_read()
+}
+
+/// Sets the false wall clock back to its beginning, for a new copy of the machine.
+pub(crate) fn reset() {
+    WALL_OFFSET_NS.set(None);
 }
 
 /// Whether a machine has read a clock on this thread since this function was last called.
@@ -79,12 +84,22 @@ fn reading(real_ns: i64, is_wall_clock: bool) -> i64 {
     const STALL_NS: i64 = 2 * SECOND_NS;
 
     let Some(mut call) = CALL.get() else { return real_ns };
+    let lag_ns = STALL_NS.checked_shr(call.readings).unwrap_or(0);
     let shown_ns = match call.clock {
         Clock::Ahead if is_wall_clock => real_ns + TEN_YEARS_NS,
-        Clock::Behind if is_wall_clock => real_ns - *call.began_ns.get_or_insert(real_ns),
-        // The clock begins late, and each reading halves its lag. If it ran ahead, a wait with a
+        Clock::Behind if is_wall_clock => {
+            let offset_ns = WALL_OFFSET_NS.get().unwrap_or(-real_ns);
+            WALL_OFFSET_NS.set(Some(offset_ns));
+            real_ns + offset_ns
+        }
+        Clock::Stalling if is_wall_clock => {
+            let offset_ns = WALL_OFFSET_NS.get().unwrap_or(0);
+            WALL_OFFSET_NS.set(Some(offset_ns + lag_ns / 2));
+            real_ns + offset_ns
+        }
+        // The monotonic clock begins late, and each reading halves its lag. If it ran ahead, a wait with a
         // time-out would last until the kernel's clock had caught up.
-        Clock::Stalling => real_ns - STALL_NS.checked_shr(call.readings).unwrap_or(0),
+        Clock::Stalling => real_ns - lag_ns,
         _ => real_ns,
     };
 

@@ -1,6 +1,7 @@
 //! A scheduler of jobs with leases, whose mistakes need a false clock or a large state to show.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use oarlock_raft::{EntryId, RestoreError, StateMachine};
@@ -10,6 +11,9 @@ use serde::{Deserialize, Serialize};
 
 const LEASE_MS: u64 = 300_000;
 const FINISHED_MAX: usize = 100;
+
+/// A metric of the whole process. A panic under a false clock would poison its lock for all copies.
+static IDLE: Mutex<Duration> = Mutex::new(Duration::ZERO);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Mistake {
@@ -47,6 +51,7 @@ struct Statistics {
     applied: u64,
     #[expect(dead_code, reason = "only `Debug` shows it")]
     opened_at: SystemTime,
+    applied_at: SystemTime,
     busy: Duration,
 }
 
@@ -69,6 +74,7 @@ fn tester(mistake: Mistake, start_ms: u64) -> Tester<Scheduler> {
             label: "a \"label\", with {",
             applied: 0,
             opened_at: SystemTime::now(),
+            applied_at: SystemTime::now(),
             busy: Duration::ZERO,
         },
         deadlines_ms: BTreeMap::new(),
@@ -129,6 +135,11 @@ impl StateMachine for Scheduler {
         self.statistics.applied += 1;
         self.statistics.busy += began.elapsed();
         if self.mistake == Mistake::None {
+            let mut idle = IDLE.lock().unwrap();
+            *idle += self.statistics.applied_at.elapsed().unwrap();
+            drop(idle);
+
+            self.statistics.applied_at = SystemTime::now();
             assert!(wall_clock_ms() > LEASE_MS, "the clock is not set: {}", self.statistics.label);
         }
         output
@@ -194,6 +205,20 @@ fn a_look_at_a_clock_is_found() {
     ] {
         assert_found(tester(mistake, start_ms), Problem::ReplicasDiffer, words);
     }
+}
+
+#[test]
+#[cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
+fn an_immutable_static_keeps_the_real_clock_function() {
+    type ClockGettime = unsafe extern "C" fn(libc::clockid_t, *mut libc::timespec) -> libc::c_int;
+    static KEPT: ClockGettime = libc::clock_gettime;
+
+    let summary = tester(Mistake::None, 0).seeds(1..=1).check().unwrap();
+    assert!(summary.has_false_clocks);
+
+    // A closure reads the global offset table only when it is called.
+    let redirected: fn() -> ClockGettime = std::hint::black_box(|| libc::clock_gettime);
+    assert_ne!(*std::hint::black_box(&KEPT) as usize, redirected() as usize);
 }
 
 #[test]
