@@ -69,7 +69,8 @@ fn bad_elements_and_cut_ends_of_arrays_and_tables_are_skipped() {
         ("[\n{\"a\":NaN},\n{\"a\":1}\n]", "line 2: skipped 1 bad record"),
         ("{\n\"a\":1\n}\n{\n\"a\":NaN\n}", "line 5: skipped 1 bad record"),
         ("[{\"a\":1},", "the JSON array is never closed"),
-        ("[{\"a\":1},{\"a\":\"cu", "skipped the last record"),
+        ("[{\"a\":1},{\"a\":\"cu", "skipped the last 8 bytes"),
+        (r#"[{"a":1},{"a":"x},{"a":2},{"a":3}]"#, "skipped the last 25 bytes"),
         ("[\n{\"a\":1},\n{\n\"a\":", "line 3: skipped the last 2 lines"),
     ] {
         check_skipped(text, ["--json", "a"], "1\t1\n", warning);

@@ -145,7 +145,8 @@ impl BlockReader {
 
         let text = match memchr::memchr_iter(b'\n', rest).count() {
             0 => why.to_owned(),
-            1 => format!("skipped the last record: {why}"),
+            // One line may hold a whole array, and a lost quote hides where its records end.
+            1 => format!("skipped the last {} bytes: {why}", rest.trim_ascii_end().len()),
             lines => format!("skipped the last {lines} lines: {why}"),
         };
         self.warnings.push(self.source.warning(offset, text));
