@@ -118,14 +118,15 @@ pub fn one_partition_3a(stores: Stores) {
                 cluster.connect_client(ends, 0..FIVE);
             }
         };
-        scope.spawn(move || {
+        // The threads only borrow their clients, because a client that is dropped deletes its ends.
+        scope.spawn(|| {
             getter.get("1");
             got_done.send(()).expect("the test holds the other end");
         });
         in_majority.check("1", "14");
 
         cluster.next_part("(3A): no progress in minority");
-        scope.spawn(move || {
+        scope.spawn(|| {
             putter.put("1", "15");
             put_done.send(()).expect("the test holds the other end");
         });
@@ -147,7 +148,7 @@ pub fn one_partition_3a(stores: Stores) {
         put_is_done.recv_timeout(COMPLETION_MAX).expect("the put did not complete");
         get_is_done.recv_timeout(COMPLETION_MAX).expect("the get did not complete");
     });
-    drop(in_majority);
+    drop((in_majority, putter, getter));
     cluster.make_client(3, 0..FIVE).check("1", "15");
     cluster.end();
 }
