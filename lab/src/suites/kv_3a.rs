@@ -16,8 +16,8 @@ const ONE_KEY_SERVERS: usize = 3;
 const ONE_KEY_CLIENTS: usize = 5;
 const ONE_KEY_APPENDS: usize = 10;
 
-/// How often `one_partition_3a` tries to get a new leader while the old one still leads.
-const PARTITIONS_MAX: usize = 5;
+/// How long `one_partition_3a` tries to get a new leader while the old one still leads.
+const DEPOSING_MAX: Duration = Duration::from_secs(10);
 /// The time for all servers to learn of the highest term after a partition.
 const REUNION: Duration = Duration::from_millis(500);
 /// How long a call to a minority must stay unanswered.
@@ -160,7 +160,8 @@ pub fn one_partition_3a(stores: Stores) {
 /// whether it trusts its own state. In that case the partition is healed and made again.
 fn depose_leader(cluster: &KvCluster) -> [KvClient<'_>; 3] {
     let mut clients = [0, 1, 2].map(|client| cluster.make_client(client, 0..FIVE));
-    for partitions in 1.. {
+    let deadline = rt::now() + DEPOSING_MAX;
+    loop {
         // Each client opens its session and finds the leader before the partition. Otherwise the put
         // would reach no log of the minority, and the get would come late.
         for client in &mut clients {
@@ -180,13 +181,12 @@ fn depose_leader(cluster: &KvCluster) -> [KvClient<'_>; 3] {
 
         let leads =
             |&server: &usize| cluster.peer(server).and_then(|it| it.leading_term()).is_some();
-        if minority.iter().any(leads) || partitions == PARTITIONS_MAX {
-            break;
+        if minority.iter().any(leads) || rt::now() >= deadline {
+            return clients;
         }
         cluster.connect_all();
         sleep(REUNION);
     }
-    clients
 }
 
 /// `TestManyPartitionsOneClient3A`
