@@ -135,10 +135,11 @@ fn is_taken_for_success(
         return false;
     }
 
-    // A clerk that calls another method next may be asking its controller for another group.
+    // A clerk that calls another method next may be asking its controller for another group. One that
+    // goes to another server was refused, and may have given its repeat a new id.
     let waited_micros = failure.t.saturating_sub(events[returned].t);
     match next_of(call) {
-        Some(next) => next.method == method,
+        Some(next) => next.method == method && next.server == calls[call].server,
         None => waited_micros == 0 || waited_micros > REPEAT_MICROS_MAX,
     }
 }

@@ -162,6 +162,11 @@ impl ShardCluster {
             format!("\nA hint from this step of the test, not a finding: {sentence}");
     }
 
+    /// Adds no sentence to the failures from here on.
+    pub(crate) fn end_suspicion(&self) {
+        self.calls.lock().suspicion.clear();
+    }
+
     /// Fails the test because of `what`.
     #[track_caller]
     pub(crate) fn fail(&self, what: &str) -> ! {

@@ -110,10 +110,20 @@ pub fn repeated_entry_3a(theatre: KvTheatre) {
         cluster.crash1(old);
     });
 
+    let first_attempt = simulated.network.last_request(FIRST_CLERK, old);
+    let attempts =
+        (0..SERVERS).filter_map(|server| simulated.network.last_request(FIRST_CLERK, server));
+    let last_attempt = attempts.max_by_key(|(id, _)| *id);
+    let [first, last] =
+        [first_attempt, last_attempt].map(|it| it.map(|(_, request)| request.to_json()));
+    let lesson = if first == last {
+        "a request can be in the log twice, so detect repeats where you apply them"
+    } else {
+        "the repeat had other arguments, so check that it keeps the id of its request"
+    };
     require_once(
         &mut clerk,
-        "an append that its clerk repeated at a new leader took effect twice: a request can be in \
-         the log twice, so detect repeats where you apply them",
+        &format!("an append that its clerk repeated at a new leader took effect twice: {lesson}"),
     );
     drop(clerk);
     cluster.end();

@@ -112,12 +112,13 @@ pub fn one_partition_3a(stores: Stores) {
     let (got_done, get_is_done) = rt::channel();
     rt::scope(|scope| {
         let waiting = [putter.ends(), getter.ends()];
-        let heal = || {
+        // The scope waits for the calls in the minority, also after a panic.
+        let heal = OnDrop(|| {
             cluster.connect_all();
             for ends in &waiting {
                 cluster.connect_client(ends, 0..FIVE);
             }
-        };
+        });
         // The threads only borrow their clients, because a client that is dropped deletes its ends.
         scope.spawn(|| {
             getter.get("1");
@@ -132,18 +133,14 @@ pub fn one_partition_3a(stores: Stores) {
         });
         sleep(NO_PROGRESS);
         for (call, is_done) in [("put", &put_is_done), ("get", &get_is_done)] {
-            if is_done.try_recv().is_ok() {
-                // The scope waits for the other call, also after a panic.
-                heal();
-                panic!("a {call} in the minority is done");
-            }
+            assert!(is_done.try_recv().is_err(), "a {call} in the minority is done");
         }
         in_majority.check("1", "14");
         in_majority.put("1", "16");
         in_majority.check("1", "16");
 
         cluster.next_part("(3A): completion after heal");
-        heal();
+        drop(heal);
         sleep(ELECTION_TIMEOUT);
         put_is_done.recv_timeout(COMPLETION_MAX).expect("the put did not complete");
         get_is_done.recv_timeout(COMPLETION_MAX).expect("the get did not complete");
@@ -151,6 +148,15 @@ pub fn one_partition_3a(stores: Stores) {
     drop((in_majority, putter, getter));
     cluster.make_client(3, 0..FIVE).check("1", "15");
     cluster.end();
+}
+
+/// Runs its action when it is dropped.
+struct OnDrop<F: Fn()>(F);
+
+impl<F: Fn()> Drop for OnDrop<F> {
+    fn drop(&mut self) {
+        self.0();
+    }
 }
 
 /// Cuts the leader off with one follower. Returns a client of the majority and two of the minority, as

@@ -73,11 +73,12 @@ fn overtake_mover(
     });
 
     lab.suspect(&format!(
-        "a call of S{old} returned two elections and some moves later, when S{old} led again: an \
+        "a call of S{old} was held back while its group elected leaders and moved shards: an \
          old command can get into the log, so check that {to_check} when you apply it"
     ));
     sleep(MOMENT);
     data.check_all();
+    lab.end_suspicion();
 }
 
 /// Gives the groups the time to learn of a change, and then writes to each shard.
