@@ -6,7 +6,7 @@
 //! The dialer pings, so a healthy connection is never silent. After a silence, the listener sends a
 //! *challenge*, and answers every call with "no reply" until a ping echoes that challenge. The calls
 //! that follow the echo were queued after the silence. The connection stays open, so the replies to
-//! earlier calls still arrive.
+//! earlier calls still arrive. The dialer sends its inquiries again, since they do no harm if they are late.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};

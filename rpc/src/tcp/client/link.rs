@@ -4,7 +4,7 @@
 //! A call stays in the table until it ends by a reply, a time-out, a broken connection or the end
 //! being dropped. The thread that removes the call completes it, so each completion runs exactly
 //! once, and never under the lock. An [inquiry](crate::End::start_inquiry) also stays through one
-//! failed dial or broken connection, and through the pause after it.
+//! failed dial or broken connection, and through the pause after it. If a [silence] has held it up, it is sent again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,6 +73,8 @@ struct InFlight {
     done: Completion,
     /// The frame of an inquiry, until a dial has begun after the inquiry's start.
     frame_for_next_dial: Option<Vec<u8>>,
+    /// Whether the call may have been sent before the echo of a challenge, so that the listener drops it.
+    is_suspected: bool,
 }
 
 struct Held {
@@ -180,7 +182,9 @@ impl Link {
                 return done.complete(None);
             }
         };
-        state.calls.insert(call_id, InFlight { deadline, done, frame_for_next_dial });
+        state
+            .calls
+            .insert(call_id, InFlight { deadline, done, frame_for_next_dial, is_suspected: false });
         drop(state);
         self.timer.arm(deadline);
         // A connection that refuses a frame may have just broken, so an inquiry stays.
@@ -220,6 +224,23 @@ impl Link {
         let call = self.state.lock().calls.remove(&call_id);
         if let Some(call) = call {
             call.done.complete(outcome);
+        }
+    }
+
+    /// Echoes the `challenge` that the listener behind `out` has sent after a silence.
+    pub(crate) fn echo(&self, out: &Outgoing, challenge: &[u8]) {
+        // A call is in the table before its frame is sent, so this order misses none.
+        out.send_always(silence::ping(challenge));
+        self.state.lock().calls.values_mut().for_each(|call| call.is_suspected = true);
+    }
+
+    /// Fails a call that the listener behind `out` will not answer, unless it is an inquiry that a silence has held up.
+    pub(crate) fn on_no_reply(&self, out: &Outgoing, call_id: u64) {
+        let frame = self.state.lock().calls.get_mut(&call_id).and_then(|call| {
+            std::mem::take(&mut call.is_suspected).then(|| call.frame_for_next_dial.clone())?
+        });
+        if !frame.is_some_and(|frame| out.send(frame)) {
+            self.finish(call_id, None);
         }
     }
 

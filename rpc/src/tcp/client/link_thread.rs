@@ -12,7 +12,7 @@ use crate::tcp::client::link::{CloseOnExit, Link};
 use crate::tcp::connection::incoming::{ReadError, Remote, read_frames};
 use crate::tcp::connection::outgoing::Outgoing;
 use crate::tcp::frame::Frame;
-use crate::tcp::silence::{self, PING_ID};
+use crate::tcp::silence::PING_ID;
 use crate::tcp::stream::Parts;
 
 /// The body of the thread; it ends when the link is closed.
@@ -66,11 +66,11 @@ fn receive(link: &Link, Parts { socket, sealer, opener }: Parts) -> ReadError {
     let end = read_frames(&out, opener, Remote::Server, None, |frame| {
         match frame {
             Frame::Reply { call_id: PING_ID, payload } if payload.len() == size_of::<u64>() => {
-                out.send_always(silence::ping(payload));
+                link.echo(&out, payload);
             }
             Frame::Reply { call_id, payload } => link.finish(call_id, Some(payload.to_vec())),
             Frame::LongReply { call_id, payload } => link.finish(call_id, Some(payload)),
-            Frame::NoReply { call_id } => link.finish(call_id, None),
+            Frame::NoReply { call_id } => link.on_no_reply(&out, call_id),
             Frame::Denial { call_id, reason } => {
                 link.deny(call_id, &String::from_utf8_lossy(reason));
             }

@@ -14,7 +14,7 @@ use crate::tcp::stream::Stream;
 
 const SHORT_SILENCE: Duration = Duration::from_millis(600);
 
-/// Echoes every call. It blocks for a whole silence in `Test.Stall`, as a paused process would.
+/// Echoes every call but `Test.Drop`. It blocks for a whole silence in `Test.Stall`, as a paused process would.
 #[derive(Default)]
 struct Recorder(Mutex<Vec<String>>);
 
@@ -24,7 +24,9 @@ impl Service for Recorder {
         if method == "Test.Stall" {
             sleep(SHORT_SILENCE);
         }
-        reply.reply(args.to_vec());
+        if method != "Test.Drop" {
+            reply.reply(args.to_vec());
+        }
         Ok(())
     }
 }
@@ -126,10 +128,14 @@ fn a_call_that_a_proxy_held_is_lost_and_later_calls_use_the_same_connection() {
 
         let holding = valve.lock();
         let held = end.call(Method::urgent("Test.Held"), vec![]);
+        let inquiry = end.inquire(ECHO, vec![7]);
+        let unanswerable = end.inquire(Method::urgent("Test.Drop"), vec![]);
         sleep(SHORT_SILENCE);
         drop(holding);
 
         assert_eq!(held.wait(), None);
+        assert_eq!(inquiry.wait(), Some(vec![7]), "its failure would mean that the node is down");
+        assert_eq!(unanswerable.wait(), None);
         eventually("a call succeeds again", || end.call(ECHO, vec![]).wait().is_some());
         assert!(!watchful.has_handled("Test.Held"));
     });
