@@ -58,7 +58,7 @@ pub use service::level::round::LevelRound;
 pub use service::lock::Lock;
 pub use service::messages::{KV_REQUEST, KV_STATUS, KvCall, KvReply, Request};
 
-/// Another path to [`Limits`](crate::Limits) and [`Refused`](crate::Refused).
+/// Another path to [`Limits`] and [`Refused`].
 pub mod session {
     pub use oarlock_sessions::table::{Limits, Refused};
 }

@@ -74,7 +74,7 @@ pub trait End: Send + Sync + 'static {
 
     /// Like [`start`](Self::start), for a caller that takes a missing reply to mean that the server is
     /// down. Such an *inquiry* does not fail because of an earlier dial or an old connection: it waits
-    /// for a dial that begins after it. The server may get it twice, so it must change nothing.
+    /// for a dial that begins after it. The server may get it twice, so it must do no harm if it is late or repeated.
     ///
     /// Default: `start`.
     #[doc(hidden)]

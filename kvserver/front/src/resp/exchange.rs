@@ -303,7 +303,8 @@ impl Service for Exchange {
 fn warn_of_omission() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        log::warn!(target: "CLNT",
+        log::warn!(
+            target: "CLNT",
             "a reply to CLIENT or PUBSUB leaves out a node, because it needs too much memory or time; \
              ask for less, by a pattern, TYPE or ID, or give the nodes more memory"
         );

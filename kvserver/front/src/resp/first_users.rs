@@ -148,7 +148,7 @@ fn change(front: &FrontEnd, ops: Vec<Op>) -> bool {
     let Some(error) = answers.iter().find_map(error_in) else { return true };
     let Some(rest) = error.strip_prefix(MADE_IN_FIRST_GROUP) else { return false };
     let reservation = rest.split(';').next().unwrap_or_default();
-    log::warn!(target: "CLNT","a step of --users-file is made{reservation}; see `oarlock health`");
+    log::warn!(target: "CLNT", "a step of --users-file is made{reservation}; see `oarlock health`");
     true
 }
 

@@ -68,6 +68,7 @@ pub use oarlock_keyspace::Protocol;
 pub use oarlock_keyspace::commands::Arguments as Words;
 pub use parse::{ParseLimits, Parser, ProtocolError};
 pub use released_reply::{Reply, Writer};
+#[doc(hidden)]
 pub use server_state::admin_right::AdminRight;
 pub use server_state::audit::AUDIT_TARGET;
 pub use server_state::figures::FrontEndFigures;
@@ -76,6 +77,7 @@ pub use server_state::saving::Saver;
 pub use server_state::slow_log::SlowCommand;
 pub use server_state::{FrontEnd, RespOptions};
 pub use serving::OtherProtocol;
+#[doc(hidden)]
 pub use visitor::{Claim, Guest, NotAllowed};
 
 use std::ops::Range;

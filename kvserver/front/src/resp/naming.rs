@@ -178,7 +178,7 @@ impl MasterNaming {
 
     fn announce(&self, event: SentinelEvent) {
         if let SentinelEvent::Switch { from, to } = event {
-            log::info!(target: "CLNT","Sentinel clients are now sent to node {to}, and no longer to node {from}");
+            log::info!(target: "CLNT", "Sentinel clients are now sent to node {to}, and no longer to node {from}");
         }
         for client in self.front.clients.all() {
             if let Some(handle) = client.handle.as_ref().filter(|_| client.is_subscriber()) {

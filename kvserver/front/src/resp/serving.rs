@@ -403,17 +403,22 @@ impl Driver {
                         return Ok(Disposition::Keep);
                     }
                     if !is_over {
-                        self.await_input(token, socket);
+                        self.need_input(token, socket);
                         return Ok(Disposition::Keep);
                     }
                 }
                 Some(Next::NeedsInput) if !socket.input.has_ended => {
-                    self.await_input(token, socket);
+                    self.need_input(token, socket);
                     return Ok(Disposition::Keep);
                 }
                 Some(next) => return self.end_conversation(socket, &next),
             }
         }
+    }
+
+    fn need_input(&mut self, token: u64, socket: &mut ClientSocket) {
+        self.forget_pause_if_caught_up(socket);
+        self.await_input(token, socket);
     }
 
     /// Ends a conversation that has sent all its replies. It is over, or its `next` input will never come.

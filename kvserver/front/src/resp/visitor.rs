@@ -23,7 +23,6 @@ const LOGIN_WAIT_MAX: Duration = Duration::from_millis(750);
 /// Who a visitor says it is.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub enum Claim<'a> {
     /// It names no user, and so is the default user if that needs no password.
     None,
@@ -36,7 +35,6 @@ pub enum Claim<'a> {
 /// Why a visitor may not do something.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub enum NotAllowed {
     /// The node has not learnt the users from a leader yet. A later try may succeed.
     #[error("this node cannot tell who may do that before it has found a leader")]

@@ -1,4 +1,4 @@
-//! Keeps the places of clerks among this node's [waiters](oarlock_front_end::listeners::waiters).
+//! Keeps the places of clerks among this node's waiters.
 //!
 //! The node only tells a clerk when to make an attempt, by replying to a call that it has held. One
 //! thread serves all clerks, and starts with the first of them. The place of a clerk that does not call

@@ -5,7 +5,6 @@ use oarlock_keyspace::commands::{Flag, Group, Spec};
 /// Something that only an administrator may do. Each is in the categories `@admin` and `@dangerous`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub enum AdminRight {
     /// `oarlock|member`: to change the members.
     Member,

@@ -116,7 +116,8 @@ impl Denials {
 
         let address =
             client.split(' ').find_map(|field| field.strip_prefix("addr=")).unwrap_or_default();
-        log::warn!(target: "CLNT",
+        log::warn!(
+            target: "CLNT",
             "{address} has given a wrong user or password; failed logins so far: {count}. ACL LOG names the users"
         );
     }

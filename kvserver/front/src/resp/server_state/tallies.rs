@@ -85,7 +85,8 @@ impl Tallies {
             tally.set(subject, count, room);
         }
         if tally.omitted_bytes.is_some() && !was_partial {
-            log::warn!(target: "CLNT",
+            log::warn!(
+                target: "CLNT",
                 "node {node} has more channels and patterns than this node can count, so PUBLISH and \
                  PUBSUB leave some subscribers out of their replies; give this node more memory"
             );

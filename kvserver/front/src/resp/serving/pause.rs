@@ -77,7 +77,11 @@ impl Driver {
         if socket.input.was_full_after_pause && !request.only_reads() {
             socket.input.was_full_after_pause = false;
             let bytes = socket.unparsed_bytes() + socket.unread_in_socket();
-            if request.ops.len() > 1 || bytes > 0 || socket.is_within_command() {
+            if request.ops.len() > 1
+                || bytes > 0
+                || socket.is_within_command()
+                || socket.has_client_left()
+            {
                 // A connection that waits for a permit is not read.
                 if matches!(socket.permit, Permit::Awaited(_)) {
                     self.end_permit(token, socket);
@@ -87,6 +91,17 @@ impl Driver {
             }
         }
         socket.input.drain.is_some()
+    }
+
+    /// Notes that a connection needs input. If none has come by now, nothing from before the pause is left.
+    pub(super) fn forget_pause_if_caught_up(&self, socket: &mut ClientSocket) {
+        if socket.input.was_full_after_pause
+            && self.pause.end.is_none_or(|end| end + PAUSE_AFTERMATH <= self.now)
+            && socket.unread_in_socket() == 0
+            && !socket.is_within_command()
+        {
+            socket.input.was_full_after_pause = false;
+        }
     }
 
     /// Ends the connection's drain if it is over. Fails if its client has left, or if the node reads no further.
