@@ -74,7 +74,7 @@ impl Reply {
 /// Encodes replies, and appends them to a buffer.
 ///
 /// ```
-/// use oarlock_kvserver::resp::{Protocol, Reply, Writer};
+/// use oarlock_front_end::resp::{Protocol, Reply, Writer};
 ///
 /// let mut out = Vec::new();
 /// let pairs = vec![(Reply::bulk("a"), Reply::Set(vec![Reply::Text("b".to_owned())]))];
