@@ -294,6 +294,8 @@ impl<F: Fn(String)> Observer for OnProgress<F> {
 #[test]
 fn a_newest_file_that_was_cut_off_is_refused_and_a_torn_write_is_named() {
     let (mut nodes, shelf) = archiving_nodes();
+    // So far the backup alone may have all entries, and a cut would lose none.
+    wait_until_restorable(&shelf);
     (1..=3).for_each(|id| nodes.kill(id));
     let files = files_in(&archived(&shelf, 1));
     let warnings = |name: &str, flags: &[&str]| {
