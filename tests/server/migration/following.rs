@@ -383,12 +383,14 @@ fn a_transaction_that_the_cluster_refuses_is_not_taken_for_another_client() {
     assert_eq!(contents(&mut nodes.redis(1)), contents(&mut theirs));
 }
 
-/// Passes bytes on until the connection ends. The first connection with the word `stall` passes on no more.
+/// Passes bytes on until the connection ends. The first one with the command `SET k stall` passes on no more. The value
+/// alone may come first on the connection of the comparison.
 fn relay(mut from: TcpStream, mut to: TcpStream, has_stalled: &AtomicBool) {
     let mut buffer = [0; 4096];
     while let Ok(len @ 1..) = from.read(&mut buffer) {
-        let has_word = String::from_utf8_lossy(&buffer[..len]).contains("\nstall\r");
-        let stalls = has_word && !has_stalled.swap(true, Ordering::SeqCst);
+        let has_command =
+            String::from_utf8_lossy(&buffer[..len]).contains("SET\r\n$1\r\nk\r\n$5\r\nstall");
+        let stalls = has_command && !has_stalled.swap(true, Ordering::SeqCst);
         if stalls || to.write_all(&buffer[..len]).is_err() {
             return;
         }
