@@ -103,10 +103,12 @@ fn rows_between_two_stray_quotes_do_not_vanish_in_silence() {
         }
     }
 
-    let (headless, cured) = ("1,\"a\nb\",2\n3,c\n", "1\t1\n3\t1\nb\"\t1\n");
+    let headless = "1,\"a\nb\",2\n3,c\n";
+    let cured = "1\t1\n3\t1\nb\"\t1\n";
     check_cure(headless, &["--csv", "1", "--no-header"], "like rows", &["--no-quotes"], cured);
 
-    let (list, cured) = ("t\n\"a\nb\"\n", "\"a\t1\nb\"\t1\n");
+    let list = "t\n\"a\nb\"\n";
+    let cured = "\"a\t1\nb\"\t1\n";
     check_cure(list, &["--csv", "t"], "line 2: a quoted field", &["--no-quotes"], cured);
     assert_eq!(count(list, &["--csv", "t", "--quotes"]), "a\\nb\t1\n");
     assert_eq!(count("a\tb\r\"x\t1\ry\t1\r", &["--csv", "b", "--no-quotes"]), "1\t2\n");

@@ -261,7 +261,8 @@ mod tests {
 
     #[test]
     fn a_node_that_hangs_has_one_question_of_each_kind_and_is_silent_after_a_second() {
-        let (heartbeat, end) = (Heartbeat::new(Peers::new), Hanging::default());
+        let heartbeat = Heartbeat::new(Peers::new);
+        let end = Hanging::default();
         for number in 1..=SILENT_AFTER_BEATS {
             assert!(!heartbeat.is_silent(NODE));
             for group in [1, 2] {
@@ -277,7 +278,8 @@ mod tests {
 
     #[test]
     fn only_a_failed_inquiry_makes_a_node_silent_and_any_reply_ends_that() {
-        let (heartbeat, end) = (Heartbeat::new(Peers::new), Hanging::default());
+        let heartbeat = Heartbeat::new(Peers::new);
+        let end = Hanging::default();
         for (topic, reply, is_silent) in [
             (Topic::call(METHOD), None, false),
             (Topic::inquiry(METHOD), None, true),

@@ -184,8 +184,11 @@ mod tests {
     use super::*;
 
     fn state(server: usize, role: Role, commit_index: u64, log: &[(u64, u64)]) -> Kind {
-        let (term, log) = (if role == Role::Leader { 2 } else { 3 }, log.to_vec());
-        let (voted_for, snapshot_index, snapshot_term) = (None, 0, 0);
+        let term = if role == Role::Leader { 2 } else { 3 };
+        let log = log.to_vec();
+        let voted_for = None;
+        let snapshot_index = 0;
+        let snapshot_term = 0;
         Kind::State {
             server,
             term,
