@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::options::Reading;
 use super::reader::BlockReader;
+use super::reading::Reading;
 use crate::engine::Error;
 use crate::engine::input::Piece;
 

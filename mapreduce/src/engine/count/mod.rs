@@ -29,6 +29,7 @@ mod findings;
 mod keys;
 mod options;
 mod reader;
+mod reading;
 mod rewrite;
 mod spill;
 mod steps;
@@ -42,7 +43,8 @@ use oarlock_sync::threads::{ScopedJoinHandle, Thread};
 pub use counts::{Counts, write_line};
 pub(crate) use keys::words;
 pub use keys::{Column, EACH_ELEMENT, Keys};
-pub use options::{Options, Reading, Step};
+pub use options::{Options, Step};
+pub use reading::Reading;
 
 use self::counter::Counter;
 use self::feed::Feed;

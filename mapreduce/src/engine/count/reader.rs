@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::block::{Block, Flaw, Layout};
 use super::keys::Keys;
-use super::options::Reading;
+use super::reading::Reading;
 use crate::engine::Error;
 use crate::engine::input::{Decoded, Encoding, InputFile, Piece, Warning};
 

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use super::block::Block;
-use super::options::Reading;
+use super::reading::Reading;
 use crate::engine::spelling::fold;
 
 /// The byte between the cells of a key that has several columns.

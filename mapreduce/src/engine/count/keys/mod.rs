@@ -11,7 +11,7 @@ pub(crate) mod words;
 pub use self::csv::Column;
 pub use self::json::EACH_ELEMENT;
 use super::block::{Block, Flaw, Found, JsonFraming, Layout};
-use super::options::Reading;
+use super::reading::Reading;
 use crate::engine::input::line_ends;
 
 const MOSTLY_LINE_FEEDS: &str = "carriage returns inside its lines were kept as part of the lines; \

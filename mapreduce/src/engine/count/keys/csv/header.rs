@@ -6,7 +6,7 @@ use super::dialect::{self, NO_DELIMITER, Row, Sample};
 use super::extra_rows::{continues_header, looks_like_header};
 use crate::engine::count::block::{CsvLayout, Flaw, HeaderMark, NamesMark};
 use crate::engine::count::keys::lines::{DELIMITERS, delimiter_option, excerpt};
-use crate::engine::count::options::Reading;
+use crate::engine::count::reading::Reading;
 use crate::engine::spelling::is_same_name;
 
 /// This many rows of titles and comments may stand above the header.

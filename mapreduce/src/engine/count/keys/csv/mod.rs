@@ -19,7 +19,7 @@ pub(super) use self::split::replace_lone_returns;
 use self::split::{FieldEnds, each_field, unquoted};
 use super::lines::{self, without_return};
 use crate::engine::count::block::{Block, CsvLayout, CsvSyntax, Flaw};
-use crate::engine::count::options::Reading;
+use crate::engine::count::reading::Reading;
 use crate::engine::simd;
 
 const WIDE_ROW: &str = "this row has more fields than the first row of the table, so its columns \

@@ -19,7 +19,7 @@ use self::records::Records;
 pub(super) use self::records::{framing, last_end};
 use super::lines::excerpt;
 use crate::engine::count::block::{Block, Flaw, Found, JsonFraming};
-use crate::engine::count::options::Reading;
+use crate::engine::count::reading::Reading;
 use crate::engine::spelling::is_same_name;
 
 /// The key of a record that lacks the value.

@@ -1,0 +1,36 @@
+//! The options by which a count reads its input.
+
+use crate::engine::input::Encoding;
+use crate::engine::spelling::Difference;
+
+/// How the input is read. The default guesses encodings, drops the padding of a table such as
+/// `1, Oslo`, and otherwise counts every key as it is.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "the options are independent of each other")]
+pub struct Reading {
+    /// The encoding of text that is not UTF-8.
+    pub encoding: Encoding,
+    /// Keys that differ only in these ways are counted as one.
+    pub ignored: Vec<Difference>,
+    /// Whether keys that are empty or white space are left out.
+    pub skips_empty: bool,
+    /// Whether the rows of CSV that hold no data are left out: totals, units, ruled lines and
+    /// repeated headers.
+    pub is_data_only: bool,
+    /// Whether the blanks around the values of a padded table belong to the keys. A value that has
+    /// blanks before its quotes then keeps the quotes, too.
+    pub keeps_padding: bool,
+    /// Whether a quote at the beginning of a field of CSV opens a quoted field. With `None` it does,
+    /// and a quoted field that seems to hold rows of the table draws a warning.
+    pub has_quotes: Option<bool>,
+    /// Whether records that are not JSON, and a last record of JSON or CSV that never ends, are
+    /// left out with a warning. Otherwise they are errors.
+    pub skips_bad_records: bool,
+    /// Whether `{"a.b": 1}` and `{"a": {"b": 1}}` have the same member.
+    pub merges_dotted_names: bool,
+    /// Another reading of the JSON path, in which brackets are part of the names. Its values are
+    /// counted, with a warning, if no record has the path of [`Options::keys`](super::Options::keys).
+    #[doc(hidden)]
+    pub literal_json_path: Option<Vec<String>>,
+}
