@@ -195,17 +195,17 @@ impl Router {
             let scripts = Arc::clone(&self.scripts);
             let record = move |result: Result<ShardOutput, _>| match result {
                 Ok(ShardOutput::ConfiguredFor { groups: others, answer, settings }) => {
-                    let record = move |output| round.record(&positions, Ok(output));
+                    let record = move |output| round.record(group, &positions, Ok(output));
                     clients.spread_settings(others, settings, answer, record);
                 }
                 Ok(ShardOutput::Configured { answer, settings }) => {
                     let others = clients.view.get().open_groups().split_off(1);
-                    let record = move |output| round.record(&positions, Ok(output));
+                    let record = move |output| round.record(group, &positions, Ok(output));
                     clients.spread_settings(others, settings, answer, record);
                 }
                 other => {
                     scripts.check(group, other.as_ref().map_or(&[], ShardOutput::answers));
-                    round.record(&positions, other);
+                    round.record(group, &positions, other);
                 }
             };
             self.clients.call_shared(group, &command, batch, callers, admitted_at, record);
@@ -264,9 +264,14 @@ impl Router {
 }
 
 impl Round {
-    fn record(&self, positions: &[usize], result: Result<ShardOutput, ExecuteError>) {
+    fn record(
+        &self,
+        group: GroupId,
+        positions: &[usize],
+        result: Result<ShardOutput, ExecuteError>,
+    ) {
         let mut request = self.request.lock();
-        request.as_mut().expect("the round has not ended").record(positions, result);
+        request.as_mut().expect("the round has not ended").record(group, positions, result);
     }
 }
 

@@ -210,7 +210,8 @@ impl PendingRequest {
         };
         let groups = match &self.ops[position] {
             PendingOp { scope: Scope::Settings, op, .. } if op.is_read() => {
-                vec![view.source_of_settings()]
+                // After a miss, that group and the first are asked in turn.
+                vec![[view.source_of_settings(), FIRST][self.misses.count % 2]]
             }
             PendingOp { scope: Scope::Settings, .. } => vec![FIRST],
             _ => view.open_groups(),
@@ -235,9 +236,10 @@ impl PendingRequest {
         }
     }
 
-    /// Records one group's result for the operations at `positions`.
+    /// Records the result of `group` for the operations at `positions`.
     pub(super) fn record(
         &mut self,
+        group: GroupId,
         positions: &[usize],
         result: Result<ShardOutput, ExecuteError>,
     ) {
@@ -252,6 +254,11 @@ impl PendingRequest {
                     }
                 }
             }
+            // A group without slots may have left the cluster, and then gets no changes of the settings.
+            Ok(ShardOutput::Broadcast { owned, .. })
+                if self.ops[positions[0]].scope == Scope::Settings
+                    && group != FIRST
+                    && owned == SlotSet::default() => {}
             Ok(ShardOutput::Broadcast { owned, answer }) => {
                 let pending = &mut self.ops[positions[0]];
                 pending.progress.may_have_written |= pending.must_not_repeat();

@@ -81,9 +81,9 @@ impl Routing {
         assert_eq!(made, expected.iter().map(|call| (call.0, call.1)).collect::<Vec<_>>());
 
         let mut end = first;
-        for (_, positions, result) in expected {
+        for (group, positions, result) in expected {
             end = end.max(positions[positions.len() - 1] + 1);
-            self.request.record(positions, result);
+            self.request.record(group, positions, result);
         }
         self.request.end_round(first..end).is_some()
     }
@@ -215,6 +215,25 @@ fn the_users_are_read_from_another_group_while_the_first_has_no_leader_and_chang
         let mut routing = Routing::of_pipeline(vec![op], View { leaderless, ..view(false) });
         assert!(!routing.round([(asked, &[0], Err(ExecuteError::Busy))]));
     }
+}
+
+#[test]
+fn the_users_are_not_taken_from_a_group_that_has_given_up_all_its_slots() {
+    let words = ["ACL", "SINCE", "0"].map(Into::into).into();
+    let read = Op::Command { db: 0, protocol: Protocol::Resp2, writes: false, words };
+    let stale_view = View { leaderless: vec![FIRST], ..view(false) };
+
+    let without_slots = |users| {
+        Ok(ShardOutput::Broadcast { owned: SlotSet::default(), answer: Answer::Integer(users) })
+    };
+
+    let mut routing = Routing::of_pipeline(vec![read.clone()], stale_view.clone());
+    assert!(routing.round([(SECOND, &[0], without_slots(1))]));
+    assert!(!routing.round([(FIRST, &[0], without_slots(2))]));
+    assert_eq!(routing.finish(), Ok(vec![Answer::Integer(2)]));
+
+    let mut routing = Routing::of_pipeline(vec![read], stale_view);
+    assert!(!routing.round([(SECOND, &[0], Ok(count_in(0..1, 1)))]));
 }
 
 #[test]
