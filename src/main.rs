@@ -33,6 +33,7 @@ enum Command {
     Cluster(cmd::cluster::Args),
     Init(cmd::init::Args),
     Serve(Box<cmd::serve::Args>),
+    Gateway(cmd::gateway::Args),
     Status(cmd::status::Args),
     Health(cmd::health::Args),
     Verify(cmd::verify::Args),
@@ -61,7 +62,7 @@ enum Command {
 #[cfg(target_os = "linux")]
 fn main() -> ExitCode {
     let arguments = cmd::kv::escape_values(&Cli::command(), std::env::args_os().collect());
-    let arguments = match cmd::serve::settings::complete(&Cli::command(), arguments) {
+    let arguments = match cmd::shared::settings::complete(&Cli::command(), arguments) {
         Ok(arguments) => arguments,
         Err(error) => return fail(&error),
     };
@@ -69,6 +70,7 @@ fn main() -> ExitCode {
         Command::Cluster(args) => cmd::cluster::run(&args),
         Command::Init(args) => cmd::init::run(&args),
         Command::Serve(args) => cmd::serve::run(&args),
+        Command::Gateway(args) => cmd::gateway::run(&args),
         Command::Status(args) => cmd::status::run(&args),
         Command::Health(args) => match cmd::health::run(&args) {
             Ok(code) => return code.into(),

@@ -20,7 +20,7 @@ use crate::level::Level;
 use crate::libraries::{LIBRARIES_BYTES_MAX, Libraries, Library, RECORD_MARK};
 use crate::operation::{CONFIRMATION_SECONDS_MAX, Confirmation};
 use crate::size_limits::{self, Scale, SizeLimits};
-use crate::users::user::Users;
+use crate::users::{PasswordHash, User, Users};
 
 /// The row of one setting. Every value is kept as a number.
 #[derive(Debug)]
@@ -541,6 +541,26 @@ impl Settings {
 
     fn value(&self, position: usize) -> u64 {
         self.values.get(position).copied().unwrap_or(SETTINGS[position].default)
+    }
+
+    /// What a gateway that acts as `user` may know: the values, and that user's rights without its passwords.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_gateway_of(self, user: &User) -> Self {
+        let mut users = Users::default();
+        users.insert(user.clone().with_passwords(Some(Vec::new())));
+        Self { users, libraries: Arc::default(), ..self }
+    }
+
+    /// The settings by which a gateway serves its clients, from those that it [may know](Self::for_gateway_of). It is
+    /// one server, whose default user is the gateway's user. A client that names that user needs its `password`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn at_gateway(mut self, password: Option<PasswordHash>) -> Self {
+        self.users = self.users.as_default_user(password);
+        let changes = self.changes;
+        self.change(&[(CLUSTER_ENABLED, 1), (MASTER_ROLE, 0)]);
+        Self { changes, ..self }
     }
 
     /// Gives the settings at these positions new values, as one change.

@@ -78,6 +78,11 @@ impl<'a> ShownCommand<'a> {
         command
     }
 
+    /// The name and the arguments.
+    pub fn words(&self) -> impl Iterator<Item = &[u8]> {
+        self.words.iter().map(|word| &**word)
+    }
+
     /// Whether the command has this `name`, which is in capitals.
     pub fn is(&self, name: &str) -> bool {
         self.words.first().is_some_and(|first| **first == *name.as_bytes())

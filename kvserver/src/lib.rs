@@ -68,6 +68,7 @@ pub mod session {
 pub mod sharding {
     pub use crate::machine::sharded::{CommandCheck, ShardState};
     pub use crate::machine::tap::LogTap;
+    pub use crate::service::group::gateways::Counted;
     pub use crate::service::group::{ClientContext, GroupClient, LocalMember};
     pub use crate::service::leader_cache::{LeaderHint, Soundness};
     #[doc(hidden)]
@@ -77,8 +78,13 @@ pub mod sharding {
     pub use crate::service::maintenance::Maintenance as Upkeep;
     pub use crate::service::maintenance::Maintenance;
     pub use crate::service::messages::{KV_LONG_REQUEST, with_batch};
+    pub use crate::service::news::KV_NEWS;
+    pub use crate::service::node::EndTo;
     pub use crate::service::request::may_have_long_answer;
     pub use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall};
+    pub use crate::service::workload::KV_WORKLOAD;
+    pub use oarlock_front_end::listeners::interest::Interest;
+    pub use oarlock_front_end::listeners::journal::{NewsBatch, Selection};
     pub use oarlock_front_end::{BatchDone, BatchResult};
     pub use oarlock_keyspace::commands::{Merge, Scope};
     pub use oarlock_keyspace::key::{CHUNKS, DELIVERIES, Key, Kind};

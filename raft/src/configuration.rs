@@ -142,6 +142,12 @@ impl Configuration {
         self.retired.contains(&peer)
     }
 
+    /// A number that tells this cluster from one that was bootstrapped anew with the same members.
+    #[doc(hidden)]
+    pub fn bootstrap_number(&self) -> u64 {
+        self.bootstrap.number
+    }
+
     /// Whether a change of voters is under way: then there are two sets of them.
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()

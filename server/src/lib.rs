@@ -1,6 +1,6 @@
 //! A whole Oarlock node as a library: the store with its groups and its Redis front end, discovery,
 //! health, HTTP, backups and TLS. `oarlock serve` parses its flags into a [`Config`], and calls
-//! [`Server::start`].
+//! [`Server::start`]. A [`Gateway`] is the other thing that this crate runs: one plain Redis address before the nodes.
 //!
 //! ```
 //! use oarlock_server::{Config, FixedMembers, Server};
@@ -34,6 +34,7 @@ mod capacity;
 mod config;
 mod discovery;
 mod error;
+mod gateway;
 mod handle;
 #[doc(hidden)]
 pub mod health;
@@ -51,6 +52,7 @@ pub use config::{
 #[doc(hidden)]
 pub use config::{list_entries_in, parse_list_entry, parse_zone};
 pub use error::Error;
+pub use gateway::{Gateway, GatewayConfig};
 pub use handle::{Handle, Serving};
 #[doc(hidden)]
 pub use http::answer_http_while_starting;
@@ -59,7 +61,7 @@ pub use lifecycle::memory::{NODE_BYTES_MIN, check_memory};
 pub use oarlock_kvserver::Level;
 pub use oarlock_node::StartError;
 pub use oarlock_raft::Stopped;
-pub use oarlock_rpc::tcp::{ClientCertificates, Secret};
+pub use oarlock_rpc::tcp::{ClientCertificates, Credentials, Secret, TlsFiles};
 pub use oarlock_shards::node::PlacementOptions;
 pub use oarlock_sync::threads::LostThread;
 pub use server::Server;

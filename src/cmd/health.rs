@@ -10,9 +10,9 @@ use oarlock_cli::address::check_address;
 use oarlock_cli::exit::{KEYS_NOT_SERVED, NO_NODE_TO_SPARE, NoAnswer};
 use oarlock_cli::output::{json, say, write};
 use oarlock_server::admin::messages::ask_status;
-use oarlock_server::health::assessment::Health;
+use oarlock_server::health::assessment::{Health, State};
 use oarlock_server::health::calls::{HEALTH_TIMEOUT, ask_health, ask_stop_turn};
-use oarlock_server::health::finding::name_of;
+use oarlock_server::health::finding::{listed, name_of};
 
 use crate::cmd::shared::no_answer::no_answer;
 
@@ -141,6 +141,23 @@ fn sentences(health: &Health) -> String {
 
     if !health.findings.is_empty() {
         text.push('\n');
+    }
+    if !health.gateways.is_empty() {
+        let clients: u64 = health.gateways.iter().map(|it| it.clients).fold(0, u64::saturating_add);
+        _ = writeln!(text, "gateways: {}; their clients: {clients}", health.gateways.len());
+    }
+    for gateway in &health.gateways {
+        let is_up =
+            |id: &u64| health.nodes.iter().any(|it| it.id == *id && it.state != State::Dead);
+        let unreached: Vec<_> = gateway.unreached.iter().copied().filter(is_up).collect();
+        if !unreached.is_empty() {
+            let nodes = listed("node", &unreached);
+            _ = writeln!(
+                text,
+                "advice: The gateway {} does not reach {nodes}; see its log.",
+                gateway.name
+            );
+        }
     }
     for sentence in &health.advice {
         _ = writeln!(text, "advice: {sentence}");

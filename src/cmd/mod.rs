@@ -2,6 +2,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod cluster;
+pub(crate) mod gateway;
 pub(crate) mod group;
 pub(crate) mod health;
 pub(crate) mod init;

@@ -1,6 +1,7 @@
 //! `oarlock status`: prints a table with one row for each node, and one with the replicas of any further
 //! groups.
 
+mod gateways;
 mod groups;
 mod levels;
 
@@ -12,13 +13,14 @@ use oarlock_cli::output::{json, remark, say, write};
 use oarlock_cli::table::aligned;
 use oarlock_kvserver::NodeRole;
 use oarlock_server::admin::messages::{ClusterStatus, MemberReport, ask_status};
+use oarlock_server::health;
 
 use self::groups::Groups;
 use self::levels::Levels;
 use crate::cmd::shared::no_answer::no_answer;
 
 /// Show every node of a cluster: its role, its term, its position in the log, its version and its
-/// level. With several groups, show their replicas too.
+/// level. With several groups, show their replicas too. Then list the gateways.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// The client address of any node. Of several, the first that answers is asked.
@@ -39,10 +41,13 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let addr = args.addr.choose(&connector);
     let end = connector.end_to(addr, STATUS_TIMEOUT)?;
     let asked_for_levels = levels::ask(&end);
+    let asked_for_gateways = health::gateways::ask(&end);
     let cluster =
         ask_status(&end, Instant::now() + STATUS_TIMEOUT)?.with_context(|| no_answer(addr))?;
     let levels = Levels::collect(&cluster, asked_for_levels, &connector);
     let groups = Groups::ask(&end, Instant::now() + STATUS_TIMEOUT);
+
+    let gateways = health::gateways::answer_of(asked_for_gateways);
 
     warn_without_leader("the cluster", &cluster.members);
     for (group, replicas) in groups.iter().flat_map(|it| &it.replicas) {
@@ -52,12 +57,16 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     if args.json {
         let mut json = json(&cluster)?;
         levels.add_to(&mut json);
+        json["gateways"] = oarlock_cli::output::json(&gateways)?;
         groups.map_or(Ok(()), |groups| groups.add_to(&mut json))?;
         Ok(say(format_args!("{json:#}"))?)
     } else {
         write(table(&cluster, &levels).as_bytes())?;
         if let Some(groups) = groups {
             write(format!("\n{}", groups.table()).as_bytes())?;
+        }
+        if !gateways.is_empty() {
+            write(format!("\n{}", gateways::table(&gateways)).as_bytes())?;
         }
         for status in cluster.members.iter().filter_map(|member| member.status.as_ref()) {
             if let Some(health_issue) = &status.trouble {

@@ -25,6 +25,7 @@
 //! - `migration`: `oarlock import` and `oarlock export`.
 //! - `bench`: `oarlock bench`, on a cluster, and on a store that forgets.
 //! - `garbage`: arbitrary bytes on a node's ports.
+//! - `gateways`: clients that notice no failure, the rights of a gateway, and a balancer in its place.
 //! - `groups`: several groups, and slots that move between them.
 //! - `placement`: groups that are on some nodes only, and replicas that come and go.
 //! - `health`: `oarlock health`, the HTTP address, the console, the slow log, and the alert rules.
@@ -63,6 +64,7 @@ mod expiry;
 mod full_disks;
 mod functions;
 mod garbage;
+mod gateways;
 mod groups;
 mod health;
 mod injected_errors;

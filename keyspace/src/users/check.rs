@@ -112,6 +112,22 @@ impl User {
         Err(telling.expect("a user has a selector"))
     }
 
+    /// Whether the user may read `key` with some command.
+    #[doc(hidden)]
+    pub fn may_read(&self, key: &[u8]) -> bool {
+        let mut rules = self.selectors().iter().flat_map(|selector| &selector.keys);
+        rules.any(|(access, glob)| access.reads && glob.matches(key, &mut 0))
+    }
+
+    /// Whether one selector allows both `command` and the channel or the pattern `name`.
+    #[doc(hidden)]
+    pub fn may_use_channel<H>(&self, command: &Spec<H>, name: &[u8], is_pattern: bool) -> bool {
+        self.selectors().iter().any(|selector| {
+            selector.check(Level::HIGHEST, command, &[], &mut 0).is_ok()
+                && selector.has_channel(name, is_pattern, &mut 0)
+        })
+    }
+
     /// Whether the user may get the messages of the channel or the pattern `name`.
     pub fn may_subscribe(&self, name: &[u8], is_pattern: bool) -> bool {
         self.selectors().iter().any(|selector| selector.has_channel(name, is_pattern, &mut 0))

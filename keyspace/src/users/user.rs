@@ -53,7 +53,12 @@ impl User {
     /// The same user, with `password` as its only one.
     #[must_use]
     pub fn with_password(self, password: PasswordHash) -> Self {
-        Self { passwords: Some(vec![password]), ..self }
+        self.with_passwords(Some(vec![password]))
+    }
+
+    /// The same user with these `passwords`, or with `None` for any.
+    pub(crate) fn with_passwords(self, passwords: Option<Vec<PasswordHash>>) -> Self {
+        Self { passwords, ..self }
     }
 
     /// The user's name.
@@ -193,6 +198,17 @@ impl Users {
         self.remove(&user.name);
         self.bytes += user.record().len();
         Arc::make_mut(&mut self.by_name).insert(user.name.clone(), Arc::new(user));
+    }
+
+    /// The first of these users with `password`, and under the name of the default user too, with no password.
+    pub(crate) fn as_default_user(&self, password: Option<PasswordHash>) -> Self {
+        let mut by_name = BTreeMap::new();
+        if let Some(user) = self.iter().next() {
+            let with = |passwords| Arc::new(User::clone(user).with_passwords(passwords));
+            by_name.insert(user.name.clone(), with(Some(password.into_iter().collect())));
+            by_name.insert(DEFAULT_USER.to_owned(), with(None));
+        }
+        Self { by_name: Arc::new(by_name), bytes: self.bytes }
     }
 
     /// Returns whether there was such a user.

@@ -77,6 +77,12 @@ mistakes! {
     ForgetsLongReplies,
     /// The commands behind a long script go into its entry, and so get the time from before it.
     SharesTurnWithPipeline,
+    /// A node does not check the operations of a gateway.
+    TrustsGateways,
+    /// A gateway takes news that a node has selected before a client subscribed.
+    TakesNewsOfOldInterest,
+    /// A gateway keeps its connection to a node that answers no beat.
+    WaitsForSilentNode,
 }
 
 #[cfg(feature = "mistakes")]

@@ -61,6 +61,12 @@ impl Pauses {
         (ended_at > 0).then(|| self.started + Duration::from_micros(ended_at))
     }
 
+    /// Whether what is read now may have arrived during a pause.
+    pub fn has_just_woken(&self) -> bool {
+        let now = Instant::now();
+        self.last_end(now).is_some_and(|end| now < end + BACKLOG_READ_WITHIN)
+    }
+
     /// Whether a pause has ended after this `time`.
     pub fn has_any_after(&self, time: Instant) -> bool {
         self.last_end(Instant::now()).is_some_and(|end| time < end)

@@ -173,6 +173,29 @@ impl MemberStatus {
 }
 
 impl NodeStatus {
+    /// The status of a process that knows nothing of any cluster.
+    #[doc(hidden)]
+    pub fn empty() -> Self {
+        Self {
+            id: PeerId(0),
+            role: NodeRole::Follower,
+            term: 0,
+            leader: None,
+            commit_index: 0,
+            last_applied: 0,
+            last_index: 0,
+            first_index: 0,
+            raft_state_bytes: 0,
+            has_room: true,
+            trouble: None,
+            write_takes: Duration::ZERO,
+            keys: 0,
+            data_bytes: 0,
+            sessions: 0,
+            members: Vec::new(),
+        }
+    }
+
     /// The status of the Raft peer, without the numbers of its state machine. `client_addrs` has the
     /// members' addresses for clients, as far as this node has been told them.
     #[doc(hidden)]

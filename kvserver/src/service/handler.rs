@@ -3,10 +3,8 @@
 //! Nothing here blocks. The thread that receives a request's answers also sends the reply.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use oarlock_front_end::mistake::NodeMistake;
-use oarlock_front_end::pauses::BACKLOG_READ_WITHIN;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{End, ReplySlot, Service, UnknownMethod};
 
@@ -93,8 +91,7 @@ impl KvService {
     /// Forwards `call` to the leader if that is allowed, and otherwise executes it at this peer.
     fn serve(&self, call: KvCall, reply: ReplySlot) {
         // The call may have lain in its socket while this process was paused. A sender that still waits repeats it.
-        let now = Instant::now();
-        if self.node.pauses.last_end(now).is_some_and(|end| now < end + BACKLOG_READ_WITHIN) {
+        if self.node.pauses.has_just_woken() {
             return answer(reply, KvReply::Superseded);
         }
 

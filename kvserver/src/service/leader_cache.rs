@@ -88,6 +88,13 @@ impl LeaderCache {
         new_leader.is_some()
     }
 
+    /// Goes back to the leader that the hint names. Returns whether the calls went elsewhere.
+    pub(super) fn return_to_leader(&self) -> bool {
+        let mut state = self.state.lock();
+        let leader = state.leader_hint.leader.map(|(_, leader)| leader);
+        leader.is_some_and(|leader| state.presumed_leader.replace(leader) != Some(leader))
+    }
+
     /// The way to `replica`, unless a call would be lost. The caller of a lost call cannot know that it
     /// was not executed.
     fn route_to(&self, state: &State, replica: PeerId) -> Option<Route> {
@@ -116,11 +123,11 @@ impl LeaderCache {
         ((term, leader), route.unwrap_or(Route::Nowhere))
     }
 
-    pub(super) fn has_leader(&self) -> bool {
-        match self.sound_member() {
-            Some(member) => member.replicated.leader().1.is_some(),
-            None => self.state.lock().leader_hint.leader.is_some(),
-        }
+    /// The leader and its term, by this node's member or else by the other nodes' word.
+    pub(super) fn known_leader(&self) -> Option<(Term, PeerId)> {
+        let Some(member) = self.sound_member() else { return self.state.lock().leader_hint.leader };
+        let (term, leader) = member.replicated.leader();
+        Some((term, leader?))
     }
 
     /// Learns that the attempt at `asked` has not reached a leader, and that its reply has named

@@ -38,7 +38,7 @@ pub(crate) mod lock;
 pub(crate) mod logged;
 pub(crate) mod maintenance;
 pub(crate) mod messages;
-mod news;
+pub(crate) mod news;
 pub(crate) mod node;
 mod pending;
 mod relay;

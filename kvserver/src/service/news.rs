@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_front_end::listeners::journal::NewsBatch;
+use oarlock_front_end::listeners::journal::{NewsBatch, Selection};
 use oarlock_front_end::mistake::NodeMistake;
 use oarlock_raft::{EntryId, Index};
 use oarlock_rpc::codec::{self, CodecError, Wire};
@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::service::node::{Node, Route};
 
-/// The method that takes a [`Question`], and replies with a [`NewsBatch`].
-pub(crate) const KV_NEWS: Method = Method::urgent("Kv.News");
+/// The method that takes a `Question`, and replies with a [`NewsBatch`].
+pub const KV_NEWS: Method = Method::urgent("Kv.News");
 
 /// Asks a member for the news after an index, or else for the index at which its journal ends.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ impl Question {
     /// Lets `node` answer the question of another node.
     pub(crate) fn serve(self, node: &Node, reply: ReplySlot) {
         let level = Arc::clone(&node.level);
-        self.ask_if_sound(node, move |batch| match batch.map(|it| it.encode(level.get())) {
+        self.ask_if_sound(node, None, move |batch| match batch.map(|it| it.encode(level.get())) {
             Some(Ok(bytes)) => reply.reply(bytes),
             Some(Err(error)) => log::error!(target: "CLNT", "news cannot be encoded: {error}"),
             None => {}
@@ -58,7 +58,7 @@ impl Question {
     /// Asks the member behind `route`. `done` gets `None` if that member fails, or may be missing news.
     pub(super) fn ask(self, route: &Route, done: impl FnOnce(Option<NewsBatch>) + Send + 'static) {
         match route {
-            Route::Here(node) => self.ask_if_sound(node, done),
+            Route::Here(node) => self.ask_if_sound(node, None, done),
             Route::Peer(end) => {
                 let decode = |bytes: Vec<u8>| {
                     let batch = NewsBatch::decode(&bytes);
@@ -74,25 +74,47 @@ impl Question {
     }
 
     /// An established leader is never behind the writes that were answered, even if it applies its entries late.
-    fn ask_if_sound(self, node: &Node, done: impl FnOnce(Option<NewsBatch>) + Send + 'static) {
+    pub(super) fn ask_if_sound(
+        self,
+        node: &Node,
+        selection: Option<Arc<Selection>>,
+        done: impl FnOnce(Option<NewsBatch>) + Send + 'static,
+    ) {
         let replicated = &node.replicated;
         let has_all_news =
             node.step.get().is_current() || replicated.raft().is_established_leader();
         if has_all_news && replicated.raft().hears_leader() && !replicated.is_quarantined() {
-            self.read(node, done);
+            self.read(node, selection, done);
         } else {
             done(None);
         }
     }
 
+    /// The answer, if the question names an entry that `node` has applied.
+    pub(super) fn read_applied(self, node: &Node) -> Option<NewsBatch> {
+        let is_applied = self.through?.index <= node.journal.read(None).through;
+        if !is_applied || node.replicated.is_quarantined() {
+            return None;
+        }
+        if self.wants_changes {
+            node.journal.ask_for_changes(self.after, Instant::now());
+        }
+        Some(node.journal.read(self.after))
+    }
+
     /// Reads the journal of `node`. If that member stops, `done` may be dropped.
-    pub(super) fn read(self, node: &Node, done: impl FnOnce(Option<NewsBatch>) + Send + 'static) {
+    pub(super) fn read(
+        self,
+        node: &Node,
+        selection: Option<Arc<Selection>>,
+        done: impl FnOnce(Option<NewsBatch>) + Send + 'static,
+    ) {
         let journal = &node.journal;
         let lacks_changes =
             self.wants_changes && !journal.ask_for_changes(self.after, Instant::now());
         match self.through {
             None if lacks_changes => done(Some(journal.read(self.after))),
-            None => journal.follow(self.after, Box::new(|it| done(Some(it)))),
+            None => journal.follow(self.after, selection, Box::new(|it| done(Some(it)))),
             Some(entry) => {
                 let journal = Arc::clone(journal);
                 node.replicated.read_from_with(entry, move |machine| {

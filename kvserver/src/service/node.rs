@@ -55,7 +55,7 @@ pub(crate) enum Route {
 }
 
 /// Finds the end of the connection to a member.
-pub(crate) type EndTo = Box<dyn Fn(PeerId) -> Option<Arc<dyn End>> + Send + Sync>;
+pub type EndTo = Box<dyn Fn(PeerId) -> Option<Arc<dyn End>> + Send + Sync>;
 
 /// The local peer of the replicated store, and the state that its service needs.
 pub(crate) struct Node {

@@ -82,6 +82,8 @@ pub(super) struct Relay {
     listeners: Arc<Listeners>,
     /// How long clients wait for a leader, and so for news.
     patience: Duration,
+    /// Whether subscribers leave after a minute of silence. Those of a gateway have nowhere else to go.
+    sends_subscribers_away: bool,
     /// The listeners are called under this lock, so that they get the entries in order.
     state: Mutex<State>,
 }
@@ -142,13 +144,21 @@ impl State {
 }
 
 impl Relay {
+    /// A gateway's relay has no `request_timeout`: however long its commands wait, no cache may be stale for as long.
     pub(super) fn new(
         leader_cache: Arc<LeaderCache>,
         listeners: Arc<Listeners>,
-        request_timeout: Duration,
+        request_timeout: Option<Duration>,
     ) -> Arc<Self> {
-        let patience = request_timeout.max(QUESTION_TIMEOUT);
-        Arc::new(Self { leader_cache, listeners, patience, state: Mutex::default() })
+        let patience = request_timeout.unwrap_or_default().max(QUESTION_TIMEOUT);
+        let sends_subscribers_away = request_timeout.is_some();
+        Arc::new(Self {
+            leader_cache,
+            listeners,
+            patience,
+            sends_subscribers_away,
+            state: Mutex::default(),
+        })
     }
 
     /// Begins or ends reading, changes the source, and notices silence. Call it several times a second.
@@ -192,7 +202,7 @@ impl Relay {
         if completes(self.patience) {
             self.listeners.wake_all();
         }
-        if completes(AGE_MAX) {
+        if completes(AGE_MAX) && self.sends_subscribers_away {
             self.listeners
                 .on_gap("no replica of one of the groups has answered this node for a minute");
         }
@@ -449,7 +459,7 @@ fn ask(
     done: impl FnOnce(Option<NewsBatch>) + Send + 'static,
 ) {
     match (source, route) {
-        (Source::Own | Source::Late, Route::Here(node)) => question.read(node, done),
+        (Source::Own | Source::Late, Route::Here(node)) => question.read(node, None, done),
         _ => question.ask(route, done),
     }
 }

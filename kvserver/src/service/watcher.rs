@@ -53,7 +53,9 @@ pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, relay: Option<&A
         }
 
         let now = Instant::now();
-        node.pauses.last_end(now);
+        if node.pauses.has_just_woken() || !node.replicated.raft().hears_leader() {
+            node.journal.await_readers(now);
+        }
         node.journal.expire(now);
         watcher.judge_step(now);
         if let Some(relay) = relay {

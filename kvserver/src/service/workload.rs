@@ -15,8 +15,8 @@ use oarlock_rpc::codec::Wire;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-/// The method that asks a member for its [`Workload`].
-pub(crate) const KV_WORKLOAD: Method = Method::urgent("Kv.Workload");
+/// The method that asks a member for its `Workload`.
+pub const KV_WORKLOAD: Method = Method::urgent("Kv.Workload");
 
 /// After a long command its answer is encoded, and the requests behind it are served.
 const WIND_DOWN: Duration = Duration::from_secs(1);

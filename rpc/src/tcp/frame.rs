@@ -1,6 +1,6 @@
 //! The layout of a frame. It does no I/O.
 
-use crate::codec::{LONG_BYTES_MAX, MAX_BYTES};
+use crate::codec::LONG_BYTES_MAX;
 
 /// The size of the length and the checksum, which precede every frame's body.
 pub(crate) const PREFIX_LEN: usize = 8;
@@ -10,9 +10,6 @@ const BODY_LEN_MIN: usize = 9;
 const METHOD_LEN_MAX: usize = u8::MAX as usize;
 /// The longest body a frame may claim, in bytes.
 pub(crate) const BODY_LEN_MAX: usize = LONG_BYTES_MAX + BODY_LEN_MIN + 1 + METHOD_LEN_MAX;
-/// The longest frame of a caller that is no peer.
-pub(crate) const CLIENT_FRAME_LEN_MAX: usize =
-    PREFIX_LEN + MAX_BYTES + BODY_LEN_MIN + 1 + METHOD_LEN_MAX;
 
 const REQUEST: u8 = 1;
 const REPLY: u8 = 2;
@@ -51,6 +48,11 @@ pub(crate) enum Frame<'a> {
         call_id: u64,
         payload: Vec<u8>,
     },
+}
+
+/// The length of the longest frame of a request whose arguments have `args_len` bytes.
+pub(crate) fn request_len_max(args_len: usize) -> usize {
+    args_len.saturating_add(PREFIX_LEN + BODY_LEN_MIN + 1 + METHOD_LEN_MAX)
 }
 
 /// The frame of a request that carries `args`.

@@ -34,6 +34,7 @@ pub const TLS_REQUIRED: &str = "-TLSREQUIRED this address takes only TLS connect
 /// The flags of a client's hello.
 const KNOWS_DENIALS: u8 = 1;
 const HAS_CREDENTIALS: u8 = 2;
+const IS_GATEWAY: u8 = 4;
 /// The code of [`Refusal::Denied`].
 const DENIED: u8 = 10;
 
@@ -68,6 +69,8 @@ pub(crate) struct Hello {
     pub(crate) role: Role,
     /// Whether the dialer can read the frame of a denial. Only a client says so.
     pub(crate) knows_denials: bool,
+    /// Whether the dialer is a client that pings, and passes on the commands of Redis clients.
+    pub(crate) is_gateway: bool,
     pub(crate) credentials: Option<Credentials>,
 }
 
@@ -155,7 +158,9 @@ impl Hello {
         body.extend([self.lane as u8, self.role as u8]);
         if self.role == Role::Client {
             let knows_denials = if self.knows_denials { KNOWS_DENIALS } else { 0 };
-            body.push(knows_denials | self.credentials.as_ref().map_or(0, |_| HAS_CREDENTIALS));
+            let has_credentials = self.credentials.as_ref().map_or(0, |_| HAS_CREDENTIALS);
+            let is_gateway = if self.is_gateway { IS_GATEWAY } else { 0 };
+            body.push(knows_denials | has_credentials | is_gateway);
             if let Some(credentials) = &self.credentials {
                 credentials.encode(&mut body);
             }
@@ -189,6 +194,7 @@ impl Hello {
             lane: *lane.ok_or(Refusal::Malformed("an unknown lane"))?,
             role,
             knows_denials: flags & KNOWS_DENIALS != 0,
+            is_gateway: flags & IS_GATEWAY != 0,
             credentials,
         })
     }

@@ -20,7 +20,7 @@
 //! | 26 | 8 | node id of the intended listener; 0 from a client that does not care |
 //! | 34 | 1 | lane: 0 urgent, 1 bulk |
 //! | 35 | 1 | role: 0 peer, 1 client |
-//! | 36 | 1 | from a client, flags: 1 it knows frames of kind 4, 2 credentials follow |
+//! | 36 | 1 | from a client, flags: 1 it knows frames of kind 4, 2 credentials follow, 4 it is a gateway |
 //! | 37 | 1 + n | credentials: length of the user's name, and the name in UTF-8 |
 //! | | 2 + n | credentials: length of the password, at most 512, and the password |
 //!
@@ -65,7 +65,7 @@
 //!
 //! # Pings
 //!
-//! A peer that dials sends a ping first, and then one every second: a request of the method
+//! A peer or a gateway that dials sends a ping first, and then one every second: a request of the method
 //! `Link.Ping` with the call id 0 and no arguments. The listener does not answer it.
 //!
 //! A listener that has had a ping, and finds that it has read and handled nothing for 3 s, sends a

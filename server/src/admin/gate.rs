@@ -20,10 +20,20 @@ use crate::admin::verify::VERIFY;
 use crate::admin::writes::{CLOSE_CONNECTIONS, CLUSTER_WRITES, WriteCounter};
 use crate::backup;
 use crate::health::calls::HEALTH;
+use crate::health::gateways::GATEWAYS;
 
 /// The calls that only tell how the cluster is. A node that joins makes them too, and has no user.
-const OPEN_CALLS: [Method; 8] =
-    [CLUSTER, CLUSTER_LEVELS, CLUSTER_WRITES, GROUP, GROUPS_OVERVIEW, HEALTH, LEVELS, KV_STATUS];
+const OPEN_CALLS: [Method; 9] = [
+    CLUSTER,
+    CLUSTER_LEVELS,
+    CLUSTER_WRITES,
+    GATEWAYS,
+    GROUP,
+    GROUPS_OVERVIEW,
+    HEALTH,
+    LEVELS,
+    KV_STATUS,
+];
 
 const ADMIN_CALLS: [(Method, AdminRight); 11] = [
     (CHANGE, AdminRight::Member),
@@ -46,12 +56,7 @@ pub(crate) fn admit(
     all: Arc<dyn Service>,
     writes: Arc<WriteCounter>,
 ) -> Result<Admission, Denial> {
-    let claim = match (&caller.credentials, &caller.certificate_name) {
-        (Some(given), _) => Claim::Password(given.user(), given.password()),
-        (None, Some(name)) => Claim::Certificate(name),
-        (None, None) => Claim::None,
-    };
-    let visitor = Visitor::new(Arc::clone(front), claim, caller.address.to_string());
+    let visitor = Visitor::new(Arc::clone(front), claim_of(caller), caller.address.to_string());
     let login = visitor.check_login();
 
     let is_trusted_without_users = caller.is_local && caller.credentials.is_none();
@@ -72,6 +77,14 @@ pub(crate) fn admit(
             Ok(Admission::as_guest_to(guarded))
         }
         _ => Ok(Admission::to(guarded)),
+    }
+}
+
+pub(super) fn claim_of(caller: &Caller) -> Claim<'_> {
+    match (&caller.credentials, &caller.certificate_name) {
+        (Some(given), _) => Claim::Password(given.user(), given.password()),
+        (None, Some(name)) => Claim::Certificate(name),
+        (None, None) => Claim::None,
     }
 }
 
@@ -182,7 +195,7 @@ fn reply_without_leader(method: &str) -> Option<Vec<u8>> {
 }
 
 /// Adds what to type.
-fn explain(refusal: &NotAllowed) -> Denial {
+pub(super) fn explain(refusal: &NotAllowed) -> Denial {
     let cure = match refusal {
         NotAllowed::NeedsPassword => {
             "give them with --user and --password-file, or in OARLOCK_USER and OARLOCK_PASSWORD"

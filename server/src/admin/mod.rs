@@ -14,6 +14,7 @@
 
 pub mod admission;
 pub(crate) mod gate;
+pub(crate) mod gateways;
 pub(crate) mod join;
 pub mod messages;
 pub mod reach;

@@ -21,6 +21,7 @@ use crate::admin::reach::{Prober, REACH, ReachReply, ReachRequest, Unreachable};
 use crate::admin::verify::{self, VERIFY};
 use crate::backup::{self, Backups, Begin, BeginGroup, BeginPart, Wanted};
 use crate::health::calls::HEALTH;
+use crate::health::gateways::GATEWAYS;
 use crate::reports::message::REPORT;
 use crate::reports::reporter::Reporter;
 
@@ -51,6 +52,8 @@ impl Service for NodeService {
             self.reporter.handle(method, args, reply)?;
         } else if method == HEALTH.name {
             self.reporter.monitor.answer_health(reply);
+        } else if method == GATEWAYS.name {
+            reply.complete(serde_json::to_vec(&self.reporter.monitor.gateways()).ok());
         } else if method == LEVELS.name {
             reply.complete(codec::encode(&self.levels()).ok());
         } else if method == CLUSTER_LEVELS.name {

@@ -106,7 +106,9 @@ impl WriteCounter {
         let of_commands: u64 = writes.map(|(_, calls)| calls).sum();
         NodeWrites {
             run_id: self.run_id,
-            count: of_commands + self.of_clerks.load(Ordering::Relaxed),
+            count: of_commands
+                + self.of_clerks.load(Ordering::Relaxed)
+                + self.front.writes_of_gateways(),
         }
     }
 

@@ -15,7 +15,7 @@ pub(super) fn log_warning(warning: String) {
 }
 
 /// Normalises the `host:port` in `field`, if there is one.
-pub(super) fn normalise(field: &str, address: Option<&mut String>) -> Result<(), String> {
+pub(crate) fn normalise(field: &str, address: Option<&mut String>) -> Result<(), String> {
     if let Some(address) = address {
         let parsed = Address::parse_or_expand(address, log_warning);
         *address = parsed.map_err(|why| format!("{field}: {why}"))?.to_string();

@@ -1,6 +1,6 @@
 //! [`Config`]: all that a node is told. Each field is a flag of `oarlock serve`.
 
-mod address;
+pub(crate) mod address;
 mod backups;
 mod member;
 mod membership;

@@ -9,6 +9,7 @@ use oarlock_raft::PeerId;
 use serde::{Deserialize, Serialize};
 
 use super::finding::{Finding, Kind, Severity};
+use super::gateways::Gateway;
 use super::picture::{FIRST, Resources};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -29,6 +30,9 @@ pub struct Health {
     pub readiness: Readiness,
     pub nodes: Vec<Node>,
     pub groups: Vec<Group>,
+    /// Those that reach the node that judges. Only tools and the console get them.
+    #[serde(default)]
+    pub gateways: Vec<Gateway>,
 }
 
 /// Which nodes may be stopped, one at a time, while every group keeps a sound majority.

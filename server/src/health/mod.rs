@@ -17,6 +17,7 @@ pub(crate) mod backups;
 pub mod calls;
 pub(crate) mod certificate;
 pub mod finding;
+pub mod gateways;
 pub(crate) mod monitor;
 pub(crate) mod pause;
 pub(crate) mod peers;

@@ -5,8 +5,8 @@
 //! together with this node's own state of that moment.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 
 use super::assessment::Health;
 use super::finding::Finding;
+use super::gateways::Gateway;
 use super::peers::Peers;
 use super::picture::{
     Contact, Integrity, Listing, MemberReport, NodeReport, Picture, Resources, StopStage,
@@ -71,6 +72,8 @@ pub(crate) struct Monitor {
     is_stopping: AtomicBool,
     stop_turn: Mutex<StopTurn>,
     has_member_list: AtomicBool,
+    /// The front end holds the monitor.
+    front: OnceLock<Weak<FrontEnd>>,
     /// The calls of `oarlock health` that wait for the next round.
     askers: (Sender<ReplySlot>, Receiver<ReplySlot>),
 }
@@ -89,6 +92,7 @@ impl Monitor {
             is_stopping: AtomicBool::new(false),
             stop_turn: Mutex::default(),
             has_member_list: AtomicBool::new(false),
+            front: OnceLock::new(),
             askers: bounded(ASKERS_MAX),
         })
     }
@@ -100,7 +104,7 @@ impl Monitor {
 
         let advice = set_aside::advice(self.me, &dir);
         self.add_source(move |notes| notes.advice.extend(advice()));
-        let front = Arc::downgrade(front);
+        let front = Weak::clone(self.front.get_or_init(|| Arc::downgrade(front)));
         self.add_source(move |notes| {
             let figures = front.upgrade().map(|front| front.figures()).unwrap_or_default();
             notes.resources.clients = figures.clients;
@@ -156,6 +160,19 @@ impl Monitor {
         assess(&picture)
     }
 
+    /// Like [`health`](Self::health), with the gateways, which may be hundreds.
+    pub(crate) fn health_with_gateways(&self) -> Health {
+        Health { gateways: self.gateways(), ..self.health() }
+    }
+
+    /// The gateways that reach this node, in the order of their names.
+    pub(crate) fn gateways(&self) -> Vec<Gateway> {
+        let connected = self.front.get().and_then(Weak::upgrade).map(|front| front.gateways());
+        let mut gateways: Vec<_> = connected.into_iter().flatten().map(Gateway::from).collect();
+        gateways.sort();
+        gateways
+    }
+
     /// The setting `maxmemory`, as far as this node has applied it.
     pub(crate) fn maxmemory(&self) -> u64 {
         self.groups.store().settings().maxmemory()
@@ -195,7 +212,7 @@ impl Monitor {
     /// the other must not get a verdict from before its last stop.
     pub(crate) fn answer_health(&self, reply: ReplySlot) {
         if let Err(TrySendError::Full(reply)) = self.askers.0.try_send(reply) {
-            reply.complete(serde_json::to_vec(&self.health()).ok());
+            reply.complete(serde_json::to_vec(&self.health_with_gateways()).ok());
         }
         self.rounds.request();
     }
@@ -267,7 +284,7 @@ impl Monitor {
         self.stop_turn.lock().advance(&picture, now);
 
         if !askers.is_empty() {
-            let health = serde_json::to_vec(&self.health()).ok();
+            let health = serde_json::to_vec(&self.health_with_gateways()).ok();
             for reply in askers {
                 reply.complete(health.clone());
             }

@@ -10,6 +10,8 @@ use crate::health::calls::STOP_TURN_PATH;
 const HEAD_BYTES_MAX: usize = 16 << 10;
 const HEADERS_MAX: usize = 100;
 
+const PROBE_PATHS: [&str; 2] = ["/livez", "/readyz"];
+
 /// The page may load only its own script, style and data, and no string can become markup.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
     img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
@@ -115,14 +117,16 @@ fn read_request(stream: &mut impl Read) -> io::Result<Result<Request, Response>>
 }
 
 fn request_of(parsed: &httparse::Request<'_, '_>) -> Result<Request, Response> {
+    let target = parsed.path.unwrap_or_default();
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let asks_stop_turn = parsed.method == Some("PUT") && parsed.path == Some(STOP_TURN_PATH);
-    if !asks_stop_turn && !matches!(parsed.method, Some("GET" | "HEAD")) {
+    // HAProxy checks with `OPTIONS` unless it is told otherwise.
+    let is_probe = parsed.method == Some("OPTIONS") && PROBE_PATHS.contains(&path);
+    if !asks_stop_turn && !is_probe && !matches!(parsed.method, Some("GET" | "HEAD")) {
         let refusal = Response::text("405 Method Not Allowed", "This address only reads: use GET.");
         return Err(refusal.with_header("Allow: GET, HEAD"));
     }
 
-    let target = parsed.path.unwrap_or_default();
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let header = |name| {
         parsed.headers.iter().find(|it| it.name.eq_ignore_ascii_case(name)).map(|it| it.value)
     };

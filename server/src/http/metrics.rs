@@ -9,6 +9,7 @@ use std::fmt;
 use oarlock_kvserver::resp::FrontEndFigures;
 use oarlock_kvserver::{KvServer, Level, MemberRole, NodeStatus};
 use oarlock_raft::{Counters, Histogram, Verdict, memory};
+use oarlock_shards::node::gateway::GatewayFigures;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, text};
 use prometheus_client::metrics::MetricType;
@@ -36,6 +37,10 @@ struct Scrape {
 /// The numbers of a node that does not serve yet, for this reason.
 #[derive(Debug)]
 struct Starting(&'static str);
+
+/// The numbers of a gateway.
+#[derive(Debug)]
+struct OfGateway(GatewayFigures, FrontEndFigures);
 
 /// This node's member of one group.
 #[derive(Debug)]
@@ -68,7 +73,7 @@ pub(super) fn scrape(monitor: &Monitor, front: FrontEndFigures) -> Response {
         verified_index: verified_index(&server),
     });
     let scrape = Scrape {
-        health: monitor.health(),
+        health: monitor.health_with_gateways(),
         notes: monitor.notes(),
         front,
         maxmemory: monitor.maxmemory(),
@@ -86,6 +91,11 @@ fn verified_index(server: &KvServer) -> Option<u64> {
 /// The response of a node that does not serve yet, for this `reason`.
 pub(super) fn of_starting_node(reason: &'static str) -> Response {
     respond(Starting(reason))
+}
+
+/// The response of a gateway.
+pub(super) fn of_gateway(gateway: GatewayFigures, front: FrontEndFigures) -> Response {
+    respond(OfGateway(gateway, front))
 }
 
 fn respond(collector: impl Collector) -> Response {
@@ -118,13 +128,43 @@ impl Collector for Starting {
     }
 }
 
+impl Collector for OfGateway {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let Self(gateway, front) = self;
+        let mut out = Output(encoder);
+        let is_ready = gateway.trouble.is_none();
+        out.gauge(
+            "gateway_ready",
+            "1 if the gateway reaches a leader of every group",
+            is_ready.into(),
+        )?;
+        out.gauge(
+            "gateway_nodes",
+            "The nodes that serve the gateway",
+            gateway.serving_nodes as u64,
+        )?;
+        out.gauge(
+            "gateway_unreached_nodes",
+            "The members that do not",
+            gateway.unreached_nodes as u64,
+        )?;
+        out.gauge("memory_resident_bytes", "The process's memory", front.resident_bytes)?;
+        out.clients(front)
+    }
+}
+
 impl Collector for Scrape {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut out = Output(encoder);
         self.write_health(&mut out)?;
         self.write_groups(&mut out)?;
         self.write_members(&mut out)?;
-        self.write_clients(&mut out)?;
+        out.clients(&self.front)?;
+        out.gauge(
+            "gateways",
+            "The gateways that reach this node",
+            self.health.gateways.len() as u64,
+        )?;
         self.write_machine(&mut out)
     }
 }
@@ -236,39 +276,6 @@ impl Scrape {
         metric("level", "The group's level", |it| Gauge(it.level.number().into()))
     }
 
-    fn write_clients(&self, out: &mut Output<'_>) -> fmt::Result {
-        let front = &self.front;
-        out.gauge("clients", "The connected Redis clients", front.clients)?;
-        out.gauge("clients_max", "The most clients that may connect", front.clients_max)?;
-        out.gauge("clients_memory_bytes", "The memory that clients hold", front.clients_bytes)?;
-        out.counter("connections", "The connections accepted", front.connections)?;
-        out.counter(
-            "dropped_clients",
-            "The clients refused or disconnected",
-            front.dropped_clients,
-        )?;
-        out.counter(
-            "failed_logins",
-            "The logins with a wrong user or password",
-            front.failed_logins,
-        )?;
-        out.counter("commands", "The commands executed for this node's clients", front.commands)?;
-        out.counter("command_errors", "The replies that were errors", front.errors)?;
-        out.counter(
-            "slow_commands",
-            "The commands that entered the slow log",
-            front.slow_commands,
-        )?;
-        out.counter("keyspace_hits", "The reads that found something", front.hits)?;
-        out.counter("keyspace_misses", "The reads that found nothing", front.misses)?;
-        let latency = Value::Durations(&front.latency);
-        out.single(
-            "command_duration_seconds",
-            "The time until the store answers a command",
-            latency,
-        )
-    }
-
     fn write_machine(&self, out: &mut Output<'_>) -> fmt::Result {
         let resources = &self.notes.resources;
         let resident = self.front.resident_bytes;
@@ -305,6 +312,39 @@ impl Output<'_> {
         self.gauge("ready", "1 if this node should get clients", is_ready.into())?;
         let series = starting.map(|reason| (vec![("reason", reason.to_owned())], 1));
         self.gauges("starting", "1 while this node does not serve yet", series)
+    }
+
+    /// The metrics of a front end, at a node or a gateway.
+    fn clients(&mut self, front: &FrontEndFigures) -> fmt::Result {
+        self.gauge("clients", "The connected Redis clients", front.clients)?;
+        self.gauge("clients_max", "The most clients that may connect", front.clients_max)?;
+        self.gauge("clients_memory_bytes", "The memory that clients hold", front.clients_bytes)?;
+        self.counter("connections", "The connections accepted", front.connections)?;
+        self.counter(
+            "dropped_clients",
+            "The clients refused or disconnected",
+            front.dropped_clients,
+        )?;
+        self.counter(
+            "failed_logins",
+            "The logins with a wrong user or password",
+            front.failed_logins,
+        )?;
+        self.counter("commands", "The commands executed for the clients here", front.commands)?;
+        self.counter("command_errors", "The replies that were errors", front.errors)?;
+        self.counter(
+            "slow_commands",
+            "The commands that entered the slow log",
+            front.slow_commands,
+        )?;
+        self.counter("keyspace_hits", "The reads that found something", front.hits)?;
+        self.counter("keyspace_misses", "The reads that found nothing", front.misses)?;
+        let latency = Value::Durations(&front.latency);
+        self.single(
+            "command_duration_seconds",
+            "The time until the store answers a command",
+            latency,
+        )
     }
 
     fn gauge(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `connections`, `encrypted`, `message` | a small HTTP server, with its limits |
 //! | `routes`, `access` | which path shows what, and to whom |
+//! | `gateway` | the three paths of a gateway |
 //! | `startup` | what a node waits for before it serves |
 //! | `metrics` | the numbers for Prometheus |
 //! | `console`, `page` | the console's data and files |
@@ -15,6 +16,7 @@ mod connections;
 mod console;
 mod encrypted;
 mod events;
+pub(crate) mod gateway;
 mod history;
 mod message;
 mod metrics;
@@ -46,6 +48,21 @@ pub(crate) struct HttpServer {
     routes: Arc<Routes>,
     _accepting: Accepting,
     history_thread: Option<Thread>,
+}
+
+/// Binds `address`, and also returns the address that it has got.
+fn listen(address: &str) -> Result<(Listener, SocketAddr), Error> {
+    let listener = Listener::bind(address).map_err(|error| {
+        Error::Config(format!(
+            "cannot listen on {address}: {error}; give --http-addr a free port, and an address \
+             of this machine or 0.0.0.0"
+        ))
+    })?;
+    let bound = listener.local_addr();
+    Ok((
+        listener,
+        bound.map_err(|reason| Error::io(format!("cannot listen on {address}"), reason))?,
+    ))
 }
 
 /// Answers the one request of a connection. A node with a certificate takes plaintext too, so that
@@ -90,16 +107,8 @@ impl HttpServer {
         tls: Option<Arc<TlsServer>>,
         startup: &Arc<Startup>,
     ) -> Result<Self, Error> {
-        let listener = Listener::bind(address).map_err(|error| {
-            Error::Config(format!(
-                "cannot listen on {address}: {error}; give --http-addr a free port, and an address \
-                 of this machine or 0.0.0.0"
-            ))
-        })?;
+        let (listener, bound) = listen(address)?;
         let scheme = if tls.is_some() { "https" } else { "http" };
-        let bound = listener
-            .local_addr()
-            .map_err(|reason| Error::io(format!("cannot listen on {address}"), reason))?;
         log::info!("the console and the metrics are at {scheme}://{bound}/");
 
         let routes = Arc::new(Routes {

@@ -13,7 +13,7 @@ use super::{access, console, metrics};
 use crate::health::assessment::Node;
 use crate::health::monitor::Monitor;
 
-const UNAVAILABLE: &str = "503 Service Unavailable";
+pub(super) const UNAVAILABLE: &str = "503 Service Unavailable";
 
 #[derive(Default)]
 pub(super) struct Routes {

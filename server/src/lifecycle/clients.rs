@@ -7,9 +7,11 @@ use oarlock_kvserver::resp::{FrontEnd, OtherProtocol, RespOptions};
 use oarlock_raft::memory::{Watch, watch};
 use oarlock_rpc::tcp::{Caller, FIRST_BYTE, Identity, ServerOptions, TcpServer};
 use oarlock_rpc::{Router, Service};
+use oarlock_shards::node::ShardedNode;
 
 use super::memory;
 use crate::admin::gate;
+use crate::admin::gateways::GatewayGate;
 use crate::admin::writes::WriteCounter;
 use crate::config::Config;
 
@@ -58,14 +60,21 @@ pub(super) fn rpc_on_client_address(
     identity: Identity,
     to_clients: Router,
     limits: ClientLimits,
-    front: Arc<FrontEnd>,
+    front: &Arc<FrontEnd>,
     writes: Arc<WriteCounter>,
+    groups: &Arc<ShardedNode>,
 ) -> (OtherProtocol, Arc<TcpServer>) {
     let mut options = ServerOptions::new(identity);
     options.connections_max = limits.rpc_connections_max();
     let all: Arc<dyn Service> = Arc::new(to_clients);
-    let admit =
-        move |caller: &Caller| gate::admit(caller, &front, Arc::clone(&all), Arc::clone(&writes));
+    let front = Arc::clone(front);
+    let gateways = GatewayGate::new(identity.cluster_id, Arc::clone(&front), Arc::clone(groups));
+    let admit = move |caller: &Caller| {
+        if caller.is_gateway {
+            return gateways.admit(caller, limits.rpc_connections_max());
+        }
+        gate::admit(caller, &front, Arc::clone(&all), Arc::clone(&writes))
+    };
     let server = Arc::new(TcpServer::with_gate(options, Arc::new(admit)));
 
     let serving = Arc::clone(&server);

@@ -21,7 +21,7 @@ mod identity;
 mod member_list;
 pub(crate) mod memory;
 mod monitoring;
-mod open_files;
+pub(crate) mod open_files;
 mod saved_users;
 mod saver;
 
@@ -145,7 +145,7 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
 
     allow_own_passwords(config, &front);
     let (other, rpc_server) =
-        rpc_on_client_address(identity, to_clients, limits, Arc::clone(&front), writes);
+        rpc_on_client_address(identity, to_clients, limits, &front, writes, &groups);
     let _following = limits.follow_memory(&front, &rpc_server);
     tls.watch(&list.client_addrs(own.id, &own.client_addr)[&site.id], &monitor);
     monitoring.start(&monitor, &front, config)?;

@@ -1,15 +1,15 @@
-//! A node's client of each group. They need no replica on this node.
+//! The client of each group, at a node or a gateway. They need no replica in this process.
 //!
 //! A client finds its group's leader and retries a call there, under a session that lets the call take
 //! effect only once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use oarlock_kvserver::resp::CaughtUp;
 use oarlock_kvserver::sharding::{
-    Callers, ClientContext, GroupClient, RequestOutcome, ServiceRequest, Soundness,
+    Callers, ClientContext, EndTo, GroupClient, RequestOutcome, ServiceRequest, Soundness,
 };
 use oarlock_kvserver::{Answer, Batch, ExecuteError, NodeMistake};
 use oarlock_rpc::codec;
@@ -22,13 +22,16 @@ use crate::config::{FIRST, GroupId};
 /// The error for a call that may or may not have taken effect.
 pub(super) const UNKNOWN_RESULT: ExecuteError = ExecuteError::UnknownResult { id: None, term: 0 };
 
+/// The client of a group that has left stays for this long, for its last requests and news.
+const CLIENT_LINGER: Duration = Duration::from_secs(5);
+
 pub(super) struct GroupClients {
     pub(super) view: Arc<SharedView>,
     /// The first group never leaves, so a request reaches its client without a lock.
     pub(super) first: Arc<GroupClient>,
-    /// Only the surveyor changes these.
+    /// Only one thread changes these: the surveyor, or the heartbeat of a gateway.
     pub(super) others: RwLock<BTreeMap<GroupId, Client>>,
-    /// The clients of groups that have left, and when they did. The surveyor moves a client here while it
+    /// The clients of groups that have left, and when they did. That thread moves a client here while it
     /// holds the lock of `others`.
     pub(super) departed: Mutex<Vec<(Instant, Client)>>,
 }
@@ -36,6 +39,7 @@ pub(super) struct GroupClients {
 /// The way to a group.
 #[derive(Clone)]
 pub(super) struct Client {
+    pub(super) group: GroupId,
     pub(super) calls: Arc<GroupClient>,
     /// The client knows only replicas of the bootstrap that began with this generation.
     pub(super) first_generation: u16,
@@ -62,6 +66,79 @@ impl GroupClients {
             return Some(Arc::clone(&self.first));
         }
         self.others.read().get(&group).map(|client| Arc::clone(&client.calls))
+    }
+
+    /// The client of `group`, also in the seconds after the group has left.
+    pub(super) fn present_or_departed(&self, group: GroupId) -> Option<Arc<GroupClient>> {
+        self.client(group).or_else(|| {
+            let departed = self.departed.lock();
+            let latest = departed.iter().rfind(|(_, client)| client.group == group);
+            latest.map(|(_, client)| Arc::clone(&client.calls))
+        })
+    }
+
+    /// The client of `group`, or else a new one with the ends of `end_to`, which the caller must add to the others.
+    pub(super) fn get_or_start(
+        &self,
+        view: &View,
+        group: GroupId,
+        end_to: impl FnOnce() -> EndTo,
+    ) -> Option<Client> {
+        if let Some(client) = self.others.read().get(&group) {
+            return Some(client.clone());
+        }
+        match GroupClient::start(group.0, self.context(), end_to()) {
+            Ok(calls) => Some(Client {
+                group,
+                calls: Arc::new(calls),
+                first_generation: view.first_generation(group),
+                soundness: Soundness::Doubtful,
+            }),
+            Err(error) => {
+                log::warn!(target: "MOVE", "no client of {group}: {error}");
+                if view.is_open(group) {
+                    self.on_missed_news("this node cannot start its client of a group");
+                }
+                None
+            }
+        }
+    }
+
+    /// Drains the clients of the groups that `view` no longer has, and closes those that have lingered long enough.
+    pub(super) fn retire_outdated(&self, view: &View) {
+        let now = Instant::now();
+        let groups = view.groups();
+        self.prepare_drains();
+        let is_outdated = |(group, client): &(GroupId, Client)| {
+            !groups.contains(group) || client.first_generation != view.first_generation(*group)
+        };
+        let mut clients = self.others.write();
+        let mut departed = self.departed.lock();
+        let (outdated, current): (BTreeMap<_, _>, _) =
+            std::mem::take(&mut *clients).into_iter().partition(is_outdated);
+        *clients = current;
+        let leaving: Vec<_> = outdated.into_values().map(|it| (now, it)).collect();
+        departed.extend_from_slice(&leaving);
+        let expired: Vec<_> =
+            departed.extract_if(.., |(since, _)| *since + CLIENT_LINGER <= now).collect();
+        drop((departed, clients));
+
+        for (_, client) in leaving.iter().filter(|_| !NodeMistake::ClosesGroupWithoutGap.is_made())
+        {
+            client.calls.drain(|| {});
+        }
+        for (_, client) in expired {
+            client.calls.close();
+        }
+    }
+
+    /// Closes the clients of all groups but the first.
+    pub(super) fn close_others(&self) {
+        let clients = std::mem::take(&mut *self.others.write()).into_values();
+        let departed = std::mem::take(&mut *self.departed.lock());
+        for client in clients.chain(departed.into_iter().map(|(_, client)| client)) {
+            client.calls.close();
+        }
     }
 
     /// `None` also if the group was founded anew, and the surveyor has yet to replace its client. The new client will

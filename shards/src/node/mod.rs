@@ -25,6 +25,7 @@
 //! | `level_one` | what a node does differently while the cluster is at level 1 |
 //! | `back_pressure` | asks a group's leader whether writes must wait for eviction |
 //! | `links` | lets all groups share one connection between two nodes |
+//! | `gateway` | the router in a process without a replica, and what a node does for it |
 //! | `operator_service` | answers `oarlock group` |
 //! | `roll_call` | asks nodes whether they are up now |
 //! | `merge` | merges the groups of a backup into one, for a new cluster |
@@ -34,6 +35,8 @@
 mod back_pressure;
 mod census;
 mod command_check;
+#[doc(hidden)]
+pub mod gateway;
 mod group_clients;
 mod host;
 mod level_one;

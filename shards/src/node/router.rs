@@ -194,19 +194,12 @@ impl Router {
             let clients = Arc::clone(&self.clients);
             let scripts = Arc::clone(&self.scripts);
             let record = move |result: Result<ShardOutput, _>| match result {
-                Ok(ShardOutput::ConfiguredFor { groups: others, answer, settings }) => {
+                Ok(output) => {
+                    scripts.check(group, output.answers());
                     let record = move |output| round.record(group, &positions, Ok(output));
-                    clients.spread_settings(others, settings, answer, record);
+                    clients.finish_change_of_settings(output, record);
                 }
-                Ok(ShardOutput::Configured { answer, settings }) => {
-                    let others = clients.view.get().open_groups().split_off(1);
-                    let record = move |output| round.record(group, &positions, Ok(output));
-                    clients.spread_settings(others, settings, answer, record);
-                }
-                other => {
-                    scripts.check(group, other.as_ref().map_or(&[], ShardOutput::answers));
-                    round.record(group, &positions, other);
-                }
+                failed => round.record(group, &positions, failed),
             };
             self.clients.call_shared(group, &command, batch, callers, admitted_at, record);
         }

@@ -9,13 +9,16 @@ use std::sync::atomic::Ordering;
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use oarlock_kvserver::heartbeat::Attachment;
 use oarlock_kvserver::resp::Store;
+use oarlock_kvserver::resp::gateway::GatewayLink;
 use oarlock_kvserver::{KvExtras, KvOptions, KvServer, Level};
 use oarlock_raft::{Change, ChangeError, ChangeState, Cluster, Configuration, OpenError, PeerId};
+use oarlock_rpc::Service;
 use oarlock_storage::{DiskOptions, Persister};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use super::census::{Census, ReportService};
+use super::gateway::GatewayService;
 use super::host::{Host, PlacementOptions};
 use super::links::{Links, MemberService};
 use super::local_groups::LocalGroups;
@@ -195,6 +198,12 @@ impl ShardedNode {
         let clerks = ClerkService { first: self.first().service(), router: self.router.clone() };
         let operators = OperatorService { groups: Arc::clone(&self.groups) };
         oarlock_rpc::Router::new().with("Kv", Arc::new(clerks)).with("Groups", Arc::new(operators))
+    }
+
+    /// The RPC service for one connection of a gateway to this node of the cluster `cluster_id`.
+    #[doc(hidden)]
+    pub fn to_gateway(&self, link: Arc<GatewayLink>, cluster_id: u64) -> Arc<dyn Service> {
+        Arc::new(GatewayService::new(link, Arc::clone(&self.groups), self.store(), cluster_id))
     }
 
     /// The RPC services for other nodes.

@@ -50,8 +50,26 @@ impl Drop for HeldAnswer {
 }
 
 impl GroupClients {
+    /// If `output` is that of a command on the settings, passes those on first. `done` gets an output without them.
+    pub(super) fn finish_change_of_settings(
+        &self,
+        output: ShardOutput,
+        done: impl FnOnce(ShardOutput) + Send + 'static,
+    ) {
+        match output {
+            ShardOutput::ConfiguredFor { groups, answer, settings } => {
+                self.spread_settings(groups, settings, answer, done);
+            }
+            ShardOutput::Configured { answer, settings } => {
+                let groups = self.view.get().open_groups().split_off(1);
+                self.spread_settings(groups, settings, answer, done);
+            }
+            other => done(other),
+        }
+    }
+
     /// Passes `settings` on to the other `groups`, and then gives `done` the first group's `answer`.
-    pub(super) fn spread_settings(
+    fn spread_settings(
         &self,
         groups: Vec<GroupId>,
         settings: Settings,

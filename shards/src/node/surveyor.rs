@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, after, never, select};
-use oarlock_kvserver::NodeMistake;
 use oarlock_kvserver::resp::Store as _;
-use oarlock_kvserver::sharding::{GroupClient, LeaderHint, Soundness};
+use oarlock_kvserver::sharding::{LeaderHint, Soundness};
 use oarlock_raft::PeerId;
 use oarlock_sync::threads::Thread;
 
@@ -21,9 +20,6 @@ use crate::config::GroupId;
 
 /// How often the clients are tended. The first waiter on a node may be woken this much later.
 const TEND_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The client of a group that has left stays for this long, for its last requests and news.
-const CLIENT_LINGER: Duration = Duration::from_secs(5);
 
 pub(super) struct Surveyor {
     groups: Arc<LocalGroups>,
@@ -69,11 +65,7 @@ impl Surveyor {
             }
         }
 
-        let clients = std::mem::take(&mut *self.groups.clients.others.write()).into_values();
-        let departed = std::mem::take(&mut *self.groups.clients.departed.lock());
-        for client in clients.chain(departed.into_iter().map(|(_, client)| client)) {
-            client.calls.close();
-        }
+        self.groups.clients.close_others();
     }
 
     /// Passes on what the observed placement says of the groups in `view`.
@@ -86,43 +78,12 @@ impl Surveyor {
     /// that have left.
     fn tend_clients(&mut self, view: &View) {
         let now = Instant::now();
-        let groups = view.groups();
-        self.groups.clients.prepare_drains();
-        let is_outdated = |group: &GroupId, client: &mut Client| {
-            !groups.contains(group) || client.first_generation != view.first_generation(*group)
-        };
-        let mut clients = self.groups.clients.others.write();
-        let mut departed = self.groups.clients.departed.lock();
-        let mut leaving = Vec::new();
-        clients.retain(|group, client| {
-            let must_go = is_outdated(group, client);
-            leaving.extend(must_go.then(|| (now, client.clone())));
-            !must_go
-        });
-        departed.extend_from_slice(&leaving);
-        let expired: Vec<_> =
-            departed.extract_if(.., |(since, _)| *since + CLIENT_LINGER <= now).collect();
-        drop((departed, clients));
-
-        for (_, client) in leaving.iter().filter(|_| !NodeMistake::ClosesGroupWithoutGap.is_made())
-        {
-            client.calls.drain(|| {});
-        }
-        for (_, client) in expired {
-            client.calls.close();
-        }
-
-        for group in groups.into_iter().skip(1) {
-            match self.client(view, group) {
-                Ok(client) => self.tend(view, group, client, now),
-                Err(error) => {
-                    log::warn!(target: "MOVE", "no client of {group}: {error}");
-                    if view.is_open(group) {
-                        self.groups
-                            .clients
-                            .on_missed_news("this node cannot start its client of a group");
-                    }
-                }
+        self.groups.clients.retire_outdated(view);
+        for group in view.groups().into_iter().skip(1) {
+            let links = Arc::clone(&self.links);
+            let end_to = || Box::new(move |replica| links.end_to(group, replica)) as _;
+            if let Some(client) = self.groups.clients.get_or_start(view, group, end_to) {
+                self.tend(view, group, client, now);
             }
         }
     }
@@ -133,17 +94,6 @@ impl Surveyor {
         if leaderless != view.leaderless {
             self.groups.view.update(|view| view.leaderless = leaderless);
         }
-    }
-
-    fn client(&self, view: &View, group: GroupId) -> std::io::Result<Client> {
-        if let Some(client) = self.groups.clients.others.read().get(&group) {
-            return Ok(client.clone());
-        }
-        let links = Arc::clone(&self.links);
-        let end_to = Box::new(move |replica| links.end_to(group, replica));
-        let calls = Arc::new(GroupClient::start(group.0, self.groups.clients.context(), end_to)?);
-        let first_generation = view.first_generation(group);
-        Ok(Client { calls, first_generation, soundness: Soundness::Doubtful })
     }
 
     fn tend(&self, view: &View, group: GroupId, mut client: Client, now: Instant) {

@@ -6,6 +6,9 @@ use oarlock_server::{list_entries_in, parse_list_entry};
 /// The settings for three machines. The Debian package installs the same file.
 const SETTINGS: &str = include_str!("oarlock.toml");
 
+/// The settings of a gateway, whose list of nodes is empty.
+const GATEWAY_SETTINGS: &str = include_str!("gateway.toml");
+
 const CLIENT_PORT: u16 = 7001;
 const PEER_PORT_SUFFIX: &str = ":7101";
 
@@ -53,6 +56,13 @@ impl Machines {
         if self.0.iter().any(|host| host.contains(':')) {
             text = text.replace("0.0.0.0", "[::]");
         }
+        if has_tls { text } else { text.replace("\ntls-", "\n#tls-") }
+    }
+
+    /// The text of `gateway.toml`.
+    pub(super) fn gateway_settings(&self, has_tls: bool) -> String {
+        let text =
+            GATEWAY_SETTINGS.replace("\njoin = []", &format!("\njoin = {:?}", self.client_addrs()));
         if has_tls { text } else { text.replace("\ntls-", "\n#tls-") }
     }
 }

@@ -27,6 +27,8 @@ const NODE_CERTIFICATE: &str = "node/node.crt";
 const NODE_KEY: &str = "node/node.key";
 const MEMBERS: &str = "node/members";
 const SETTINGS: &str = "node/oarlock.toml";
+const GATEWAY_SETTINGS: &str = "gateway/gateway.toml";
+const APP_PASSWORD: &str = "app.password";
 const ENVIRONMENT: &str = "admin.env";
 
 /// Each user with its commands. Libraries call those that `app` gets back from `@dangerous`.
@@ -41,7 +43,8 @@ const USERS: [(&str, &str); 2] = [
 
 /// Write the settings, secret, users and certificates of a cluster.
 ///
-/// Run it on one machine, and install the files in DIR/node on all. Run it again with the same
+/// Run it on one machine, and install the files in DIR/node on all. Those in DIR/gateway are for
+/// the machines of applications. Run it again with the same
 /// directory to change the machines or renew the certificate: keys and passwords stay.
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -100,6 +103,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     if machines.hosts() != earlier.hosts() {
         dir.write(MEMBERS, &(machines.hosts().join("\n") + "\n"))?;
     }
+    write_gateway_files(&dir, &earlier, machines, settings.has_tls)?;
     dir.write(ENVIRONMENT, &environment(&dir, machines, settings.has_tls))?;
     Ok(say(next_steps(&args.dir, machines, settings.has_tls, is_new))?)
 }
@@ -123,6 +127,33 @@ fn write_keys(dir: &Directory) -> anyhow::Result<()> {
     dir.write("node/ca.crt", &certificate)?;
     // This comes last, so that a later run refuses a directory that was left incomplete.
     dir.write(AUTHORITY_KEY, &key.serialize_pem())
+}
+
+/// A gateway gets the application's password, and nothing that would make it a node or an admin.
+fn write_gateway_files(
+    dir: &Directory,
+    earlier: &Machines,
+    machines: &Machines,
+    has_tls: bool,
+) -> anyhow::Result<()> {
+    let text_of = |name| dir.read(name, |text| Ok(text.to_owned()));
+    for name in [APP_PASSWORD, AUTHORITY_CERTIFICATE].into_iter().filter(|name| dir.has(name)) {
+        dir.write(&format!("gateway/{name}"), &text_of(name)?)?;
+    }
+
+    let is_edited = dir.has(GATEWAY_SETTINGS)
+        && text_of(GATEWAY_SETTINGS)? != earlier.gateway_settings(has_tls);
+    if !is_edited {
+        return dir.write(GATEWAY_SETTINGS, &machines.gateway_settings(has_tls));
+    }
+    if machines.hosts() != earlier.hosts() {
+        let (path, addrs) = (dir.path_of(GATEWAY_SETTINGS), machines.client_addrs());
+        remark(format_args!(
+            "warning: {} has your changes, and stays; give it: join = {addrs:?}",
+            path.display()
+        ));
+    }
+    Ok(())
 }
 
 fn random_hex() -> anyhow::Result<String> {
@@ -222,8 +253,9 @@ fn environment(dir: &Directory, machines: &Machines, has_tls: bool) -> String {
 }
 
 fn next_steps(dir: &Path, machines: &Machines, has_tls: bool, is_new: bool) -> String {
-    let [folder, environment, password, authority] =
-        ["node", ENVIRONMENT, "app.password", AUTHORITY_CERTIFICATE].map(|it| quoted(dir.join(it)));
+    let [folder, gateway, environment, password, authority] =
+        ["node", "gateway", ENVIRONMENT, APP_PASSWORD, AUTHORITY_CERTIFICATE]
+            .map(|it| quoted(dir.join(it)));
     let install = "sudo install -g oarlock -m 640";
     let start = format!("  {install} node/* /etc/oarlock/\n  sudo systemctl enable --now oarlock");
     // Unlike `health`, `verify` also tries the password.
@@ -246,7 +278,11 @@ fn next_steps(dir: &Path, machines: &Machines, has_tls: bool, is_new: bool) -> S
     format!(
         "These are the files of a new cluster, so run this on no other machine. A cluster that exists \
          keeps its users.\nCopy the folder {folder} to each machine, and type there:\n\n{start}\n\n{check}\n\n\
-         Applications connect to {scheme}://app:PASSWORD@{addr}, with the password in {password}{trust}.\n\
+         Copy the folder {gateway} to each machine of your applications, and type there:\n\n  \
+         sudo install -D -g oarlock-gateway -m 640 -t /etc/oarlock-gateway gateway/*\n  \
+         sudo systemctl enable --now oarlock-gateway\n\n\
+         Applications then connect to redis://127.0.0.1:6379, and notice no failure of a node.\n\
+         Without a gateway they connect to {scheme}://app:PASSWORD@{addr}, with the password in {password}{trust}.\n\
          Keep {} safe. It has the only copy of the passwords, and the key that renews the certificate.",
         quoted(dir)
     )

@@ -12,11 +12,11 @@ use oarlock_server::{
     PlacementOptions, parse_list_entry, parse_zone,
 };
 
-use super::settings;
 use crate::cmd::shared::level;
 use crate::cmd::shared::member::parse_member;
 use crate::cmd::shared::node_tls::NodeTls;
 use crate::cmd::shared::process::logging::LogArgs;
+use crate::cmd::shared::settings;
 
 /// Run one node of a cluster. The same command line starts it again.
 #[derive(clap::Args)]

@@ -2,8 +2,6 @@
 //! belongs to a process: its memory, its log, its signals and its exit code.
 
 mod args;
-pub(crate) mod settings;
-mod stop;
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -11,14 +9,15 @@ use std::process::Command;
 use anyhow::{Context as _, anyhow};
 use oarlock_cli::exit::UselessToRestart;
 use oarlock_cli::open_files;
-use oarlock_server::{Config, Error, Handle, Server};
+use oarlock_server::{Config, Error, Handle, Membership, Server};
 use oarlock_shards::node::group_dirs;
 
 pub(crate) use self::args::Args;
-use crate::cmd::shared::process::{logging, memory};
+use crate::cmd::shared::process::{logging, memory, stop};
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
-    let _allocator = memory::settle(args.memory).map_err(with_exit_code)?;
+    let _allocator = memory::settle(args.memory);
+    oarlock_server::check_memory().map_err(with_exit_code)?;
 
     // The node also needs the threads for its log and its signals.
     let handle = Handle::default();
@@ -34,7 +33,9 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     open_files::raise();
 
     logging::name_node(handle.clone(), !group_dirs(&args.dir).is_empty());
-    stop::at_requests(handle.clone(), args.stop_with_stdin, &config.membership)
+    // A node with a list of members may wait for the others without end.
+    let finishes_start = matches!(config.membership, Membership::Fixed(_));
+    stop::at_requests(handle.clone(), args.stop_with_stdin, finishes_start)
         .context("cannot listen for signals")?;
 
     let ended = Server::start_with(config, handle.clone()).and_then(Server::wait);

@@ -11,4 +11,5 @@ pub(crate) mod no_answer;
 pub(crate) mod node_process;
 pub(crate) mod node_tls;
 pub(crate) mod process;
+pub(crate) mod settings;
 pub(crate) mod shell;

@@ -8,6 +8,8 @@ use std::process::{Command, Output};
 use oarlock_processes::Process;
 
 use super::{assert_denied, assert_done};
+use crate::gateways::Gateway;
+use crate::groups::query;
 use crate::processes::{free_ports, oarlock, wait_for};
 
 fn init(dir: &Path, flags: &str) -> Output {
@@ -52,6 +54,15 @@ fn a_node_with_the_files_serves_only_its_users_and_takes_a_further_name() {
     assert_denied(&put("127.0.0.1", "unset OARLOCK_USER OARLOCK_PASSWORD_FILE;"), "password");
     assert_denied(&put("127.0.0.1", "unset OARLOCK_TLS_CA;"), "TLS");
 
+    let settings = read(&dir, "gateway/gateway.toml")
+        .replace("/etc/oarlock-gateway", dir.join("gateway").to_str().unwrap())
+        .replace(":7001", &format!(":{}", ports[1]));
+    fs::write(root.path().join("gateway.toml"), settings).unwrap();
+    let gateway =
+        Gateway::start(&[], &format!("--config {}", root.path().join("gateway.toml").display()));
+    assert_eq!(query::<String>(&mut gateway.redis(), "GET a").unwrap(), "b");
+    assert_eq!(query::<String>(&mut gateway.redis(), "ACL WHOAMI").unwrap(), "app");
+
     assert_denied(&put("127.0.0.2", ""), "certificate");
     assert_done(&init(&dir, "--tls-name 127.0.0.2"));
     wait_for("the new certificate", || put("127.0.0.2", "").status.success().then_some(()));
@@ -85,6 +96,7 @@ fn a_later_run_keeps_keys_names_and_edits() {
     }
     assert_done(&init(dir, ""));
     assert_eq!(read(dir, "node/members"), "b\nc\nd\ne\nf\ng\n");
+    assert!(read(dir, "gateway/gateway.toml").contains(r#"join = ["b:7001", "c:7001", "d:7001","#));
     assert_eq!(read(dir, "node/oarlock.toml"), edited);
     assert_eq!(secrets.map(|name| read(dir, name)), before);
 }

@@ -6,5 +6,5 @@ mod faults;
 mod http;
 mod prometheus;
 mod stop_turns;
-mod watched;
+pub(crate) mod watched;
 mod wiped;

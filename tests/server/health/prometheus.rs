@@ -1,11 +1,14 @@
-//! The alert rules, the dashboard and the manual name only metrics that a node has.
+//! The alert rules, the dashboard and the manual name only metrics that a node or a gateway has.
 
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 
+use oarlock_processes::free_addr;
+
 use super::watched::{LoneNode, get};
+use crate::gateways::Gateway;
 
 /// A node has these only with the flags for their features.
 const OPTIONAL: [&str; 5] = [
@@ -31,7 +34,8 @@ fn names_in(text: &str) -> BTreeSet<&str> {
 #[test]
 fn the_rules_the_dashboard_and_the_manual_agree_with_the_metrics() {
     let node = LoneNode::start("");
-    let metrics = get(node.http_port, "/metrics").body;
+    let gateway = Gateway::start(&[free_addr().to_string()], "");
+    let metrics = get(node.http_port, "/metrics").body + &get(gateway.http_port, "/metrics").body;
     let served: BTreeSet<&str> = names_in(&metrics).into_iter().chain(OPTIONAL).collect();
 
     for path in ["deploy/prometheus/alerts.yml", "deploy/grafana/oarlock.json"] {

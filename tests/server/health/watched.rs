@@ -8,14 +8,14 @@ use oarlock_processes::{Addrs, Process, Serve, free_addr};
 
 use crate::processes::{Nodes, PATIENCE, Start, free_ports, program, wait_for};
 
-pub(super) struct Page {
-    pub(super) code: u16,
-    pub(super) head: String,
-    pub(super) body: String,
+pub(crate) struct Page {
+    pub(crate) code: u16,
+    pub(crate) head: String,
+    pub(crate) body: String,
 }
 
 /// Sends `request` to this port. `None` if no whole response comes.
-pub(super) fn send(port: u16, request: &[u8]) -> Option<Page> {
+pub(crate) fn send(port: u16, request: &[u8]) -> Option<Page> {
     let mut socket = TcpStream::connect(("127.0.0.1", port)).ok()?;
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
     socket.write_all(request).ok()?;
@@ -27,21 +27,21 @@ pub(super) fn send(port: u16, request: &[u8]) -> Option<Page> {
     Some(Page { code, head: head.to_owned(), body: body.to_owned() })
 }
 
-pub(super) fn try_get(port: u16, path: &str) -> Option<Page> {
+pub(crate) fn try_get(port: u16, path: &str) -> Option<Page> {
     send(port, format!("GET {path} HTTP/1.1\r\nHost: node\r\n\r\n").as_bytes())
 }
 
 #[track_caller]
-pub(super) fn get(port: u16, path: &str) -> Page {
+pub(crate) fn get(port: u16, path: &str) -> Page {
     try_get(port, path).expect("the node answers")
 }
 
-pub(super) fn wait_until_ready(port: u16) {
+pub(crate) fn wait_until_ready(port: u16) {
     wait_for("the node is ready", || try_get(port, "/readyz").filter(|page| page.code == 200));
 }
 
 /// Starts three nodes. Node `id` has the HTTP port at position `id`.
-pub(super) fn three_nodes() -> (Nodes, Vec<u16>) {
+pub(crate) fn three_nodes() -> (Nodes, Vec<u16>) {
     let ports = free_ports(4);
     let through = [1, 2, 3].map(|id| {
         let script = format!("exec \"$@\" --http-addr 127.0.0.1:{}", ports[id]);
@@ -53,9 +53,9 @@ pub(super) fn three_nodes() -> (Nodes, Vec<u16>) {
 }
 
 /// A cluster of one node. Dropping this value kills the node.
-pub(super) struct LoneNode {
-    pub(super) http_port: u16,
-    pub(super) client_addr: String,
+pub(crate) struct LoneNode {
+    pub(crate) http_port: u16,
+    pub(crate) client_addr: String,
     password: &'static str,
     _process: Process,
     dir: tempfile::TempDir,
@@ -63,12 +63,12 @@ pub(super) struct LoneNode {
 
 impl LoneNode {
     /// Starts the node, with a password unless that is empty.
-    pub(super) fn start(password: &'static str) -> Self {
+    pub(crate) fn start(password: &'static str) -> Self {
         Self::start_in(tempfile::tempdir().unwrap(), password, &[])
     }
 
     /// Starts the node in `dir`, with further `flags`.
-    pub(super) fn start_in(dir: tempfile::TempDir, password: &'static str, flags: &[&str]) -> Self {
+    pub(crate) fn start_in(dir: tempfile::TempDir, password: &'static str, flags: &[&str]) -> Self {
         let addrs = Addrs::free();
         let http_addr = free_addr();
         let mut serve = Serve::new(1, Path::new("node"), addrs).flag("--http-addr", http_addr);
@@ -85,19 +85,19 @@ impl LoneNode {
         Self { http_port: http_addr.port(), client_addr, password, _process: process, dir }
     }
 
-    pub(super) fn redis(&self) -> redis::Connection {
+    pub(crate) fn redis(&self) -> redis::Connection {
         let url = format!("redis://:{}@{}/", self.password, self.client_addr).replace(":@", "");
         let client = redis::Client::open(url).unwrap();
         wait_for("a connection", || client.get_connection().ok())
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.dir.path()
     }
 }
 
 /// The command whose words `line` has, with spaces between them.
-pub(super) fn command(line: &str) -> redis::Cmd {
+pub(crate) fn command(line: &str) -> redis::Cmd {
     let mut command = redis::Cmd::new();
     command.arg(line.split(' ').collect::<Vec<_>>());
     command
@@ -105,7 +105,7 @@ pub(super) fn command(line: &str) -> redis::Cmd {
 
 /// Sends a command that must succeed.
 #[track_caller]
-pub(super) fn ask<T: redis::FromRedisValue>(client: &mut redis::Connection, line: &str) -> T {
+pub(crate) fn ask<T: redis::FromRedisValue>(client: &mut redis::Connection, line: &str) -> T {
     match command(line).query(client) {
         Ok(reply) => reply,
         Err(error) => panic!("{line}: {error}"),

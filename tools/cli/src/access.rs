@@ -10,7 +10,7 @@ mod credentials;
 use std::path::PathBuf;
 
 use clap::builder::FalseyValueParser;
-use oarlock_rpc::tcp::TlsFiles;
+use oarlock_rpc::tcp::{Credentials, TlsFiles};
 
 pub use self::any_node::AnyNode;
 pub use self::connector::Connector;
@@ -50,10 +50,15 @@ pub struct Access {
 impl Access {
     /// Reads the files that the flags name. Call it once, since a file may be a pipe.
     pub fn connector(&self) -> anyhow::Result<Connector> {
+        Connector::new(self.credentials()?, self.tls_files())
+    }
+
+    /// The user and the password. Call it once, since the password's file may be a pipe.
+    pub fn credentials(&self) -> anyhow::Result<Option<Credentials>> {
         let file = self.password_file.as_deref();
         let inherited = std::env::var_os(PASSWORD_FILE_VARIABLE);
         let own_file = file.filter(|file| inherited.as_deref() != Some(file.as_os_str()));
-        Connector::new(credentials(self.user.as_deref(), own_file, file)?, self.tls_files())
+        credentials(self.user.as_deref(), own_file, file)
     }
 
     /// Like [`connector`](Self::connector), for a tool that needs no user. It ignores the password, so
@@ -62,7 +67,8 @@ impl Access {
         Connector::new(None, self.tls_files())
     }
 
-    fn tls_files(&self) -> Option<TlsFiles> {
+    /// The files for TLS, if it is turned on.
+    pub fn tls_files(&self) -> Option<TlsFiles> {
         let files = TlsFiles::new(self.tls_cert.clone(), self.tls_key.clone(), self.tls_ca.clone());
         (self.tls || files != TlsFiles::default()).then_some(files)
     }

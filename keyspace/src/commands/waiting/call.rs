@@ -8,6 +8,7 @@ use crate::commands::context::{DataCommand, Planned};
 use crate::commands::routing::is_null;
 use crate::commands::waiting::row::{AwaitedKey, Probe, Source, Wait};
 use crate::operation::{Answer, Op, OpError, Protocol};
+use crate::settings::Settings;
 
 /// A read of the pending entries after this id resets its consumer's idle time, and takes no new entry.
 const ID_OF_REFRESH: &str = "18446744073709551615-18446744073709551614";
@@ -95,6 +96,13 @@ impl WaitingCall {
     /// How many elements the call takes away at most; 0 if it only reads.
     pub fn takes(&self) -> usize {
         self.wait.takes
+    }
+
+    /// Whether the elements return to their key if the reply to an attempt is lost.
+    #[doc(hidden)]
+    pub fn is_redelivered(&self, settings: &Settings) -> bool {
+        let moves = self.command.keys_in(&self.arguments).count() > self.wait.keys.len();
+        matches!(self.source, Source::Elements { .. }) && !moves && settings.redelivers(true)
     }
 
     /// The keys that the call waits for.

@@ -1,7 +1,8 @@
 //! What the latest entries of a group mean for waiters, subscribers and trackers, on whichever node these are.
 //!
 //! Every member writes the same journal, so a reader can go on at another member from the index that it
-//! has reached. A member remembers no reader. It only holds a question until there is news.
+//! has reached. A member remembers no reader. It only holds a question until there is news, and that of a gateway
+//! until there is news of its [`Selection`].
 
 use std::collections::VecDeque;
 use std::mem;
@@ -15,12 +16,17 @@ use oarlock_rpc::codec::{self, CodecError, Wire};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::interest::Interest;
+
 /// A question without news is answered after this time, so that the reader knows that its source lives.
 pub const HOLD: Duration = Duration::from_millis(500);
 
 /// The journal keeps news for this long, and no more than this many bytes besides the latest entry.
 pub const AGE_MAX: Duration = Duration::from_secs(60);
 const BYTES_MAX: usize = 16 << 20;
+
+/// A reader that has waited through an outage asks again within this time.
+const READERS_RETURN_WITHIN: Duration = Duration::from_secs(10);
 
 /// A member notes the changed keys for this long after a node has asked for them.
 const CHANGES_WANTED_FOR: Duration = Duration::from_secs(5);
@@ -139,6 +145,55 @@ impl NewsBatch {
     }
 }
 
+/// The news that one gateway asks for.
+#[derive(Debug)]
+pub struct Selection {
+    /// Names the gateway's connection. A journal holds one question of each.
+    pub reader: u64,
+    pub interest: Interest,
+    pub wants_changes: bool,
+}
+
+impl Selection {
+    fn has_any_of(&self, news: &News) -> bool {
+        news.has_flushed
+            || (self.wants_changes && !news.changes().is_empty())
+            || news.positions.iter().any(|position| self.interest.has_key(*position))
+            || news.messages.iter().flat_map(|it| it.iter()).any(|it| self.interest.has_message(it))
+    }
+
+    /// The selected part of `batch`, as far as the gateway `may_hear` its channels and `may_read` its keys.
+    pub(crate) fn apply(
+        &self,
+        batch: &NewsBatch,
+        may_hear: impl Fn(&Message) -> bool,
+        may_read: impl Fn(&[u8]) -> bool,
+    ) -> NewsBatch {
+        let is_heard = |it: &&Message| self.interest.has_message(it) && may_hear(it);
+        let is_shown = |change: &&Change| match change {
+            Change::Written(key, _) | Change::Read(key, _) => self.wants_changes && may_read(key),
+            _ => self.wants_changes,
+        };
+        let part_of = |news: &Arc<News>| {
+            let messages = news.messages.iter().flat_map(|it| it.iter());
+            let messages: Arc<[_]> = messages.filter(is_heard).cloned().collect();
+            let positions = news.positions.iter().copied();
+            News {
+                messages: Some(messages).into_iter().filter(|it| !it.is_empty()).collect(),
+                positions: positions.filter(|it| self.interest.has_key(*it)).collect(),
+                changes: Some(news.changes().iter().filter(is_shown).cloned().collect()),
+                ..**news
+            }
+        };
+
+        let news = batch.news.iter().map(part_of).filter(|it| !it.is_empty()).map(Arc::new);
+        // A client may have begun to cache since the question.
+        let changes_after = if self.wants_changes { batch.changes_after } else { batch.through };
+        // The node has judged the messages by the right users, so the gateway need not wait for any.
+        NewsBatch { news: news.collect(), changes_after, settings_changes: 0, ..*batch }
+    }
+}
+
 /// Takes a batch. It runs on the applier, and must not block.
 pub(crate) type Reader = Box<dyn FnOnce(NewsBatch) + Send>;
 
@@ -173,12 +228,34 @@ struct State {
     changes_after: Index,
     /// When a node whose clients cache values has last asked for news.
     changes_wanted_at: Option<Instant>,
+    /// Until then no news is forgotten for its age.
+    kept_until: Option<Instant>,
 }
 
 struct Question {
     after: Index,
+    /// The entries up to this one have no news of the `selection`, so the journal need not keep them for the reader.
+    skips_to: Index,
+    /// The reader's cursor must follow before the journals lose those entries, since it may ask another.
+    skipped_bytes: usize,
+    selection: Option<Arc<Selection>>,
     since: Instant,
     reader: Reader,
+}
+
+impl Question {
+    /// Whether `news` answers the question. Otherwise the question skips it.
+    fn is_answered_by(&mut self, news: &News) -> bool {
+        if news.index <= self.skips_to {
+            return false;
+        }
+        if self.selection.as_ref().is_none_or(|it| it.has_any_of(news)) {
+            return true;
+        }
+        self.skips_to = news.index;
+        self.skipped_bytes += news.bytes();
+        self.skipped_bytes > BATCH_BYTES
+    }
 }
 
 impl Journal {
@@ -193,7 +270,6 @@ impl Journal {
             return;
         }
 
-        let index = news.index;
         while state.bytes > BYTES_MAX + state.exempt_bytes {
             state.forget_oldest();
         }
@@ -202,9 +278,10 @@ impl Journal {
                 news.messages.iter().map(|it| exempt_bytes_of(it)).max().unwrap_or(0);
         }
         state.bytes += news.bytes();
-        state.news.push_back((Instant::now(), Arc::new(news)));
+        let news = Arc::new(news);
+        state.news.push_back((Instant::now(), Arc::clone(&news)));
         drop(state);
-        self.answer(|question| question.after < index);
+        self.answer(|question| question.is_answered_by(&news));
     }
 
     /// Lets the member note the changed keys, for some seconds. Returns whether it has them for the
@@ -232,7 +309,7 @@ impl Journal {
             ..State::default()
         };
         drop(state);
-        self.answer(|question| question.after < index);
+        self.answer(|question| question.skips_to < index);
     }
 
     /// The news after the entry `after`. Without one, the batch only tells where the journal ends.
@@ -240,16 +317,38 @@ impl Journal {
         self.state.lock().batch(after)
     }
 
-    /// Like [`read`](Self::read), as soon as there is news, and after [`HOLD`] at the latest.
-    pub fn follow(&self, after: Option<Index>, reader: Reader) {
+    /// Like [`read`](Self::read), as soon as there is news of the `selection`, and after [`HOLD`] at the latest.
+    pub fn follow(&self, after: Option<Index>, selection: Option<Arc<Selection>>, reader: Reader) {
         let mut state = self.state.lock();
-        let latest = state.news.back().map_or(state.after, |(_, news)| news.index);
-        if let Some(after) = after.filter(|after| latest <= *after) {
-            return state.held.push(Question { after, since: Instant::now(), reader });
+        let Some(after) = after.filter(|after| state.after <= *after) else {
+            let batch = state.batch(None);
+            drop(state);
+            return reader(batch);
+        };
+
+        let id_of = |selection: &Option<Arc<Selection>>| selection.as_ref().map(|it| it.reader);
+        let id = id_of(&selection);
+        let earlier = state.held.iter().position(|it| id.is_some() && id_of(&it.selection) == id);
+        let replaced = earlier.map(|at| state.held.swap_remove(at));
+        let since = replaced.as_ref().map_or_else(Instant::now, |it| it.since);
+        let mut question =
+            Question { after, skips_to: after, skipped_bytes: 0, selection, since, reader };
+
+        let begin = state.news.partition_point(|(_, news)| news.index <= after);
+        if state.news.range(begin..).any(|(_, news)| question.is_answered_by(news)) {
+            let batch = state.batch_for(&question);
+            drop(state);
+            (question.reader)(batch);
+        } else {
+            state.held.push(question);
+            drop(state);
         }
-        let batch = state.batch(after);
-        drop(state);
-        reader(batch);
+        drop(replaced);
+    }
+
+    /// Keeps old news until the readers have had time to come back. None can read while the member has no leader, or is paused.
+    pub fn await_readers(&self, now: Instant) {
+        self.state.lock().kept_until = Some(now + READERS_RETURN_WITHIN);
     }
 
     /// Forgets old news, and answers the questions that have been held long enough.
@@ -258,7 +357,9 @@ impl Journal {
         if state.changes_wanted_at.take_if(|at| *at + CHANGES_WANTED_FOR <= now).is_some() {
             self.wants_changes.store(false, Ordering::SeqCst);
         }
-        while state.news.front().is_some_and(|(time, _)| *time + AGE_MAX <= now) {
+        let awaits_readers = state.kept_until.is_some_and(|until| now < until);
+        while !awaits_readers && state.news.front().is_some_and(|(time, _)| *time + AGE_MAX <= now)
+        {
             state.forget_oldest();
         }
         drop(state);
@@ -271,14 +372,14 @@ impl Journal {
         drop(held);
     }
 
-    fn answer(&self, is_due: impl Fn(&Question) -> bool) {
+    fn answer(&self, is_due: impl Fn(&mut Question) -> bool) {
         let mut state = self.state.lock();
-        let due: Vec<Question> = state.held.extract_if(.., |question| is_due(question)).collect();
-        let answer = |question: Question| (question.reader, state.batch(Some(question.after)));
+        let due: Vec<Question> = state.held.extract_if(.., is_due).collect();
+        let answer = |question: Question| (state.batch_for(&question), question.reader);
         let answers: Vec<_> = due.into_iter().map(answer).collect();
         drop(state);
 
-        for (reader, batch) in answers {
+        for (batch, reader) in answers {
             reader(batch);
         }
     }
@@ -290,6 +391,12 @@ impl State {
             self.bytes -= news.bytes();
             self.after = news.index;
         }
+    }
+
+    fn batch_for(&self, question: &Question) -> NewsBatch {
+        let batch = self.batch(Some(question.skips_to));
+        let is_complete = batch.after == question.skips_to;
+        NewsBatch { after: if is_complete { question.after } else { batch.after }, ..batch }
     }
 
     fn batch(&self, after: Option<Index>) -> NewsBatch {
@@ -331,7 +438,7 @@ mod tests {
 
     fn follow(journal: &Journal, after: Index) -> Receiver<NewsBatch> {
         let (sender, receiver) = channel();
-        journal.follow(Some(after), Box::new(move |batch| _ = sender.send(batch)));
+        journal.follow(Some(after), None, Box::new(move |batch| _ = sender.send(batch)));
         receiver
     }
 
@@ -353,6 +460,34 @@ mod tests {
 
         journal.expire(Instant::now() + HOLD);
         assert_eq!(span(&reader_ahead.try_recv().unwrap()), (5, vec![], 2));
+    }
+
+    #[test]
+    fn the_question_of_a_gateway_waits_for_its_own_keys_and_misses_nothing_by_that() {
+        let keeper = crate::listeners::interest::InterestKeeper::default();
+        keeper.start(|| {});
+        keeper.add_keys([8].into_iter());
+        let journal = Journal::default();
+        let ask = || {
+            let selection = Selection { reader: 1, interest: keeper.get().0, wants_changes: false };
+            let (sender, receiver) = channel();
+            journal.follow(
+                Some(0),
+                Some(selection.into()),
+                Box::new(move |it| _ = sender.send(it)),
+            );
+            receiver
+        };
+
+        journal.append(written(1, 1));
+        let [replaced, held] = [ask(), ask()];
+        assert!(replaced.recv().is_err());
+        // The journal forgets the first of these entries.
+        (2..=40).for_each(|index| journal.append(written(index, BATCH_BYTES / 8)));
+        assert!(held.try_recv().is_err());
+
+        journal.append(News { positions: vec![8], ..written(41, 0) });
+        assert_eq!(span(&held.try_recv().unwrap()), (0, vec![41], 41));
     }
 
     #[test]

@@ -9,6 +9,8 @@ pub mod audience;
 pub(crate) mod caches;
 #[doc(hidden)]
 pub mod feeds;
+#[doc(hidden)]
+pub mod interest;
 pub(crate) mod invalidations;
 #[doc(hidden)]
 pub mod journal;
@@ -27,6 +29,7 @@ use parking_lot::Mutex;
 
 use self::caches::Caches;
 use self::feeds::{Broadcast, Feeds};
+use self::interest::InterestKeeper;
 use self::journal::News;
 use self::waiters::{Hold, Supply, WaiterId, Waiters};
 
@@ -45,6 +48,8 @@ pub struct Listeners {
     pub feeds: Arc<Feeds>,
     #[doc(hidden)]
     pub caches: Arc<Caches>,
+    #[doc(hidden)]
+    pub interest: Arc<InterestKeeper>,
     pub(crate) taps: Arc<taps::Taps>,
 }
 
@@ -72,6 +77,13 @@ impl Listeners {
 
     pub(crate) fn awaited_positions(&self) -> Vec<u64> {
         self.waiters.lock().positions()
+    }
+
+    /// Lets a gateway's interest forget the keys and channels that no client needs any more.
+    #[doc(hidden)]
+    pub fn renew_interest(&self) {
+        let waiters = self.waiters.lock();
+        self.interest.renew(&waiters.positions());
     }
 
     /// See `Waiters::hold`.
@@ -191,6 +203,7 @@ impl Waiter {
     ) -> (Self, Attempt) {
         let mut waiters = listeners.waiters.lock();
         let (id, attempt) = waiters.join(call, expects_data, waker);
+        listeners.interest.add_keys(call.keys().map(|key| key.position()));
         listeners.has_waiters.store(true, Ordering::SeqCst);
         listeners.waits.fetch_add(1, Ordering::Relaxed);
         drop(waiters);

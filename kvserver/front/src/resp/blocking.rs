@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_keyspace::{Answers, Batch, Callers};
+use oarlock_keyspace::{Answers, Batch, Callers, Protocol};
 use oarlock_rpc::promise;
 
 use super::conversation::{Conversation, Next};
 use super::pipeline::{Sharing, StoreRequest};
 use super::server_state::FrontEnd;
+use super::server_state::users::Login;
 use crate::error::{BatchResult, ExecuteError};
 
 /// What to do after [`Connection::advance`].
@@ -38,6 +39,17 @@ impl FrontEnd {
     pub fn connect(self: &Arc<Self>) -> Option<Connection> {
         let conversation = Conversation::new(Arc::clone(self), self.add_client(None, None)?);
         Some(Connection { front: Arc::clone(self), conversation, again: None })
+    }
+
+    /// Like [`connect`](Self::connect), for a client that has this `login` and `protocol` already.
+    pub(super) fn connect_as(
+        self: &Arc<Self>,
+        login: Login,
+        protocol: Protocol,
+    ) -> Option<Connection> {
+        let mut connection = self.connect()?;
+        connection.conversation.act_as(login, protocol);
+        Some(connection)
     }
 }
 

@@ -61,9 +61,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::Answer;
 use oarlock_keyspace::commands::{CommandError, CommandId, CommandResult};
 use oarlock_keyspace::reply::{Reply, Writer};
+use oarlock_keyspace::{Answer, Protocol};
 
 use self::admission::UserCheck;
 use self::allowance::Allowance;
@@ -86,6 +86,7 @@ use super::pipeline::{Pipeline, Sharing, StoreRequest};
 use super::rejection::RejectedPipeline;
 use super::server_state::clients::Client;
 use super::server_state::drops::DropReason;
+use super::server_state::users::Login;
 use super::server_state::{FrontEnd, is_retried_by_clients};
 use crate::error::ExecuteError;
 use crate::error::REQUEST_BYTES_MAX;
@@ -188,6 +189,13 @@ impl Conversation {
         }
     }
 
+    /// Lets the conversation go on with `login` and `protocol`, as if its client had chosen them.
+    pub(super) fn act_as(&mut self, login: Login, protocol: Protocol) {
+        self.state.set_login(Some(login));
+        self.state.protocol = protocol;
+        self.parser.set_limits(parse_limits(&self.state));
+    }
+
     /// Takes bytes that the client has sent.
     pub(super) fn feed(&mut self, bytes: &[u8]) {
         self.front.stats.bytes_in.fetch_add(bytes.len() as u64, Ordering::Relaxed);
@@ -253,6 +261,13 @@ impl Conversation {
         if result.is_err_and(|error| self.hangs_up_at(error, &sent)) {
             self.end_wait();
             self.state.is_closing = true;
+            return None;
+        }
+
+        if matches!(sent, Sent::Attempt(_))
+            && result.is_err_and(|error| self.waits_on_after(error))
+            && self.blocked.as_mut().is_some_and(|it| it.repeat_attempt(Instant::now()))
+        {
             return None;
         }
 

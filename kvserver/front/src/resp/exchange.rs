@@ -20,6 +20,7 @@ use super::server_state::announcer::{Counting, Outcome, PATIENCE, RENEWAL_INTERV
 use super::server_state::awaited::{Barrier, PeerCall, RETELL_INTERVAL};
 use super::server_state::kills;
 use super::server_state::question::{Findings, Question};
+use super::server_state::subscriptions::Subscriptions;
 use super::server_state::survey::Survey;
 use super::server_state::tallies::Announcement;
 use crate::heartbeat::{Beat, Heartbeat, Section, Topic};
@@ -29,9 +30,6 @@ const SURVEY: Method = Method::bulk("Clients.Survey");
 const AWAIT: Method = Method::urgent("Clients.Await");
 const BARRIER: Method = Method::urgent("Clients.Barrier");
 const AWAIT_KILLS: Method = Method::urgent("Clients.AwaitKills");
-
-/// The tallies may take this fraction of the clients' memory in addition, and so may the findings.
-const SHARE_DIVISOR: usize = 4;
 
 /// The most bytes of findings in one reply, which must fit in a frame.
 const REPLY_BYTES_MAX: usize = codec::MAX_BYTES / 2;
@@ -143,37 +141,8 @@ impl Exchange {
         }
     }
 
-    fn announce(&self, beat: &Beat<'_>) {
-        let subscriptions = &self.front.subscriptions;
-        let announcer = &subscriptions.announcer;
-        announcer.set_nodes(&beat.others.keys().copied().collect());
-        announcer.wake_waiters();
-
-        for (&node, end) in &beat.others {
-            if !announcer.is_due(node, beat.is_every(RENEWAL_INTERVAL)) {
-                continue;
-            }
-            let subscriptions = Arc::clone(subscriptions);
-            let hear = move |reply: Option<Vec<u8>>| {
-                let outcome = match reply.and_then(|reply| codec::decode(&reply).ok()) {
-                    Some(true) => Outcome::Taken,
-                    Some(false) => Outcome::Refused,
-                    None => Outcome::Unanswered,
-                };
-                if subscriptions.announcer.on_outcome(node, outcome) {
-                    subscriptions.tallies.forget(node);
-                }
-            };
-            let args = || {
-                codec::encode(&announcer.take(self.me, node))
-                    .expect("an announcement has few subjects")
-            };
-            beat.heartbeat.ask((node, &**end), Topic::inquiry(ANNOUNCE), args, hear);
-        }
-    }
-
     fn ask(&self, others: &Peers, survey: &Arc<Survey>) {
-        let bytes_max = self.share_bytes();
+        let bytes_max = self.front.tally_bytes_max();
         let Ok(args) = codec::encode(&survey.questions) else {
             warn_of_omission();
             return survey.on_sent(0);
@@ -225,7 +194,7 @@ impl Exchange {
     /// The findings for as many of the `questions` as memory and time allow.
     fn find(&self, questions: &[Question]) -> Vec<Findings> {
         let began = Instant::now();
-        let bytes_max = self.share_bytes().min(REPLY_BYTES_MAX);
+        let bytes_max = self.front.tally_bytes_max().min(REPLY_BYTES_MAX);
         let mut bytes = 0;
         let mut all = Vec::new();
         for question in questions {
@@ -245,11 +214,7 @@ impl Exchange {
         if announcement.is_first {
             subscriptions.announcer.on_first_announcement(announcement.node);
         }
-        subscriptions.tallies.take(announcement, self.share_bytes(), Instant::now())
-    }
-
-    fn share_bytes(&self) -> usize {
-        self.front.memory.bytes_max() / SHARE_DIVISOR
+        subscriptions.tallies.take(announcement, self.front.tally_bytes_max(), Instant::now())
     }
 }
 
@@ -258,12 +223,13 @@ impl Section for Exchange {
         if beat.is_every(RENEWAL_INTERVAL) {
             self.front.subscriptions.announcer.set_widest(self.widest_counting());
             self.front.subscriptions.tallies.expire(Instant::now());
+            self.front.remove_gateways(|gateway| gateway.is_silent(Instant::now()));
             self.front.stats.sample_rates();
         }
         if beat.is_every(RETELL_INTERVAL) {
             self.retell(Instant::now());
         }
-        self.announce(beat);
+        announce(&self.front.subscriptions, self.me, beat, ANNOUNCE);
     }
 }
 
@@ -296,6 +262,38 @@ impl Service for Exchange {
 
     fn hung_up(&self, peer: u64) {
         self.front.subscriptions.announcer.on_hang_up(PeerId(peer).node());
+    }
+}
+
+/// Sends the announcements of the node `me` that are due in this `beat`, by `method`.
+pub(super) fn announce(
+    subscriptions: &Arc<Subscriptions>,
+    me: PeerId,
+    beat: &Beat<'_>,
+    method: Method,
+) {
+    let announcer = &subscriptions.announcer;
+    announcer.set_nodes(&beat.others.keys().copied().collect());
+    announcer.wake_waiters();
+
+    for (&node, end) in &beat.others {
+        if !announcer.is_due(node, beat.is_every(RENEWAL_INTERVAL)) {
+            continue;
+        }
+        let subscriptions = Arc::clone(subscriptions);
+        let hear = move |reply: Option<Vec<u8>>| {
+            let outcome = match reply.and_then(|reply| codec::decode(&reply).ok()) {
+                Some(true) => Outcome::Taken,
+                Some(false) => Outcome::Refused,
+                None => Outcome::Unanswered,
+            };
+            if subscriptions.announcer.on_outcome(node, outcome) {
+                subscriptions.tallies.forget(node);
+            }
+        };
+        let args =
+            || codec::encode(&announcer.take(me, node)).expect("an announcement has few subjects");
+        beat.heartbeat.ask((node, &**end), Topic::inquiry(method), args, hear);
     }
 }
 

@@ -26,6 +26,7 @@
 //! | `rejection` | rejects the rest of a pipeline after an error that clients retry |
 //! | `conversation` | one client's commands and replies, without a socket and without blocking |
 //! | `blocking` | a blocking conversation, for programs that bring their own sockets |
+//! | `gateway` | what a node does for a gateway, and what a gateway does besides |
 //! | `batch` | combines the commands of many connections into one request to the store |
 //! | `connection` | one non-blocking socket, its buffers and its TLS |
 //! | `serving` | handles each event of one connection, and shares out the clients' memory |
@@ -43,6 +44,8 @@ mod event_loop;
 mod event_queue;
 mod exchange;
 mod first_users;
+#[doc(hidden)]
+pub mod gateway;
 mod libraries;
 mod listener;
 mod naming;
@@ -89,6 +92,7 @@ use oarlock_raft::PeerId;
 use oarlock_rpc::promise;
 use oarlock_sync::threads::ThreadSupervisor;
 
+use self::server_state::home::HomeCommand;
 #[expect(deprecated, reason = "`Store::line` makes one")]
 use crate::deprecated::RequestLine;
 use crate::error::{BatchDone, BatchResult, ExecuteError};
@@ -315,6 +319,24 @@ pub trait Store: Send + Sync + 'static {
     /// which is right for a store without followers.
     fn catch_up(&self, done: CaughtUp) {
         done(Ok(()));
+    }
+
+    /// Whether this is the store of a gateway. The front end asks once. It then shows one server that has no other
+    /// node to send a client to.
+    #[doc(hidden)]
+    fn is_gateway(&self) -> bool {
+        false
+    }
+
+    /// Lets a gateway's home execute `command`. `done` gets the encoded reply, and must not block.
+    #[doc(hidden)]
+    fn execute_at_home(
+        &self,
+        command: HomeCommand,
+        done: Box<dyn FnOnce(Result<Vec<u8>, ExecuteError>) + Send>,
+    ) {
+        drop(command);
+        done(Err(ExecuteError::Stopped));
     }
 
     /// Calls `done` once this node's listeners know the answered writes to the keys in these `slots` at least.

@@ -11,7 +11,9 @@ pub(super) mod clients;
 pub(super) mod denials;
 pub(super) mod drops;
 pub(super) mod figures;
+pub(super) mod gateways;
 pub(super) mod health;
+pub(super) mod home;
 pub(super) mod kills;
 pub(super) mod latency;
 pub(super) mod master;
@@ -32,7 +34,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -49,6 +51,7 @@ use self::clients::{Client, Clients, cannot_push};
 use self::denials::Denials;
 use self::drops::{DropReason, Drops};
 use self::figures::{FrontEndFigures, RequestStats};
+use self::gateways::{ConnectedGateway, Gateways, Presence};
 use self::health::{HealthSource, HealthSummary};
 use self::kills::Kills;
 use self::latency::{Calls, Spike, Spikes};
@@ -75,6 +78,8 @@ use crate::status::NodeStatus;
 const CLIENTS_MIN: usize = 1000;
 /// The tracked keys may take this fraction of the clients' memory in addition.
 const TRACKING_SHARE_DIVISOR: usize = 4;
+/// So may the tallies, the findings of surveys, and the subscriptions of gateways.
+const TALLY_SHARE_DIVISOR: usize = 4;
 
 /// The options of a front end.
 #[derive(Clone, Debug)]
@@ -124,6 +129,10 @@ impl RespOptions {
 pub struct FrontEnd {
     pub(super) store: Arc<dyn Store>,
     pub(super) listeners: Option<Arc<Listeners>>,
+    /// See [`Store::is_gateway`].
+    pub(super) is_gateway: bool,
+    /// The gateways that are connected to this node.
+    pub(super) gateways: Gateways,
     /// The options at the start. `clients_max` and `memory` have the present limits on clients.
     pub(super) options: RespOptions,
     clients_max: AtomicUsize,
@@ -153,7 +162,10 @@ impl FrontEnd {
     /// A front end for `store`, without clients.
     pub fn new(store: Arc<dyn Store>, options: RespOptions) -> Arc<Self> {
         let listeners = store.listeners();
+        let is_gateway = store.is_gateway();
         Arc::new(Self {
+            is_gateway,
+            gateways: Gateways::default(),
             taps: listeners.as_ref().map(|it| Arc::clone(&it.taps)).unwrap_or_default(),
             listeners,
             users: KnownUsers::new(Arc::clone(&store), options.password.as_deref()),
@@ -164,7 +176,7 @@ impl FrontEnd {
             clients_max: AtomicUsize::new(options.affordable_clients()),
             options,
             clients: Clients::default(),
-            subscriptions: Arc::default(),
+            subscriptions: Arc::new(Subscriptions::new(is_gateway)),
             sentinel_subscriptions: Arc::default(),
             surveys: Surveys::default(),
             awaited: AwaitedKeys::default(),
@@ -240,14 +252,25 @@ impl FrontEnd {
         self.tls_addrs.apply(status, client)
     }
 
-    /// Whether clients should come to this node: it is in step, and reaches each leader that others reach.
+    /// Whether clients should come to this node: it is in step, and reaches each leader that others reach. The clients
+    /// of a gateway have nowhere else to go.
     pub(super) fn is_fit(&self, status: &NodeStatus) -> bool {
-        status.leader.is_some() && self.store.is_in_step() && !self.is_cut_off()
+        self.is_gateway
+            || (status.leader.is_some() && self.store.is_in_step() && !self.is_cut_off())
     }
 
     /// Whether other nodes reach the leader of a group that this node does not reach.
     pub(super) fn is_cut_off(&self) -> bool {
         self.health().is_some_and(|health| health.is_cut_off)
+    }
+
+    /// The number of other nodes that surveys go to, whether they answer or not. A gateway makes none.
+    pub(super) fn other_node_count(&self) -> usize {
+        if self.is_gateway { 0 } else { self.subscriptions.announcer.other_node_count() }
+    }
+
+    pub(super) fn tally_bytes_max(&self) -> usize {
+        self.memory.bytes_max() / TALLY_SHARE_DIVISOR
     }
 
     /// The subscriptions that those of `client` belong to.
@@ -356,6 +379,36 @@ impl FrontEnd {
             }
         }
         names
+    }
+}
+
+/// The gateways of a node.
+impl FrontEnd {
+    /// Enters the gateway at `address` into the client list, unless that is full.
+    pub(super) fn add_gateway(&self, address: SocketAddr) -> Weak<Presence> {
+        let unknown = SocketAddr::from(([0; 4], 0));
+        let Some(client) = self.add_client(Some((address, unknown)), None) else {
+            return Weak::new();
+        };
+        self.gateways.add(client, address, Arc::clone(&self.subscriptions))
+    }
+
+    pub(super) fn remove_gateways(&self, condition: impl Fn(&Presence) -> bool) {
+        for presence in self.gateways.remove(condition) {
+            self.clients.remove(presence.client.id);
+        }
+    }
+
+    /// The gateways that this node has heard in the last seconds.
+    #[doc(hidden)]
+    pub fn gateways(&self) -> Vec<ConnectedGateway> {
+        self.gateways.list()
+    }
+
+    /// How many requests with a write this node has got from gateways.
+    #[doc(hidden)]
+    pub fn writes_of_gateways(&self) -> u64 {
+        self.gateways.writes.load(Ordering::Relaxed)
     }
 }
 

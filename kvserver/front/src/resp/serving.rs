@@ -246,7 +246,7 @@ impl Driver {
         token: u64,
         socket: &mut ClientSocket,
     ) -> io::Result<Disposition> {
-        if socket.is_paused() || socket.takes_pushes() {
+        if socket.is_paused() || socket.takes_pushes() || socket.is_subscriber() {
             self.make_progress(token, socket)
         } else {
             Ok(Disposition::Keep)

@@ -32,6 +32,16 @@ pub enum Claim<'a> {
     Certificate(&'a str),
 }
 
+impl<'a> Claim<'a> {
+    pub(super) fn name_and_proof(self) -> (&'a str, Proof) {
+        match self {
+            Self::None => (DEFAULT_USER, Proof::None),
+            Self::Password(name, password) => (name, Proof::Password(PasswordHash::of(password))),
+            Self::Certificate(name) => (name, Proof::Certificate),
+        }
+    }
+}
+
 /// Why a visitor may not do something.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -66,11 +76,7 @@ pub struct Guest {
 impl Guest {
     /// A visitor of `front` from `address`. Its `claim` is checked when it first does something.
     pub fn new(front: Arc<FrontEnd>, claim: Claim<'_>, address: String) -> Self {
-        let (name, proof) = match claim {
-            Claim::None => (DEFAULT_USER, Proof::None),
-            Claim::Password(name, password) => (name, Proof::Password(PasswordHash::of(password))),
-            Claim::Certificate(name) => (name, Proof::Certificate),
-        };
+        let (name, proof) = claim.name_and_proof();
         let has_read_users = AtomicBool::new(!front.store.may_lag());
         Self {
             front,

@@ -3,6 +3,8 @@
 //! The client outlasts the node's members. So a request, a waiter or a subscriber notices nothing when
 //! a replica arrives at this node or leaves it.
 
+pub(crate) mod gateways;
+
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,6 +14,7 @@ use oarlock_front_end::listeners::Listeners;
 use oarlock_front_end::pauses::Pauses;
 use oarlock_front_end::resp::{CaughtUp, Done};
 use oarlock_keyspace::{Batch, Level, Op};
+use oarlock_raft::{PeerId, Term};
 
 use super::leader_cache::{LeaderCache, LeaderHint, Soundness};
 use super::level::known::KnownLevel;
@@ -25,6 +28,7 @@ use super::workload::LongWork;
 #[derive(Clone)]
 pub struct ClientContext {
     request_timeout: Duration,
+    is_of_gateway: bool,
     level: Arc<KnownLevel>,
     long_work: Arc<LongWork>,
     pauses: Arc<Pauses>,
@@ -32,11 +36,12 @@ pub struct ClientContext {
 }
 
 impl ClientContext {
-    /// The context of a node without any replica. Its clients abandon a request after `request_timeout`.
+    /// The context of a gateway, which has no replica. Its clients abandon a request after `request_timeout`.
     pub fn new(request_timeout: Duration) -> Self {
         let (long_work, pauses, listeners) = Default::default();
         Self {
             request_timeout,
+            is_of_gateway: true,
             level: KnownLevel::new(Arc::default()),
             long_work,
             pauses,
@@ -49,9 +54,24 @@ impl ClientContext {
         self.level.get()
     }
 
+    /// Notes that the first group has `level`.
+    pub fn hear_level(&self, level: Level) {
+        self.level.hear(level);
+    }
+
     /// The clients of the node that wait for changes.
-    pub fn listeners(&self) -> &Listeners {
+    pub fn listeners(&self) -> &Arc<Listeners> {
         &self.listeners
+    }
+
+    /// See [`Store::is_working_long`](crate::resp::Store::is_working_long).
+    pub fn is_working_long(&self) -> bool {
+        self.long_work.are_recent()
+    }
+
+    /// See [`Store::last_pause_end`](crate::resp::Store::last_pause_end).
+    pub fn last_pause_end(&self, now: Instant) -> Option<Instant> {
+        self.pauses.last_end(now)
     }
 }
 
@@ -80,6 +100,7 @@ impl GroupClient {
     pub(super) fn of_member(member: Arc<Node>, request_timeout: Duration) -> io::Result<Self> {
         let context = ClientContext {
             request_timeout,
+            is_of_gateway: false,
             level: Arc::clone(&member.level_keeper.known),
             long_work: Arc::clone(&member.workload.long_work),
             pauses: Arc::clone(&member.pauses),
@@ -93,13 +114,13 @@ impl GroupClient {
         leader_cache: LeaderCache,
         context: ClientContext,
     ) -> io::Result<Self> {
-        let ClientContext { request_timeout, level, long_work, pauses, listeners } =
+        let ClientContext { request_timeout, is_of_gateway, level, long_work, pauses, listeners } =
             context.clone();
         let leader_cache = Arc::new(leader_cache);
         let cache = || Arc::clone(&leader_cache);
         let requester =
             Requester::start(thread_name, cache(), level, long_work, pauses, request_timeout)?;
-        let relay = Relay::new(cache(), listeners, request_timeout);
+        let relay = Relay::new(cache(), listeners, (!is_of_gateway).then_some(request_timeout));
         Ok(Self { context, leader_cache, requester, relay })
     }
 
@@ -122,14 +143,21 @@ impl GroupClient {
 
     /// Tells the client what the other nodes say of the group.
     pub fn hear(&self, leader_hint: LeaderHint) {
-        if self.leader_cache.hear(leader_hint) {
+        let is_new = self.leader_cache.hear(leader_hint);
+        // Every node passes a gateway's call on, so no reply corrects a gateway that has turned to a follower.
+        if is_new || (self.context.is_of_gateway && self.leader_cache.return_to_leader()) {
             self.requester.attempts.requests.retry_all();
         }
     }
 
     /// Whether this node's member, or else another node, names a leader.
     pub fn has_leader(&self) -> bool {
-        self.leader_cache.has_leader()
+        self.leader().is_some()
+    }
+
+    /// That leader, with its term.
+    pub fn leader(&self) -> Option<(Term, PeerId)> {
+        self.leader_cache.known_leader()
     }
 
     /// Keeps the group's news flowing. The owner must call this several times a second.

@@ -24,7 +24,7 @@ pub(crate) struct Link {
     pub(crate) lane: Lane,
     pub(crate) options: Arc<EndOptions>,
     timer: Arc<Timer>,
-    /// The length of a [silence]. Only the link of a peer has one, and pings.
+    /// The length of a [silence]. Only the link of a peer or a gateway has one, and pings.
     silence_max: Option<Duration>,
     state: Mutex<State>,
     /// Notified when the phase changes so that the link's thread must dial or exit.

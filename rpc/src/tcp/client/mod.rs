@@ -54,7 +54,7 @@ impl TcpEnd {
     }
 
     pub(super) fn with_silence_max(options: EndOptions, silence_max: Duration) -> io::Result<Self> {
-        let silence_max = options.is_peer().then_some(silence_max);
+        let silence_max = options.pings().then_some(silence_max);
         let options = Arc::new(options);
         let timer = Arc::new(Timer::default());
         let link =

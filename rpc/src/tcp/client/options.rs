@@ -15,6 +15,9 @@ use crate::tcp::handshake::{Hello, Role};
 /// clients until the leader has dialled it.
 const PEER_BACKOFF_MAX: Duration = Duration::from_millis(100);
 
+/// The same for a gateway. It has the other nodes meanwhile, and there may be hundreds of gateways.
+const GATEWAY_BACKOFF_MAX: Duration = Duration::from_millis(400);
+
 /// The listener that an end dials, the identity that it presents, and its limits.
 #[derive(Clone, Debug)]
 pub struct EndOptions {
@@ -28,6 +31,7 @@ pub struct EndOptions {
     /// The intended listener's node id; 0 if a client accepts any node.
     listener_id: u64,
     role: Role,
+    is_gateway: bool,
     /// The cluster's secret. If set, the listener must have the same one, and all traffic is
     /// encrypted. Default: none.
     pub secret: Option<Secret>,
@@ -69,6 +73,12 @@ impl EndOptions {
         Self::new(address.into(), no_node, 0, Role::Client)
     }
 
+    /// The options for a gateway. It is a client whose calls, like those of a peer, no silence may hold up.
+    #[doc(hidden)]
+    pub fn gateway(address: impl Into<String>) -> Self {
+        Self { is_gateway: true, backoff_max: GATEWAY_BACKOFF_MAX, ..Self::client(address) }
+    }
+
     /// Makes a client accept only this node of this cluster.
     #[must_use]
     pub fn insist_on(mut self, listener: Identity) -> Self {
@@ -84,6 +94,7 @@ impl EndOptions {
             dialer,
             listener_id,
             role,
+            is_gateway: false,
             secret: None,
             credentials: None,
             tls: None,
@@ -96,14 +107,14 @@ impl EndOptions {
         }
     }
 
-    pub(crate) fn is_peer(&self) -> bool {
-        self.role == Role::Peer
+    pub(crate) fn pings(&self) -> bool {
+        self.role == Role::Peer || self.is_gateway
     }
 
     pub(crate) fn hello(&self, lane: Lane) -> Hello {
-        let Self { dialer, listener_id, role, .. } = *self;
+        let Self { dialer, listener_id, role, is_gateway, .. } = *self;
         let credentials = self.credentials.clone();
-        Hello { dialer, listener_id, lane, role, knows_denials: true, credentials }
+        Hello { dialer, listener_id, lane, role, knows_denials: true, is_gateway, credentials }
     }
 
     /// Fails with a sentence if no dial with these options can succeed.

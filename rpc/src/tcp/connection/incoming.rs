@@ -33,7 +33,9 @@ pub(crate) enum Remote {
     Server,
     Peer,
     /// A caller that is no member of the cluster.
-    Caller,
+    Caller {
+        frame_len_max: usize,
+    },
     /// A caller that has not authenticated.
     Guest,
 }
@@ -136,7 +138,9 @@ pub(crate) fn read_frames(
             if is_guest && incoming.next_len().is_some_and(|len| len > GUEST_FRAME_LEN_MAX) {
                 return ReadError::GuestLimit;
             }
-            if remote == Remote::Caller && incoming.next_len() > Some(frame::CLIENT_FRAME_LEN_MAX) {
+            if let Remote::Caller { frame_len_max } = remote
+                && incoming.next_len() > Some(frame_len_max)
+            {
                 return ReadError::ClientLimit;
             }
             match handle_batch(&mut incoming, out, &mut on_frame) {

@@ -6,7 +6,15 @@ const ME: Identity = Identity { cluster_id: 7, node_id: 2 };
 
 fn hello(role: Role, cluster_id: u64, listener_id: u64) -> Hello {
     let dialer = Identity { cluster_id, node_id: 1 };
-    Hello { dialer, listener_id, lane: Lane::Bulk, role, knows_denials: false, credentials: None }
+    Hello {
+        dialer,
+        listener_id,
+        lane: Lane::Bulk,
+        role,
+        knows_denials: false,
+        is_gateway: false,
+        credentials: None,
+    }
 }
 
 #[test]

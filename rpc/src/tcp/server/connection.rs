@@ -35,7 +35,8 @@ impl Shared {
     fn admit(&self, hello: &Hello, caller: Caller) -> Result<Admission, Refusal> {
         let service = match (hello.role, &self.gate) {
             (Role::Client, Some(gate)) => {
-                let caller = Caller { credentials: hello.credentials.clone(), ..caller };
+                let credentials = hello.credentials.clone();
+                let caller = Caller { credentials, is_gateway: hello.is_gateway, ..caller };
                 return gate(&caller).map_err(|denial| Refusal::Denied(denial.to_string()));
             }
             (Role::Client, None) => &self.options.client_service,
@@ -73,7 +74,7 @@ pub(crate) fn serve(shared: &Shared, id: u64, stream: Stream, remote: SocketAddr
 
     let hello = &hello;
     log::debug!(target: "NETW", "{} connected", Dialer(remote, hello));
-    let watch = (hello.role == Role::Peer).then_some(&watch);
+    let watch = (hello.role == Role::Peer || hello.is_gateway).then_some(&watch);
     let end = serve_requests(shared, parts, &admission, remote, hello, watch);
 
     let by_remote = matches!(end, ReadError::Closed | ReadError::Io(_));
@@ -121,7 +122,7 @@ fn shake_hands(
 fn serve_requests(
     shared: &Shared,
     Parts { socket, sealer, opener }: Parts,
-    Admission { service, is_guest }: &Admission,
+    Admission { service, is_guest, call_bytes_max }: &Admission,
     remote: SocketAddr,
     hello: &Hello,
     watch: Option<&SilenceWatch>,
@@ -132,7 +133,7 @@ fn serve_requests(
     let caller = match hello.role {
         _ if *is_guest => Remote::Guest,
         Role::Peer => Remote::Peer,
-        Role::Client => Remote::Caller,
+        Role::Client => Remote::Caller { frame_len_max: frame::request_len_max(*call_bytes_max) },
     };
     read_frames(&out, opener, caller, watch, |frame| {
         let Frame::Request { call_id, method, args } = frame else {

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use crate::codec::MAX_BYTES;
 use crate::tcp::credentials::Credentials;
 use crate::tcp::stream::Stream;
 use crate::{Denial, Service};
@@ -25,6 +26,9 @@ pub struct Caller {
     pub is_local: bool,
     /// The client's address.
     pub address: SocketAddr,
+    /// Whether the client says that it is a gateway.
+    #[doc(hidden)]
+    pub is_gateway: bool,
 }
 
 impl Caller {
@@ -33,7 +37,8 @@ impl Caller {
         // A socket that listens on [::] reports IPv4 peers as IPv4-mapped IPv6 addresses.
         let is_local = address.ip().to_canonical().is_loopback()
             || stream.socket().local_addr().is_ok_and(|local| local.ip() == address.ip());
-        Self { credentials: None, certificate_name: stream.certificate_name(), is_local, address }
+        let certificate_name = stream.certificate_name();
+        Self { credentials: None, certificate_name, is_local, address, is_gateway: false }
     }
 }
 
@@ -42,18 +47,27 @@ impl Caller {
 pub struct Admission {
     pub(crate) service: Arc<dyn Service>,
     pub(crate) is_guest: bool,
+    /// The longest arguments of a call.
+    pub(crate) call_bytes_max: usize,
 }
 
 impl Admission {
     /// The connection is served by `service`.
     pub fn to(service: Arc<dyn Service>) -> Self {
-        Self { service, is_guest: false }
+        Self { service, is_guest: false, call_bytes_max: MAX_BYTES }
     }
 
     /// The same for a *guest*, a client that has not authenticated although it should. A guest's
     /// connection is closed at a request of more than 64 KiB, after 60 s of silence, and when the
     /// server is full and another connection needs its place.
     pub fn as_guest_to(service: Arc<dyn Service>) -> Self {
-        Self { service, is_guest: true }
+        Self { is_guest: true, ..Self::to(service) }
+    }
+
+    /// Lets a client that is no guest make calls of up to `bytes`, if that is more than the usual limit.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_calls_of(self, bytes: usize) -> Self {
+        Self { call_bytes_max: self.call_bytes_max.max(bytes), ..self }
     }
 }

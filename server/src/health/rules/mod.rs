@@ -38,6 +38,7 @@ pub(crate) fn assess(picture: &Picture) -> Health {
     let verdict = verdict(picture, &nodes, &groups);
     let findings = findings::all(picture, &groups, &verdict.may_stop);
     Health {
+        gateways: Vec::new(),
         node: picture.me,
         summary: summary(&findings, &nodes, &groups),
         verdict,

@@ -213,6 +213,17 @@ function showSlowLog(entries) {
   ], entries, "No command has been slow."));
 }
 
+function showGateways({ gateways }) {
+  const reach = ({ unreached }) => (unreached.length === 0 ? "all nodes" : `not node ${unreached.join(", ")}`);
+  document.getElementById("gateway-card").hidden = gateways.length === 0;
+  show("gateways", table([
+    ["Name", "clipped", (gateway) => element("span", { title: gateway.address }, gateway.name)],
+    ["Version", "faint optional", (gateway) => gateway.version],
+    ["Reaches", "", reach],
+    ["Clients", "number", (gateway) => String(gateway.clients)],
+  ], gateways, ""));
+}
+
 function showWithheld(why) {
   for (const id of ["slow", "queues"]) show(id, element("p", { class: "empty" }, why));
   show("coverage");
@@ -410,6 +421,7 @@ async function refreshState() {
   showHealth(state.health);
   showNodes(state.health);
   showGroups(state.health);
+  showGateways(state.health);
   showUpkeep(state);
   showEvents(state.events);
   if (state.slow === null) showWithheld(state.withheld);

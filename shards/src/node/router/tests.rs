@@ -143,7 +143,8 @@ fn clients_without_replica(single: &SingleNode) -> Arc<GroupClients> {
     view.update(|view| view.controller = Arc::clone(&single.groups().view.get().controller));
     let clients = GroupClients::new(view, start(FIRST, PeerId(1), to_first));
     let calls = start(SECOND, replica, to_second);
-    let second = Client { calls, first_generation: 0, soundness: Soundness::Doubtful };
+    let second =
+        Client { group: SECOND, calls, first_generation: 0, soundness: Soundness::Doubtful };
     clients.others.write().insert(SECOND, second);
     clients
 }

@@ -1,21 +1,20 @@
-//! Settles how much memory the process of a node has, and fits the allocator to that.
+//! Settles how much memory the process of a node or a gateway has, and fits the allocator to that.
 
 use oarlock_raft::memory::{self, Watch};
 
-/// Limits the node's memory to at most `given_bytes`, and fails if it has too little. The allocator
-/// follows the limit until the result is dropped. Call this before the process starts a thread.
-pub(crate) fn settle(given_bytes: Option<usize>) -> Result<Watch, oarlock_server::Error> {
+/// Limits the process's memory to at most `given_bytes`. The allocator follows the limit until the
+/// result is dropped. Call this before the process starts a thread.
+pub(crate) fn settle(given_bytes: Option<usize>) -> Watch {
     if let Some(bytes) = given_bytes {
         memory::set_limit(bytes as u64);
     }
-    oarlock_server::check_memory()?;
 
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     if memory::reservable().is_some() {
         super::allocator::shrink_stacks();
     }
-    Ok(memory::watch(|| {
+    memory::watch(|| {
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
         super::allocator::economise(memory::limit().bytes, memory::has_address_limit());
-    }))
+    })
 }

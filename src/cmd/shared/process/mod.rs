@@ -6,3 +6,4 @@ pub(crate) mod exit_code;
 pub(crate) mod logging;
 pub(crate) mod memory;
 pub(crate) mod rights;
+pub(crate) mod stop;

@@ -334,7 +334,7 @@ fn pause(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 /// Fails unless each node confirms that the question has had its effect.
 fn tell_all_nodes(context: &Context<'_>, ask: QuestionOf, args: Args<'_>) -> CommandResult {
     let confirmed = context.ask_all(ask, args)?.count;
-    let nodes = 1 + context.front.subscriptions.announcer.other_node_count();
+    let nodes = 1 + context.front.other_node_count();
     if confirmed < nodes {
         return Err(CommandError::new(format!(
             "only {confirmed} of {nodes} nodes have confirmed this command; it holds at those, so give it at \

@@ -6,6 +6,7 @@ use oarlock_keyspace::{Bytes, Level};
 
 use super::prelude::*;
 use crate::resp::server_state::FrontEnd;
+use crate::resp::server_state::clients::ids_of;
 use crate::resp::server_state::tracker::{Mode, Tracking};
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -84,9 +85,7 @@ impl Options {
                 b"REDIRECT" => {
                     let id = args.take_integer()?.cast_unsigned();
                     if front.clients.get(id).is_none_or(|client| client.handle.is_none()) {
-                        return Err(CommandError::new(
-                            "The client ID you want redirect to does not exist",
-                        ));
+                        return Err(no_such_client(id, front));
                     }
                     options.redirect = Some(id);
                 }
@@ -248,4 +247,17 @@ fn trackinginfo(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
         ("redirect", getredir(context, args)?),
         ("prefixes", Reply::Array(prefixes)),
     ]))
+}
+
+/// The error for a `REDIRECT` to `id`. Its beginning is that of Redis.
+fn no_such_client(id: u64, front: &FrontEnd) -> CommandError {
+    let status = front.store.status();
+    let mut others = status.members.iter().filter(|it| it.id != status.id && !front.is_gateway);
+    let hint = others.find(|it| ids_of(it.id.0).contains(&id)).map(|other| {
+        format!(" at this node, but is one of node {}; connect both clients to one node, or to a gateway", other.id)
+    });
+    CommandError::new(format!(
+        "The client ID you want redirect to does not exist{}",
+        hint.unwrap_or_default()
+    ))
 }

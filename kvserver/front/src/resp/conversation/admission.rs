@@ -134,7 +134,12 @@ impl UserCheck {
             ops: [op].into(),
             bytes: READ_BYTES,
             // After a long command, reads of overdue keys wait for the renewals of locks. A login may precede a renewal.
-            sharing: if front.store.is_working_long() { Sharing::None } else { Sharing::Reads },
+            // The store of a gateway answers this request itself.
+            sharing: if front.store.is_working_long() || front.is_gateway {
+                Sharing::None
+            } else {
+                Sharing::Reads
+            },
             transactions: Positions::default(),
             caller: None,
         };

@@ -6,7 +6,7 @@
 //! its time-out makes one more attempt, so its nil is true whether or not it was woken.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use oarlock_keyspace::commands::{
     Attempt, CommandError, CommandId, CommandResult, Finding, WaitingCall,
@@ -22,6 +22,9 @@ use crate::resp::server_state::clients::{Blocking, Client};
 
 /// About how much memory a waiter's place in the line of one key takes.
 const LINE_BYTES: usize = 512;
+
+/// The time from a failed attempt to its repetition.
+const REPEAT_PAUSE: Duration = Duration::from_millis(100);
 
 /// What a blocked command does next, while it has no attempt in flight.
 pub(super) enum Step {
@@ -60,6 +63,10 @@ pub(super) struct Blocked {
     waiter: Waiter,
     /// The attempt to send next. `None` during an attempt, and during sleep.
     next: Option<Attempt>,
+    /// The attempt that was sent last.
+    last: Option<Attempt>,
+    /// When `next` repeats an attempt that has failed. Until then the command sleeps, even beyond its time-out.
+    repeats_at: Option<Instant>,
     /// Whether `next` is made even after the time-out: it is the first attempt, or follows a probe
     /// that has found data.
     is_next_owed: bool,
@@ -96,6 +103,8 @@ impl Blocked {
             bytes,
             waiter,
             next: Some(attempt),
+            last: None,
+            repeats_at: None,
             is_next_owed: true,
             finding: Finding::Nothing,
             is_finding_old: false,
@@ -118,7 +127,8 @@ impl Blocked {
     pub(super) fn wakes_at(&self) -> Option<Instant> {
         let is_held = self.paused_until.is_some() && self.is_about_to_take();
         let deadline = self.deadline.filter(|_| !is_held);
-        [deadline, self.paused_until, self.withheld_until].into_iter().flatten().min()
+        self.repeats_at
+            .or([deadline, self.paused_until, self.withheld_until].into_iter().flatten().min())
     }
 
     fn is_about_to_take(&self) -> bool {
@@ -141,6 +151,7 @@ impl Blocked {
             return Step::Closes;
         }
 
+        self.repeats_at.take_if(|at| *at <= now);
         let has_timed_out = self.deadline.is_some_and(|deadline| deadline <= now);
         let is_late = !is_owed && has_timed_out;
         let is_paused = self.paused_until.is_some() && may_sleep;
@@ -150,6 +161,7 @@ impl Blocked {
                 Step::GivesUp(Err(CommandError::with_code("UNBLOCKED", message)))
             }
             Blocking::Unblocked { is_error: false } => Step::GivesUp(Ok(Reply::NullArray)),
+            _ if self.repeats_at.is_some() => self.sleep(),
             _ if is_paused && (!has_timed_out || self.is_about_to_take()) => self.sleep(),
             _ if is_late && (self.is_finding_old || self.finding == Finding::Ready) => {
                 self.waiter.take_call();
@@ -182,7 +194,8 @@ impl Blocked {
     }
 
     /// The request for an attempt.
-    fn request(&self, attempt: Attempt) -> StoreRequest {
+    fn request(&mut self, attempt: Attempt) -> StoreRequest {
+        self.last = Some(attempt);
         let planned = self.call.plan(attempt);
         StoreRequest {
             sharing: if planned.op.is_read() { Sharing::Reads } else { Sharing::Writes },
@@ -223,6 +236,14 @@ impl Blocked {
                 Outcome::GoesOn
             }
         }
+    }
+
+    /// Makes the last attempt again, which was not executed. Returns false if the client may have no further one.
+    pub(super) fn repeat_attempt(&mut self, now: Instant) -> bool {
+        self.next = self.last;
+        self.is_next_owed = true;
+        self.repeats_at = Some(now + REPEAT_PAUSE);
+        !self.is_abandoned
     }
 
     /// Makes the attempt in flight the last one, because the client is evicted.

@@ -1,7 +1,7 @@
 //! How a conversation takes its next command, checks it, and decides who executes it.
 
 use oarlock_keyspace::Level;
-use oarlock_keyspace::commands::{Arguments, CommandError, WaitingCall, level_of_change};
+use oarlock_keyspace::commands::{Arguments, CommandError, Group, WaitingCall, level_of_change};
 
 use super::admission::NotAdmitted;
 use super::input::Input;
@@ -46,6 +46,11 @@ impl Conversation {
             && let Err(error) = sentinel::check_is_served(command)
         {
             return Input::rejected(command, error);
+        }
+        if self.front.is_gateway && command.group == Group::Sentinel {
+            let message =
+                "unknown command 'sentinel' at a gateway; give the client this address alone";
+            return Input::rejected(command, CommandError::new(message));
         }
         if !command.accepts(arguments.len()) {
             return Input::rejected(command, CommandError::WrongArity(command.name));
@@ -131,7 +136,10 @@ impl Conversation {
             return reject(error);
         }
 
-        if self.state.transaction.is_some() && matches!(command.name, "monitor" | "save" | "sync") {
+        // A gateway's own pause would hold none of the cluster's other clients.
+        let is_alone = matches!(command.name, "monitor" | "save" | "sync")
+            || (self.front.is_gateway && matches!(command.name, "client|pause" | "client|unpause"));
+        if self.state.transaction.is_some() && is_alone {
             return reject(CommandError::new("Command not allowed inside a transaction"));
         }
         if let Some(until) = self.pause_before(command, &arguments) {

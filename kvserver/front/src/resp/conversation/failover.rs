@@ -6,12 +6,13 @@
 //! 2. If the client may find a better node, its connection is then closed, since most clients look for one only then.
 //! 3. No connection is closed while the client could repeat a write that may have been executed.
 //!
-//! Some [libraries](crate::resp::libraries) get the hang-up in place of the error.
+//! Some [libraries](crate::resp::libraries) get the hang-up in place of the error. A gateway has no better node to offer: it
+//! closes no connection, and lets a blocked command wait on.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::commands::Group;
+use oarlock_keyspace::commands::{Flag, Group};
 use oarlock_keyspace::glob::Pattern;
 use oarlock_keyspace::{Bytes, Message};
 
@@ -140,6 +141,14 @@ impl Conversation {
             && self.burst.may_be_repeated()
     }
 
+    /// Whether the users are read again after `error`, because the command that waits for them waits without limit.
+    pub(super) fn waits_for_users_after(&self, error: &ExecuteError) -> bool {
+        let may_wait = |it: &Command| is_subscription(it) || it.has(Flag::Blocking);
+        matches!(self.held, Some(Input::Unchecked(it, _)) if may_wait(it))
+            && self.may_sleep
+            && self.waits_on_after(error)
+    }
+
     /// Whether the connection is closed in place of the reply `error`.
     pub(super) fn hangs_up_at(&self, error: &ExecuteError, sent: &Sent) -> bool {
         match (error, sent) {
@@ -153,6 +162,17 @@ impl Conversation {
             }
             _ => false,
         }
+    }
+
+    /// Whether a blocked command waits on, although its attempt has failed with `error`.
+    pub(super) fn waits_on_after(&self, error: &ExecuteError) -> bool {
+        let is_outage = match (error, &self.blocked) {
+            (ExecuteError::UnknownResult { .. }, Some(blocked)) => {
+                blocked.call().is_redelivered(&self.front.store.settings())
+            }
+            _ => matches!(error, ExecuteError::NoLeader { .. } | ExecuteError::Busy),
+        };
+        is_outage && self.front.is_gateway && self.front.store.is_current()
     }
 
     /// Whether the connection is closed behind the reply `error`, so that its client asks the Sentinels again. It
@@ -186,7 +206,9 @@ impl Conversation {
         let client = &self.state.client;
         let may_follow_sentinel = self.front.master.may_have_referred(client.connected)
             && (self.signs.follows_master || client.needs(Need::HangUpInPlaceOfError));
-        self.burst.may_be_repeated() && (may_follow_sentinel || self.signs.exits_at_errors)
+        !self.front.is_gateway
+            && self.burst.may_be_repeated()
+            && (may_follow_sentinel || self.signs.exits_at_errors)
     }
 
     /// Whether a subscriber that waits for this node should be disconnected, so that it tries another.

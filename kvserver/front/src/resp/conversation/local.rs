@@ -13,6 +13,7 @@ use super::{Conversation, login, parse_limits};
 use crate::resp::commands::context::{Command, Handler, Mute};
 use crate::resp::commands::transactions::{self, SentTransaction, TransactionStep};
 use crate::resp::pipeline::StoreRequest;
+use crate::resp::server_state::home::is_for_home;
 
 impl Conversation {
     /// Handles a command that is not on data, or any command inside `MULTI`. If the command must first wait
@@ -72,6 +73,11 @@ impl Conversation {
             ) => {
                 let queued = transactions::queue(&mut self.state, command, arguments);
                 self.reply(queued, out);
+                return None;
+            }
+            _ if self.front.is_gateway && is_for_home(command.name) => {
+                self.front.stats.count_call(command.id, Duration::ZERO, None);
+                self.ask_home(arguments.to_vec());
                 return None;
             }
             _ => {

@@ -32,7 +32,7 @@ impl Conversation {
             return false;
         }
         let questions = self.questions_of(command, arguments);
-        if questions.is_empty() || !self.front.subscriptions.announcer.has_other_nodes() {
+        if questions.is_empty() || self.front.other_node_count() == 0 {
             return false;
         }
 

@@ -62,6 +62,9 @@ impl Conversation {
             sent.request.sharing = sent.request.sharing.after(answer);
             return Some(self.send(sent.request.clone(), Sent::Users(sent)));
         }
+        if result.is_err_and(|error| self.waits_for_users_after(error)) {
+            return Some(self.send(sent.request.clone(), Sent::Users(sent)));
+        }
         if let Some(error) = self.admission.end_read(&self.front, &self.state, sent.read, result) {
             if self.hangs_up_without_users() {
                 self.end_wait();

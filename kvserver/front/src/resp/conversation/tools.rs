@@ -4,16 +4,20 @@
 use std::mem;
 use std::time::Instant;
 
-use crossbeam_channel::TryRecvError;
+use crossbeam_channel::{TryRecvError, bounded};
 use oarlock_keyspace::commands::Flag;
+use oarlock_keyspace::reply::Reply;
 use oarlock_keyspace::{Bytes, Op};
 
 use super::unshown::UnshownLines;
 use super::{Conversation, Next};
+use crate::error::ExecuteError;
 use crate::listeners::taps::line_of;
 use crate::resp::commands::context::{Command, Handler, Transaction};
 use crate::resp::commands::table::COMMANDS;
 use crate::resp::server_state::drops::DropReason;
+use crate::resp::server_state::error_reply;
+use crate::resp::server_state::home::HomeCommand;
 use crate::resp::server_state::saving::Piece;
 use crate::resp::server_state::subscriptions::queue_bytes_max;
 
@@ -83,8 +87,7 @@ impl Conversation {
             return self.drop_monitor("this node may lack a change of its rights");
         }
 
-        let surveys =
-            self.front.subscriptions.announcer.has_other_nodes().then_some(&self.front.surveys);
+        let surveys = (self.front.other_node_count() > 0).then_some(&self.front.surveys);
         let Some(lines) = monitor.fetch(surveys, now) else {
             return self.drop_monitor("commands come faster than it can fetch them");
         };
@@ -110,6 +113,21 @@ impl Conversation {
             || command.name == "client|unpause"
             || self.state.client.is_at_sentinel();
         (!is_exempt).then_some(until)
+    }
+
+    /// Passes a command to this gateway's home, whose reply comes late.
+    pub(super) fn ask_home(&mut self, words: Vec<Bytes>) {
+        let protocol = self.state.protocol;
+        let (sender, receiver) = bounded(1);
+        self.state.late_reply = Some(receiver).filter(|_| !self.state.mute.take());
+        let waker = self.waker();
+        let done = move |result: Result<Vec<u8>, ExecuteError>| {
+            let reply = result.unwrap_or_else(|it| Reply::from(error_reply(&it)).encode(protocol));
+            // The client may have left.
+            _ = sender.send(Piece::Last(reply));
+            waker.wake();
+        };
+        self.front.store.execute_at_home(HomeCommand { words, protocol }, Box::new(done));
     }
 
     /// Appends the next piece of a reply that another thread makes. Returns `None` unless more is to come.

@@ -117,10 +117,6 @@ impl Announcer {
         self.state.lock().version
     }
 
-    pub(in crate::resp) fn has_other_nodes(&self) -> bool {
-        !self.state.lock().links.is_empty()
-    }
-
     /// The number of other nodes, whether they answer or not.
     pub(in crate::resp) fn other_node_count(&self) -> usize {
         self.state.lock().links.len()

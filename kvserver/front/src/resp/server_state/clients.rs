@@ -28,7 +28,7 @@ const IDS_PER_NODE: u64 = 100_000_000_000;
 const ID_RANGES: u64 = 90_001;
 
 /// The ids that `node` gives to its clients.
-pub(super) fn ids_of(node: u64) -> Range<u64> {
+pub(in crate::resp) fn ids_of(node: u64) -> Range<u64> {
     let start = node.wrapping_sub(1) % ID_RANGES * IDS_PER_NODE;
     start..start + IDS_PER_NODE
 }
@@ -48,6 +48,8 @@ pub(crate) struct Client {
     /// The invalidations that other clients have redirected to this one.
     pub(in crate::resp) redirected: Invalidations,
     details: Mutex<ClientDetails>,
+    /// For the entry of a gateway: the kills that it has yet to be told of.
+    kills: Mutex<Option<Vec<Hold>>>,
     /// For a client without a handle: whether it has been woken since it last slept.
     is_woken: Mutex<bool>,
     /// Predicate: `is_woken` is true.
@@ -161,7 +163,18 @@ impl Client {
     pub(in crate::resp) fn kill(&self, kill: Hold) {
         if let Some(handle) = &self.handle {
             handle.kill(kill);
+        } else if let Some(kills) = &mut *self.kills.lock() {
+            kills.push(kill);
         }
+    }
+
+    /// From now on keeps the kills of this client, which has no handle, until they are [taken](Self::take_kills).
+    pub(super) fn keep_kills(&self) {
+        *self.kills.lock() = Some(Vec::new());
+    }
+
+    pub(super) fn take_kills(&self) -> Vec<Hold> {
+        self.kills.lock().as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// Blocks until the client, which has no handle, is woken, or until `deadline`.
@@ -346,6 +359,7 @@ impl Clients {
             entrance: OnceLock::new(),
             redirected: Invalidations::default(),
             details: Mutex::new(details),
+            kills: Mutex::new(None),
             is_woken: Mutex::new(false),
             woken: Condvar::new(),
         });

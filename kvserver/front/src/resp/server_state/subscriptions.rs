@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use oarlock_keyspace::commands::CommandError;
-use oarlock_keyspace::{Bytes, Message};
+use oarlock_keyspace::{Bytes, Message, PATTERN_BYTES_MAX};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use siphasher::sip::SipHasher13;
 
@@ -15,6 +15,7 @@ use super::channel_pattern::{ChannelPattern, PATTERN_BYTE_BYTES, count_matches};
 use super::tallies::{Subject, Tallies};
 use crate::listeners::Listeners;
 use crate::listeners::feeds::{Broadcast, FeedUser};
+use crate::listeners::interest::{InterestKeeper, Mark};
 use crate::listeners::journal::exempt_bytes_of;
 use crate::resp::event_queue::{ClientHandle, Published};
 
@@ -40,8 +41,11 @@ pub(in crate::resp) const COUNTING_WORK_MAX: usize = 16 << 20;
 /// Work is counted in comparisons of two bytes. Looking at a channel or a pattern costs this many.
 const LOOKUP_WORK: usize = 16;
 
+/// A gateway counts with at most this many subscribers of one name, whatever it claims.
+const GUESTS_MAX: u32 = 1 << 20;
+
 /// The three kinds of things that a client can subscribe to. Their names are apart.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::resp) enum Topic {
     Channel,
     Pattern,
@@ -59,6 +63,8 @@ pub(in crate::resp) struct Subscriptions {
     admission: Mutex<()>,
     pub(in crate::resp) announcer: Announcer,
     pub(in crate::resp) tallies: Tallies,
+    /// Whether these are the subscriptions of a gateway, which announces its channels by their names.
+    is_of_gateway: bool,
 }
 
 /// The subscribers of one channel or pattern.
@@ -66,9 +72,15 @@ struct Audience {
     pattern: Option<ChannelPattern>,
     /// The id of each one's event queue, and its token there.
     members: BTreeSet<(usize, u64)>,
+    /// The number of those at the gateways whose home this node is.
+    guests: usize,
 }
 
 impl Audience {
+    fn len(&self) -> usize {
+        self.members.len() + self.guests
+    }
+
     /// Whether the pattern matches `channel`. Takes the comparisons from `work`.
     fn matches(&self, channel: &[u8], work: &mut usize) -> bool {
         self.pattern.as_ref().is_some_and(|pattern| pattern.matches(channel, work))
@@ -100,6 +112,10 @@ impl Topic {
 }
 
 impl Subscriptions {
+    pub(super) fn new(is_of_gateway: bool) -> Self {
+        Self { is_of_gateway, ..Self::default() }
+    }
+
     /// How many times a message on `channel` would be sent to clients of any node. Once `work` is
     /// used up, further patterns are left out.
     pub(in crate::resp) fn receivers(
@@ -115,7 +131,7 @@ impl Subscriptions {
 
         let by_name = self.by_name.read();
         let audiences = by_name[Topic::Pattern as usize].values();
-        let patterns = audiences.filter_map(|it| Some((it.pattern.as_ref()?, it.members.len())));
+        let patterns = audiences.filter_map(|it| Some((it.pattern.as_ref()?, it.len())));
         let own_matches = count_matches(patterns, channel, work);
         drop(by_name);
         count + own_matches + self.tallies.matches(channel, work)
@@ -198,7 +214,7 @@ impl Subscriptions {
 
     /// The number of those at this node.
     pub(in crate::resp) fn own_subscribers(&self, topic: Topic, name: &[u8]) -> usize {
-        self.by_name.read()[topic as usize].get(name).map_or(0, |audience| audience.members.len())
+        self.by_name.read()[topic as usize].get(name).map_or(0, Audience::len)
     }
 
     /// The names that have subscribers at this node.
@@ -211,25 +227,44 @@ impl Subscriptions {
         self.by_name.read()[topic as usize].len()
     }
 
-    fn add(&self, topic: Topic, name: &Bytes, member: (usize, u64)) {
-        let mut by_name = self.by_name.write();
-        let audience = by_name[topic as usize].entry(name.clone()).or_insert_with(|| {
-            self.pattern_bytes.replace(0, pattern_bytes(topic, name));
-            let pattern = (topic == Topic::Pattern).then(|| ChannelPattern::new(name));
-            Audience { pattern, members: BTreeSet::new() }
-        });
-        audience.members.insert(member);
+    /// Whether a further name of a gateway may count. Gateways leave half of the patterns to the node's own clients.
+    pub(super) fn has_room_for_guests(&self, topic: Topic) -> bool {
+        topic != Topic::Pattern
+            || (self.name_count(topic) < PATTERNS_MAX / 2
+                && self.pattern_bytes.get() < PATTERNS_BYTES_MAX / 2)
     }
 
-    fn remove(&self, topic: Topic, name: &[u8], member: (usize, u64)) {
-        let audiences = &mut self.by_name.write()[topic as usize];
-        if let Some(audience) = audiences.get_mut(name) {
-            audience.members.remove(&member);
-            if audience.members.is_empty() {
-                audiences.remove(name);
-                self.pattern_bytes.replace(pattern_bytes(topic, name), 0);
-            }
+    /// Changes the number of one gateway's subscribers of `name`.
+    pub(super) fn change_guests(&self, topic: Topic, name: &Bytes, before: u32, after: u32) {
+        let [before, after] = [before, after].map(|count| count.min(GUESTS_MAX));
+        if before != after {
+            self.change(topic, name, |it| it.guests = it.guests + after as usize - before as usize);
+            let change = after.cast_signed() - before.cast_signed();
+            self.announcer.count(topic.subject(name), Counting::OneNode, change);
         }
+    }
+
+    /// Changes the audience of `name`, which is kept only while it is not empty.
+    fn change(&self, topic: Topic, name: &Bytes, change: impl FnOnce(&mut Audience)) {
+        let audiences = &mut self.by_name.write()[topic as usize];
+        let audience = audiences.entry(name.clone()).or_insert_with(|| {
+            self.pattern_bytes.replace(0, pattern_bytes(topic, name));
+            let pattern = (topic == Topic::Pattern).then(|| ChannelPattern::new(name));
+            Audience { pattern, members: BTreeSet::new(), guests: 0 }
+        });
+        change(audience);
+        if audience.len() == 0 {
+            audiences.remove(name);
+            self.pattern_bytes.replace(pattern_bytes(topic, name), 0);
+        }
+    }
+
+    /// How `name` is announced. A name that is longer than any pattern would not fit, so a gateway's home does not count it.
+    fn subject(&self, topic: Topic, name: &Bytes) -> Subject {
+        if self.is_of_gateway && topic != Topic::Pattern && name.len() <= PATTERN_BYTES_MAX {
+            return Subject::Named { is_sharded: topic == Topic::ShardChannel, name: name.clone() };
+        }
+        topic.subject(name)
     }
 }
 
@@ -244,6 +279,7 @@ pub(in crate::resp) struct Subscriber {
     /// The length of all its patterns.
     pattern_bytes: usize,
     counting: Counting,
+    interest: Arc<InterestKeeper>,
     _feed: FeedUser,
 }
 
@@ -270,6 +306,7 @@ impl Subscriber {
             bytes: 0,
             pattern_bytes: 0,
             counting,
+            interest: Arc::clone(&listeners.interest),
             _feed: feed,
         }
     }
@@ -284,24 +321,29 @@ impl Subscriber {
 
     pub(in crate::resp) fn subscribe(&mut self, topic: Topic, name: &Bytes) {
         if self.names[topic as usize].insert(name.clone()) {
-            self.all.add(topic, name, self.member);
-            self.announce(topic, name, 1);
+            self.count(topic, name, true);
             self.bytes += subscription_bytes(topic, name);
             self.pattern_bytes += pattern_bytes(topic, name);
         }
     }
 
     pub(in crate::resp) fn unsubscribe(&mut self, topic: Topic, name: &[u8]) {
-        if self.names[topic as usize].remove(name) {
-            self.all.remove(topic, name, self.member);
-            self.announce(topic, name, -1);
+        if let Some(name) = &self.names[topic as usize].take(name) {
+            self.count(topic, name, false);
             self.bytes -= subscription_bytes(topic, name);
             self.pattern_bytes -= pattern_bytes(topic, name);
         }
     }
 
-    fn announce(&self, topic: Topic, name: &[u8], change: i32) {
-        self.all.announcer.count(topic.subject(name), self.counting, change);
+    /// Enters or removes a subscription wherever it counts.
+    fn count(&self, topic: Topic, name: &Bytes, is_added: bool) {
+        self.all.change(topic, name, |Audience { members, .. }| {
+            _ = if is_added { members.insert(self.member) } else { members.remove(&self.member) };
+        });
+        let change = if is_added { 1 } else { -1 };
+        let mark_of = if topic == Topic::Pattern { Mark::of_pattern } else { Mark::of_channel };
+        self.interest.count(|| mark_of(name), change);
+        self.all.announcer.count(self.all.subject(topic, name), self.counting, change);
     }
 }
 
@@ -309,8 +351,7 @@ impl Drop for Subscriber {
     fn drop(&mut self) {
         for topic in [Topic::Channel, Topic::Pattern, Topic::ShardChannel] {
             for name in self.names(topic) {
-                self.all.remove(topic, name, self.member);
-                self.announce(topic, name, -1);
+                self.count(topic, name, false);
             }
         }
     }
@@ -344,7 +385,7 @@ pub(in crate::resp) fn queue_bytes_max(account: &MemoryAccount) -> usize {
     BACKLOG_BYTES_MAX.min(account.bytes_max() / QUEUE_SHARE_DIVISOR)
 }
 
-fn subscription_bytes(topic: Topic, name: &[u8]) -> usize {
+pub(super) fn subscription_bytes(topic: Topic, name: &[u8]) -> usize {
     SUBSCRIPTION_BYTES + name.len() * if topic == Topic::Pattern { PATTERN_BYTE_BYTES } else { 2 }
 }
 

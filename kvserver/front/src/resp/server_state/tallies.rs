@@ -26,6 +26,11 @@ pub(in crate::resp) enum Subject {
     /// A channel or a shard channel, by a hash of its kind and name. So long names cost other nodes nothing.
     Channel(u64),
     Pattern(Bytes),
+    /// A channel of a gateway. Its home checks the right to it, and lists it.
+    Named {
+        is_sharded: bool,
+        name: Bytes,
+    },
 }
 
 /// The present numbers of one node's subscribers, for the subjects whose numbers have changed.
@@ -136,6 +141,7 @@ impl Tally {
                 let bytes = PATTERN_BYTES + name.len() * PATTERN_BYTE_BYTES;
                 (self.patterns.remove(name).is_some(), bytes)
             }
+            Subject::Named { .. } => return,
         };
         if was_known {
             self.bytes -= bytes;
@@ -155,6 +161,7 @@ impl Tally {
                 let pattern = ChannelPattern::new(&name);
                 self.patterns.insert(name, (pattern, count));
             }
+            Subject::Named { .. } => {}
         }
     }
 }

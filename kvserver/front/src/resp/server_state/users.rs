@@ -14,7 +14,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::users::{DEFAULT_USER, PasswordHash, RESCUE_USER, User, Users};
-use oarlock_keyspace::{Answer, Bytes, Caller, LoginCheck, Op, Protocol};
+use oarlock_keyspace::{Answer, Answers, Bytes, Caller, Callers, LoginCheck, Op, Protocol};
 use parking_lot::Mutex;
 
 use crate::error::ExecuteError;
@@ -23,6 +23,9 @@ use crate::resp::parse::{ParseLimits, Parser};
 
 /// How long the users that were read from the leader count as current.
 const READ_LIFETIME: Duration = Duration::from_secs(1);
+
+/// The command that reads the users.
+const READ_COMMAND: [&str; 2] = ["acl", "since"];
 
 /// The users of the store, and this node's own passwords.
 pub(in crate::resp) struct KnownUsers {
@@ -50,6 +53,7 @@ struct ReadUsers {
     /// The last read that has ended, and when it did.
     last: Option<(Read, Instant)>,
     is_catching_up: bool,
+    is_refreshing: bool,
 }
 
 /// A read of the users that has begun.
@@ -108,6 +112,19 @@ impl Login {
             Some(Proof::Password(_)) | None => LoginCheck::None,
         };
         self.user.as_caller(if self.is_in_step { self.changes } else { 0 }, check)
+    }
+
+    /// Like [`caller`](Self::caller), for an operation of a gateway, whose user must stay switched on. Unless the node
+    /// `has_admitted` the operation, the store checks it in any case.
+    pub(in crate::resp) fn caller_of_gateway(&self, has_admitted: bool) -> Option<Caller> {
+        let is_anonymous = matches!(self.unconfirmed, Some(Proof::None));
+        let check = if is_anonymous { LoginCheck::Anonymous } else { LoginCheck::Certificate };
+        self.user.as_caller(if has_admitted && self.is_in_step { self.changes } else { 0 }, check)
+    }
+
+    /// The number of changes at which the user was current.
+    pub(in crate::resp) fn changes(&self) -> u64 {
+        self.changes
     }
 }
 
@@ -238,6 +255,11 @@ impl KnownUsers {
         if has_same_rights { Review::Unchanged } else { Review::OtherRights }
     }
 
+    /// Brings `login` up to date, and returns whether its user is still there and switched on.
+    pub(in crate::resp) fn is_still_valid(&self, login: &mut Login) -> bool {
+        !matches!(self.review(login), Review::Lapsed | Review::Deleted) && login.user.is_on()
+    }
+
     /// Whether the users that this node knows now settle a login.
     fn can_confirm(&self) -> bool {
         !self.store.may_lag() && self.are_current()
@@ -266,7 +288,8 @@ impl KnownUsers {
         if self.caught_up_after.load(Ordering::Acquire) != read.doubts {
             self.catch_up();
         }
-        let words = ["acl", "since", &self.changes().to_string()].map(Bytes::from).into();
+        let words =
+            [READ_COMMAND[0], READ_COMMAND[1], &self.changes().to_string()].map(Bytes::from).into();
         (Op::Command { db: 0, protocol: Protocol::Resp2, writes: false, words }, read)
     }
 
@@ -301,14 +324,37 @@ impl KnownUsers {
         self: &Arc<Self>,
         deadline: Option<Instant>,
     ) -> Result<(), ExecuteError> {
-        let (op, read) = self.begin_read();
         let (sender, receiver) = mpsc::sync_channel(1);
-        self.store.execute_with(vec![op], Box::new(move |result| drop(sender.send(result))));
+        self.read_with(move |result| drop(sender.send(result)));
 
         let left =
             deadline.map_or(Duration::MAX, |it| it.saturating_duration_since(Instant::now()));
-        let answers = receiver.recv_timeout(left).unwrap_or(Err(ExecuteError::Busy))?;
-        if self.end_read(read, &answers[0]) { Ok(()) } else { Err(ExecuteError::Busy) }
+        receiver.recv_timeout(left).unwrap_or(Err(ExecuteError::Busy))
+    }
+
+    /// Reads the users from the leader, and then calls `done`, which must not block.
+    pub(in crate::resp) fn read_with(
+        self: &Arc<Self>,
+        done: impl FnOnce(Result<(), ExecuteError>) + Send + 'static,
+    ) {
+        let (op, read) = self.begin_read();
+        let this = Arc::downgrade(self);
+        let take = move |answers: Answers| {
+            let has_users = this.upgrade().is_some_and(|this| this.end_read(read, &answers[0]));
+            if has_users { Ok(()) } else { Err(ExecuteError::Busy) }
+        };
+        self.store.execute_with(vec![op], Box::new(move |result| done(result.and_then(take))));
+    }
+
+    /// Begins to read the users from the leader, unless such a read is under way.
+    pub(in crate::resp) fn refresh(self: &Arc<Self>) {
+        if std::mem::replace(&mut self.read.lock().is_refreshing, true) {
+            return;
+        }
+        let this = Arc::downgrade(self);
+        self.read_with(move |_| {
+            this.upgrade().iter().for_each(|it| it.read.lock().is_refreshing = false);
+        });
     }
 
     fn changes(&self) -> u64 {
@@ -340,6 +386,14 @@ impl Proof {
             Self::Certificate => user.is_on() && user.name() != RESCUE_USER,
         }
     }
+}
+
+/// Whether a request with these `ops` and `callers` is the front end's own read of the users. The answer nil says that
+/// the store's [settings](Store::settings) have the current ones.
+pub fn is_read_of_users(ops: &[Op], callers: &Callers) -> bool {
+    let is_read =
+        |words: &[Bytes]| words.iter().map(|it| &**it).take(2).eq(READ_COMMAND.map(str::as_bytes));
+    callers.is_empty() && matches!(ops, [op] if op.words().is_some_and(is_read))
 }
 
 /// The number of changes and the users in a reply to `ACL SINCE`, which has the form of a command.

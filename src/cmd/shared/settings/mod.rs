@@ -1,4 +1,4 @@
-//! Lets every flag of `oarlock serve` come from the environment or from a file.
+//! Lets every flag of `oarlock serve` and `oarlock gateway` come from the environment or from a file.
 //!
 //! The settings become further arguments before clap parses the command line. They follow from clap's
 //! description of the command, so a new flag needs no code here. A flag hides the variable of its name,
@@ -39,8 +39,8 @@ const REDIS_SETTINGS: [(&str, &str); 7] = [
 #[derive(clap::Args)]
 #[group(skip)]
 pub(crate) struct Flags {
-    /// A TOML file with further flags, such as: dir = "/var/lib/oarlock". A flag may also be a
-    /// variable, such as `OARLOCK_DIR`. Flags come before variables, and variables before the file.
+    /// A TOML file with further flags, such as: client-addr = "127.0.0.1:6379". A flag may also be a
+    /// variable, such as `OARLOCK_CLIENT_ADDR`. Flags come before variables, and variables before the file.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Take no flags from the environment.
@@ -55,7 +55,7 @@ struct Setting<'a> {
     origin: String,
 }
 
-/// Returns `arguments` with the settings of the environment and the file, if they start `serve`.
+/// Returns `arguments` with the settings of the environment and the file, if they start a node or a gateway.
 pub(crate) fn complete(cli: &Command, arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
     let is_named = |(name, value): (OsString, _)| Some((name.into_string().ok()?, value));
     let environment = std::env::vars_os().filter_map(is_named).collect();
@@ -67,45 +67,51 @@ fn complete_from(
     mut arguments: Vec<OsString>,
     environment: &BTreeMap<String, OsString>,
 ) -> Result<Vec<OsString>, String> {
-    let is_serve = arguments.get(1).is_some_and(|name| name == "serve");
+    let name = arguments.get(1).filter(|name| *name == "serve" || *name == "gateway");
     let wants_help = arguments.iter().any(|argument| argument == "-h" || argument == "--help");
-    let Some(serve) = cli.find_subcommand("serve").filter(|_| is_serve && !wants_help) else {
+    let Some(command) = name.and_then(|name| cli.find_subcommand(name)).filter(|_| !wants_help)
+    else {
         return Ok(arguments);
     };
 
-    let flags = serve.get_arguments().filter(|flag| flag.get_long().is_some());
+    let flags = command.get_arguments().filter(|flag| flag.get_long().is_some());
     let mut given: Vec<&Arg> =
         flags.filter(|it| value_in(&arguments, name_of(it)).is_some()).collect();
     let mut added = Vec::new();
     if value_in(&arguments, "ignore-environment").is_none() {
-        added = add(serve, from_environment(serve, environment), &mut given, &mut arguments)?;
-        for setting in &added {
+        added = add(command, from_environment(command, environment), &mut given, &mut arguments)?;
+        for setting in added.iter().filter(|it| it.flag.get_env().is_none()) {
             note_if_tools_read(cli, setting.flag);
         }
     }
     if let Some(file) = value_in(&arguments, "config").filter(|file| !file.is_empty()) {
-        added.extend(add(serve, from_file(serve, Path::new(&file))?, &mut given, &mut arguments)?);
+        added.extend(add(
+            command,
+            from_file(command, Path::new(&file))?,
+            &mut given,
+            &mut arguments,
+        )?);
     }
-    check_needs(serve, &added, &arguments[2..])?;
+    check_needs(command, &added, &arguments[2..])?;
     Ok(arguments)
 }
 
 /// Fails if one of the `added` settings needs a flag that is not among all `arguments`. clap would name
 /// the missing flag, but not the setting that needs it.
 fn check_needs(
-    serve: &Command,
+    command: &Command,
     added: &[Setting<'_>],
     arguments: &[OsString],
 ) -> Result<(), String> {
-    let always = missing(serve, &[]);
-    let mut lacking = missing(serve, arguments);
+    let always = missing(command, &[]);
+    let mut lacking = missing(command, arguments);
     lacking.retain(|flags| !always.contains(flags));
     if lacking.is_empty() {
         return Ok(());
     }
 
     for setting in added {
-        let needed = missing(serve, &arguments_of(setting)?);
+        let needed = missing(command, &arguments_of(setting)?);
         if let Some(flags) = lacking.iter().find(|flags| needed.contains(flags)) {
             let Setting { flag, origin, .. } = setting;
             let name = name_of(flag);
@@ -116,7 +122,7 @@ fn check_needs(
 }
 
 /// What clap requires beside `arguments`: each is the name of a flag, or several with `or` between them.
-fn missing(serve: &Command, arguments: &[OsString]) -> Vec<String> {
+fn missing(command: &Command, arguments: &[OsString]) -> Vec<String> {
     // The values are not parsed here, since some parsers print warnings.
     let unparsed = |flag: Arg| {
         if flag.get_action().takes_values() {
@@ -125,7 +131,7 @@ fn missing(serve: &Command, arguments: &[OsString]) -> Vec<String> {
             flag
         }
     };
-    let parser = serve.clone().no_binary_name(true).mut_args(unparsed);
+    let parser = command.clone().no_binary_name(true).mut_args(unparsed);
     let error = parser.try_get_matches_from(arguments).err();
     let error = error.filter(|error| error.kind() == ErrorKind::MissingRequiredArgument);
     let Some(ContextValue::Strings(usages)) =
@@ -162,8 +168,8 @@ fn name_of(flag: &Arg) -> &str {
 }
 
 /// The flags that may be settings.
-fn settable(serve: &Command) -> impl Iterator<Item = &Arg> {
-    serve.get_arguments().filter(|flag| flag.get_long().is_some() && !flag.is_hide_set())
+fn settable(command: &Command) -> impl Iterator<Item = &Arg> {
+    command.get_arguments().filter(|flag| flag.get_long().is_some() && !flag.is_hide_set())
 }
 
 /// What follows the flag `name` in `arguments`, or `None` if the flag is not among them.
@@ -179,12 +185,12 @@ fn value_in(arguments: &[OsString], name: &str) -> Option<OsString> {
 /// Appends the `settings` of one source, except those that the flags `given` so far hide. Returns
 /// those that it has appended.
 fn add<'a>(
-    serve: &Command,
+    command: &Command,
     settings: Vec<Setting<'a>>,
     given: &mut Vec<&'a Arg>,
     arguments: &mut Vec<OsString>,
 ) -> Result<Vec<Setting<'a>>, String> {
-    let excludes = |one: &Arg, other: &Arg| serve.get_arg_conflicts_with(one).contains(&other);
+    let excludes = |one: &Arg, other: &Arg| command.get_arg_conflicts_with(one).contains(&other);
     let clash =
         |one: &Arg, other: &Arg| one == other || excludes(one, other) || excludes(other, one);
 
@@ -247,7 +253,7 @@ fn arguments_of(Setting { flag, values, .. }: &Setting<'_>) -> Result<Vec<OsStri
 /// The settings among the variables. Others with the prefix belong to the tools, the tests or
 /// Kubernetes, so only a name that is nearly a flag's gets a warning. An empty variable is unset.
 fn from_environment<'a>(
-    serve: &'a Command,
+    command: &'a Command,
     environment: &BTreeMap<String, OsString>,
 ) -> Vec<Setting<'a>> {
     /// So many letters of a name allow for one that is wrong.
@@ -257,7 +263,7 @@ fn from_environment<'a>(
     for (variable, value) in environment.iter().filter(|(_, value)| !value.is_empty()) {
         let Some(name) = variable.strip_prefix(PREFIX) else { continue };
         let name = name.to_lowercase().replace('_', "-");
-        let Some((distance, flag)) = nearest(serve, &name) else { continue };
+        let Some((distance, flag)) = nearest(command, &name) else { continue };
 
         if distance == 0 {
             settings.push(Setting { flag, values: split(flag, value), origin: variable.clone() });
@@ -283,7 +289,7 @@ fn split(flag: &Arg, value: &OsString) -> Vec<OsString> {
     }
 }
 
-fn from_file<'a>(serve: &'a Command, path: &Path) -> Result<Vec<Setting<'a>>, String> {
+fn from_file<'a>(command: &'a Command, path: &Path) -> Result<Vec<Setting<'a>>, String> {
     let text = text::read(path).map_err(|error| error.to_string())?;
     let at = |line: usize| format!("{}:{line}", path.display());
     let entries = file::parse(&text).map_err(|(line, why)| format!("{}: {why}", at(line)))?;
@@ -293,7 +299,7 @@ fn from_file<'a>(serve: &'a Command, path: &Path) -> Result<Vec<Setting<'a>>, St
         if let Some((_, cure)) = REDIS_SETTINGS.iter().find(|(known, _)| *known == name) {
             return Err(format!("{origin}: {name} is a setting of Redis; {cure}"));
         }
-        match nearest(serve, &name) {
+        match nearest(command, &name) {
             _ if name == "config" => {
                 Err(format!("{origin}: a file cannot name another; remove this"))
             }
@@ -301,9 +307,10 @@ fn from_file<'a>(serve: &'a Command, path: &Path) -> Result<Vec<Setting<'a>>, St
                 Ok(Setting { flag, values: values.iter().map(OsString::from).collect(), origin })
             }
             other => Err(format!(
-                "{origin}: there is no setting {name}; the nearest is {}, and `oarlock serve --help` \
+                "{origin}: there is no setting {name}; the nearest is {}, and `oarlock {} --help` \
                  lists all",
-                other.map_or("none", |(_, flag)| name_of(flag))
+                other.map_or("none", |(_, flag)| name_of(flag)),
+                command.get_name()
             )),
         }
     };
@@ -311,8 +318,8 @@ fn from_file<'a>(serve: &'a Command, path: &Path) -> Result<Vec<Setting<'a>>, St
 }
 
 /// The flag whose name is nearest to `name`, and its distance.
-fn nearest<'a>(serve: &'a Command, name: &str) -> Option<(usize, &'a Arg)> {
-    let measured = settable(serve).map(|flag| (distance(name, name_of(flag)), flag));
+fn nearest<'a>(command: &'a Command, name: &str) -> Option<(usize, &'a Arg)> {
+    let measured = settable(command).map(|flag| (distance(name, name_of(flag)), flag));
     // A name that contains the flag's, as `data-dir` does, is nearer than its distance says.
     let contains = |flag: &Arg| name.split('-').any(|word| word == name_of(flag));
     measured.min_by_key(|&(distance, flag)| (distance > 2 && !contains(flag), distance))

@@ -1,4 +1,4 @@
-//! Passes the process's requests to stop on to its node.
+//! Passes the process's requests to stop on to its node or gateway.
 //!
 //! A node that is still opening may hang in the look-up of a name, so the process then ends at once.
 
@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::net::UnixStream;
 
 use oarlock_cli::signals;
-use oarlock_server::{Handle, Membership};
+use oarlock_server::Handle;
 use oarlock_sync::threads::Thread;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{read, retry_on_intr};
@@ -15,13 +15,12 @@ use signal_hook::low_level::pipe;
 /// Stops `node` at each signal that asks for it.
 ///
 /// If it `watches_stdin`, also stops the node when standard input ends, which happens when the parent process ends. A
-/// node with [`Membership::Fixed`] then finishes its start first, so that it still reports why it cannot start.
-pub(super) fn at_requests(
+/// node that `finishes_start` does that first, so that it still reports why it cannot start.
+pub(crate) fn at_requests(
     node: Handle,
     mut watches_stdin: bool,
-    membership: &Membership,
+    finishes_start: bool,
 ) -> io::Result<()> {
-    let finishes_start = matches!(membership, Membership::Fixed(_));
     let (signalled, write_end) = UnixStream::pair()?;
     for signal in signals::stop_signals() {
         pipe::register(signal, write_end.try_clone()?)?;

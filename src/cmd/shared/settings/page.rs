@@ -1,4 +1,4 @@
-//! Generates `docs/reference/settings.md` from the flags of `oarlock serve`, and checks that it is current.
+//! Generates `docs/reference/settings.md` from the flags of `oarlock serve` and `oarlock gateway`, and checks that it is current.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -6,34 +6,40 @@ use std::path::Path;
 use clap::{Arg, ArgAction, Args as _, Command};
 
 use super::{name_of, settable, variable_of};
-use crate::cmd::serve::Args;
+use crate::cmd::{gateway, serve};
 
 const PAGE: &str = "docs/reference/settings.md";
 
 const HEAD: &str = "# Settings
 
-These are all settings of a node. Each is a flag of `oarlock serve`, a variable, and an entry of the file `--config`, named like the flag without its hyphens in front.
+These are all settings of a node, and last those of a gateway. Each is a flag of `oarlock serve` or `oarlock gateway`, a variable, and an entry of the file `--config`, named like the flag without its hyphens in front.
 The settings of the whole cluster are changed with [`CONFIG SET`](../use/commands.md#settings).
 
 The page is generated from the program: `OARLOCK_RECORD=1 cargo test --bin oarlock settings_page` writes it.
 ";
 
 fn page() -> String {
-    let serve = Args::augment_args(Command::new("serve"));
+    let serve = serve::Args::augment_args(Command::new("serve"));
     let mut headings: Vec<_> = settable(&serve).map(Arg::get_help_heading).collect();
     headings.sort_unstable();
     headings.dedup();
 
     let mut page = HEAD.to_owned();
     for heading in headings {
-        let title = heading.unwrap_or("The node");
-        write!(page, "\n## {title}\n\n| flag and variable | meaning |\n|---|---|\n").unwrap();
-        for flag in settable(&serve).filter(|flag| flag.get_help_heading() == heading) {
-            writeln!(page, "| `{}`<br>`{}` | {} |", usage(flag), variable_of(flag), meaning(flag))
-                .unwrap();
-        }
+        let flags = settable(&serve).filter(|flag| flag.get_help_heading() == heading);
+        write_section(&mut page, heading.unwrap_or("The node"), flags);
     }
+    let gateway = gateway::Args::augment_args(Command::new("gateway"));
+    write_section(&mut page, "A gateway", settable(&gateway));
     page
+}
+
+fn write_section<'a>(page: &mut String, title: &str, flags: impl Iterator<Item = &'a Arg>) {
+    write!(page, "\n## {title}\n\n| flag and variable | meaning |\n|---|---|\n").unwrap();
+    for flag in flags {
+        writeln!(page, "| `{}`<br>`{}` | {} |", usage(flag), variable_of(flag), meaning(flag))
+            .unwrap();
+    }
 }
 
 fn usage(flag: &Arg) -> String {

@@ -1,0 +1,222 @@
+//! Which news a gateway wants, so that an entry costs a node a reply only for the gateways that it concerns.
+//!
+//! An [`Interest`] is a Bloom filter of the awaited keys, the channels and the patterns. It travels with each question
+//! to a journal, so a member still remembers no reader. It may match too much, but never too little: a gateway takes an
+//! answer only if its interest has not grown since the question, and otherwise asks again from the same cursor.
+
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+
+use oarlock_keyspace::Message;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use siphasher::sip::SipHasher13;
+
+const BUCKETS: u64 = 4096;
+
+/// A pattern stands for all channels that begin with its literal prefix, of at most this many bytes.
+const PREFIX_BYTES_MAX: usize = 31;
+
+/// The keys and channels whose news a gateway wants.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Interest {
+    /// One bit for each of the [`BUCKETS`].
+    bits: [[u64; 32]; 2],
+    /// One bit for each length of a prefix.
+    prefix_lens: u32,
+}
+
+/// One key, channel or pattern in an [`Interest`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Mark {
+    bucket: usize,
+    prefix_len: Option<usize>,
+}
+
+impl Mark {
+    pub(crate) fn of_key(position: u64) -> Self {
+        Self { bucket: (position % BUCKETS) as usize, prefix_len: None }
+    }
+
+    pub(crate) fn of_channel(name: &[u8]) -> Self {
+        Self::of_key(SipHasher13::new_with_keys(0, 0).hash(name))
+    }
+
+    pub(crate) fn of_pattern(pattern: &[u8]) -> Self {
+        let literal = pattern.iter().take_while(|byte| !b"*?[\\".contains(byte));
+        Self::of_prefix(&pattern[..literal.take(PREFIX_BYTES_MAX).count()])
+    }
+
+    fn of_prefix(prefix: &[u8]) -> Self {
+        let hash = SipHasher13::new_with_keys(1, 0).hash(prefix);
+        Self { prefix_len: Some(prefix.len()), ..Self::of_key(hash) }
+    }
+
+    fn prefix_bit(self) -> u32 {
+        self.prefix_len.map_or(0, |len| 1 << len)
+    }
+}
+
+impl Interest {
+    /// Whether a client may wait for the key at `position`.
+    pub(crate) fn has_key(&self, position: u64) -> bool {
+        self.has(Mark::of_key(position))
+    }
+
+    /// Whether a client may subscribe to the channel of `message`.
+    pub(crate) fn has_message(&self, Message { channel, .. }: &Message) -> bool {
+        let lens = 0..=channel.len().min(PREFIX_BYTES_MAX);
+        let mut lens = lens.filter(|len| self.prefix_lens >> len & 1 == 1);
+        self.has(Mark::of_channel(channel))
+            || lens.any(|len| self.has(Mark::of_prefix(&channel[..len])))
+    }
+
+    fn has(&self, mark: Mark) -> bool {
+        let word = self.bits.as_flattened()[mark.bucket / 64];
+        word >> (mark.bucket % 64) & 1 == 1 && mark.prefix_bit() & !self.prefix_lens == 0
+    }
+
+    fn add(&mut self, mark: Mark) {
+        self.bits.as_flattened_mut()[mark.bucket / 64] |= 1 << (mark.bucket % 64);
+        self.prefix_lens |= mark.prefix_bit();
+    }
+}
+
+/// Keeps the interest of a gateway's listeners. At a node it does nothing.
+#[derive(Default)]
+pub struct InterestKeeper {
+    on_growth: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// No other lock is taken under this one.
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    interest: Interest,
+    /// How often the interest has grown.
+    version: u64,
+    /// The number of subscriptions with each mark.
+    subscribed: BTreeMap<Mark, u32>,
+}
+
+impl InterestKeeper {
+    /// Begins to keep the interest. `on_growth` must not block.
+    pub fn start(&self, on_growth: impl Fn() + Send + Sync + 'static) {
+        self.on_growth.get_or_init(|| Box::new(on_growth));
+    }
+
+    /// The present interest and its version.
+    pub fn get(&self) -> (Interest, u64) {
+        let state = self.state.lock();
+        (state.interest.clone(), state.version)
+    }
+
+    /// How often the interest has grown.
+    pub fn version(&self) -> u64 {
+        self.state.lock().version
+    }
+
+    /// Adds the keys at these `positions`. They stay until the next [`renew`](Self::renew), since a worker comes back
+    /// after each job.
+    pub(super) fn add_keys(&self, positions: impl Iterator<Item = u64>) {
+        if self.on_growth.get().is_some() {
+            positions.for_each(|position| self.add(Mark::of_key(position), 0));
+        }
+    }
+
+    /// Changes the number of subscriptions to a channel or a pattern.
+    pub(crate) fn count(&self, mark: impl FnOnce() -> Mark, change: i32) {
+        if self.on_growth.get().is_some() {
+            self.add(mark(), change);
+        }
+    }
+
+    /// Forgets all but the present subscriptions, and the keys at the `awaited` positions.
+    pub(super) fn renew(&self, awaited: &[u64]) {
+        let State { interest, subscribed, .. } = &mut *self.state.lock();
+        *interest = Interest::default();
+        let keys = awaited.iter().copied().map(Mark::of_key);
+        subscribed.keys().copied().chain(keys).for_each(|mark| interest.add(mark));
+    }
+
+    fn add(&self, mark: Mark, subscriptions: i32) {
+        let mut state = self.state.lock();
+        let count =
+            state.subscribed.remove(&mark).unwrap_or(0).saturating_add_signed(subscriptions);
+        if count > 0 {
+            state.subscribed.insert(mark, count);
+        }
+        if state.interest.has(mark) {
+            return;
+        }
+
+        state.interest.add(mark);
+        state.version += 1;
+        drop(state);
+        self.on_growth.get().iter().for_each(|on_growth| on_growth());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use oarlock_keyspace::glob::Pattern;
+
+    use super::*;
+
+    fn message(channel: &[u8]) -> Message {
+        Message::new(channel.into(), "".into())
+    }
+
+    fn keeper() -> InterestKeeper {
+        let keeper = InterestKeeper::default();
+        keeper.start(|| {});
+        keeper
+    }
+
+    #[test]
+    fn an_interest_has_every_channel_that_its_pattern_matches() {
+        let mut matches = 0;
+        for seed in 0..20_000 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let common = vec![b'x'; random.usize(..40)];
+            let mut text = |letters: &[u8]| -> Vec<u8> {
+                let end = (0..random.usize(..4)).map(|_| letters[random.usize(..letters.len())]);
+                common.iter().copied().chain(end).collect()
+            };
+            let (pattern, channel) = (text(b"ab*?[]\\"), text(b"ab*"));
+
+            let keeper = keeper();
+            keeper.count(|| Mark::of_pattern(&pattern), 1);
+            if Pattern::new(&pattern).matches(&channel) {
+                matches += 1;
+                assert!(keeper.get().0.has_message(&message(&channel)), "seed {seed}");
+            }
+        }
+        assert!(matches > 1000);
+    }
+
+    #[test]
+    fn an_interest_grows_at_once_and_shrinks_when_it_is_renewed() {
+        let keeper = keeper();
+        for change in [1, 1, -1] {
+            keeper.count(|| Mark::of_channel(b"stays"), change);
+        }
+        for change in [1, -1] {
+            keeper.count(|| Mark::of_pattern(b"leaves.*"), change);
+        }
+        keeper.add_keys([7, 8, 7].into_iter());
+        assert_eq!(keeper.version(), 4);
+
+        let wanted = || {
+            let (interest, _) = keeper.get();
+            let channels = [&b"stays"[..], b"leaves.1", b"other"];
+            (
+                channels.map(|it| interest.has_message(&message(it))),
+                [7, 8].map(|it| interest.has_key(it)),
+            )
+        };
+        assert_eq!(wanted(), ([true, true, false], [true, true]));
+        keeper.renew(&[8]);
+        assert_eq!(wanted(), ([true, false, false], [false, true]));
+    }
+}

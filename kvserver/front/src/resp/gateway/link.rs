@@ -1,0 +1,187 @@
+//! One connection of a gateway, at a node.
+//!
+//! Unlike a client's login, that of a gateway does not outlast its password: each call is judged anew. No method
+//! blocks, since all clients of the gateway share the connection.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+use std::task::Wake;
+
+use crossbeam_channel::{Sender, bounded};
+use oarlock_keyspace::reply::Writer;
+use oarlock_keyspace::users::DEFAULT_USER;
+use oarlock_keyspace::{Protocol, Settings};
+use oarlock_rpc::{ReplySlot, codec};
+use oarlock_sync::threads::Thread;
+use parking_lot::Mutex;
+
+use super::rights::GatewayUser;
+use crate::resp::blocking::Flow;
+use crate::resp::commands::table::front_end_command_of;
+use crate::resp::server_state::FrontEnd;
+use crate::resp::server_state::gateways::{GatewayProfile, Presence};
+use crate::resp::server_state::home::{HomeCommand, is_for_home};
+use crate::resp::server_state::users::{Login, Proof};
+use crate::resp::visitor::{Claim, NotAllowed};
+
+/// So many commands of one gateway may wait for its home's thread. The gateway sends further ones again.
+const COMMANDS_MAX: usize = 64;
+
+/// A command, with the login that executes it and the slot for its reply.
+type Errand = (HomeCommand, Login, ReplySlot);
+
+/// The node's side of one connection.
+pub struct GatewayLink {
+    front: Arc<FrontEnd>,
+    name: String,
+    proof: Proof,
+    address: SocketAddr,
+    /// Absent before the first beat, and after a silence.
+    presence: Mutex<Weak<Presence>>,
+    /// Leads to the thread that executes the gateway's commands, once it has sent one.
+    errands: Mutex<Option<Sender<Errand>>>,
+}
+
+impl GatewayLink {
+    /// The connection from `address`, whose hello has made this `claim`.
+    pub fn new(front: Arc<FrontEnd>, claim: Claim<'_>, address: SocketAddr) -> Arc<Self> {
+        let (name, proof) = claim.name_and_proof();
+        let (presence, errands) = Default::default();
+        Arc::new(Self { front, name: name.to_owned(), proof, address, presence, errands })
+    }
+
+    /// The gateway's user. If this node's users may be old, it begins to read them.
+    pub fn user(&self) -> Result<GatewayUser, NotAllowed> {
+        if !self.front.users.are_current() {
+            self.front.users.refresh();
+            return Err(NotAllowed::UsersUnknown);
+        }
+        Ok(GatewayUser {
+            front: Arc::clone(&self.front),
+            login: self.login()?,
+            address: self.address,
+        })
+    }
+
+    /// Calls `then`, which must not block, once this node has tried to make its users current.
+    pub fn after_users(&self, then: impl FnOnce() + Send + 'static) {
+        if self.front.users.are_current() || !self.front.store.has_leader() {
+            return then();
+        }
+        self.front.users.read_with(move |_| then());
+    }
+
+    /// The settings as the gateway may know them, unless it has those with `known` changes or later ones.
+    pub fn settings_after(&self, known: Option<u64>) -> Option<Settings> {
+        if Some(self.front.store.settings_changes()) <= known {
+            return None;
+        }
+        // The user is read last, so that it is no older than the settings say.
+        let settings = self.front.store.settings();
+        Some(settings.for_gateway_of(&self.login().ok()?.user))
+    }
+
+    /// Takes a beat. Returns whether `CLIENT KILL` has named the gateway. That command is answered after the next
+    /// beat in which the gateway no longer `is_killing` its clients.
+    pub fn on_beat(&self, user: &GatewayUser, profile: GatewayProfile, is_killing: bool) -> bool {
+        let mut presence = self.presence.lock();
+        if presence.strong_count() == 0 {
+            *presence = self.front.add_gateway(self.address);
+        }
+        let name = user.login.user.name();
+        presence.upgrade().is_some_and(|it| it.on_beat(profile, name, is_killing))
+    }
+
+    /// Takes an announcement of the gateway's subscribers, and replies once the other nodes count them too.
+    pub fn take_announcement(&self, user: &GatewayUser, args: &[u8], reply: ReplySlot) {
+        let presence = self.presence.lock().upgrade();
+        let Some((presence, announcement)) = presence.zip(codec::decode(args).ok()) else { return };
+        let may_have = |topic, name: &[u8]| user.may_subscribe(topic, name);
+        let is_taken = presence.take(announcement, may_have, self.front.tally_bytes_max());
+
+        let reply = Arc::new(ReplyAtDrop(Mutex::new(Some(reply)), is_taken));
+        let announcer = &self.front.subscriptions.announcer;
+        announcer.is_known(announcer.version(), (presence.client.id, reply.into()));
+    }
+
+    /// Counts the gateway's subscribers no more, since another node is its home.
+    pub fn end_subscriptions(&self) {
+        let presence = self.presence.lock().upgrade();
+        if let Some(presence) = presence {
+            presence.cease_to_be_home();
+        }
+    }
+
+    /// Executes a command for which this node is the gateway's home. The reply is in the Redis protocol.
+    pub fn execute(&self, user: GatewayUser, args: &[u8], reply: ReplySlot) {
+        let Ok(command) = codec::decode::<HomeCommand>(args) else { return };
+        if command.words.is_empty()
+            || !front_end_command_of(&command.words).is_some_and(is_for_home)
+        {
+            return;
+        }
+
+        let mut errands = self.errands.lock();
+        if errands.is_none() {
+            let (sender, receiver) = bounded(COMMANDS_MAX);
+            let front = Arc::clone(&self.front);
+            let run = move || receiver.iter().for_each(|errand| run_errand(&front, errand));
+            *errands = Thread::optional("resp-home").spawn_detached(run).ok().map(|()| sender);
+        }
+        if let Some(errands) = &*errands {
+            // Without a reply the gateway asks again.
+            _ = errands.try_send((command, user.login, reply));
+        }
+    }
+
+    fn login(&self) -> Result<Login, NotAllowed> {
+        let users = &self.front.users;
+        let named = users.log_in(self.name.as_bytes(), self.proof);
+        match self.proof {
+            Proof::Password(_) => named.ok_or(NotAllowed::WrongPassword),
+            Proof::None | Proof::Certificate => named
+                .or_else(|| users.log_in(DEFAULT_USER.as_bytes(), Proof::None))
+                .ok_or(NotAllowed::NeedsPassword),
+        }
+    }
+}
+
+impl Drop for GatewayLink {
+    fn drop(&mut self) {
+        if let Some(id) = self.presence.get_mut().upgrade().map(|it| it.client.id) {
+            self.front.remove_gateways(|presence| presence.client.id == id);
+        }
+    }
+}
+
+/// Gives the command to a conversation of its own, so that it is checked and answered as any client's.
+fn run_errand(front: &Arc<FrontEnd>, (command, mut login, reply): Errand) {
+    login.confirm();
+    let Some(mut connection) = front.connect_as(login, command.protocol) else { return };
+    let mut input = Vec::new();
+    let mut writer = Writer { out: &mut input, protocol: Protocol::Resp2 };
+    writer.array(command.words.len());
+    command.words.iter().for_each(|word| writer.bulk(word));
+
+    let mut output = Vec::new();
+    connection.feed(&input);
+    while connection.advance(&mut output) == Flow::More {}
+    reply.complete(Some(output).filter(|it| !it.is_empty()));
+}
+
+/// A waker that sends its reply when it is woken, or is found to be needless.
+struct ReplyAtDrop(Mutex<Option<ReplySlot>>, bool);
+
+impl Wake for ReplyAtDrop {
+    fn wake(self: Arc<Self>) {
+        drop(self);
+    }
+}
+
+impl Drop for ReplyAtDrop {
+    fn drop(&mut self) {
+        if let Some(reply) = self.0.get_mut().take() {
+            reply.complete(codec::encode(&self.1).ok());
+        }
+    }
+}

@@ -1,0 +1,21 @@
+//! The front end's two parts in a *gateway*, a front end that runs beside an application and has no replica.
+//!
+//! A gateway serves its clients with the same code as a node. It is not trusted: it acts as one user, and the node that
+//! takes one of its calls checks that call as it would check a client's command.
+//!
+//! | module | where it runs | job |
+//! |---|---|---|
+//! | `link` | at a node | one connection of a gateway: its login, its entry in the client list, and its commands |
+//! | `rights` | at a node | what the gateway's user may send and hear |
+//! | `own_clients` | at the gateway | announces, wakes and kills its clients |
+
+mod link;
+mod own_clients;
+mod rights;
+
+pub use link::GatewayLink;
+pub use rights::{Checked, GatewayUser};
+
+pub use super::server_state::gateways::{ConnectedGateway, GatewayProfile};
+pub use super::server_state::home::HomeCommand;
+pub use super::server_state::users::is_read_of_users;

@@ -1,0 +1,50 @@
+//! What a gateway's heartbeat does for the gateway's own clients.
+
+use std::sync::Arc;
+use std::task::Wake;
+
+use oarlock_raft::PeerId;
+use oarlock_rpc::Method;
+
+use crate::heartbeat::Beat;
+use crate::resp::exchange::announce;
+use crate::resp::server_state::FrontEnd;
+use crate::resp::server_state::announcer::{Counting, RENEWAL_INTERVAL};
+use crate::resp::server_state::kills;
+use crate::resp::server_state::question::{Action, Question};
+
+impl FrontEnd {
+    /// Tells the gateway's home, which is the only other node of the `beat`, of the subscribers by `method`.
+    #[doc(hidden)]
+    pub fn announce_at_home(&self, beat: &Beat<'_>, method: Method) {
+        let announcer = &self.subscriptions.announcer;
+        announcer.heartbeat.get_or_init(|| Arc::clone(beat.heartbeat));
+        // To its clients a gateway is one server, so no program adds up the counts of several.
+        announcer.set_widest(Counting::AllNodes);
+        announce(&self.subscriptions, PeerId(0), beat, method);
+        if beat.is_every(RENEWAL_INTERVAL) {
+            self.stats.sample_rates();
+        }
+    }
+
+    /// Lets the clients take up the store's new settings and rights.
+    #[doc(hidden)]
+    pub fn on_new_settings(&self) {
+        let settings = self.store.settings();
+        self.listeners.iter().for_each(|listeners| listeners.on_settings(&settings));
+        self.clients.all().into_iter().for_each(Wake::wake);
+    }
+
+    /// Kills all clients on behalf of `by`. Calls `done`, which must not block, once they can write no more.
+    #[doc(hidden)]
+    pub fn kill_all_clients(&self, by: &str, done: impl FnOnce() + Send + 'static) {
+        self.answer(&Question::Clients(Vec::new(), Action::Kill { by: by.to_owned() }));
+        self.kills.await_all(kills::hold(done));
+    }
+
+    /// The number of clients.
+    #[doc(hidden)]
+    pub fn client_count(&self) -> usize {
+        self.clients.len()
+    }
+}

@@ -1,0 +1,235 @@
+//! The gateways that are connected to this node. Each is one client in the client list, and the node that is its
+//! *home* counts the gateway's subscribers as its own.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use oarlock_keyspace::{Bytes, PATTERN_BYTES_MAX};
+use oarlock_rpc::codec::Wire;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::account::SharedBytes;
+use super::clients::Client;
+use super::subscriptions::{Subscriptions, Topic, subscription_bytes};
+use super::tallies::{Announcement, LIFETIME, Subject};
+use crate::resp::event_queue::Hold;
+
+/// A node keeps this many characters of a gateway's texts, and this many of its numbers.
+const TEXT_CHARS_MAX: usize = 64;
+const NODES_MAX: usize = 64;
+
+/// What a gateway says of itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GatewayProfile {
+    /// The name that its operator has given it.
+    pub name: String,
+    /// The version of its program.
+    pub version: String,
+    /// The number of its Redis clients.
+    pub clients: u64,
+    /// The nodes that it has not reached for some seconds.
+    pub unreached: Vec<u64>,
+}
+
+/// A gateway that is connected to a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConnectedGateway {
+    /// What it says of itself.
+    pub profile: GatewayProfile,
+    /// Where its connection comes from.
+    pub address: String,
+}
+
+impl Wire for ConnectedGateway {}
+
+impl GatewayProfile {
+    /// A gateway is not trusted, and its texts go to terminals and into `CLIENT LIST`.
+    fn tidied(mut self) -> Self {
+        let tidy = |text: &str| -> String {
+            let visible = text.chars().map(|it| if it.is_ascii_graphic() { it } else { '_' });
+            visible.take(TEXT_CHARS_MAX).collect()
+        };
+        self.unreached.truncate(NODES_MAX);
+        Self { name: tidy(&self.name), version: tidy(&self.version), ..self }
+    }
+}
+
+/// All gateways of one node.
+#[derive(Default)]
+pub(in crate::resp) struct Gateways {
+    /// By the ids of their clients. No presence is dropped under this lock.
+    present: Mutex<BTreeMap<u64, Arc<Presence>>>,
+    /// The memory of the subscriptions of all of them.
+    subscribed_bytes: Arc<SharedBytes>,
+    /// How many requests with a write they have sent.
+    pub(in crate::resp) writes: AtomicU64,
+}
+
+/// One gateway that this node has heard lately. Dropping it ends its subscriptions.
+pub(in crate::resp) struct Presence {
+    pub(in crate::resp) client: Arc<Client>,
+    address: SocketAddr,
+    subscriptions: Arc<Subscriptions>,
+    subscribed_bytes: Arc<SharedBytes>,
+    state: Mutex<State>,
+}
+
+struct State {
+    profile: GatewayProfile,
+    heard_at: Instant,
+    /// That of its last announcement.
+    serial: Option<u64>,
+    counts: BTreeMap<(Topic, Bytes), u32>,
+    /// The kills that the gateway was told of, and has not finished.
+    told_kills: Vec<Hold>,
+}
+
+impl Gateways {
+    /// Adds the gateway at `address`, which has the entry `client` in the client list.
+    pub(in crate::resp) fn add(
+        &self,
+        client: Arc<Client>,
+        address: SocketAddr,
+        subscriptions: Arc<Subscriptions>,
+    ) -> Weak<Presence> {
+        client.keep_kills();
+        let state = State {
+            profile: GatewayProfile::default(),
+            heard_at: Instant::now(),
+            serial: None,
+            counts: BTreeMap::new(),
+            told_kills: Vec::new(),
+        };
+        let presence = Arc::new(Presence {
+            client,
+            address,
+            subscriptions,
+            subscribed_bytes: Arc::clone(&self.subscribed_bytes),
+            state: Mutex::new(state),
+        });
+        let weak = Arc::downgrade(&presence);
+        self.present.lock().insert(presence.client.id, presence);
+        weak
+    }
+
+    /// Removes and returns the gateways that meet `condition`.
+    pub(super) fn remove(&self, condition: impl Fn(&Presence) -> bool) -> Vec<Arc<Presence>> {
+        let mut present = self.present.lock();
+        let removed: Vec<_> = present.values().filter(|it| condition(it)).cloned().collect();
+        removed.iter().filter_map(|it| present.remove(&it.client.id)).collect()
+    }
+
+    pub(super) fn list(&self) -> Vec<ConnectedGateway> {
+        let describe = |presence: &Arc<Presence>| ConnectedGateway {
+            profile: presence.state.lock().profile.clone(),
+            address: presence.address.to_string(),
+        };
+        self.present.lock().values().map(describe).collect()
+    }
+}
+
+impl Presence {
+    pub(in crate::resp) fn is_silent(&self, now: Instant) -> bool {
+        self.state.lock().heard_at + LIFETIME <= now
+    }
+
+    /// Takes a beat of the gateway, which acts as `user`. Returns whether `CLIENT KILL` has named it since the last one.
+    pub(in crate::resp) fn on_beat(
+        &self,
+        profile: GatewayProfile,
+        user: &str,
+        is_killing: bool,
+    ) -> bool {
+        let profile = profile.tidied();
+        let now = Instant::now();
+        self.client.update(|details| {
+            details.name.clone_from(&profile.name);
+            "oarlock-gateway".clone_into(&mut details.lib_name);
+            details.lib_ver.clone_from(&profile.version);
+            user.clone_into(&mut details.user);
+            details.is_authenticated = true;
+            details.last_active = now;
+        });
+
+        let new_kills = self.client.take_kills();
+        let is_killed = !new_kills.is_empty();
+        let mut state = self.state.lock();
+        state.profile = profile;
+        state.heard_at = now;
+        let finished = if is_killing { Vec::new() } else { std::mem::take(&mut state.told_kills) };
+        state.told_kills.extend(new_kills);
+        drop(state);
+        drop(finished);
+        is_killed
+    }
+
+    /// Takes an announcement. Only subscriptions that the gateway `may_have` count, within `bytes_max` for all gateways.
+    /// Returns false if the gateway must begin anew.
+    pub(in crate::resp) fn take(
+        &self,
+        Announcement { serial, is_first, counts, .. }: Announcement,
+        may_have: impl Fn(Topic, &[u8]) -> bool,
+        bytes_max: usize,
+    ) -> bool {
+        let mut state = self.state.lock();
+        if is_first {
+            self.end_subscriptions(&mut state);
+        } else if state.serial.is_none_or(|last| serial.wrapping_sub(last) > 1) {
+            return false;
+        }
+        state.serial = Some(serial);
+
+        for (subject, count) in counts {
+            let (topic, name) = match subject {
+                Subject::Named { is_sharded, name } => (Topic::of_channel(is_sharded), name),
+                Subject::Pattern(name) => (Topic::Pattern, name),
+                Subject::Channel(_) => continue,
+            };
+            let bytes = subscription_bytes(topic, &name);
+            let key = (topic, name);
+            let before = state.counts.remove(&key).unwrap_or(0);
+            let fits = || {
+                key.1.len() <= PATTERN_BYTES_MAX
+                    && self.subscribed_bytes.get() + bytes <= bytes_max
+                    && self.subscriptions.has_room_for_guests(topic)
+            };
+            let after = if may_have(topic, &key.1) && (before > 0 || fits()) { count } else { 0 };
+
+            self.change_count(&key, before, after);
+            if after > 0 {
+                state.counts.insert(key, after);
+            }
+        }
+        true
+    }
+
+    /// Ends the counts, since another node is the gateway's home.
+    pub(in crate::resp) fn cease_to_be_home(&self) {
+        let mut state = self.state.lock();
+        state.serial = None;
+        self.end_subscriptions(&mut state);
+    }
+
+    fn end_subscriptions(&self, state: &mut State) {
+        for (key, count) in std::mem::take(&mut state.counts) {
+            self.change_count(&key, count, 0);
+        }
+    }
+
+    fn change_count(&self, (topic, name): &(Topic, Bytes), before: u32, after: u32) {
+        let bytes_of = |count| if count > 0 { subscription_bytes(*topic, name) } else { 0 };
+        self.subscribed_bytes.replace(bytes_of(before), bytes_of(after));
+        self.subscriptions.change_guests(*topic, name, before, after);
+    }
+}
+
+impl Drop for Presence {
+    fn drop(&mut self) {
+        self.end_subscriptions(&mut self.state.lock());
+        drop(self.client.take_kills());
+    }
+}

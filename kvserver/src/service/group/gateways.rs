@@ -1,0 +1,167 @@
+//! What a node's client of a group does for a gateway: it makes one attempt, at this node's member or at the leader.
+//!
+//! The gateway has the session, and repeats its requests itself. It asks the leader's node if it can. Any other node
+//! passes the call on, so one cut link does not part a gateway from a group.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use oarlock_front_end::listeners::interest::Interest;
+use oarlock_front_end::listeners::journal::{NewsBatch, Selection};
+use oarlock_keyspace::{Op, SizeLimits};
+use oarlock_raft::{PeerId, Vouch};
+use oarlock_rpc::{ReplySlot, codec};
+use oarlock_sessions::table::ClientId;
+use serde::de::{Deserialize, Deserializer, SeqAccess, Visitor};
+
+use super::GroupClient;
+use crate::service::messages::{AnyLength, KvCall, KvReply, REQUEST_BYTES_MAX};
+use crate::service::news::Question;
+use crate::service::node::{Node, Route};
+use crate::service::request::ServiceRequest;
+use crate::service::workload::{KV_WORKLOAD, Workload};
+
+/// A request's encoding may be this many times as long as the commands that its client has sent.
+const ENCODING_FACTOR: usize = 2;
+
+/// A front end counts more than this for each command of a request.
+const COMMAND_BYTES_MIN: usize = 16;
+
+/// The length of a sequence of `T`, which is decoded without being kept.
+pub struct Counted<T>(usize, PhantomData<T>);
+
+impl<T> Counted<T> {
+    /// Whether a front end could have put so many operations into one request.
+    pub fn fits(&self, limits: SizeLimits) -> bool {
+        self.0 <= limits.request_bytes.max(REQUEST_BYTES_MAX) / COMMAND_BYTES_MIN
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Counted<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(Self(0, PhantomData))
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for Counted<T> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a sequence")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<Self, A::Error> {
+        while items.next_element::<T>()?.is_some() {
+            self.0 += 1;
+        }
+        Ok(self)
+    }
+}
+
+impl ServiceRequest {
+    /// The longest call that a gateway makes under these `limits`.
+    pub fn call_bytes_max(limits: SizeLimits) -> usize {
+        ENCODING_FACTOR * limits.request_bytes.max(REQUEST_BYTES_MAX)
+    }
+
+    /// Reads the arguments of `Kv.Request` or `Kv.LongRequest`. `None` if no front end makes them under these `limits`.
+    pub fn of_call(args: &[u8], limits: SizeLimits) -> Option<Self> {
+        // An operation may take twenty times as much memory as its encoding, so those of a long call are counted first.
+        type Outline = (Option<Vouch>, ClientId, u64, u64, Counted<Op>);
+        let has_few_ops =
+            || codec::decode_as::<AnyLength, Outline>(args).is_ok_and(|it| it.4.fits(limits));
+        let fits = args.len() <= REQUEST_BYTES_MAX
+            || (args.len() <= Self::call_bytes_max(limits) && has_few_ops());
+        fits.then(|| codec::decode_as::<AnyLength, KvCall>(args).ok())?
+            .map(|call| call.request.into())
+    }
+}
+
+impl GroupClient {
+    /// Sends `request` to the leader once. `done` gets `None` if the call or its reply was lost, and must not block.
+    pub fn attempt_once(
+        &self,
+        request: ServiceRequest,
+        done: impl FnOnce(Option<KvReply>) + Send + 'static,
+    ) {
+        if self.context.pauses.has_just_woken() {
+            return done(Some(KvReply::Superseded));
+        }
+
+        let (asked, route) = self.leader_cache.route();
+        let leader_cache = Arc::downgrade(&self.leader_cache);
+        let done = move |reply| match (reply, leader_cache.upgrade()) {
+            // The hint names a replica, and a gateway knows only nodes.
+            (Some(KvReply::NotLeader { leader }), Some(leader_cache)) => {
+                leader_cache.on_miss(asked, leader);
+                done(Some(KvReply::NotLeader { leader: leader.map(PeerId::node) }));
+            }
+            (reply, _) => done(reply),
+        };
+        match route {
+            Route::Here(node) => {
+                // A read is cancelled if it is dropped.
+                let request = Arc::new(request);
+                let pending_read = request.is_read().then(|| Arc::clone(&request));
+                node.execute_here(request, move |reply| {
+                    done(Some(reply));
+                    drop(pending_read);
+                });
+            }
+            Route::Peer(end) if end.is_connected() => {
+                Node::execute_there(&*end, &request, self.context.known_level(), done);
+            }
+            _ => done(Some(KvReply::NotLeader { leader: None })),
+        }
+    }
+
+    /// Answers `Kv.Workload` for the leader. A node that `holds_requests` on purpose counts as working.
+    pub fn tell_workload(&self, holds_requests: bool, reply: ReplySlot) {
+        match self.leader_cache.route().1 {
+            _ if holds_requests => reply.complete(codec::encode(&Workload::Working).ok()),
+            Route::Here(node) => reply.complete(codec::encode(&node.workload()).ok()),
+            Route::Peer(end) => end.start(KV_WORKLOAD, Vec::new(), reply),
+            Route::Nowhere => {}
+        }
+    }
+
+    /// Answers the `question` of `Kv.News` from this node's member, or else from the leader. The batch may have more than
+    /// the selection, which is that of the gateway `reader`. `done` must not block, and is dropped if no member answers.
+    pub fn read_news(
+        &self,
+        question: &[u8],
+        (reader, interest): (u64, Interest),
+        done: impl FnOnce(&NewsBatch, &Selection) + Send + 'static,
+    ) {
+        let Ok(question) = Question::decode(question) else { return };
+        let wants_changes = question.wants_changes;
+        let selection = Arc::new(Selection { reader, interest, wants_changes });
+        let selected = Arc::clone(&selection);
+        if let Some(batch) =
+            self.leader_cache.sound_member().and_then(|node| question.read_applied(&node))
+        {
+            return done(&batch, &selected);
+        }
+        let done = move |batch: Option<NewsBatch>| {
+            if let Some(batch) = batch {
+                done(&batch, &selected);
+            }
+        };
+
+        // Raft would take the question's entry for a committed one, so it gets none by the word of a gateway.
+        let leader_cache = Arc::clone(&self.leader_cache);
+        let ask = move |question: Question| match leader_cache.sound_member() {
+            Some(node) => question.ask_if_sound(&node, Some(selection), done),
+            None => question.ask(&leader_cache.route().1, done),
+        };
+        match question.through {
+            None => ask(question),
+            Some(_) => self.requester.attempts.ask_read_index(move |entry| {
+                if let Ok(entry) = entry {
+                    ask(Question { through: Some(entry), ..question });
+                }
+            }),
+        }
+    }
+}

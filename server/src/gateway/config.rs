@@ -1,0 +1,97 @@
+//! [`GatewayConfig`]: all that a gateway is told.
+
+use std::fmt;
+use std::time::Duration;
+
+use oarlock_rpc::tcp::{Credentials, TlsFiles};
+
+use crate::config::address::{address_for_others, normalise};
+use crate::error::Error;
+
+/// The configuration of a [`Gateway`](super::Gateway). Each field is a flag of `oarlock gateway`.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct GatewayConfig {
+    /// The client addresses of some nodes, as `host:port`. The gateway learns the others from them.
+    pub join: Vec<String>,
+    /// The `host:port` for Redis clients.
+    pub client_addr: String,
+    /// The user as which the gateway acts, with its password. Default: none, which is the default user.
+    pub credentials: Option<Credentials>,
+    /// If set, the connections to the nodes use TLS.
+    pub tls: Option<TlsFiles>,
+    /// The password that Redis clients must give. It is required unless `client_addr` is on loopback.
+    pub client_password: Option<String>,
+    /// The name under which the nodes list the gateway. Default: that of the machine.
+    pub name: String,
+    /// The `host:port` for `/livez`, `/readyz` and `/metrics`.
+    pub http_addr: Option<String>,
+    /// How long a command waits for a leader, before its client gets an error. Default: 2 s.
+    pub wait: Duration,
+}
+
+impl GatewayConfig {
+    /// The default of [`wait`](Self::wait). Few libraries time out sooner.
+    pub const WAIT_DEFAULT: Duration = Duration::from_secs(2);
+
+    /// A shorter wait would fail at every election, and a longer one would outlast the store's memory of a request.
+    const WAITS: std::ops::RangeInclusive<Duration> =
+        Duration::from_secs(1)..=Duration::from_secs(300);
+
+    /// A gateway at `client_addr` to the cluster that has nodes at the addresses `join`.
+    pub fn new(
+        join: impl IntoIterator<Item = impl Into<String>>,
+        client_addr: impl Into<String>,
+    ) -> Self {
+        Self {
+            join: join.into_iter().map(Into::into).collect(),
+            client_addr: client_addr.into(),
+            credentials: None,
+            tls: None,
+            client_password: None,
+            name: rustix::system::uname().nodename().to_string_lossy().into_owned(),
+            http_addr: None,
+            wait: Self::WAIT_DEFAULT,
+        }
+    }
+
+    /// The configuration with its addresses in their normal form.
+    pub(super) fn checked(mut self) -> Result<Self, Error> {
+        if self.join.is_empty() {
+            return Err(Error::Config(
+                "--join needs the client address of at least one node".to_owned(),
+            ));
+        }
+        for address in &mut self.join {
+            *address = address_for_others(address)
+                .map_err(|why| Error::Config(format!("--join: {why}")))?;
+        }
+        self.join.sort();
+        self.join.dedup();
+        normalise("--client-addr", Some(&mut self.client_addr)).map_err(Error::Config)?;
+        normalise("--http-addr", self.http_addr.as_mut()).map_err(Error::Config)?;
+
+        if !Self::WAITS.contains(&self.wait) {
+            let (shortest, longest) = Self::WAITS.into_inner();
+            return Err(Error::Config(format!(
+                "--wait is {:?}; give {shortest:?} to {longest:?}",
+                self.wait
+            )));
+        }
+        if self.client_password.as_ref().is_some_and(String::is_empty) {
+            return Err(Error::Config(
+                "the clients' password is empty; give one, or none".to_owned(),
+            ));
+        }
+        Ok(self)
+    }
+}
+
+impl fmt::Debug for GatewayConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { join, client_addr, name, .. } = self;
+        let mut fields = f.debug_struct("GatewayConfig");
+        fields.field("join", join).field("client_addr", client_addr).field("name", name);
+        fields.finish_non_exhaustive()
+    }
+}

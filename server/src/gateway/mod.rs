@@ -1,0 +1,178 @@
+//! [`Gateway`]: one plain Redis address beside an application, behind which nodes may fail unnoticed.
+
+mod config;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use oarlock_kvserver::resp::{RespListener, RespOptions};
+use oarlock_node::{StartError, listen_on_all};
+use oarlock_raft::memory::{self, Watch};
+use oarlock_rpc::tcp::{Accepting, TlsClient};
+use oarlock_shards::node::gateway::{GatewayOptions, NodeAccess, RunningGateway};
+use oarlock_sync::threads::Thread;
+
+pub use self::config::GatewayConfig;
+use crate::error::Error;
+use crate::handle::{Handle, Stage};
+use crate::http;
+use crate::lifecycle::open_files;
+
+/// The clients' buffers may take this fraction of the memory. Their requests and the answers are copied on their way.
+const CLIENTS_FRACTION: u64 = 4;
+
+/// One running gateway. Dropping it is a [`shutdown`](Self::shutdown) whose error is only logged.
+///
+/// It serves Redis clients as a node does, but has no disk and no vote. It repeats a command at the next leader, and
+/// the command still takes effect once. So its clients notice the death of a node only as a short pause.
+///
+/// ```
+/// use oarlock_server::{Config, FixedMembers, Gateway, GatewayConfig, Server};
+///
+/// # let dir = tempfile::tempdir()?;
+/// # let node = Server::start(Config::new(dir.path(), FixedMembers::new(1, "127.0.0.1:0", "127.0.0.1:0")))?;
+/// # let nodes = [node.serving().expect("the node waits for no other").client_addrs[0].to_string()];
+/// let gateway = Gateway::start(GatewayConfig::new(nodes, "127.0.0.1:0"))?;
+///
+/// let client = redis::Client::open(format!("redis://{}", gateway.client_addrs()[0]))?;
+/// let count: u64 = redis::cmd("INCR").arg("visits").query(&mut client.get_connection()?)?;
+/// assert_eq!(count, 1);
+///
+/// gateway.shutdown()?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+#[must_use = "dropping a gateway stops it"]
+pub struct Gateway {
+    handle: Handle,
+    client_addrs: Vec<SocketAddr>,
+    thread: Option<Thread>,
+}
+
+/// The parts of a gateway, in the order in which they stop. The port settles its deliveries as it closes, and needs the
+/// nodes for that.
+struct Parts {
+    _http: Option<Accepting>,
+    _port: RespListener,
+    _following: Watch,
+    _running: RunningGateway,
+}
+
+impl Gateway {
+    /// Starts a gateway, and returns once it listens. It does not wait for the nodes, and serves as soon as one answers.
+    pub fn start(config: GatewayConfig) -> Result<Self, Error> {
+        Self::start_with(config, Handle::default())
+    }
+
+    /// Like [`start`](Self::start), with a new `handle` by which another thread can stop the gateway.
+    pub fn start_with(config: GatewayConfig, handle: Handle) -> Result<Self, Error> {
+        let config = config.checked()?;
+        if !handle.take() {
+            return Err(Error::Config("a handle is for one start; make a new one".to_owned()));
+        }
+
+        let _entered = handle.thread_supervisor().enter();
+        handle.enter(Stage::Starting);
+        let (parts, client_addrs) = Parts::start(config)?;
+        let stopped = handle.clone();
+        let thread = Thread::needed("gateway").spawn(move || {
+            _ = stopped.stop_requests().recv();
+            drop(parts);
+            log::info!("stopped");
+        });
+        Ok(Self { handle, client_addrs, thread: Some(thread.map_err(StartError::Thread)?) })
+    }
+
+    /// The bound addresses for Redis clients. A host name may resolve to several.
+    pub fn client_addrs(&self) -> &[SocketAddr] {
+        &self.client_addrs
+    }
+
+    /// A handle by which other threads can stop the gateway.
+    pub fn handle(&self) -> Handle {
+        self.handle.clone()
+    }
+
+    /// Waits until the gateway has ended. That is a success if a [`Handle`] has stopped it.
+    pub fn wait(mut self) -> Result<(), Error> {
+        self.join()
+    }
+
+    /// Answers the commands that have arrived, settles the jobs that were handed out, and closes all connections.
+    pub fn shutdown(self) -> Result<(), Error> {
+        self.handle.stop();
+        self.wait()
+    }
+
+    fn join(&mut self) -> Result<(), Error> {
+        let Some(thread) = self.thread.take() else { return Ok(()) };
+        // The supervisor knows of a panic.
+        drop(thread.finish());
+        self.handle.thread_supervisor().lost().map_or(Ok(()), |lost| Err(Error::ThreadLost(lost)))
+    }
+}
+
+impl Drop for Gateway {
+    fn drop(&mut self) {
+        if self.thread.is_some() {
+            self.handle.stop();
+            self.join().unwrap_or_else(|error| log::error!("{error}"));
+        }
+    }
+}
+
+impl Parts {
+    fn start(config: GatewayConfig) -> Result<(Self, Vec<SocketAddr>), Error> {
+        let GatewayConfig {
+            join,
+            client_addr,
+            credentials,
+            tls,
+            client_password,
+            name,
+            http_addr,
+            wait,
+        } = config;
+        let mut access = NodeAccess::default();
+        let tls =
+            tls.map(TlsClient::load).transpose().map_err(|it| Error::Config(it.to_string()))?;
+        access.tls = tls.map(|tls| Arc::new(tls) as _);
+        access.credentials = credentials;
+
+        let listener = listen_on_all(&client_addr, None)?;
+        let addrs =
+            listener.local_addrs().map_err(|it| Error::io("cannot read a bound address", it))?;
+        if client_password.is_none() && addrs.iter().any(|it| !it.ip().to_canonical().is_loopback())
+        {
+            return Err(Error::Config(format!(
+                "every program that reaches {client_addr} would get the rights of the gateway's user; listen on \
+                 127.0.0.1, or give the clients a password with --client-password-file"
+            )));
+        }
+
+        log::info!(
+            "the gateway {name} serves clients on {client_addr}, and joins {}",
+            join.join(", ")
+        );
+        let clients_max = open_files::connection_limits(RespOptions::default().clients_max).clients;
+        let no_threads = |reason| Error::io("cannot start the gateway's threads", reason);
+        let options = GatewayOptions { name, join, access, request_timeout: wait };
+        let front_options = RespOptions { password: client_password, ..limits(clients_max) };
+        let running = RunningGateway::start(options, front_options).map_err(no_threads)?;
+
+        let front = Arc::clone(running.front());
+        let following = memory::watch(move || front.resize(&limits(clients_max)));
+        let http = http_addr.map(|address| http::gateway::open(&address, &running)).transpose()?;
+        let port =
+            RespListener::start(listener, Arc::clone(running.front()), None).map_err(no_threads)?;
+        Ok((Self { _http: http, _port: port, _following: following, _running: running }, addrs))
+    }
+}
+
+/// The options of a front end with the present memory. One event loop makes the largest batches.
+fn limits(clients_max: usize) -> RespOptions {
+    let defaults = RespOptions::default();
+    let share = usize::try_from(memory::limit().bytes / CLIENTS_FRACTION).unwrap_or(usize::MAX);
+    let clients_bytes_max = defaults.clients_bytes_max.min(share);
+    RespOptions { clients_max, clients_bytes_max, threads: 1, ..defaults }
+}

@@ -1,0 +1,40 @@
+//! The gateways as `oarlock status`, `oarlock health` and the console show them.
+//!
+//! A gateway connects to every node, so any node lists all that reach it. No finding is about one: a gateway belongs to
+//! its application, and must not hold up the upgrade of a node.
+
+use oarlock_kvserver::resp::gateway::ConnectedGateway;
+use oarlock_rpc::{Call, End, Method};
+use serde::{Deserialize, Serialize};
+
+/// Asks a node for its [`Gateway`]s, as JSON.
+pub const GATEWAYS: Method = Method::urgent("Node.Gateways");
+
+/// One gateway, by its own word.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Gateway {
+    pub name: String,
+    /// Where its connection to the node comes from.
+    pub address: String,
+    pub version: String,
+    pub clients: u64,
+    /// The nodes that it does not reach.
+    pub unreached: Vec<u64>,
+}
+
+impl From<ConnectedGateway> for Gateway {
+    fn from(ConnectedGateway { profile, address }: ConnectedGateway) -> Self {
+        let (name, version) = (profile.name, profile.version);
+        Self { name, address, version, clients: profile.clients, unreached: profile.unreached }
+    }
+}
+
+/// Asks the node at `end` for its gateways, without waiting.
+pub fn ask(end: &dyn End) -> Call {
+    end.call(GATEWAYS, Vec::new())
+}
+
+/// Waits for the answer to [`ask`]. A node of an earlier release has no gateways.
+pub fn answer_of(call: Call) -> Vec<Gateway> {
+    call.wait().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+}

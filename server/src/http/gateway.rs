@@ -1,0 +1,32 @@
+//! A gateway's HTTP address: `/livez`, `/readyz` and `/metrics`.
+
+use std::sync::Arc;
+
+use oarlock_rpc::tcp::Accepting;
+use oarlock_shards::node::gateway::RunningGateway;
+
+use super::message::{Request, Response, exchange};
+use super::routes::UNAVAILABLE;
+use super::{connections, listen, metrics};
+use crate::error::Error;
+use crate::health::finding::capitalized;
+
+/// Begins to answer at `address`, until the result is dropped.
+pub(crate) fn open(address: &str, gateway: &RunningGateway) -> Result<Accepting, Error> {
+    let (listener, bound) = listen(address)?;
+    log::info!("the metrics are at http://{bound}/metrics");
+
+    let front = Arc::clone(gateway.front());
+    let figures = gateway.watcher();
+    let respond = move |request: &Request| match (&*request.path, figures()) {
+        ("/livez", _) => Response::text("200 OK", "The gateway runs."),
+        ("/readyz", figures) => match figures.trouble {
+            Some(trouble) => Response::text(UNAVAILABLE, &format!("{}.", capitalized(&trouble))),
+            None => Response::text("200 OK", "The gateway reaches a leader of every group."),
+        },
+        ("/metrics", figures) => metrics::of_gateway(figures, front.figures()),
+        _ => Response::text("404 Not Found", "There are /livez, /readyz and /metrics."),
+    };
+    connections::accept(listener, move |socket| exchange(socket, &respond))
+        .map_err(|reason| Error::io("cannot start the thread for HTTP", reason))
+}

@@ -1,0 +1,132 @@
+//! A gateway's connection to one address, and what the last beat on it has shown.
+
+use std::io;
+use std::sync::Arc;
+
+use oarlock_kvserver::NodeMistake;
+use oarlock_kvserver::heartbeat::Heartbeat;
+use oarlock_rpc::tcp::{Credentials, EndOptions, Identity, TcpEnd, TlsConnector};
+use oarlock_rpc::{Completion, End, codec};
+use parking_lot::Mutex;
+
+use super::messages::{BEAT, Report};
+
+/// A node that leaves a beat open for this many regular beats hangs, or is cut off.
+const SILENT_AFTER_BEATS: u64 = 9;
+
+/// As whom and how a gateway connects to the nodes.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct NodeAccess {
+    /// The gateway's user and its password.
+    pub credentials: Option<Credentials>,
+    /// If set, the connections use TLS.
+    pub tls: Option<Arc<dyn TlsConnector>>,
+}
+
+/// The outcome of the last beat.
+#[derive(Clone, Debug, Default)]
+pub(super) enum Standing {
+    /// The node is down, is starting, or is of a release without gateways.
+    #[default]
+    NoReport,
+    Serves(Arc<Report>),
+    /// It will not serve this gateway, for this reason.
+    Refuses(String),
+}
+
+pub(super) struct Contact {
+    /// In the order in which they are dialled.
+    pub(super) addresses: Vec<String>,
+    pub(super) end: Arc<TcpEnd>,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    standing: Standing,
+    has_been_asked: bool,
+    /// While a beat is open: for how many regular beats it has been so on a connection.
+    open_for: Option<u64>,
+    /// Whether a report has told of a kill that the keeper has not taken.
+    is_killed: bool,
+}
+
+impl Contact {
+    /// Begins to dial the `addresses`, at which it accepts only the node `wanted`, if that is given.
+    pub(super) fn dial(
+        addresses: Vec<String>,
+        wanted: Option<Identity>,
+        access: &NodeAccess,
+    ) -> io::Result<Self> {
+        let mut options = EndOptions::gateway(&addresses[0]);
+        options.other_addresses = addresses[1..].to_vec();
+        options.credentials.clone_from(&access.credentials);
+        options.tls.clone_from(&access.tls);
+        let options = wanted.into_iter().fold(options, EndOptions::insist_on);
+        Ok(Self { addresses, end: Arc::new(TcpEnd::connect(options)?), state: Arc::default() })
+    }
+
+    pub(super) fn standing(&self) -> Standing {
+        match self.state.lock().standing.clone() {
+            Standing::Serves(_) if !self.end.is_connected() => Standing::NoReport,
+            standing => standing,
+        }
+    }
+
+    /// The node's last report, if it serves the gateway now.
+    pub(super) fn report(&self) -> Option<Arc<Report>> {
+        if let Standing::Serves(report) = self.standing() { Some(report) } else { None }
+    }
+
+    /// Whether a report has told of a kill since the last call.
+    pub(super) fn take_kill(&self) -> bool {
+        std::mem::take(&mut self.state.lock().is_killed)
+    }
+
+    /// Counts a regular beat, and returns for how many the open one has waited. Time is counted in beats, so that a
+    /// gateway does not take its own pause for the silence of a node.
+    pub(super) fn count_beat(&self) -> u64 {
+        let is_connected = self.end.is_connected();
+        let mut state = self.state.lock();
+        state.open_for = state.open_for.map(|beats| if is_connected { beats + 1 } else { 0 });
+        state.open_for.unwrap_or(0)
+    }
+
+    pub(super) fn is_silent(&self) -> bool {
+        self.state.lock().open_for > Some(SILENT_AFTER_BEATS)
+            && !NodeMistake::WaitsForSilentNode.is_made()
+    }
+
+    pub(super) fn has_been_asked(&self) -> bool {
+        self.state.lock().has_been_asked
+    }
+
+    /// Sends a beat with `args`, unless one is open. Its outcome hurries the `heartbeat`.
+    pub(super) fn ask(&self, args: &[u8], heartbeat: &Arc<Heartbeat>) {
+        let mut state = self.state.lock();
+        if state.open_for.is_some() {
+            return;
+        }
+        state.open_for = Some(0);
+        state.has_been_asked = true;
+        drop(state);
+
+        let shared = Arc::clone(&self.state);
+        let heartbeat = Arc::downgrade(heartbeat);
+        let done = Completion::with_denial(move |verdict| {
+            let report = |bytes: Vec<u8>| codec::decode(&bytes).ok().map(Arc::new);
+            let standing = match verdict {
+                Ok(reply) => reply.and_then(report).map_or(Standing::NoReport, Standing::Serves),
+                Err(denial) => Standing::Refuses(denial.to_string()),
+            };
+            let mut state = shared.lock();
+            state.is_killed |= matches!(&standing, Standing::Serves(report) if report.is_killed);
+            state.standing = standing;
+            state.open_for = None;
+            drop(state);
+            heartbeat.upgrade().iter().for_each(|it| it.hurry());
+        });
+        self.end.start(BEAT, args.to_vec(), done);
+    }
+}

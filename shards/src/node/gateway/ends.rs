@@ -1,0 +1,184 @@
+//! Carries the calls of a gateway's client of a group to a node. That client takes each node for a replica.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use oarlock_kvserver::sharding::{EndTo, KV_NEWS, KV_WORKLOAD};
+use oarlock_kvserver::{Listeners, NodeMistake};
+use oarlock_raft::PeerId;
+use oarlock_rpc::{Completion, End, Method, codec};
+use parking_lot::Mutex;
+
+use super::messages::{CallKind, GROUP_CALL, NEWS, NewsQuestion, append_trailer};
+use super::nodes::Nodes;
+use crate::config::GroupId;
+
+/// While a group's writes wait for eviction, its node is asked this often whether they still must.
+const PRESSURE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The ways to all groups.
+pub(super) struct GroupEnds {
+    nodes: Arc<Nodes>,
+    listeners: Arc<Listeners>,
+    /// For each group whose writes wait: the node that has said so, and when that was last asked.
+    pressures: Mutex<BTreeMap<GroupId, (PeerId, Instant)>>,
+    questions: Mutex<Questions>,
+}
+
+/// The open questions for news.
+#[derive(Default)]
+struct Questions {
+    last_id: u64,
+    open: BTreeMap<u64, OpenQuestion>,
+}
+
+struct OpenQuestion {
+    node: PeerId,
+    group: GroupId,
+    args: Vec<u8>,
+    /// The version of the interest with which it was asked last.
+    version: Option<u64>,
+    done: Completion,
+}
+
+/// The end to one group at one node. It holds no connection, so it may be dropped under any lock.
+struct GroupEnd {
+    ends: Weak<GroupEnds>,
+    node: PeerId,
+    group: GroupId,
+}
+
+impl GroupEnds {
+    pub(super) fn new(nodes: Arc<Nodes>, listeners: Arc<Listeners>) -> Arc<Self> {
+        Arc::new(Self {
+            nodes,
+            listeners,
+            pressures: Mutex::default(),
+            questions: Mutex::default(),
+        })
+    }
+
+    /// How the client of `group` finds its ends.
+    pub(super) fn of_group(self: &Arc<Self>, group: GroupId) -> EndTo {
+        let ends = Arc::downgrade(self);
+        Box::new(move |node| Some(Arc::new(GroupEnd { ends: Weak::clone(&ends), node, group })))
+    }
+
+    /// Until when writes to `group` wait for its eviction, before they ask again.
+    pub(super) fn back_pressure_until(self: &Arc<Self>, group: GroupId) -> Option<Instant> {
+        let now = Instant::now();
+        let mut pressures = self.pressures.lock();
+        let (node, asked_at) = pressures.get_mut(&group)?;
+        if *asked_at + PRESSURE_INTERVAL <= now {
+            *asked_at = now;
+            let node = *node;
+            drop(pressures);
+            self.call((node, group), KV_WORKLOAD, Vec::new(), Completion::new(drop));
+        }
+        Some(now + PRESSURE_INTERVAL)
+    }
+
+    /// Asks the open questions again whose interest has grown since.
+    pub(super) fn renew_questions(self: &Arc<Self>) {
+        let ids: Vec<_> = self.questions.lock().open.keys().copied().collect();
+        for id in ids {
+            self.ask(id);
+        }
+    }
+
+    fn call(
+        self: &Arc<Self>,
+        (node, group): (PeerId, GroupId),
+        method: Method,
+        mut args: Vec<u8>,
+        done: Completion,
+    ) {
+        let kind = if method == KV_WORKLOAD { CallKind::Workload } else { CallKind::Request };
+        append_trailer(&mut args, kind, group);
+
+        let ends = Arc::downgrade(self);
+        let done = Completion::new(move |mut reply: Option<Vec<u8>>| {
+            let holds_writes = reply.as_mut().and_then(Vec::pop) == Some(1);
+            ends.upgrade()
+                .iter()
+                .for_each(|it| it.note_pressure(group, holds_writes.then_some(node)));
+            done.complete(reply);
+        });
+        if let Some(end) = self.nodes.end_to(node) {
+            // The client has a deadline of its own, and a node that hangs loses its connection.
+            end.start(Method { name: GROUP_CALL, lane: method.lane }, args, done.patient());
+        }
+    }
+
+    fn note_pressure(&self, group: GroupId, told_by: Option<PeerId>) {
+        let mut pressures = self.pressures.lock();
+        match told_by {
+            Some(node) => pressures.entry(group).or_insert_with(|| (node, Instant::now())).0 = node,
+            None => drop(pressures.remove(&group)),
+        }
+    }
+
+    fn open_question(self: &Arc<Self>, question: OpenQuestion) {
+        let mut questions = self.questions.lock();
+        questions.last_id += 1;
+        let id = questions.last_id;
+        questions.open.insert(id, question);
+        drop(questions);
+        self.ask(id);
+    }
+
+    /// Sends the question `id`, unless it was sent with the present interest.
+    fn ask(self: &Arc<Self>, id: u64) {
+        let mut questions = self.questions.lock();
+        let (interest, version) = self.listeners.interest.get();
+        let Some(open) = questions.open.get_mut(&id).filter(|it| it.version != Some(version))
+        else {
+            return;
+        };
+        open.version = Some(version);
+        let (node, question) =
+            (open.node, NewsQuestion { group: open.group, interest, question: open.args.clone() });
+        drop(questions);
+
+        let ends = Arc::downgrade(self);
+        let done = Completion::new(move |reply| {
+            if let Some(ends) = ends.upgrade() {
+                ends.on_news(id, version, reply);
+            }
+        });
+        if let Some(end) = self.nodes.end_to(node) {
+            end.start(NEWS, codec::encode(&question).expect("an interest has a fixed size"), done);
+        }
+    }
+
+    /// An answer for an older `version` of the interest may lack news.
+    fn on_news(self: &Arc<Self>, id: u64, version: u64, reply: Option<Vec<u8>>) {
+        if version != self.listeners.interest.version()
+            && !NodeMistake::TakesNewsOfOldInterest.is_made()
+        {
+            return self.ask(id);
+        }
+        let answered = self.questions.lock().open.remove(&id);
+        if let Some(question) = answered {
+            question.done.complete(reply);
+        }
+    }
+}
+
+impl End for GroupEnd {
+    fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
+        let Self { node, group, .. } = *self;
+        match self.ends.upgrade() {
+            Some(ends) if method == KV_NEWS => {
+                ends.open_question(OpenQuestion { node, group, args, version: None, done });
+            }
+            Some(ends) => ends.call((node, group), method, args, done),
+            None => {}
+        }
+    }
+
+    fn is_connected(&self) -> bool {
+        self.ends.upgrade().is_some_and(|ends| ends.nodes.is_connected(self.node))
+    }
+}

@@ -1,0 +1,83 @@
+//! The calls that a gateway makes to its home. Each may be repeated, and goes to the next home if this one fails.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use oarlock_kvserver::ExecuteError;
+use oarlock_rpc::{Completion, End as _, Method};
+use parking_lot::Mutex;
+
+use super::nodes::Nodes;
+
+/// Takes the reply, and must not block.
+pub(super) type OnReply = Box<dyn FnOnce(Result<Vec<u8>, ExecuteError>) + Send>;
+
+pub(super) struct HomeCalls {
+    nodes: Arc<Nodes>,
+    /// A call that has failed is repeated for this long after its beginning.
+    timeout: Duration,
+    /// The calls that wait for their next attempt; `None` once the gateway has stopped.
+    failed: Mutex<Option<Vec<HomeCall>>>,
+}
+
+struct HomeCall {
+    method: Method,
+    args: Vec<u8>,
+    deadline: Instant,
+    done: OnReply,
+}
+
+impl HomeCalls {
+    pub(super) fn new(nodes: Arc<Nodes>, timeout: Duration) -> Arc<Self> {
+        Arc::new(Self { nodes, timeout, failed: Mutex::new(Some(Vec::new())) })
+    }
+
+    pub(super) fn call(self: &Arc<Self>, method: Method, args: Vec<u8>, done: OnReply) {
+        self.attempt(HomeCall { method, args, deadline: Instant::now() + self.timeout, done });
+    }
+
+    /// Repeats the calls that have failed, or gives them up.
+    pub(super) fn repeat(self: &Arc<Self>) {
+        let now = Instant::now();
+        let failed = self.failed.lock().as_mut().map(std::mem::take).unwrap_or_default();
+        for call in failed {
+            if now < call.deadline {
+                self.attempt(call);
+                continue;
+            }
+            let outage = self.nodes.outage().map(|it| it.to_string());
+            let reason = outage
+                .unwrap_or_else(|| "group 1 does not answer; see `oarlock health`".to_owned());
+            (call.done)(Err(ExecuteError::NoLeader { reason }));
+        }
+    }
+
+    /// Fails the waiting calls, and all further ones.
+    pub(super) fn close(&self) {
+        let failed = self.failed.lock().take().unwrap_or_default();
+        for call in failed {
+            (call.done)(Err(ExecuteError::Stopped));
+        }
+    }
+
+    fn attempt(self: &Arc<Self>, call: HomeCall) {
+        let Some((_, home)) = self.nodes.home() else { return self.on_failure(call) };
+        let (method, args) = (call.method, call.args.clone());
+        let calls = Arc::downgrade(self);
+        let done = Completion::new(move |reply| match (reply, calls.upgrade()) {
+            (Some(reply), _) => (call.done)(Ok(reply)),
+            (None, Some(calls)) => calls.on_failure(call),
+            (None, None) => (call.done)(Err(ExecuteError::Stopped)),
+        });
+        home.start(method, args, done.patient());
+    }
+
+    fn on_failure(&self, call: HomeCall) {
+        let mut failed = self.failed.lock();
+        if let Some(failed) = &mut *failed {
+            return failed.push(call);
+        }
+        drop(failed);
+        (call.done)(Err(ExecuteError::Stopped));
+    }
+}

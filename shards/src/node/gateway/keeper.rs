@@ -1,0 +1,314 @@
+//! A gateway's section of the heartbeat. It asks the nodes, and passes their reports on to the router, the clients of the
+//! groups and the front end.
+//!
+//! The nodes are asked twice a second, and ten times while a request or a node is late. So a gateway at rest costs little,
+//! and one whose leader hangs hears of the next one soon after the election.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::users::PasswordHash;
+use oarlock_kvserver::heartbeat::{self, BEAT, Heartbeat, Section};
+use oarlock_kvserver::resp::gateway::GatewayProfile;
+use oarlock_kvserver::resp::{CaughtUp, FrontEnd};
+use oarlock_kvserver::sharding::LeaderHint;
+use oarlock_kvserver::{ExecuteError, KeyCounts, NodeRole, NodeStatus, Settings};
+use oarlock_raft::PeerId;
+use oarlock_rpc::codec;
+use parking_lot::Mutex;
+
+use super::ends::GroupEnds;
+use super::home::HomeCalls;
+use super::messages::{self, ANNOUNCE, Beat, Report};
+use super::nodes::{Nodes, Outage, Round};
+use crate::config::{FIRST, GroupId};
+use crate::controller::cluster::ClusterController;
+use crate::node::group_clients::GroupClients;
+
+const REST_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How often the interest forgets what no client needs any more.
+const INTEREST_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(super) struct Keeper {
+    pub(super) name: String,
+    /// By this a client may log in under the name of the gateway's user: the clients' password, or else that user's.
+    pub(super) password: Option<PasswordHash>,
+    pub(super) heartbeat: Arc<Heartbeat>,
+    pub(super) nodes: Arc<Nodes>,
+    pub(super) ends: Arc<GroupEnds>,
+    pub(super) home: Arc<HomeCalls>,
+    pub(super) clients: Arc<GroupClients>,
+    pub(super) front: OnceLock<Weak<FrontEnd>>,
+    pub(super) known: Known,
+    pub(super) waits: Waits,
+}
+
+/// What the reports have told, for the front end.
+#[derive(Default)]
+pub(super) struct Known {
+    /// `None` before the first report.
+    settings: Mutex<Option<Settings>>,
+    /// How often `settings` was replaced.
+    settings_version: AtomicU64,
+    /// That of the node which is furthest.
+    report: Mutex<Option<Arc<Report>>>,
+    is_refused: AtomicBool,
+}
+
+/// What waits for the nodes, or for the keeper.
+#[derive(Default)]
+pub(super) struct Waits {
+    /// When each open request began, by its number.
+    requests: Mutex<(u64, BTreeMap<u64, Instant>)>,
+    /// The current reports that have arrived, each with the callback that follows its adoption.
+    current_reports: Mutex<Vec<(Arc<Report>, CaughtUp)>>,
+    /// The number of kills whose clients may still write.
+    kills: Arc<AtomicUsize>,
+    /// Whether the next regular beat asks all nodes in any case.
+    is_worried: AtomicBool,
+}
+
+impl Known {
+    pub(super) fn settings(&self) -> Settings {
+        self.settings.lock().clone().unwrap_or_else(|| Settings::default().at_gateway(None))
+    }
+
+    pub(super) fn settings_version(&self) -> u64 {
+        self.settings_version.load(Ordering::Acquire)
+    }
+
+    pub(super) fn is_refused(&self) -> bool {
+        self.is_refused.load(Ordering::Acquire)
+    }
+
+    pub(super) fn key_counts(&self) -> KeyCounts {
+        self.report.lock().as_ref().map(|it| it.key_counts.clone()).unwrap_or_default()
+    }
+
+    /// The status of the cluster, as that of a node which is no member. It has no addresses for clients to go to.
+    pub(super) fn status(&self, leader: Option<PeerId>) -> NodeStatus {
+        let report = self.report.lock().clone();
+        let mut status = report.map_or_else(NodeStatus::empty, |it| it.status.clone());
+        status.members.iter_mut().for_each(|member| member.client_addr = None);
+        NodeStatus { id: PeerId(0), role: NodeRole::Follower, leader, ..status }
+    }
+}
+
+impl Waits {
+    /// Notes that a request begins, and returns its number.
+    pub(super) fn begin_request(&self) -> u64 {
+        let (last, open) = &mut *self.requests.lock();
+        *last += 1;
+        open.insert(*last, Instant::now());
+        *last
+    }
+
+    pub(super) fn end_request(&self, number: u64) {
+        self.requests.lock().1.remove(&number);
+    }
+
+    fn is_any_request_late(&self) -> bool {
+        self.requests.lock().1.first_key_value().is_some_and(|(_, began)| began.elapsed() >= BEAT)
+    }
+}
+
+impl Keeper {
+    /// Calls `done` once the gateway has every change of settings, users and groups that was answered before this call.
+    pub(super) fn catch_up(self: &Arc<Self>, done: CaughtUp) {
+        let keeper = Arc::downgrade(self);
+        let on_reply = move |reply: Result<Vec<u8>, ExecuteError>| {
+            let report = reply.and_then(|it| codec::decode(&it).map_err(|_| ExecuteError::Busy));
+            match (report, keeper.upgrade()) {
+                (Ok(report), Some(keeper)) => {
+                    keeper.waits.current_reports.lock().push((Arc::new(report), done));
+                    keeper.heartbeat.hurry();
+                }
+                (report, _) => done(report.and(Err(ExecuteError::Stopped))),
+            }
+        };
+        self.home.call(messages::BEAT, self.beat(true).to_args(), Box::new(on_reply));
+    }
+
+    fn front(&self) -> Option<Arc<FrontEnd>> {
+        self.front.get()?.upgrade()
+    }
+
+    fn beat(&self, must_be_current: bool) -> Beat {
+        Beat {
+            profile: GatewayProfile {
+                name: self.name.clone(),
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                clients: self.front().map_or(0, |front| front.client_count() as u64),
+                unreached: self.nodes.unreached(),
+            },
+            home: self.nodes.home().map(|(home, _)| home),
+            settings_changes: self.known.settings.lock().as_ref().map(Settings::changes),
+            is_killing: self.waits.kills.load(Ordering::Acquire) > 0,
+            must_be_current,
+        }
+    }
+
+    /// Takes from `report` what is newer than the gateway knows.
+    fn adopt(&self, report: &Arc<Report>) {
+        self.clients.context().hear_level(report.level);
+        self.adopt_controller(report);
+
+        let mut known = self.known.settings.lock();
+        let is_newer = |it: &&Settings| Some(it.changes()) > known.as_ref().map(Settings::changes);
+        if let Some(settings) = report.settings.as_ref().filter(is_newer) {
+            *known = Some(settings.clone().at_gateway(self.password));
+            drop(known);
+            self.known.settings_version.fetch_add(1, Ordering::AcqRel);
+            self.front().iter().for_each(|front| front.on_new_settings());
+        }
+    }
+
+    fn adopt_controller(&self, report: &Report) {
+        let before = self.clients.view.get();
+        let (controller, state) = &report.controller;
+        // Each entry that changes what a router needs raises one of these.
+        let age = |it: &ClusterController, version| {
+            (it.placement.settled.num(), it.placement.next.is_some(), version)
+        };
+        if age(controller, state.roster.version)
+            <= age(&before.controller, before.controller.desired().version)
+        {
+            return;
+        }
+
+        let controller = ClusterController { oversight: state.clone(), ..controller.clone() };
+        let was_followed = |group: &GroupId| {
+            before.open_groups().contains(group) || before.controller.has_left(*group)
+        };
+        let mut groups = (FIRST.0..=controller.last_group).map(GroupId);
+        if groups.any(|group| controller.has_left(group) && !was_followed(&group)) {
+            self.clients
+                .on_missed_news("a group has come and gone while this gateway heard no node");
+        }
+        self.clients.view.set_controller(controller);
+    }
+
+    /// Gives each group a client, and tells it where to send its calls.
+    fn tend_groups(&self, reports: &[Arc<Report>]) {
+        let now = Instant::now();
+        let view = self.clients.view.get();
+        self.clients.retire_outdated(&view);
+
+        for group in view.groups() {
+            let client = if group == FIRST {
+                Arc::clone(&self.clients.first)
+            } else if let Some(client) =
+                self.clients.get_or_start(&view, group, || self.ends.of_group(group))
+            {
+                self.clients.others.write().insert(group, client.clone());
+                client.calls
+            } else {
+                continue;
+            };
+            let hint = hint_of(group, reports);
+            if group == FIRST && self.nodes.move_home(hint.leader.map(|(_, leader)| leader)) {
+                self.waits.is_worried.store(true, Ordering::Release);
+            }
+            client.hear(hint);
+            if view.is_open(group) {
+                client.tend(now);
+            }
+        }
+
+        let mut leaderless = view.open_groups();
+        leaderless.retain(|group| !self.clients.has_leader(*group));
+        let mut of_groups: Vec<_> = reports.iter().flat_map(|report| &report.groups).collect();
+        of_groups.sort_by_key(|it| it.applied);
+        let owned: BTreeMap<_, _> =
+            of_groups.iter().map(|it| (it.group, it.owned.clone())).collect();
+        if view.leaderless != leaderless || view.owned != owned {
+            self.clients.view.update(|view| (view.leaderless, view.owned) = (leaderless, owned));
+        }
+    }
+
+    /// A gateway whose user is gone closes its connections, as Redis does those of a deleted user.
+    fn mind_refusal(&self) {
+        let refusal = self.nodes.outage().filter(|it| matches!(it, Outage::Refused(_)));
+        let was_refused = self.known.is_refused.swap(refusal.is_some(), Ordering::AcqRel);
+        if let Some(refusal) = refusal.filter(|_| !was_refused) {
+            log::error!(target: "NETW", "{refusal}");
+            if self.known.settings_version() > 0 {
+                self.kill_clients();
+            }
+        }
+    }
+
+    fn kill_clients(&self) {
+        let Some(front) = self.front() else { return };
+        let kills = Arc::clone(&self.waits.kills);
+        kills.fetch_add(1, Ordering::AcqRel);
+        self.waits.is_worried.store(true, Ordering::Release);
+        front.kill_all_clients("at a node", move || _ = kills.fetch_sub(1, Ordering::AcqRel));
+    }
+}
+
+impl Section for Keeper {
+    fn on_beat(self: Arc<Self>, beat: &heartbeat::Beat<'_>) {
+        let is_regular = beat.is_every(BEAT);
+        let is_worried = || {
+            self.waits.is_worried.swap(false, Ordering::AcqRel)
+                || self.waits.is_any_request_late()
+                || self.waits.kills.load(Ordering::Acquire) > 0
+        };
+        let asks_all = beat.is_every(REST_INTERVAL) || (is_regular && is_worried());
+        let args = self.beat(false).to_args();
+        let findings =
+            self.nodes.tend(Round { heartbeat: beat.heartbeat, args: &args, is_regular, asks_all });
+        self.waits.is_worried.fetch_or(findings.is_any_late, Ordering::AcqRel);
+        if findings.is_killed {
+            self.kill_clients();
+        }
+        self.mind_refusal();
+
+        let current = std::mem::take(&mut *self.waits.current_reports.lock());
+        findings
+            .reports
+            .iter()
+            .chain(current.iter().map(|(report, _)| report))
+            .for_each(|it| self.adopt(it));
+        if let Some(furthest) = findings.reports.iter().max_by_key(|it| it.status.commit_index) {
+            *self.known.report.lock() = Some(Arc::clone(furthest));
+        }
+        self.tend_groups(&findings.reports);
+        for (_, done) in current {
+            done(Ok(()));
+        }
+
+        if beat.is_every(INTEREST_INTERVAL) {
+            self.clients.context().listeners().renew_interest();
+        }
+        self.ends.renew_questions();
+        if is_regular {
+            self.home.repeat();
+        }
+        self.front().iter().for_each(|front| front.announce_at_home(beat, ANNOUNCE));
+    }
+}
+
+/// Where the client of `group` sends its calls, by the `reports` of the nodes that serve. Each of those passes a call on,
+/// so a node that names a leader stands in for that leader if the gateway does not reach it.
+fn hint_of(group: GroupId, reports: &[Arc<Report>]) -> LeaderHint {
+    let nodes: BTreeSet<_> = reports.iter().map(|report| report.status.id).collect();
+    let of_group = || {
+        reports
+            .iter()
+            .filter_map(|it| Some((it.status.id, it.groups.iter().find(|it| it.group == group)?)))
+    };
+    let leaders = of_group().filter_map(|(node, report)| Some((report.leader?, node)));
+
+    let mut hint = LeaderHint::default();
+    hint.leader = leaders.max().map(|((term, leader), told_by)| {
+        (term, if nodes.contains(&leader) { leader } else { told_by })
+    });
+    hint.applied = of_group().map(|(_, report)| report.applied).max().unwrap_or(0);
+    hint.replicas = nodes.into_iter().collect();
+    hint
+}

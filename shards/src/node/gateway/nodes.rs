@@ -1,0 +1,330 @@
+//! The nodes as a gateway knows them: where they are, and which of them serve it.
+//!
+//! The gateway asks each address of `--join` which node is there, and learns the other nodes from the reports. It then keeps
+//! a connection to every node, and prefers the address that it was given to the one that the node announces.
+//!
+//! A node that leaves a beat open for a second loses its connection. That ends all calls to it, which their callers then
+//! repeat elsewhere, and a node that wakes from a pause finds the connection closed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use oarlock_kvserver::MemberStatus;
+use oarlock_kvserver::heartbeat::Heartbeat;
+use oarlock_raft::PeerId;
+use oarlock_rpc::tcp::{Identity, TcpEnd};
+use parking_lot::{Mutex, RwLock};
+
+use super::contact::{Contact, NodeAccess, Standing};
+use super::messages::{ClusterKey, Report};
+
+/// After this many regular beats without a report a node counts as unreached, and may have been replaced.
+const UNREACHED_AFTER_BEATS: u64 = 30;
+
+const OTHER_CLUSTER: &str = "the node there is of another cluster than the one that this gateway has served; \
+    restart the gateway to serve that one";
+
+/// Why no node serves a gateway.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Outage {
+    #[error("the nodes refuse this gateway: {0}")]
+    Refused(String),
+    #[error("no node of Oarlock 0.4 or later serves this gateway at {0}; see `oarlock health`")]
+    Unreached(String),
+    #[error("a node refuses this gateway, and no other serves it: {0}")]
+    RefusedByFew(String),
+}
+
+/// How a beat asks the nodes.
+#[derive(Clone, Copy)]
+pub(super) struct Round<'a> {
+    pub(super) heartbeat: &'a Arc<Heartbeat>,
+    pub(super) args: &'a [u8],
+    pub(super) is_regular: bool,
+    /// Whether the nodes that serve are asked too.
+    pub(super) asks_all: bool,
+}
+
+pub(super) struct Nodes {
+    access: NodeAccess,
+    /// Only the heartbeat's thread takes this lock.
+    search: Mutex<Search>,
+    /// What the other threads see. No end is dropped under this lock.
+    serving: RwLock<Serving>,
+}
+
+struct Search {
+    seeds: Vec<Seed>,
+    members: BTreeMap<PeerId, Member>,
+    /// That of the first report.
+    cluster: Option<ClusterKey>,
+}
+
+/// One address of `--join`.
+struct Seed {
+    address: String,
+    /// The node that has answered there last.
+    node: Option<PeerId>,
+    /// Present while the gateway asks which node is there.
+    probe: Option<Contact>,
+}
+
+#[derive(Default)]
+struct Member {
+    announced: Option<String>,
+    contact: Option<Contact>,
+    /// The number of regular beats since it has served.
+    unserved_for: u64,
+}
+
+#[derive(Default)]
+struct Serving {
+    ends: BTreeMap<PeerId, Arc<TcpEnd>>,
+    home: Option<PeerId>,
+    outage: Option<Outage>,
+    unreached: Vec<u64>,
+}
+
+/// What one beat has found.
+#[derive(Default)]
+pub(super) struct Findings {
+    /// The latest report of each node that serves.
+    pub(super) reports: Vec<Arc<Report>>,
+    pub(super) is_killed: bool,
+    /// Whether a node is slow to answer its beat.
+    pub(super) is_any_late: bool,
+}
+
+impl Nodes {
+    pub(super) fn new(addresses: &[String], access: NodeAccess) -> Self {
+        let seed = |address: &String| Seed { address: address.clone(), node: None, probe: None };
+        let search = Search {
+            seeds: addresses.iter().map(seed).collect(),
+            members: BTreeMap::new(),
+            cluster: None,
+        };
+        let outage = Some(Outage::Unreached(addresses.join(", ")));
+        Self {
+            access,
+            search: Mutex::new(search),
+            serving: RwLock::new(Serving { outage, ..Serving::default() }),
+        }
+    }
+
+    /// The end to `node`, if that serves the gateway. The caller must hold no lock when it drops the end.
+    pub(super) fn end_to(&self, node: PeerId) -> Option<Arc<TcpEnd>> {
+        self.serving.read().ends.get(&node).cloned()
+    }
+
+    pub(super) fn is_connected(&self, node: PeerId) -> bool {
+        self.serving
+            .read()
+            .ends
+            .get(&node)
+            .is_some_and(|end| oarlock_rpc::End::is_connected(&**end))
+    }
+
+    /// The node that counts the gateway's subscribers, and executes its commands about the cluster.
+    pub(super) fn home(&self) -> Option<(PeerId, Arc<TcpEnd>)> {
+        let serving = self.serving.read();
+        serving.home.and_then(|home| Some((home, Arc::clone(serving.ends.get(&home)?))))
+    }
+
+    /// Makes `leader` the home, if it serves. A node that does not lead group 1 may be cut off from the one that does.
+    /// Returns whether the home has changed.
+    pub(super) fn move_home(&self, leader: Option<PeerId>) -> bool {
+        let Serving { ends, home, .. } = &mut *self.serving.write();
+        leader.is_some_and(|leader| {
+            ends.contains_key(&leader) && home.replace(leader) != Some(leader)
+        })
+    }
+
+    pub(super) fn outage(&self) -> Option<Outage> {
+        self.serving.read().outage.clone()
+    }
+
+    pub(super) fn serving_count(&self) -> usize {
+        self.serving.read().ends.len()
+    }
+
+    /// The members that have not served for some seconds.
+    pub(super) fn unreached(&self) -> Vec<u64> {
+        self.serving.read().unreached.clone()
+    }
+
+    /// Dials, asks and judges the nodes.
+    pub(super) fn tend(&self, round: Round<'_>) -> Findings {
+        let mut search = self.search.lock();
+        search.tend_seeds(round, &self.access);
+        search.follow_members();
+
+        let mut findings = Findings::default();
+        let members: Vec<_> = search.members.keys().copied().collect();
+        for node in members {
+            search.tend_member(node, round, &self.access, &mut findings);
+        }
+        self.publish(&search);
+        findings
+    }
+
+    /// Closes all connections.
+    pub(super) fn close(&self) {
+        let mut search = self.search.lock();
+        search.seeds.clear();
+        search.members.clear();
+        self.publish(&search);
+    }
+
+    fn publish(&self, search: &Search) {
+        let serving_end = |(node, member): (&PeerId, &Member)| {
+            Some((*node, Arc::clone(&member.contact.as_ref().filter(|it| search.serves(it))?.end)))
+        };
+        let ends: BTreeMap<_, _> = search.members.iter().filter_map(serving_end).collect();
+        let unreached =
+            search.members.iter().filter(|(_, it)| it.unserved_for >= UNREACHED_AFTER_BEATS);
+
+        let home = self.serving.read().home.filter(|home| ends.contains_key(home));
+        let home = home.or_else(|| ends.keys().next().copied());
+        let serving = Serving {
+            home,
+            outage: ends.is_empty().then(|| search.outage()),
+            unreached: unreached.map(|(node, _)| node.0).collect(),
+            ends,
+        };
+        let former = std::mem::replace(&mut *self.serving.write(), serving);
+        drop(former);
+    }
+}
+
+impl Search {
+    fn report_of(&self, contact: &Contact) -> Option<Arc<Report>> {
+        contact.report().filter(|report| Some(report.cluster) == self.cluster)
+    }
+
+    fn serves(&self, contact: &Contact) -> bool {
+        self.report_of(contact).is_some()
+    }
+
+    /// Asks at each address of `--join` whose node is unknown, or has not served for a while.
+    fn tend_seeds(&mut self, round: Round<'_>, access: &NodeAccess) {
+        for seed in &mut self.seeds {
+            if let Some(report) = seed.probe.as_ref().and_then(Contact::report)
+                && *self.cluster.get_or_insert(report.cluster) == report.cluster
+            {
+                seed.node = Some(report.status.id);
+                seed.probe = None;
+                self.members.entry(report.status.id).or_default().unserved_for = 0;
+            }
+
+            let member = seed.node.and_then(|node| self.members.get(&node));
+            let is_settled = member.is_some_and(|it| it.unserved_for < UNREACHED_AFTER_BEATS);
+            seed.probe.take_if(|probe| is_settled || probe.is_silent());
+            if !is_settled && seed.probe.is_none() {
+                seed.probe = dial(vec![seed.address.clone()], None, access);
+            }
+
+            let Some(probe) = &seed.probe else { continue };
+            if round.is_regular {
+                probe.count_beat();
+            }
+            if round.is_regular || !probe.has_been_asked() {
+                probe.ask(round.args, round.heartbeat);
+            }
+        }
+    }
+
+    /// Adds the members of the most advanced report, and forgets the other nodes once they have stopped serving.
+    fn follow_members(&mut self) {
+        let contacts = self.members.values().filter_map(|member| member.contact.as_ref());
+        let reports: Vec<_> = contacts.filter_map(|it| self.report_of(it)).collect();
+        let Some(latest) = reports.iter().max_by_key(|it| it.status.commit_index) else { return };
+
+        let is_member = |node: &PeerId| latest.status.members.iter().any(|it| it.id == *node);
+        self.members.retain(|node, it| is_member(node) || it.unserved_for < UNREACHED_AFTER_BEATS);
+        let all_members = reports.iter().flat_map(|report| &report.status.members);
+        for status in all_members.filter(|it| is_member(&it.id)) {
+            let announced = &mut self.members.entry(status.id).or_default().announced;
+            *announced = address_of(status).or(announced.take());
+        }
+    }
+
+    fn tend_member(
+        &mut self,
+        node: PeerId,
+        round: Round<'_>,
+        access: &NodeAccess,
+        findings: &mut Findings,
+    ) {
+        let Some(cluster) = self.cluster else { return };
+        let report = self.members[&node].contact.as_ref().and_then(|it| self.report_of(it));
+        let member = self.members.get_mut(&node).expect("the caller has taken the node from these");
+        let seeds = self.seeds.iter().filter(|seed| seed.node == Some(node));
+        let mut addresses: Vec<_> =
+            seeds.map(|it| it.address.clone()).chain(member.announced.clone()).collect();
+        addresses.dedup();
+
+        let is_silent = member.contact.as_ref().is_some_and(Contact::is_silent);
+        if is_silent {
+            log::warn!(target: "NETW", "node {node} has not answered for a second; this gateway goes on without it");
+        }
+        member.contact.take_if(|it| is_silent || (report.is_none() && it.addresses != addresses));
+        if member.contact.is_none() && !addresses.is_empty() {
+            let wanted = Identity { cluster_id: cluster.id, node_id: node.0 };
+            member.contact = dial(addresses, Some(wanted), access);
+        }
+
+        let report = report.filter(|_| !is_silent);
+        member.unserved_for =
+            if report.is_some() { 0 } else { member.unserved_for + u64::from(round.is_regular) };
+        let Some(contact) = &member.contact else { return };
+        findings.is_killed |= contact.take_kill();
+        findings.is_any_late |= round.is_regular && contact.count_beat() > 0;
+
+        // A kill that the gateway has yet to begin must not look finished.
+        let is_due =
+            round.asks_all || (round.is_regular && report.is_none()) || !contact.has_been_asked();
+        if is_due && !findings.is_killed {
+            contact.ask(round.args, round.heartbeat);
+        }
+        findings.reports.extend(report);
+    }
+
+    /// One node may refuse for a reason of its own. So once the gateway knows the members, it takes only the word of most.
+    fn outage(&self) -> Outage {
+        let refusal = |contact: &Contact| match contact.standing() {
+            Standing::Refuses(why) => Some(why),
+            Standing::Serves(_) if self.cluster.is_some() && !self.serves(contact) => {
+                Some(format!("{}: {OTHER_CLUSTER}", contact.addresses[0]))
+            }
+            _ => None,
+        };
+        let of_members: Vec<_> =
+            self.members.values().filter_map(|it| refusal(it.contact.as_ref()?)).collect();
+        let is_of_most = self.members.is_empty() || 2 * of_members.len() > self.members.len();
+        let of_seeds = self.seeds.iter().filter_map(|seed| refusal(seed.probe.as_ref()?));
+
+        match of_members.into_iter().chain(of_seeds).next() {
+            Some(why) if is_of_most => Outage::Refused(why),
+            Some(why) => Outage::RefusedByFew(why),
+            None => Outage::Unreached(
+                self.seeds.iter().map(|it| &*it.address).collect::<Vec<_>>().join(", "),
+            ),
+        }
+    }
+}
+
+fn dial(addresses: Vec<String>, wanted: Option<Identity>, access: &NodeAccess) -> Option<Contact> {
+    let first = addresses[0].clone();
+    let contact = Contact::dial(addresses, wanted, access);
+    contact.map_err(|error| log::warn!(target: "NETW", "no connection to {first}: {error}")).ok()
+}
+
+/// The client address of `member`. One that listens on all addresses tells no host, but has that of its peer address.
+fn address_of(member: &MemberStatus) -> Option<String> {
+    let address = member.client_addr.as_ref()?;
+    if !address.starts_with(':') {
+        return Some(address.clone());
+    }
+    let (host, _) = member.peer_addr.as_ref()?.rsplit_once(':')?;
+    Some(format!("{host}{address}"))
+}

@@ -1,0 +1,183 @@
+//! Checks one request of a gateway, and makes the reply fit for it.
+//!
+//! A gateway may send only what a router makes of clients' commands. The groups trust a router with the slots of its
+//! operations, with the steps of moves, and with the settings, which have the hashes of all passwords.
+
+use std::sync::Arc;
+
+use oarlock_kvserver::resp::gateway::{Checked, GatewayUser};
+use oarlock_kvserver::sharding::{Action, Counted, Scope, ServiceRequest, scope_of};
+use oarlock_kvserver::{Answer, Answers, ClientId, Op, REQUEST_BYTES_MAX, SizeLimits};
+use oarlock_rpc::codec;
+
+use crate::config::{FIRST, GroupId};
+use crate::node::group_clients::GroupClients;
+use crate::node::messages::{ShardCommand, ShardOutput};
+
+/// A request that no gateway makes.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Forbidden;
+
+/// What the answers to a request need before a gateway gets them.
+pub(super) struct Admitted {
+    pub(super) checked: Checked,
+    form: AnswerForm,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AnswerForm {
+    Plain,
+    /// One encoded [`ShardOutput`].
+    OfShard,
+    /// The same, and it may have the settings.
+    OfBroadcast,
+}
+
+/// Checks `request` to `group`, and names `user` as the caller of its operations.
+pub(super) fn admit(
+    request: &mut ServiceRequest,
+    group: GroupId,
+    user: &GatewayUser,
+    limits: SizeLimits,
+) -> Result<Admitted, Forbidden> {
+    let sent = request.callers.take();
+    let check = |mut ops: Vec<&mut Op>| {
+        let are_of_clients = ops.iter().all(|op| is_of_client(op));
+        are_of_clients.then(|| user.check(&mut ops, sent.as_ref())).ok_or(Forbidden)
+    };
+
+    let (checked, form) = match &mut request.action {
+        Action::AskReadIndex => (Checked::default(), AnswerForm::Plain),
+        Action::Execute(ops) => (check(ops.iter_mut().collect())?, AnswerForm::Plain),
+        Action::CallShard { command, .. } => {
+            if command.len() > REQUEST_BYTES_MAX && !has_few_ops(command, limits) {
+                return Err(Forbidden);
+            }
+            let mut command: ShardCommand = codec::decode(command).map_err(|_| Forbidden)?;
+            let is_broadcast = matches!(command, ShardCommand::Broadcast(_));
+            let is_of_settings = matches!(&command, ShardCommand::Broadcast(op) if scope_of(op) == Ok(Scope::Settings));
+            let is_script_allowed =
+                !matches!(command, ShardCommand::Script(_)) || user.may_call_scripts();
+            let checked =
+                check(ops_of(&mut command, group).filter(|_| is_script_allowed).ok_or(Forbidden)?)?;
+            if !user.is_unrestricted() {
+                request.action = command.to_action().map_err(|_| Forbidden)?;
+                // The session keeps the settings, and would give them to any later call with the same id.
+                if is_of_settings {
+                    request.client = ClientId::random(request.client.born);
+                }
+            }
+            (checked, if is_broadcast { AnswerForm::OfBroadcast } else { AnswerForm::OfShard })
+        }
+        _ => return Err(Forbidden),
+    };
+    request.callers = Some(checked.callers.clone()).filter(|callers| !callers.is_empty());
+    Ok(Admitted { checked, form })
+}
+
+fn has_few_ops(command: &[u8], limits: SizeLimits) -> bool {
+    match codec::decode_as::<ShardCommand, ShardCommand<Counted<(u16, Op)>>>(command) {
+        Ok(ShardCommand::Ops { ops, .. }) => ops.fits(limits),
+        other => other.is_ok(),
+    }
+}
+
+/// The operations in `command`, if a router could have sent it to `group`.
+fn ops_of(command: &mut ShardCommand, group: GroupId) -> Option<Vec<&mut Op>> {
+    match command {
+        ShardCommand::Ops { ops, request_id: None } => {
+            let is_in_slot = |(slot, op): &(u16, Op)| {
+                scope_of(op).is_ok_and(|it| it == Scope::Any || it == Scope::Slot(*slot))
+            };
+            ops.iter().all(is_in_slot).then(|| ops.iter_mut().map(|(_, op)| op).collect())
+        }
+        ShardCommand::Broadcast(op) => match scope_of(op).ok()? {
+            Scope::AllKeys | Scope::AllScripts => Some(vec![op]),
+            Scope::Settings if group == FIRST || op.is_read() => Some(vec![op]),
+            _ => None,
+        },
+        ShardCommand::Script(_) => Some(Vec::new()),
+        _ => None,
+    }
+}
+
+fn is_of_client(op: &Op) -> bool {
+    !matches!(
+        op,
+        Op::Stamp(_) | Op::Sharded { .. } | Op::RaiseLevel { .. } | Op::Batch(_) | Op::Callers(_)
+    )
+}
+
+impl Admitted {
+    /// Calls `done` with the `answers` as the gateway gets them; with `None` if they cannot be read. If they have
+    /// changed the settings, the node's `clients` first bring those to the other groups.
+    pub(super) fn finish(
+        self,
+        answers: Answers,
+        clients: &Arc<GroupClients>,
+        done: impl FnOnce(Option<Answers>) + Send + 'static,
+    ) {
+        if self.form != AnswerForm::OfBroadcast && !self.checked.has_receivers() {
+            return done(Some(answers));
+        }
+        let counted = |answers: &Answers| {
+            let mut answers = answers.to_vec();
+            self.checked.count_receivers(&mut answers);
+            Answers::from(answers)
+        };
+        let ([Answer::Bytes(encoded)], AnswerForm::OfShard | AnswerForm::OfBroadcast) =
+            (&*answers, self.form)
+        else {
+            return done(Some(if self.form == AnswerForm::Plain {
+                counted(&answers)
+            } else {
+                answers
+            }));
+        };
+
+        let output = match codec::decode(encoded) {
+            Ok(ShardOutput::Answers(answers)) => ShardOutput::Answers(counted(&answers)),
+            Ok(output) => output,
+            Err(_) => return done(None),
+        };
+        clients.finish_change_of_settings(output, move |output| {
+            let encoded = codec::encode(&output).ok();
+            done(encoded.map(|it| vec![Answer::Bytes(it.into())].into()));
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use oarlock_kvserver::resp::Protocol;
+    use oarlock_kvserver::{Settings, key_slot};
+
+    use super::*;
+
+    const SECOND: GroupId = GroupId(2);
+
+    fn command(line: &str) -> Op {
+        let words = line.split(' ').map(Into::into).collect();
+        Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words }
+    }
+
+    #[test]
+    fn a_gateway_may_send_a_group_only_what_a_router_makes_of_commands() {
+        let in_slot =
+            |slot, line| ShardCommand::Ops { ops: vec![(slot, command(line))], request_id: None };
+        let slot = key_slot(b"k");
+        for (mut sent, group, is_allowed) in [
+            (in_slot(slot, "SET k v"), SECOND, true),
+            (in_slot(slot + 1, "SET k v"), SECOND, false),
+            (in_slot(slot, "FLUSHALL"), SECOND, false),
+            (ShardCommand::Broadcast(command("FLUSHALL")), SECOND, true),
+            (ShardCommand::Broadcast(command("SET k v")), SECOND, false),
+            (ShardCommand::Broadcast(command("ACL DELUSER app")), FIRST, true),
+            (ShardCommand::Broadcast(command("ACL DELUSER app")), SECOND, false),
+            (ShardCommand::AdoptSettings(Settings::default()), SECOND, false),
+            (ShardCommand::Settle(1), FIRST, false),
+        ] {
+            assert_eq!(ops_of(&mut sent, group).is_some(), is_allowed, "{sent:?} to {group}");
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! Answers the calls of one connection of a gateway. Nothing here blocks.
+
+use std::sync::Arc;
+
+use oarlock_kvserver::resp::gateway::{GatewayLink, GatewayUser};
+use oarlock_kvserver::resp::{NotAllowed, Store};
+use oarlock_kvserver::sharding::{GroupClient, ServiceRequest};
+use oarlock_kvserver::{Answer, KvReply, Level};
+use oarlock_rpc::{Denial, ReplySlot, Service, UnknownMethod, codec};
+
+use super::messages::{
+    ANNOUNCE, BEAT, Beat, COMMAND, CallKind, ClusterKey, GROUP_CALL, GroupReport, NEWS,
+    NewsQuestion, Report, VERSION, split_trailer,
+};
+use super::requests::{self, Admitted};
+use crate::config::GroupId;
+use crate::node::local_groups::LocalGroups;
+use crate::remote::new_identity;
+
+/// Only from this level on can a store check the users of a request.
+const LEVEL_MIN: Level = Level::THREE;
+
+/// One connection may have this many calls open. A gateway's batches need far fewer.
+const OPEN_CALLS_MAX: usize = 4096;
+
+/// The service `Gateway`, for one connection.
+pub(in crate::node) struct GatewayService {
+    node: Arc<ServingNode>,
+    /// Each open call holds a reference.
+    open_calls: Arc<()>,
+    /// Names this connection in the journals.
+    reader: u64,
+}
+
+/// What a beat needs, also after it has waited.
+struct ServingNode {
+    link: Arc<GatewayLink>,
+    groups: Arc<LocalGroups>,
+    store: Arc<dyn Store>,
+    cluster_id: u64,
+}
+
+impl GatewayService {
+    pub(in crate::node) fn new(
+        link: Arc<GatewayLink>,
+        groups: Arc<LocalGroups>,
+        store: Arc<dyn Store>,
+        cluster_id: u64,
+    ) -> Self {
+        let node = Arc::new(ServingNode { link, groups, store, cluster_id });
+        Self { node, open_calls: Arc::default(), reader: new_identity() }
+    }
+
+    /// A slot that counts as an open call until it passes its outcome on to `reply`.
+    fn counted(&self, reply: ReplySlot) -> ReplySlot {
+        let open_call = Arc::clone(&self.open_calls);
+        ReplySlot::with_denial(move |verdict| {
+            drop(open_call);
+            match verdict {
+                Ok(outcome) => reply.complete(outcome),
+                Err(denial) => reply.deny(denial),
+            }
+        })
+    }
+
+    fn take_beat(&self, args: &[u8], reply: ReplySlot) {
+        let Some((&VERSION, args)) = args.split_first() else {
+            let release = env!("CARGO_PKG_VERSION");
+            return reply.deny(Denial::new(format!(
+                "this node has Oarlock {release}, and serves gateways of that release and the one before; \
+                 upgrade the nodes before the gateways"
+            )));
+        };
+        let Ok(beat) = codec::decode::<Beat>(args) else { return };
+
+        let must_be_current = beat.must_be_current;
+        let node = Arc::downgrade(&self.node);
+        let answer = move || {
+            if let Some(node) = node.upgrade() {
+                node.answer(beat, reply);
+            }
+        };
+        match self.node.link.user() {
+            Ok(_) if must_be_current => {
+                let first = &*self.node.groups.first_client;
+                Store::catch_up(first, Box::new(|result| _ = result.map(|()| answer())));
+            }
+            Err(NotAllowed::UsersUnknown) if must_be_current => {}
+            _ => self.node.link.after_users(answer),
+        }
+    }
+
+    fn take_group_call(&self, args: &[u8], reply: ReplySlot) {
+        let Some((args, kind, group)) = split_trailer(args) else { return };
+        let ServingNode { link, groups, .. } = &*self.node;
+        let server = groups.server(group);
+        let holds_writes =
+            server.is_some_and(|it| it.client().as_ref().back_pressure_until(None).is_some());
+        let reply = ReplySlot::new(move |bytes| {
+            reply.complete(bytes.map(|it| with_flag(it, holds_writes)));
+        });
+
+        // The gateway learns of a refusal by its next beat.
+        let admitted = link.user().ok().zip(groups.clients.present_or_departed(group));
+        match (admitted, kind) {
+            (Some((user, client)), CallKind::Request) => {
+                self.take_request(args, group, user, &client, reply);
+            }
+            (Some((user, client)), CallKind::Workload) => {
+                client.tell_workload(user.is_paused(), reply);
+            }
+            (None, CallKind::Request) => answer(reply, &KvReply::NotLeader { leader: None }),
+            (None, CallKind::Workload) => {}
+        }
+    }
+
+    fn take_request(
+        &self,
+        args: &[u8],
+        group: GroupId,
+        user: GatewayUser,
+        client: &GroupClient,
+        reply: ReplySlot,
+    ) {
+        let limits = self.node.store.size_limits();
+        let Some(mut request) = ServiceRequest::of_call(args, limits) else {
+            return answer(reply, &KvReply::TooLarge);
+        };
+        let Ok(admitted) = requests::admit(&mut request, group, &user, limits) else {
+            return answer(reply, &KvReply::Answers(vec![Answer::Nil].into()));
+        };
+        if admitted.checked.is_paused || !self.can_check(group, &admitted) {
+            return answer(reply, &KvReply::Superseded);
+        }
+
+        let clients = Arc::downgrade(&self.node.groups.clients);
+        client.attempt_once(request, move |result| match (result, clients.upgrade()) {
+            (Some(KvReply::Answers(answers)), Some(clients)) => {
+                user.on_executed(&admitted.checked);
+                admitted.finish(answers, &clients, |answers| {
+                    if let Some(answers) = answers {
+                        answer(reply, &KvReply::Answers(answers));
+                    }
+                });
+            }
+            (Some(KvReply::Answers(_)) | None, _) => {}
+            (Some(refusal), _) => answer(reply, &refusal),
+        });
+    }
+
+    /// Whether the store of `group` would check the callers of the request, and refuse what this node has refused.
+    fn can_check(&self, group: GroupId, admitted: &Admitted) -> bool {
+        let groups = &self.node.groups;
+        let has_users = |needed| {
+            groups
+                .figures(group)
+                .is_some_and(|it| it.level >= LEVEL_MIN && it.settings_changes >= needed)
+        };
+        groups.clients.context().known_level() >= LEVEL_MIN
+            && admitted.checked.needed_changes.is_none_or(has_users)
+    }
+
+    fn take_question(&self, args: &[u8], user: GatewayUser, reply: ReplySlot) {
+        let Ok(NewsQuestion { group, interest, question }) = codec::decode(args) else { return };
+        let Some(client) = self.node.groups.clients.present_or_departed(group) else { return };
+        client.read_news(&question, (self.reader, interest), move |batch, selection| {
+            reply.complete(user.select(batch, selection).and_then(|it| it.encode(LEVEL_MIN).ok()));
+        });
+    }
+}
+
+impl Service for GatewayService {
+    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+        if ![BEAT.name, GROUP_CALL, NEWS.name, ANNOUNCE.name, COMMAND.name].contains(&method) {
+            return Err(UnknownMethod(method.to_owned()));
+        }
+        if Arc::strong_count(&self.open_calls) > OPEN_CALLS_MAX {
+            return Ok(());
+        }
+
+        let reply = self.counted(reply);
+        let link = &self.node.link;
+        if method == GROUP_CALL {
+            self.take_group_call(args, reply);
+        } else if method == BEAT.name {
+            self.take_beat(args, reply);
+        } else if let Ok(user) = link.user() {
+            if method == NEWS.name {
+                self.take_question(args, user, reply);
+            } else if method == ANNOUNCE.name {
+                link.take_announcement(&user, args, reply);
+            } else {
+                link.execute(user, args, reply);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl ServingNode {
+    /// A node that cannot judge the gateway yet gives no reply.
+    fn answer(&self, beat: Beat, reply: ReplySlot) {
+        let user = match self.link.user() {
+            Ok(user) => user,
+            Err(NotAllowed::UsersUnknown) => return,
+            Err(refusal) => {
+                return reply.deny(Denial::new(format!(
+                    "{refusal}; check the gateway's --user and --password-file"
+                )));
+            }
+        };
+        if let Err(why) = self.groups.first_client.check_level(LEVEL_MIN) {
+            return reply.deny(Denial::new(format!("a gateway is not available: {why}")));
+        }
+        if self.groups.clients.context().known_level() < LEVEL_MIN {
+            return;
+        }
+
+        let is_killed =
+            !beat.must_be_current && self.link.on_beat(&user, beat.profile, beat.is_killing);
+        let mut report = self.report(is_killed);
+        if !beat.must_be_current && beat.home != Some(report.status.id) {
+            self.link.end_subscriptions();
+        }
+        report.settings = self.link.settings_after(beat.settings_changes);
+        reply.complete(codec::encode(&report).ok());
+    }
+
+    fn report(&self, is_killed: bool) -> Report {
+        let groups = &self.groups;
+        let view = groups.view.get();
+        let report_of = |group| {
+            let leader = groups.clients.present_or_departed(group)?.leader();
+            let figures = groups.figures(group)?;
+            let leader = leader.map(|(term, replica)| (term, replica.node()));
+            Some(GroupReport { group, leader, applied: figures.applied, owned: figures.owned })
+        };
+        Report {
+            cluster: ClusterKey {
+                id: self.cluster_id,
+                bootstrap: groups.cluster_members().bootstrap_number(),
+            },
+            level: groups.clients.context().known_level(),
+            settings: None,
+            controller: ((*view.controller).clone(), view.controller.state().clone()),
+            groups: view.groups().into_iter().filter_map(report_of).collect(),
+            status: self.store.status(),
+            key_counts: self.store.key_counts(),
+            is_killed,
+        }
+    }
+}
+
+fn answer(slot: ReplySlot, reply: &KvReply) {
+    slot.complete(codec::encode(reply).ok());
+}
+
+fn with_flag(mut reply: Vec<u8>, flag: bool) -> Vec<u8> {
+    // A reply may be long, and must not double its memory for one byte.
+    reply.reserve_exact(1);
+    reply.push(flag.into());
+    reply
+}

@@ -1,0 +1,323 @@
+//! A gateway's router and keeper as the [`Store`] of its front end.
+
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Sender, bounded, unbounded};
+use oarlock_keyspace::users::PasswordHash;
+use oarlock_kvserver::heartbeat::{Attachment, Heartbeat};
+use oarlock_kvserver::resp::gateway::{HomeCommand, is_read_of_users};
+use oarlock_kvserver::resp::{CaughtUp, Destination, Done, FrontEnd, RespOptions, Store};
+use oarlock_kvserver::sharding::{BatchDone, BatchResult, Callers, ClientContext, GroupClient};
+use oarlock_kvserver::{
+    Answer, Batch, ExecuteError, KeyCounts, Level, Listeners, NodeStatus, Op, Settings,
+};
+use oarlock_raft::PeerId;
+use oarlock_rpc::codec;
+use oarlock_rpc::tcp::Credentials;
+use oarlock_sync::threads::Thread;
+use parking_lot::Mutex;
+
+use super::contact::NodeAccess;
+use super::ends::GroupEnds;
+use super::home::{HomeCalls, OnReply};
+use super::keeper::{Keeper, Known, Waits};
+use super::messages::COMMAND;
+use super::nodes::Nodes;
+use crate::config::{FIRST, GroupId};
+use crate::node::group_clients::GroupClients;
+use crate::node::router::origin::{OnResult, Origin};
+use crate::node::router::{Router, UnstartedRouter};
+use crate::node::view::SharedView;
+use crate::slots::Slots;
+
+/// What a gateway needs besides the options of its front end.
+#[derive(Clone, Debug)]
+pub struct GatewayOptions {
+    /// The name under which the nodes list the gateway.
+    pub name: String,
+    /// The client addresses of some nodes.
+    pub join: Vec<String>,
+    /// As whom and how it connects to them.
+    pub access: NodeAccess,
+    /// How long a command waits for a leader.
+    pub request_timeout: Duration,
+}
+
+/// How a gateway stands with its cluster.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct GatewayFigures {
+    /// The number of nodes that serve it.
+    pub serving_nodes: usize,
+    /// The number of members that have not served it for some seconds.
+    pub unreached_nodes: usize,
+    /// Why commands fail, if some do.
+    pub trouble: Option<String>,
+}
+
+/// The front end of a gateway, with the threads behind it. Dropping it stops those.
+pub struct RunningGateway {
+    front: Arc<FrontEnd>,
+    keeper: Arc<Keeper>,
+    beating: Option<(Attachment, Thread)>,
+    /// Dropping the sender stops the router's thread.
+    routing: Option<(Sender<()>, Threads)>,
+}
+
+type Threads = Arc<Mutex<Vec<Thread>>>;
+
+struct GatewayStore {
+    router: Router,
+    keeper: Arc<Keeper>,
+}
+
+impl RunningGateway {
+    /// Starts the threads, and begins to dial the nodes.
+    pub fn start(options: GatewayOptions, front: RespOptions) -> io::Result<Self> {
+        let GatewayOptions { name, join, access, request_timeout } = options;
+        let of_user = access.credentials.as_ref().map(Credentials::password);
+        let password =
+            front.password.as_ref().map(String::as_bytes).or(of_user).map(PasswordHash::of);
+        let nodes = Arc::new(Nodes::new(&join, access));
+        let context = ClientContext::new(request_timeout);
+        let ends = GroupEnds::new(Arc::clone(&nodes), Arc::clone(context.listeners()));
+        let first = GroupClient::start(FIRST.0, &context, ends.of_group(FIRST))?;
+        let clients = GroupClients::new(SharedView::unwatched(), Arc::new(first));
+
+        let heartbeat = Heartbeat::new({
+            let nodes = Arc::clone(&nodes);
+            move || nodes.home().into_iter().map(|(home, end)| (home, end as _)).collect()
+        });
+        let hurried = Arc::downgrade(&heartbeat);
+        context
+            .listeners()
+            .interest
+            .start(move || hurried.upgrade().iter().for_each(|it| it.hurry()));
+        let keeper = Arc::new(Keeper {
+            name,
+            password,
+            heartbeat: Arc::clone(&heartbeat),
+            home: HomeCalls::new(Arc::clone(&nodes), request_timeout),
+            nodes,
+            ends,
+            clients: Arc::clone(&clients),
+            front: OnceLock::new(),
+            known: Known::default(),
+            waits: Waits::default(),
+        });
+
+        let (round_sender, next_rounds) = unbounded();
+        let router = Router { clients, next_rounds: round_sender, scripts: Arc::default() };
+        let store = GatewayStore { router: router.clone(), keeper: Arc::clone(&keeper) };
+        let front = FrontEnd::new(Arc::new(store), front);
+        keeper.front.get_or_init(|| Arc::downgrade(&front));
+
+        // From here on, an early return drops the gateway, which stops what has started.
+        let (stop, stopped) = bounded(0);
+        let threads = Arc::default();
+        let routing = Some((stop, Arc::clone(&threads)));
+        let mut gateway = Self { front, keeper: Arc::clone(&keeper), beating: None, routing };
+        UnstartedRouter { router, next_rounds, threads }.start(None, stopped)?;
+        gateway.beating = Some((heartbeat.attach(keeper), heartbeat.start(PeerId(0))?));
+        Ok(gateway)
+    }
+
+    /// The front end, for the gateway's port.
+    pub fn front(&self) -> &Arc<FrontEnd> {
+        &self.front
+    }
+
+    /// A function that tells how the gateway stands with its cluster.
+    pub fn watcher(&self) -> impl Fn() -> GatewayFigures + Send + Sync + use<> {
+        let nodes = Arc::clone(&self.keeper.nodes);
+        let view = Arc::clone(&self.keeper.clients.view);
+        move || {
+            let view = view.get();
+            let without_leader = |it: &GroupId| format!("{it} has no leader; see `oarlock health`");
+            let outage = nodes.outage().map(|it| it.to_string());
+            GatewayFigures {
+                serving_nodes: nodes.serving_count(),
+                unreached_nodes: nodes.unreached().len(),
+                trouble: outage.or_else(|| view.leaderless.first().map(without_leader)),
+            }
+        }
+    }
+}
+
+impl Drop for RunningGateway {
+    fn drop(&mut self) {
+        drop(self.beating.take());
+        if let Some((stop, threads)) = self.routing.take() {
+            drop(stop);
+            drop(std::mem::take(&mut *threads.lock()));
+        }
+        self.keeper.clients.close_others();
+        self.keeper.clients.first.close();
+        self.keeper.home.close();
+        self.keeper.nodes.close();
+    }
+}
+
+impl GatewayStore {
+    fn context(&self) -> &ClientContext {
+        self.keeper.clients.context()
+    }
+
+    /// The nodes check each operation, so a gateway that knows any users may go on with them.
+    fn read_users(&self, done: BatchDone) {
+        let has_users = self.keeper.known.settings_version() > 0 && !self.keeper.known.is_refused();
+        self.keeper.catch_up(Box::new(move |result| {
+            let result = if has_users { Ok(()) } else { result };
+            done(BatchResult::Whole(result.map(|()| vec![Answer::Reply("$-1\r\n".into())].into())));
+        }));
+    }
+}
+
+impl Store for GatewayStore {
+    fn is_gateway(&self) -> bool {
+        true
+    }
+
+    fn execute_with(&self, ops: Vec<Op>, done: Done) {
+        let transaction = 0..ops.len();
+        self.execute_batch(ops, vec![transaction], done);
+    }
+
+    fn execute_batch(&self, ops: Vec<Op>, transactions: Vec<Range<usize>>, done: Done) {
+        self.router.execute_batch(ops, transactions, done);
+    }
+
+    fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
+        self.router.execute_in_batch(ops, batch, Origin::of_program(done));
+    }
+
+    fn execute_for(
+        &self,
+        callers: Callers,
+        admitted_at: Instant,
+        ops: Vec<Op>,
+        batch: Batch,
+        done: BatchDone,
+    ) {
+        let keeper = Arc::clone(&self.keeper);
+        if let Some(refusal) = keeper.known.is_refused().then(|| keeper.nodes.outage()).flatten() {
+            return done(BatchResult::Whole(Err(ExecuteError::NoLeader {
+                reason: refusal.to_string(),
+            })));
+        }
+        if is_read_of_users(&ops, &callers) {
+            return self.read_users(done);
+        }
+
+        let number = keeper.waits.begin_request();
+        let done = move |mut result| {
+            keeper.waits.end_request(number);
+            // The client of a group cannot know why it has no node to ask.
+            if let BatchResult::Whole(Err(ExecuteError::NoLeader { reason })) = &mut result
+                && let Some(outage) = keeper.nodes.outage()
+            {
+                *reason = outage.to_string();
+            }
+            done(result);
+        };
+        let done = OnResult::ByClient(Box::new(done));
+        self.router.execute_in_batch(
+            ops,
+            batch,
+            Origin { id: None, callers: Some(callers), admitted_at, done },
+        );
+    }
+
+    fn execute_at_home(&self, command: HomeCommand, done: OnReply) {
+        match codec::encode(&command) {
+            Ok(args) => self.keeper.home.call(COMMAND, args, done),
+            Err(_) => done(Err(ExecuteError::TooLarge)),
+        }
+    }
+
+    fn is_current(&self) -> bool {
+        !self.keeper.known.is_refused()
+    }
+
+    fn last_pause_end(&self, now: Instant) -> Option<Instant> {
+        self.context().last_pause_end(now)
+    }
+
+    fn has_leader(&self) -> bool {
+        self.keeper.clients.first.has_leader()
+    }
+
+    fn must_wait(&self, ops: &[Op]) -> bool {
+        self.router.must_wait(ops)
+    }
+
+    fn destination_of(&self, ops: &[Op]) -> Destination {
+        self.router.destination_of(ops)
+    }
+
+    fn slot_leaders(&self) -> Option<Vec<(Slots, PeerId)>> {
+        let view = &self.keeper.clients.view;
+        let ranges = view.is_sharded().then(|| view.get().ranges())?;
+        Some(ranges.into_iter().map(|(slots, _)| (slots, PeerId(0))).collect())
+    }
+
+    fn settings(&self) -> Settings {
+        self.keeper.known.settings()
+    }
+
+    fn settings_changes(&self) -> u64 {
+        self.keeper.known.settings_version()
+    }
+
+    fn is_working_long(&self) -> bool {
+        self.context().is_working_long()
+    }
+
+    fn back_pressure_until(&self, slot: u16, _: (u64, Waker)) -> Option<Instant> {
+        let view = &self.keeper.clients.view;
+        let group = if view.is_sharded() { view.get().likely_owner(slot) } else { FIRST };
+        self.keeper.ends.back_pressure_until(group)
+    }
+
+    fn status(&self) -> NodeStatus {
+        self.keeper.known.status(self.keeper.clients.first.leader().map(|(_, leader)| leader))
+    }
+
+    fn local_data_bytes(&self) -> u64 {
+        0
+    }
+
+    fn key_counts(&self) -> KeyCounts {
+        self.keeper.known.key_counts()
+    }
+
+    fn known_level(&self) -> Level {
+        self.context().known_level()
+    }
+
+    fn listeners(&self) -> Option<Arc<Listeners>> {
+        Some(Arc::clone(self.context().listeners()))
+    }
+
+    /// The report goes first, since it tells which groups there are.
+    fn catch_up(&self, done: CaughtUp) {
+        let clients = Arc::clone(&self.keeper.clients);
+        self.keeper.catch_up(Box::new(move |result| match result {
+            Ok(()) => Arc::clone(&clients.first).catch_up(Box::new(move |result| match result {
+                Ok(()) => clients.catch_up_with_others(done),
+                failed => done(failed),
+            })),
+            failed => done(failed),
+        }));
+    }
+
+    fn catch_up_with(&self, slots: &[u16], done: CaughtUp) {
+        if let Err(done) = self.keeper.clients.catch_up_with_owners(slots, done) {
+            self.catch_up(done);
+        }
+    }
+}

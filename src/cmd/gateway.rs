@@ -1,0 +1,82 @@
+//! `oarlock gateway`: runs one [`oarlock_server::Gateway`] in this process.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use oarlock_cli::access::Access;
+use oarlock_cli::address::check_address;
+use oarlock_cli::secret::read_password;
+use oarlock_cli::{open_files, size};
+use oarlock_server::{Gateway, GatewayConfig, Handle};
+
+use crate::cmd::shared::process::logging::{self, LogArgs};
+use crate::cmd::shared::process::{memory, stop};
+use crate::cmd::shared::settings;
+
+/// Run a gateway beside an application: one plain Redis address, whose clients notice the death of a node only as a
+/// short pause.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// The client addresses of some nodes. The gateway learns the others from them.
+    #[arg(long, value_name = "HOST:PORT", required = true, value_delimiter = ',', value_parser = check_address)]
+    join: Vec<String>,
+    /// The address for Redis clients. Unless it is on loopback, they need --client-password-file.
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379", value_parser = check_address)]
+    client_addr: String,
+    /// A file whose first line is the password that Redis clients must give.
+    #[arg(long, value_name = "FILE")]
+    client_password_file: Option<PathBuf>,
+    /// Serve /metrics, /livez and /readyz at this address.
+    #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
+    http_addr: Option<String>,
+    /// The name under which the nodes list this gateway [default: that of the machine].
+    #[arg(long)]
+    name: Option<String>,
+    /// How long a command waits for a leader. Keep it below your clients' time-out, or they may repeat a command that
+    /// still waits [default: 2s].
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    wait: Option<Duration>,
+    /// The memory that this gateway may use, such as 256M. Without it, the gateway takes the least of the machine's
+    /// memory, its container's limit and `ulimit`.
+    #[arg(long, value_name = "SIZE", value_parser = size::parse)]
+    memory: Option<usize>,
+    /// Stop when standard input ends.
+    #[arg(long, hide = true)]
+    stop_with_stdin: bool,
+    #[command(flatten)]
+    settings: settings::Flags,
+    #[command(flatten)]
+    log: LogArgs,
+    #[command(flatten)]
+    access: Access,
+}
+
+impl Args {
+    fn config(&self) -> anyhow::Result<GatewayConfig> {
+        let mut config = GatewayConfig::new(&self.join, &self.client_addr);
+        config.credentials = self.access.credentials()?;
+        config.tls = self.access.tls_files();
+        config.client_password =
+            self.client_password_file.as_deref().map(read_password).transpose()?;
+        config.name = self.name.clone().unwrap_or(config.name);
+        config.http_addr.clone_from(&self.http_addr);
+        config.wait = self.wait.unwrap_or(config.wait);
+        Ok(config)
+    }
+}
+
+pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
+    let _allocator = memory::settle(args.memory);
+
+    // The gateway also needs the threads for its log and its signals.
+    let handle = Handle::default();
+    let _entered = handle.thread_supervisor().enter();
+    let _logging = logging::start(&args.log).context("cannot start the thread that logs")?;
+    let config = args.config()?;
+    open_files::raise();
+
+    stop::at_requests(handle.clone(), args.stop_with_stdin, true)
+        .context("cannot listen for signals")?;
+    Ok(Gateway::start_with(config, handle)?.wait()?)
+}

@@ -1,0 +1,117 @@
+//! A gateway is run like a node, and the nodes' tools see it and its clients.
+
+use std::net::TcpListener;
+
+use oarlock_processes::free_addr;
+use redis::{Commands as _, FromRedisValue as _};
+
+use super::Gateway;
+use crate::groups::{execute, query, run_at};
+use crate::health::watched::{get, wait_until_ready};
+use crate::processes::{Nodes, run, wait_for};
+
+#[test]
+fn clients_see_one_plain_redis() {
+    let nodes = Nodes::start();
+    run_at(&nodes, 1, "group add");
+    let gateway = Gateway::to(&nodes, "");
+    let mut redis = gateway.redis();
+
+    let info: String = query(&mut redis, "INFO").unwrap();
+    assert!(info.contains("role:master") && info.contains("cluster_enabled:0"), "{info}");
+    for line in ["CLUSTER INFO", "CLUSTER SLOTS", "SENTINEL MASTERS"] {
+        assert!(query::<()>(&mut redis, line).is_err(), "{line}");
+    }
+    execute(&mut redis, "SET a 1");
+    execute(&mut redis, "SET b 2");
+    assert_eq!(query(&mut redis, "DBSIZE"), Ok(2));
+}
+
+#[test]
+fn the_tools_list_a_gateway_and_its_probe_says_why_it_does_not_serve() {
+    let mut nodes = Nodes::start();
+    let gateway = Gateway::to(&nodes, "--name web-1");
+    wait_until_ready(gateway.http_port);
+    let _client = gateway.redis();
+
+    wait_for("its client is counted", || {
+        let status = run_at(&nodes, 2, "status");
+        let row = status.lines().find(|row| row.starts_with("web-1"))?;
+        row.split_whitespace().skip(3).eq(["1", "all", "nodes"]).then_some(())
+    });
+    wait_for("health counts it", || {
+        let said = run(&["health", "--addr", &nodes.client_addr(2)]).stdout;
+        String::from_utf8(said).unwrap().contains("gateways: 1; their clients: 1").then_some(())
+    });
+
+    (1..=3).for_each(|id| nodes.kill(id));
+    let page = wait_for("it is not ready", || {
+        Some(get(gateway.http_port, "/readyz")).filter(|it| it.code == 503)
+    });
+    assert!(page.body.contains("`oarlock health`"), "{}", page.body);
+    assert_eq!(get(gateway.http_port, "/livez").code, 200);
+    assert!(get(gateway.http_port, "/metrics").body.contains("oarlock_gateway_ready 0"));
+}
+
+#[test]
+fn a_node_counts_monitors_pauses_and_kills_the_clients_of_a_gateway() {
+    let nodes = Nodes::start();
+    let gateway = Gateway::to(&nodes, "--name web-1");
+    let mut admin = nodes.redis(nodes.leader() % 3 + 1);
+    let [mut client, mut subscriber] = [gateway.redis(), gateway.redis()];
+
+    execute(&mut subscriber, "SUBSCRIBE news");
+    assert_eq!(query(&mut admin, "PUBSUB NUMSUB news"), Ok(("news".to_owned(), 1)));
+    assert_eq!(query(&mut client, "PUBSUB NUMSUB news"), Ok(("news".to_owned(), 1)));
+    assert_eq!(admin.publish("news", "x"), Ok(1));
+
+    let mut monitor = nodes.redis(nodes.leader() % 3 + 1);
+    execute(&mut monitor, "MONITOR");
+    execute(&mut client, "SET seen 1");
+    let mut next_line = || String::from_redis_value(monitor.recv_response().unwrap()).unwrap();
+    while !next_line().contains(r#""seen""#) {}
+
+    execute(&mut admin, "CLIENT PAUSE 60000 WRITE");
+    client.send_packed_command(b"INCR seen\r\n").unwrap();
+    std::thread::sleep(std::time::Duration::from_millis(300));
+    assert_eq!(admin.get("seen"), Ok(1));
+    execute(&mut admin, "CLIENT UNPAUSE");
+    assert_eq!(client.recv_response(), Ok(redis::Value::Int(2)));
+
+    let list: String = query(&mut admin, "CLIENT LIST").unwrap();
+    let line = list.lines().find(|line| line.contains("name=web-1")).expect(&list);
+    let id = line.split(' ').find_map(|field| field.strip_prefix("id=")).unwrap();
+    assert_eq!(query(&mut admin, &format!("CLIENT KILL ID {id}")), Ok(1));
+    assert!(query::<()>(&mut client, "INCR seen").unwrap_err().is_io_error());
+    assert_eq!(gateway.redis().get("seen"), Ok(2));
+}
+
+#[test]
+fn a_gateway_that_stops_settles_the_jobs_that_it_has_handed_out() {
+    let nodes = Nodes::start();
+    let mut gateway = Gateway::to(&nodes, "");
+    let mut worker = gateway.redis();
+    execute(&mut worker, "RPUSH jobs mail");
+    execute(&mut worker, "BLPOP jobs 0");
+
+    assert!(gateway.process.terminate().success());
+    let mut redis = nodes.redis(nodes.leader());
+    assert_eq!(crate::processes::info_number(&mut redis, "pending_deliveries"), Some(0));
+    assert_eq!(redis.llen("jobs"), Ok(0));
+}
+
+#[test]
+fn wrong_settings_are_refused_with_their_cure() {
+    let taken = TcpListener::bind(free_addr()).unwrap();
+    let taken = taken.local_addr().unwrap().to_string();
+    let (open, free) = (format!("0.0.0.0:{}", free_addr().port()), free_addr().to_string());
+    for (flags, cure) in [
+        (["--client-addr", &open, "--wait", "2s"], "--client-password-file"),
+        (["--client-addr", &free, "--wait", "10ms"], "give 1s to 300s"),
+        (["--client-addr", &taken, "--wait", "2s"], &taken),
+    ] {
+        let output = run(&[&["gateway", "--join", &free_addr().to_string()], &flags[..]].concat());
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(!output.status.success() && error.contains(cure), "{flags:?}: {error}");
+    }
+}
