@@ -56,6 +56,8 @@ fn a_running_redis_is_imported_with_or_without_sync() {
         query::<()>(&mut ours, "FUNCTION FLUSH");
         assert_eq!(said.contains("key by key"), is_scanned, "{said}");
         assert!(!said.contains("compared only"), "{said}");
+        assert_eq!(said.contains("now appears as a single server"), !is_scanned, "{said}");
+        assert!(redis::cmd("CLUSTER").arg("INFO").exec(&mut ours).is_err());
         check_common_keys(&mut ours);
     }
 

@@ -9,7 +9,7 @@
 //!
 //! With `--follow`, `follow` applies the later writes of the source as well.
 //!
-//! `target` talks to the cluster, and `report` to the user. `room` serves `--check`, and `time` says
+//! `target` talks to the cluster, and `report` to the user. `room` serves `--check`, `single` lets the cluster appear as one server, and `time` says
 //! which keys have expired. `abandoned` has the writes that may still arrive, and `closing` rules that out.
 
 mod abandoned;
@@ -26,6 +26,7 @@ mod pieces;
 mod report;
 mod room;
 mod server;
+mod single;
 mod sizes;
 mod source;
 mod state;
@@ -110,6 +111,7 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     })?;
     if !args.check {
         room::refuse_eviction(&target)?;
+        single::appear_as(&source, &target, progress)?;
     }
     if args.follow {
         return follow::run(&source, &target, state, args.timeout, progress);

@@ -11,6 +11,7 @@ use oarlock_cli::exit::{NoAnswer, UnknownResult};
 use oarlock_cli::output::remark;
 use oarlock_cli::progress::Stream;
 use oarlock_cli::resp::{Command, Reply};
+use oarlock_keyspace::DATABASES;
 use oarlock_kvserver::resp::FrontEnd;
 use oarlock_rpc::tcp::TcpEnd;
 use oarlock_server::admin::messages::{self, ClusterStatus};
@@ -217,6 +218,16 @@ impl Target {
             Some(error) => bail!("the cluster has replied: {error}"),
             None => Ok(reply.bytes().map(|text| String::from_utf8_lossy(text).into_owned())),
         }
+    }
+
+    /// The databases that the cluster has, or only `only_db`, and their numbers of keys.
+    pub(super) fn key_counts(&self, only_db: Option<u64>) -> anyhow::Result<Vec<(u64, u64)>> {
+        let mut session = self.session();
+        let mut counts = Vec::new();
+        for db in (0..u64::from(DATABASES)).filter(|db| only_db.is_none_or(|only| only == *db)) {
+            counts.extend(session.execute_one(db, &[b"DBSIZE"])?.count().map(|count| (db, count)));
+        }
+        Ok(counts)
     }
 
     /// The groups and their slots.

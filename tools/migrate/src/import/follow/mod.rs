@@ -32,7 +32,6 @@ use anyhow::{Context as _, bail, ensure};
 use oarlock_cli::exit::{Failure, LEFT_OUT, NoAnswer};
 use oarlock_cli::output::{remark, say};
 use oarlock_cli::progress::{ProgressReporter, clock};
-use oarlock_keyspace::DATABASES;
 use oarlock_server::admin::retry::Retry;
 use signal_hook::consts::SIGINT;
 use signal_hook::flag;
@@ -79,7 +78,7 @@ pub(super) fn run(
         only_db,
         value_bytes_max: target.value_bytes_max()?,
     };
-    let databases = key_counts(target, only_db)?.into_iter().map(|(db, _)| db).collect();
+    let databases = target.key_counts(only_db)?.into_iter().map(|(db, _)| db).collect();
     let sides = Sides { server, copier, databases, is_ending: &is_ending };
     if let Some(db) = only_db {
         ensure!(
@@ -205,16 +204,6 @@ fn earlier_state(source: &Source, target: &Target, state: &StateDir) -> anyhow::
     Ok(following)
 }
 
-/// The followed databases that the cluster has, and their numbers of keys.
-fn key_counts(target: &Target, only_db: Option<u64>) -> anyhow::Result<Vec<(u64, u64)>> {
-    let mut session = target.session();
-    let mut counts = Vec::new();
-    for db in (0..u64::from(DATABASES)).filter(|db| only_db.is_none_or(|only| only == *db)) {
-        counts.extend(session.execute_one(db, &[b"DBSIZE"])?.count().map(|count| (db, count)));
-    }
-    Ok(counts)
-}
-
 fn key_count(target: &Target, only_db: Option<u64>) -> anyhow::Result<u64> {
-    Ok(key_counts(target, only_db)?.iter().map(|(_, count)| count).sum())
+    Ok(target.key_counts(only_db)?.iter().map(|(_, count)| count).sum())
 }

@@ -1,0 +1,48 @@
+//! Lets a new cluster appear as the single server that it replaces.
+//!
+//! Some programs ask `CLUSTER INFO` at a plain address, and give their keys other names if it succeeds. They would not
+//! find the keys that were imported.
+
+use oarlock_cli::progress::ProgressReporter;
+use oarlock_cli::resp::Reply;
+
+use super::source::Source;
+use super::target::Target;
+
+/// Sets `cluster-enabled no` if `source` is a single server, and the cluster has no key yet. A cluster of several groups
+/// has only one database, and stays as it is.
+pub(super) fn appear_as(
+    source: &Source,
+    target: &Target,
+    progress: &ProgressReporter,
+) -> anyhow::Result<()> {
+    if !is_single_server(source) {
+        return Ok(());
+    }
+    let databases = target.key_counts(None)?;
+    if databases.len() <= 1 || databases.iter().any(|(_, keys)| *keys > 0) {
+        return Ok(());
+    }
+
+    let mut session = target.lenient_session();
+    if session.execute_one(0, &[b"CLUSTER", b"INFO"])?.error().is_some() {
+        return Ok(());
+    }
+    progress.print(match session.execute_one(0, &[b"CONFIG", b"SET", b"cluster-enabled", b"no"])? {
+        Reply::Error(_) => {
+            "note: the source is a single server, but this user may not let the cluster appear as one. If a program \
+             does not find its keys, type: CONFIG SET cluster-enabled no"
+        }
+        _ => {
+            "note: the cluster now appears as a single server, like the source. For cluster clients, type: \
+             CONFIG SET cluster-enabled yes"
+        }
+    });
+    Ok(())
+}
+
+/// The import itself reports a source that does not answer.
+fn is_single_server(source: &Source) -> bool {
+    let info = source.masters().ok().and_then(|masters| masters.first()?.connect().ok());
+    info.is_some_and(|(_, info)| info.get("cluster_enabled") == Some("0"))
+}
