@@ -146,6 +146,7 @@ fn every_promise_holds_at_whole_nodes_under_faults() {
         Counter::LongScripts,
         Counter::KeysEvicted,
         Counter::Restores,
+        Counter::FaultsHidden,
     ];
     assert_more_than(0, &counters, &events);
 }

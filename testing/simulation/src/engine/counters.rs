@@ -126,6 +126,7 @@ counters! {
     LongScripts "locks taken behind long scripts",
     KeysEvicted "keys evicted",
     Restores "restores from the archive",
+    FaultsHidden "commands that a gateway has brought through a fault",
 }
 
 /// The value of each [`Counter`], for one run or for many.

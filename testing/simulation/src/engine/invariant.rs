@@ -276,6 +276,8 @@ invariants! {
         EvictionKeepsToItsPolicy = 427,
         /// A restore from the archive has every write that was answered by its moment and no later one, or it fails.
         RestoresAreOfTheirMoment = 428,
+        /// At a gateway, the failure of one node or of one link is a short pause: no error, and no closed connection.
+        GatewaysHideFaults = 429,
     }
 }
 

@@ -123,4 +123,7 @@ const ORIGINS: &[(&str, &str)] = &[
     ("AnswersKillAtOnce", "the same, for the one script that is in flight"),
     ("ForgetsLongReplies", "a change of the leader gives UNKNOWNRESULT for replies of 600 KB"),
     ("SharesTurnWithPipeline", "a lock behind a long script has two holders"),
+    ("TrustsGateways", "a gateway goes on with a right that was taken away"),
+    ("TakesNewsOfOldInterest", "a new subscriber misses what a node has filtered out before"),
+    ("WaitsForSilentNode", "a call to a node that hangs has no time-out"),
 ];

@@ -35,6 +35,9 @@ pub(super) fn can_find(plan: &Plan, mistake: It) -> bool {
         | It::KilledClientsGoOn
         | It::AnswersKillAtOnce => (Theme::LateWrites, true),
         It::ForgetsLongReplies | It::SharesTurnWithPipeline => (Theme::LongCommands, true),
+        It::TrustsGateways | It::TakesNewsOfOldInterest | It::WaitsForSilentNode => {
+            (Theme::Gateways, true)
+        }
     };
     plan.theme == theme && has_shape
 }

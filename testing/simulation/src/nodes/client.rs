@@ -1,4 +1,4 @@
-//! A Redis client at one node, which connects again after a failure.
+//! A Redis client at one node or gateway, which connects again after a failure.
 
 use std::io::{self, BufRead as _, ErrorKind};
 use std::time::Duration;
@@ -184,12 +184,12 @@ fn read_reply(connection: &mut Connection) -> io::Result<Reply> {
     items.collect::<Result<_, _>>().map(Reply::Array)
 }
 
-/// A client at each node.
+/// A client at each node and gateway that has clients.
 pub(super) struct Clients(pub(super) Vec<Client>);
 
 impl Clients {
     pub(super) fn new(world: &'static World) -> Self {
-        Self(world.plan.nodes.iter().map(|&node| Client::new(world, node)).collect())
+        Self(world.plan.fronts.iter().map(|&node| Client::new(world, node)).collect())
     }
 
     pub(super) fn any(&mut self) -> &mut Client {

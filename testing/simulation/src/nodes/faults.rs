@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use super::machines::Machines;
 use super::operator::Operator;
+use super::plan::is_gateway;
 use super::theme::Theme;
 use super::world::{CLIENTS, Episode, Fault, GUEST, HEALING_MAX, World, note, time_to_beat};
 use crate::engine::counters::Counter;
@@ -54,7 +55,8 @@ impl Faults {
     /// Causes one fault after the other until `end`. Several threads may do so.
     pub(super) fn strike_until(&self, end: Duration) {
         loop {
-            self.world.pause(if self.world.plan.theme == Theme::Groups { LONG_CALM } else { CALM });
+            let is_calm_long = matches!(self.world.plan.theme, Theme::Groups | Theme::Gateways);
+            self.world.pause(if is_calm_long { LONG_CALM } else { CALM });
             if elapsed() >= end {
                 return;
             }
@@ -72,8 +74,12 @@ impl Faults {
             [_, ..] if self.world.permille(permille_of_leaders) => self.world.pick(&leaders),
             _ => self.world.any_node(),
         };
-        let aims_at_leaders = matches!(self.world.plan.theme, Theme::Groups | Theme::LongCommands);
-        let node = draw(if aims_at_leaders { 750 } else { 250 });
+        let aims_at_leaders =
+            matches!(self.world.plan.theme, Theme::Groups | Theme::LongCommands | Theme::Gateways);
+        let node = match &self.world.plan.gateways[..] {
+            gateways @ [_, ..] if self.world.permille(300) => self.world.pick(gateways),
+            _ => draw(if aims_at_leaders { 750 } else { 250 }),
+        };
         let other = (0..8).map(|_| draw(750)).find(|&other| other != node)?;
         self.taken.lock().insert(node).then_some((node, other))
     }
@@ -91,6 +97,13 @@ impl Faults {
         let plan = &self.world.plan;
         let is_first = self.world.episodes.lock().is_empty();
         let link = CutLink(node, other);
+        if is_gateway(node) {
+            let of_process = [Pause(node), Kill(node), Stop(node), Vanishing(node), Overload(node)];
+            return self
+                .world
+                .pick(&[&of_process[..], &[link, link, link, Isolation(node)]].concat());
+        }
+
         let clock = WrongClock(plan.has_wrong_clock);
         let mut choices = vec![link, Isolation(node), Pause(node), Kill(node), Stop(node), clock];
         choices.extend([Vanishing(node), FullDisk(node), SlowDisk(node), Overload(node)]);
@@ -111,6 +124,7 @@ impl Faults {
             Theme::Caches => &[Isolation(node), FullDisk(node), Kill(node)],
             Theme::LateWrites => &[link, Pause(node), Pause(node)],
             Theme::LongCommands => &[Kill(node), Kill(node), Stop(node)],
+            Theme::Gateways => &[Kill(node), Stop(node), Pause(node), Isolation(node)],
         };
         choices.extend(favoured.repeat(5));
 

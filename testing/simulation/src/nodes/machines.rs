@@ -1,14 +1,16 @@
-//! Starts the nodes and keeps them running, as a service manager does, and kills them.
+//! Starts the nodes and gateways and keeps them running, as a service manager does, and kills them.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::thread::sleep;
 
 use oarlock_kernel::Host;
-use oarlock_server::{BackupConfig, Error, Membership, Server};
+use oarlock_rpc::tcp::Credentials;
+use oarlock_server::{BackupConfig, Error, Gateway, GatewayConfig, Membership, Server};
 use oarlock_server::{Config, FixedMembers, Handle, ListedMembers, Member, MemberSource};
 use parking_lot::Mutex;
 
+use super::plan::{RESTRICTED_GATEWAY, is_gateway};
 use super::world::{Fault, GUEST, World, client_addr, name_of, note, peer_addr};
 use crate::engine::invariant::Invariant;
 use crate::engine::random::secs;
@@ -16,6 +18,9 @@ use crate::engine::random::secs;
 /// Small files, so that a run has many segments and snapshots.
 const SEGMENT_BYTES: u64 = 64 << 10;
 const SNAPSHOT_LOG_BYTES: u64 = 64 << 10;
+
+/// The name and the password of the restricted gateway's user.
+pub(super) const GATEWAY_USER: &str = "app";
 
 pub(super) struct Machines {
     world: &'static World,
@@ -28,13 +33,17 @@ impl Machines {
         Self { world, handles: Mutex::default() }
     }
 
-    /// Starts the node on `host`, and again a second after each end, until the host is killed.
+    /// Starts the node or gateway on `host`, and again a second after each end, until the host is killed.
     pub(super) fn start(&'static self, host: Host) {
         host.spawn("main", move || {
             loop {
                 let handle = Handle::default();
                 self.handles.lock().insert(host, handle.clone());
-                let end = Server::start_with(self.config(host), handle).and_then(Server::wait);
+                let end = if is_gateway(host) {
+                    Gateway::start_with(self.gateway_config(host), handle).and_then(Gateway::wait)
+                } else {
+                    Server::start_with(self.config(host), handle).and_then(Server::wait)
+                };
                 note(format_args!("the node has ended: {end:?}"));
 
                 let now = oarlock_kernel::elapsed();
@@ -102,6 +111,16 @@ impl Machines {
             backups.every = every;
             config.backups = Some(backups);
         }
+        config
+    }
+
+    /// It is given only two of the nodes, and learns of the others.
+    fn gateway_config(&self, host: Host) -> GatewayConfig {
+        let join = self.world.plan.nodes[..2].iter().copied().map(client_addr);
+        let mut config = GatewayConfig::new(join, client_addr(host));
+        config.name = name_of(host);
+        config.credentials =
+            (host == RESTRICTED_GATEWAY).then(|| Credentials::new(GATEWAY_USER, GATEWAY_USER));
         config
     }
 

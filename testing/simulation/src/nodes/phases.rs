@@ -10,7 +10,7 @@ use oarlock_shards::{GroupId, SLOTS};
 
 use super::client::Client;
 use super::faults::{Faults, set_clock_wrong};
-use super::machines::Machines;
+use super::machines::{GATEWAY_USER, Machines};
 use super::operator::Operator;
 use super::theme::Theme;
 use super::workloads;
@@ -81,8 +81,20 @@ fn form_cluster(world: &'static World, machines: &'static Machines) {
     }
     wait_until_well(world);
 
-    let outcome = Client::new(world, world.any_node()).ask("CONFIG SET notify-keyspace-events Ex");
-    assert!(outcome.is_done(), "a cluster without faults has answered {outcome:?}");
+    let give = |host, command: &str| {
+        let outcome = Client::new(world, host).ask(command);
+        assert!(outcome.is_done(), "a cluster without faults has answered {outcome:?}");
+    };
+    give(world.any_node(), "CONFIG SET notify-keyspace-events Ex");
+    for &gateway in &plan.gateways {
+        give(
+            world.any_node(),
+            &format!("ACL SETUSER {GATEWAY_USER} on >{GATEWAY_USER} ~{{* &* +@all"),
+        );
+        machines.start(gateway);
+        thread::sleep(millis(100));
+        give(gateway, "GET {a}");
+    }
 }
 
 fn cause_faults(world: &'static World, machines: &'static Machines) {

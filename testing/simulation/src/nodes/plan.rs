@@ -10,10 +10,21 @@ use crate::engine::random::{Draw, secs};
 
 const BACKUP_PERIOD: Duration = secs(15);
 
+/// The host of the gateway that acts as a restricted user. The other one acts as the default user.
+pub(super) const RESTRICTED_GATEWAY: Host = Host::new(11);
+const GATEWAYS: [Host; 2] = [RESTRICTED_GATEWAY, Host::new(12)];
+
+pub(super) fn is_gateway(host: Host) -> bool {
+    GATEWAYS.contains(&host)
+}
+
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) theme: Theme,
     pub(super) nodes: Vec<Host>,
+    pub(super) gateways: Vec<Host>,
+    /// The nodes and gateways to which Redis clients connect.
+    pub(super) fronts: Vec<Host>,
     /// How many groups there are at the start.
     pub(super) groups: u16,
     /// How many replicas each further group has; `None` for one on every node.
@@ -43,8 +54,16 @@ impl Plan {
         };
         let is_placed = nodes.len() > 3 && groups > 1 && random.permille(700);
 
+        let (gateways, fronts) = match theme {
+            Theme::Gateways => (GATEWAYS.to_vec(), GATEWAYS.to_vec()),
+            Theme::Everything => (GATEWAYS[1..].to_vec(), [&nodes, &GATEWAYS[1..]].concat()),
+            _ => (Vec::new(), nodes.clone()),
+        };
+
         Self {
             theme,
+            gateways,
+            fronts,
             groups,
             replicas: is_placed.then_some(3),
             is_listed: theme != Theme::Groups && random.permille(700),

@@ -18,10 +18,12 @@ pub(super) enum Theme {
     LateWrites,
     /// Long scripts, and long replies.
     LongCommands,
+    /// Clients that know only gateways.
+    Gateways,
 }
 
 impl Theme {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Jobs,
         Self::Users,
         Self::Messages,
@@ -32,6 +34,7 @@ impl Theme {
         Self::Caches,
         Self::LateWrites,
         Self::LongCommands,
+        Self::Gateways,
     ];
 
     pub(super) fn of(seed: u64) -> Self {
@@ -40,6 +43,6 @@ impl Theme {
 
     /// Whether pauses, kills and stops come just after a beat, while the clients' commands are under way.
     pub(super) fn strikes_at_beats(self) -> bool {
-        matches!(self, Self::LateWrites | Self::LongCommands | Self::Everything)
+        matches!(self, Self::LateWrites | Self::LongCommands | Self::Everything | Self::Gateways)
     }
 }

@@ -10,7 +10,7 @@ use oarlock_kernel::{Host, elapsed};
 use oarlock_sync::random::SplitMix64;
 use parking_lot::Mutex;
 
-use super::plan::Plan;
+use super::plan::{Plan, is_gateway};
 use crate::engine::counters::{Counter, Counters};
 use crate::engine::invariant::{Checks, Invariant};
 use crate::engine::random::{Draw, secs};
@@ -34,6 +34,7 @@ pub(super) enum Phase {
     Healed,
 }
 
+/// A fault that needs no disk and no vote may also strike a gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     CutLink(Host, Host),
@@ -73,7 +74,7 @@ impl Fault {
     /// Whether the node's process ends.
     pub(super) fn ends(self, node: Host) -> bool {
         use Fault::{EmptyDirectory, Kill, Rotation, SlowSnapshot, Stop, Vanishing};
-        matches!(self, Rotation(_))
+        (matches!(self, Rotation(_)) && !is_gateway(node))
             || matches!(self, Kill(it) | Stop(it) | Vanishing(it) | SlowSnapshot(it) | EmptyDirectory(it) if it == node)
     }
 }

@@ -40,7 +40,7 @@ struct Tracker<'a> {
 pub(super) fn run(world: &'static World) {
     let caches = &Caches { world, versions: Mutex::default() };
     thread::scope(|scope| {
-        for &node in &world.plan.nodes {
+        for &node in &world.plan.fronts {
             scope.spawn(|| caches.write());
             scope.spawn(move || caches.track_again_and_again(node));
         }

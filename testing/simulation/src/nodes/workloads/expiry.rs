@@ -51,7 +51,7 @@ impl Key {
 
 pub(super) fn run(world: &'static World) {
     thread::scope(|scope| {
-        for &node in &world.plan.nodes {
+        for &node in &world.plan.fronts {
             scope.spawn(move || set_and_read(world, node));
         }
         scope.spawn(|| count_events(world));

@@ -65,7 +65,7 @@ pub(super) fn run(world: &'static World) {
         key: format!("{tag}jobs"),
         jobs: Mutex::default(),
     };
-    let queues: Vec<Queue> = world.plan.nodes.iter().zip(TAGS).map(queue_of).collect();
+    let queues: Vec<Queue> = world.plan.fronts.iter().zip(TAGS).map(queue_of).collect();
     thread::scope(|scope| {
         for queue in &queues {
             scope.spawn(|| queue.produce());

@@ -49,7 +49,7 @@ struct Write {
 pub(super) fn run(world: &'static World) {
     let writes = &LateWrites { world, overdue: Mutex::default() };
     thread::scope(|scope| {
-        for &node in &world.plan.nodes {
+        for &node in &world.plan.fronts {
             for number in 0..CLIENTS_PER_NODE {
                 scope.spawn(move || writes.work(scope, node, number));
             }

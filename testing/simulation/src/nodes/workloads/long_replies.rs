@@ -29,7 +29,7 @@ const AFTERMATH: Duration = secs(1);
 
 pub(super) fn run(world: &'static World) {
     thread::scope(|scope| {
-        for &node in &world.plan.nodes {
+        for &node in &world.plan.fronts {
             scope.spawn(move || work(world, node));
         }
     });

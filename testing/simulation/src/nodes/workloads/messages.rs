@@ -51,7 +51,7 @@ struct Subscription {
 pub(super) fn run(world: &'static World) {
     let messages = &Messages { world, sent: Mutex::default(), orders: Mutex::default() };
     thread::scope(|scope| {
-        for &node in &world.plan.nodes {
+        for &node in &world.plan.fronts {
             scope.spawn(|| messages.publish());
             scope.spawn(move || messages.subscribe_again_and_again(node, false));
             scope.spawn(move || messages.subscribe_again_and_again(node, true));

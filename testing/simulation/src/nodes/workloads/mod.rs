@@ -7,6 +7,7 @@ mod caches;
 mod chain;
 mod eviction;
 mod expiry;
+mod gateway_rights;
 mod jobs;
 mod kills;
 mod late_writes;
@@ -18,6 +19,7 @@ mod reconnects;
 mod registers;
 mod settings;
 mod subscriber;
+mod unnoticed;
 mod users;
 
 use crate::nodes::theme::Theme;
@@ -31,6 +33,7 @@ const BALLAST: Workload = ("ballast", ballast::run);
 const CACHES: Workload = ("caches", caches::run);
 const EVICTION: Workload = ("eviction", eviction::run);
 const EXPIRY: Workload = ("expiry", expiry::run);
+const GATEWAY_RIGHTS: Workload = ("gateway-rights", gateway_rights::run);
 const JOBS: Workload = ("jobs", jobs::run);
 const KILLS: Workload = ("kills", kills::run);
 const LATE_WRITES: Workload = ("late-writes", late_writes::run);
@@ -41,6 +44,7 @@ const PROBES: Workload = ("probes", probes::run);
 const RECONNECTS: Workload = ("reconnects", reconnects::run);
 const REGISTERS: Workload = ("registers", registers::run);
 const SETTINGS: Workload = ("settings", settings::run);
+const UNNOTICED: Workload = ("unnoticed", unnoticed::run);
 const USERS: Workload = ("users", users::run);
 
 pub(super) fn of(theme: Theme) -> &'static [Workload] {
@@ -70,5 +74,8 @@ pub(super) fn of(theme: Theme) -> &'static [Workload] {
         Theme::Caches => &[BALLAST, CACHES, EVICTION, RECONNECTS],
         Theme::LateWrites => &[BALLAST, LATE_WRITES, KILLS],
         Theme::LongCommands => &[BALLAST, LOCKS, LONG_REPLIES],
+        Theme::Gateways => {
+            &[BALLAST, UNNOTICED, GATEWAY_RIGHTS, JOBS, MESSAGES, CACHES, REGISTERS, LATE_WRITES]
+        }
     }
 }

@@ -14,7 +14,7 @@ use crate::nodes::world::World;
 
 pub(super) fn run(world: &'static World) {
     thread::scope(|scope| {
-        for &node in &world.plan.nodes {
+        for &node in &world.plan.fronts {
             scope.spawn(move || stay_subscribed(world, node));
         }
     });

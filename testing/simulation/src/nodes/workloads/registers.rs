@@ -52,7 +52,7 @@ pub(super) fn run(world: &'static World) {
         reports: Mutex::default(),
     };
     thread::scope(|scope| {
-        let nodes = world.plan.nodes.iter().flat_map(|&node| [node; CLIENTS_PER_NODE]);
+        let nodes = world.plan.fronts.iter().flat_map(|&node| [node; CLIENTS_PER_NODE]);
         for (number, node) in nodes.enumerate() {
             scope.spawn(move || registers.work(number, node));
         }
