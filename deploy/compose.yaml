@@ -1,4 +1,4 @@
-# Three nodes on one machine, to try Oarlock out: docker compose -f deploy/compose.yaml up
+# Three nodes and a gateway on one machine, to try Oarlock out: docker compose -f deploy/compose.yaml up
 # docs/operate/containers.md says how clients connect.
 #
 # The nodes share the network of the service `nodes`, which publishes each port under its own number. So the addresses
@@ -39,7 +39,7 @@ services:
     entrypoint: [sleep, infinity]
     init: true
     ports:
-      - 127.0.0.1:7001-7003:7001-7003
+      - 127.0.0.1:7000-7003:7000-7003
       - 127.0.0.1:7201-7203:7201-7203
       - 127.0.0.1:26379-26381:26379-26381
     networks:
@@ -57,6 +57,17 @@ services:
     <<: *node
     command: serve --peer-addr=127.0.0.1:7103 --sentinel-addr=127.0.0.1:26381 --http-addr=0.0.0.0:7203
     volumes: ["c:/var/lib/oarlock"]
+  # redis://:oarlock@127.0.0.1:7000. A published port is not on the container's loopback, and so needs a password.
+  gateway:
+    <<: *image
+    network_mode: service:nodes
+    mem_limit: 256m
+    command: gateway --join=127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003 --client-addr=0.0.0.0:7000 --client-password-file=/run/secrets/gateway
+    secrets: [gateway]
+
+secrets:
+  gateway:
+    file: compose.password
 
 volumes:
   a:

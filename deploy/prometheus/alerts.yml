@@ -64,6 +64,14 @@ groups:
           summary: "Prometheus reaches no node of the cluster."
           description: "Check that the nodes run, with --http-addr."
 
+      - alert: OarlockGatewayNotReady
+        expr: oarlock_gateway_ready == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "The gateway {{ $labels.instance }} cannot serve its clients."
+          description: "Its /readyz says why."
+
       - alert: OarlockNodeDown
         expr: up{job=~"oarlock.*"} == 0
         for: 2m

@@ -366,3 +366,17 @@ tests:
             exp_annotations:
               summary: "Clients cannot connect to node 2 with TLS."
               description: "Renew its certificate. The node takes the new files without a restart."
+
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_gateway_ready{job="gateways",instance="a"}'
+        values: 1 1 0x20
+    alert_rule_test:
+      - { alertname: OarlockGatewayNotReady, eval_time: 2m }
+      - alertname: OarlockGatewayNotReady
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: "gateways", instance: "a", severity: "critical" }
+            exp_annotations:
+              summary: "The gateway a cannot serve its clients."
+              description: "Its /readyz says why."

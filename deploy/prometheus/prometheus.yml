@@ -11,3 +11,7 @@ scrape_configs:
   - job_name: oarlock
     static_configs:
       - targets: ["10.0.0.1:7201", "10.0.0.2:7201", "10.0.0.3:7201"]
+  # The job of gateways must have another beginning, since the alerts would take them for nodes.
+  - job_name: gateways
+    static_configs:
+      - targets: ["10.0.1.1:7200"]

@@ -23,6 +23,8 @@ metadata:
   labels:
     {{- include "oarlock.selector" . | nindent 4 }}
 spec:
+  # Some commands name another connection of the same program, which must be at the same node.
+  sessionAffinity: ClientIP
   selector:
     {{- include "oarlock.selector" . | nindent 4 }}
   ports:
