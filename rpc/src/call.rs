@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::denial::Denial;
 use crate::promise::{Awaited, promise};
+use crate::reception::ReceptionWatcher;
 
 /// The lane of a connection that a method uses.
 ///
@@ -63,6 +64,15 @@ pub trait End: Send + Sync + 'static {
     /// Default: true.
     fn is_connected(&self) -> bool {
         true
+    }
+
+    /// Tells `watcher` how the server receives this end's dials: now, and after each change. The watcher
+    /// runs like a [completion](Self::start).
+    ///
+    /// Default: the watcher is never called.
+    #[doc(hidden)]
+    fn watch_reception(&self, watcher: ReceptionWatcher) {
+        drop(watcher);
     }
 
     /// Starts a call and returns the handle to wait on.

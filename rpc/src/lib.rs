@@ -19,6 +19,7 @@ mod denial;
 #[cfg(all(test, feature = "interleavings"))]
 mod interleavings;
 mod promise;
+mod reception;
 mod router;
 pub mod tcp;
 
@@ -27,4 +28,6 @@ pub use denial::Denial;
 #[doc(inline)]
 pub use oarlock_codec as codec;
 pub use promise::{Awaited, Promise, promise};
+#[doc(hidden)]
+pub use reception::{Reception, ReceptionWatcher};
 pub use router::Router;

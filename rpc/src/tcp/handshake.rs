@@ -7,12 +7,12 @@
 use std::io::{self, Read, Write};
 use std::time::Instant;
 
-use crate::Lane;
 use crate::tcp::Identity;
 use crate::tcp::credentials::Credentials;
 use crate::tcp::encryption::session::TlsError;
 use crate::tcp::encryption::{Keys, Secret};
 use crate::tcp::stream::Stream;
+use crate::{Lane, Reception};
 
 /// The first byte of every connection. No text protocol begins with it, so that a port can be
 /// shared by peeking at one byte.
@@ -35,7 +35,11 @@ pub const TLS_REQUIRED: &str = "-TLSREQUIRED this address takes only TLS connect
 const KNOWS_DENIALS: u8 = 1;
 const HAS_CREDENTIALS: u8 = 2;
 const IS_GATEWAY: u8 = 4;
-/// The code of [`Refusal::Denied`].
+/// The codes of the refusals that a dialer tells apart.
+const OTHER_CLUSTER: u8 = 3;
+const NO_SECRET: u8 = 7;
+const SECRET: u8 = 8;
+const OTHER_SECRET: u8 = 9;
 const DENIED: u8 = 10;
 
 /// Magic, two versions, and the length of the body.
@@ -87,7 +91,12 @@ pub(crate) enum Refusal {
         "expected cluster {expected}, found cluster {found}; nodes that were first started with other lists of members \
          have bootstrapped other clusters"
     )]
-    Cluster { expected: u64, found: u64 },
+    Cluster {
+        expected: u64,
+        found: u64,
+        /// The dialer's node id, if it is a peer that has asked for this node's id.
+        foreign_peer: Option<u64>,
+    },
     #[error("the node here is empty, and has no number yet")]
     Empty,
     #[error("expected a dialer for node {expected}, found one for node {found}")]
@@ -114,13 +123,13 @@ impl Refusal {
         match self {
             Self::Magic(_) => 1,
             Self::Version { .. } => 2,
-            Self::Cluster { .. } => 3,
+            Self::Cluster { .. } => OTHER_CLUSTER,
             Self::Node { .. } | Self::Empty => 4,
             Self::Role(_) => 5,
             Self::Malformed(_) => 6,
-            Self::NoSecret => 7,
-            Self::Secret => 8,
-            Self::OtherSecret => 9,
+            Self::NoSecret => NO_SECRET,
+            Self::Secret => SECRET,
+            Self::OtherSecret => OTHER_SECRET,
             Self::Denied(_) => DENIED,
         }
     }
@@ -140,6 +149,20 @@ pub(crate) enum HandshakeError {
     Denied(String),
     #[error("the handshake failed: {0}")]
     Io(io::Error),
+}
+
+impl HandshakeError {
+    /// What this failure of a dial says of the listener.
+    pub(crate) fn reception(&self) -> Reception {
+        match self {
+            Self::RefusedByRemote { code: OTHER_CLUSTER, .. } => Reception::OtherCluster,
+            Self::RefusedByRemote { code: NO_SECRET | SECRET | OTHER_SECRET, .. } => {
+                Reception::OtherSecret
+            }
+            Self::Io(error) if error.kind() == io::ErrorKind::TimedOut => Reception::Pending,
+            _ => Reception::Absent,
+        }
+    }
 }
 
 impl From<io::Error> for HandshakeError {
@@ -206,10 +229,12 @@ impl Hello {
         let found = self.dialer.cluster_id;
         if found != expected && !(is_client && found == 0) {
             let is_empty = expected == 0 && me.node_id == 0;
+            let names_me = !is_client && self.listener_id == me.node_id;
+            let foreign_peer = names_me.then_some(self.dialer.node_id);
             return Err(if is_empty {
                 Refusal::Empty
             } else {
-                Refusal::Cluster { expected, found }
+                Refusal::Cluster { expected, found, foreign_peer }
             });
         }
 

@@ -117,6 +117,8 @@ pub use handshake::TLS_REQUIRED;
 pub use handshake::{FIRST_BYTE, MAGIC, VERSION_MAX, VERSION_MIN};
 #[cfg(feature = "tls")]
 pub use rustls;
+#[doc(hidden)]
+pub use server::ForeignPeers;
 pub use server::{Accepting, Admission, Caller, Gate, Listener, ServerOptions, TcpServer};
 pub use stream::Stream;
 #[cfg(feature = "tls")]

@@ -15,7 +15,7 @@ use crate::tcp::handshake::{self, HandshakeError};
 use crate::tcp::names::{Answer, NAMES};
 use crate::tcp::socket;
 use crate::tcp::stream::{Parts, Stream};
-use crate::{Denial, Lane};
+use crate::{Denial, Lane, Reception};
 
 /// How long a dial waits for the first look-up of a name. The look-up continues in the background,
 /// and a later dial uses its result.
@@ -82,17 +82,18 @@ impl Interrupt {
 /// and closes the connection. Takes a few seconds at most.
 pub fn try_connect(options: &EndOptions) -> Result<(), DialError> {
     // Use the bulk lane: a peer that closes its urgent lane is assumed to have died.
-    dial(options, Lane::Bulk, &|_| true).map(drop)
+    dial(options, Lane::Bulk, &|_| true, &|_| ()).map(drop)
 }
 
 /// Connects to the first address that answers, and performs the handshake.
 ///
 /// Before each wait, `register` gets the handle that interrupts it. `register` returns false once
-/// the end is closed.
+/// the end is closed. `report` is told what the dial finds at each address.
 pub(crate) fn dial(
     options: &EndOptions,
     lane: Lane,
     register: &dyn Fn(Option<Interrupt>) -> bool,
+    report: &dyn Fn(Reception),
 ) -> Result<Parts, DialError> {
     let denied = |why: String| DialError::Denied(Denial::of_connection(&options.address, &why));
     options.check().map_err(denied)?;
@@ -103,12 +104,23 @@ pub(crate) fn dial(
         let addresses = match look_up(name, register) {
             Ok(addresses) => addresses,
             Err(e) => {
+                report(Reception::Absent);
                 failure.get_or_insert(e);
                 continue;
             }
         };
         for &address in &*addresses {
-            match dial_address(options, lane, name, address, register) {
+            let stream = connect(options, address, register);
+            let stream = stream.inspect_err(|_| report(Reception::Absent));
+            let dialled = stream.and_then(|stream| {
+                report(Reception::Pending);
+                let parts = shake_hands(options, lane, name, stream);
+                report(
+                    parts.as_ref().map_or_else(HandshakeError::reception, |_| Reception::Accepted),
+                );
+                parts.map_err(|error| DialError::of_handshake(name, error))
+            });
+            match dialled {
                 Ok(connected) => return Ok(connected),
                 // A denial says more than the silence of the name's other addresses.
                 Err(e @ DialError::Denied(_)) => failure = Some(e),
@@ -141,13 +153,11 @@ fn look_up(
     answers.recv_timeout(LOOK_UP_TIMEOUT).unwrap_or_else(no_answer).map_err(DialError::LookUp)
 }
 
-fn dial_address(
+fn connect(
     options: &EndOptions,
-    lane: Lane,
-    name: &str,
     address: SocketAddr,
     register: &dyn Fn(Option<Interrupt>) -> bool,
-) -> Result<Parts, DialError> {
+) -> Result<TcpStream, DialError> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))
         .map_err(DialError::Connect)?;
     let handle = socket.try_clone().map_err(DialError::Connect)?;
@@ -164,7 +174,7 @@ fn dial_address(
     }
 
     socket::tune(&stream).map_err(DialError::Connect)?;
-    shake_hands(options, lane, name, stream).map_err(|error| DialError::of_handshake(name, error))
+    Ok(stream)
 }
 
 /// Performs the handshake of TLS, if the options ask for it, and then Oarlock's own.

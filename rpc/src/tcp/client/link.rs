@@ -14,6 +14,7 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::tcp::client::dial::Interrupt;
 use crate::tcp::client::options::EndOptions;
+use crate::tcp::client::reception_watch::ReceptionWatch;
 use crate::tcp::client::timer::Timer;
 use crate::tcp::connection::outgoing::Outgoing;
 use crate::tcp::silence::{self, PINGS_PER_SILENCE};
@@ -23,6 +24,7 @@ use crate::{Completion, Denial, Lane};
 pub(crate) struct Link {
     pub(crate) lane: Lane,
     pub(crate) options: Arc<EndOptions>,
+    pub(crate) reception: ReceptionWatch,
     timer: Arc<Timer>,
     /// The length of a [silence]. Only the link of a peer or a gateway has one, and pings.
     silence_max: Option<Duration>,
@@ -143,6 +145,7 @@ impl Link {
         Self {
             lane,
             options,
+            reception: ReceptionWatch::new(),
             timer,
             silence_max,
             state: Mutex::new(state),

@@ -29,7 +29,8 @@ pub(crate) fn run(link: &Link) {
     // dialled in a tight loop.
     while link.wait_to_dial(pause) {
         let mut denied = None;
-        match dial(&link.options, link.lane, &|waits_for| link.register_interrupt(waits_for)) {
+        let register = |waits_for| link.register_interrupt(waits_for);
+        match dial(options, link.lane, &register, &|found| link.reception.report(found)) {
             Ok(parts) => {
                 backoff = options.backoff_min;
                 last_failure = None;

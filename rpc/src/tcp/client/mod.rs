@@ -4,6 +4,7 @@ mod dial;
 mod link;
 mod link_thread;
 mod options;
+mod reception_watch;
 mod timer;
 
 use std::io;
@@ -21,7 +22,7 @@ pub use options::EndOptions;
 use crate::codec::MAX_BYTES;
 use crate::tcp::frame;
 use crate::tcp::silence::SILENCE_MAX;
-use crate::{Completion, End, Lane, Method};
+use crate::{Completion, End, Lane, Method, ReceptionWatcher};
 use link::{CallKind, CloseOnExit, Link};
 use timer::Timer;
 
@@ -139,6 +140,10 @@ impl End for TcpEnd {
     /// Reports on the urgent lane, since the bulk lane is dialled only on first use.
     fn is_connected(&self) -> bool {
         self.links[0].is_connected()
+    }
+
+    fn watch_reception(&self, watcher: ReceptionWatcher) {
+        self.links[Lane::Urgent as usize].reception.add_watcher(watcher);
     }
 }
 

@@ -49,14 +49,17 @@ fn a_hello_that_makes_no_sense_is_refused() {
 #[test]
 fn a_peer_must_name_its_cluster_and_its_listener_and_a_client_need_not() {
     assert_eq!(hello(Role::Peer, 7, 2).check(ME), Ok(()));
-    let other_cluster = Err(Refusal::Cluster { expected: 7, found: 8 });
+    let other_cluster =
+        |foreign_peer| Err(Refusal::Cluster { expected: 7, found: 8, foreign_peer });
     let other_node = Err(Refusal::Node { expected: 2, found: 3 });
-    assert_eq!(hello(Role::Peer, 8, 2).check(ME), other_cluster);
+    let foreign = hello(Role::Peer, 8, 2);
+    assert_eq!(foreign.check(ME), other_cluster(Some(foreign.dialer.node_id)));
+    assert_eq!(hello(Role::Peer, 8, 3).check(ME), other_cluster(None), "it means another node");
     assert_eq!(hello(Role::Peer, 7, 3).check(ME), other_node);
     assert!(hello(Role::Peer, 0, 2).check(ME).is_err());
     assert!(hello(Role::Peer, 7, 0).check(ME).is_err());
     assert_eq!(hello(Role::Client, 0, 0).check(ME), Ok(()));
-    assert_eq!(hello(Role::Client, 8, 0).check(ME), other_cluster);
+    assert_eq!(hello(Role::Client, 8, 0).check(ME), other_cluster(None));
     assert_eq!(hello(Role::Client, 0, 3).check(ME), other_node);
 }
 

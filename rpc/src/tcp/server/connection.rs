@@ -9,6 +9,7 @@ use crate::tcp::connection::incoming::{ReadError, Remote, read_frames};
 use crate::tcp::connection::outgoing::Outgoing;
 use crate::tcp::frame::{self, Frame};
 use crate::tcp::handshake::{self, HandshakeError, Hello, Refusal, Role};
+use crate::tcp::server::foreign_peers::ForeignPeers;
 use crate::tcp::server::gate::{Admission, Caller, Gate};
 use crate::tcp::server::options::ServerOptions;
 use crate::tcp::server::refusals::RefusalLog;
@@ -27,6 +28,7 @@ pub(crate) struct Shared {
     pub(crate) gate: Option<Gate>,
     pub(crate) registry: Registry,
     pub(crate) refusals: RefusalLog,
+    pub(crate) foreign_peers: ForeignPeers,
     pub(crate) silence_max: Duration,
 }
 
@@ -57,6 +59,9 @@ pub(crate) fn serve(shared: &Shared, id: u64, stream: Stream, remote: SocketAddr
     let (hello, admission, parts) = match shake_hands(shared, id, stream, remote) {
         Ok(accepted) => accepted,
         Err(HandshakeError::Refused(refusal)) => {
+            if let Refusal::Cluster { foreign_peer: Some(node_id), .. } = refusal {
+                shared.foreign_peers.note_dial(node_id, Instant::now());
+            }
             shared.refusals.log(remote, refusal.code(), refusal);
             return;
         }

@@ -1,6 +1,7 @@
 //! The server side: accepts connections, and passes their requests to services.
 
 mod connection;
+mod foreign_peers;
 mod gate;
 mod listener;
 mod options;
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+pub use foreign_peers::ForeignPeers;
 pub use gate::{Admission, Caller, Gate};
 pub use listener::{Accepting, Listener};
 pub use options::ServerOptions;
@@ -68,7 +70,9 @@ impl TcpServer {
     pub(super) fn new(options: ServerOptions, gate: Option<Gate>, silence_max: Duration) -> Self {
         let registry = Registry::new(options.connections_max, options.handshaking_max);
         let refusals = RefusalLog::default();
-        let shared = Arc::new(Shared { options, gate, registry, refusals, silence_max });
+        let foreign_peers = ForeignPeers::default();
+        let shared =
+            Arc::new(Shared { options, gate, registry, refusals, foreign_peers, silence_max });
         Self { shared, local_addr: None, accepting: Mutex::new(None) }
     }
 
@@ -76,6 +80,12 @@ impl TcpServer {
     #[doc(hidden)]
     pub fn set_connections_max(&self, connections_max: usize) {
         self.shared.registry.set_connections_max(connections_max);
+    }
+
+    /// The nodes of other clusters that take this server for one of their members.
+    #[doc(hidden)]
+    pub fn foreign_peers(&self) -> &ForeignPeers {
+        &self.shared.foreign_peers
     }
 
     /// The address this server listens on, or listened on; `None` without a listener.

@@ -1,0 +1,59 @@
+//! Remembers the nodes of other clusters that take this node for one of their members.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+/// A peer dials ten times a second, so one that has not dialled for this long has stopped.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(3);
+
+/// At most this many peers are remembered.
+const REMEMBERED_MAX: usize = 64;
+
+/// The peers that a server refuses because they belong to another cluster, although they ask for its node id.
+#[derive(Clone, Debug, Default)]
+pub struct ForeignPeers {
+    dialled_at: Arc<Mutex<BTreeMap<u64, Instant>>>,
+}
+
+impl ForeignPeers {
+    /// The node ids of the peers that still dial.
+    pub fn ids(&self) -> BTreeSet<u64> {
+        self.ids_at(Instant::now())
+    }
+
+    pub(crate) fn note_dial(&self, node_id: u64, now: Instant) {
+        let mut dialled_at = self.dialled_at.lock();
+        dialled_at.retain(|id, at| *id != node_id && now < *at + FORGOTTEN_AFTER);
+        if dialled_at.len() < REMEMBERED_MAX {
+            dialled_at.insert(node_id, now);
+        }
+    }
+
+    fn ids_at(&self, now: Instant) -> BTreeSet<u64> {
+        let dialled_at = self.dialled_at.lock();
+        let recent = dialled_at.iter().filter(|(_, at)| now < **at + FORGOTTEN_AFTER);
+        recent.map(|(id, _)| *id).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_that_stops_dialling_is_forgotten_and_the_memory_is_bounded() {
+        let peers = ForeignPeers::default();
+        let start = Instant::now();
+        peers.note_dial(2, start);
+        peers.note_dial(3, start);
+        peers.note_dial(3, start + FORGOTTEN_AFTER / 2);
+        assert_eq!(peers.ids_at(start + FORGOTTEN_AFTER / 2), [2, 3].into());
+        assert_eq!(peers.ids_at(start + FORGOTTEN_AFTER), [3].into());
+
+        (0..1000).for_each(|id| peers.note_dial(id, start));
+        assert_eq!(peers.ids_at(start).len(), REMEMBERED_MAX);
+    }
+}
