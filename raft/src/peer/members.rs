@@ -2,8 +2,10 @@
 //! when it has been removed from the cluster (section 6) or contradicted by a leader.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
+
+use oarlock_rpc::End;
 
 use super::change_log::ChangeLog;
 use crate::cluster::Connect;
@@ -89,7 +91,8 @@ impl Members {
                 continue;
             }
             if let Some(end) = self.connect.connect(peer, address) {
-                shared.set_end(peer, Some(end));
+                shared.set_end(peer, Some(Arc::clone(&end)));
+                watch_reception(shared, peer, &*end);
                 self.connected.insert(peer, address.clone());
                 continue;
             }
@@ -106,6 +109,16 @@ impl Members {
         self.retry_at = (!are_all_connected).then(|| Shared::now() + RETRY_INTERVAL);
         self.known = wanted;
     }
+}
+
+/// Lets the rules know how `peer` receives the dials of `end`.
+fn watch_reception(shared: &Shared, peer: PeerId, end: &dyn End) {
+    // The peer owns the end, and so its watcher.
+    let shared = Weak::clone(&shared.this);
+    end.watch_reception(Box::new(move |reception| {
+        let Some(shared) = shared.upgrade() else { return false };
+        shared.step(|rules, now| rules.on_reception(peer, reception, now)).is_ok()
+    }));
 }
 
 /// A node that leaves one of several groups may stay in its cluster.

@@ -128,6 +128,12 @@ impl Raft {
         self.shared().ends()
     }
 
+    /// The members at whose addresses a node of another cluster has answered, and the right node not since.
+    #[doc(hidden)]
+    pub fn foreign_members(&self) -> BTreeSet<PeerId> {
+        self.shared().look(|rules, _| rules.foreign_members())
+    }
+
     /// Removes the learners of a change that timed out while they were catching up. Returns whether
     /// their removal has begun.
     fn drop_learners(&self, change: &Change, state: &ChangeState) -> bool {

@@ -29,6 +29,7 @@ mod membership;
 mod peer_headers;
 mod quarantine;
 mod reads;
+mod reception;
 mod replication;
 #[cfg(feature = "simulation")]
 mod simulation;

@@ -51,6 +51,9 @@
 //! once and node 3 were new. If they could continue in that case, they would continue in this one
 //! too, and lose the writes.
 //!
+//! **An initial voter that refuses this peer** may hold the data of another cluster, as after an edit
+//! of the list of members. `reception.rs` keeps such a peer from bootstrapping.
+//!
 //! # Rolled-back directories
 //!
 //! An older copy of a directory still has the recorded storage id. To detect it, each peer
@@ -108,7 +111,7 @@ impl Rules {
     }
 
     /// Whether majorities are counted over storage ids: see "Special cases" above.
-    fn tracks_storage_ids(&self) -> bool {
+    pub(super) fn tracks_storage_ids(&self) -> bool {
         self.options.no_op_on_election && self.identity.storage_id != StorageId::default()
     }
 
@@ -327,8 +330,9 @@ impl Rules {
             .collect();
 
         let is_missing = |(&peer, follower)| configuration.is_voter(peer) && !is_present(follower);
-        let waits = self.identity.bootstrap_wait_until.is_some_and(|until| now < until)
-            && progress.iter().any(is_missing);
+        let waits = progress.iter().any(|(peer, follower)| {
+            is_missing((peer, follower)) && self.waits_for_initial_voter(*peer, now)
+        });
 
         let next = configuration.with_storage_ids(&newcomers);
         if is_first_entry {
@@ -403,6 +407,10 @@ impl Rules {
             && self.log.last().index == 0
         {
             return Some(HealthIssue::WaitsForCluster { founded_by, voters: voters.ids() });
+        }
+
+        if let Some(refused) = self.refused_bootstrap() {
+            return Some(refused);
         }
 
         if self.identity.needs_all_initial_voters && self.log.last().index == 0 {

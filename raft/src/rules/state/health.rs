@@ -29,14 +29,40 @@ pub enum HealthIssue {
         /// The voters of that cluster.
         voters: Vec<PeerId>,
     },
+    /// The peer's log is empty, and initial voters have refused its connection: they belong to another
+    /// cluster, or have another secret. The peer bootstraps no cluster without them.
+    Refused {
+        /// The voters that have refused.
+        by: Vec<PeerId>,
+    },
+    /// Two clusters run, and one of them has a node of the other among its members. The peer goes on
+    /// serving its own cluster. Only a `Node` reports this.
+    OtherCluster {
+        /// The nodes of the other cluster that have refused this peer, or that it refuses.
+        nodes: Vec<PeerId>,
+    },
+    /// The peer is in quarantine, because its state differs from that of the majority. It still votes,
+    /// but neither leads nor serves reads. Only a `Node` reports this.
+    Diverged,
+}
+
+/// No node can tell which of two clusters has the data that matters.
+const CURE_OF_TWO_CLUSTERS: &str = "Find out which of the two has the data to keep, and remove none of its nodes. Stop \
+     the nodes of the other, set their directories aside, and let them join with --join";
+
+/// `node 1`, or `the nodes 1,2`.
+fn named(nodes: &[PeerId]) -> String {
+    let noun = if nodes.len() == 1 { "node" } else { "the nodes" };
+    format!("{noun} {}", list(nodes))
+}
+
+fn list(nodes: &[PeerId]) -> String {
+    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
 impl HealthIssue {
     /// Describes the issue and its remedy, for node `me` with this `configuration`.
     pub fn explain(&self, me: PeerId, configuration: &Configuration) -> String {
-        let list = |voters: &[PeerId]| {
-            voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
-        };
         match self {
             Self::LostMemory => {
                 let unused = configuration.unused_id();
@@ -66,10 +92,26 @@ impl HealthIssue {
             ),
             Self::FoundedApart { from, voters } => format!(
                 "node {me} is of a cluster of the nodes {}, and node {from} of another one, of the nodes {}, with a log \
-                 of its own. They ignore each other: stop one of them, and start it with an empty directory and a new \
-                 id to join the other",
+                 of its own. They ignore each other. {CURE_OF_TWO_CLUSTERS}",
                 list(&Vec::from_iter(configuration.members())),
                 list(voters)
+            ),
+            Self::Refused { by } => format!(
+                "node {me} is empty, and bootstraps no cluster, because it was refused by {}: that is another cluster, \
+                 or has another secret. A longer list of members adds no node to a cluster. Keep every directory that \
+                 has data. To add node {me}, remove its own directory, start it with --join, and then: oarlock member \
+                 add. If nothing was ever stored, give all nodes the same list, the same secret and empty directories",
+                named(by)
+            ),
+            Self::OtherCluster { nodes } => format!(
+                "node {me} is of another cluster than {}, although one list of members names both. Their clients see \
+                 different data. {CURE_OF_TWO_CLUSTERS}",
+                named(nodes)
+            ),
+            Self::Diverged => format!(
+                "node {me} has another state than the majority: it neither leads nor serves reads. Find what makes \
+                 `apply` differ between nodes, and replace this node by node {}, with an empty directory",
+                configuration.unused_id()
             ),
         }
     }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use oarlock_rpc::Reception;
 use oarlock_storage::StorageId;
 
 use crate::peer_header::{LastAcknowledged, VoterSet};
@@ -32,6 +33,10 @@ pub(crate) struct StorageIdentity {
     pub(crate) bootstrapped_by: Option<(PeerId, VoterSet)>,
     /// A peer that belongs to a separately bootstrapped cluster, and that cluster's voters.
     pub(crate) foreign_peer: Option<(PeerId, VoterSet)>,
+    /// The members at whose addresses a process listens that may yet send a reply.
+    pub(crate) listening: BTreeSet<PeerId>,
+    /// The members that have refused this peer's connection, and have not accepted one since.
+    pub(crate) refusals: BTreeMap<PeerId, Reception>,
 }
 
 /// A freshly started peer asks the voters what it last acknowledged to them, to find out whether
