@@ -2,6 +2,7 @@
 
 mod control;
 mod database;
+mod edited_lists;
 mod mistakes;
 mod own_transport;
 mod verify;

@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use oarlock::{
-    EntryId, Node, Once, PeerId, ReadError, RestoreError, StateMachine, StateView, Verdict,
-    VerifyError,
+    EntryId, HealthIssue, Node, Once, PeerId, ReadError, RestoreError, StateMachine, StateView,
+    Verdict, VerifyError,
 };
 
 use crate::{Account, Change, Cluster, LONG};
@@ -75,6 +75,7 @@ fn a_leader_that_diverges_is_found_in_the_background_and_serves_no_more_also_aft
     cluster.start_one(odd);
     let node = &cluster.nodes[&odd];
     assert!(node.consistency().is_diverged);
+    assert_eq!(node.status().trouble, Some(HealthIssue::Diverged));
     assert!(matches!(node.read(|_| ()), Err(ReadError::NotLeader { .. })));
     node.submit_once(Change::Put(1)).expect("its commands go to the leader");
 }

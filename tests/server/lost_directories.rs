@@ -7,7 +7,7 @@ use std::process::Command;
 use oarlock_processes::Process;
 use redis::Commands as _;
 
-use crate::processes::{Nodes, Start, oarlock, run_ok, wait_for};
+use crate::processes::{Nodes, Start, oarlock, run, run_ok, wait_for};
 
 /// The health issue that keeps node `id` from taking part, if the node reports one.
 fn trouble(nodes: &Nodes, id: usize) -> Option<String> {
@@ -132,4 +132,36 @@ fn nodes_with_another_list_found_no_cluster_beside_the_one_that_is_there() {
     }
     let found: String = nodes.redis(3).get("key").expect("it goes on");
     assert_eq!(found, "value");
+}
+
+/// Node 3 has run alone, and the cluster's id comes from the lists, which differ.
+#[test]
+fn nodes_that_a_listed_node_refuses_found_no_cluster_and_no_cure_removes_that_node() {
+    let mut nodes = Nodes::start();
+    for id in 1..=3 {
+        nodes.kill(id);
+        fs::remove_dir_all(nodes.dir_of(id)).expect("its directory");
+    }
+    let mut without_peers = nodes.serve_args(3);
+    without_peers.truncate(without_peers.iter().position(|arg| arg == "--peer").expect("a peer"));
+    let mut alone = oarlock(without_peers);
+    alone.arg("--stop-with-stdin");
+    let _alone = Process::start(&mut alone, nodes.path().join("alone.log")).expect("it starts");
+    wait_for("a write", || nodes.redis(3).set::<_, _, ()>("key", "value").ok());
+
+    nodes.start_node(1);
+    nodes.start_node(2);
+    wait_for("what is wrong", || trouble(&nodes, 1).filter(|it| it.contains("refused by node 3")));
+    assert!(nodes.redis(1).set::<_, _, ()>("key", "other").is_err(), "two stores answer");
+    for id in 1..=3 {
+        let health = wait_for("the finding", || {
+            let health = run(&["health", "--addr", &nodes.client_addr(id)]);
+            let health = String::from_utf8(health.stdout).expect("text");
+            health.contains(&format!("Node {id} is listed together")).then_some(health)
+        });
+        assert!(
+            !health.contains("member remove") && !health.contains("member replace"),
+            "{health}"
+        );
+    }
 }

@@ -53,15 +53,16 @@
 mod addresses;
 mod execute_error;
 mod node;
+mod other_cluster;
 mod site;
 
 pub use execute_error::{ExecuteError, InDoubt};
 pub use node::Node;
 pub use oarlock_raft::{
     Change, ChangeError, ChangeState, Cluster, ComparedReplica, Comparison, Configuration,
-    Consistency, Digest, Digester, Entry, EntryId, Frozen, HandOverError, Index, Leadership,
-    LeadershipTransferError, LeaseReads, OpenError, Options, PeerId, PeerStatus, Peers, Raft,
-    ReadError, Replicated, ReplicatedOptions, RestoreError, RoleName, Room, Snapshot,
+    Consistency, Digest, Digester, Entry, EntryId, Frozen, HandOverError, HealthIssue, Index,
+    Leadership, LeadershipTransferError, LeaseReads, OpenError, Options, PeerId, PeerStatus, Peers,
+    Raft, ReadError, Replicated, ReplicatedOptions, RestoreError, RoleName, Room, Snapshot,
     SnapshotError, StateMachine, StateView, Status, Stopped, SubmitError, TakeSnapshotError, Term,
     Verdict, VerifyError,
 };
@@ -69,6 +70,8 @@ pub use oarlock_rpc::codec::{self, CodecError, Wire};
 pub use oarlock_rpc::tcp::Secret;
 pub use oarlock_sessions::{Number, Numbered, Numbers, Once, Refused};
 pub use oarlock_storage::StorageError;
+#[doc(hidden)]
+pub use other_cluster::other_cluster;
 pub use site::{Site, SiteListener, SiteOptions, StartError, cluster_id_of, listen, listen_on_all};
 
 /// The consensus layer, with the labs' interface.

@@ -7,6 +7,7 @@ mod level;
 mod members;
 mod once;
 mod stated_level;
+mod status;
 
 use std::fmt;
 use std::ops::Deref;

@@ -10,7 +10,7 @@
 //! | `rules` | the pure function from a picture to the health |
 //! | `assessment`, `finding` | the health: findings, verdict, readiness, nodes and groups |
 //! | `stop_turn` | lets nodes that are about to be stopped take turns |
-//! | `backups`, `certificate`, `pause` | sources of findings that only the node itself can know |
+//! | `backups`, `certificate`, `other_cluster`, `pause` | sources of findings that only the node itself can know |
 
 pub mod assessment;
 pub(crate) mod backups;
@@ -19,6 +19,7 @@ pub(crate) mod certificate;
 pub mod finding;
 pub mod gateways;
 pub(crate) mod monitor;
+pub(crate) mod other_cluster;
 pub(crate) mod pause;
 pub(crate) mod peers;
 pub(crate) mod picture;

@@ -4,6 +4,7 @@
 //! A reader of the health never waits for another node. It gets the latest answers of the others,
 //! together with this node's own state of that moment.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -47,6 +48,8 @@ pub(crate) struct Notes {
     pub(crate) listing: Option<Listing>,
     pub(crate) replace_after: Option<Duration>,
     pub(crate) lacks_zone: bool,
+    /// See [`NodeReport::apart`].
+    pub(crate) apart: BTreeSet<u64>,
 }
 
 /// A metric without labels.
@@ -222,8 +225,9 @@ impl Monitor {
         let member = |(group, server): (u64, KvServer)| {
             (group, report_of(&server, self.groups.tenure(GroupId(group))))
         };
-        let Notes { findings, advice, resources, listing, replace_after, lacks_zone, .. } =
-            self.notes();
+        let Notes {
+            findings, advice, resources, listing, replace_after, lacks_zone, apart, ..
+        } = self.notes();
         let now = Instant::now();
         let (stop_stage, asks_to_stop) = self.stop_turn.lock().report(now);
         let mut unheard = self.peers.contacts(now);
@@ -244,6 +248,7 @@ impl Monitor {
             listing,
             replace_after,
             lacks_zone,
+            apart,
         }
     }
 

@@ -44,6 +44,9 @@ pub(crate) struct NodeReport {
     pub(crate) replace_after: Option<Duration>,
     /// Whether the node runs without `--zone`.
     pub(crate) lacks_zone: bool,
+    /// The nodes that only seem dead or lost, because they are on two sides of a refusal. One of
+    /// `findings` says so.
+    pub(crate) apart: BTreeSet<u64>,
 }
 
 impl NodeReport {
@@ -234,6 +237,11 @@ impl Picture {
         // A node that has just returned is missed for a moment longer, but misses no other.
         let answers = [first.misses(other), second.misses(one)];
         answers.contains(&Some(true)) && !answers.contains(&Some(false))
+    }
+
+    /// Whether any node reports that `node` is [on one side of a refusal](NodeReport::apart).
+    pub(crate) fn is_apart(&self, node: u64) -> bool {
+        self.reports().any(|(_, report)| report.apart.contains(&node))
     }
 
     /// What `node` says of its member of `group`.

@@ -135,12 +135,14 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     let to_peers = to_peers.with("Master", Arc::clone(&naming) as _);
     let to_peers = to_peers.with("Tls", Arc::clone(&reporter) as _);
     let to_peers = Arc::new(to_peers.with("Backups", Arc::clone(&reporter) as _));
-    let (peer_server, mut dismissals) = match discovery {
-        Some(discovery) => {
-            let (server, dismissals) = discovery.run(&groups, &monitor, peer_listener, to_peers)?;
-            (server, Some(dismissals))
-        }
-        None => (peer_listener.serve(to_peers)?, None),
+    let (peer_server, mut dismissals) = if let Some(discovery) = discovery {
+        let (server, dismissals) = discovery.run(&groups, &monitor, peer_listener, to_peers)?;
+        (server, Some(dismissals))
+    } else {
+        let server = peer_listener.serve(to_peers)?;
+        let raft = groups.first().replicated().raft().clone();
+        health::other_cluster::watch(&monitor, raft, server.foreign_peers().clone());
+        (server, None)
     };
 
     allow_own_passwords(config, &front);

@@ -57,7 +57,8 @@ pub(super) fn all(picture: &Picture, groups: &[Group], may_stop: &[u64]) -> Vec<
     findings.extend(workload::findings(picture, groups));
     findings.extend(workload::small_nodes(picture, groups));
     findings.extend(listing::findings(picture, groups));
-    if groups.iter().all(|group| group.member(picture.me).is_none()) {
+    let is_member = groups.iter().any(|group| group.member(picture.me).is_some());
+    if !is_member && !picture.is_apart(picture.me) {
         findings.push(not_a_member(picture));
     }
     for (node, report) in picture.reports() {
@@ -108,6 +109,8 @@ fn faults_of_member(
         .is_some_and(|report| report.version.is_none() || report.slots.contains_key(&group.id));
     let is_diverged = picture.is_diverged(member.node, group.id);
     let by_state = match member.state {
+        // Such a node may be the only one with the data, so no cure may remove or replace it.
+        State::Dead | State::Lost | State::Missing if picture.is_apart(member.node) => None,
         State::Dead => Some(Kind::DeadNode),
         State::Lost if is_diverged => None,
         State::Lost | State::Missing if has_lost_all => Some(Kind::LostNode),

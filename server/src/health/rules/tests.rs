@@ -95,6 +95,23 @@ fn a_sound_cluster_can_spare_a_node_only_if_it_has_three() {
 }
 
 #[test]
+fn no_cure_removes_a_node_that_belongs_to_another_cluster() {
+    let mut picture = cluster(&[&[1, 2, 3]]);
+    picture.nodes.insert(3, Contact::Silent(LONG));
+    member(&mut picture, 2, 1).trouble = Some("founded apart".to_owned());
+    assert_eq!(kinds(&picture), [(Kind::DeadNode, Some(3)), (Kind::LostNode, Some(2))]);
+
+    report(&mut picture, 2).apart = [2, 3].into();
+    report(&mut picture, 2).findings = vec![Finding::new(Kind::ForeignNode, "", "")];
+    assert_eq!(kinds(&picture), [(Kind::ForeignNode, Some(2))]);
+
+    // Node 2 takes the other cluster's members for the latest ones.
+    member(&mut picture, 1, 1).members.truncate(1);
+    picture.me = 2;
+    assert_eq!(kinds(&picture), [(Kind::ForeignNode, Some(2))]);
+}
+
+#[test]
 fn one_missed_question_forbids_a_stop_but_is_no_finding_yet() {
     let mut picture = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
     picture.nodes.insert(3, Contact::Silent(Duration::from_secs(1)));
