@@ -5,7 +5,7 @@
 //! | `election` | vote requests or a survey are to be sent, or the election deadline has passed | election rules, surveys | election thread |
 //! | `entries_to_send` | a message to a follower is due that no other thread sends, or the result of a short read | appends, replies, commits, reads | replication thread |
 //! | `log_writer` | a mutation is queued, or a full disk is due to be checked | every rule that changes durable state | log writer |
-//! | `durable` | a mutation is on disk, or a snapshot has failed | log writer, applier, snapshot thread | election thread, `Raft::snapshot`, `take_snapshot` |
+//! | `durable` | a mutation is on disk, or a snapshot has failed | log writer, applier, snapshot thread | election thread, `Raft::snapshot`, `take_snapshot`, backups |
 //! | `committed` | there are entries to apply, or reads to serve or fail | commits, read rounds, log writer, snapshot thread | applier |
 //! | `members` | the members differ from the connected ones, or a change has progressed | configuration changes, learners that caught up, loss of leadership, answers to surveys | members thread, `change_membership`, `transfer_leadership` |
 //! | `leader` | the known leader has changed, or a leadership transfer timed out | role changes, new configurations | `wait_for_leader`, `Leadership` |

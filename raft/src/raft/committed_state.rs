@@ -1,12 +1,12 @@
 //! A copy of a running peer's committed state, for backups.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::error::Stopped;
 use crate::log::memory_bytes;
 use crate::memory::{self, spill::spill_entries};
 use crate::raft::Raft;
-use crate::rules::Rules;
+use crate::rules::{Due, Rules};
 use crate::types::{Entry, EntryId, Index, Snapshot, Term};
 
 /// The most entries that are cloned while the peer's lock is held once.
@@ -46,6 +46,27 @@ impl Raft {
         self.shared().step(Rules::release_commits).ok()?
     }
 
+    /// Like [`committed_state`](Self::committed_state), but waits while a new snapshot replaces the log.
+    /// Returns `None` at the `deadline`.
+    #[doc(hidden)]
+    pub fn wait_for_committed_state(
+        &self,
+        deadline: Instant,
+    ) -> Result<Option<CommittedState>, Stopped> {
+        let shared = self.shared();
+        loop {
+            let is_whole = shared.take(&shared.durable, |rules, now| {
+                Due::by(deadline, now, has_snapshot_at_base(rules).then_some(()))
+            })?;
+            if is_whole.is_none() {
+                return Ok(None);
+            }
+            if let Some(state) = self.committed_state(0)? {
+                return Ok(Some(state));
+            }
+        }
+    }
+
     /// Returns this peer's state up to its commit index.
     ///
     /// Returns `None` if the commit index is below `at_least`, or if a new snapshot is just
@@ -56,16 +77,15 @@ impl Raft {
         }
 
         let shared = self.shared();
-        let (mut state, base, through) = shared.look(|rules, _| {
+        let (mut state, base, through, is_whole) = shared.look(|rules, _| {
             let state = CommittedState {
                 current_term: rules.current_term(),
                 snapshot: rules.newest_snapshot(),
                 entries: Vec::new(),
             };
-            (state, rules.log().base(), rules.commit_index())
+            (state, rules.log().base(), rules.commit_index(), has_snapshot_at_base(rules))
         });
-        let has_snapshot_at_base = state.snapshot.is_some() || base == EntryId::default();
-        if !has_snapshot_at_base || through < at_least {
+        if !is_whole || through < at_least {
             return Ok(None);
         }
 
@@ -89,6 +109,11 @@ impl Raft {
         }
         Ok(Some(state))
     }
+}
+
+/// Whether the entries that the log has dropped are in a snapshot on the disk.
+fn has_snapshot_at_base(rules: &Rules) -> bool {
+    rules.newest_snapshot().is_some() || rules.log().base() == EntryId::default()
 }
 
 #[cfg(all(test, not(feature = "interleavings")))]

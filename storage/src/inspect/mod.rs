@@ -11,6 +11,7 @@ mod copy;
 mod defect;
 mod dump;
 mod history;
+mod new_directory;
 mod repair;
 mod salvage;
 mod scratch;
@@ -27,6 +28,8 @@ pub use defect::Defect;
 pub use dump::{Record, dump, dump_with_data};
 #[doc(hidden)]
 pub use history::History;
+#[doc(hidden)]
+pub use new_directory::create_directory;
 pub use repair::repair;
 #[cfg(test)]
 pub(crate) use repair::repair_on;

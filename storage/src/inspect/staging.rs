@@ -99,6 +99,11 @@ impl Staging {
         if !self.is_moved {
             self.rename(&self.dir, &self.evidence)?;
         }
+        self.publish()
+    }
+
+    /// Gives the new directory its name, which must be free or that of an empty directory.
+    pub(super) fn publish(&self) -> Result<(), StorageError> {
         self.rename(&self.new_dir, &self.dir)
     }
 

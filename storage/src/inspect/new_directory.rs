@@ -1,0 +1,44 @@
+//! Creates a whole directory in one step, so that an interrupted copy is never taken for a complete one.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::copy::Copy;
+use super::salvage::place_of;
+use super::staging::{Staging, parent_of};
+use crate::disk::files::io_error;
+use crate::fs::RealFs;
+use crate::{Entry, Identity, Snapshot, StorageError};
+
+/// Creates `dir` for `identity`, with `snapshot` and the `entries` after it. `dir` may exist if it is empty.
+///
+/// The files are written to `DIR.unfinished`, which gets its name when all are durable. If this is
+/// interrupted, repeat it.
+pub fn create_directory(
+    dir: &Path,
+    identity: Identity,
+    current_term: u64,
+    snapshot: Option<&Snapshot>,
+    entries: &[Entry],
+) -> Result<(), StorageError> {
+    if dir.read_dir().is_ok_and(|mut names| names.next().is_some()) {
+        return Err(io_error("create", dir, io::ErrorKind::DirectoryNotEmpty.into()));
+    }
+    let parent = parent_of(dir);
+    std::fs::create_dir_all(parent).map_err(|error| io_error("create", parent, error))?;
+
+    // Damaged bytes would get a new, valid checksum.
+    snapshot.map_or(Ok(()), |snapshot| snapshot.check(0, snapshot.len()))?;
+    entries.iter().try_for_each(|entry| entry.data.check())?;
+
+    let staging = Staging::of(Arc::new(RealFs), &place_of(dir)?)?;
+    staging.clear_unfinished(identity)?;
+    let mut copy = Copy::begin(&staging.new_dir, identity, current_term)?;
+    if let Some(snapshot) = snapshot {
+        copy.write_snapshot(snapshot)?;
+    }
+    copy.append(entries)?;
+    drop(copy);
+    staging.publish()
+}
