@@ -15,6 +15,11 @@ struct EmbeddingPage;
 #[doc = include_str!("../docs/library/server.md")]
 struct ServerPage;
 
+/// Compiles the page's examples.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/library/recovery.md")]
+struct RecoveryPage;
+
 /// Runs the page's examples.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/library/testing.md")]

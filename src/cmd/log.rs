@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use oarlock::storage::inspect::{self, Repaired, Salvage};
-use oarlock::storage::{DiskPersister, Identity, StorageError};
+use oarlock::storage::{DiskPersister, StorageError};
 use oarlock_cli::output::{remark, say};
 use oarlock_migrate::backup::for_tool;
 use oarlock_migrate::backup::groups::{MissingGroups, of_backup, scratch_beside};
-use oarlock_raft::{PeerId, adopt_history, first_of_new_cluster};
+use oarlock_node::begin_new_cluster;
+use oarlock_raft::PeerId;
 use oarlock_server::Member;
 use oarlock_server::backup;
-use oarlock_server::backup::restore::new_cluster_id;
 use oarlock_shards::node::group_dirs;
 
 use self::each_group::for_each_group;
@@ -224,19 +224,12 @@ fn new_cluster(dir: &Path, first: &Member, survivors: &SurvivorArgs) -> anyhow::
     let scratch = scratch_beside(salvage.dir());
     let groups = survivors.merge_groups(&mut salvage, &scratch)?;
 
-    // The last entry of the new log is a configuration with the new node as its only member.
     let former_id = PeerId(salvage.identity.node_id);
-    let former = (former_id, salvage.current_term);
-    let snapshot = salvage.snapshot.as_ref().map(|snapshot| &snapshot.meta);
+    let former = (salvage.identity, salvage.current_term);
     let new = (PeerId(first.id), first.address());
-    let entry = first_of_new_cluster(former, snapshot, &salvage.entries, new)?;
-    let snapshot = salvage.snapshot.as_mut().map(|snapshot| &mut snapshot.meta);
-    adopt_history(&entry, snapshot, &mut salvage.entries);
-    salvage.current_term = entry.id.term;
-    salvage.entries.push(entry);
-
-    let identity =
-        Identity { cluster_id: new_cluster_id(salvage.identity.cluster_id), node_id: first.id };
+    let (identity, term) =
+        begin_new_cluster(former, salvage.snapshot.as_mut(), &mut salvage.entries, new)?;
+    salvage.current_term = term;
     let repaired = salvage.put_in_place(identity)?;
     print_repair(&repaired)?;
 

@@ -81,8 +81,7 @@ fn refused_nodes_bootstrap_no_cluster_even_after_a_restart_and_can_then_join() {
     let mut site = edited.site(NEW[0]);
     std::fs::remove_dir_all(&site.dir).unwrap();
     site.joins = true;
-    let identity = oarlock::storage::DiskPersister::read_identity(&edited.site(OLD).dir).unwrap();
-    site.cluster_id = identity.map(|it| it.cluster_id);
+    site.cluster_id = old.cluster_id();
     let joined = start(&site);
     let change = oarlock::Change::default().adding(site.id, &site.members[&site.id]);
     old.change_membership(&change, LONG).unwrap();

@@ -5,6 +5,7 @@ mod database;
 mod edited_lists;
 mod mistakes;
 mod own_transport;
+mod recovery;
 mod verify;
 
 use std::collections::BTreeMap;

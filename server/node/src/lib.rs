@@ -51,12 +51,18 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod addresses;
+mod backup_error;
 mod execute_error;
+mod new_cluster;
 mod node;
 mod other_cluster;
+mod recovery;
 mod site;
 
+pub use backup_error::BackupError;
 pub use execute_error::{ExecuteError, InDoubt};
+#[doc(hidden)]
+pub use new_cluster::{BACKUP_NODE_ID, begin_new_cluster};
 pub use node::Node;
 pub use oarlock_raft::{
     Change, ChangeError, ChangeState, Cluster, ComparedReplica, Comparison, Configuration,
@@ -72,6 +78,7 @@ pub use oarlock_sessions::{Number, Numbered, Numbers, Once, Refused};
 pub use oarlock_storage::StorageError;
 #[doc(hidden)]
 pub use other_cluster::other_cluster;
+pub use recovery::{NewCluster, RecoveryError, last_entry, recover, restore};
 pub use site::{Site, SiteListener, SiteOptions, StartError, cluster_id_of, listen, listen_on_all};
 
 /// The consensus layer, with the labs' interface.

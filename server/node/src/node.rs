@@ -1,6 +1,7 @@
 //! [`Node`]: runs an embedding program's state machine, with a log on disk and peers over TCP.
 
 mod anywhere;
+mod backup;
 mod callbacks;
 mod leading;
 mod level;
@@ -46,6 +47,8 @@ use crate::site::{Site, SiteOptions, StartError};
 /// `node.raft().stopped()` for the reason.
 pub struct Node<M: StateMachine> {
     id: PeerId,
+    /// `None` on a transport of the program's own.
+    cluster_id: Option<u64>,
     replicated: Replicated<M>,
     service: Arc<dyn Service>,
     /// `None` on a transport of the program's own.
@@ -78,6 +81,7 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
         let _entered = ThreadSupervisor::default().enter();
         let (cluster, persister, listener) = Site::prepare(site)?.split();
         let mut node = Self::open(site.id, cluster, Box::new(persister), machine, options)?;
+        node.cluster_id = Some(listener.identity().cluster_id);
         node.server = Some(listener.serve(node.service())?);
         Ok(node)
     }
@@ -118,6 +122,7 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
         let service = Arc::new(service);
         Ok(Self {
             id,
+            cluster_id: None,
             replicated,
             service,
             server: None,

@@ -38,8 +38,8 @@ pub struct SiteOptions {
     /// commands could be lost. Replace such a member by a new node with a new id.
     pub dir: PathBuf,
     /// The cluster's id. `None` takes the id from the directory, or derives it from `members` for a
-    /// new cluster. A joining node must be given the id: [`DiskPersister::read_identity`] reads it
-    /// from any member's directory.
+    /// new cluster. A joining node must be given the id: a running member
+    /// [tells it](crate::Node::cluster_id), and [`DiskPersister::read_identity`] reads it from a directory.
     pub cluster_id: Option<u64>,
     /// Whether this node joins an existing cluster. It then waits until `change_membership` is
     /// called with `Change::default().adding(id, address)`. Only its own address is needed in

@@ -29,7 +29,7 @@ use crate::admin::messages::{
 use crate::admin::retry::Retry;
 
 /// The node id of a backup. No running node has it.
-pub const NO_NODE: u64 = 0;
+pub const NO_NODE: u64 = oarlock_node::BACKUP_NODE_ID;
 
 /// How long a node may take to report its status.
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(4);

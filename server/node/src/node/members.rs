@@ -44,6 +44,12 @@ impl<M: StateMachine> Node<M> {
         })
     }
 
+    /// The cluster's id, which a joining node needs as its [`SiteOptions::cluster_id`](crate::SiteOptions::cluster_id).
+    /// A node [on a transport of the program's own](Self::start_on) has none.
+    pub fn cluster_id(&self) -> Option<u64> {
+        self.cluster_id
+    }
+
     /// Adds a member that never votes, through the current leader: see
     /// [`Raft::add_learner`](oarlock_raft::Raft::add_learner). It takes commands and reads like any node.
     pub fn add_learner(

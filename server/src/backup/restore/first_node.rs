@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use oarlock_raft::{Configuration, PeerId, adopt_history, first_of_new_cluster};
+use oarlock_node::begin_new_cluster;
+use oarlock_raft::{Configuration, PeerId};
 use oarlock_storage::Identity;
 use oarlock_storage::inspect::Copy;
 
 use super::replay::Restored;
-use crate::backup::archive::names::unix_time;
 use crate::backup::copy::verify;
 use crate::backup::error::Error;
 use crate::backup::source::NO_NODE;
@@ -38,26 +38,17 @@ impl FirstNode {
         let member =
             Member::new(self.id.unwrap_or(unused), &self.peer_addr, Some(self.client_addr.clone()));
 
-        let former = (PeerId(NO_NODE), snapshot.meta.last_included.term);
-        let entry = first_of_new_cluster(
-            former,
-            Some(&snapshot.meta),
-            &[],
-            (PeerId(member.id), member.address()),
-        );
-        let entry = entry.map_err(|error| Error::Failed(error.to_string()))?;
-        adopt_history(&entry, Some(&mut snapshot.meta), &mut []);
+        let former = Identity { cluster_id: old_cluster_id, node_id: NO_NODE };
+        let former = (former, snapshot.meta.last_included.term);
+        let first = (PeerId(member.id), member.address());
+        let mut entries = Vec::new();
+        let begun = begin_new_cluster(former, Some(&mut snapshot), &mut entries, first);
+        let (identity, term) = begun.map_err(|error| Error::Failed(error.to_string()))?;
 
-        let identity = Identity { cluster_id: new_cluster_id(old_cluster_id), node_id: member.id };
-        let mut copy = Copy::begin(dir, identity, entry.id.term)?;
+        let mut copy = Copy::begin(dir, identity, term)?;
         copy.write_snapshot(&snapshot)?;
-        copy.append(&[entry])?;
+        copy.append(&entries)?;
         drop(copy);
         verify(dir).map(|()| identity)
     }
-}
-
-/// An id for the successor of a cluster. It depends on the time, so that two restores of one backup get different ids.
-pub fn new_cluster_id(old: u64) -> u64 {
-    oarlock_node::cluster_id_of(format!("{old}, {:?}", unix_time()).as_bytes())
 }

@@ -21,7 +21,7 @@ mod sources;
 pub mod survey;
 mod until;
 
-pub use first_node::{FirstNode, new_cluster_id};
+pub use first_node::FirstNode;
 pub use replay::{Restored, fencing_floor, replay};
 pub use route::Observer;
 pub use sources::Sources;

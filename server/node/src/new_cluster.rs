@@ -1,0 +1,37 @@
+//! Turns the data of one node, or of a backup, into that of a new cluster's first node.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use oarlock_raft::{
+    Entry, NewClusterError, PeerId, Snapshot, Term, adopt_history, first_of_new_cluster,
+};
+use oarlock_storage::Identity;
+
+use crate::site::cluster_id_of;
+
+/// The node id of a backup. No running node has it.
+pub const BACKUP_NODE_ID: u64 = 0;
+
+/// Makes `first` at `address` the only member in the `snapshot` and the `entries` of the directory `former`,
+/// whose term is `current_term`. Returns the identity and the term of the directory that is to hold them.
+pub fn begin_new_cluster(
+    (former, current_term): (Identity, Term),
+    snapshot: Option<&mut Snapshot>,
+    entries: &mut Vec<Entry>,
+    (first, address): (PeerId, String),
+) -> Result<(Identity, Term), NewClusterError> {
+    let meta = snapshot.map(|snapshot| &mut snapshot.meta);
+    let former_node = (PeerId(former.node_id), current_term);
+    let entry = first_of_new_cluster(former_node, meta.as_deref(), entries, (first, address))?;
+    adopt_history(&entry, meta, entries);
+
+    let term = entry.id.term;
+    entries.push(entry);
+    Ok((Identity { cluster_id: successor_id(former.cluster_id), node_id: first.0 }, term))
+}
+
+/// An id for the successor of a cluster. It depends on the time, so that two restores of one backup get different ids.
+fn successor_id(cluster_id: u64) -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    cluster_id_of(format!("{cluster_id}, {now:?}").as_bytes())
+}

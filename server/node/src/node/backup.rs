@@ -1,0 +1,33 @@
+//! Copies the committed state of a running node into a directory.
+
+use std::path::Path;
+
+use oarlock_raft::{CommittedState, EntryId, ReadError, StateMachine};
+use oarlock_storage::Identity;
+use oarlock_storage::inspect::create_directory;
+
+use super::Node;
+use crate::backup_error::BackupError;
+use crate::new_cluster::BACKUP_NODE_ID;
+
+impl<M: StateMachine> Node<M> {
+    /// Writes a backup into `dir`, which must be new or empty, and returns its last entry. It has every command
+    /// that any node answered before this call. [`restore`](crate::restore) makes a new cluster of it.
+    ///
+    /// Any node can do this while a majority runs, and it goes on serving meanwhile. The directory gets its name
+    /// only when the backup is complete and durable.
+    pub fn backup(&self, dir: impl AsRef<Path>) -> Result<EntryId, BackupError> {
+        let deadline = oarlock_sync::deadline_in(self.timeout);
+        self.read_until(|_| (), deadline)?;
+        let state = self.replicated.raft().wait_for_committed_state(deadline);
+        let CommittedState { current_term, snapshot, entries } =
+            state.map_err(ReadError::from)?.ok_or(ReadError::TimedOut)?;
+
+        let cluster_id = self.cluster_id.unwrap_or_default();
+        let identity = Identity { cluster_id, node_id: BACKUP_NODE_ID };
+        create_directory(dir.as_ref(), identity, current_term, snapshot.as_ref(), &entries)?;
+
+        let base = snapshot.map(|snapshot| snapshot.meta.last_included).unwrap_or_default();
+        Ok(entries.last().map_or(base, |entry| entry.id))
+    }
+}

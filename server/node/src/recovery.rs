@@ -1,0 +1,121 @@
+//! Begins a new cluster of one node: from a backup, or from the directory of a node whose majority is lost.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use oarlock_raft::{EntryId, NewClusterError, PeerId};
+use oarlock_storage::inspect::{Salvage, create_directory};
+use oarlock_storage::{Identity, StorageError};
+
+use crate::addresses;
+use crate::new_cluster::begin_new_cluster;
+
+/// The cluster that [`restore`] or [`recover`] has prepared.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NewCluster {
+    /// Its id, which differs from that of the old cluster. The nodes of the two refuse each other.
+    pub cluster_id: u64,
+    /// The last entry that it has of the old cluster's log.
+    pub last_entry: EntryId,
+    /// Descriptions of what [`recover`] could not read; empty unless the directory was damaged.
+    pub given_up: Vec<String>,
+    /// Where [`recover`] has put the old directory, unchanged.
+    pub old_dir: Option<PathBuf>,
+}
+
+/// Why [`restore`] or [`recover`] has failed. The old data is unchanged.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RecoveryError {
+    /// The new node's id or address is invalid.
+    #[error("{0}")]
+    Member(String),
+    /// The old cluster has had the new node's id, or its members cannot be read.
+    #[error(transparent)]
+    OldCluster(#[from] NewClusterError),
+    /// The backup is damaged.
+    #[error(
+        "the backup {dir} is damaged, and lacks {}; restore another, or save the rest with `recover`",
+        given_up.join(", and ")
+    )]
+    Damaged {
+        /// The backup.
+        dir: PathBuf,
+        /// Descriptions of the lost data.
+        given_up: Vec<String>,
+    },
+    /// A directory cannot be read or written, or a node runs on it.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+/// Makes `dir` the directory of a new cluster's only node, with the data of a [`backup`](crate::Node::backup).
+///
+/// The node is `id`, which the old cluster must never have had, and its peers reach it at `address`. `dir` must be
+/// new or empty. The backup is only read. Restore on one machine, and let further nodes
+/// [join](crate::Node::change_membership).
+pub fn restore(
+    backup: impl AsRef<Path>,
+    dir: impl AsRef<Path>,
+    id: PeerId,
+    address: &str,
+) -> Result<NewCluster, RecoveryError> {
+    let (salvage, identity, cluster) = read_for(backup.as_ref(), id, address)?;
+    if !cluster.given_up.is_empty() {
+        let dir = backup.as_ref().to_owned();
+        return Err(RecoveryError::Damaged { dir, given_up: cluster.given_up });
+    }
+
+    let Salvage { current_term, snapshot, entries, .. } = &salvage;
+    create_directory(dir.as_ref(), identity, *current_term, snapshot.as_ref(), entries)?;
+    Ok(cluster)
+}
+
+/// Makes the directory of a stopped node that of a new cluster's only node, after a majority is lost for good.
+///
+/// The node is `id`, which the old cluster must never have had, and its peers reach it at `address`. The old
+/// directory is kept beside the new one. If the call is interrupted, repeat it with the same `id`.
+///
+/// **Answered commands that only the lost nodes had are gone,** and unanswered ones in this log take effect.
+/// Of several directories, take the one with the greatest [`last_entry`]. Never start a node of the old cluster again.
+pub fn recover(
+    dir: impl AsRef<Path>,
+    id: PeerId,
+    address: &str,
+) -> Result<NewCluster, RecoveryError> {
+    let (salvage, identity, cluster) = read_for(dir.as_ref(), id, address)?;
+    let repaired = salvage.put_in_place(identity)?;
+    Ok(NewCluster { old_dir: Some(repaired.evidence), ..cluster })
+}
+
+/// The last readable entry in a backup, or in the directory of a stopped node. Of two directories of one cluster,
+/// the one with the greater entry has every answered command that the other has.
+pub fn last_entry(dir: impl AsRef<Path>) -> Result<EntryId, StorageError> {
+    Ok(Salvage::read(dir.as_ref())?.last())
+}
+
+/// Reads `dir`, and turns its data into that of the new node `id` at `address`, which gets the returned identity.
+fn read_for(
+    dir: &Path,
+    id: PeerId,
+    address: &str,
+) -> Result<(Salvage, Identity, NewCluster), RecoveryError> {
+    if id.0 == 0 {
+        return Err(RecoveryError::Member("ids begin at 1".to_owned()));
+    }
+    let members = addresses::checked(&BTreeMap::from([(id, address.to_owned())]));
+    let first = (id, members.map_err(RecoveryError::Member)?[&id].clone());
+
+    let mut salvage = Salvage::read(dir)?;
+    let last_entry = salvage.last();
+    let former = (salvage.identity, salvage.current_term);
+    let (identity, term) =
+        begin_new_cluster(former, salvage.snapshot.as_mut(), &mut salvage.entries, first)?;
+    salvage.current_term = term;
+
+    let given_up = salvage.given_up.clone();
+    let cluster =
+        NewCluster { cluster_id: identity.cluster_id, last_entry, given_up, old_dir: None };
+    Ok((salvage, identity, cluster))
+}
