@@ -7,6 +7,7 @@ mod mistakes;
 mod own_transport;
 mod recovery;
 mod verify;
+mod waits;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -7,6 +7,7 @@
 //! | `log_writer` | a mutation is queued, or a full disk is due to be checked | every rule that changes durable state | log writer |
 //! | `durable` | a mutation is on disk, or a snapshot has failed | log writer, applier, snapshot thread | election thread, `Raft::snapshot`, `take_snapshot`, backups |
 //! | `committed` | there are entries to apply, or reads to serve or fail | commits, read rounds, log writer, snapshot thread | applier |
+//! | `applied` | the state machine has applied further entries, or a snapshot | applier | `wait_for_stale_state` |
 //! | `members` | the members differ from the connected ones, or a change has progressed | configuration changes, learners that caught up, loss of leadership, answers to surveys | members thread, `change_membership`, `transfer_leadership` |
 //! | `leader` | the known leader has changed, or a leadership transfer timed out | role changes, new configurations | `wait_for_leader`, `Leadership` |
 //! | `jobs` | a snapshot is to be written | applier | snapshot thread |
@@ -109,6 +110,7 @@ pub(crate) struct Shared {
     pub(crate) entries_to_send: Condvar,
     pub(crate) log_writer: Condvar,
     pub(crate) committed: Condvar,
+    pub(crate) applied: Condvar,
     pub(crate) members: Condvar,
     pub(crate) leader: Condvar,
     pub(crate) durable: Condvar,
@@ -151,6 +153,7 @@ impl Shared {
             entries_to_send: Condvar::new(),
             log_writer: Condvar::new(),
             committed: Condvar::new(),
+            applied: Condvar::new(),
             members: Condvar::new(),
             leader: Condvar::new(),
             durable: Condvar::new(),
@@ -325,7 +328,7 @@ impl Shared {
         drop(state);
         let threads = [&self.election, &self.entries_to_send, &self.log_writer, &self.committed];
         let others = [&self.members, &self.leader, &self.jobs, &self.durable, &self.verifier];
-        for wake in threads.into_iter().chain(others) {
+        for wake in threads.into_iter().chain(others).chain([&self.applied]) {
             wake.notify_all();
         }
 
@@ -446,6 +449,7 @@ impl Shared {
             (wake.entries_to_send || state.has_settled_reads(), &self.entries_to_send),
             (wake.log_writer, &self.log_writer),
             (wake.committed, &self.committed),
+            (wake.applied, &self.applied),
             (wake.members || wake.leader, &self.members),
             (wake.leader, &self.leader),
             ((wake.verifier || wake.leader) && state.rules.is_verifying(), &self.verifier),

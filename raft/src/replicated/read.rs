@@ -12,7 +12,7 @@ use super::{Replicated, deadline_in};
 use crate::error::ReadError;
 use crate::replicated::applied_state::{ReadDone, Waiting};
 use crate::replicated::state_machine::StateMachine;
-use crate::rules::{ReadNumber, Rules};
+use crate::rules::{Due, ReadNumber, Rules};
 use crate::types::{EntryId, Index};
 
 /// The result of a read's closure, or its panic.
@@ -88,6 +88,31 @@ impl<M: StateMachine> Replicated<M> {
             return Err(self.why_stopped().into());
         }
         Ok(f(&sink.served.machine))
+    }
+
+    /// Runs `condition` like [`read_stale`](Self::read_stale): now, and whenever this peer has applied further
+    /// entries, until it gives a result or the `deadline` has passed.
+    #[doc(hidden)]
+    pub fn wait_for_stale_state<R>(
+        &self,
+        mut condition: impl FnMut(&M) -> Option<R>,
+        deadline: Instant,
+    ) -> Result<R, ReadError> {
+        let shared = self.raft.shared();
+        loop {
+            // The index is read before the state, so that no change after the look is missed.
+            let seen = shared.look(|rules, _| rules.last_applied());
+            if let Some(result) = self.read_stale(&mut condition)? {
+                return Ok(result);
+            }
+
+            let changed = shared.take(&shared.applied, |rules, now| {
+                // Steady changes must not keep the caller beyond its deadline.
+                let has_changed = rules.last_applied() > seen && now < deadline;
+                Due::by(deadline, now, has_changed.then_some(()))
+            })?;
+            changed.ok_or(ReadError::TimedOut)?;
+        }
     }
 
     /// Runs `f` on the state, unless the applier is at work. Also returns an index that it has applied.

@@ -104,6 +104,7 @@ impl Rules {
         // Entries may have been held back until now.
         self.wake.entries_to_send |=
             self.group_commit.is_instant && self.is_leader() && applied > self.applied.index;
+        self.wake.applied |= applied > self.applied.index;
         self.applied.advance(applied, &self.log);
     }
 

@@ -56,6 +56,7 @@ pub(crate) struct Wake {
     pub(crate) entries_to_send: bool,
     pub(crate) log_writer: bool,
     pub(crate) committed: bool,
+    pub(crate) applied: bool,
     pub(crate) leader: bool,
     pub(crate) members: bool,
     pub(crate) verifier: bool,

@@ -9,6 +9,7 @@ mod members;
 mod once;
 mod stated_level;
 mod status;
+mod wait;
 
 use std::fmt;
 use std::ops::Deref;

@@ -1,0 +1,31 @@
+//! Lets a caller at any node sleep until the state meets its condition.
+
+use std::time::Instant;
+
+use oarlock_raft::{ReadError, StateMachine};
+
+use super::Node;
+
+impl<M: StateMachine> Node<M> {
+    /// Waits until `condition` gives a result for the state, and returns that result. Returns `None` at the
+    /// `deadline`. The caller sleeps between changes, and sends no message meanwhile.
+    ///
+    /// The first look is a linearizable [`read`](Self::read), and fails like one if no majority answers before the
+    /// deadline. After that, `condition` is called whenever this node has applied further commands, perhaps
+    /// several at once. So wait for something that lasts, and change it only with a command: other callers see
+    /// the same state.
+    ///
+    /// `condition` runs on the calling thread while no command is applied. It should be short, and must not call
+    /// the node.
+    pub fn wait_for_state<R>(
+        &self,
+        condition: impl FnMut(&M) -> Option<R>,
+        deadline: Instant,
+    ) -> Result<Option<R>, ReadError> {
+        self.read_until(|_| (), deadline)?;
+        match self.replicated.wait_for_stale_state(condition, deadline) {
+            Err(ReadError::TimedOut) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+}
