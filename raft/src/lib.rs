@@ -20,7 +20,8 @@
 //! **Boundary:** this crate does not know what a command means, which network carries the messages,
 //! or how the log is laid out on disk.
 //!
-//! Names that this documentation hides are for Oarlock's other crates, and not for users.
+//! Names that this documentation hides are for Oarlock's other crates, or were shown by an earlier
+//! release and keep working.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -67,6 +68,7 @@ pub use peer::counters::{Counters, Histogram};
 pub use raft::{
     ApplyMsg, CommittedState, LeadershipTransferError, PeerStatus, Raft, RoleName, Start, Status,
 };
+#[doc(hidden)]
 pub use released::{HandOverError, Holdings, ReadBy, Trouble, Vouch};
 #[doc(hidden)]
 pub use replicated::{COMMAND_ADVICE, ONCE_MAGIC, VERIFY_INTERVAL};

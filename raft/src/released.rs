@@ -38,6 +38,7 @@ pub enum ReadBy<'a, M> {
     Voucher,
 }
 
+#[doc(hidden)]
 impl Raft {
     /// The former name of [`transfer_leadership`](Self::transfer_leadership).
     pub fn hand_over(&self, timeout: Duration) -> Result<PeerId, LeadershipTransferError> {
@@ -59,6 +60,7 @@ impl Raft {
     }
 }
 
+#[doc(hidden)]
 impl<M: StateMachine> Replicated<M> {
     /// The former name of [`transfer_leadership`](Self::transfer_leadership).
     pub fn hand_over(&self, timeout: Duration) -> Result<PeerId, LeadershipTransferError> {

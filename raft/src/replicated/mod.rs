@@ -59,7 +59,7 @@ pub struct ReplicatedOptions {
     /// A snapshot is taken when the log after the last snapshot exceeds both this many bytes and
     /// four times that snapshot's size, or down to half of its size if the disk has little room.
     /// One is taken earlier if [memory](crate::memory) runs short,
-    /// or if a restart would [repeat much work](StateMachine::has_incremental_snapshots). `None`
+    /// or if a restart would repeat much work. `None`
     /// turns automatic snapshots off, and with them those bounds.
     ///
     /// Each peer uses 60 to 100 % of the limit, depending on its id, so that the peers do not all

@@ -24,9 +24,13 @@ pub const ONCE_MAGIC: [u8; 8] = *b"OARONCE1";
 /// The state that is replicated. Every peer applies the same commands in the same order, so `apply`
 /// must depend only on the state and the command.
 ///
-/// A machine of moderate size needs only [`apply`](Self::apply), [`snapshot`](Self::snapshot) and
-/// [`restore`](Self::restore). The other methods are for a state that is too large to copy, or to
-/// read completely at each start.
+/// Most machines need only [`apply`](Self::apply), [`snapshot`](Self::snapshot) and [`restore`](Self::restore).
+///
+/// | for | also implement |
+/// |---|---|
+/// | peers that compare their states | [`view`](Self::view) |
+/// | a state in a database of your own | [`applied_index`](Self::applied_index), [`restore_from`](Self::restore_from) |
+/// | a state that is too large to copy | [`unsaved_bytes`](Self::unsaved_bytes), [`freeze`](Self::freeze), [`published`](Self::published) |
 pub trait StateMachine: Send + 'static {
     /// A command, which is stored in the log in encoded form.
     ///
@@ -55,6 +59,7 @@ pub trait StateMachine: Send + 'static {
     /// large parts of commands can keep `bytes` instead of copying from it, since the log holds
     /// them in memory until the next snapshot anyway. Commands that arrived together may share one
     /// buffer, which then stays alive as a whole.
+    #[doc(hidden)]
     fn apply_encoded(&mut self, id: EntryId, bytes: &Payload) -> Result<Self::Output, CodecError> {
         Ok(self.apply(id, codec::decode(bytes)?))
     }
@@ -64,6 +69,7 @@ pub trait StateMachine: Send + 'static {
     /// It is called before a command is appended, because an undecodable entry would stop every
     /// peer, and for the first command in the log at start-up. The default decodes the command. A
     /// machine that reads commands in place should validate them in place here.
+    #[doc(hidden)]
     fn check_encoded(bytes: &[u8]) -> Result<(), CodecError>
     where
         Self: Sized,
@@ -82,6 +88,7 @@ pub trait StateMachine: Send + 'static {
 
     /// Has no effect: the applier thread applies every command.
     #[deprecated(note = "has no effect: the thread that applies commands applies every one")]
+    #[doc(hidden)]
     fn is_quick(&self, bytes: &Payload) -> bool {
         let _ = bytes;
         false
@@ -103,6 +110,17 @@ pub trait StateMachine: Send + 'static {
     /// On an error, which should say what is wrong with the bytes, the state must stay unchanged.
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError>;
 
+    /// Returns a view of the current state, so that the peers can [compare](crate::Replicated::verify)
+    /// digests of their states. The default returns `None`, and the peer then takes no part.
+    ///
+    /// Commands and reads wait for this call. A small machine can return
+    /// `Some(Box::new(self.snapshot()))`; a large one should share immutable data.
+    ///
+    /// It is first called on the initial state. If it returns `None` then, it is not called again.
+    fn view(&mut self) -> Option<Box<dyn StateView>> {
+        None
+    }
+
     /// For a machine that keeps its state through a restart, as in a database: the index of the last entry that the
     /// state includes, or 0 in a new state. The default is `None`, for a machine that always starts empty.
     ///
@@ -115,9 +133,16 @@ pub trait StateMachine: Send + 'static {
         None
     }
 
+    /// Like [`restore`](Self::restore), for a machine that keeps the snapshot and reads from it.
+    /// The default calls `restore`.
+    fn restore_from(&mut self, snapshot: &Snapshot) -> Result<(), RestoreError> {
+        self.restore(&snapshot.bytes())
+    }
+
     /// The approximate size of the state in a snapshot, if that is cheap to know. When most of the
     /// state has been deleted, the next snapshot is taken early to free disk space. The default is
     /// `None`.
+    #[doc(hidden)]
     fn state_bytes(&self) -> Option<u64> {
         None
     }
@@ -138,12 +163,14 @@ pub trait StateMachine: Send + 'static {
     /// snapshot: after half a second at the earliest, and so soon that a restart repeats at most
     /// five seconds. Other machines get one after half a second plus a second for each 20 MB of
     /// their last snapshot.
+    #[doc(hidden)]
     fn has_incremental_snapshots(&self) -> bool {
         false
     }
 
     /// Called once before the first command. A machine in which one command can make more new
     /// values than memory holds can move those to the disk with `spill`. The default does nothing.
+    #[doc(hidden)]
     fn set_spill(&mut self, spill: Arc<dyn Spill>) {
         let _ = spill;
     }
@@ -178,28 +205,12 @@ pub trait StateMachine: Send + 'static {
         None
     }
 
-    /// Returns a view of the current state, so that the peers can [compare](crate::Replicated::verify)
-    /// digests of their states. The default returns `None`, and the peer then takes no part.
-    ///
-    /// Commands and reads wait for this call. A small machine can return
-    /// `Some(Box::new(self.snapshot()))`; a large one should share immutable data.
-    ///
-    /// It is first called on the initial state. If it returns `None` then, it is not called again.
-    fn view(&mut self) -> Option<Box<dyn StateView>> {
-        None
-    }
-
-    /// Like [`restore`](Self::restore), for a machine that keeps the snapshot and reads from it.
-    /// The default calls `restore`.
-    fn restore_from(&mut self, snapshot: &Snapshot) -> Result<(), RestoreError> {
-        self.restore(&snapshot.bytes())
-    }
-
     /// Called with `true` before a starting peer replays its log, and with `false` afterwards.
     /// Clients wait during the replay, so the machine may put off work that only reads need.
     ///
     /// The machine can still be read, restored or frozen before the call with `false`, if a new
     /// leader truncates the log. The default does nothing.
+    #[doc(hidden)]
     fn set_replaying(&mut self, replaying: bool) {
         let _ = replaying;
     }
@@ -213,12 +224,14 @@ pub trait StateMachine: Send + 'static {
     /// Whether clients of other peers may be waiting for the commands that were applied since the last
     /// call. A leader then tells its followers at once that these are committed, whatever
     /// [`commit_news_delay`](crate::Options::commit_news_delay) says. The default returns false.
+    #[doc(hidden)]
     fn take_news(&mut self) -> bool {
         false
     }
 
     /// Whether clients of this peer wait for the state to change. A follower then applies each entry
     /// as soon as it is committed, and not every few milliseconds. The default returns false.
+    #[doc(hidden)]
     fn is_watched(&self) -> bool {
         false
     }

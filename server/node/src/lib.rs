@@ -1,18 +1,18 @@
 //! One node of a replicated state machine, with threads and locks, and no async runtime.
 //!
-//! Implement [`StateMachine`] for your type, and start a [`Node`] with it on each machine. Any node
-//! takes commands. When [`submit`](Node::submit) returns an output, the command is on the disks of
-//! a majority.
+//! Implement three methods of [`StateMachine`] for your type, wrap it in [`Once`], and start a [`Node`] with it on
+//! each machine. Any node takes commands. When [`execute`](Node::execute) returns an output, the command is on the
+//! disks of a majority, and has taken effect exactly once.
 //!
 //! ```
 //! use std::collections::BTreeMap;
 //!
 //! use oarlock_node::{
-//!     EntryId, Node, PeerId, ReplicatedOptions, RestoreError, SiteOptions, StateMachine, Wire,
+//!     EntryId, Node, Once, PeerId, ReplicatedOptions, RestoreError, SiteOptions, StateMachine, Wire,
 //! };
 //!
 //! /// The command that changes the state.
-//! #[derive(serde::Serialize, serde::Deserialize)]
+//! #[derive(Debug, serde::Serialize, serde::Deserialize)]
 //! struct Add(u64);
 //! impl Wire for Add {}
 //!
@@ -42,11 +42,21 @@
 //! let id = PeerId(1);
 //! let members = BTreeMap::from([(id, "127.0.0.1:0".to_owned())]);
 //! let site = SiteOptions::new(id, members, dir.path().join("node-1"));
-//! let node = Node::start(&site, Counter::default(), ReplicatedOptions::default())?;
-//! assert_eq!(node.submit(&Add(2))?, 2);
+//! let node = Node::start(&site, Once::new(Counter::default()), ReplicatedOptions::default())?;
+//! assert_eq!(node.execute(Add(2))?, 2);
 //! assert_eq!(node.read(|counter| counter.0)?, 2);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! | next | see |
+//! |---|---|
+//! | the calls of a running node, each with an example | [`Node`] |
+//! | its addresses, its directory and its secret | [`SiteOptions`] |
+//! | its time-outs and snapshots | [`ReplicatedOptions`] |
+//! | a new cluster from a backup, or after a lost majority | [`restore`], [`recover`] |
+//!
+//! The other names are the arguments and results of these. Names that this documentation hides are for Oarlock's other
+//! crates, or were shown by an earlier release and keep working.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -65,21 +75,26 @@ pub use execute_error::{ExecuteError, InDoubt};
 pub use new_cluster::{BACKUP_NODE_ID, begin_new_cluster};
 pub use node::Node;
 pub use oarlock_raft::{
-    Change, ChangeError, ChangeState, Cluster, ComparedReplica, Comparison, Configuration,
-    Consistency, Digest, Digester, Entry, EntryId, Frozen, HandOverError, HealthIssue, Index,
-    Leadership, LeadershipTransferError, LeaseReads, OpenError, Options, PeerId, PeerStatus, Peers,
-    Raft, ReadError, Replicated, ReplicatedOptions, RestoreError, RoleName, Room, Snapshot,
-    SnapshotError, StateMachine, StateView, Status, Stopped, SubmitError, TakeSnapshotError, Term,
-    Verdict, VerifyError,
+    Change, ChangeError, Cluster, ComparedReplica, Comparison, Configuration, Consistency, Digest,
+    Digester, Entry, EntryId, Frozen, HealthIssue, Index, Leadership, LeadershipTransferError,
+    LeaseReads, OpenError, Options, PeerId, PeerStatus, Peers, Raft, ReadError, Replicated,
+    ReplicatedOptions, RestoreError, RoleName, Room, Snapshot, SnapshotError, StateMachine,
+    StateView, Status, Stopped, SubmitError, TakeSnapshotError, Term, Verdict, VerifyError,
 };
+#[doc(hidden)]
+pub use oarlock_raft::{ChangeState, HandOverError};
 pub use oarlock_rpc::codec::{self, CodecError, Wire};
 pub use oarlock_rpc::tcp::Secret;
-pub use oarlock_sessions::{Number, Numbered, Numbers, Once, Refused};
+#[doc(hidden)]
+pub use oarlock_sessions::{Number, Numbers};
+pub use oarlock_sessions::{Numbered, Once, Refused};
 pub use oarlock_storage::StorageError;
 #[doc(hidden)]
 pub use other_cluster::other_cluster;
 pub use recovery::{NewCluster, RecoveryError, last_entry, recover, restore};
-pub use site::{Site, SiteListener, SiteOptions, StartError, cluster_id_of, listen, listen_on_all};
+pub use site::{Site, SiteListener, SiteOptions, StartError};
+#[doc(hidden)]
+pub use site::{cluster_id_of, listen, listen_on_all};
 
 /// The consensus layer, with the labs' interface.
 pub use oarlock_raft as raft;

@@ -54,7 +54,7 @@ pub enum RecoveryError {
 ///
 /// The node is `id`, which the old cluster must never have had, and its peers reach it at `address`. `dir` must be
 /// new or empty. The backup is only read. Restore on one machine, and let further nodes
-/// [join](crate::Node::change_membership).
+/// [join](crate::Node::change_membership). [`Node::backup`](crate::Node::backup) has an example.
 pub fn restore(
     backup: impl AsRef<Path>,
     dir: impl AsRef<Path>,
@@ -79,6 +79,19 @@ pub fn restore(
 ///
 /// **Answered commands that only the lost nodes had are gone,** and unanswered ones in this log take effect.
 /// Of several directories, take the one with the greatest [`last_entry`]. Never start a node of the old cluster again.
+///
+/// ```
+#[doc = include_str!("node/example_setup.txt")]
+/// node.execute(Add(2))?;
+/// drop(node);
+///
+/// let (id, address) = (PeerId(4), "127.0.0.1:0");
+/// recover(&site.dir, id, address)?;
+/// let site = SiteOptions::new(id, [(id, address.to_owned())].into(), site.dir);
+/// let node = Node::start(&site, Once::new(Counter::default()), ReplicatedOptions::default())?;
+/// assert_eq!(node.read(|counter| counter.0)?, 2);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub fn recover(
     dir: impl AsRef<Path>,
     id: PeerId,

@@ -29,7 +29,7 @@ pub struct SiteOptions {
     /// followed by a slash and the `host:port` for its clients.
     ///
     /// These members bootstrap the cluster. From then on the log says who the members are and where
-    /// they are; an address given here is the fallback if no node answers at the address in the
+    /// they are, so a longer list adds no node. An address given here is the fallback if no node answers at the address in the
     /// log.
     pub members: BTreeMap<PeerId, String>,
     /// This node's data directory, which is created if it does not exist.

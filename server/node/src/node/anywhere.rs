@@ -38,19 +38,20 @@ pub(super) enum NotAccepted {
 }
 
 impl<M: StateMachine<Output: Wire>> Node<M> {
-    /// Replicates `command` through the leader, and returns the output of the leader's state
-    /// machine. A later [`read`](Self::read) at any node sees the command.
+    /// Takes the place of [`execute`](Self::execute) for a machine without [`Once`](crate::Once), such as one
+    /// with a database of its own. Sends `command` to the leader at most once, and returns its output.
     ///
     /// Waits for a leader for up to the options' time-out (5 s by default), and then returns
     /// [`SubmitError::NotLeader`]: the command has no effect. After some other errors the command
     /// may still take effect, so check [`SubmitError::may_have_taken_effect`] before you submit it
-    /// again, or use [`execute`](Self::execute).
+    /// again.
     pub fn submit(&self, command: &M::Command) -> Result<M::Output, SubmitError> {
         self.submit_until(command, oarlock_sync::deadline_in(self.timeout))
     }
 
     /// Like [`submit`](Self::submit), with a deadline. If the leader is another node and does not
     /// answer within two seconds, this returns [`SubmitError::Unknown`].
+    #[doc(hidden)]
     pub fn submit_until(
         &self,
         command: &M::Command,
@@ -92,6 +93,13 @@ impl<M: StateMachine> Node<M> {
     ///
     /// A node whose state has [diverged](oarlock_raft::Consistency::is_diverged) fails with
     /// [`ReadError::NotLeader`].
+    ///
+    /// ```
+    #[doc = include_str!("example_setup.txt")]
+    /// node.execute(Add(2))?;
+    /// assert_eq!(node.read(|counter| counter.0)?, 2);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn read<R: Send + 'static>(
         &self,
         f: impl FnOnce(&M) -> R + Send + 'static,
@@ -99,7 +107,16 @@ impl<M: StateMachine> Node<M> {
         self.read_until(f, oarlock_sync::deadline_in(self.timeout))
     }
 
+    /// Runs `f` on this node's state as it is. That needs no majority, and is **not linearizable**: `f` may miss any
+    /// number of the latest commands, and after a restart it may see an older state than before.
+    ///
+    /// `f` runs on the calling thread, and no command is applied meanwhile. Neither `f` nor a callback may call this.
+    pub fn read_stale<R>(&self, f: impl FnOnce(&M) -> R) -> Result<R, ReadError> {
+        self.replicated.read_stale(f)
+    }
+
     /// Like [`read`](Self::read), with a deadline.
+    #[doc(hidden)]
     pub fn read_until<R: Send + 'static>(
         &self,
         f: impl FnOnce(&M) -> R + Send + 'static,

@@ -16,6 +16,19 @@ impl<M: StateMachine> Node<M> {
     ///
     /// Any node can do this while a majority runs, and it goes on serving meanwhile. The directory gets its name
     /// only when the backup is complete and durable.
+    ///
+    /// ```
+    #[doc = include_str!("example_setup.txt")]
+    /// node.execute(Add(2))?;
+    /// node.backup(dir.join("monday"))?;
+    ///
+    /// let (id, address) = (PeerId(2), "127.0.0.1:0");
+    /// restore(dir.join("monday"), dir.join("node-2"), id, address)?;
+    /// let site = SiteOptions::new(id, [(id, address.to_owned())].into(), dir.join("node-2"));
+    /// let restored = Node::start(&site, Once::new(Counter::default()), ReplicatedOptions::default())?;
+    /// assert_eq!(restored.read(|counter| counter.0)?, 2);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn backup(&self, dir: impl AsRef<Path>) -> Result<EntryId, BackupError> {
         let deadline = oarlock_sync::deadline_in(self.timeout);
         self.read_until(|_| (), deadline)?;

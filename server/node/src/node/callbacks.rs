@@ -10,6 +10,7 @@ use super::Node;
 use super::anywhere::{Leader, decode_read_index, read_index_args, result_of, submit_method};
 use super::leading::READ_INDEX;
 
+/// # Callers that cannot wait
 impl<M: StateMachine<Output: Wire>> Node<M> {
     /// Like [`submit`](Self::submit), but returns at once, and fails with [`SubmitError::NotLeader`] if no leader can
     /// be reached now. Commands that are in flight together may be applied in any order.

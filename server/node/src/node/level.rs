@@ -8,6 +8,7 @@ use oarlock_rpc::Call;
 use super::Node;
 use super::stated_level::{LEVEL_MIN, STATED_LEVEL};
 
+/// # New kinds of commands
 impl<M: StateMachine> Node<M> {
     /// States which commands this build of your program knows, as a number that you raise with each
     /// new kind of command. Until this call a node states 1, and so does a lower number.

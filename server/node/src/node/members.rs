@@ -14,10 +14,25 @@ use super::leading::{ADD_LEARNER, AddLearner, CHANGE_MEMBERS, ChangeMembers, Cha
 /// The leader replies after this time at the latest, which is well below the time-out of a call.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// # Members and backups
 impl<M: StateMachine> Node<M> {
-    /// Changes the membership through the current leader: see
-    /// [`Raft::change_membership`](oarlock_raft::Raft::change_membership). Repeating an unfinished
-    /// change resumes it.
+    /// Adds, removes or replaces members through the current leader, and returns the new members. Start a new
+    /// node first, as one that [joins](crate::SiteOptions::joins). Repeating an unfinished change resumes it;
+    /// [`Raft::change_membership`](oarlock_raft::Raft::change_membership) has the details.
+    ///
+    /// ```
+    #[doc = include_str!("example_setup.txt")]
+    /// # let address = free_address();
+    /// let id = PeerId(2);
+    /// let mut site = SiteOptions::new(id, [(id, address.clone())].into(), dir.join("node-2"));
+    /// site.joins = true;
+    /// site.cluster_id = node.cluster_id();
+    /// let second = Node::start(&site, Once::new(Counter::default()), ReplicatedOptions::default())?;
+    ///
+    /// let change = Change::default().adding(id, address);
+    /// assert!(node.change_membership(&change, Duration::from_secs(60))?.is_voter(id));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn change_membership(
         &self,
         change: &Change,

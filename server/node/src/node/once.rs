@@ -37,6 +37,7 @@ impl<T> Ending<T> {
     }
 }
 
+/// # Commands and reads
 impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
     /// Executes `command` once through the leader, and returns the state machine's output. If a leader fails before it
     /// answers, the command is submitted again under the same number, and only its first copy is executed.
@@ -46,11 +47,19 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
     ///
     /// A node may have 1,024 such commands in flight. A further one waits for the oldest, and is refused with
     /// [`SubmitError::Busy`] if its time runs out.
+    ///
+    /// ```
+    #[doc = include_str!("example_setup.txt")]
+    /// assert_eq!(node.execute(Add(2))?, 2);
+    /// assert_eq!(node.execute(Add(3))?, 5);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn execute(&self, command: M::Command) -> Result<M::Output, ExecuteError<M::Command>> {
         self.execute_until(command, oarlock_sync::deadline_in(self.timeout))
     }
 
     /// Like [`execute`](Self::execute), with a deadline.
+    #[doc(hidden)]
     pub fn execute_until(
         &self,
         command: M::Command,
@@ -62,6 +71,19 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
 
     /// Returns the output of a command that is in doubt, and executes the command only if that has not happened yet.
     /// Waits like [`execute`](Self::execute), and never fails with [`ExecuteError::NotExecuted`].
+    ///
+    /// ```
+    #[doc = include_str!("example_setup.txt")]
+    /// let mut result = node.execute(Add(2));
+    /// while let Err(ExecuteError::InDoubt(command)) = result {
+    ///     if let Some(stopped) = node.stopped() {
+    ///         return Err(stopped.into());
+    ///     }
+    ///     result = node.repeat(command);
+    /// }
+    /// assert_eq!(result?, 2);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn repeat(
         &self,
         command: InDoubt<M::Command>,
@@ -70,6 +92,7 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
     }
 
     /// Like [`repeat`](Self::repeat), with a deadline.
+    #[doc(hidden)]
     pub fn repeat_until(
         &self,
         command: InDoubt<M::Command>,
@@ -80,11 +103,13 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
 
     /// Like [`execute`](Self::execute), but an unknown result is [`SubmitError::Unknown`], and cannot be repeated
     /// safely: another call submits a new command.
+    #[doc(hidden)]
     pub fn submit_once(&self, command: M::Command) -> Result<M::Output, SubmitError> {
         self.submit_once_until(command, oarlock_sync::deadline_in(self.timeout))
     }
 
     /// Like [`submit_once`](Self::submit_once), with a deadline.
+    #[doc(hidden)]
     pub fn submit_once_until(
         &self,
         command: M::Command,

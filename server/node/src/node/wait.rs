@@ -17,6 +17,17 @@ impl<M: StateMachine> Node<M> {
     ///
     /// `condition` runs on the calling thread while no command is applied. It should be short, and must not call
     /// the node.
+    ///
+    /// ```
+    #[doc = include_str!("example_setup.txt")]
+    /// let deadline = Instant::now() + Duration::from_secs(60);
+    /// let seen = std::thread::scope(|scope| {
+    ///     scope.spawn(|| node.execute(Add(3)));
+    ///     node.wait_for_state(|counter| (counter.0 > 0).then_some(counter.0), deadline)
+    /// })?;
+    /// assert_eq!(seen, Some(3));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn wait_for_state<R>(
         &self,
         condition: impl FnMut(&M) -> Option<R>,

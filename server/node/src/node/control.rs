@@ -1,0 +1,81 @@
+//! What an operator does with one node: watch its status, and stop it.
+
+use std::time::Duration;
+
+use oarlock_raft::{
+    HealthIssue, LeadershipTransferError, PeerId, Replicated, StateMachine, Status, Stopped,
+};
+
+use super::Node;
+use crate::other_cluster::other_cluster;
+
+/// # Operation
+impl<M: StateMachine> Node<M> {
+    /// This node's view of its cluster. Watch [`trouble`](Status::trouble) at every node: it is set while
+    /// something needs an operator, and [`HealthIssue::explain`] says what to do.
+    ///
+    /// ```
+    #[doc = include_str!("example_setup.txt")]
+    /// let status = node.status();
+    /// if let Some(trouble) = &status.trouble {
+    ///     eprintln!("{}", trouble.explain(status.id, &status.configuration));
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn status(&self) -> Status {
+        let mut status = self.replicated.status();
+        let diverged = || self.replicated.is_quarantined().then_some(HealthIssue::Diverged);
+        let dialers = self.server.as_ref().map(|server| server.foreign_peers().ids());
+        let other_cluster = || other_cluster(self.replicated.raft(), dialers.unwrap_or_default());
+        status.trouble = status.trouble.or_else(diverged).or_else(other_cluster);
+        status
+    }
+
+    /// Why this node has stopped, if it has. A node stops by itself if its disk fails, if `apply` or one of its
+    /// threads panics, or if it is removed from its cluster. The process goes on, and can wait for
+    /// [that moment](oarlock_raft::Raft::stop_signal).
+    pub fn stopped(&self) -> Option<Stopped> {
+        self.replicated.raft().stopped()
+    }
+
+    /// Lets another voter lead, and returns its id. Before a [`stop`](Self::stop), that spares the others an
+    /// election time-out. Fails if this node does not lead, or has no successor.
+    ///
+    /// ```
+    #[doc = include_str!("example_setup.txt")]
+    /// match node.transfer_leadership(Duration::from_secs(1)) {
+    ///     Ok(successor) => println!("node {successor} leads now"),
+    ///     Err(error) => println!("no transfer: {error}"),
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn transfer_leadership(
+        &self,
+        timeout: Duration,
+    ) -> Result<PeerId, LeadershipTransferError> {
+        self.replicated.transfer_leadership(timeout)
+    }
+
+    /// Stops the node and joins its threads, so a callback must not call this. Waiting callers get
+    /// an error.
+    ///
+    /// ```
+    #[doc = include_str!("example_setup.txt")]
+    /// node.stop();
+    /// assert!(node.stopped().is_some());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn stop(&self) {
+        if let Some(server) = &self.server {
+            server.shutdown();
+        }
+        self.replicated.kill();
+    }
+
+    /// This node's own peer, which forwards nothing to the leader. It reports [changes of
+    /// leadership](Replicated::leadership), takes [a snapshot on request](Replicated::take_snapshot), and has the
+    /// [comparisons](Replicated::wait_for_comparison) of a machine with a [`view`](StateMachine::view).
+    pub fn replicated(&self) -> &Replicated<M> {
+        &self.replicated
+    }
+}

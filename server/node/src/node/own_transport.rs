@@ -1,0 +1,38 @@
+//! A node on a transport and a storage of the program's own.
+
+use std::sync::Arc;
+
+use oarlock_raft::{Cluster, OpenError, PeerId, ReplicatedOptions, StateMachine};
+use oarlock_rpc::Service;
+use oarlock_rpc::codec::Wire;
+use oarlock_storage::Persister;
+use oarlock_sync::threads::ThreadSupervisor;
+
+use super::Node;
+
+/// # A transport of your own
+impl<M: StateMachine<Output: Wire>> Node<M> {
+    /// Like [`start`](Self::start), on a transport and a storage of the program's choice. The node calls the others
+    /// through the [`End`](oarlock_rpc::End)s of `cluster`, and the program passes their calls to its
+    /// [`service`](Self::service).
+    ///
+    /// The transport may lose, delay and reorder calls. It must end each call some time, and must not deliver one
+    /// twice, because a forwarded command would then be applied twice.
+    pub fn start_on(
+        id: PeerId,
+        cluster: Cluster,
+        persister: Box<dyn Persister>,
+        machine: M,
+        options: ReplicatedOptions,
+    ) -> Result<Self, OpenError> {
+        let _entered = ThreadSupervisor::default().enter();
+        Self::open(id, cluster, persister, machine, options)
+    }
+}
+
+impl<M: StateMachine> Node<M> {
+    /// Answers the calls of the other nodes: those of Raft, and what they forward.
+    pub fn service(&self) -> Arc<dyn Service> {
+        Arc::clone(&self.service)
+    }
+}
