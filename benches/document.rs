@@ -9,9 +9,14 @@ const DOCUMENT: &str = "docs/reference/performance.md";
 /// Replaces the text between the lines `<!-- part: begin -->` and `<!-- part: end -->` of the
 /// document. If the document has no such lines, it stays as it is.
 pub(crate) fn write(part: &str, tables: &str) {
+    write_in(DOCUMENT, part, tables);
+}
+
+/// Like [`write`], for the page `document`.
+pub(crate) fn write_in(document: &str, part: &str, tables: &str) {
     // `benches/compare` is a package of its own, two folders below the root.
     let mut roots = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
-    let path = roots.find_map(|root| Some(root.join(DOCUMENT)).filter(|path| path.is_file()));
+    let path = roots.find_map(|root| Some(root.join(document)).filter(|path| path.is_file()));
     let path = path.expect("the document exists");
     let text = fs::read_to_string(&path).expect("the document can be read");
 
@@ -21,7 +26,7 @@ pub(crate) fn write(part: &str, tables: &str) {
         Some((before, after))
     });
     let Some((before, after)) = place else {
-        return eprintln!("{DOCUMENT} has no place for {part}: its tables are only printed");
+        return eprintln!("{document} has no place for {part}: its tables are only printed");
     };
 
     let text = format!("{before}{begin}\n{}\n\n{end}{after}", tables.trim());

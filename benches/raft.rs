@@ -1,15 +1,21 @@
-//! Criterion benchmarks of the library, with three peers in one process: writes with logs in memory
-//! and on disk, reads, a bare call over the simulated network, and several groups side by side.
+//! Benchmarks of the library, with three peers in one process: the latencies of single calls, and with Criterion
+//! the writes of many callers and of several groups. The logs are in memory or on disk.
 //! The network has no faults and no delays, so the figures are those of Oarlock's own code.
 //!
-//! `cargo bench --bench raft`
+//! `cargo bench --bench raft` runs all. `-- latencies` measures only those, and `-- --write` also rewrites their
+//! table in `docs/library/raft.md`.
+
+#[expect(dead_code, reason = "this bench has its table on a page of its own")]
+mod document;
 
 use std::collections::BTreeMap;
+use std::fmt::{Display, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{BenchmarkId, Criterion, Throughput};
+use oarlock::raft::{ApplyMsg, Raft};
 use oarlock::rpc::{End, Method, ReplySlot, Router, Service, UnknownMethod};
 use oarlock::storage::{DiskOptions, DiskPersister, MemoryPersister, Persister};
 use oarlock::{EntryId, PeerId, Replicated, ReplicatedOptions, RestoreError, StateMachine, Wire};
@@ -21,6 +27,9 @@ const CALLERS: [u64; 3] = [1, 16, 64];
 /// The numbers of groups that share the process.
 const GROUPS: [usize; 3] = [1, 2, 4];
 const CALLERS_OF_A_GROUP: u64 = 16;
+/// The calls of each kind whose latency is measured.
+const CALLS: usize = 2000;
+const PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Put(Vec<u8>);
@@ -55,6 +64,32 @@ enum Medium {
     Disk,
 }
 
+impl Medium {
+    /// The persister of peer `id`. A directory is added to `dirs`.
+    fn persister(self, id: u64, dirs: &mut Vec<tempfile::TempDir>) -> Box<dyn Persister> {
+        match self {
+            Self::Memory => Box::new(MemoryPersister::new()),
+            Self::Disk => {
+                let dir = tempfile::tempdir().expect("a temporary directory");
+                let options = DiskOptions { cluster_id: Some(1), ..DiskOptions::new(id) };
+                let persister =
+                    DiskPersister::open(dir.path(), options).expect("a new directory opens");
+                dirs.push(dir);
+                Box::new(persister)
+            }
+        }
+    }
+}
+
+/// A new, enabled end by which `from` calls the server `to`.
+fn link(network: &Network, from: impl Display, to: impl Display) -> Arc<dyn End> {
+    let name = format!("{from}-{to}");
+    let end = network.make_end(&name);
+    network.connect(&name, to);
+    network.enable(&name, true);
+    end
+}
+
 /// Three peers with their network and their directories.
 struct Cluster {
     peers: Vec<Replicated<Last>>,
@@ -69,28 +104,9 @@ impl Cluster {
         let mut dirs = Vec::new();
         let mut peers = Vec::new();
         for id in ids {
-            let ends: BTreeMap<_, _> = ids
-                .into_iter()
-                .filter(|&to| to != id)
-                .map(|to| {
-                    let name = format!("{id}-{to}");
-                    let end = network.make_end(&name);
-                    network.connect(&name, to);
-                    network.enable(&name, true);
-                    (to, end as Arc<dyn End>)
-                })
-                .collect();
-            let persister: Box<dyn Persister> = match medium {
-                Medium::Memory => Box::new(MemoryPersister::new()),
-                Medium::Disk => {
-                    let dir = tempfile::tempdir().expect("a temporary directory");
-                    let options = DiskOptions { cluster_id: Some(1), ..DiskOptions::new(id.0) };
-                    let persister =
-                        DiskPersister::open(dir.path(), options).expect("a new directory opens");
-                    dirs.push(dir);
-                    Box::new(persister)
-                }
-            };
+            let others = ids.into_iter().filter(|&to| to != id);
+            let ends: BTreeMap<_, _> = others.map(|to| (to, link(&network, id, to))).collect();
+            let persister = medium.persister(id.0, &mut dirs);
             let options = ReplicatedOptions::default();
             let peer = Replicated::open(id, ends, persister, Last::default(), options)
                 .expect("an empty peer starts");
@@ -102,7 +118,7 @@ impl Cluster {
     }
 
     fn leader(&self) -> &Replicated<Last> {
-        let deadline = Instant::now() + Duration::from_secs(10);
+        let deadline = Instant::now() + PATIENCE;
         let (_, leader) = self.peers[0].wait_for_leader((0, None), deadline);
         let leader = &self.peers[leader.expect("a leader within 10 s").0 as usize - 1];
         // A new leader first bootstraps the cluster, and reports that it leads only after that.
@@ -139,10 +155,6 @@ fn writes(criterion: &mut Criterion) {
         let mut group = criterion.benchmark_group(name);
         group.measurement_time(Duration::from_secs(3)).warm_up_time(Duration::from_secs(1));
         group.sample_size(20).throughput(Throughput::Elements(1));
-        let put = Put(vec![7; COMMAND_BYTES]);
-        group.bench_function("latency", |bencher| {
-            bencher.iter(|| leader.submit(&put).expect("a leader commits"));
-        });
         for callers in CALLERS {
             let id = BenchmarkId::new("throughput", callers);
             group.bench_function(id, |bencher| {
@@ -151,18 +163,6 @@ fn writes(criterion: &mut Criterion) {
         }
         group.finish();
     }
-}
-
-fn reads(criterion: &mut Criterion) {
-    let cluster = Cluster::start(Medium::Memory);
-    let leader = cluster.leader();
-    leader.submit(&Put(vec![7; COMMAND_BYTES])).expect("a leader commits");
-    let mut group = criterion.benchmark_group("read");
-    group.throughput(Throughput::Elements(1));
-    group.bench_function("latency", |bencher| {
-        bencher.iter(|| leader.read(|last| last.0.len()).expect("a leader reads"));
-    });
-    group.finish();
 }
 
 /// Replies with the bytes of the request.
@@ -175,19 +175,77 @@ impl Service for Echo {
     }
 }
 
-fn calls(criterion: &mut Criterion) {
+/// The times of `count` calls, the shortest first. A tenth as many run before them, and do not count.
+fn times_of(count: usize, mut call: impl FnMut()) -> Vec<Duration> {
+    let time = |_| {
+        let began = Instant::now();
+        call();
+        began.elapsed()
+    };
+    let mut times: Vec<Duration> = (0..count / 10 + count).map(time).collect();
+    times.drain(..count / 10);
+    times.sort_unstable();
+    times
+}
+
+fn times_of_echo(count: usize) -> Vec<Duration> {
     let network = Network::new(1);
-    let end = network.make_end("end");
-    network.connect("end", 1);
-    network.enable("end", true);
+    let end = link(&network, "client", 1);
     network.add_server(1, Arc::new(Router::new().with("Echo", Arc::new(Echo))));
-    let mut group = criterion.benchmark_group("labrpc");
-    group.throughput(Throughput::Elements(1));
-    group.bench_function("call", |bencher| {
-        let echo = Method::urgent("Echo.Echo");
-        bencher.iter(|| end.call(echo, vec![7; COMMAND_BYTES]).wait().expect("no faults"));
+    let echo = Method::urgent("Echo.Echo");
+    times_of(count, || drop(end.call(echo, vec![7; COMMAND_BYTES]).wait().expect("no faults")))
+}
+
+/// The times from `Raft::start` to the command's arrival on the leader's apply channel.
+fn times_of_start(count: usize, medium: Medium) -> Vec<Duration> {
+    let network = Network::new(1);
+    let mut dirs = Vec::new();
+    let peers = [0, 1, 2].map(|me: usize| {
+        let ends = (0..3).map(|to| link(&network, me, to)).collect();
+        let (apply_ch, applied) = crossbeam_channel::unbounded();
+        let persister = medium.persister(me as u64 + 1, &mut dirs);
+        let raft = Raft::make(ends, me, persister, apply_ch).expect("an empty peer starts");
+        network.add_server(me, raft.service());
+        (raft, applied)
     });
-    group.finish();
+    let leads = || peers.iter().find(|(raft, _)| raft.get_state().1);
+    let (leader, applied) = oarlock_processes::wait_for("a leader", leads);
+
+    times_of(count, || {
+        let started = leader.start(vec![7; COMMAND_BYTES]);
+        let message = applied.recv_timeout(PATIENCE).expect("a leader commits");
+        assert!(matches!(message, ApplyMsg::Command { index, .. } if index == started.index));
+    })
+}
+
+/// The table of latencies, from `count` calls of each kind.
+fn latencies(count: usize) -> String {
+    let profile = if cfg!(debug_assertions) { "dev" } else { "bench" };
+    let mut table = format!("{} The build has the profile `{profile}`.\n\n", document::machine());
+    table += "| call | median, µs | p99, µs |\n|---|---|---|\n";
+    let mut add_row = |call: &str, times: Vec<Duration>| {
+        let micros = |percent: usize| times[times.len() * percent / 100].as_secs_f64() * 1e6;
+        let [median, p99] = [50, 99].map(micros).map(document::grouped);
+        writeln!(table, "| {call} | {median} | {p99} |").expect("a string has room");
+    };
+
+    add_row("a call of labrpc, with its reply", times_of_echo(count));
+    for (medium, place) in [(Medium::Memory, "in memory"), (Medium::Disk, "on disk")] {
+        let call = format!("from `Raft::start` to the leader's apply channel, logs {place}");
+        add_row(&call, times_of_start(count, medium));
+
+        let cluster = Cluster::start(medium);
+        let leader = cluster.leader();
+        let put = Put(vec![7; COMMAND_BYTES]);
+        let submit = || _ = leader.submit(&put).expect("a leader commits");
+        add_row(&format!("`Replicated::submit`, logs {place}"), times_of(count, submit));
+    }
+
+    let cluster = Cluster::start(Medium::Memory);
+    let leader = cluster.leader();
+    let read = || _ = leader.read(|last| last.0.len()).expect("a leader reads");
+    add_row("`Replicated::read`", times_of(count, read));
+    table
 }
 
 /// Independent groups, which share only the processors, the allocator and the disk.
@@ -218,5 +276,25 @@ fn groups(criterion: &mut Criterion) {
     }
 }
 
-criterion_group!(benches, writes, reads, calls, groups);
-criterion_main!(benches);
+fn main() {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let has = |word: &str| args.iter().any(|arg| arg == word);
+    let wants_only_latencies = has("latencies") || has("--write");
+    let has_filter = args.iter().any(|arg| !arg.starts_with('-'));
+
+    if wants_only_latencies || !has_filter {
+        let is_measured = has("--bench") && !has("--test");
+        let table = latencies(if is_measured { CALLS } else { 1 });
+        println!("{table}");
+        if is_measured && has("--write") {
+            document::write_in("docs/library/raft.md", "latencies", &table);
+        }
+    }
+
+    if !wants_only_latencies {
+        let mut criterion = Criterion::default().configure_from_args();
+        writes(&mut criterion);
+        groups(&mut criterion);
+        criterion.final_summary();
+    }
+}

@@ -20,6 +20,11 @@ struct ServerPage;
 #[doc = include_str!("../docs/library/recovery.md")]
 struct RecoveryPage;
 
+/// Runs the page's example.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/library/raft.md")]
+struct RaftPage;
+
 /// Runs the page's examples.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/library/testing.md")]
