@@ -276,6 +276,11 @@ impl Configuration {
         Self { bootstrap, ..self.clone() }
     }
 
+    /// Whether `peer` is a voter that has never answered a leader of this cluster.
+    pub(crate) fn has_never_met(&self, peer: PeerId) -> bool {
+        self.has_storage_ids() && self.is_voter(peer) && !self.storage_ids.contains_key(&peer)
+    }
+
     /// This configuration with `storage_ids` recorded for the voters that have none yet.
     pub(crate) fn with_storage_ids(&self, storage_ids: &BTreeMap<PeerId, StorageId>) -> Self {
         let mut next = self.clone();

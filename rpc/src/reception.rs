@@ -14,6 +14,8 @@ pub enum Reception {
     OtherCluster,
     /// A node has refused the dial, because the two do not have the same secret.
     OtherSecret,
+    /// A node has refused the dial, because it has another id or speaks another version.
+    OtherNode,
 }
 
 /// Is told of an end's [`Reception`], until it returns false. It must not block, except on a short lock.

@@ -100,6 +100,17 @@ fn new_nodes_with_a_secret_bootstrap_no_cluster_beside_a_node_without() {
 }
 
 #[test]
+fn a_cluster_with_a_secret_reports_a_listed_node_without_that_it_has_never_met() {
+    let edited = Edited::new();
+    let secret = Some("7".repeat(64).parse().unwrap());
+    let new = NEW.map(|id| start(&SiteOptions { secret: secret.clone(), ..edited.site(id) }));
+    assert_eq!(new[0].submit(&Change::Put(1)), Ok(Ok(1)));
+
+    let _old = edited.start(OLD);
+    wait_for_trouble(&new[0], Some(HealthIssue::OtherCluster { nodes: vec![OLD] }));
+}
+
+#[test]
 fn new_nodes_wait_for_a_node_that_still_reads_its_directory() {
     let edited = Edited::new();
     let (cluster, persister, listener) = Site::prepare(&edited.site(OLD)).unwrap().split();

@@ -107,3 +107,29 @@ fn no_directory_is_overwritten_and_no_damaged_backup_is_restored() {
     assert!(matches!(damaged, Err(RecoveryError::Damaged { .. })), "{damaged:?}");
     assert!(!restored.exists());
 }
+
+#[test]
+fn a_backup_without_its_end_and_a_diverged_directory_are_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let [own, backup, restored] = ["own", "backup", "restored"].map(|it| dir.path().join(it));
+    let node = start(&site(PeerId(1), &free_address(), &own));
+    node.take_snapshot(LONG).unwrap();
+    node.submit(&Change::Note("x".repeat(4000))).unwrap().unwrap();
+    node.backup(&backup).unwrap();
+    drop(node);
+
+    // A sector of zeros looks like a write that a crash has torn.
+    for file in fs::read_dir(&backup).unwrap().map(|entry| entry.unwrap().path()) {
+        let mut bytes = fs::read(&file).unwrap();
+        if let Some(sector) = bytes.chunks_exact_mut(512).find(|it| **it == [b'x'; 512]) {
+            sector.fill(0);
+            fs::write(&file, bytes).unwrap();
+        }
+    }
+    let torn = restore(&backup, &restored, FIRST, &free_address());
+    assert!(matches!(torn, Err(RecoveryError::Damaged { .. })), "{torn:?}");
+
+    fs::write(own.join("DIVERGED"), "").unwrap();
+    let diverged = recover(&own, FIRST, &free_address());
+    assert!(matches!(diverged, Err(RecoveryError::Diverged { .. })), "{diverged:?}");
+}

@@ -9,7 +9,7 @@
 //! the disk, so that also holds after a restart, and while the refusing node is down.
 //!
 //! A voter that does not listen at all cannot be told from a new one, and a majority bootstraps without it.
-//! If it returns with another cluster's data, both sides report that.
+//! If it returns with another cluster's data, the nodes that list it report that.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -36,7 +36,7 @@ impl Rules {
             Reception::Accepted => {
                 self.wake.members |= self.identity.refusals.remove(&peer).is_some();
             }
-            Reception::OtherCluster | Reception::OtherSecret => {
+            Reception::OtherCluster | Reception::OtherSecret | Reception::OtherNode => {
                 let is_new = self.identity.refusals.insert(peer, reception).is_none();
                 if is_new && self.awaits_bootstrap() && self.configuration().is_voter(peer) {
                     self.require_all_initial_voters(now);
@@ -75,11 +75,16 @@ impl Rules {
         (self.awaits_bootstrap() && !by.is_empty()).then_some(HealthIssue::Refused { by })
     }
 
-    /// The members at whose addresses a node of another cluster has answered.
+    /// The members at whose addresses a node of another cluster has answered. One with another secret
+    /// may have a cluster too, unless it has been part of this one.
     pub(crate) fn foreign_members(&self) -> BTreeSet<PeerId> {
-        let refusals = self.identity.refusals.iter();
-        let foreign = refusals.filter(|(_, reception)| **reception == Reception::OtherCluster);
-        foreign.map(|(peer, _)| *peer).filter(|it| self.configuration().is_member(*it)).collect()
+        let configuration = self.configuration();
+        let is_foreign = |(peer, reception): &(&PeerId, &Reception)| match reception {
+            Reception::OtherCluster => configuration.is_member(**peer),
+            Reception::OtherSecret => configuration.has_never_met(**peer),
+            _ => false,
+        };
+        self.identity.refusals.iter().filter(is_foreign).map(|(peer, _)| *peer).collect()
     }
 }
 

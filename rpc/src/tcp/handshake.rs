@@ -36,7 +36,9 @@ const KNOWS_DENIALS: u8 = 1;
 const HAS_CREDENTIALS: u8 = 2;
 const IS_GATEWAY: u8 = 4;
 /// The codes of the refusals that a dialer tells apart.
+const OTHER_VERSION: u8 = 2;
 const OTHER_CLUSTER: u8 = 3;
+const OTHER_NODE: u8 = 4;
 const NO_SECRET: u8 = 7;
 const SECRET: u8 = 8;
 const OTHER_SECRET: u8 = 9;
@@ -122,9 +124,9 @@ impl Refusal {
     pub(crate) fn code(&self) -> u8 {
         match self {
             Self::Magic(_) => 1,
-            Self::Version { .. } => 2,
+            Self::Version { .. } => OTHER_VERSION,
             Self::Cluster { .. } => OTHER_CLUSTER,
-            Self::Node { .. } | Self::Empty => 4,
+            Self::Node { .. } | Self::Empty => OTHER_NODE,
             Self::Role(_) => 5,
             Self::Malformed(_) => 6,
             Self::NoSecret => NO_SECRET,
@@ -159,6 +161,7 @@ impl HandshakeError {
             Self::RefusedByRemote { code: NO_SECRET | SECRET | OTHER_SECRET, .. } => {
                 Reception::OtherSecret
             }
+            Self::RefusedByRemote { code: OTHER_NODE | OTHER_VERSION, .. } => Reception::OtherNode,
             Self::Io(error) if error.kind() == io::ErrorKind::TimedOut => Reception::Pending,
             _ => Reception::Absent,
         }

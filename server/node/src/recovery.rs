@@ -45,6 +45,15 @@ pub enum RecoveryError {
         /// Descriptions of the lost data.
         given_up: Vec<String>,
     },
+    /// The node was in quarantine, because its state differed from that of the majority.
+    #[error(
+        "this node's state differed from that of the other replicas; take another directory or a backup, or remove {mark} \
+         to go on with this one"
+    )]
+    Diverged {
+        /// The file that says so.
+        mark: PathBuf,
+    },
     /// A directory cannot be read or written, or a node runs on it.
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -61,14 +70,21 @@ pub fn restore(
     id: PeerId,
     address: &str,
 ) -> Result<NewCluster, RecoveryError> {
-    let (salvage, identity, cluster) = read_for(backup.as_ref(), id, address)?;
-    if !cluster.given_up.is_empty() {
-        let dir = backup.as_ref().to_owned();
-        return Err(RecoveryError::Damaged { dir, given_up: cluster.given_up });
+    let salvage = Salvage::read_only(backup.as_ref())?;
+    let mut given_up = salvage.given_up.clone();
+    if given_up.is_empty() && !salvage.is_whole_backup()? {
+        given_up.push(format!(
+            "the entries after {}, or the file that names its end",
+            salvage.last().index
+        ));
+    }
+    if !given_up.is_empty() {
+        return Err(RecoveryError::Damaged { dir: backup.as_ref().to_owned(), given_up });
     }
 
+    let (salvage, identity, cluster) = prepare(salvage, id, address)?;
     let Salvage { current_term, snapshot, entries, .. } = &salvage;
-    create_directory(dir.as_ref(), identity, *current_term, snapshot.as_ref(), entries)?;
+    create_directory(dir.as_ref(), identity, *current_term, snapshot.as_ref(), entries, false)?;
     Ok(cluster)
 }
 
@@ -97,7 +113,11 @@ pub fn recover(
     id: PeerId,
     address: &str,
 ) -> Result<NewCluster, RecoveryError> {
-    let (salvage, identity, cluster) = read_for(dir.as_ref(), id, address)?;
+    let salvage = Salvage::read(dir.as_ref())?;
+    if let Some(mark) = salvage.divergence_mark()? {
+        return Err(RecoveryError::Diverged { mark });
+    }
+    let (salvage, identity, cluster) = prepare(salvage, id, address)?;
     let repaired = salvage.put_in_place(identity)?;
     Ok(NewCluster { old_dir: Some(repaired.evidence), ..cluster })
 }
@@ -105,12 +125,12 @@ pub fn recover(
 /// The last readable entry in a backup, or in the directory of a stopped node. Of two directories of one cluster,
 /// the one with the greater entry has every answered command that the other has.
 pub fn last_entry(dir: impl AsRef<Path>) -> Result<EntryId, StorageError> {
-    Ok(Salvage::read(dir.as_ref())?.last())
+    Ok(Salvage::read_only(dir.as_ref())?.last())
 }
 
-/// Reads `dir`, and turns its data into that of the new node `id` at `address`, which gets the returned identity.
-fn read_for(
-    dir: &Path,
+/// Turns the salvaged data into that of the new node `id` at `address`, which gets the returned identity.
+fn prepare(
+    mut salvage: Salvage,
     id: PeerId,
     address: &str,
 ) -> Result<(Salvage, Identity, NewCluster), RecoveryError> {
@@ -120,7 +140,6 @@ fn read_for(
     let members = addresses::checked(&BTreeMap::from([(id, address.to_owned())]));
     let first = (id, members.map_err(RecoveryError::Member)?[&id].clone());
 
-    let mut salvage = Salvage::read(dir)?;
     let last_entry = salvage.last();
     let former = (salvage.identity, salvage.current_term);
     let (identity, term) =

@@ -5,28 +5,29 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::copy::Copy;
-use super::salvage::place_of;
+use super::salvage::{BACKUP_END, end_of, place_of};
 use super::staging::{Staging, parent_of};
-use crate::disk::files::io_error;
-use crate::fs::RealFs;
+use crate::disk::files::{Files, io_error};
+use crate::fs::{Fs as _, RealFs};
 use crate::{Entry, Identity, Snapshot, StorageError};
 
 /// Creates `dir` for `identity`, with `snapshot` and the `entries` after it. `dir` may exist if it is empty.
 ///
 /// The files are written to `DIR.unfinished`, which gets its name when all are durable. If this is
-/// interrupted, repeat it.
+/// interrupted, repeat it. If it `is_backup`, the directory also says [where it ends](super::Salvage::is_whole_backup).
 pub fn create_directory(
     dir: &Path,
     identity: Identity,
     current_term: u64,
     snapshot: Option<&Snapshot>,
     entries: &[Entry],
+    is_backup: bool,
 ) -> Result<(), StorageError> {
     if dir.read_dir().is_ok_and(|mut names| names.next().is_some()) {
         return Err(io_error("create", dir, io::ErrorKind::DirectoryNotEmpty.into()));
     }
     let parent = parent_of(dir);
-    std::fs::create_dir_all(parent).map_err(|error| io_error("create", parent, error))?;
+    RealFs.create_dir(parent).map_err(|error| io_error("create", parent, error))?;
 
     // Damaged bytes would get a new, valid checksum.
     snapshot.map_or(Ok(()), |snapshot| snapshot.check(0, snapshot.len()))?;
@@ -34,11 +35,20 @@ pub fn create_directory(
 
     let staging = Staging::of(Arc::new(RealFs), &place_of(dir)?)?;
     staging.clear_unfinished(identity)?;
-    let mut copy = Copy::begin(&staging.new_dir, identity, current_term)?;
-    if let Some(snapshot) = snapshot {
-        copy.write_snapshot(snapshot)?;
-    }
-    copy.append(entries)?;
-    drop(copy);
+    let write = || {
+        let mut copy = Copy::begin(&staging.new_dir, identity, current_term)?;
+        if let Some(snapshot) = snapshot {
+            copy.write_snapshot(snapshot)?;
+        }
+        copy.append(entries)?;
+        if is_backup {
+            let files = Files::new(Arc::new(RealFs), &staging.new_dir);
+            files.write_atomically(BACKUP_END, end_of(snapshot, entries).as_bytes())?;
+            files.sync_dir()?;
+        }
+        Ok(())
+    };
+    // The remains may fill the disk of a node. A removal that fails leaves them for the next attempt.
+    write().inspect_err(|_| _ = std::fs::remove_dir_all(&staging.new_dir))?;
     staging.publish()
 }

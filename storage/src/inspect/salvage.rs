@@ -12,9 +12,18 @@ use super::walk::{Item, walk};
 use super::{Defect, LockedDirectory};
 use crate::disk::files::{Files, io_error};
 use crate::disk::reading::log_reader::{self, SalvagedLog};
-use crate::disk::{DiskOptions, segment, snapshot};
+use crate::disk::{DiskOptions, directory, segment, snapshot};
 use crate::fs::{Fs, RealFs};
 use crate::{Entry, EntryId, Identity, Snapshot, StorageError};
+
+/// The file in which a backup names its last entry. A log alone cannot tell a damaged end from an interrupted write.
+pub(super) const BACKUP_END: &str = "BACKUP_END";
+
+/// The content of that file.
+pub(super) fn end_of(snapshot: Option<&Snapshot>, entries: &[Entry]) -> String {
+    let base = snapshot.map_or(0, |snapshot| snapshot.meta.last_included.index);
+    format!("{}\n", entries.last().map_or(base, |entry| entry.id.index))
+}
 
 /// The readable part of a directory. No node can use the directory while this value exists.
 ///
@@ -56,6 +65,29 @@ impl Salvage {
     /// ([`StorageError::Foreign`]), or if the directory is a mount point and so cannot be replaced.
     pub fn read(dir: &Path) -> Result<Self, StorageError> {
         Self::read_on(&(Arc::new(RealFs) as Arc<dyn Fs>), &place_of(dir)?)
+    }
+
+    /// Like [`read`](Self::read), for a directory that is not to be replaced, and so may be a mount point.
+    #[doc(hidden)]
+    pub fn read_only(dir: &Path) -> Result<Self, StorageError> {
+        Self::read_on(
+            &(Arc::new(RealFs) as Arc<dyn Fs>),
+            &place_of(dir).unwrap_or_else(|_| dir.into()),
+        )
+    }
+
+    /// Whether the directory is a backup, and all its entries were read.
+    #[doc(hidden)]
+    pub fn is_whole_backup(&self) -> Result<bool, StorageError> {
+        let end = end_of(self.snapshot.as_ref(), &self.entries);
+        Ok(self.reading.files.read_small(BACKUP_END, 32)?.is_some_and(|it| it == end.as_bytes()))
+    }
+
+    /// The file that marks the data as different from that of the other replicas, if there is one.
+    #[doc(hidden)]
+    pub fn divergence_mark(&self) -> Result<Option<PathBuf>, StorageError> {
+        let files = &self.reading.files;
+        Ok(directory::is_diverged(files)?.then(|| files.path(directory::DIVERGED)))
     }
 
     /// [`read`](Self::read), on any file system.

@@ -28,7 +28,7 @@ fn empty_peer(current_term: u64, now: Instant) -> Rules {
 
 #[test]
 fn a_refused_peer_needs_all_votes_also_when_the_refusing_node_is_down_and_after_a_restart() {
-    for refusal in [Reception::OtherCluster, Reception::OtherSecret] {
+    for refusal in [Reception::OtherCluster, Reception::OtherSecret, Reception::OtherNode] {
         let now = Shared::now();
         let mut rules = empty_peer(0, now);
         rules.on_reception(OLD, Reception::Absent, now);

@@ -48,7 +48,7 @@ pub enum HealthIssue {
 
 /// No node can tell which of two clusters has the data that matters.
 const CURE_OF_TWO_CLUSTERS: &str = "Find out which of the two has the data to keep, and remove none of its nodes. Stop \
-     the nodes of the other, set their directories aside, and let them join with --join";
+     the nodes of the other, set their directories aside, and let them join with --join. Then remove their former ids";
 
 /// `node 1`, or `the nodes 1,2`.
 fn named(nodes: &[PeerId]) -> String {
@@ -98,14 +98,14 @@ impl HealthIssue {
             ),
             Self::Refused { by } => format!(
                 "node {me} is empty, and bootstraps no cluster, because it was refused by {}: that is another cluster, \
-                 or has another secret. A longer list of members adds no node to a cluster. Keep every directory that \
+                 has another secret, or runs under another id. A longer list of members adds no node to a cluster. Keep every directory that \
                  has data. To add node {me}, remove its own directory, start it with --join, and then: oarlock member \
                  add. If nothing was ever stored, give all nodes the same list, the same secret and empty directories",
                 named(by)
             ),
             Self::OtherCluster { nodes } => format!(
-                "node {me} is of another cluster than {}, although one list of members names both. Their clients see \
-                 different data. {CURE_OF_TWO_CLUSTERS}",
+                "node {me} is of another cluster than {}, or has another secret, although one list of members names both. \
+                 While both run, their clients may see different data. {CURE_OF_TWO_CLUSTERS}",
                 named(nodes)
             ),
             Self::Diverged => format!(

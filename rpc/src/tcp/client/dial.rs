@@ -1,6 +1,7 @@
 //! One connection attempt: resolves the name, connects to the first address that answers, and
 //! performs the handshake.
 
+use std::cell::Cell;
 use std::io;
 use std::iter;
 use std::net::{SocketAddr, TcpStream};
@@ -98,6 +99,14 @@ pub(crate) fn dial(
     let denied = |why: String| DialError::Denied(Denial::of_connection(&options.address, &why));
     options.check().map_err(denied)?;
 
+    // The silence of one address must not hide the node at another.
+    let has_found = Cell::new(false);
+    let report = |reception| {
+        if !(reception == Reception::Absent && has_found.get()) {
+            report(reception);
+        }
+    };
+
     // Report the error of the first address, which is the one that log lines name.
     let mut failure = None;
     for name in iter::once(&options.address).chain(&options.other_addresses) {
@@ -115,9 +124,10 @@ pub(crate) fn dial(
             let dialled = stream.and_then(|stream| {
                 report(Reception::Pending);
                 let parts = shake_hands(options, lane, name, stream);
-                report(
-                    parts.as_ref().map_or_else(HandshakeError::reception, |_| Reception::Accepted),
-                );
+                let reception =
+                    parts.as_ref().map_or_else(HandshakeError::reception, |_| Reception::Accepted);
+                report(reception);
+                has_found.set(has_found.get() || reception != Reception::Absent);
                 parts.map_err(|error| DialError::of_handshake(name, error))
             });
             match dialled {

@@ -33,6 +33,9 @@ impl<M: StateMachine> Node<M> {
         condition: impl FnMut(&M) -> Option<R>,
         deadline: Instant,
     ) -> Result<Option<R>, ReadError> {
+        if deadline <= Instant::now() {
+            return Ok(None);
+        }
         self.read_until(|_| (), deadline)?;
         match self.replicated.wait_for_stale_state(condition, deadline) {
             Err(ReadError::TimedOut) => Ok(None),
