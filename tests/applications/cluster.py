@@ -1,4 +1,4 @@
-"""Three nodes on this machine, which can be killed and started again, or made to hang. More nodes can join them."""
+"""Three nodes on this machine, which can be killed and started again, or made to hang. More nodes and a gateway can join them."""
 
 import json
 import signal
@@ -46,6 +46,14 @@ class Cluster:
         with open(f"{self.folder}/{node}.log", "a") as log:
             self.processes[node] = subprocess.Popen(words, stdin=subprocess.PIPE, stderr=log)
 
+    def start_gateway(self):
+        """Returns its URL."""
+        [address] = free_addresses(1)
+        words = [self.program, "gateway", "--stop-with-stdin", f"--join={','.join(self.clients.values())}", f"--client-addr={address}"]
+        with open(f"{self.folder}/gateway.log", "a") as log:
+            self.processes["gateway"] = subprocess.Popen(words, stdin=subprocess.PIPE, stderr=log)
+        return f"redis://{address}"
+
     def add(self, node):
         """Starts a new node, and waits until it is a member and has its replicas."""
         self.clients[node], self.peers[node] = free_addresses(2)
@@ -69,6 +77,9 @@ class Cluster:
     def hang(self, node):
         """The node's connections stay open, and it answers none of them."""
         self.processes[node].send_signal(signal.SIGSTOP)
+
+    def wake(self, node):
+        self.processes[node].send_signal(signal.SIGCONT)
 
     def leader(self):
         """Waits until one node leads and the other two follow it."""

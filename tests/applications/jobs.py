@@ -64,19 +64,20 @@ def name_a_follower(cluster):
 class Run:
     """The producers and workers of one library, and what they have done so far."""
 
-    def __init__(self, cluster, commands, job_count):
-        self.cluster, self.job_count = cluster, job_count
+    def __init__(self, cluster, commands, job_count, url=None, folder=QUEUES):
+        self.cluster, self.job_count, self.folder = cluster, job_count, folder
         self.produce, self.work, worker_count = commands
         self.began = time.monotonic()
         self.numbers = itertools.count()
         self.acknowledged, self.errors, self.runs, self.restarts = set(), [], collections.Counter(), 0
 
-        name_a_follower(cluster)
+        if not url:
+            name_a_follower(cluster)
         done = Path(cluster.folder, "done")
         done.touch()
         self.done = done.open()
         addresses = ",".join(cluster.sentinels.values())
-        self.environment = os.environ | {"NODES": addresses, "DONE_FILE": str(done)}
+        self.environment = os.environ | {"NODES": addresses, "DONE_FILE": str(done), "URL": url or "", "PYTHONPATH": str(QUEUES)}
         self.log = open(f"{cluster.folder}/clients.log", "a")
 
         self.start_workers(worker_count)
@@ -86,7 +87,7 @@ class Run:
             feeder.start()
 
     def start(self, command, **streams):
-        return subprocess.Popen(command, cwd=QUEUES, env=self.environment, stderr=self.log, text=True, bufsize=1,
+        return subprocess.Popen(command, cwd=self.folder, env=self.environment, stderr=self.log, text=True, bufsize=1,
                                 start_new_session=True, **streams)
 
     def start_workers(self, count):

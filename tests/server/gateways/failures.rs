@@ -47,7 +47,11 @@ fn a_restricted_user_with_tls_notices_no_node_that_dies_hangs_or_stops() {
     let pair = authority.sign("node");
     let users = dir.path().join("users.acl");
     let rules = "~{* &news &__redis__:invalidate +@all -@dangerous";
-    std::fs::write(&users, format!("user app on >app-password {rules}")).unwrap();
+    std::fs::write(
+        &users,
+        format!("user admin on >admin-password ~* &* +@all\nuser app on >app-password {rules}"),
+    )
+    .unwrap();
     let password = dir.path().join("app.password");
     std::fs::write(&password, "app-password").unwrap();
 

@@ -61,9 +61,11 @@ fn a_node_counts_monitors_pauses_and_kills_the_clients_of_a_gateway() {
     let [mut client, mut subscriber] = [gateway.redis(), gateway.redis()];
 
     execute(&mut subscriber, "SUBSCRIBE news");
-    assert_eq!(query(&mut admin, "PUBSUB NUMSUB news"), Ok(("news".to_owned(), 1)));
+    // The leader is the gateway's home. To this library a node tells only its own counts.
+    let mut home = nodes.redis(nodes.leader());
+    assert_eq!(query(&mut home, "PUBSUB NUMSUB news"), Ok(("news".to_owned(), 1)));
     assert_eq!(query(&mut client, "PUBSUB NUMSUB news"), Ok(("news".to_owned(), 1)));
-    assert_eq!(admin.publish("news", "x"), Ok(1));
+    wait_for("a follower counts it", || (admin.publish("news", "x") == Ok(1)).then_some(()));
 
     let mut monitor = nodes.redis(nodes.leader() % 3 + 1);
     execute(&mut monitor, "MONITOR");

@@ -3,7 +3,6 @@
 //! That program makes the calls of a gateway by hand, so these tests also hold their released bytes.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use oarlock_kvserver::resp::Protocol;
 use oarlock_kvserver::{Answer, ClientId, KvCall, KvReply, Op, Request};
@@ -11,7 +10,7 @@ use oarlock_rpc::tcp::{Credentials, EndOptions, TcpEnd};
 use oarlock_rpc::{End as _, Method, codec};
 use redis::{Commands as _, FromRedisValue as _};
 
-use super::{Gateway, as_app};
+use super::{Gateway, addrs_of, as_app};
 use crate::groups::{execute, query, run_at};
 use crate::processes::{Nodes, redis_at, wait_for};
 
@@ -167,7 +166,7 @@ fn the_answer_that_a_session_keeps_reveals_no_hash() {
 #[test]
 fn a_right_that_is_taken_away_is_gone_at_the_gateway() {
     let (nodes, mut admin, flags) = cluster_with("~* &* +@all -@dangerous");
-    let gateway = Gateway::to(&nodes, &flags);
+    let gateway = Gateway::start(&addrs_of(&nodes), &format!("{flags} --wait 5s"));
     let [mut client, mut subscriber] = [gateway.redis(), gateway.redis()];
     execute(&mut subscriber, "SUBSCRIBE news");
     assert_eq!(client.get("secret-key"), Ok("secret-value".to_owned()));
@@ -180,7 +179,6 @@ fn a_right_that_is_taken_away_is_gone_at_the_gateway() {
 
     execute(&mut client, "SET own 1");
     execute(&mut admin, "ACL DELUSER app");
-    client.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     assert!(query::<()>(&mut client, "SET own 2").is_err_and(|it| !it.is_timeout()));
     let error = query::<()>(&mut gateway.redis(), "SET own 3").unwrap_err().to_string();
     assert!(error.contains("--password-file"), "{error}");

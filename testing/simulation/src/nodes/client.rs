@@ -7,6 +7,7 @@ use oarlock_cli::access::Connector;
 use oarlock_cli::resp::{Command, Connection, Reply, unexpected};
 use oarlock_kernel::{Host, elapsed};
 
+use super::plan::is_gateway;
 use super::world::{World, client_addr, name_of};
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
@@ -17,6 +18,9 @@ const SILENCE_MAX: Duration = secs(15);
 /// The beginnings of the errors that say that a command was not executed.
 const REFUSALS: [&str; 7] =
     ["CLUSTERDOWN", "TRYAGAIN", "MISCONF", "OOM", "NOPERM", "NOAUTH", "WRONGPASS"];
+
+/// A gateway beyond loopback requires a password.
+pub(super) const CLIENT_PASSWORD: &str = "sesame";
 
 /// The refusal of a command for which the client has got no connection.
 pub(super) const NO_CONNECTION: &str = "no connection";
@@ -100,8 +104,7 @@ impl Client {
 
     pub(super) fn send(&mut self, commands: &[Command]) -> Result<(), Outcome> {
         if self.connection.is_none() {
-            let addr = client_addr(self.node);
-            self.connection = Connector::default().redis_connection(&addr, SILENCE_MAX).ok();
+            self.connection = self.connect();
         }
         let Some(connection) = &mut self.connection else {
             std::thread::sleep(millis(200));
@@ -112,6 +115,16 @@ impl Client {
             self.connection = None;
             Outcome::Disconnected
         })
+    }
+
+    fn connect(&self) -> Option<Connection> {
+        let mut connection =
+            Connector::default().redis_connection(&client_addr(self.node), SILENCE_MAX).ok()?;
+        let is_admitted = !is_gateway(self.node)
+            || connection
+                .ask(&format!("AUTH {CLIENT_PASSWORD}"))
+                .is_ok_and(|it| it.error().is_none());
+        is_admitted.then_some(connection)
     }
 
     pub(super) fn receive(&mut self) -> Outcome {

@@ -10,6 +10,7 @@ use oarlock_server::{BackupConfig, Error, Gateway, GatewayConfig, Membership, Se
 use oarlock_server::{Config, FixedMembers, Handle, ListedMembers, Member, MemberSource};
 use parking_lot::Mutex;
 
+use super::client::CLIENT_PASSWORD;
 use super::plan::{RESTRICTED_GATEWAY, is_gateway};
 use super::world::{Fault, GUEST, World, client_addr, name_of, note, peer_addr};
 use crate::engine::invariant::Invariant;
@@ -119,6 +120,7 @@ impl Machines {
         let join = self.world.plan.nodes[..2].iter().copied().map(client_addr);
         let mut config = GatewayConfig::new(join, client_addr(host));
         config.name = name_of(host);
+        config.client_password = Some(CLIENT_PASSWORD.to_owned());
         config.credentials =
             (host == RESTRICTED_GATEWAY).then(|| Credentials::new(GATEWAY_USER, GATEWAY_USER));
         config

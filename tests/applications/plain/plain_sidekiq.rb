@@ -1,0 +1,26 @@
+# Sidekiq, with only a URL. With the argument `produce` this file is a producer.
+
+require 'sidekiq'
+
+redis = { url: ENV.fetch('URL') }
+Sidekiq.configure_server { |config| config.redis = redis }
+Sidekiq.configure_client { |config| config.redis = redis }
+Sidekiq.logger.level = :warn
+
+class Note
+  include Sidekiq::Job
+
+  def perform(number)
+    File.write(ENV.fetch('DONE_FILE'), "#{number}\n", mode: 'a')
+  end
+end
+
+if ARGV == ['produce']
+  $stdout.sync = true
+  $stdin.each_line do |line|
+    Note.perform_async(Integer(line))
+    puts 'ok'
+  rescue StandardError => e
+    puts e.inspect
+  end
+end
