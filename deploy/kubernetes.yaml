@@ -56,6 +56,8 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock
 spec:
+  # Some commands name another connection of the same program, which must be at the same node.
+  sessionAffinity: ClientIP
   selector:
     app.kubernetes.io/name: oarlock
   ports:
