@@ -159,8 +159,8 @@ unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_i
         // SAFETY: the real function has written there.
         let time = unsafe { &mut *time };
         let shown_ns = super::reading(time.tv_sec * SECOND_NS + time.tv_nsec, is_wall_clock);
-        time.tv_sec = shown_ns / SECOND_NS;
-        time.tv_nsec = shown_ns % SECOND_NS;
+        time.tv_sec = shown_ns.div_euclid(SECOND_NS);
+        time.tv_nsec = shown_ns.rem_euclid(SECOND_NS);
     }
     result
 }

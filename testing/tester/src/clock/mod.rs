@@ -18,9 +18,12 @@ pub(crate) enum Clock {
     Behind,
     /// Time passes between the readings of any clock, as if the thread stalled.
     Stalling,
+    /// A day passes on every clock from one call to the next, as if the commands came seldom.
+    Racing,
 }
 
-pub(crate) const FALSE_CLOCKS: [Clock; 3] = [Clock::Ahead, Clock::Behind, Clock::Stalling];
+pub(crate) const FALSE_CLOCKS: [Clock; 4] =
+    [Clock::Ahead, Clock::Behind, Clock::Stalling, Clock::Racing];
 
 /// A call of the machine that is under way.
 #[derive(Clone, Copy)]
@@ -35,6 +38,8 @@ thread_local! {
     static WAS_READ: Cell<bool> = const { Cell::new(false) };
     /// How far a false wall clock is from the real one. It outlasts a call, so that the wall clock never goes back.
     static WALL_OFFSET_NS: Cell<Option<i64>> = const { Cell::new(None) };
+    /// How many days a racing clock has gained.
+    static DAYS: Cell<i64> = const { Cell::new(0) };
 }
 
 impl Clock {
@@ -69,6 +74,7 @@ pub(crate) fn take_over() -> bool {
 /// Sets the false wall clock back to its beginning, for a new copy of the machine.
 pub(crate) fn reset() {
     WALL_OFFSET_NS.set(None);
+    DAYS.set(0);
 }
 
 /// Whether a machine has read a clock on this thread since this function was last called.
@@ -80,7 +86,9 @@ pub(crate) fn take_was_read() -> bool {
 #[allow(dead_code, reason = "only some systems have a caller")]
 fn reading(real_ns: i64, is_wall_clock: bool) -> i64 {
     const SECOND_NS: i64 = 1_000_000_000;
-    const TEN_YEARS_NS: i64 = 3653 * 24 * 3600 * SECOND_NS;
+    const DAY_NS: i64 = 24 * 3600 * SECOND_NS;
+    const TEN_YEARS_DAYS: i64 = 3653;
+    const TEN_YEARS_NS: i64 = TEN_YEARS_DAYS * DAY_NS;
     const STALL_NS: i64 = 2 * SECOND_NS;
 
     let Some(mut call) = CALL.get() else { return real_ns };
@@ -99,13 +107,18 @@ fn reading(real_ns: i64, is_wall_clock: bool) -> i64 {
         }
         // The monotonic clock begins late, and each reading halves its lag. If it ran ahead, a wait with a
         // time-out would last until the kernel's clock had caught up.
-        Clock::Stalling => real_ns - lag_ns,
+        Clock::Stalling => (real_ns - lag_ns).max(0),
+        // This one begins ten years late, which for the monotonic clock is before its zero.
+        Clock::Racing => {
+            DAYS.set(TEN_YEARS_DAYS.min(DAYS.get() + i64::from(call.readings == 0)));
+            real_ns - TEN_YEARS_NS + DAYS.get() * DAY_NS
+        }
         _ => real_ns,
     };
 
     call.readings = call.readings.saturating_add(1);
     CALL.set(Some(call));
-    shown_ns.max(0)
+    if is_wall_clock { shown_ns.max(0) } else { shown_ns }
 }
 
 /// What sets a copy with this clock apart, as in "a copy that …".
@@ -116,6 +129,7 @@ impl Display for Clock {
             Self::Ahead => "whose wall clock is ten years ahead",
             Self::Behind => "whose wall clock shows 1970",
             Self::Stalling => "that stalls between two readings of a clock",
+            Self::Racing => "for which a day passes between two commands",
         })
     }
 }

@@ -22,6 +22,7 @@ enum Mistake {
     ComparesLeaseWithWallClock,
     RestoresOnlyLiveLeases,
     SweepsForFiveMilliseconds,
+    EndsLeasesAfterIdleTime,
     SavesFirstSliceOnly,
     RoundsDeadlines,
     SavesLeasesInHashOrder,
@@ -61,6 +62,7 @@ struct Scheduler {
     deadlines_ms: BTreeMap<u8, u64>,
     finished: VecDeque<u8>,
     mistake: Mistake,
+    ordered_at: Option<Instant>,
 }
 
 fn wall_clock_ms() -> u64 {
@@ -80,6 +82,7 @@ fn tester(mistake: Mistake, start_ms: u64) -> Tester<Scheduler> {
         deadlines_ms: BTreeMap::new(),
         finished: VecDeque::new(),
         mistake,
+        ordered_at: None,
     };
     Tester::new(new, move |random: &mut Rng| {
         let job = random.u8(..6);
@@ -94,6 +97,15 @@ fn tester(mistake: Mistake, start_ms: u64) -> Tester<Scheduler> {
 
 impl Scheduler {
     fn carry_out(&mut self, order: Order) -> bool {
+        if self.mistake == Mistake::EndsLeasesAfterIdleTime
+            && self
+                .ordered_at
+                .replace(Instant::now())
+                .is_some_and(|at| at.elapsed() > Duration::from_millis(LEASE_MS))
+        {
+            self.deadlines_ms.clear();
+        }
+
         match order {
             Order::Claim { job, now_ms } => {
                 let compared_ms = match self.mistake {
@@ -200,6 +212,7 @@ fn a_look_at_a_clock_is_found() {
         (Mistake::ComparesLeaseWithWallClock, now_ms, "ten years ahead"),
         (Mistake::ComparesLeaseWithWallClock, 0, "shows 1970"),
         (Mistake::RestoresOnlyLiveLeases, now_ms, "field: deadlines_ms"),
+        (Mistake::EndsLeasesAfterIdleTime, now_ms, "a day passes"),
         // A real stall may come first, and has another headline.
         (Mistake::SweepsForFiveMilliseconds, now_ms, "The replicas differ"),
     ] {
