@@ -227,6 +227,15 @@ fn rows_without_data_are_named_and_can_be_left_out() {
         check_cure(&table, &["--csv", "city"], warning, &["--data-only"], cured);
     }
 
+    let joined = "\u{feff}\"city\",\"kind\"\r\n\"Oslo\",\"new\"\r\n".repeat(2);
+    check_cure(
+        &joined,
+        &["--csv", "city"],
+        "also among its values (1)",
+        &["--data-only"],
+        "Oslo\t2\n",
+    );
+
     let table = format!("id,city,n\n{rows}");
     check_cure(&table, &["--csv", "2"], "looks like a header", &["--header"], "Oslo\t100\n");
     let args = ["--csv", "2", "--header"];

@@ -90,8 +90,9 @@ impl Counts {
     /// The warning if the name of the counted column is among the keys.
     fn repeated_header(&self) -> io::Result<Option<String>> {
         for name in &self.column_names {
-            // Files that were joined by `cat` bring their byte-order marks.
-            for key in [name.clone(), ["\u{feff}".as_bytes(), name].concat()] {
+            // Files that were joined by `cat` bring their byte-order marks, behind which a quote is part of the cell.
+            let marked = |quote: &[u8]| ["\u{feff}".as_bytes(), quote, name, quote].concat();
+            for key in [name.clone(), marked(b""), marked(b"\"")] {
                 let mut range = KeyRange::new(&self.runs, &key, None)?;
                 if let Some((_, count)) = range.next()?.filter(|(first, _)| *first == key) {
                     return Ok(Some(format!(
