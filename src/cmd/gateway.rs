@@ -6,9 +6,10 @@ use std::time::Duration;
 use anyhow::Context as _;
 use oarlock_cli::access::Access;
 use oarlock_cli::address::check_address;
+use oarlock_cli::exit::{Failure, WRONG_USAGE};
 use oarlock_cli::secret::read_password;
 use oarlock_cli::{open_files, size};
-use oarlock_server::{Gateway, GatewayConfig, Handle};
+use oarlock_server::{Error, Gateway, GatewayConfig, Handle};
 
 use crate::cmd::shared::process::logging::{self, LogArgs};
 use crate::cmd::shared::process::{memory, stop};
@@ -33,11 +34,11 @@ pub(crate) struct Args {
     /// The name under which the nodes list this gateway [default: that of the machine].
     #[arg(long)]
     name: Option<String>,
-    /// How long a command waits for a leader. Keep it below your clients' time-out, or they may repeat a command that
+    /// How long a command waits for a leader, from 1s to 300s. Keep it below your clients' time-out, or they may repeat a command that
     /// still waits [default: 2s].
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     wait: Option<Duration>,
-    /// The memory that this gateway may use, such as 256M. Without it, the gateway takes the least of the machine's
+    /// The memory that this gateway may use, such as 256M. Its clients' commands and replies get a quarter of that. Without it, the gateway takes the least of the machine's
     /// memory, its container's limit and `ulimit`.
     #[arg(long, value_name = "SIZE", value_parser = size::parse)]
     memory: Option<usize>,
@@ -78,5 +79,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
 
     stop::at_requests(handle.clone(), args.stop_with_stdin, true)
         .context("cannot listen for signals")?;
-    Ok(Gateway::start_with(config, handle)?.wait()?)
+    match Gateway::start_with(config, handle) {
+        Err(Error::Config(why)) => Err(Failure(WRONG_USAGE, why).into()),
+        started => Ok(started?.wait()?),
+    }
 }

@@ -9,13 +9,11 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from pathlib import Path
 
 import jobs
 import redis
 from cluster import PATIENCE_SECONDS, Cluster
 
-PLAIN = Path(__file__).with_name("plain")
 DOWN_SECONDS = 0.5
 HANG_SECONDS = 5  # longer than a command may wait at the gateway
 ROUNDS = 3  # of a check, before each fault and after the last
@@ -67,19 +65,16 @@ def commands(library: str, work: str) -> tuple[list[str], list[str], int]:
     """The command of a producer, that of a worker, and how many workers run."""
     python = [sys.executable, "-m"]
     produce = [sys.executable, "-c", f"import plain_{library} as app, common; common.produce(app.enqueue)"]
-    bullmq = ["node", f"{work}/plain_bullmq.mjs"]
     return {
-        "bullmq": ([*bullmq, "produce"], [*bullmq, "work"], 1),
         "celery": (produce, [*python, "celery", "-A", "plain_celery", "worker", "--concurrency=2"], 1),
         "rq": (produce, [sys.executable, "-c", "import plain_rq; plain_rq.work()"], 4),
-        "sidekiq": (["ruby", "plain_sidekiq.rb", "produce"], ["sidekiq", "--require", "./plain_sidekiq.rb"], 1),
         "dramatiq": (produce, [*python, "dramatiq", "plain_dramatiq", "--processes=1"], 1),
         "huey": (produce, [*python, "huey.bin.huey_consumer", "plain_huey.huey", "--workers=4"], 1),
-    }[library]
+    }.get(library) or jobs.commands(work)[library]
 
 
 def passes_jobs(cluster: Cluster, library: str, work: str, job_count: int, faults: Faults) -> tuple[bool, str]:
-    run = jobs.Run(cluster, commands(library, work), job_count, open_gateway(cluster), PLAIN)
+    run = jobs.Run(cluster, commands(library, work), job_count, open_gateway(cluster))
     try:
         if faults.cause(cluster, lambda part: bool(run.wait_until(lambda: len(run.runs) >= job_count * part))):
             run.wait_until(run.is_complete)

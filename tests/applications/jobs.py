@@ -1,6 +1,6 @@
 """Sends numbered jobs through a queue library while nodes are killed, hang or are full, and counts the jobs that never ran.
 
-Each library has a file in `queues`, with the configuration of docs/use/queues.md. As a producer, the file reads a number, enqueues
+Each library has a file in `queues`, with the configuration of docs/use/queues-by-sentinel.md. As a producer, the file reads a number, enqueues
 that job, and prints `ok` or an error. A job appends its number to the file that `DONE_FILE` names.
 """
 
@@ -64,8 +64,8 @@ def name_a_follower(cluster):
 class Run:
     """The producers and workers of one library, and what they have done so far."""
 
-    def __init__(self, cluster, commands, job_count, url=None, folder=QUEUES):
-        self.cluster, self.job_count, self.folder = cluster, job_count, folder
+    def __init__(self, cluster, commands, job_count, url=None):
+        self.cluster, self.job_count = cluster, job_count
         self.produce, self.work, worker_count = commands
         self.began = time.monotonic()
         self.numbers = itertools.count()
@@ -77,7 +77,7 @@ class Run:
         done.touch()
         self.done = done.open()
         addresses = ",".join(cluster.sentinels.values())
-        self.environment = os.environ | {"NODES": addresses, "DONE_FILE": str(done), "URL": url or "", "PYTHONPATH": str(QUEUES)}
+        self.environment = os.environ | {"NODES": addresses, "DONE_FILE": str(done), "URL": url or ""}
         self.log = open(f"{cluster.folder}/clients.log", "a")
 
         self.start_workers(worker_count)
@@ -87,7 +87,7 @@ class Run:
             feeder.start()
 
     def start(self, command, **streams):
-        return subprocess.Popen(command, cwd=self.folder, env=self.environment, stderr=self.log, text=True, bufsize=1,
+        return subprocess.Popen(command, cwd=QUEUES, env=self.environment, stderr=self.log, text=True, bufsize=1,
                                 start_new_session=True, **streams)
 
     def start_workers(self, count):

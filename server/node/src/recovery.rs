@@ -36,7 +36,7 @@ pub enum RecoveryError {
     OldCluster(#[from] NewClusterError),
     /// The backup is damaged.
     #[error(
-        "the backup {dir} is damaged, and lacks {}; restore another, or save the rest with `recover`",
+        "{dir} is no whole backup: it lacks {}; restore another, or save what it has with `recover`",
         given_up.join(", and ")
     )]
     Damaged {

@@ -118,10 +118,17 @@ pub fn likely_cause(addr: &str) -> &'static str {
         "that is a node's Sentinel address, and its client address is needed."
     } else if reply.starts_with(b"-ERR max number of clients") {
         "the node runs, but has as many clients as it takes (maxclients), and refuses further ones."
+    } else if !reply.is_empty() && is_gateway(addr) {
+        "that is a gateway, and the client address of a node is needed."
     } else {
         "is a node running there? One that waits for the others says why in its log, which \
          `journalctl -u oarlock` shows for the service."
     }
+}
+
+fn is_gateway(addr: &str) -> bool {
+    reply_to(b"SENTINEL MYID\r\n", addr)
+        .is_some_and(|it| it.starts_with(b"-ERR unknown command 'sentinel' at a gateway"))
 }
 
 /// Whether `addr` answers a Redis client, if only with an error.

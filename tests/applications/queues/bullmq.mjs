@@ -9,11 +9,14 @@ const sentinels = process.env.NODES.split(',').map((node) => {
   const [host, port] = node.split(':');
   return { host, port: Number(port) };
 });
-const connection = { sentinels, name: 'mymaster', sentinelCommandTimeout: 1000, socketTimeout: 15000 };
+// A gateway needs only its URL.
+const url = process.env.URL;
+const connection = url ? { url } : { sentinels, name: 'mymaster', sentinelCommandTimeout: 1000, socketTimeout: 15000 };
+const stalls = url ? {} : { maxStalledCount: 10 };
 
 if (process.argv[2] === 'work') {
   const note = async (job) => appendFileSync(process.env.DONE_FILE, `${job.data.number}\n`);
-  new Worker('notes', note, { connection, concurrency: 50, maxStalledCount: 10 }).on('error', console.error);
+  new Worker('notes', note, { connection, concurrency: 50, ...stalls }).on('error', console.error);
 } else {
   const queue = new Queue('notes', { connection }).on('error', console.error);
   for await (const line of createInterface({ input: process.stdin })) {

@@ -6,7 +6,8 @@ sentinels = ENV.fetch('NODES').split(',').map do |node|
   host, port = node.split(':')
   { host: host, port: Integer(port) }
 end
-redis = { url: 'redis://mymaster', sentinels: sentinels }
+# A gateway needs only its URL.
+redis = ENV['URL'].to_s.empty? ? { url: 'redis://mymaster', sentinels: sentinels } : { url: ENV['URL'] }
 Sidekiq.configure_server { |config| config.redis = redis }
 Sidekiq.configure_client { |config| config.redis = redis }
 Sidekiq.logger.level = :warn

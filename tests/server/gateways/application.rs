@@ -101,6 +101,8 @@ fn pass_message([publisher, subscriber]: &mut [Connection; 2], number: u64) {
     if number == 1 {
         execute(subscriber, "SUBSCRIBE news");
     }
+    // Socket.IO waits for as many answers as there are subscribers.
+    assert_eq!(query(publisher, "PUBSUB NUMSUB news"), Ok(("news".to_owned(), 1)));
     execute(publisher, &format!("PUBLISH news {number}"));
     let message = <(String, String, u64)>::from_redis_value(subscriber.recv_response().unwrap());
     assert_eq!(message.unwrap().2, number);

@@ -10,6 +10,7 @@ use super::application::Application;
 use super::{Gateway, addrs_of, as_app};
 use crate::access::certificates::Authority;
 use crate::groups::{execute, query, run_at};
+use crate::health::watched::get;
 use crate::links::Links;
 use crate::processes::{Nodes, Start, run, wait_for};
 
@@ -112,7 +113,7 @@ fn a_leader_or_a_follower_whose_links_are_cut_goes_unnoticed() {
             });
             application.wait_for_progress();
 
-            // A subscription needs the gateway's home, and the count needs the leader to know of it.
+            // A subscription needs the gateway's home.
             let channel = format!("late{cut_off}");
             let mut subscriber = gateway.redis();
             execute(&mut subscriber, &format!("SUBSCRIBE {channel}"));
@@ -166,6 +167,9 @@ fn without_a_majority_commands_fail_and_workers_and_subscribers_wait() {
 fn a_gateway_that_pauses_or_knows_one_node_goes_on() {
     let mut nodes = Nodes::start();
     let gateway = Gateway::start(&[nodes.client_addr(1), free_addr().to_string()], "--wait 30s");
+    wait_for("it has found all nodes", || {
+        get(gateway.http_port, "/metrics").body.contains("oarlock_gateway_nodes 3").then_some(())
+    });
 
     Application::during(&gateway, |application| {
         gateway.process.signal(Signal::STOP);

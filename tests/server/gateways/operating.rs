@@ -8,7 +8,7 @@ use redis::{Commands as _, FromRedisValue as _};
 use super::Gateway;
 use crate::groups::{execute, query, run_at};
 use crate::health::watched::{get, wait_until_ready};
-use crate::processes::{Nodes, run, wait_for};
+use crate::processes::{Nodes, run, run_err, wait_for};
 
 #[test]
 fn clients_see_one_plain_redis() {
@@ -22,9 +22,13 @@ fn clients_see_one_plain_redis() {
     for line in ["CLUSTER INFO", "CLUSTER SLOTS", "SENTINEL MASTERS"] {
         assert!(query::<()>(&mut redis, line).is_err(), "{line}");
     }
+    execute(&mut redis, "AUTH password-for-a-node");
     execute(&mut redis, "SET a 1");
     execute(&mut redis, "SET b 2");
     assert_eq!(query(&mut redis, "DBSIZE"), Ok(2));
+
+    let error = run_err(&["status", "--addr", &gateway.addr.to_string()]);
+    assert!(error.contains("that is a gateway"), "{error}");
 }
 
 #[test]
@@ -61,9 +65,10 @@ fn a_node_counts_monitors_pauses_and_kills_the_clients_of_a_gateway() {
     let [mut client, mut subscriber] = [gateway.redis(), gateway.redis()];
 
     execute(&mut subscriber, "SUBSCRIBE news");
-    // The leader is the gateway's home. To this library a node tells only its own counts.
-    let mut home = nodes.redis(nodes.leader());
-    assert_eq!(query(&mut home, "PUBSUB NUMSUB news"), Ok(("news".to_owned(), 1)));
+    // This library adds the nodes' counts up.
+    let count_at =
+        |id| query::<(String, u64)>(&mut nodes.redis(id), "PUBSUB NUMSUB news").unwrap().1;
+    wait_for("the leader counts it", || ((1..=3).map(count_at).sum::<u64>() == 1).then_some(()));
     assert_eq!(query(&mut client, "PUBSUB NUMSUB news"), Ok(("news".to_owned(), 1)));
     wait_for("a follower counts it", || (admin.publish("news", "x") == Ok(1)).then_some(()));
 
@@ -107,13 +112,13 @@ fn wrong_settings_are_refused_with_their_cure() {
     let taken = TcpListener::bind(free_addr()).unwrap();
     let taken = taken.local_addr().unwrap().to_string();
     let (open, free) = (format!("0.0.0.0:{}", free_addr().port()), free_addr().to_string());
-    for (flags, cure) in [
-        (["--client-addr", &open, "--wait", "2s"], "--client-password-file"),
-        (["--client-addr", &free, "--wait", "10ms"], "give 1s to 300s"),
-        (["--client-addr", &taken, "--wait", "2s"], &taken),
+    for (flags, code, cure) in [
+        (["--client-addr", &open, "--wait", "2s"], 2, "--client-password-file"),
+        (["--client-addr", &free, "--wait", "10ms"], 2, "give 1s to 300s"),
+        (["--client-addr", &taken, "--wait", "2s"], 1, &taken),
     ] {
         let output = run(&[&["gateway", "--join", &free_addr().to_string()], &flags[..]].concat());
         let error = String::from_utf8(output.stderr).unwrap();
-        assert!(!output.status.success() && error.contains(cure), "{flags:?}: {error}");
+        assert!(output.status.code() == Some(code) && error.contains(cure), "{flags:?}: {error}");
     }
 }

@@ -31,9 +31,9 @@ impl Impostor {
         wait_for(method, || self.0.call(Method::urgent(method), args.to_vec()).wait())
     }
 
-    /// The report for a gateway without a name, without a home and without settings.
+    /// The report for a gateway without a name and without settings.
     fn beat(&self) -> Vec<u8> {
-        self.call("Gateway.Beat", &[&[1, 1][..], &[0; 36]].concat())
+        self.call("Gateway.Beat", &[&[1, 1][..], &[0; 35]].concat())
     }
 
     /// The answer of group 1 to `op`, as the request `seq` of one session.

@@ -61,7 +61,7 @@ impl HomeCalls {
     }
 
     fn attempt(self: &Arc<Self>, call: HomeCall) {
-        let Some((_, home)) = self.nodes.home() else { return self.on_failure(call) };
+        let Some(home) = self.nodes.home() else { return self.on_failure(call) };
         let (method, args) = (call.method, call.args.clone());
         let calls = Arc::downgrade(self);
         let done = Completion::new(move |reply| match (reply, calls.upgrade()) {

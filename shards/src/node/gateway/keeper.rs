@@ -144,7 +144,6 @@ impl Keeper {
                 clients: self.front().map_or(0, |front| front.client_count() as u64),
                 unreached: self.nodes.unreached(),
             },
-            home: self.nodes.home().map(|(home, _)| home),
             settings_changes: self.known.settings.lock().as_ref().map(Settings::changes),
             is_killing: self.waits.kills.load(Ordering::Acquire) > 0,
             must_be_current,
@@ -209,8 +208,10 @@ impl Keeper {
                 continue;
             };
             let hint = hint_of(group, reports);
-            if group == FIRST && self.nodes.move_home(hint.leader.map(|(_, leader)| leader)) {
-                self.waits.is_worried.store(true, Ordering::Release);
+            if group == FIRST
+                && let Some((_, leader)) = hint.leader
+            {
+                self.nodes.set_leader(leader);
             }
             client.hear(hint);
             if view.is_open(group) {
@@ -236,17 +237,17 @@ impl Keeper {
         if let Some(refusal) = refusal.filter(|_| !was_refused) {
             log::error!(target: "NETW", "{refusal}");
             if self.known.settings_version() > 0 {
-                self.kill_clients();
+                self.kill_clients("the nodes refuse this gateway");
             }
         }
     }
 
-    fn kill_clients(&self) {
+    fn kill_clients(&self, why: &str) {
         let Some(front) = self.front() else { return };
         let kills = Arc::clone(&self.waits.kills);
         kills.fetch_add(1, Ordering::AcqRel);
         self.waits.is_worried.store(true, Ordering::Release);
-        front.kill_all_clients("at a node", move || _ = kills.fetch_sub(1, Ordering::AcqRel));
+        front.kill_all_clients(why, move || _ = kills.fetch_sub(1, Ordering::AcqRel));
     }
 }
 
@@ -264,7 +265,7 @@ impl Section for Keeper {
             self.nodes.tend(Round { heartbeat: beat.heartbeat, args: &args, is_regular, asks_all });
         self.waits.is_worried.fetch_or(findings.is_any_late, Ordering::AcqRel);
         if findings.is_killed {
-            self.kill_clients();
+            self.kill_clients("a client of a node gave CLIENT KILL for this gateway");
         }
         self.mind_refusal();
 
@@ -289,7 +290,7 @@ impl Section for Keeper {
         if is_regular {
             self.home.repeat();
         }
-        self.front().iter().for_each(|front| front.announce_at_home(beat, ANNOUNCE));
+        self.front().iter().for_each(|front| front.announce_at_nodes(beat, ANNOUNCE));
     }
 }
 

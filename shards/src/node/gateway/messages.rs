@@ -28,7 +28,7 @@ pub(super) const GROUP_CALL: &str = "Gateway.Call";
 /// Takes a [`NewsQuestion`], and replies as `Kv.News` does.
 pub(super) const NEWS: Method = Method::urgent("Gateway.News");
 
-/// Tells the gateway's home of its subscribers, as `Clients.Announce` does.
+/// Tells a node of the gateway's subscribers, as `Clients.Announce` does.
 pub(super) const ANNOUNCE: Method = Method::urgent("Gateway.Announce");
 
 /// Lets the gateway's home execute a command about the whole cluster.
@@ -38,8 +38,7 @@ pub(super) const COMMAND: Method = Method::urgent("Gateway.Command");
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Beat {
     pub(super) profile: GatewayProfile,
-    /// The node that is to count the gateway's subscribers.
-    pub(super) home: Option<PeerId>,
+
     /// The number of changes of the settings that the gateway has.
     pub(super) settings_changes: Option<u64>,
     /// Whether the gateway is killing its clients, as a report has told it to.

@@ -21,6 +21,9 @@ use super::messages::{ClusterKey, Report};
 /// After this many regular beats without a report a node counts as unreached, and may have been replaced.
 const UNREACHED_AFTER_BEATS: u64 = 30;
 
+/// After this many regular beats, all gateways have found a node that has come back.
+const SETTLED_AFTER_BEATS: u64 = 15;
+
 const OTHER_CLUSTER: &str = "the node there is of another cluster than the one that this gateway has served; \
     restart the gateway to serve that one";
 
@@ -29,7 +32,9 @@ const OTHER_CLUSTER: &str = "the node there is of another cluster than the one t
 pub(super) enum Outage {
     #[error("the nodes refuse this gateway: {0}")]
     Refused(String),
-    #[error("no node of Oarlock 0.4 or later serves this gateway at {0}; see `oarlock health`")]
+    #[error(
+        "no node serves this gateway at {0}; see `oarlock health`. --join takes the client addresses of nodes that are newer than 0.3.0"
+    )]
     Unreached(String),
     #[error("a node refuses this gateway, and no other serves it: {0}")]
     RefusedByFew(String),
@@ -75,12 +80,16 @@ struct Member {
     contact: Option<Contact>,
     /// The number of regular beats since it has served.
     unserved_for: u64,
+    /// The number of regular beats for which it has served without a break.
+    served_for: u64,
 }
 
 #[derive(Default)]
 struct Serving {
     ends: BTreeMap<PeerId, Arc<TcpEnd>>,
-    home: Option<PeerId>,
+    /// The nodes that have served for long enough to know the subscribers of all gateways, or else for the longest time.
+    settled: Vec<PeerId>,
+    leader: Option<PeerId>,
     outage: Option<Outage>,
     unreached: Vec<u64>,
 }
@@ -124,19 +133,22 @@ impl Nodes {
             .is_some_and(|end| oarlock_rpc::End::is_connected(&**end))
     }
 
-    /// The node that counts the gateway's subscribers, and executes its commands about the cluster.
-    pub(super) fn home(&self) -> Option<(PeerId, Arc<TcpEnd>)> {
-        let serving = self.serving.read();
-        serving.home.and_then(|home| Some((home, Arc::clone(serving.ends.get(&home)?))))
+    /// The end to the node that executes the gateway's commands about the cluster. Any other than the leader of group 1 may
+    /// be cut off from that leader.
+    pub(super) fn home(&self) -> Option<Arc<TcpEnd>> {
+        let Serving { ends, settled, leader, .. } = &*self.serving.read();
+        let home = leader.filter(|it| settled.contains(it)).or(settled.first().copied())?;
+        ends.get(&home).cloned()
     }
 
-    /// Makes `leader` the home, if it serves. A node that does not lead group 1 may be cut off from the one that does.
-    /// Returns whether the home has changed.
-    pub(super) fn move_home(&self, leader: Option<PeerId>) -> bool {
-        let Serving { ends, home, .. } = &mut *self.serving.write();
-        leader.is_some_and(|leader| {
-            ends.contains_key(&leader) && home.replace(leader) != Some(leader)
-        })
+    /// The ends to all nodes that serve.
+    pub(super) fn ends(&self) -> BTreeMap<PeerId, Arc<TcpEnd>> {
+        self.serving.read().ends.clone()
+    }
+
+    /// Notes the node that leads group 1.
+    pub(super) fn set_leader(&self, leader: PeerId) {
+        self.serving.write().leader = Some(leader);
     }
 
     pub(super) fn outage(&self) -> Option<Outage> {
@@ -183,10 +195,12 @@ impl Nodes {
         let unreached =
             search.members.iter().filter(|(_, it)| it.unserved_for >= UNREACHED_AFTER_BEATS);
 
-        let home = self.serving.read().home.filter(|home| ends.contains_key(home));
-        let home = home.or_else(|| ends.keys().next().copied());
+        let age_of = |node: &PeerId| search.members[node].served_for.min(SETTLED_AFTER_BEATS);
+        let oldest = ends.keys().map(age_of).max();
+        let leader = self.serving.read().leader;
         let serving = Serving {
-            home,
+            settled: ends.keys().copied().filter(|node| Some(age_of(node)) == oldest).collect(),
+            leader,
             outage: ends.is_empty().then(|| search.outage()),
             unreached: unreached.map(|(node, _)| node.0).collect(),
             ends,
@@ -276,6 +290,8 @@ impl Search {
         let report = report.filter(|_| !is_silent);
         member.unserved_for =
             if report.is_some() { 0 } else { member.unserved_for + u64::from(round.is_regular) };
+        member.served_for =
+            if report.is_some() { member.served_for + u64::from(round.is_regular) } else { 0 };
         let Some(contact) = &member.contact else { return };
         findings.is_killed |= contact.take_kill();
         findings.is_any_late |= round.is_regular && contact.count_beat() > 0;

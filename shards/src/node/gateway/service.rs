@@ -184,11 +184,11 @@ impl Service for GatewayService {
             self.take_group_call(args, reply);
         } else if method == BEAT.name {
             self.take_beat(args, reply);
+        } else if method == ANNOUNCE.name {
+            link.take_announcement(args, reply);
         } else if let Ok(user) = link.user() {
             if method == NEWS.name {
                 self.take_question(args, user, reply);
-            } else if method == ANNOUNCE.name {
-                link.take_announcement(&user, args, reply);
             } else {
                 link.execute(user, args, reply);
             }
@@ -219,9 +219,7 @@ impl ServingNode {
         let is_killed =
             !beat.must_be_current && self.link.on_beat(&user, beat.profile, beat.is_killing);
         let mut report = self.report(is_killed);
-        if !beat.must_be_current && beat.home != Some(report.status.id) {
-            self.link.end_subscriptions();
-        }
+
         report.settings = self.link.settings_after(beat.settings_changes);
         reply.complete(codec::encode(&report).ok());
     }

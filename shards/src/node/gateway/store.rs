@@ -90,7 +90,7 @@ impl RunningGateway {
 
         let heartbeat = Heartbeat::new({
             let nodes = Arc::clone(&nodes);
-            move || nodes.home().into_iter().map(|(home, end)| (home, end as _)).collect()
+            move || nodes.ends().into_iter().map(|(node, end)| (node, end as _)).collect()
         });
         let hurried = Arc::downgrade(&heartbeat);
         context

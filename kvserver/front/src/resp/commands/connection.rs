@@ -127,7 +127,10 @@ fn select(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 fn auth(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let default_user = DEFAULT_USER.as_bytes();
     match args.rest() {
-        [_] if context.front.users.get(default_user).is_some_and(|it| it.passwords().is_none()) => {
+        // A gateway's client may still have the password that it had for a node.
+        [_] if !context.front.is_gateway
+            && context.front.users.get(default_user).is_some_and(|it| it.passwords().is_none()) =>
+        {
             return Err(CommandError::new(NO_PASSWORD_SET));
         }
         [password] => authenticate(context, default_user, password)?,

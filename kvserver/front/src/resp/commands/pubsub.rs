@@ -15,7 +15,7 @@ use crate::resp::libraries::Need;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::clients::Client;
 use crate::resp::server_state::question::Question;
-use crate::resp::server_state::subscriptions::{Subscriptions, Topic};
+use crate::resp::server_state::subscriptions::Topic;
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
@@ -225,13 +225,15 @@ fn channels_question(_: &FrontEnd, _: &Client, args: Args<'_>) -> CommandResult<
 
 /// `PUBSUB NUMSUB | SHARDNUMSUB [channel …]`
 fn numsub(context: &mut Context<'_>, args: Args<'_>, topic: Topic) -> CommandResult {
-    let count_of = if adds_up_counts(context) {
-        Subscriptions::own_subscribers
-    } else {
-        Subscriptions::subscribers
-    };
+    // In a sum over the nodes, only the leader counts the subscribers of gateways.
+    let front = context.front;
+    let leads =
+        adds_up_counts(context).then(|| front.store.status()).map(|it| it.leader == Some(it.id));
     let with_count = |name: &Bytes| {
-        let count = count_of(&context.front.subscriptions, topic, name);
+        let count = match leads {
+            Some(leads) => front.subscriptions.own_subscribers(topic, name, leads),
+            None => front.subscriptions.subscribers(topic, name),
+        };
         [Reply::bulk(name.clone()), Reply::integer(count)]
     };
     Ok(Reply::Array(args.rest().iter().flat_map(with_count).collect()))

@@ -5,7 +5,6 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
-use std::task::Wake;
 
 use crossbeam_channel::{Sender, bounded};
 use oarlock_keyspace::reply::Writer;
@@ -15,7 +14,7 @@ use oarlock_rpc::{ReplySlot, codec};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
-use super::rights::GatewayUser;
+use super::rights::{GatewayUser, may_subscribe};
 use crate::resp::blocking::Flow;
 use crate::resp::commands::table::front_end_command_of;
 use crate::resp::server_state::FrontEnd;
@@ -92,24 +91,14 @@ impl GatewayLink {
         presence.upgrade().is_some_and(|it| it.on_beat(profile, name, is_killing))
     }
 
-    /// Takes an announcement of the gateway's subscribers, and replies once the other nodes count them too.
-    pub fn take_announcement(&self, user: &GatewayUser, args: &[u8], reply: ReplySlot) {
+    /// Takes an announcement of the gateway's subscribers. It needs no current users, so that the counts outlast an election.
+    pub fn take_announcement(&self, args: &[u8], reply: ReplySlot) {
         let presence = self.presence.lock().upgrade();
         let Some((presence, announcement)) = presence.zip(codec::decode(args).ok()) else { return };
-        let may_have = |topic, name: &[u8]| user.may_subscribe(topic, name);
+        let Ok(login) = self.login() else { return };
+        let may_have = |topic, name: &[u8]| may_subscribe(&login, topic, name);
         let is_taken = presence.take(announcement, may_have, self.front.tally_bytes_max());
-
-        let reply = Arc::new(ReplyAtDrop(Mutex::new(Some(reply)), is_taken));
-        let announcer = &self.front.subscriptions.announcer;
-        announcer.is_known(announcer.version(), (presence.client.id, reply.into()));
-    }
-
-    /// Counts the gateway's subscribers no more, since another node is its home.
-    pub fn end_subscriptions(&self) {
-        let presence = self.presence.lock().upgrade();
-        if let Some(presence) = presence {
-            presence.cease_to_be_home();
-        }
+        reply.complete(codec::encode(&is_taken).ok());
     }
 
     /// Executes a command for which this node is the gateway's home. The reply is in the Redis protocol.
@@ -167,21 +156,4 @@ fn run_errand(front: &Arc<FrontEnd>, (command, mut login, reply): Errand) {
     connection.feed(&input);
     while connection.advance(&mut output) == Flow::More {}
     reply.complete(Some(output).filter(|it| !it.is_empty()));
-}
-
-/// A waker that sends its reply when it is woken, or is found to be needless.
-struct ReplyAtDrop(Mutex<Option<ReplySlot>>, bool);
-
-impl Wake for ReplyAtDrop {
-    fn wake(self: Arc<Self>) {
-        drop(self);
-    }
-}
-
-impl Drop for ReplyAtDrop {
-    fn drop(&mut self) {
-        if let Some(reply) = self.0.get_mut().take() {
-            reply.complete(codec::encode(&self.1).ok());
-        }
-    }
 }

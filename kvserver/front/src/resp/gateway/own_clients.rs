@@ -10,13 +10,13 @@ use crate::heartbeat::Beat;
 use crate::resp::exchange::announce;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::announcer::{Counting, RENEWAL_INTERVAL};
+use crate::resp::server_state::drops::DropReason;
 use crate::resp::server_state::kills;
-use crate::resp::server_state::question::{Action, Question};
 
 impl FrontEnd {
-    /// Tells the gateway's home, which is the only other node of the `beat`, of the subscribers by `method`.
+    /// Tells the nodes of the `beat` of the subscribers, by `method`.
     #[doc(hidden)]
-    pub fn announce_at_home(&self, beat: &Beat<'_>, method: Method) {
+    pub fn announce_at_nodes(&self, beat: &Beat<'_>, method: Method) {
         let announcer = &self.subscriptions.announcer;
         announcer.heartbeat.get_or_init(|| Arc::clone(beat.heartbeat));
         // To its clients a gateway is one server, so no program adds up the counts of several.
@@ -35,10 +35,13 @@ impl FrontEnd {
         self.clients.all().into_iter().for_each(Wake::wake);
     }
 
-    /// Kills all clients on behalf of `by`. Calls `done`, which must not block, once they can write no more.
+    /// Kills all clients, and logs `why`. Calls `done`, which must not block, once they can write no more.
     #[doc(hidden)]
-    pub fn kill_all_clients(&self, by: &str, done: impl FnOnce() + Send + 'static) {
-        self.answer(&Question::Clients(Vec::new(), Action::Kill { by: by.to_owned() }));
+    pub fn kill_all_clients(&self, why: &str, done: impl FnOnce() + Send + 'static) {
+        for client in self.clients.all() {
+            self.stats.drops.record(DropReason::Killed, &client.addr, format_args!("{why}"));
+            client.kill(self.kills.begin());
+        }
         self.kills.await_all(kills::hold(done));
     }
 

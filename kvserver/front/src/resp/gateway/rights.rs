@@ -136,10 +136,6 @@ impl GatewayUser {
         Some(selection.apply(batch, may_hear, |key| tracks && user.may_read(key)))
     }
 
-    pub(super) fn may_subscribe(&self, topic: Topic, name: &[u8]) -> bool {
-        self.login.user.may_use_channel(command_of(topic), name, topic == Topic::Pattern)
-    }
-
     /// The store has no row for `WATCH`, and would let a transaction find out whether any key has changed.
     fn authorize(&self, op: &mut Op) -> Result<(), Denial> {
         if self.is_unrestricted() || !is_watch(op) {
@@ -209,6 +205,10 @@ impl Checked {
 /// Whether the user may give the command `name`, with some keys or channels.
 fn may_give(login: &Login, name: &str) -> bool {
     COMMANDS.find(name.as_bytes()).is_some_and(|row| login.user.check(row, &[]).is_ok())
+}
+
+pub(super) fn may_subscribe(login: &Login, topic: Topic, name: &[u8]) -> bool {
+    login.user.may_use_channel(command_of(topic), name, topic == Topic::Pattern)
 }
 
 /// The command that subscribes to `topic`.

@@ -1,5 +1,4 @@
-//! The gateways that are connected to this node. Each is one client in the client list, and the node that is its
-//! *home* counts the gateway's subscribers as its own.
+//! The gateways that are connected to this node. Each is one client in the client list, and the node counts its subscribers.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -205,13 +204,6 @@ impl Presence {
             }
         }
         true
-    }
-
-    /// Ends the counts, since another node is the gateway's home.
-    pub(in crate::resp) fn cease_to_be_home(&self) {
-        let mut state = self.state.lock();
-        state.serial = None;
-        self.end_subscriptions(&mut state);
     }
 
     fn end_subscriptions(&self, state: &mut State) {

@@ -72,7 +72,7 @@ struct Audience {
     pattern: Option<ChannelPattern>,
     /// The id of each one's event queue, and its token there.
     members: BTreeSet<(usize, u64)>,
-    /// The number of those at the gateways whose home this node is.
+    /// The number of those at gateways. A gateway tells every node, so no count moves when a node fails.
     guests: usize,
 }
 
@@ -209,12 +209,18 @@ impl Subscriptions {
 
     /// The number of clients that subscribe to the channel `name`, at any node.
     pub(in crate::resp) fn subscribers(&self, topic: Topic, name: &[u8]) -> usize {
-        self.own_subscribers(topic, name) + self.tallies.subscribers(topic.hash_of(name))
+        self.own_subscribers(topic, name, true) + self.tallies.subscribers(topic.hash_of(name))
     }
 
-    /// The number of those at this node.
-    pub(in crate::resp) fn own_subscribers(&self, topic: Topic, name: &[u8]) -> usize {
-        self.by_name.read()[topic as usize].get(name).map_or(0, Audience::len)
+    /// The number of those at this node, and perhaps at the gateways.
+    pub(in crate::resp) fn own_subscribers(
+        &self,
+        topic: Topic,
+        name: &[u8],
+        with_guests: bool,
+    ) -> usize {
+        let count = |it: &Audience| if with_guests { it.len() } else { it.members.len() };
+        self.by_name.read()[topic as usize].get(name).map_or(0, count)
     }
 
     /// The names that have subscribers at this node.
@@ -239,8 +245,6 @@ impl Subscriptions {
         let [before, after] = [before, after].map(|count| count.min(GUESTS_MAX));
         if before != after {
             self.change(topic, name, |it| it.guests = it.guests + after as usize - before as usize);
-            let change = after.cast_signed() - before.cast_signed();
-            self.announcer.count(topic.subject(name), Counting::OneNode, change);
         }
     }
 
@@ -259,7 +263,7 @@ impl Subscriptions {
         }
     }
 
-    /// How `name` is announced. A name that is longer than any pattern would not fit, so a gateway's home does not count it.
+    /// How `name` is announced. A name that is longer than any pattern would not fit, so the nodes do not count it.
     fn subject(&self, topic: Topic, name: &Bytes) -> Subject {
         if self.is_of_gateway && topic != Topic::Pattern && name.len() <= PATTERN_BYTES_MAX {
             return Subject::Named { is_sharded: topic == Topic::ShardChannel, name: name.clone() };

@@ -26,7 +26,7 @@ pub(in crate::resp) enum Subject {
     /// A channel or a shard channel, by a hash of its kind and name. So long names cost other nodes nothing.
     Channel(u64),
     Pattern(Bytes),
-    /// A channel of a gateway. Its home checks the right to it, and lists it.
+    /// A channel of a gateway. A node checks the right to it, and lists it.
     Named {
         is_sharded: bool,
         name: Bytes,
