@@ -113,6 +113,7 @@ fn a_backup_without_its_end_and_a_diverged_directory_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let [own, backup, restored] = ["own", "backup", "restored"].map(|it| dir.path().join(it));
     let node = start(&site(PeerId(1), &free_address(), &own));
+    node.submit(&Change::Put(5)).unwrap().unwrap();
     node.take_snapshot(LONG).unwrap();
     node.submit(&Change::Note("x".repeat(4000))).unwrap().unwrap();
     node.backup(&backup).unwrap();

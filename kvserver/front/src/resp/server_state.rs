@@ -245,11 +245,15 @@ impl FrontEnd {
 
     /// Like [`status_for`](Self::status_for), also with the addresses that only their own nodes are given.
     pub(super) fn sentinel_status_for(&self, client: &Client) -> NodeStatus {
+        self.tls_addrs.apply(self.status_with_all_addresses(), client)
+    }
+
+    pub(super) fn status_with_all_addresses(&self) -> NodeStatus {
         let mut status = self.store.status();
         for member in status.members.iter_mut().filter(|member| member.client_addr.is_none()) {
             member.client_addr = self.master.addresses_of(member.id).client;
         }
-        self.tls_addrs.apply(status, client)
+        status
     }
 
     /// Whether clients should come to this node: it is in step, and reaches each leader that others reach. The clients

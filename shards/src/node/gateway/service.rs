@@ -242,7 +242,7 @@ impl ServingNode {
             settings: None,
             controller: ((*view.controller).clone(), view.controller.state().clone()),
             groups: view.groups().into_iter().filter_map(report_of).collect(),
-            status: self.store.status(),
+            status: self.link.status(),
             key_counts: self.store.key_counts(),
             is_killed,
         }

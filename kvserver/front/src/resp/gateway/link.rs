@@ -22,6 +22,7 @@ use crate::resp::server_state::gateways::{GatewayProfile, Presence};
 use crate::resp::server_state::home::{HomeCommand, is_for_home};
 use crate::resp::server_state::users::{Login, Proof};
 use crate::resp::visitor::{Claim, NotAllowed};
+use crate::status::NodeStatus;
 
 /// So many commands of one gateway may wait for its home's thread. The gateway sends further ones again.
 const COMMANDS_MAX: usize = 64;
@@ -78,6 +79,11 @@ impl GatewayLink {
         // The user is read last, so that it is no older than the settings say.
         let settings = self.front.store.settings();
         Some(settings.for_gateway_of(&self.login().ok()?.user))
+    }
+
+    /// This node's status, from which the gateway learns the other nodes.
+    pub fn status(&self) -> NodeStatus {
+        self.front.status_with_all_addresses()
     }
 
     /// Takes a beat. Returns whether `CLIENT KILL` has named the gateway. That command is answered after the next
