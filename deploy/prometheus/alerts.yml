@@ -65,12 +65,12 @@ groups:
           description: "Check that the nodes run, with --http-addr."
 
       - alert: OarlockGatewayNotReady
-        expr: oarlock_gateway_ready == 0
+        expr: oarlock_gateway_ready == 0 or up{job="gateways"} == 0
         for: 30s
         labels: { severity: critical }
         annotations:
           summary: "The gateway {{ $labels.instance }} cannot serve its clients."
-          description: "Its /readyz says why."
+          description: "If it runs, its /readyz says why."
 
       - alert: OarlockNodeDown
         expr: up{job=~"oarlock.*"} == 0

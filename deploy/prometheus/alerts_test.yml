@@ -379,4 +379,4 @@ tests:
           - exp_labels: { job: "gateways", instance: "a", severity: "critical" }
             exp_annotations:
               summary: "The gateway a cannot serve its clients."
-              description: "Its /readyz says why."
+              description: "If it runs, its /readyz says why."

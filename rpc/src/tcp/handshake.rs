@@ -126,13 +126,14 @@ impl Refusal {
             Self::Magic(_) => 1,
             Self::Version { .. } => OTHER_VERSION,
             Self::Cluster { .. } => OTHER_CLUSTER,
-            Self::Node { .. } | Self::Empty => OTHER_NODE,
+            Self::Node { .. } => OTHER_NODE,
             Self::Role(_) => 5,
             Self::Malformed(_) => 6,
             Self::NoSecret => NO_SECRET,
             Self::Secret => SECRET,
             Self::OtherSecret => OTHER_SECRET,
             Self::Denied(_) => DENIED,
+            Self::Empty => 11,
         }
     }
 }

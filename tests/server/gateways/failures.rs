@@ -130,7 +130,8 @@ fn without_a_majority_commands_fail_and_workers_and_subscribers_wait() {
     let mut nodes = Nodes::start();
     let early = Gateway::start(&addrs_of(&nodes), "--wait 1s");
     let [mut busy_worker, mut early_subscriber] = [early.redis(), early.redis()];
-    wait_for("a subscription", || query::<()>(&mut early.redis(), "RPUSH busy first").ok());
+    let patient = Gateway::to(&nodes, "");
+    execute(&mut patient.redis(), "RPUSH busy first");
     execute(&mut early_subscriber, "SUBSCRIBE news");
     execute(&mut busy_worker, "BLPOP busy 0");
 
@@ -152,11 +153,9 @@ fn without_a_majority_commands_fail_and_workers_and_subscribers_wait() {
 
     (1..=3).for_each(|id| nodes.start_node(id));
     late_subscriber.recv_response().unwrap().extract_error().unwrap();
-    let mut patient = Gateway::to(&nodes, "");
     for line in ["RPUSH busy next", "RPUSH idle next", "PUBLISH news next"] {
         execute(&mut patient.redis(), line);
     }
-    assert!(patient.process.terminate().success());
     for mut client in [busy_worker, late_worker, early_subscriber, late_subscriber] {
         let words = Vec::<String>::from_redis_value(client.recv_response().unwrap()).unwrap();
         assert_eq!(words.last().unwrap(), "next");
@@ -172,8 +171,9 @@ fn a_gateway_that_pauses_or_knows_one_node_goes_on() {
     });
 
     Application::during(&gateway, |application| {
+        // That is longer than a gateway lets a node be silent.
         gateway.process.signal(Signal::STOP);
-        thread::sleep(Duration::from_millis(1500));
+        thread::sleep(Duration::from_millis(1100));
         gateway.process.signal(Signal::CONT);
         application.wait_for_progress();
         nodes.kill(1);

@@ -71,7 +71,11 @@ impl Interest {
             || lens.any(|len| self.has(Mark::of_prefix(&channel[..len])))
     }
 
-    fn has(&self, mark: Mark) -> bool {
+    pub(crate) fn has_patterns(&self) -> bool {
+        self.prefix_lens != 0
+    }
+
+    pub(crate) fn has(&self, mark: Mark) -> bool {
         let word = self.bits.as_flattened()[mark.bucket / 64];
         word >> (mark.bucket % 64) & 1 == 1 && mark.prefix_bit() & !self.prefix_lens == 0
     }

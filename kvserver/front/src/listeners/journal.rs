@@ -4,10 +4,10 @@
 //! has reached. A member remembers no reader. It only holds a question until there is news, and that of a gateway
 //! until there is news of its [`Selection`].
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::mem;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::{Change, Level, Message};
@@ -16,7 +16,7 @@ use oarlock_rpc::codec::{self, CodecError, Wire};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::interest::Interest;
+use super::interest::{Interest, Mark};
 
 /// A question without news is answered after this time, so that the reader knows that its source lives.
 pub const HOLD: Duration = Duration::from_millis(500);
@@ -52,9 +52,31 @@ pub struct News {
     /// How often the group's settings had been changed by then. It travels with the [`NewsBatch`].
     #[serde(skip)]
     pub settings_changes: u64,
+    #[serde(skip)]
+    pub(crate) outline: OnceLock<Outline>,
+}
+
+/// What each gateway's question needs to know of one piece of news. It is computed once, for all of them.
+#[derive(Debug)]
+pub(crate) struct Outline {
+    /// Those of its keys and channels, each once.
+    marks: BTreeSet<Mark>,
+    bytes: usize,
 }
 
 impl News {
+    fn outline(&self) -> &Outline {
+        self.outline.get_or_init(|| {
+            let channels = self.all_messages().map(|it| Mark::of_channel(&it.channel));
+            let marks = self.positions.iter().copied().map(Mark::of_key).chain(channels).collect();
+            Outline { marks, bytes: self.bytes() }
+        })
+    }
+
+    fn all_messages(&self) -> impl Iterator<Item = &Message> {
+        self.messages.iter().flat_map(|it| it.iter())
+    }
+
     pub fn changes(&self) -> &[Change] {
         self.changes.as_deref().unwrap_or_default()
     }
@@ -158,8 +180,9 @@ impl Selection {
     fn has_any_of(&self, news: &News) -> bool {
         news.has_flushed
             || (self.wants_changes && !news.changes().is_empty())
-            || news.positions.iter().any(|position| self.interest.has_key(*position))
-            || news.messages.iter().flat_map(|it| it.iter()).any(|it| self.interest.has_message(it))
+            || news.outline().marks.iter().any(|mark| self.interest.has(*mark))
+            || (self.interest.has_patterns()
+                && news.all_messages().any(|it| self.interest.has_message(it)))
     }
 
     /// The selected part of `batch`, as far as the gateway `may_hear` its channels and `may_read` its keys.
@@ -175,13 +198,13 @@ impl Selection {
             _ => self.wants_changes,
         };
         let part_of = |news: &Arc<News>| {
-            let messages = news.messages.iter().flat_map(|it| it.iter());
-            let messages: Arc<[_]> = messages.filter(is_heard).cloned().collect();
+            let messages: Arc<[_]> = news.all_messages().filter(is_heard).cloned().collect();
             let positions = news.positions.iter().copied();
             News {
                 messages: Some(messages).into_iter().filter(|it| !it.is_empty()).collect(),
                 positions: positions.filter(|it| self.interest.has_key(*it)).collect(),
                 changes: Some(news.changes().iter().filter(is_shown).cloned().collect()),
+                outline: OnceLock::new(),
                 ..**news
             }
         };
@@ -253,7 +276,7 @@ impl Question {
             return true;
         }
         self.skips_to = news.index;
-        self.skipped_bytes += news.bytes();
+        self.skipped_bytes += news.outline().bytes;
         self.skipped_bytes > BATCH_BYTES
     }
 }
@@ -482,12 +505,50 @@ mod tests {
         journal.append(written(1, 1));
         let [replaced, held] = [ask(), ask()];
         assert!(replaced.recv().is_err());
-        // The journal forgets the first of these entries.
-        (2..=40).for_each(|index| journal.append(written(index, BATCH_BYTES / 8)));
+        (2..=40).for_each(|index| journal.append(written(index, 1)));
         assert!(held.try_recv().is_err());
 
         journal.append(News { positions: vec![8], ..written(41, 0) });
         assert_eq!(span(&held.try_recv().unwrap()), (0, vec![41], 41));
+    }
+
+    fn selection_of_nothing() -> Arc<Selection> {
+        Arc::new(Selection { reader: 1, interest: Interest::default(), wants_changes: false })
+    }
+
+    #[test]
+    fn the_cursor_of_a_gateway_follows_the_news_of_others_before_they_are_forgotten() {
+        let journal = Journal::default();
+        let (sender, held) = channel();
+        journal.follow(
+            Some(0),
+            Some(selection_of_nothing()),
+            Box::new(move |it| _ = sender.send(it)),
+        );
+        journal.append(written(1, BATCH_BYTES / 8));
+        assert_eq!(span(&held.try_recv().unwrap()), (0, vec![], 1));
+    }
+
+    #[test]
+    fn a_gateway_learns_that_changes_were_left_out() {
+        let journal = Journal::default();
+        journal.append(News { changes: Some(vec![Change::Everything]), ..written(1, 0) });
+        let batch = journal.read(Some(0));
+        let selected = selection_of_nothing().apply(&batch, |_| true, |_| true);
+        assert_eq!([batch.changes_after, selected.changes_after], [0, 1]);
+    }
+
+    #[test]
+    fn old_news_outlasts_an_outage() {
+        let journal = Journal::default();
+        journal.append(written(1, 1));
+        let end = Instant::now() + 2 * AGE_MAX;
+        journal.await_readers(end);
+        journal.expire(end);
+        assert_eq!(span(&journal.read(Some(0))), (0, vec![1], 1));
+
+        journal.expire(end + READERS_RETURN_WITHIN);
+        assert_eq!(span(&journal.read(Some(0))), (1, vec![], 1));
     }
 
     #[test]

@@ -111,7 +111,6 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     })?;
     if !args.check {
         room::refuse_eviction(&target)?;
-        single::appear_as(&source, &target, progress)?;
     }
     if args.follow {
         return follow::run(&source, &target, state, args.timeout, progress);
@@ -152,6 +151,7 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
         // The cluster may have been flushed since the interruption.
         bookmark.keys_done = 0;
     }
+    single::appear_as(&source, &target, progress)?;
     state.save(&bookmark)?;
     let save = |keys_done| state.save(&Bookmark { keys_done, ..bookmark.clone() });
     transfer::run(&files, &target, bookmark.keys_done, save, &report)

@@ -146,6 +146,7 @@ impl Conversation {
         let may_wait = |it: &Command| is_subscription(it) || it.has(Flag::Blocking);
         matches!(self.held, Some(Input::Unchecked(it, _)) if may_wait(it))
             && self.may_sleep
+            && matches!(error, ExecuteError::NoLeader { .. })
             && self.waits_on_after(error)
     }
 

@@ -103,7 +103,8 @@ impl GatewayLink {
         let Some((presence, announcement)) = presence.zip(codec::decode(args).ok()) else { return };
         let Ok(login) = self.login() else { return };
         let may_have = |topic, name: &[u8]| may_subscribe(&login, topic, name);
-        let is_taken = presence.take(announcement, may_have, self.front.tally_bytes_max());
+        let is_taken =
+            presence.take(announcement, (may_have, login.changes()), self.front.tally_bytes_max());
         reply.complete(codec::encode(&is_taken).ok());
     }
 

@@ -82,6 +82,8 @@ struct State {
     heard_at: Instant,
     /// That of its last announcement.
     serial: Option<u64>,
+    /// The number of changes of the users by which a subscription was left out. Newer users may allow it.
+    refused_at: Option<u64>,
     counts: BTreeMap<(Topic, Bytes), u32>,
     /// The kills that the gateway was told of, and has not finished.
     told_kills: Vec<Hold>,
@@ -100,6 +102,7 @@ impl Gateways {
             profile: GatewayProfile::default(),
             heard_at: Instant::now(),
             serial: None,
+            refused_at: None,
             counts: BTreeMap::new(),
             told_kills: Vec::new(),
         };
@@ -166,18 +169,22 @@ impl Presence {
         is_killed
     }
 
-    /// Takes an announcement. Only subscriptions that the gateway `may_have` count, within `bytes_max` for all gateways.
+    /// Takes an announcement. Only subscriptions that the gateway `may_have` after so many `changes` of the users count, within
+    /// `bytes_max` for all gateways.
     /// Returns false if the gateway must begin anew.
     pub(in crate::resp) fn take(
         &self,
         Announcement { serial, is_first, counts, .. }: Announcement,
-        may_have: impl Fn(Topic, &[u8]) -> bool,
+        (may_have, changes): (impl Fn(Topic, &[u8]) -> bool, u64),
         bytes_max: usize,
     ) -> bool {
         let mut state = self.state.lock();
         if is_first {
             self.end_subscriptions(&mut state);
-        } else if state.serial.is_none_or(|last| serial.wrapping_sub(last) > 1) {
+            state.refused_at = None;
+        } else if state.serial.is_none_or(|last| serial.wrapping_sub(last) > 1)
+            || state.refused_at.is_some_and(|at| at < changes)
+        {
             return false;
         }
         state.serial = Some(serial);
@@ -196,7 +203,11 @@ impl Presence {
                     && self.subscribed_bytes.get() + bytes <= bytes_max
                     && self.subscriptions.has_room_for_guests(topic)
             };
-            let after = if may_have(topic, &key.1) && (before > 0 || fits()) { count } else { 0 };
+            let is_allowed = may_have(topic, &key.1);
+            if !is_allowed && count > 0 {
+                state.refused_at = Some(changes);
+            }
+            let after = if is_allowed && (before > 0 || fits()) { count } else { 0 };
 
             self.change_count(&key, before, after);
             if after > 0 {

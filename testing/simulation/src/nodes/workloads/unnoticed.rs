@@ -13,7 +13,6 @@ use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
 use crate::nodes::client::{Client, Outcome, TAGS};
-use crate::nodes::plan::is_gateway;
 use crate::nodes::world::{Fault, World, name_of, time_to_beat};
 
 /// A fault that has ended longer ago than this has left no node behind.
@@ -38,8 +37,7 @@ pub(super) fn run(world: &'static World) {
 fn must_hide(world: &World, gateway: Host, time: Range<Duration>) -> bool {
     let faults = world.faults_during(time.start.saturating_sub(AFTERMATH)..time.end);
     match faults[..] {
-        [] => true,
-        [Fault::CutLink(near, _)] => is_gateway(near),
+        [] | [Fault::CutLink(..)] => true,
         [Fault::Kill(it) | Fault::Stop(it) | Fault::Pause(it) | Fault::Isolation(it)] => {
             it != gateway
         }
@@ -91,7 +89,9 @@ fn count(world: &'static World, gateway: Host, tag: &str) {
         }
 
         // A write in doubt may land after the next ones.
-        last = found.filter(|_| last.is_some());
+        if outcome.may_be_done() {
+            last = found.filter(|_| last.is_some());
+        }
     }
 }
 

@@ -177,6 +177,8 @@ fn follow(
                 "the source no longer has the missed writes in its backlog; copying all keys again",
             );
             sides.flush(None)?;
+        } else {
+            super::single::appear_as(source, target, report.progress)?;
         }
         copier.write(&files, note_copying)?;
         active_at = SystemTime::now();
