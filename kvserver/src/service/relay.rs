@@ -353,7 +353,7 @@ impl Relay {
         one_has_ended.swap(true, Ordering::AcqRel)
     }
 
-    /// Takes the answer to a `question` that waits for news. If a later one has replaced it, only its news count.
+    /// Takes the answer to a `question` that waits for news. If a later one has replaced it, only the news of another node count.
     fn on_answer(
         &self,
         asked: (Source, Instant),
@@ -361,6 +361,13 @@ impl Relay {
         batch: Option<&NewsBatch>,
     ) -> Taken {
         let (source, _) = asked;
+        // The relay may have left its own member because that is in quarantine.
+        let is_open =
+            || self.state.lock().open_reading().is_some_and(|it| it.question == Some(asked));
+        if matches!(source, Source::Own | Source::Late) && !is_open() {
+            return Taken::Nothing;
+        }
+
         let taken = batch.map(|it| self.take(source, question, it));
         let is_latest =
             |reading: &mut Reading| reading.question.take_if(|it| *it == asked).is_some();
