@@ -8,10 +8,12 @@ use oarlock_kernel::{Host, elapsed};
 use parking_lot::Mutex;
 
 use super::subscriber::{Heard, listen, ping, subscribe};
+use super::unnoticed::must_hide;
 use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
 use crate::nodes::client::{Client, Clients, TAGS};
+use crate::nodes::plan::is_gateway;
 use crate::nodes::world::{Phase, World, name_of, note};
 
 /// The channel of `PUBLISH`. The hash tags are those of `SPUBLISH`.
@@ -152,10 +154,12 @@ impl Messages {
                 }
             }
 
-            // A node whose machine has vanished cannot disconnect its subscribers.
+            // A node whose machine has vanished cannot disconnect its subscribers. Those of a gateway wait through an outage.
             let now = elapsed();
-            if !self.world.is_delayed(node, since..now) {
-                self.check_gaps(&subscription, now.saturating_sub(DELAY_MAX));
+            let due = now.saturating_sub(DELAY_MAX);
+            let may_wait = is_gateway(node) && !must_hide(self.world, node, due..now);
+            if !self.world.is_delayed(node, since..now) && !may_wait {
+                self.check_gaps(&subscription, due);
             }
             if let Some(at) = pinged_at.filter(|&at| now > at + PONG_MAX) {
                 let has_vanished =

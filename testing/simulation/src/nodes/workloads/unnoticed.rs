@@ -34,7 +34,7 @@ pub(super) fn run(world: &'static World) {
 }
 
 /// Whether `gateway` must hide all that has failed during `time`.
-fn must_hide(world: &World, gateway: Host, time: Range<Duration>) -> bool {
+pub(super) fn must_hide(world: &World, gateway: Host, time: Range<Duration>) -> bool {
     let faults = world.faults_during(time.start.saturating_sub(AFTERMATH)..time.end);
     match faults[..] {
         [] | [Fault::CutLink(..)] => true,
