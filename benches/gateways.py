@@ -21,7 +21,7 @@ from pathlib import Path
 
 NODES = (1, 2, 3)
 CLIENT_PORT, PEER_PORT, GATEWAY_PORT = 15000, 15010, 15100
-FAULT_COUNT, ROUND_COUNT = 10, 5
+FAULT_COUNT, ROUND_COUNT = 10, 15
 CROWD, BUSY = 200, 20
 HELLO_BYTES, DIALER_AT = 36, 18
 Process = subprocess.Popen[bytes]
@@ -168,7 +168,7 @@ def rates(program: str) -> None:
     with running(program) as cluster:
         ports = CLIENT_PORT + cluster.leader() % 3 + 1, GATEWAY_PORT
         cluster.start_gateway(GATEWAY_PORT)
-        for clients, requests in (64, 60_000), (1, 4000):
+        for clients, requests in (64, 30_000), (1, 1500):
             for command in "SET __rand_int__ value", "GET __rand_int__":
                 rounds = [[rate([port], clients, requests, command) for port in ports] for _ in range(ROUND_COUNT)]
                 theirs, ours = map(statistics.median, zip(*rounds, strict=True))

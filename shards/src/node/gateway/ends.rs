@@ -81,6 +81,9 @@ impl GroupEnds {
 
     /// Asks the open questions again whose interest has grown since.
     pub(super) fn renew_questions(self: &Arc<Self>) {
+        if NodeMistake::TakesNewsOfOldInterest.is_made() {
+            return;
+        }
         let ids: Vec<_> = self.questions.lock().open.keys().copied().collect();
         for id in ids {
             self.ask(id);

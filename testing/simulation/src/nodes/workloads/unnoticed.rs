@@ -25,6 +25,7 @@ pub(super) fn run(world: &'static World) {
     thread::scope(|scope| {
         for &gateway in &world.plan.gateways {
             scope.spawn(move || stay_subscribed(world, gateway));
+            scope.spawn(move || hear_new_channels(world, gateway));
             scope.spawn(move || wait_for_nothing(world, gateway));
             for tag in TAGS {
                 scope.spawn(move || count(world, gateway, tag));
@@ -113,6 +114,23 @@ fn stay_subscribed(world: &'static World, gateway: Host) {
             check(&client, began, had_connection, heard == Heard::Nothing, &heard);
         } else {
             subscribe(&mut client, "SUBSCRIBE", &["silent"]);
+        }
+    }
+}
+
+/// The nodes send a gateway only the messages that it has asked for, and it has never asked for these.
+fn hear_new_channels(world: &'static World, gateway: Host) {
+    for number in (0..).take_while(|_| world.has_faults()) {
+        world.pause(millis(100)..secs(1));
+        let channel = format!("new.{}.{number}", gateway.number());
+        let (mut client, began) = (Client::new(world, gateway), elapsed());
+        if subscribe(&mut client, "SUBSCRIBE", &[&channel]).is_some()
+            && Client::new(world, world.any_node())
+                .ask(&format!("PUBLISH {channel} first"))
+                .is_done()
+        {
+            let heard = listen(&mut client, AFTERMATH);
+            check(&client, began, false, matches!(heard, Heard::Message { .. }), &heard);
         }
     }
 }
