@@ -60,7 +60,7 @@ pub struct News {
 #[derive(Debug)]
 pub(crate) struct Outline {
     /// Those of its keys and channels, each once.
-    marks: BTreeSet<Mark>,
+    marks: Box<[Mark]>,
     bytes: usize,
 }
 
@@ -68,8 +68,9 @@ impl News {
     fn outline(&self) -> &Outline {
         self.outline.get_or_init(|| {
             let channels = self.all_messages().map(|it| Mark::of_channel(&it.channel));
-            let marks = self.positions.iter().copied().map(Mark::of_key).chain(channels).collect();
-            Outline { marks, bytes: self.bytes() }
+            let marks: BTreeSet<_> =
+                self.positions.iter().copied().map(Mark::of_key).chain(channels).collect();
+            Outline { marks: marks.into_iter().collect(), bytes: self.bytes() }
         })
     }
 

@@ -115,6 +115,8 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     if args.follow {
         return follow::run(&source, &target, state, args.timeout, progress);
     }
+    // The source may be stopped once it is copied.
+    let is_single_server = earlier.is_none() && single::is_single_server(&source);
     let unix_clock = target.clock()?;
     let (files, write_counts) =
         read(&source, (&state, earlier.as_ref()), &target, unix_clock, progress)?;
@@ -151,7 +153,9 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
         // The cluster may have been flushed since the interruption.
         bookmark.keys_done = 0;
     }
-    single::appear_as(&source, &target, progress)?;
+    if is_single_server {
+        single::appear_as_one(&target, progress)?;
+    }
     state.save(&bookmark)?;
     let save = |keys_done| state.save(&Bookmark { keys_done, ..bookmark.clone() });
     transfer::run(&files, &target, bookmark.keys_done, save, &report)

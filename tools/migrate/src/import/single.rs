@@ -9,16 +9,9 @@ use oarlock_cli::resp::Reply;
 use super::source::Source;
 use super::target::Target;
 
-/// Sets `cluster-enabled no` if `source` is a single server, and the cluster has no key yet. A cluster of several groups
+/// Sets `cluster-enabled no` if the cluster has no key yet. A cluster of several groups
 /// has only one database, and stays as it is.
-pub(super) fn appear_as(
-    source: &Source,
-    target: &Target,
-    progress: &ProgressReporter,
-) -> anyhow::Result<()> {
-    if !is_single_server(source) {
-        return Ok(());
-    }
+pub(super) fn appear_as_one(target: &Target, progress: &ProgressReporter) -> anyhow::Result<()> {
     let databases = target.key_counts(None)?;
     if databases.len() <= 1 || databases.iter().any(|(_, keys)| *keys > 0) {
         return Ok(());
@@ -42,7 +35,7 @@ pub(super) fn appear_as(
 }
 
 /// The import itself reports a source that does not answer.
-fn is_single_server(source: &Source) -> bool {
+pub(super) fn is_single_server(source: &Source) -> bool {
     let info = source.masters().ok().and_then(|masters| masters.first()?.connect().ok());
     info.is_some_and(|(_, info)| info.get("cluster_enabled") == Some("0"))
 }

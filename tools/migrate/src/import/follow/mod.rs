@@ -178,7 +178,7 @@ fn follow(
             );
             sides.flush(None)?;
         } else {
-            super::single::appear_as(source, target, report.progress)?;
+            super::single::appear_as_one(target, report.progress)?;
         }
         copier.write(&files, note_copying)?;
         active_at = SystemTime::now();
