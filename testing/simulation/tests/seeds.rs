@@ -127,7 +127,7 @@ fn every_change_ends_and_nothing_is_lost_while_nodes_come_and_go() {
 
 #[test]
 fn every_promise_holds_at_whole_nodes_under_faults() {
-    let counters = run_clean_seeds(Subject::Nodes, 15);
+    let counters = run_clean_seeds(Subject::Nodes, 16);
     let events = [
         Counter::LinksCut,
         Counter::DisksFilled,

@@ -32,7 +32,7 @@ impl Gateway {
             .args(flags.split_whitespace());
 
         let process = Process::start(&mut command, dir.path().join("log")).unwrap();
-        wait_for("the gateway listens", || std::net::TcpStream::connect(addr).ok());
+        wait_for("the gateway listens", || std::net::TcpStream::connect(http_addr).ok());
         Self { process, addr, http_port: http_addr.port(), _dir: dir }
     }
 
