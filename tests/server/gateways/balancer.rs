@@ -1,4 +1,4 @@
-//! `deploy/haproxy.cfg`, for those who want no gateway.
+//! `deploy/haproxy.cfg`, which gives clients one address without a gateway.
 
 use std::process::Command;
 
