@@ -3,7 +3,7 @@
 //! A gateway connects to every node, so any node lists all that reach it. No finding is about one: a gateway belongs to
 //! its application, and must not hold up the upgrade of a node.
 
-use oarlock_kvserver::resp::gateway::ConnectedGateway;
+use oarlock_kvserver::resp::gateway::{ConnectedGateway, GatewayProfile};
 use oarlock_rpc::{Call, End, Method};
 use serde::{Deserialize, Serialize};
 
@@ -24,8 +24,8 @@ pub struct Gateway {
 
 impl From<ConnectedGateway> for Gateway {
     fn from(ConnectedGateway { profile, address }: ConnectedGateway) -> Self {
-        let (name, version) = (profile.name, profile.version);
-        Self { name, address, version, clients: profile.clients, unreached: profile.unreached }
+        let GatewayProfile { name, version, clients, unreached } = profile;
+        Self { name, address, version, clients, unreached }
     }
 }
 

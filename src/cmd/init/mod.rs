@@ -147,7 +147,8 @@ fn write_gateway_files(
         return dir.write(GATEWAY_SETTINGS, &machines.gateway_settings(has_tls));
     }
     if machines.hosts() != earlier.hosts() {
-        let (path, addrs) = (dir.path_of(GATEWAY_SETTINGS), machines.client_addrs());
+        let path = dir.path_of(GATEWAY_SETTINGS);
+        let addrs = machines.client_addrs();
         remark(format_args!(
             "warning: {} has your changes, and stays; give it: join = {addrs:?}",
             path.display()

@@ -187,7 +187,8 @@ mod tests {
                 let end = (0..random.usize(..4)).map(|_| letters[random.usize(..letters.len())]);
                 common.iter().copied().chain(end).collect()
             };
-            let (pattern, channel) = (text(b"ab*?[]\\"), text(b"ab*"));
+            let pattern = text(b"ab*?[]\\");
+            let channel = text(b"ab*");
 
             let keeper = keeper();
             keeper.count(|| Mark::of_pattern(&pattern), 1);

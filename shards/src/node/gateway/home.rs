@@ -62,7 +62,8 @@ impl HomeCalls {
 
     fn attempt(self: &Arc<Self>, call: HomeCall) {
         let Some(home) = self.nodes.home() else { return self.on_failure(call) };
-        let (method, args) = (call.method, call.args.clone());
+        let method = call.method;
+        let args = call.args.clone();
         let calls = Arc::downgrade(self);
         let done = Completion::new(move |reply| match (reply, calls.upgrade()) {
             (Some(reply), _) => (call.done)(Ok(reply)),

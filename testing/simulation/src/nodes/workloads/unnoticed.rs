@@ -79,7 +79,8 @@ fn count(world: &'static World, gateway: Host, tag: &str) {
     let mut last = Some(0);
     while world.has_faults() {
         thread::sleep(time_to_beat());
-        let (began, had_connection) = (elapsed(), client.is_connected());
+        let began = elapsed();
+        let had_connection = client.is_connected();
         let outcome = client.ask(&format!("INCR {tag}counted.{}", gateway.number()));
 
         let found = if let Outcome::Done(reply) = &outcome { reply.count() } else { None };
@@ -99,7 +100,8 @@ fn count(world: &'static World, gateway: Host, tag: &str) {
 fn wait_for_nothing(world: &'static World, gateway: Host) {
     let mut client = Client::new(world, gateway);
     while world.has_faults() {
-        let (began, had_connection) = (elapsed(), client.is_connected());
+        let began = elapsed();
+        let had_connection = client.is_connected();
         let outcome = client.ask("BLPOP {a}empty 1");
         check(&client, began, had_connection, outcome == Outcome::Done(Reply::Null), &outcome);
     }
@@ -108,7 +110,8 @@ fn wait_for_nothing(world: &'static World, gateway: Host) {
 fn stay_subscribed(world: &'static World, gateway: Host) {
     let mut client = Client::new(world, gateway);
     while world.has_faults() {
-        let (began, had_connection) = (elapsed(), client.is_connected());
+        let began = elapsed();
+        let had_connection = client.is_connected();
         if had_connection {
             let heard = listen(&mut client, secs(1));
             check(&client, began, had_connection, heard == Heard::Nothing, &heard);
@@ -123,7 +126,8 @@ fn hear_new_channels(world: &'static World, gateway: Host) {
     for number in (0..).take_while(|_| world.has_faults()) {
         world.pause(millis(100)..secs(1));
         let channel = format!("new.{}.{number}", gateway.number());
-        let (mut client, began) = (Client::new(world, gateway), elapsed());
+        let mut client = Client::new(world, gateway);
+        let began = elapsed();
         if subscribe(&mut client, "SUBSCRIBE", &[&channel]).is_some()
             && Client::new(world, world.any_node())
                 .ask(&format!("PUBLISH {channel} first"))
