@@ -118,9 +118,17 @@ groups:
           summary: "The disk of node {{ $labels.node }} is full."
           description: "Free space on that disk, or enlarge it."
 
+      - alert: OarlockDiskLimitNear
+        expr: max by (job, node) (oarlock_finding{kind="disk_limit_near"})
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The data of node {{ $labels.node }} takes two thirds of what its disk has room for."
+          description: "Delete keys, or enlarge the disks, before writes are refused."
+
       # Every other warning, also those of later versions.
       - alert: OarlockFinding
-        expr: max by (job, kind, node) (oarlock_finding{severity="warning", kind!~"dead_node|lost_node|lost_group|full_disk"})
+        expr: max by (job, kind, node) (oarlock_finding{severity="warning", kind!~"dead_node|lost_node|lost_group|full_disk|disk_limit_near"})
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -121,6 +121,21 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'oarlock_finding{job="oarlock",instance="a",kind="disk_limit_near",severity="warning",node="3"}'
+        values: 1x20
+    alert_rule_test:
+      - { alertname: OarlockDiskLimitNear, eval_time: 0s }
+      - { alertname: OarlockFinding, eval_time: 6m }
+      - alertname: OarlockDiskLimitNear
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "warning", node: "3" }
+            exp_annotations:
+              summary: "The data of node 3 takes two thirds of what its disk has room for."
+              description: "Delete keys, or enlarge the disks, before writes are refused."
+
+  - interval: 1m
+    input_series:
       - series: 'oarlock_finding{job="oarlock",instance="a",kind="lagging_member",severity="warning",node="3"}'
         values: 1x20
       - series: 'oarlock_finding{job="oarlock",instance="b",kind="lagging_member",severity="warning",node="3"}'

@@ -14,8 +14,11 @@
 //! client writes, the leader appends an entry with only a stamp, a *tick*, when a key is due. It also
 //! ticks every 500 ms, so that a restart of all nodes loses no more time than that.
 //!
-//! **Unix time** is the state's clock plus an offset, which follows the wall clocks of most nodes. A
-//! command converts a Unix time to a deadline at once, so a later change of the offset expires no key.
+//! **Unix time** is the state's clock plus an offset, which follows the wall clocks of most nodes. That offset
+//! jumps after an outage, and when the wall clocks are set.
+//!
+//! **A deadline** is a time of the state's clock in milliseconds, or is *absolute*: a Unix time that a client has
+//! given. Only an absolute deadline follows the offset. Both are one number, so that they share all formats.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +28,23 @@ const SLEW_MICROS_MAX: i64 = 2_000_000;
 
 /// The monotonic clocks of two machines drift apart by less than one part in this many.
 const DRIFT_PARTS: i64 = 1000;
+
+/// An absolute deadline is its Unix time plus this number, which no time to live reaches.
+const ABSOLUTE_BEGIN: u64 = 3 << 62;
+
+/// Absolute deadlines lie before this Unix time, in the year 2248.
+pub(crate) const ABSOLUTE_MILLIS_END: u64 = 1 << 43;
+
+/// The absolute deadline for a Unix time in milliseconds, unless that is too far ahead.
+pub(crate) fn absolute_deadline(unix_millis: u64) -> Option<u64> {
+    (unix_millis < ABSOLUTE_MILLIS_END).then(|| ABSOLUTE_BEGIN + unix_millis)
+}
+
+/// The Unix time of `deadline` in milliseconds, if it is absolute.
+#[inline]
+pub(crate) fn unix_time_in(deadline: u64) -> Option<u64> {
+    deadline.checked_sub(ABSOLUTE_BEGIN).filter(|millis| *millis < ABSOLUTE_MILLIS_END)
+}
 
 /// The clock of the replicated state. Times are in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -124,14 +144,34 @@ impl Clock {
         self.micros.unsigned_abs().saturating_add_signed(self.unix_offset)
     }
 
-    /// The deadline for a Unix time in milliseconds.
+    /// Unix time in milliseconds.
+    pub(crate) fn unix_millis(self) -> u64 {
+        self.unix_micros() / 1000
+    }
+
+    /// The state's time at which `deadline` is due, as things stand.
+    #[inline]
+    pub(crate) fn resolve(self, deadline: u64) -> u64 {
+        // Both clocks are rounded apart, so that no deadline that has passed comes again while Unix time slows.
+        let due_at =
+            |unix_millis: u64| (self.millis() + unix_millis).saturating_sub(self.unix_millis());
+        unix_time_in(deadline).map_or(deadline, due_at)
+    }
+
+    /// In how many milliseconds `deadline` is due; 0 if it has come.
+    pub(crate) fn millis_until(self, deadline: u64) -> u64 {
+        self.resolve(deadline).saturating_sub(self.millis())
+    }
+
+    /// The state's time for a Unix time in milliseconds.
     pub(crate) fn deadline_at(self, unix_millis: u64) -> u64 {
         unix_millis.saturating_add_signed(-self.unix_offset.div_euclid(1000))
     }
 
     /// The Unix time of a deadline, in milliseconds.
     pub(crate) fn unix_millis_of(self, deadline: u64) -> u64 {
-        deadline.saturating_add_signed(self.unix_offset.div_euclid(1000))
+        unix_time_in(deadline)
+            .unwrap_or_else(|| deadline.saturating_add_signed(self.unix_offset.div_euclid(1000)))
     }
 }
 

@@ -9,14 +9,16 @@ use std::mem;
 use crate::budget::Budget;
 use crate::budget::credit::Amount;
 use crate::bytes::{Bytes, LogEntry};
-use crate::clock::Clock;
-use crate::collection::field_times::first_field_deadline;
+use crate::clock::unix_time_in;
+use crate::clock::{Clock, absolute_deadline};
+
 use crate::deliveries::record::Noting;
 use crate::events::EventClass;
 use crate::key::{Key, KeyRef, Kind, Value, space_begin};
 use crate::keyspace::{Keyspace, Savepoint};
 use crate::level::prices::Work;
 use crate::level::{Level, Rules};
+use crate::listing::Listing;
 use crate::long_commands::Running;
 use crate::operation::{Condition, Expiry, Op, OpError};
 use crate::reply::{Items, Reply};
@@ -51,6 +53,10 @@ pub struct Database<'a> {
     pub(crate) noting: Noting,
     /// See [`briefly`](Self::briefly).
     pub(crate) is_brief: bool,
+    /// Whether the use of a key protects it from eviction.
+    pub(crate) notes_uses: bool,
+    /// By how many bytes a string may be padded in a store with a limit, and the error beyond that.
+    pub(crate) padding_room: Option<(u64, OpError)>,
 }
 
 enum Access<'a> {
@@ -99,6 +105,8 @@ impl<'a> Database<'a> {
             garbage_work: 0,
             noting: Noting::Off,
             is_brief: false,
+            notes_uses: true,
+            padding_room: None,
         }
     }
 
@@ -187,7 +195,14 @@ impl Database<'_> {
     /// Like [`value`](Self::value), for a use that protects the key from eviction.
     pub(crate) fn touch(&self, key: &[u8]) -> Option<Value<&[u8]>> {
         let key = self.key(key);
-        self.find(&key).inspect(|_| self.keyspace().usage.note(&key))
+        self.find(&key).inspect(|_| self.note_use(&key))
+    }
+
+    /// Protects `key` from eviction, unless the client touches no keys.
+    pub(crate) fn note_use(&self, key: &Key) {
+        if self.notes_uses {
+            self.keyspace().usage.note(key);
+        }
     }
 
     /// The bytes of the string at `key`.
@@ -275,9 +290,19 @@ impl Database<'_> {
         match expiry {
             Expiry::Never => None,
             Expiry::Keep => self.value(key)?.deadline,
-            Expiry::AfterMillis(millis) => Some(self.clock.millis().saturating_add(millis)),
-            Expiry::AtUnixMillis(millis) => Some(self.clock.deadline_at(millis)),
+            Expiry::AfterMillis(millis) => {
+                let deadline = self.clock.millis().saturating_add(millis);
+                // Only a clerk can give so long a time, of 400 million years.
+                Some(if unix_time_in(deadline).is_some() { u64::MAX } else { deadline })
+            }
+            Expiry::AtUnixMillis(millis) => Some(self.deadline_at(millis)),
         }
+    }
+
+    /// The deadline for a Unix time in milliseconds.
+    pub(crate) fn deadline_at(&self, unix_millis: u64) -> u64 {
+        let absolute = absolute_deadline(unix_millis).filter(|_| self.rules().keeps_absolute_times);
+        absolute.unwrap_or_else(|| self.clock.deadline_at(unix_millis))
     }
 }
 
@@ -357,6 +382,11 @@ impl Database<'_> {
         let exists = old.is_some();
         let Value { bytes: old_bytes, deadline, .. } = old.unwrap_or_default();
         let len = old_bytes.len().max(len_min);
+        if let Some((room_bytes, error)) = self.padding_room
+            && (len - old_bytes.len()) as u64 > room_bytes
+        {
+            return Err(error);
+        }
         let copied = self.bytes_to_copy(&key, old_bytes.len());
         self.budget.charge(Work::Edit { copied, padded: len - old_bytes.len() })?;
 
@@ -443,7 +473,8 @@ impl Database<'_> {
 
     /// Whether `expiry`, which gives a key this deadline, deletes the key at once.
     pub(crate) fn is_due(&self, expiry: Expiry, deadline: Option<u64>) -> bool {
-        expiry != Expiry::Keep && deadline.is_some_and(|deadline| deadline <= self.clock.millis())
+        expiry != Expiry::Keep
+            && deadline.is_some_and(|deadline| self.clock.millis_until(deadline) == 0)
     }
 
     /// How much of the `len` bytes of the value of `key` any peer may have to copy to change them.
@@ -471,16 +502,16 @@ impl Database<'_> {
         self.write(key, value);
     }
 
-    /// Counts the record that lists `value`, if it is a hash with expiring fields.
-    pub(crate) fn count_field_deadline(&self, key: &Key, value: &Value) {
-        if first_field_deadline(value.borrowed()).is_some() {
+    /// Counts the records that list `value`, if it has expiring fields or an absolute deadline.
+    pub(crate) fn count_listings(&self, key: &Key, value: &Value) {
+        for _ in Listing::of(value.borrowed()).deadlines() {
             self.budget.count(Work::Deadline { key_len: key.bytes().len() });
         }
     }
 
     fn write(&mut self, key: Key, value: Value) {
         self.keyspace().usage.note(&key);
-        self.count_field_deadline(&key, &value);
+        self.count_listings(&key, &value);
         if value.deadline.is_some() {
             self.budget.count(Work::Deadline { key_len: key.bytes().len() });
         }

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
 use crate::bytes::{Bytes, LogEntry};
+use crate::clock::{ABSOLUTE_MILLIS_END, absolute_deadline, unix_time_in};
 use crate::encoding::take_varint;
 
 /// How many databases clients have.
@@ -59,8 +60,14 @@ pub(crate) const EXPIRY_PAUSE: u8 = FULL_SINCE + 1;
 /// The space that lists the hashes with expiring fields of all databases, by the earliest deadline of each.
 pub(crate) const FIELD_DEADLINES: u8 = EXPIRY_PAUSE + 1;
 
-/// A space with one number after a flush: the position from which on that list may name hashes that are gone.
-pub(crate) const FLUSHED_HASHES: u8 = FIELD_DEADLINES + 1;
+/// A space with one number after a flush: the position from which on that list and the next may name keys that are gone.
+pub(crate) const FLUSHED_LISTINGS: u8 = FIELD_DEADLINES + 1;
+
+/// The space that lists the keys of all databases by their earliest absolute deadline, or by that of a field.
+pub(crate) const ABSOLUTE_DEADLINES: u8 = FLUSHED_LISTINGS + 1;
+
+/// A space with one number while the store is full: the size of its content when it became so.
+pub(crate) const DATA_WHEN_FULL: u8 = ABSOLUTE_DEADLINES + 1;
 
 /// The space with the deadlines of database 0. Those of database `db` are in space `DEADLINES + db`.
 pub const DEADLINES: u8 = 32;
@@ -79,6 +86,9 @@ const DEADLINE_SHIFT: u32 = 17;
 /// The latest deadline that a position can hold: 69 years after the clock began. All later deadlines
 /// are sorted as if they were this one.
 const DEADLINE_MAX: u64 = (1 << (SPACE_SHIFT - DEADLINE_SHIFT)) - 1;
+
+/// A position holds an absolute deadline in units of this many milliseconds, rounded up.
+const ABSOLUTE_UNIT_MILLIS: u64 = ABSOLUTE_MILLIS_END / (DEADLINE_MAX + 1);
 
 /// A key with its position.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -111,16 +121,20 @@ impl Key {
         Self { position, bytes: self.bytes.clone() }
     }
 
-    /// The key of the record which says that a field of this key expires at `deadline`. The lowest bits of its
-    /// position name the database.
-    pub(crate) fn field_deadline_record(&self, deadline: u64) -> Self {
-        let record = self.deadline_record(deadline).in_space(FIELD_DEADLINES);
+    /// The key of the record that lets a sweep look at this key at `deadline`: an absolute one, or that of a field.
+    /// The lowest bits of its position name the database.
+    pub(crate) fn listing_record(&self, deadline: u64) -> Self {
+        let (space, time) = match unix_time_in(deadline) {
+            Some(millis) => (ABSOLUTE_DEADLINES, millis.div_ceil(ABSOLUTE_UNIT_MILLIS)),
+            None => (FIELD_DEADLINES, deadline),
+        };
+        let record = self.deadline_record(time).in_space(space);
         let without_db = record.position - record.position % u64::from(DATABASES);
         Self { position: without_db + u64::from(self.space()), ..record }
     }
 
-    /// The key of the hash for which this is a [`field_deadline_record`](Self::field_deadline_record).
-    pub(crate) fn listed_hash(&self) -> Self {
+    /// The key for which this is a [`listing_record`](Self::listing_record).
+    pub(crate) fn listed_key(&self) -> Self {
         Self::new(self.position as u8 % DATABASES, &self.bytes, None)
     }
 
@@ -330,9 +344,11 @@ pub(crate) fn slot_positions(space: u8, slots: &Range<u16>) -> Option<RangeInclu
     Some(slot_begin(space, slots.start)..=slot_begin(space, last) | ((1 << SLOT_SHIFT) - 1))
 }
 
-/// The deadline in the position of a deadline record.
+/// The deadline in the position of a deadline record, or of a listing record.
 pub(crate) fn deadline_of(position: u64) -> u64 {
-    (position >> DEADLINE_SHIFT) & DEADLINE_MAX
+    let time = (position >> DEADLINE_SHIFT) & DEADLINE_MAX;
+    let is_absolute = space_of(position) == ABSOLUTE_DEADLINES;
+    absolute_deadline(time * ABSOLUTE_UNIT_MILLIS).filter(|_| is_absolute).unwrap_or(time)
 }
 
 /// The slot of a key, as in Redis Cluster. If the key has a `{tag}`, the tag alone decides.

@@ -3,16 +3,18 @@
 //! A key with a deadline has a second record, its *deadline record*, and these records are sorted by
 //! deadline (`key`). They are part of the tree, so they are in every snapshot, and a restart does not
 //! rebuild them.
+//! The records of absolute deadlines lie at the end, and `listings` has their order.
 //!
 //! A key is gone for all operations as soon as the clock is beyond its deadline. Its two records are
 //! removed later: each entry that moves the clock [sweeps](Keyspace::sweep) some expired keys. It
 //! also frees some chunks of deleted collections.
 
-mod field_deadlines;
 pub(crate) mod fullness;
+mod listings;
 pub(crate) mod moves;
 mod pieces;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -21,8 +23,8 @@ use oarlock_sync::large_work;
 use crate::activity::Activity;
 use crate::bytes::Bytes;
 use crate::charges::Charges;
-use crate::clock::{Clock, Timing};
-use crate::collection::field_times::{FieldTimes, first_field_deadline};
+use crate::clock::{Clock, Timing, unix_time_in};
+use crate::collection::field_times::FieldTimes;
 use crate::collection::garbage::Garbage;
 use crate::collection::header::CollectionId;
 use crate::events::{EventClass, Message};
@@ -32,6 +34,7 @@ use crate::key::{
     deadline_of, space_begin,
 };
 use crate::level::Level;
+use crate::listing::Listing;
 use crate::long_commands::LongCommands;
 use crate::settings::{MEMBER_MEMORY, Settings};
 use crate::tree::lsm::{self, LsmTree};
@@ -64,6 +67,8 @@ pub struct Keyspace {
     pub clock: Clock,
     /// The keyspace's place among several groups.
     pub(crate) sharding: Sharding,
+    /// The number of the keyspace's group.
+    pub(crate) group: u64,
     /// The slots that the group has released, and has not begun to delete.
     released_slots: Vec<Range<u16>>,
     /// Which keys were written lately.
@@ -141,13 +146,14 @@ impl Keyspace {
 
     /// Whether a value has not expired. A hash also expires with its last field.
     pub(crate) fn is_alive(&self, value: &Value<&[u8]>) -> bool {
-        let of_last_field = || FieldTimes::of(*value).and_then(FieldTimes::last_deadline);
+        let of_last_field = || FieldTimes::of(*value).and_then(|it| it.last_deadline(self.clock));
         !self.has_passed(value.deadline) && !self.has_passed(of_last_field())
     }
 
     /// Whether a key or a field with this `deadline` has expired.
     #[inline]
     pub(crate) fn has_passed(&self, deadline: Option<u64>) -> bool {
+        let deadline = deadline.map(|deadline| self.clock.resolve(deadline));
         let Some(passed) = deadline.filter(|it| *it < self.clock.millis()) else {
             return false;
         };
@@ -178,7 +184,7 @@ impl Keyspace {
 
         // The tree looks for the old value only while it counts.
         let new_deadline = value.as_ref().and_then(|value| value.deadline);
-        let field_deadline = value.as_ref().map(Value::borrowed).and_then(first_field_deadline);
+        let listing = value.as_ref().map(|value| Listing::of(value.borrowed())).unwrap_or_default();
         if new_deadline.is_some()
             || self.has_deadlines(db)
             || self.has_chunks(db)
@@ -190,7 +196,7 @@ impl Keyspace {
         if old.was_stream {
             self.activity.note_awaitable(key);
         }
-        self.relist_hash(key, old.field_deadline, field_deadline);
+        self.relist(key, Listing::new(old.deadline, old.field_times), listing);
         if old.deadline == new_deadline {
             return old.collection_number;
         }
@@ -229,6 +235,11 @@ impl Keyspace {
         self.write_own(&Key::at(space_begin(space), Bytes::default()), value);
     }
 
+    /// A number that changes with each write, also with one to the settings.
+    pub(crate) fn write_count(&self) -> u64 {
+        self.tree.write_count + self.settings.changes()
+    }
+
     /// The index that a key remembers when the entry at `index` changes it.
     pub(crate) fn index_to_note(&self, index: u64) -> u64 {
         // A snapshot of version 4 does not say which entry changed a key, and each peer may have taken
@@ -254,7 +265,7 @@ impl Keyspace {
         if self.has_chunks(db) {
             self.tree.clear(CHUNKS + db);
         }
-        self.unlist_flushed_hashes();
+        self.unlist_flushed_keys();
     }
 }
 
@@ -352,6 +363,15 @@ impl Keyspace {
     pub fn adopt_settings(&mut self, settings: Settings) {
         if settings.is_newer_than(&self.settings) && settings.are_valid_at(self.level) {
             self.settings = settings;
+        }
+    }
+
+    /// At the first group: tells for each group how many slots it had before the present moves, or will have after them.
+    /// Without moves, `slots_by_group` is empty.
+    #[doc(hidden)]
+    pub fn set_slots_in_motion(&mut self, slots_by_group: BTreeMap<u64, u16>) {
+        if self.level.rules().keeps_shares_in_motion {
+            self.settings.change_motion(slots_by_group);
         }
     }
 
@@ -466,12 +486,15 @@ impl Keyspace {
         expired.len()
     }
 
-    /// Removes an expired key. The caller removes its deadline record.
-    fn remove_expired(&mut self, key: &Key) {
+    /// Removes an expired key. The caller removes its deadline record, unless the deadline is absolute.
+    pub(crate) fn remove_expired(&mut self, key: &Key) {
         self.activity.note_write(key, None);
         self.note_written(key);
         let old = self.tree.put(key, None);
-        self.relist_hash(key, old.field_deadline, None);
+        self.relist(key, Listing::new(old.deadline, old.field_times), Listing::default());
+        if let Some(deadline) = old.deadline.filter(|it| unix_time_in(*it).is_some()) {
+            self.tree.put(&key.deadline_record(deadline), None);
+        }
         if old.was_stream {
             self.activity.note_awaitable(key);
         }
@@ -492,7 +515,7 @@ impl Keyspace {
 
     /// Whether the last sweep may have left expired keys or fields behind.
     pub fn has_unswept_keys(&self) -> bool {
-        self.is_sweep_cut_short || self.has_overdue_keys() || self.due_hash_record().is_some()
+        self.is_sweep_cut_short || self.has_overdue_keys() || self.due_listing().is_some()
     }
 
     /// The keyspace's time, and a time before which a sweep has nothing to do.
@@ -502,7 +525,7 @@ impl Keyspace {
             with_deadlines.map(|db| deadline_of(self.first_deadline_position[usize::from(db)]));
         let first_deadline = first_deadlines
             .chain(self.next_delivery_deadline())
-            .chain(self.next_field_deadline())
+            .chain(self.next_listed_deadline())
             .min();
         let is_due = self.has_garbage() || self.has_overdue_keys();
         let next_deadline = if is_due { Some(0) } else { first_deadline };

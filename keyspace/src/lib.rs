@@ -65,11 +65,13 @@ pub mod key;
 mod keyspace;
 mod level;
 mod libraries;
+mod listing;
 mod long_commands;
 mod operation;
 mod rdb;
 #[doc(hidden)]
 pub mod reply;
+mod reserve_keys;
 mod settings;
 #[doc(hidden)]
 pub mod shown;
@@ -122,7 +124,9 @@ pub use operation::{
     Watched,
 };
 #[doc(hidden)]
-pub use operation::{ANSWER_ITEM_BYTES, Caller, Callers, Confirmation, LoginCheck, Terms};
+pub use operation::{
+    ANSWER_ITEM_BYTES, Caller, Callers, ClientFlags, Confirmation, LoginCheck, Terms,
+};
 #[doc(hidden)]
 pub use rdb::{DUMP_OVERHEAD_BYTES, file as rdb_file};
 pub use settings::Settings;

@@ -301,7 +301,7 @@ impl Writer<'_> {
     /// Writes the answer to an operation as a reply.
     pub fn answer(&mut self, answer: &Answer) {
         match answer {
-            Answer::Reply(encoded) => self.out.extend_from_slice(encoded),
+            Answer::Reply(encoded) | Answer::Taken(encoded) => self.out.extend_from_slice(encoded),
             Answer::Delivered(delivered) => self.out.extend_from_slice(&delivered.reply),
             Answer::Nil => self.null(),
             Answer::Ok => self.line(b'+', b"OK"),

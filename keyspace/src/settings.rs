@@ -6,6 +6,7 @@
 //! To add a setting, append its row to [`SETTINGS`], with the highest level. Snapshots know a setting
 //! by its position, so a row never moves.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +20,11 @@ use crate::eviction::policy::{self, Policy};
 use crate::level::Level;
 use crate::libraries::{LIBRARIES_BYTES_MAX, Libraries, Library, RECORD_MARK};
 use crate::operation::{CONFIRMATION_SECONDS_MAX, Confirmation};
+use crate::reserve_keys::{self, ReserveKeys};
 use crate::size_limits::{self, Scale, SizeLimits};
 use crate::users::{PasswordHash, User, Users};
 
-/// The row of one setting. Every value is kept as a number.
+/// The row of one setting. Its value is kept as a number.
 #[derive(Debug)]
 pub(crate) struct Setting {
     /// The name in lower case.
@@ -51,10 +53,12 @@ enum Kind {
     Choice { words: &'static [&'static str], why: &'static str },
     /// Letters for the classes of keyspace notifications, kept as bits.
     Notifications,
+    /// Patterns of keys, which are kept beside the numbers. The number is 0.
+    Patterns,
 }
 
 /// All settings.
-pub(crate) static SETTINGS: [Setting; 21] = [
+pub(crate) static SETTINGS: [Setting; 22] = [
     Setting { name: "maxmemory", kind: Kind::Bytes, default: 0, level: Level::TWO },
     Setting {
         name: "maxmemory-policy",
@@ -167,6 +171,7 @@ pub(crate) static SETTINGS: [Setting; 21] = [
         default: 0,
         level: Level::THREE,
     },
+    Setting { name: "reserve-keys", kind: Kind::Patterns, default: 0, level: Level::FOUR },
 ];
 
 /// The row of `maxmemory-policy` at the levels that cannot evict.
@@ -202,6 +207,11 @@ const BACKLOG_MAX_STEPS: usize = 17;
 const DISK_LIMIT: usize = 18;
 const TRACKING_TABLE_MAX_KEYS: usize = 19;
 const LATENCY_MONITOR_THRESHOLD: usize = 20;
+pub(crate) const RESERVE_KEYS: usize = 21;
+
+/// The first bytes of the records that are no users, beside that of a library. No text begins with them.
+const RESERVE_KEYS_MARK: u8 = 254;
+const MOTION_MARK: u8 = 253;
 
 /// The value of a setting of microseconds that is switched off.
 const NEVER: u64 = u64::MAX;
@@ -289,6 +299,7 @@ impl Setting {
             Kind::Notifications => Notifications::parse(bytes)
                 .map(|notifications| notifications.0)
                 .ok_or_else(|| "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".into()),
+            Kind::Patterns => ReserveKeys::parse(bytes).map(|_| 0),
         }
     }
 
@@ -300,15 +311,17 @@ impl Setting {
             Kind::MicrosOrNever => value.cast_signed() >= -1,
             Kind::Choice { words, .. } => value < words.len() as u64,
             Kind::Notifications => Notifications(value).is_valid(),
+            Kind::Patterns => value == 0,
         }
     }
 
-    fn show(&self, value: u64) -> String {
+    fn show(&self, value: u64, patterns: &ReserveKeys) -> String {
         match &self.kind {
             Kind::Bytes | Kind::Limit(_) | Kind::Measured | Kind::Integer(_) => value.to_string(),
             Kind::MicrosOrNever => value.cast_signed().to_string(),
             Kind::Choice { words, .. } => words[value as usize].to_owned(),
             Kind::Notifications => Notifications(value).show(),
+            Kind::Patterns => patterns.text().to_owned(),
         }
     }
 }
@@ -331,6 +344,10 @@ pub struct Settings {
     values: Vec<u64>,
     users: Users,
     libraries: Arc<Libraries>,
+    /// `None` until it is set.
+    reserve_keys: Option<Arc<ReserveKeys>>,
+    /// See [`slots_in_motion`](Self::slots_in_motion).
+    motion: BTreeMap<u64, u16>,
 }
 
 /// The settings in snapshots and messages.
@@ -338,14 +355,24 @@ pub struct Settings {
 struct Encoded {
     changes: u64,
     values: Vec<u64>,
-    /// Those of the users, and then those of the libraries.
+    /// Those of the users, of the libraries, of `reserve-keys`, and of each group in motion.
     records: Vec<Bytes>,
 }
 
 impl From<Settings> for Encoded {
-    fn from(Settings { changes, values, users, libraries }: Settings) -> Self {
+    fn from(
+        Settings { changes, values, users, libraries, reserve_keys, motion }: Settings,
+    ) -> Self {
         let of_users = Vec::<String>::from(users).into_iter().map(String::into_bytes);
-        let records = of_users.chain(libraries.iter().map(Library::to_record));
+        let of_keys =
+            reserve_keys.map(|keys| [&[RESERVE_KEYS_MARK], keys.text().as_bytes()].concat());
+        let of_groups = motion.into_iter().map(|(group, slots)| {
+            [&[MOTION_MARK][..], &group.to_le_bytes(), &slots.to_le_bytes()].concat()
+        });
+        let records = of_users
+            .chain(libraries.iter().map(Library::to_record))
+            .chain(of_keys)
+            .chain(of_groups);
         Self { changes, values, records: records.map(Bytes::from).collect() }
     }
 }
@@ -356,15 +383,25 @@ impl TryFrom<Encoded> for Settings {
     fn try_from(Encoded { changes, values, records }: Encoded) -> Result<Self, String> {
         let mut users = Vec::new();
         let mut libraries = Libraries::default();
+        let mut reserve_keys = None;
+        let mut motion = BTreeMap::new();
         for record in records {
-            match record.strip_prefix(&[RECORD_MARK]) {
-                Some(library) => libraries.insert(Library::from_record(library)?)?,
-                None => users.push(
+            match &*record {
+                [RECORD_MARK, library @ ..] => libraries.insert(Library::from_record(library)?)?,
+                [RESERVE_KEYS_MARK, text @ ..] => {
+                    reserve_keys = Some(Arc::new(ReserveKeys::parse(text)?));
+                }
+                [MOTION_MARK, numbers @ ..] => {
+                    let mut input = Input(numbers);
+                    motion.insert(input.u64("group")?, u16::from_le_bytes(input.array("slots")?));
+                }
+                _ => users.push(
                     String::from_utf8(record.into()).map_err(|error| format!("a user: {error}"))?,
                 ),
             }
         }
-        Ok(Self { changes, values, users: users.try_into()?, libraries: Arc::new(libraries) })
+        let users = users.try_into()?;
+        Ok(Self { changes, values, users, libraries: Arc::new(libraries), reserve_keys, motion })
     }
 }
 
@@ -376,7 +413,7 @@ impl Settings {
 
     /// What happens above [`maxmemory`](Self::maxmemory), by Redis's name.
     pub fn maxmemory_policy(&self) -> String {
-        SETTINGS[MAXMEMORY_POLICY].show(self.value(MAXMEMORY_POLICY))
+        SETTINGS[MAXMEMORY_POLICY].show(self.value(MAXMEMORY_POLICY), self.reserve_keys())
     }
 
     /// The policy, unless it is `noeviction`.
@@ -392,6 +429,17 @@ impl Settings {
 
     pub(crate) fn libraries(&self) -> &Libraries {
         &self.libraries
+    }
+
+    pub(crate) fn reserve_keys(&self) -> &ReserveKeys {
+        self.reserve_keys.as_deref().unwrap_or(&reserve_keys::DEFAULT)
+    }
+
+    /// While slots move: how many `group` had before, or will have. Otherwise 0.
+    ///
+    /// Only the first group knows that. The settings carry it to the others, which take no step of a move without it.
+    pub(crate) fn slots_in_motion(&self, group: u64) -> u16 {
+        self.motion.get(&group).copied().unwrap_or(0)
     }
 
     /// How many libraries of functions there are.
@@ -512,7 +560,9 @@ impl Settings {
     pub(crate) fn pairs_at(&self, level: Level) -> impl Iterator<Item = (&'static str, String)> {
         let rows = SETTINGS.iter().enumerate().filter(move |(_, setting)| setting.level <= level);
         let value_at = |position| self.in_force(position, self.member_memory());
-        rows.map(move |(position, setting)| (setting.name, setting.show(value_at(position))))
+        rows.map(move |(position, setting)| {
+            (setting.name, setting.show(value_at(position), self.reserve_keys()))
+        })
     }
 
     /// The users that `ACL SETUSER` has made or changed.
@@ -573,6 +623,23 @@ impl Settings {
         }
     }
 
+    /// Sets `reserve-keys`. The caller counts the change.
+    pub(crate) fn set_reserve_keys(&mut self, keys: ReserveKeys) {
+        self.reserve_keys = Some(Arc::new(keys));
+    }
+
+    /// Sets the [slots in motion](Self::slots_in_motion) of each group, as one change. No number falls before all
+    /// moves are over, since those that go back begin from half-way.
+    pub(crate) fn change_motion(&mut self, mut motion: BTreeMap<u64, u16>) {
+        for (group, slots) in &mut motion {
+            *slots = self.slots_in_motion(*group).max(*slots);
+        }
+        if motion != self.motion {
+            self.changes += 1;
+            self.motion = motion;
+        }
+    }
+
     /// Replaces the users, as one change.
     pub(crate) fn change_users(&mut self, users: Users) {
         self.changes += 1;
@@ -592,6 +659,8 @@ impl Settings {
             |value: &u64| rows.next().is_some_and(|setting| setting.at(level).allows(*value));
         let is_unchanged = self.values.is_empty() && self.users.is_empty();
         self.values.iter().all(is_valid)
+            && (self.reserve_keys.is_none() || SETTINGS[RESERVE_KEYS].level <= level)
+            && (self.motion.is_empty() || level.rules().keeps_shares_in_motion)
             && (self.library_count() == 0 || level.rules().has_functions)
             && if self.changes == 0 { is_unchanged } else { has_settings(level) }
     }

@@ -383,6 +383,13 @@ impl KvServer {
         state.disk_limit().filter(|limit| state.state_bytes() > *limit)
     }
 
+    /// The size of the states of all groups at this node, and the size for which its own disk has room.
+    #[doc(hidden)]
+    pub fn disk_usage(&self) -> Option<(u64, u64)> {
+        let (state_bytes, capacity) = self.inner.node.capacity.host.usage()?;
+        Some((state_bytes, capacity.state_bytes))
+    }
+
     /// The name of the long command that this node is executing, and for how long it has done so.
     #[doc(hidden)]
     pub fn long_command(&self) -> Option<(&'static str, Duration)> {

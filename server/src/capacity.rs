@@ -1,17 +1,17 @@
 //! Measures what a node's machine has room for. The store's limits follow the members' capacities.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::{fs, io};
 
 use oarlock_kvserver::Capacity;
 
+use crate::backup::archive::queue::Queue;
 use crate::config::Config;
 
-/// The snapshots take the room of this many states: the last two, the next one, and their replaced values.
-const SNAPSHOT_COPIES: u64 = 4;
-
-/// The log takes the room of one more state, but no more than this.
-const LOG_BYTES_MAX: u64 = 1200 << 20;
+/// The state may take this many twelfths of the room. The rest is for the reserve above that limit, for dead records,
+/// for the result of one merge, and for the log.
+const STATE_TWELFTHS: u64 = 7;
 
 /// The segments of a log that are in use or spare, however short it is.
 const SEGMENTS_MIN: u64 = 5;
@@ -21,11 +21,12 @@ const SEGMENTS_MIN: u64 = 5;
 pub(crate) struct Meter {
     dir: PathBuf,
     segment_bytes: u64,
+    archive: Option<Arc<Queue>>,
 }
 
 impl Meter {
-    pub(crate) fn new(config: &Config) -> Self {
-        Self { dir: config.dir.clone(), segment_bytes: config.segment_bytes }
+    pub(crate) fn new(config: &Config, archive: Option<Arc<Queue>>) -> Self {
+        Self { dir: config.dir.clone(), segment_bytes: config.segment_bytes, archive }
     }
 
     /// A disk that cannot be measured sets no limit.
@@ -33,17 +34,19 @@ impl Meter {
         let state_bytes = self.disk_bytes().map_or(u64::MAX, |disk_bytes| {
             // On a very small disk a snapshot borrows the room of the spare segments.
             let room = disk_bytes - (SEGMENTS_MIN * self.segment_bytes).min(disk_bytes / 2);
-            let log_bytes = (room / (SNAPSHOT_COPIES + 1)).min(LOG_BYTES_MAX);
-            (room - log_bytes) / SNAPSHOT_COPIES
+            room / 12 * STATE_TWELFTHS
         });
         Capacity::new(oarlock_raft::memory::limit().bytes, state_bytes)
     }
 
-    /// The bytes that the node's files take, and could take in addition.
+    /// The bytes that the node's files take, and could take in addition. An archive on the same disk yields to them.
     fn disk_bytes(&self) -> Option<u64> {
         let disk = rustix::fs::statvfs(&self.dir).ok().filter(|disk| disk.f_blocks > 0)?;
         let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
-        Some(free_bytes.saturating_add(bytes_in(&self.dir).ok()?))
+        let own_bytes = bytes_in(&self.dir).ok()?;
+        let archive = self.archive.as_ref().and_then(|queue| queue.yield_to_store_of(own_bytes));
+        let archived_bytes = archive.and_then(|dir| bytes_in(&dir).ok()).unwrap_or(0);
+        Some(free_bytes.saturating_add(own_bytes + archived_bytes))
     }
 }
 

@@ -4,7 +4,7 @@
 //! known groups, and a group that gets a step of one configuration knows that all moves of earlier
 //! configurations are done. All controllers begin and settle their configurations by the rules here.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
@@ -73,6 +73,19 @@ impl Placement {
             }
         }
         moves
+    }
+
+    /// For each group, the number of the slots that it has in either configuration. Empty while nothing moves.
+    pub(crate) fn slots_in_motion(&self) -> BTreeMap<u64, u16> {
+        let mut counts = BTreeMap::new();
+        let Some(next) = &self.next else { return counts };
+        for shard in 0..next.shards() {
+            let [from, to] = [&self.settled, next].map(|config| config.owner(shard));
+            for group in from.into_iter().chain(to.filter(|_| to != from)) {
+                *counts.entry(group.0).or_default() += next.slots_of(shard).len() as u16;
+            }
+        }
+        counts
     }
 
     /// Begins the moves towards `next`. Fails if another change is under way, or has come first.

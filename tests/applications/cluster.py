@@ -20,24 +20,31 @@ def free_addresses(count):
 
 
 class Cluster:
-    def __init__(self, program, folder):
-        self.program, self.folder, self.processes = program, folder, {}
+    def __init__(self, program, folder, disk_bytes=None):
+        """With `disk_bytes`, each node has a file system of that size. Only root can mount those."""
+        self.program, self.folder, self.disk_bytes, self.processes = program, folder, disk_bytes, {}
         addresses = free_addresses(9)
         self.clients, self.peers = dict(zip(NODES, addresses)), dict(zip(NODES, addresses[3:]))
         self.sentinels = dict(zip(NODES, addresses[6:]))
 
     def __enter__(self):
         for node in NODES:
+            if self.disk_bytes:
+                subprocess.run(["mount", "--mkdir", "-t", "tmpfs", "-o", f"size={self.disk_bytes}", "none", f"{self.folder}/{node}"], check=True)
             self.start(node)
         return self
 
     def __exit__(self, *_):
         for node in self.processes:
             self.kill(node)
+        for node in NODES if self.disk_bytes else ():
+            subprocess.run(["umount", f"{self.folder}/{node}"], check=True)
 
     def start(self, node):
         words = [self.program, "serve", "--stop-with-stdin", f"--id={node}", f"--dir={self.folder}/{node}"]
         words += [f"--client-addr={self.clients[node]}", f"--peer-addr={self.peers[node]}"]
+        if self.disk_bytes:
+            words += ["--segment-bytes=1048576"]
         if node in NODES:
             words += [f"--peer={other}={self.peers[other]}" for other in NODES if other != node]
             words += [f"--sentinel-addr={self.sentinels[node]}"]

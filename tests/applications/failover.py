@@ -1,7 +1,7 @@
 """Runs each check at a follower, and kills the leader meanwhile. The library must see no error.
 
 A check prints a line after each round, and ends when its input is closed. Then it tests that its keys expire.
-The libraries for job queues are run by `jobs.py`, and with --gateway all are run by `gateway.py`.
+The libraries for job queues are run by `jobs.py`, or in a full store by `full.py`. With --gateway all are run by `gateway.py`.
 """
 
 import argparse
@@ -14,6 +14,7 @@ import threading
 import time
 from pathlib import Path
 
+import full
 import gateway
 import jobs
 from cluster import PATIENCE_SECONDS, Cluster
@@ -53,7 +54,8 @@ def main(program, work):
     faults = parser.add_mutually_exclusive_group()
     faults.add_argument("--kills", type=int, default=1, help="how often a node is killed meanwhile")
     faults.add_argument("--hang", action="store_true", help="a queue's node hangs for good, and no node is killed")
-    faults.add_argument("--full", action="store_true", help="a queue's workers find the store full, and no node is killed")
+    faults.add_argument("--full", action="store_true", help="a queue has filled maxmemory, and no node is killed")
+    faults.add_argument("--full-disks", action="store_true", help="a queue has filled small disks; run it in `unshare --map-root-user --mount`")
     parser.add_argument("--gateway", action="store_true", help="the libraries have only a gateway's URL, and must notice nothing")
     parser.add_argument("--hangs", type=int, default=0, help="with --gateway: how often the leader hangs for a while")
     options = parser.parse_args(sys.argv[3:])
@@ -66,15 +68,15 @@ def main(program, work):
     failed = []
     for name in options.names or names:
         folder = tempfile.mkdtemp(prefix=f"{name}-", dir=work)
-        with Cluster(program, folder) as cluster:
+        with Cluster(program, folder, full.DISK_BYTES if options.full_disks else None) as cluster:
             if options.gateway:
                 faults = gateway.Faults(options.kills, options.hangs)
                 is_ok, report = (gateway.passes_jobs(cluster, name, work, options.jobs, faults) if name in queues
                                  else gateway.passes_check(cluster, [*checks[name], name], faults))
             elif name in queues and options.hang:
                 is_ok, report = jobs.passes_hang(cluster, queues[name], options.jobs)
-            elif name in queues and options.full:
-                is_ok, report = jobs.passes_full(cluster, queues[name], options.jobs)
+            elif name in queues and (options.full or options.full_disks):
+                is_ok, report = full.passes(cluster, name, work)
             elif name in queues:
                 is_ok, report = jobs.passes_kills(cluster, queues[name], options.jobs, options.kills)
             else:

@@ -1,4 +1,4 @@
-"""Sends numbered jobs through a queue library while nodes are killed, hang or are full, and counts the jobs that never ran.
+"""Sends numbered jobs through a queue library while nodes are killed or hang, and counts the jobs that never ran.
 
 Each library has a file in `queues`, with the configuration of docs/use/queues-by-sentinel.md. As a producer, the file reads a number, enqueues
 that job, and prints `ok` or an error. A job appends its number to the file that `DONE_FILE` names.
@@ -64,8 +64,9 @@ def name_a_follower(cluster):
 class Run:
     """The producers and workers of one library, and what they have done so far."""
 
-    def __init__(self, cluster, commands, job_count, url=None):
+    def __init__(self, cluster, commands, job_count, url=None, payload_bytes=0):
         self.cluster, self.job_count = cluster, job_count
+        self.backlog_max = min(BACKLOG_MAX, job_count // 4)
         self.produce, self.work, worker_count = commands
         self.began = time.monotonic()
         self.numbers = itertools.count()
@@ -77,7 +78,8 @@ class Run:
         done.touch()
         self.done = done.open()
         addresses = ",".join(cluster.sentinels.values())
-        self.environment = os.environ | {"NODES": addresses, "DONE_FILE": str(done), "URL": url or ""}
+        self.environment = os.environ | {"NODES": addresses, "DONE_FILE": str(done), "URL": url or "",
+                                         "PAYLOAD_BYTES": str(payload_bytes)}
         self.log = open(f"{cluster.folder}/clients.log", "a")
 
         self.start_workers(worker_count)
@@ -101,7 +103,7 @@ class Run:
 
     def feed(self, producer):
         while len(self.acknowledged) < self.job_count:
-            if self.workers and len(self.acknowledged) - len(self.runs) > min(BACKLOG_MAX, self.job_count // 4):
+            if self.workers and len(self.acknowledged) - len(self.runs) > self.backlog_max:
                 time.sleep(0.01)
                 continue
             number = next(self.numbers)
@@ -113,6 +115,7 @@ class Run:
                 self.acknowledged.add(number)
             else:
                 self.errors.append(reply)
+                time.sleep(0.01)
 
     def wait_until(self, condition):
         """Gives up once no job has run for long. Like a service manager, it restarts a worker that has ended."""
@@ -197,33 +200,3 @@ def passes_hang(cluster, commands, job_count):
         run.stop()
 
     return has_moved and run.has_lost_nothing(), run.report(move)
-
-
-def is_refusal(text):
-    # redis-py may name only the class of an error. RQ enqueues in a transaction.
-    return any(word in text for word in ("maxmemory", "OutOfMemoryError", "ExecAbortError"))
-
-
-def passes_full(cluster, commands, job_count):
-    """Like `passes_kills`, but the workers start only when all jobs wait, and the store is above its `maxmemory`."""
-    produce, work, worker_count = commands
-    run = Run(cluster, (produce, work, 0), job_count)
-    try:
-        while any(feeder.is_alive() for feeder in run.feeders):
-            if run.errors:
-                return False, run.report(f"the queue was not filled: {run.errors[0]}")
-            time.sleep(0.02)
-        with redis.from_url(f"redis://{cluster.clients[1]}") as client:
-            client.config_set("maxmemory", 1)
-        print(next(run.numbers), file=run.producers[0].stdin)
-        reply = run.producers[0].stdout.readline().strip()
-
-        run.start_workers(worker_count)
-        run.wait_until(run.is_complete)
-    finally:
-        run.stop()
-
-    refusals = sum(is_refusal(line) for line in Path(run.log.name).read_text().splitlines())
-    is_undisturbed = not refusals and not run.restarts
-    report = run.report(f"{refusals} refusals of workers, one more job got {reply[:60]!r}")
-    return is_refusal(reply) and is_undisturbed and run.has_lost_nothing(), report

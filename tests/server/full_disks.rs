@@ -316,9 +316,14 @@ fn a_queue_that_has_filled_the_disks_is_worked_off() {
         }
     };
     assert_eq!(refusal.code(), Some("MISCONF"), "{refusal}");
-    assert!(pushed * job.len() as u64 > (DISK_MIB << 20) / 6, "only {pushed} jobs");
+    assert!(pushed * job.len() as u64 > (DISK_MIB << 20) / 2, "only {pushed} jobs");
     let health = disks.run(&["health", "--json", "--addr", &nodes.client_addr(1)]);
-    assert!(String::from_utf8_lossy(&health.stdout).contains("disk_limit_reached"));
+    let findings = String::from_utf8_lossy(&health.stdout);
+    assert!(findings.contains("disk_limit_reached"), "{findings}");
+    wait_for("the warning", || {
+        let health = disks.run(&["health", "--json", "--addr", &nodes.client_addr(1)]);
+        String::from_utf8_lossy(&health.stdout).contains("disk_limit_near").then_some(())
+    });
 
     // Workers that try each job again write the data several times before it shrinks.
     for _ in 0..5 * pushed {
@@ -330,4 +335,28 @@ fn a_queue_that_has_filled_the_disks_is_worked_off() {
         assert_eq!(redis.lrem("active", 1, taken).ok(), Some(1));
     }
     assert_eq!(redis.rpush("jobs", &job).ok(), Some(1));
+}
+
+#[test]
+#[ignore = "needs mount namespaces"]
+fn a_third_of_the_disks_is_rewritten_again_and_again() {
+    const KEYS: u64 = (DISK_MIB << 20) / 3 / VALUE_BYTES as u64;
+
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let disks = SmallDisks::mount(dir.path()).expect("this machine allows mount namespaces");
+    let through = [(); 3].map(|()| disks.enter.clone());
+    let args = vec!["--segment-bytes".to_owned(), SEGMENT_BYTES.to_string()];
+    let nodes = Nodes::start_in(dir, Start { through, args });
+    let mut redis = nodes.redis(nodes.leader());
+
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut newest = BTreeMap::new();
+    for number in 0..8 * KEYS {
+        let key = if number < KEYS { number } else { random.u64(..KEYS) };
+        assert_eq!(redis.set(key, value(number)), Ok(()), "write {number}");
+        newest.insert(key, number);
+    }
+    for (key, number) in newest {
+        assert!(redis.get(key) == Ok(value(number)), "key {key} lacks write {number}");
+    }
 }

@@ -86,6 +86,7 @@ mod mistakes;
 mod placement;
 mod processes;
 mod restores;
+mod room;
 mod saving;
 mod scripts;
 mod sentinels;

@@ -1,20 +1,29 @@
 //! When the fields of a hash expire, as far as the keyspace must know it without opening the hash.
 //!
-//! The body of a hash with expiring fields begins with these bytes. No dictionary begins with a 2.
+//! The body of a hash with expiring fields begins with these bytes. No dictionary begins with a 2 or a 3.
 //!
 //! ```text
-//! u8   2
+//! u8   2; or 3 if the hash has times of both kinds
+
 //! i64  the origin: the time of the keyspace's clock from which the hash counts
 //! i64  the earliest time of a field
 //! i64  the latest time of a field; the highest number if a field has none
+//! i64  after a 3: the latest time that counts from the origin
+//! i64  after a 3: the earliest absolute time
 //! ```
 //!
 //! Each group has a clock of its own. So a move changes the origin, and no chunk.
+//! An absolute deadline does not count from the origin. Its time is a Unix time plus 2^62, and so follows all others.
 
+use crate::clock::{Clock, absolute_deadline, unix_time_in};
 use crate::collection::header::Header;
 use crate::key::{Kind, Value};
 
 const MARK: u8 = 2;
+const MARK_OF_BOTH_KINDS: u8 = 3;
+
+/// The time of the earliest absolute deadline that there can be.
+pub(crate) const ABSOLUTE_TIMES: i64 = 1 << 62;
 
 /// The time of a field that does not expire.
 pub(crate) const NEVER: i64 = i64::MAX;
@@ -25,6 +34,8 @@ pub(crate) struct FieldTimes {
     pub(crate) origin: i64,
     pub(crate) first: i64,
     pub(crate) last: i64,
+    /// In a hash with times of both kinds: the latest relative one, and the earliest absolute one.
+    pub(crate) seam: Option<[i64; 2]>,
 }
 
 impl FieldTimes {
@@ -36,16 +47,19 @@ impl FieldTimes {
 
     /// Takes the times from the beginning of a hash's `body`, if it has any.
     pub(crate) fn take(body: &mut &[u8]) -> Option<Self> {
-        let rest = body.strip_prefix(&[MARK])?;
-        let numbers: &[_; 3] = rest.as_chunks().0.first_chunk()?;
-        let [origin, first, last] = numbers.map(i64::from_le_bytes);
-        *body = &rest[size_of_val(numbers)..];
-        Some(Self { origin, first, last })
+        let (&mark, mut rest) =
+            body.split_first().filter(|(mark, _)| [MARK, MARK_OF_BOTH_KINDS].contains(mark))?;
+        let [origin, first, last] = take_numbers(&mut rest)?;
+        let seam = if mark == MARK { None } else { Some(take_numbers(&mut rest)?) };
+        *body = rest;
+        Some(Self { origin, first, last, seam })
     }
 
     pub(crate) fn write(self, out: &mut Vec<u8>) {
-        out.push(MARK);
-        out.extend([self.origin, self.first, self.last].map(i64::to_le_bytes).as_flattened());
+        out.push(if self.seam.is_some() { MARK_OF_BOTH_KINDS } else { MARK });
+        let numbers =
+            [self.origin, self.first, self.last].into_iter().chain(self.seam.into_iter().flatten());
+        out.extend(numbers.flat_map(i64::to_le_bytes));
     }
 
     /// A copy of the `bytes` of a value in which all fields expire so many `millis` later; `None` if no field expires.
@@ -60,30 +74,44 @@ impl FieldTimes {
         Some(shifted)
     }
 
-    /// A `time` of the hash, by the keyspace's clock.
+    /// The deadline for a `time` of the hash.
     pub(crate) fn deadline_of(self, time: i64) -> u64 {
-        self.origin.saturating_add(time).try_into().unwrap_or(0)
+        let unix_millis = u64::try_from(time.saturating_sub(ABSOLUTE_TIMES)).ok();
+        let relative = || self.origin.saturating_add(time).try_into().unwrap_or(0);
+        unix_millis.and_then(absolute_deadline).unwrap_or_else(relative)
     }
 
     /// The inverse of [`deadline_of`](Self::deadline_of).
     pub(crate) fn time_of(self, deadline: u64) -> i64 {
-        deadline.cast_signed().saturating_sub(self.origin)
+        match unix_time_in(deadline) {
+            Some(unix_millis) => ABSOLUTE_TIMES + unix_millis.cast_signed(),
+            None => deadline.cast_signed().saturating_sub(self.origin),
+        }
     }
 
-    pub(crate) fn first_deadline(self) -> u64 {
-        self.deadline_of(self.first)
+    /// The earliest deadline of each kind that the hash has.
+    pub(crate) fn first_deadlines(self) -> impl Iterator<Item = u64> {
+        let first_absolute = self.seam.map(|[_, time]| time);
+        [self.first].into_iter().chain(first_absolute).map(move |time| self.deadline_of(time))
     }
 
-    /// The deadline after which no field is left, if all fields expire.
-    pub(crate) fn last_deadline(self) -> Option<u64> {
-        (self.last != NEVER).then(|| self.deadline_of(self.last))
+    /// The time of the `clock` at which the first field expires.
+    pub(crate) fn first_deadline(self, clock: Clock) -> u64 {
+        self.first_deadlines().map(|deadline| clock.resolve(deadline)).fold(u64::MAX, u64::min)
+    }
+
+    /// The time of the `clock` after which no field is left, if all fields expire.
+    pub(crate) fn last_deadline(self, clock: Clock) -> Option<u64> {
+        let last_relative = self.seam.map(|[time, _]| time);
+        let times = [self.last].into_iter().chain(last_relative).filter(|_| self.last != NEVER);
+        times.map(|time| clock.resolve(self.deadline_of(time))).max()
     }
 }
 
-/// The earliest deadline of a field of `value`.
-#[inline]
-pub(crate) fn first_field_deadline(value: Value<&[u8]>) -> Option<u64> {
-    FieldTimes::of(value).map(FieldTimes::first_deadline)
+fn take_numbers<const N: usize>(bytes: &mut &[u8]) -> Option<[i64; N]> {
+    let numbers: &[_; N] = bytes.as_chunks().0.first_chunk()?;
+    *bytes = &bytes[size_of_val(numbers)..];
+    Some(numbers.map(i64::from_le_bytes))
 }
 
 #[inline]

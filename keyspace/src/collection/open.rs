@@ -67,7 +67,7 @@ impl<'a, B: Body<'a>> Collection<'a, B> {
             return Err(OpError::WrongType);
         }
 
-        data.keyspace().usage.note(&key);
+        data.note_use(&key);
         let mut input = value.bytes;
         let chunks = Chunks::new(data, key, Header::take(&mut input));
         let origin = Origin::Stored { deadline: value.deadline };

@@ -99,7 +99,7 @@ impl Database<'_> {
                 self.budget.count(Work::CopyChunk { len: bytes.len(), is_kept });
                 self.budget.count(Work::KeepKey { len: key.bytes().len() });
                 let value = Value { changed: self.index, ..Value::new(kind, bytes, deadline) };
-                self.count_field_deadline(key, &value);
+                self.count_listings(key, &value);
                 self.keyspace_mut().write_keeping_chunks(key, Some(value));
             }
         }

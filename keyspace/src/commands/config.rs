@@ -5,7 +5,8 @@ use crate::commands::error::quoted;
 use crate::commands::prelude::*;
 use crate::glob::Pattern;
 use crate::operation::PATTERN_BYTES_MAX;
-use crate::settings::SETTINGS;
+use crate::reserve_keys::ReserveKeys;
+use crate::settings::{RESERVE_KEYS, SETTINGS};
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
     DataCommand {
@@ -152,6 +153,7 @@ fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     }
 
     let mut new_values = Vec::new();
+    let mut reserve_keys = None;
     for (position, [_, text]) in positions.into_iter().zip(pairs) {
         let setting = SETTINGS[position].at(context.data.level());
         let refusal = |why: String| failed(setting.name.as_bytes(), &why);
@@ -159,12 +161,18 @@ fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
         let memory_bytes = context.data.keyspace().settings().member_memory();
         setting.check_memory(value, memory_bytes).map_err(refusal)?;
         new_values.push((position, value));
+        if position == RESERVE_KEYS {
+            reserve_keys = Some(ReserveKeys::parse(text).map_err(refusal)?);
+        }
     }
 
     if let Some([name, _]) = ignored.iter().find(|[_, text]| parse_integer(text).is_none()) {
         return Err(failed(name, "argument couldn't be parsed into an integer"));
     }
 
+    if let Some(keys) = reserve_keys {
+        context.data.keyspace_mut().settings.set_reserve_keys(keys);
+    }
     if !new_values.is_empty() {
         context.data.keyspace_mut().settings.change(&new_values);
     }

@@ -5,15 +5,17 @@ use std::sync::Arc;
 
 use crate::bytes::Bytes;
 use crate::commands::args::{Args, Arguments};
-use crate::commands::bookkeeping::may_add;
+use crate::commands::effects::Effects;
 use crate::commands::error::CommandError;
 use crate::commands::properties::Group;
 use crate::commands::routing::Routing;
 use crate::commands::spec::{ReplySize, Spec};
 use crate::commands::table::Table;
 use crate::database::Database;
-use crate::keyspace::fullness::Full;
-use crate::operation::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Op, Protocol, VALUE_BYTES_MAX};
+use crate::level::three::reserve::Full;
+use crate::operation::{
+    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, ClientFlags, Op, Protocol, VALUE_BYTES_MAX,
+};
 use crate::reply::Reply;
 use crate::users::user::User;
 
@@ -49,8 +51,12 @@ pub struct Context<'a> {
     pub(crate) commands: &'static Table<Handler>,
     /// The version of the protocol that the client speaks.
     pub(crate) protocol: Protocol,
-    /// Present if the store was full when this command or transaction began.
+    /// What this command or transaction has done so far. Present only while the store has a limit.
+    pub(crate) effects: Option<Effects>,
+    /// Up to level 3: present if the store was full when this command or transaction began.
     pub(crate) full: Option<Full>,
+    /// What the front end has said of the client.
+    pub(crate) client: ClientFlags,
     /// Whether a node has sent the command for a Redis client.
     pub(crate) is_of_front_end: bool,
     /// Whether the command stands outside a transaction, and its sender settles deliveries.
@@ -60,15 +66,15 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Whether a store that is so `full` refuses a command.
-    pub(crate) fn lacks_room(
+    /// The row and the arguments of the command that `op` carries, if it can be run.
+    pub(crate) fn command_of<B: AsRef<[u8]>>(
         &self,
-        command: &DataCommand,
-        arguments: &[Bytes],
-        full: Full,
-    ) -> bool {
-        command.needs_room_at(self.data.level(), arguments)
-            && !may_add(full.reserve, command.keys_in(arguments), arguments)
+        op: &Op<B>,
+    ) -> Option<(&'static DataCommand, Vec<Bytes>)> {
+        let in_entry = |word: &B| Bytes::in_entry(word.as_ref(), self.data.entry);
+        let arguments: Vec<Bytes> = op.words()?.iter().map(in_entry).collect();
+        let command = self.commands.resolve_at(self.data.level(), &arguments).ok()?;
+        command.accepts(arguments.len()).then_some((command, arguments))
     }
 
     /// Runs a command. Outside the log it must be a command that does not [write](Spec::writes).
@@ -76,7 +82,14 @@ impl Context<'_> {
         if !command.accepts(arguments.len()) {
             return Err(CommandError::WrongArity(command.name));
         }
-        (command.handler)(self, Args::new(command, arguments))
+        let writes_before = self.data.keyspace().write_count();
+        let result = (command.handler)(self, Args::new(command, arguments));
+        if let Some(effects) = &mut self.effects
+            && self.data.keyspace().write_count() != writes_before
+        {
+            effects.note(self.data.keyspace(), command, arguments);
+        }
+        result
     }
 }
 

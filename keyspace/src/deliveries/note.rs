@@ -2,6 +2,7 @@
 
 use super::pending::CONFIRM_WITHIN_MILLIS;
 use super::record::{Noting, Origin, Source, keys_of};
+use crate::clock::unix_time_in;
 use crate::database::Database;
 use crate::key::{DELIVERIES, Kind, Value, key_slot};
 use crate::level::prices::Work;
@@ -27,7 +28,9 @@ impl Database<'_> {
             return;
         }
         let now = self.clock.millis();
-        let millis_to_live = self.deadline_for(key, Expiry::Keep).map(|it| it.saturating_sub(now));
+        let millis_to_live = self.deadline_for(key, Expiry::Keep).map(|deadline| {
+            if unix_time_in(deadline).is_some() { deadline } else { deadline.saturating_sub(now) }
+        });
         let values = Source { key, origin, millis_to_live }.encode(elements);
 
         let first = self.keyspace().last_collection_number + 1;

@@ -53,6 +53,12 @@ impl Keyspace {
         !keys.is_empty()
     }
 
+    /// For each record that a settlement of `receipt` would change, the key that its elements came from.
+    pub(crate) fn delivered_keys(&self, receipt: Receipt) -> impl Iterator<Item = &[u8]> {
+        let values = keys_of(receipt).map_while(|key| self.tree.get(&key));
+        values.map(|value| Source::decode(value.bytes).0.key)
+    }
+
     /// Puts the mark of a whole delivery into the first of its records, which returns last.
     fn mark_as_reset(&mut self, keys: &[Key]) {
         let Some(first) = keys.first() else { return };

@@ -6,6 +6,7 @@
 
 use super::record::{Origin, Source, database_of, split_mark};
 use crate::budget::Budget;
+use crate::clock::unix_time_in;
 use crate::collection::ResetMark;
 use crate::commands::list::value::{End, List};
 use crate::commands::sorted_set::value::{Scored, SortedSet};
@@ -60,7 +61,8 @@ fn put_back(
 
     // A key that was meant to expire must not come back for ever.
     if let Some(millis) = millis_to_live.filter(|_| is_new) {
-        data.expire(key, Expiry::AfterMillis(millis.max(1)))?;
+        let relative = Expiry::AfterMillis(millis.max(1));
+        data.expire(key, unix_time_in(millis).map_or(relative, Expiry::AtUnixMillis))?;
     }
     Ok(())
 }

@@ -58,7 +58,7 @@ impl Origin {
 pub(super) struct Source<'a> {
     pub(super) key: &'a [u8],
     pub(super) origin: Origin,
-    /// How long the key had to live at the pop.
+    /// How long the key had to live at the pop, or else its absolute deadline.
     pub(super) millis_to_live: Option<u64>,
 }
 

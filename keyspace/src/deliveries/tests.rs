@@ -244,6 +244,15 @@ fn elements_return_to_their_name_unless_it_has_another_type() {
 }
 
 #[test]
+fn a_key_that_returns_keeps_its_absolute_time() {
+    let mut store =
+        store_with("RPUSH late a; PEXPIREAT late 60000; RPUSH gone a; PEXPIREAT gone 5000");
+    store.pop("BLPOP late 0");
+    store.pop("BLPOP gone 0");
+    store.check("10001; PEXPIRETIME late; EXISTS gone => :60000 :0");
+}
+
+#[test]
 fn a_key_that_returns_gets_the_time_that_it_had_to_live() {
     let mut store =
         store_with("RPUSH q a; PEXPIRE q 3000; RPUSH kept a b; PEXPIRE kept 3000; 1000");

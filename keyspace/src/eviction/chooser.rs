@@ -10,7 +10,9 @@ use super::choice::{Choice, target_of};
 use super::policy::{Order, Policy};
 use super::usage::Use;
 use crate::collection::header::Header;
-use crate::key::{DATABASES, DEADLINES, KeyRef, Record, SPACE_BITS, Value, hash, space_begin};
+use crate::key::{
+    ABSOLUTE_DEADLINES, DATABASES, DEADLINES, KeyRef, Record, SPACE_BITS, Value, hash, space_begin,
+};
 use crate::keyspace::Keyspace;
 
 /// A hand passes this many keys for each one that is to go.
@@ -105,8 +107,11 @@ impl Chooser {
                 records.extend(self.random_runs(keyspace, db, SAMPLES_PER_VICTIM * share / 2));
             }
             if policy.is_volatile {
+                let first_of =
+                    |space| keyspace.tree.iter_from(space_begin(space)).take(2 * wanted as usize);
+                let is_of_db = |it: &Record<'_>| it.key.position as u8 % DATABASES == db;
                 let earliest =
-                    keyspace.tree.iter_from(space_begin(DEADLINES + db)).take(2 * wanted as usize);
+                    first_of(DEADLINES + db).chain(first_of(ABSOLUTE_DEADLINES).filter(is_of_db));
                 for listed in earliest.chain(self.turn_hand(keyspace, DEADLINES + db, 2 * share)) {
                     let key = KeyRef::of(db, listed.key.bytes);
                     records.push(Record { key, value: keyspace.tree.get(&key.to_key()) });
@@ -121,7 +126,7 @@ impl Chooser {
             let rank = match policy.order {
                 Order::LeastRecent | Order::LeastFrequent => value.changed,
                 Order::Random => key.position.wrapping_mul(salt),
-                Order::EarliestDeadline => value.deadline?,
+                Order::EarliestDeadline => keyspace.clock.resolve(value.deadline?),
             };
             let usage = keyspace.usage.of(key.position);
             Some(Candidate {

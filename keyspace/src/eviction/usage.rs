@@ -105,6 +105,16 @@ impl Usage {
         }
     }
 
+    /// Gives the `new` name of a key, whose write was just noted, the frequency of its `old` one.
+    pub(crate) fn pass_on(&self, old: &Key, new: &Key) {
+        let hash = hash_of(new.position());
+        if let Some(cell) = self.cell_of(hash) {
+            let frequency = self.of(old.position()).frequency.max(1) * u64::from(self.counts);
+            let time = cell.load(Relaxed) % (1 << TIME_BITS);
+            cell.store(tag_of(hash) | (frequency << TIME_BITS) | time, Relaxed);
+        }
+    }
+
     /// What the table knows of the key at `position`.
     pub(crate) fn of(&self, position: u64) -> Use {
         self.cell_of(hash_of(position)).map_or(Use::UNKNOWN, |cell| self.read(cell))

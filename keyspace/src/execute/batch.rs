@@ -10,10 +10,10 @@
 
 use std::iter::repeat_n;
 
-use super::execute_in_order;
+use super::{OverBudget, execute_unit};
 use crate::budget::{Allowance, Budget, Spent};
 use crate::commands::{CommandError, Context};
-use crate::operation::{Answer, Batch, Op, OpError, Protocol};
+use crate::operation::{Answer, Batch, ClientFlags, LinkedPart, Op, OpError, Protocol};
 use crate::reply::Reply;
 
 /// Executes `ops`, and returns one answer for each.
@@ -29,9 +29,10 @@ pub(super) fn execute<B: AsRef<[u8]>>(
     let mut rest = ops;
     run.context.is_of_front_end = true;
     let has_links = run.context.data.level() >= Batch::LEVEL_OF_LINKS;
-    for (positions, is_transaction, follows) in batch.linked_parts() {
+    for LinkedPart { positions, is_transaction, follows, flags } in batch.linked_parts() {
         let Some((part, later)) = rest.split_at_checked(positions.len()) else { break };
         run.context.notes_deliveries = batch.notes_deliveries && !is_transaction;
+        run.set_client(flags);
         if has_links && follows && run.answers.last().is_some_and(Answer::is_postponed) {
             run.answers.extend(repeat_n(Answer::Error(OpError::Deferred), part.len()));
         } else {
@@ -42,6 +43,7 @@ pub(super) fn execute<B: AsRef<[u8]>>(
     // Operations that the batch does not describe must stay atomic.
     run.context.notes_deliveries = false;
     run.context.is_of_front_end = false;
+    run.set_client(ClientFlags::default());
     run.execute_part(rest, true);
     run.answers
 }
@@ -56,13 +58,18 @@ struct BatchRun<'a, 'b> {
 }
 
 impl BatchRun<'_, '_> {
+    fn set_client(&mut self, flags: ClientFlags) {
+        self.context.client = flags;
+        self.context.data.notes_uses = !flags.touches_no_keys;
+    }
+
     /// Executes one client's operations, up to the first unit that is postponed.
     fn execute_part<B: AsRef<[u8]>>(&mut self, part: &[Op<B>], is_transaction: bool) {
         let end = self.answers.len() + part.len();
         let unit_len = if is_transaction { part.len().max(1) } else { 1 };
 
         for unit in part.chunks(unit_len) {
-            if let Err(postponed) = self.execute_unit(unit) {
+            if let Err(postponed) = self.execute_or_postpone(unit) {
                 self.answers.push(Answer::Error(postponed));
                 self.answers.resize(end, Answer::Error(OpError::Deferred));
                 return;
@@ -85,7 +92,7 @@ impl BatchRun<'_, '_> {
     }
 
     /// Executes a unit and appends its answers, or says why the unit is postponed.
-    fn execute_unit<B: AsRef<[u8]>>(&mut self, unit: &[Op<B>]) -> Result<(), OpError> {
+    fn execute_or_postpone<B: AsRef<[u8]>>(&mut self, unit: &[Op<B>]) -> Result<(), OpError> {
         let allowance = self.allowance_for(unit);
         let first = self.answers.len();
         let data = &mut self.context.data;
@@ -99,7 +106,8 @@ impl BatchRun<'_, '_> {
         // A single command charges its budget before it writes, and a script has its own savepoint.
         let is_transaction = unit.len() > 1;
         let savepoint = if is_transaction { data.begin() } else { None };
-        let is_within_budget = self.execute_within_budget(unit);
+        let is_within_budget =
+            execute_unit(self.context, unit, &mut self.answers, OverBudget::Stops);
 
         let data = &mut self.context.data;
         self.spent.add(&data.budget);
@@ -126,19 +134,6 @@ impl BatchRun<'_, '_> {
                 Ok(())
             }
         }
-    }
-
-    /// Appends the unit's answers, up to the first operation that exceeds the budget. Returns whether
-    /// none did.
-    fn execute_within_budget<B: AsRef<[u8]>>(&mut self, unit: &[Op<B>]) -> bool {
-        let mut is_within_budget = true;
-        execute_in_order(self.context, unit, |answer, budget| {
-            let is_over_budget = matches!(answer, Answer::Error(error) if error.is_over_budget());
-            is_within_budget = !is_over_budget && !budget.is_out_of_steps;
-            self.answers.push(answer);
-            is_within_budget
-        });
-        is_within_budget
     }
 
     fn allowance_for<B>(&self, unit: &[Op<B>]) -> Allowance {

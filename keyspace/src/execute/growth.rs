@@ -1,57 +1,130 @@
-//! Refuses the commands that add to the data while the store is full.
+//! Judges a *unit*, which is a command, a script or a transaction, by what it has done to a store with a limit.
 //!
-//! As in Redis, the size is checked before a command or a transaction, and never within one. So a
-//! transaction is refused or executed as a whole, and the last one may take the data beyond the limit.
+//! The unit is executed first. It stands if it has not made the data larger. Otherwise it needs room for its
+//! [`Claim`], or it is rolled back. Pops and deletions are never judged, so they always work.
 
 use crate::bytes::Bytes;
-use crate::commands::bookkeeping::{may_add_to, moves_job_on};
-use crate::commands::{Context, Group, scripting};
-use crate::keyspace::Keyspace;
-use crate::keyspace::fullness::{Full, Reserve};
+use crate::commands::effects::{Effects, may_grow};
+use crate::commands::{Context, DataCommand, Group, scripting};
+use crate::keyspace::Savepoint;
+use crate::keyspace::fullness::{Claim, Fullness, Sizes};
 use crate::operation::{Op, OpError};
 
-/// The error for `unit`, a command or a transaction, if it is refused. Notes for its scripts how full the store is.
-pub(super) fn refusal<B: AsRef<[u8]>>(
-    context: &mut Context<'_>,
-    unit: &[Op<B>],
-) -> Option<OpError> {
-    context.full = context.data.writable().and_then(Keyspace::fullness);
-    let full = context.full?;
-    if full.reserve != Reserve::Absent && unit.iter().filter_map(Op::words).any(moves_job_on) {
-        context.full = None;
-        return None;
-    }
+/// The most that the store keeps for an argument besides its bytes, as for a member of a sorted set.
+const ARGUMENT_OVERHEAD_BYTES: u64 = 32;
 
-    // A clerk of an earlier release knows only one of the errors.
-    let error = if context.is_of_front_end { full.error } else { OpError::OutOfMemory };
-    unit.iter().any(|op| lacks_room(context, op, full)).then_some(error)
+/// The store may keep an argument this often: a key stands in its record, and in those of its deadlines.
+const ARGUMENT_COPIES_MAX: u64 = 3;
+
+/// A unit that is being executed, and may be rolled back for lack of room.
+#[must_use = "a probation has a savepoint"]
+pub(super) struct Probation {
+    fullness: Fullness,
+    before: Sizes,
+    savepoint: Option<Savepoint>,
 }
 
-fn lacks_room<B: AsRef<[u8]>>(context: &Context<'_>, op: &Op<B>, full: Full) -> bool {
-    match op {
-        Op::Put { key, .. }
-        | Op::Set { key, .. }
-        | Op::SetExpiring { key, .. }
-        | Op::Append { key, .. }
-        | Op::IncrBy { key, .. } => !may_add_to(full.reserve, key.as_ref()),
-        Op::MSet { .. } | Op::MSetNx { .. } => true,
-        _ => op.words().is_some_and(|words| command_lacks_room(context, words, full)),
+impl Probation {
+    /// Prepares `context` for `unit`. Returns `None` if the unit stands whatever it does.
+    pub(super) fn begin<B: AsRef<[u8]>>(context: &mut Context<'_>, unit: &[Op<B>]) -> Option<Self> {
+        context.data.padding_room = None;
+        let keyspace = context.data.writable()?;
+        let fullness = keyspace.fullness();
+        let is_full = fullness.is_some_and(|it| it.exceeded.is_some());
+        context.effects = keyspace.is_limited().then(|| Effects::new(is_full));
+
+        let fullness = fullness?;
+        let before = context.data.keyspace().sizes();
+        let room = fullness.room_of_producers(before);
+        let growth_max =
+            unit.iter().map(|op| growth_bytes_max(context, op)).fold(0, u64::saturating_add);
+
+        // A savepoint would make each change of a long string copy it. Only its padding can exceed its arguments.
+        let is_safe = growth_max == 0 || (unit.len() == 1 && growth_max <= room.0);
+        if is_safe {
+            context.data.padding_room = Some(room);
+            return None;
+        }
+        Some(Self { fullness, before, savepoint: context.data.begin() })
+    }
+
+    /// Lets `unit` stand, or rolls it back and returns its error.
+    pub(super) fn end<B: AsRef<[u8]>>(
+        self,
+        context: &mut Context<'_>,
+        unit: &[Op<B>],
+    ) -> Option<OpError> {
+        let claim = claim_of(context, unit);
+        let keyspace = context.data.keyspace_mut();
+        let Some(error) =
+            claim.and_then(|claim| keyspace.refusal(self.fullness, claim, self.before))
+        else {
+            context.data.commit(self.savepoint);
+            return None;
+        };
+
+        context.data.roll_back(self.savepoint);
+        for (hash, source) in context.effects.take().unwrap_or_default().new_scripts {
+            scripting::keep_evaluated(&mut context.data, &hash, &source);
+        }
+        // A clerk of an earlier release knows only one of the errors.
+        Some(if context.is_of_front_end { error } else { OpError::OutOfMemory })
     }
 }
 
-fn command_lacks_room(context: &Context<'_>, words: &[impl AsRef<[u8]>], full: Full) -> bool {
-    let entry = context.data.entry;
-    let arguments: Vec<Bytes> =
-        words.iter().map(|word| Bytes::in_entry(word.as_ref(), entry)).collect();
-    let Ok(command) = context.commands.resolve_at(context.data.level(), &arguments) else {
-        return false;
+/// The most bytes that `op` can add to the store, apart from the padding of a string.
+fn growth_bytes_max<B: AsRef<[u8]>>(context: &Context<'_>, op: &Op<B>) -> u64 {
+    let kept_bytes_of = |len: usize| ARGUMENT_COPIES_MAX * (len as u64 + ARGUMENT_OVERHEAD_BYTES);
+    let Some((command, arguments)) = context.command_of(op) else {
+        return op.added_lens().map(kept_bytes_of).sum();
     };
-    if !command.accepts(arguments.len()) {
-        return false;
-    }
 
-    match command.group {
-        Group::Scripting => scripting::declares_growth(&context.data, command, &arguments[1]),
-        _ => context.lacks_room(command, &arguments, full),
+    if command.group == Group::Scripting {
+        u64::MAX
+    } else if !may_grow(command) {
+        0
+    } else if adds_more_than_its_arguments(command, &arguments) {
+        u64::MAX
+    } else {
+        arguments.iter().map(|argument| kept_bytes_of(argument.len())).sum()
     }
 }
+
+/// Whether the command may copy from another key, unpack a payload, or note what it reads of a stream.
+fn adds_more_than_its_arguments(command: &DataCommand, arguments: &[Bytes]) -> bool {
+    command.keys_in(arguments).nth(1).is_some()
+        || command.name.starts_with("restore")
+        || matches!(command.name, "xreadgroup" | "xautoclaim")
+}
+
+/// `None` if the unit has only removed.
+fn claim_of<B: AsRef<[u8]>>(context: &Context<'_>, unit: &[Op<B>]) -> Option<Claim> {
+    let effects = context.effects.as_ref()?;
+    if !effects.has_added {
+        return effects.has_moved.then_some(Claim::Mover);
+    }
+
+    let allows_oom = |op| {
+        context.command_of(op).is_some_and(|(command, arguments)| {
+            scripting::allows_oom(&context.data, command, &arguments)
+        })
+    };
+    let is_on_listed_keys = effects.compares_keys && !effects.has_added_elsewhere;
+    // Deleted data must stop counting at once, and the size of the garbage is not known.
+    let may_be_garbage = context.data.keyspace().has_garbage();
+
+    Some(if effects.is_of_consumer() {
+        Claim::Taker
+    } else if context.client.is_consumer
+        || is_on_listed_keys
+        || may_be_garbage
+        || unit.iter().any(allows_oom)
+    {
+        Claim::Consumer
+    } else {
+        Claim::Producer
+    })
+}
+
+#[cfg(all(test, feature = "scripts"))]
+mod tests;

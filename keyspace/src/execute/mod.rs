@@ -2,7 +2,7 @@
 //!
 //! An operation is a Redis command with its arguments, or one of the library's `typed` operations.
 //! Both end in the functions of [`commands`](crate::commands). `batch` keeps apart the clients that
-//! share a request. `growth` refuses to add to a full store. `scope` tells a router which keys and groups an
+//! share a request. `growth` undoes what a full store has no room for. `scope` tells a router which keys and groups an
 //! operation needs.
 
 mod batch;
@@ -14,9 +14,10 @@ pub use scope::{keys_of, merge_rule_of, scope_of};
 
 use std::mem;
 
-use crate::budget::Budget;
+use self::growth::Probation;
 use crate::budget::credit::Amount;
 use crate::bytes::Bytes;
+use crate::commands::effects::Effects;
 use crate::commands::waiting::row::Probe;
 use crate::commands::{
     CommandError, CommandResult, Context, DATA_COMMANDS, DataCommand, Flag, Group, RunningArguments,
@@ -25,7 +26,8 @@ use crate::database::Database;
 use crate::deliveries::record::Noting;
 use crate::key::DATABASES;
 use crate::level::UnknownLevel;
-use crate::operation::{Answer, Answers, Batch, Delivered, Op, OpError, Protocol};
+use crate::level::three::refusal::refusal;
+use crate::operation::{Answer, Answers, Batch, ClientFlags, Delivered, Op, OpError, Protocol};
 use crate::reply::Reply;
 
 /// Why this build cannot execute an entry of the log.
@@ -96,7 +98,9 @@ pub fn execute_in_batch<B: AsRef<[u8]>>(
         data,
         commands: &DATA_COMMANDS,
         protocol: Protocol::Resp2,
+        effects: None,
         full: None,
+        client: ClientFlags::default(),
         is_of_front_end: false,
         notes_deliveries: false,
         user: None,
@@ -114,30 +118,59 @@ fn execute_all<B: AsRef<[u8]>>(context: &mut Context<'_>, ops: &[Op<B>]) -> Vec<
     let long = has_commands.then(|| context.data.begin_long(ops));
 
     let mut answers = Vec::with_capacity(ops.len());
-    execute_in_order(context, ops, |answer, _| {
-        answers.push(answer);
-        true
-    });
+    execute_unit(context, ops, &mut answers, OverBudget::GoesOn);
     if let Some(long) = long {
         long.end(context.data.budget.is_out_of_steps);
     }
     answers
 }
 
-/// Executes `ops`, and passes each answer to `take` for as long as that returns true.
+/// What a unit does after an operation has exceeded its budget.
+#[derive(Clone, Copy, PartialEq)]
+enum OverBudget {
+    GoesOn,
+    Stops,
+}
+
+/// Executes `unit`, a command or a transaction, and appends its `answers`. Returns false if it has stopped early.
+fn execute_unit<B: AsRef<[u8]>>(
+    context: &mut Context<'_>,
+    unit: &[Op<B>],
+    answers: &mut Vec<Answer>,
+    over_budget: OverBudget,
+) -> bool {
+    let first = answers.len();
+    let judges_by_effect = context.data.rules().judges_by_effect;
+    let probation = judges_by_effect.then(|| Probation::begin(context, unit)).flatten();
+    let mut error = (!judges_by_effect).then(|| refusal(context, unit)).flatten();
+
+    let is_whole = error.is_some() || execute_in_order(context, unit, answers, over_budget);
+    if let Some(probation) = probation {
+        error = probation.end(context, unit).filter(|_| is_whole);
+    }
+    if let Some(error) = error {
+        answers.truncate(first);
+        answers.resize(first + unit.len(), Answer::Error(error));
+    } else if context.client.hears_of_takes
+        && context.effects.as_ref().is_some_and(Effects::is_of_consumer)
+    {
+        mark_as_taken(&mut answers[first..]);
+    }
+    context.data.note_charges();
+    is_whole
+}
+
+/// Executes `ops`, and appends their `answers`. Returns false if it has stopped early.
 fn execute_in_order<B: AsRef<[u8]>>(
     context: &mut Context<'_>,
     ops: &[Op<B>],
-    mut take: impl FnMut(Answer, &Budget) -> bool,
-) {
-    let refusal = growth::refusal(context, ops);
-
+    answers: &mut Vec<Answer>,
+    over_budget: OverBudget,
+) -> bool {
     // How many of the next operations belong to a transaction whose watched keys have changed.
     let mut to_skip = 0;
     for op in ops {
-        let answer = if let Some(error) = refusal {
-            Answer::Error(error)
-        } else if to_skip > 0 {
+        let answer = if to_skip > 0 {
             to_skip -= 1;
             Answer::Nil
         } else {
@@ -149,11 +182,27 @@ fn execute_in_order<B: AsRef<[u8]>>(
             }
             answer
         };
-        if !take(answer, &context.data.budget) {
-            break;
+
+        let is_over_budget = context.data.budget.is_out_of_steps
+            || matches!(answer, Answer::Error(error) if error.is_over_budget());
+        answers.push(answer);
+        if is_over_budget && over_budget == OverBudget::Stops {
+            return false;
         }
     }
-    context.data.note_charges();
+    true
+}
+
+/// Lets one of a unit's `answers` say that its client is a consumer.
+fn mark_as_taken(answers: &mut [Answer]) {
+    for answer in answers {
+        if let Answer::Reply(reply) = answer
+            && !reply.starts_with(b"-")
+        {
+            *answer = Answer::Taken(mem::take(reply));
+            return;
+        }
+    }
 }
 
 fn execute_one<B: AsRef<[u8]>>(context: &mut Context<'_>, op: &Op<B>) -> Result<Answer, OpError> {
@@ -161,6 +210,9 @@ fn execute_one<B: AsRef<[u8]>>(context: &mut Context<'_>, op: &Op<B>) -> Result<
     let (Op::Command { db, protocol, writes, words }
     | Op::Restricted { db, protocol, writes, words, .. }) = op
     else {
+        if let Some(effects) = context.effects.as_mut().filter(|_| op.may_add_data()) {
+            effects.note_addition(context.data.keyspace(), op.added_keys());
+        }
         return typed::execute(&mut context.data, op);
     };
     if *db >= DATABASES {

@@ -1,37 +1,89 @@
-//! Whether the data may still grow.
+//! How far the data may still grow.
 //!
 //! Two limits stop it: the setting `maxmemory`, and the *disk limit*, which the leader derives from the members'
-//! disks. The disk limit leaves room for the log and for the next snapshot, so a full store can still delete.
-//! A full store has a *reserve* for the books of the workers that empty it. The reserve begins at the size that the
-//! store had when it became full, which may be far above the limit.
+//! disks. The disk limit leaves room for the log and for merges, so a full store can still delete.
+//!
+//! Above a limit lies a *reserve* of a fifth, for the consumers that work the store off. It begins at the size that
+//! the store had when it became full, or at a smaller one since. That is far above a limit that has been lowered.
 
 use super::Keyspace;
-use crate::key::{DISK_LIMIT, FULL_SINCE, PIECES, SLOTS};
+use crate::key::{DATA_WHEN_FULL, DISK_LIMIT, FULL_SINCE, PIECES, SCRIPTS, SLOTS};
 use crate::operation::OpError;
+use crate::tree::totals::RECORD_HEAD_BYTES;
 
 /// A full store frees this many chunks of deleted collections before a command.
 const FREED_CHUNKS: usize = 256;
 
-/// The reserve above `maxmemory` is this many times the data. A failed job with its error is far longer than a new one.
-const RESERVE_FACTOR: u64 = 7;
+/// A command that begins below `maxmemory` may end this far above it, however small that limit is.
+const CROSSING_BYTES_MIN: u64 = 256 << 10;
 
-const RESERVE_BYTES_MIN: u64 = 1 << 20;
-
-/// The data is above one of its limits.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Full {
-    /// The answer to a command that adds to the data.
-    pub(crate) error: OpError,
-    pub(crate) reserve: Reserve,
+/// The part of the reserve that a command or transaction may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Claim {
+    /// It adds nothing to a full store. If it begins below a limit, it may end a little above.
+    Producer,
+    Consumer,
+    /// It takes elements itself. A part is kept for that, so the store can be emptied whatever consumers add.
+    Taker,
+    /// It adds no data: it moves or claims elements, renames a key, or gives it a deadline.
+    Mover,
 }
 
-/// Whether a full store has room in its reserve.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reserve {
-    /// The level has none.
-    Absent,
-    Spent,
-    Left,
+impl Claim {
+    /// The size at which the claim ends, in a reserve that begins at `bytes`.
+    fn end_above(self, bytes: u64) -> u64 {
+        let percent = match self {
+            Self::Producer => 2,
+            Self::Consumer => 15,
+            Self::Taker => 20,
+            Self::Mover => 22,
+        };
+        bytes.saturating_add(bytes.saturating_mul(percent) / 100)
+    }
+}
+
+/// The sizes that the two limits are for.
+#[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_field_names, reason = "a name ends with its unit")]
+pub(crate) struct Sizes {
+    state_bytes: u64,
+    content_bytes: u64,
+    /// The cached scripts count for the disk limit, but have a bound of their own.
+    scripts_bytes: u64,
+}
+
+/// The limits that the next command or transaction must keep.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Fullness {
+    /// The error for producers, if the data has exceeded a limit.
+    pub(crate) exceeded: Option<OpError>,
+    /// Where the reserve above the disk limit begins, if there is that limit.
+    state_base: Option<u64>,
+    /// Where the reserve above `maxmemory` begins, unless eviction makes room.
+    data_base: Option<u64>,
+}
+
+impl Fullness {
+    /// How many bytes a producer may add to a store of these `sizes`, and its error beyond that.
+    pub(crate) fn room_of_producers(self, sizes: Sizes) -> (u64, OpError) {
+        let on_disks = self.state_end(Claim::Producer).saturating_sub(sizes.state_bytes);
+        let in_memory = self.data_end(Claim::Producer).saturating_sub(sizes.content_bytes);
+        match self.exceeded {
+            Some(error) => (0, error),
+            None if on_disks < in_memory => (on_disks, OpError::DisksAreFull),
+            None => (in_memory, OpError::OutOfMemory),
+        }
+    }
+
+    fn state_end(self, claim: Claim) -> u64 {
+        self.state_base.map_or(u64::MAX, |base| claim.end_above(base))
+    }
+
+    fn data_end(self, claim: Claim) -> u64 {
+        let crossing_bytes = if self.exceeded.is_some() { 0 } else { CROSSING_BYTES_MIN };
+        let end = |base: u64| claim.end_above(base).max(base.saturating_add(crossing_bytes));
+        self.data_base.map_or(u64::MAX, end)
+    }
 }
 
 impl Keyspace {
@@ -53,40 +105,120 @@ impl Keyspace {
         self.tree.counted().record_bytes() - self.tree.counted()[PIECES].bytes
     }
 
-    /// How full the store is for the next command.
-    ///
-    /// Deleted data must stop counting at once, but the size of the garbage is not known. So while there is garbage,
-    /// each command frees some, and may use the reserve until the data has doubled.
-    pub(crate) fn fullness(&mut self) -> Option<Full> {
-        let mut error = self.exceeded_limit();
-        if !self.level.rules().can_be_emptied {
-            return error.map(|error| Full { error, reserve: Reserve::Absent });
-        }
-        if error.is_some() && self.has_garbage() {
-            self.collect_garbage(FREED_CHUNKS);
-            error = self.exceeded_limit();
-        }
-
-        let noted = self.number_in(FULL_SINCE);
-        let full_since = error.map(|_| noted.unwrap_or_else(|| self.state_bytes()));
-        if full_since != noted {
-            self.set_number_in(FULL_SINCE, full_since);
-        }
-
-        let (error, full_since) = error.zip(full_since)?;
-        let reserve_bytes = RESERVE_BYTES_MIN.max(match error {
-            OpError::DisksAreFull => full_since / 2,
-            _ => RESERVE_FACTOR * full_since,
-        });
-        let has_reserve = self.state_bytes() < full_since + reserve_bytes;
-        let reserve = if has_reserve { Reserve::Left } else { Reserve::Spent };
-        let may_be_garbage =
-            has_reserve && self.has_garbage() && self.state_bytes() / 2 < full_since;
-        (!may_be_garbage).then_some(Full { error, reserve })
+    /// The size of all that clients store: keys, values and functions. It is exact only while the tree counts.
+    pub(crate) fn content_bytes(&self) -> u64 {
+        self.tree.counted().data_bytes() + self.settings.libraries().bytes() as u64
     }
 
-    /// Without a limit the tree need not count, which makes a replay faster.
-    fn exceeded_limit(&mut self) -> Option<OpError> {
+    pub(crate) fn sizes(&self) -> Sizes {
+        let scripts = self.tree.counted()[SCRIPTS];
+        Sizes {
+            state_bytes: self.state_bytes(),
+            content_bytes: self.content_bytes(),
+            scripts_bytes: scripts.bytes + RECORD_HEAD_BYTES * scripts.records,
+        }
+    }
+
+    /// Whether the store has either limit.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.settings.maxmemory() > 0 || self.tree.counted()[DISK_LIMIT].records > 0
+    }
+
+    /// The limits for the next command; `None` if it may add any amount. With a result, the tree counts.
+    pub(crate) fn fullness(&mut self) -> Option<Fullness> {
+        let exceeded = self.exceeded_limit_after_freeing();
+        let (state_bytes, data_bytes) =
+            self.sizes_when_full(exceeded.is_some()).unwrap_or_default();
+
+        let state_base = self.disk_limit().map(|limit| limit.max(state_bytes));
+        let is_binding = |limit: &u64| match self.settings.eviction_policy() {
+            Some(_) => exceeded.is_some() && self.exceeds_maxmemory(*limit),
+            None => true,
+        };
+        let data_base = self.share_of_maxmemory().filter(is_binding).map(|it| it.max(data_bytes));
+        state_base.or(data_base).map(|_| Fullness { exceeded, state_base, data_base })
+    }
+
+    /// The error for a unit with this `claim`, which has just been executed. It began with `fullness`, and with the
+    /// sizes `before`.
+    pub(crate) fn refusal(
+        &mut self,
+        fullness: Fullness,
+        claim: Claim,
+        before: Sizes,
+    ) -> Option<OpError> {
+        let mut error = self.judge(fullness, claim, before);
+        if error.is_some() && self.collect_garbage(FREED_CHUNKS) > 0 {
+            error = self.judge(fullness, claim, before);
+        }
+
+        // A consumer that crosses a limit has used the reserve, and does not move its beginning.
+        let may_have_crossed = error.is_none() && fullness.exceeded.is_none();
+        if may_have_crossed && claim != Claim::Producer && self.exceeded_limit().is_some() {
+            self.note_sizes_when_full(Some((before.state_bytes, before.content_bytes)));
+        }
+        error
+    }
+
+    fn judge(&self, fullness: Fullness, claim: Claim, before: Sizes) -> Option<OpError> {
+        let after = self.sizes();
+        let has_more_content = after.content_bytes > before.content_bytes;
+        let has_more_state =
+            after.state_bytes - after.scripts_bytes > before.state_bytes - before.scripts_bytes;
+        // A new deadline for a value of the same size is no new data.
+        let state_claim = if has_more_content { claim } else { Claim::Mover };
+        // Replaced values lower the disk limit until a merge drops them. Deletions need the room that is left.
+        let is_far_above = self
+            .disk_limit()
+            .is_some_and(|limit| after.state_bytes > Claim::Mover.end_above(limit));
+
+        if claim == Claim::Producer && fullness.exceeded.is_some() && has_more_content {
+            fullness.exceeded
+        } else if (has_more_state && after.state_bytes > fullness.state_end(state_claim))
+            || (claim == Claim::Producer
+                && is_far_above
+                && after.content_bytes >= before.content_bytes)
+        {
+            Some(OpError::DisksAreFull)
+        } else {
+            let is_beyond = has_more_content && after.content_bytes > fullness.data_end(claim);
+            is_beyond.then_some(OpError::OutOfMemory)
+        }
+    }
+
+    /// Notes whether the store `is_full`, and returns the smallest sizes of its state and its content since it became so.
+    fn sizes_when_full(&mut self, is_full: bool) -> Option<(u64, u64)> {
+        let noted = self.number_in(FULL_SINCE).zip(self.number_in(DATA_WHEN_FULL));
+        let sizes = is_full.then(|| {
+            let (state_bytes, content_bytes) = noted.unwrap_or((u64::MAX, u64::MAX));
+            (state_bytes.min(self.state_bytes()), content_bytes.min(self.content_bytes()))
+        });
+
+        // Level 3 has noted only the first size.
+        if sizes != noted || (!is_full && self.number_in(FULL_SINCE).is_some()) {
+            self.note_sizes_when_full(sizes);
+        }
+        sizes
+    }
+
+    fn note_sizes_when_full(&mut self, sizes: Option<(u64, u64)>) {
+        let (state_bytes, content_bytes) = sizes.unzip();
+        self.set_number_in(FULL_SINCE, state_bytes);
+        self.set_number_in(DATA_WHEN_FULL, content_bytes);
+    }
+
+    /// Like [`exceeded_limit`](Self::exceeded_limit), after a full store has freed some garbage.
+    pub(crate) fn exceeded_limit_after_freeing(&mut self) -> Option<OpError> {
+        let error = self.exceeded_limit();
+        if error.is_none() || !self.has_garbage() {
+            return error;
+        }
+        self.collect_garbage(FREED_CHUNKS);
+        self.exceeded_limit()
+    }
+
+    /// The error for the limit that the data exceeds. Without a limit the tree need not count, which makes a replay faster.
+    pub(crate) fn exceeded_limit(&mut self) -> Option<OpError> {
         if let Some(limit) = self.disk_limit() {
             self.tree.set_counting(true);
             if self.state_bytes() > limit {
@@ -94,20 +226,22 @@ impl Keyspace {
             }
         }
         let limit = self.share_of_maxmemory()?;
-        let has_too_much_data = self.totals().data_bytes() > limit && !self.will_make_room(limit);
-        (has_too_much_data || self.settings.libraries().exceed(self.settings.maxmemory()))
-            .then_some(OpError::OutOfMemory)
+        self.tree.set_counting(true);
+        self.exceeds_maxmemory(limit).then_some(OpError::OutOfMemory)
+    }
+
+    fn exceeds_maxmemory(&self, share: u64) -> bool {
+        (self.tree.counted().data_bytes() > share && !self.will_make_room(share))
+            || self.settings.libraries().exceed(self.settings.maxmemory())
     }
 
     /// One of several groups has a share of `maxmemory` for each of its slots, since that limit is for the data of
-    /// all groups together.
+    /// all groups together. While slots move, those count that it had before, and those that it will have.
     pub(crate) fn share_of_maxmemory(&self) -> Option<u64> {
         let limit = self.settings.maxmemory();
-        let slots = if self.sharding.is_on { self.sharding.slots_held } else { SLOTS };
+        let slots = || self.sharding.slots_held.max(self.settings.slots_in_motion(self.group));
+        let slots = if self.sharding.is_on { slots() } else { SLOTS };
         let share = || u128::from(limit) * u128::from(slots) / u128::from(SLOTS);
         (limit > 0).then(|| share().try_into().unwrap_or(u64::MAX))
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -23,12 +23,14 @@ use serde::{Deserialize, Serialize};
 use super::{Keyspace, Sharding};
 use crate::activity::changes::Change;
 use crate::bytes::Bytes;
-use crate::collection::field_times::{FieldTimes, first_field_deadline};
+use crate::clock::unix_time_in;
+use crate::collection::field_times::FieldTimes;
 use crate::collection::garbage::Garbage;
 use crate::key::{
     CHUNKS, DATABASES, DELIVERIES, DELIVERY_GRACE, GARBAGE, Key, KeyRef, Kind, OVERDUE, Record,
     SLOTS, Value, slot_begin, slot_positions,
 };
+use crate::listing::Listing;
 
 /// The spaces whose records move with their slot, in ascending order.
 const MOVING_SPACES: [u8; 4] = [0, GARBAGE, DELIVERIES, CHUNKS];
@@ -40,7 +42,8 @@ pub struct MovingValue<B = Bytes> {
     pub kind: Kind,
     /// The bytes, or one piece of them.
     pub bytes: B,
-    /// The remaining time to live, rounded up, since the two groups have different clocks.
+    /// The remaining time to live, rounded up, since the two groups have different clocks. An absolute deadline
+    /// travels as it is.
     pub millis_left: Option<u64>,
 }
 
@@ -60,6 +63,11 @@ impl MovingRecord {
     pub fn deletion(key: Key) -> Self {
         Self { key, value: None, is_continued: false }
     }
+}
+
+/// The `converted` time, or the `original` if that is an absolute deadline.
+fn unless_absolute(original: u64, converted: u64) -> u64 {
+    unix_time_in(original).map_or(converted, |_| original)
 }
 
 /// Exporting, installing and deleting.
@@ -142,7 +150,8 @@ impl Keyspace {
         let deadline =
             if has_grace { deadline.max(self.number_in(DELIVERY_GRACE)) } else { deadline };
         let now = self.clock.millis();
-        let millis_left = deadline.map(|deadline| deadline.saturating_sub(now).saturating_add(1));
+        let millis_left =
+            deadline.map(|it| unless_absolute(it, it.saturating_sub(now).saturating_add(1)));
         (!stays).then_some(MovingValue { kind, bytes, millis_left })
     }
 
@@ -165,7 +174,8 @@ impl Keyspace {
             {
                 bytes = shifted.into();
             }
-            let deadline = millis_left.map(|millis| self.clock.millis().saturating_add(millis));
+            let now = self.clock.millis();
+            let deadline = millis_left.map(|it| unless_absolute(it, now.saturating_add(it)));
             Value::new(kind, bytes, deadline)
         });
 
@@ -241,6 +251,12 @@ impl Keyspace {
         self.sharding = sharding;
     }
 
+    /// Tells the keyspace the number of its group.
+    #[doc(hidden)]
+    pub fn set_group(&mut self, group: u64) {
+        self.group = group;
+    }
+
     /// Tells the keyspace which slots the group has released, and has not begun to delete.
     #[doc(hidden)]
     pub fn set_released_slots(&mut self, slots: Vec<Range<u16>>) {
@@ -281,7 +297,7 @@ impl Keyspace {
     }
 
     /// Lists the expired `key` as overdue, if its expiry waits. Returns whether it does.
-    pub(super) fn postpone_expiry(&mut self, key: &Key) -> bool {
+    pub(crate) fn postpone_expiry(&mut self, key: &Key) -> bool {
         let is_postponed = self.is_foreign(key.slot())
             && self.tree.get(key).is_some_and(|value| self.expiry_waits(key.slot(), value.kind));
         if is_postponed {
@@ -307,7 +323,11 @@ impl Keyspace {
             self.write_own(&listed, None);
 
             let key = listed.in_space(0);
-            self.relist_hash(&key, None, self.tree.get(&key).and_then(first_field_deadline));
+            self.relist(
+                &key,
+                Listing::default(),
+                self.tree.get(&key).map(Listing::of).unwrap_or_default(),
+            );
             if self.tree.get(&key).is_some_and(|value| self.has_passed(value.deadline)) {
                 self.remove_expired(&key);
             }

@@ -13,6 +13,7 @@ mod one;
 pub(crate) mod prices;
 mod rules;
 pub(crate) mod sizes;
+pub(crate) mod three;
 mod two;
 
 use std::fmt;
@@ -35,8 +36,11 @@ impl Level {
     /// The level of release 0.3.0.
     pub const THREE: Self = Self(3);
 
+    /// The level of release 0.4.0.
+    pub const FOUR: Self = Self(4);
+
     /// The highest level that this build knows.
-    pub const HIGHEST: Self = Self::THREE;
+    pub const HIGHEST: Self = Self::FOUR;
 
     /// The level with this number, which this build may not know. Numbers begin at 1.
     pub const fn new(number: u32) -> Self {
@@ -56,6 +60,7 @@ impl Level {
             Self::ONE => Some("0.1.0"),
             Self::TWO => Some("0.2.0"),
             Self::THREE => Some("0.3.0"),
+            Self::FOUR => Some("0.4.0"),
             _ => None,
         }
     }
@@ -74,6 +79,7 @@ impl Level {
         match self {
             Self::ONE => &one::RULES,
             Self::TWO => &two::RULES,
+            Self::THREE => &three::RULES,
             _ => &rules::RULES,
         }
     }

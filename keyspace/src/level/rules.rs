@@ -46,6 +46,12 @@ pub struct Rules {
     pub(crate) has_terms_of_delivery: bool,
     /// Whether a full store moves elements, keeps a reserve for workers, and does not count its garbage.
     pub(crate) can_be_emptied: bool,
+    /// Whether a full store executes a command, and then looks at what it has done. Otherwise it looks at the words.
+    pub(crate) judges_by_effect: bool,
+    /// Whether a Unix time stays one. Otherwise it becomes a time of the state's clock, which stands during an outage.
+    pub(crate) keeps_absolute_times: bool,
+    /// Whether the settings have the shares of the groups whose slots move.
+    pub(crate) keeps_shares_in_motion: bool,
     /// Whether a long command earns steps and memory from the data that it finds.
     pub(crate) gives_credit: bool,
     /// Whether long ranges are cut off as whole leaves, and large results are built in pieces.
@@ -88,7 +94,7 @@ pub(super) const RULES: Rules = Rules {
     writes_blocks: true,
     has_collections: true,
     #[cfg(feature = "scripts")]
-    script_dialect: oarlock_lua::Dialect::Three,
+    script_dialect: oarlock_lua::Dialect::Four,
     session_bytes_max: 16 << 20,
     cost_of: prices::cost_of,
     steps_of: prices::steps_of,
@@ -100,6 +106,9 @@ pub(super) const RULES: Rules = Rules {
     names_lack_of_room: true,
     has_terms_of_delivery: true,
     can_be_emptied: true,
+    judges_by_effect: true,
+    keeps_absolute_times: true,
+    keeps_shares_in_motion: true,
     gives_credit: true,
     works_in_bulk: true,
     reads_streams_in_portions: true,

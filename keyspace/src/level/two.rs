@@ -1,11 +1,12 @@
-//! Level 2: what release 0.2.0 does differently from the highest level.
+//! Level 2: what release 0.2.0 does differently from level 3.
 //!
 //! Logs of that release must replay to what was answered, so no value here may change. A rule that is
-//! not named here has its value at the highest level, so a change there must name the old value here.
+//! not named here has its value at level 3.
 //! `kvserver/tests/replay` pins the answers, prices and states of this level.
 
 use super::prices::{self, Cost};
-use super::rules::{self, Rules};
+use super::rules::Rules;
+use super::three;
 
 pub(super) const RULES: Rules = Rules {
     state_version: 6,
@@ -30,5 +31,5 @@ pub(super) const RULES: Rules = Rules {
     can_evict: false,
     has_functions: false,
     shuffles_picks: false,
-    ..rules::RULES
+    ..three::RULES
 };

@@ -37,6 +37,10 @@ pub enum Answer {
     Reply(Bytes),
     /// The reply to a pop in a batch that [notes deliveries](crate::Batch::notes_deliveries).
     Delivered(Box<Delivered>),
+    /// [`Reply`](Self::Reply), from a command or transaction that has taken elements out of a store with a limit. Only
+    /// a client gets it whose [flags](crate::ClientFlags) ask for it.
+    #[doc(hidden)]
+    Taken(Bytes),
 }
 
 impl Answer {
@@ -60,7 +64,7 @@ impl Answer {
         OVERHEAD
             + match self {
                 Self::Nil | Self::Ok | Self::Integer(_) | Self::Error(_) => 0,
-                Self::Bytes(bytes) | Self::Reply(bytes) => bytes.len(),
+                Self::Bytes(bytes) | Self::Reply(bytes) | Self::Taken(bytes) => bytes.len(),
                 Self::Delivered(delivered) => OVERHEAD + delivered.reply.len(),
                 Self::List(items) => {
                     items.iter().map(|item| OVERHEAD + item.as_deref().map_or(0, <[u8]>::len)).sum()

@@ -28,8 +28,48 @@ pub struct Batch {
 /// Consecutive operations of one client: a transaction, or single commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Part {
+    /// The number of operations, below the bits of the client's flags.
     ops: u32,
     is_transaction: bool,
+}
+
+/// The lowest bit of a [`Part`]'s flags.
+const FLAGS_SHIFT: u32 = 29;
+
+/// What a front end says of one client. Builds below [`LEVEL`](Self::LEVEL) cannot read a batch with any flag.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClientFlags {
+    /// Whether it gets [`Answer::Taken`].
+    pub hears_of_takes: bool,
+    /// Whether it has lately taken elements, and so may use the reserve of a full store.
+    pub is_consumer: bool,
+    /// Whether it has sent `CLIENT NO-TOUCH ON`.
+    pub touches_no_keys: bool,
+}
+
+impl ClientFlags {
+    pub const LEVEL: Level = Level::FOUR;
+
+    fn to_bits(self) -> u32 {
+        let bits = [self.hears_of_takes, self.is_consumer, self.touches_no_keys].map(u32::from);
+        (bits[0] | bits[1] << 1 | bits[2] << 2) << FLAGS_SHIFT
+    }
+
+    fn of_bits(bits: u32) -> Self {
+        let has = |nth: u32| bits >> (FLAGS_SHIFT + nth) & 1 == 1;
+        Self { hears_of_takes: has(0), is_consumer: has(1), touches_no_keys: has(2) }
+    }
+}
+
+/// A part with its place in its request.
+pub(crate) struct LinkedPart {
+    pub(crate) positions: Range<usize>,
+    pub(crate) is_transaction: bool,
+    /// Whether it is of the same client as the part before it.
+    pub(crate) follows: bool,
+    pub(crate) flags: ClientFlags,
 }
 
 /// Stands between two parts of the same client.
@@ -58,28 +98,40 @@ impl Batch {
 
     /// Notes that the next `ops` operations are one client's: a transaction, or a pipeline of commands.
     pub fn push(&mut self, ops: usize, is_transaction: bool) {
-        let ops = u32::try_from(ops).expect("a request has far fewer operations");
-        self.parts.push(Part { ops, is_transaction });
+        self.push_flagged(ops, is_transaction, ClientFlags::default());
+    }
+
+    fn push_flagged(&mut self, ops: usize, is_transaction: bool, flags: ClientFlags) {
+        assert!(ops >> FLAGS_SHIFT == 0, "a request has far fewer than {ops} operations");
+        self.parts.push(Part { ops: ops as u32 | flags.to_bits(), is_transaction });
     }
 
     /// Notes that the next `ops` operations are one client's, with `transactions` at these positions among
     /// them. If the store postpones one of its commands or transactions, it postpones the later ones too.
     #[doc(hidden)]
-    pub fn push_client(&mut self, ops: usize, transactions: &[Range<usize>]) {
+    pub fn push_client(&mut self, ops: usize, transactions: &[Range<usize>], flags: ClientFlags) {
         let mut end = 0;
         for transaction in transactions {
-            self.push_linked(end..transaction.start, false);
-            self.push_linked(transaction.clone(), true);
+            self.push_linked(end..transaction.start, false, flags);
+            self.push_linked(transaction.clone(), true, flags);
             end = transaction.end;
         }
-        self.push_linked(end..ops, false);
+        self.push_linked(end..ops, false, flags);
     }
 
     /// Adds the part at these `positions` among one client's operations, unless it is empty.
-    fn push_linked(&mut self, positions: Range<usize>, is_transaction: bool) {
+    fn push_linked(&mut self, positions: Range<usize>, is_transaction: bool, flags: ClientFlags) {
         if !positions.is_empty() {
             self.parts.extend((positions.start > 0).then_some(LINK));
-            self.push(positions.len(), is_transaction);
+            self.push_flagged(positions.len(), is_transaction, flags);
+        }
+    }
+
+    /// Takes the [`ClientFlags`] from all clients.
+    #[doc(hidden)]
+    pub fn clear_flags(&mut self) {
+        for part in &mut self.parts {
+            part.ops %= 1 << FLAGS_SHIFT;
         }
     }
 
@@ -94,20 +146,21 @@ impl Batch {
     pub fn clients(&self) -> impl Iterator<Item = Range<usize>> {
         let mut parts = self.linked_parts().peekable();
         std::iter::from_fn(move || {
-            let (mut positions, ..) = parts.next()?;
-            while let Some((more, ..)) = parts.next_if(|(.., follows)| *follows) {
-                positions.end = more.end;
+            let mut positions = parts.next()?.positions;
+            while let Some(more) = parts.next_if(|part| part.follows) {
+                positions.end = more.positions.end;
             }
             Some(positions)
         })
     }
 
-    /// Like [`parts`](Self::parts), and whether each is of the same client as the part before it.
-    pub(crate) fn linked_parts(&self) -> impl Iterator<Item = (Range<usize>, bool, bool)> {
+    /// Like [`parts`](Self::parts), with what links them, and without the links themselves.
+    pub(crate) fn linked_parts(&self) -> impl Iterator<Item = LinkedPart> {
         let mut follows = false;
         self.parts().zip(&self.parts).filter_map(move |((positions, is_transaction), part)| {
             let follows = std::mem::replace(&mut follows, *part == LINK);
-            (*part != LINK).then_some((positions, is_transaction, follows))
+            let flags = ClientFlags::of_bits(part.ops);
+            (*part != LINK).then_some(LinkedPart { positions, is_transaction, follows, flags })
         })
     }
 
@@ -115,7 +168,7 @@ impl Batch {
     pub fn parts(&self) -> impl Iterator<Item = (Range<usize>, bool)> {
         self.parts.iter().scan(0, |end: &mut usize, part| {
             let start = *end;
-            *end += part.ops as usize;
+            *end += (part.ops % (1 << FLAGS_SHIFT)) as usize;
             Some((start..*end, part.is_transaction))
         })
     }
@@ -130,12 +183,12 @@ impl Batch {
     pub fn select(&self, mut positions: &[usize]) -> Self {
         let mut selected = Self { parts: Vec::new(), ..*self };
         let mut end = 0;
-        for (part, is_transaction, follows) in self.linked_parts() {
+        for LinkedPart { positions: part, is_transaction, follows, flags } in self.linked_parts() {
             let count = positions.iter().take_while(|position| **position < part.end).count();
             positions = &positions[count..];
             let start = if follows { end } else { 0 };
             end = start + count;
-            selected.push_linked(start..end, is_transaction);
+            selected.push_linked(start..end, is_transaction, flags);
         }
         selected
     }

@@ -51,6 +51,8 @@ pub enum LoginCheck {
     Anonymous,
     /// The client's certificate names the user, which must be on.
     Certificate,
+    /// A gateway of a restricted user settles a delivery, whose key that user must have. Logs have this from level 4 on.
+    Settlement,
 }
 
 impl Callers {

@@ -17,7 +17,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use answer::{Answer, Answers};
-pub use batch::Batch;
+pub(crate) use batch::LinkedPart;
+pub use batch::{Batch, ClientFlags};
 pub use callers::{Caller, Callers, LoginCheck};
 pub use error::OpError;
 pub use limits::{
@@ -255,7 +256,7 @@ pub enum Expiry {
     Keep,
     /// This many milliseconds after the operation, and no sooner, whatever leaders and wall clocks do.
     AfterMillis(u64),
-    /// At this time of the cluster, in milliseconds since the Unix epoch.
+    /// At this time of the cluster, in milliseconds since the Unix epoch. From level 4 on that holds through an outage.
     AtUnixMillis(u64),
 }
 
@@ -324,6 +325,42 @@ impl<B> Op<B> {
             Self::Command { words, .. } | Self::Restricted { words, .. } => Some(words),
             _ => None,
         }
+    }
+
+    /// Whether this is a typed operation that may add to the data.
+    pub(crate) fn may_add_data(&self) -> bool {
+        self.added_keys().next().is_some()
+    }
+
+    /// The keys to which this operation may add, if it is a typed one.
+    pub(crate) fn added_keys(&self) -> impl Iterator<Item = &B> {
+        let (key, pairs) = match self {
+            Self::Put { key, .. }
+            | Self::Set { key, .. }
+            | Self::SetExpiring { key, .. }
+            | Self::Append { key, .. }
+            | Self::IncrBy { key, .. } => (Some(key), &[][..]),
+            Self::MSet { pairs } | Self::MSetNx { pairs } => (None, &pairs[..]),
+            _ => (None, &[][..]),
+        };
+        key.into_iter().chain(pairs.iter().map(|(key, _)| key))
+    }
+
+    /// The lengths of the keys and values that this operation may add, if it is a typed one.
+    pub(crate) fn added_lens(&self) -> impl Iterator<Item = usize>
+    where
+        B: AsRef<[u8]>,
+    {
+        let (value, pairs) = match self {
+            Self::Put { value, .. }
+            | Self::Set { value, .. }
+            | Self::SetExpiring { value, .. }
+            | Self::Append { value, .. } => (Some(value), &[][..]),
+            Self::MSet { pairs } | Self::MSetNx { pairs } => (None, &pairs[..]),
+            _ => (None, &[][..]),
+        };
+        let values = value.into_iter().chain(pairs.iter().map(|(_, value)| value));
+        self.added_keys().chain(values).map(|bytes| bytes.as_ref().len())
     }
 
     /// Whether this is a settlement that the builds of `level` cannot read.

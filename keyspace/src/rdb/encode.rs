@@ -59,8 +59,8 @@ fn set(set: &Set<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
 }
 
 fn hash(hash: &Hash<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
-    if let Some(first_deadline) = hash.first_deadline() {
-        return expiring_hash::encode(hash, first_deadline, writer);
+    if let Some(earliest) = hash.first_expiry_time() {
+        return expiring_hash::encode(hash, earliest, writer);
     }
     writer.count(hash.count()?)?;
     for element in hash.fields() {

@@ -75,19 +75,18 @@ pub(super) fn decode(
         has_fields = true;
         data.budget.check_lengths(key, field.len().max(value.len()))?;
         require(hash.insert(field, value)?)?;
-        time.map_or(Ok(()), |time| Ok(hash.expire(field, data.clock.deadline_at(time))?))
+        time.map_or(Ok(()), |time| Ok(hash.expire(field, data.deadline_at(time))?))
     })?;
     require(has_fields).map(|()| hash.close())
 }
 
-/// Appends a hash whose earliest deadline is `first_deadline`.
+/// Appends a hash whose first field expires at the Unix time `earliest`.
 pub(super) fn encode(
     hash: &Hash<'_>,
-    first_deadline: u64,
+    earliest: u64,
     writer: &mut Writer<'_>,
 ) -> Result<(), OpError> {
     let clock = hash.chunks.data().clock;
-    let earliest = clock.unix_millis_of(first_deadline);
     let is_for_valkey = writer.dialect.expiring_fields == ExpiringFields::OfValkey;
     if !is_for_valkey {
         writer.bytes(&earliest.to_le_bytes())?;

@@ -5,6 +5,9 @@
 //! reasons: a search may have to look into each, and they hold values that have since been replaced.
 //!
 //! Merges run in the background. Up to level 2, and in tools, the snapshot itself merges the newest parts.
+//!
+//! No part is made longer than a twelfth of what the disk has. A larger state is never written as a whole. The parts
+//! with the most dead records are *sifted* instead, a few at a time, so a merge needs room for one part only.
 
 use std::ops::Range;
 
@@ -34,6 +37,64 @@ const WHOLE_PER_NEW_BYTE_MIN: u64 = 5;
 /// more parts; with less, a record is written more often.
 const OUTGROWN_PERCENT: u64 = 150;
 
+/// A part takes at most this fraction of its snapshot and the free space together, unless it is shorter than the minimum.
+const PARTS_PER_DISK: u64 = 12;
+const PART_LIMIT_BYTES_MIN: u64 = 1 << 20;
+
+/// Parts are sifted once the dead records take this fraction of the free space.
+const FREE_PER_DEAD_BYTE: u64 = 8;
+
+/// Sifting must free at least one byte for so many that it writes.
+const WRITTEN_PER_FREED_BYTE_MAX: u64 = 8;
+
+/// From this many parts on, sifting also joins short parts that lie between long ones.
+const CROWDED_PARTS: usize = 24;
+
+/// With free space for fewer parts, merges go this many times as fast. They then free more than writers add.
+const TIGHT_PARTS: u64 = 3;
+const TIGHT_SPEED: u64 = 4;
+
+/// What a disk has left.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct DiskRoom {
+    free_bytes: u64,
+    part_bytes_max: u64,
+}
+
+impl DiskRoom {
+    /// The room of a disk that sets no bound.
+    pub const UNLIMITED: Self = Self { free_bytes: u64::MAX, part_bytes_max: u64::MAX };
+
+    /// The room of a state with a snapshot of `snapshot_bytes`, which shares `free_bytes` with the states of other groups.
+    /// `own_free_bytes` are its share.
+    pub fn new(free_bytes: u64, own_free_bytes: u64, snapshot_bytes: u64) -> Self {
+        let part_bytes = own_free_bytes.saturating_add(snapshot_bytes) / PARTS_PER_DISK;
+        Self { free_bytes, part_bytes_max: part_bytes.max(PART_LIMIT_BYTES_MIN) }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn with_parts_of(part_bytes_max: u64) -> Self {
+        Self { free_bytes: 2 * part_bytes_max, part_bytes_max }
+    }
+
+    pub(crate) fn part_bytes_max(self) -> u64 {
+        self.part_bytes_max
+    }
+
+    /// The most that all merges together may write. The rest is for the log and the changes.
+    fn merged_bytes_max(self) -> u64 {
+        self.free_bytes / 4 * 3
+    }
+
+    /// How many times as fast as usual merges go.
+    pub(crate) fn speed_of_merges(self) -> u64 {
+        let is_tight =
+            self.free_bytes / TIGHT_PARTS < self.part_bytes_max && self.free_bytes < u64::MAX;
+        if is_tight { TIGHT_SPEED } else { 1 }
+    }
+}
+
 /// Decides how many of the last snapshot's parts the next snapshot keeps.
 ///
 /// `parts` are the lengths of these parts, oldest first. `new` is the length of a part with only the
@@ -59,28 +120,88 @@ pub fn all_parts_kept(parts: &[u64], _new: u64, _whole: u64) -> usize {
 pub(crate) struct PartSize {
     pub(crate) bytes: u64,
     pub(crate) sections: usize,
+    /// Whether a merge that is under way has the part.
+    pub(crate) is_busy: bool,
 }
 
-/// The first of `parts` that a new merge takes, with all later ones; `None` if no merge is due.
-///
-/// Merges are under way within `busy`, and only a merge of all parts replaces them.
-/// A snapshot of one part would have `whole` bytes.
-pub(crate) fn first_merged(parts: &[PartSize], busy: Range<usize>, whole: u64) -> Option<usize> {
-    let bytes_from = |first: usize| parts[first..].iter().map(|part| part.bytes).sum::<u64>();
-    let sections_from =
-        |first: usize| parts[first..].iter().map(|part| part.sections).sum::<usize>();
+/// A merge that is due, with the positions of its parts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Plan {
+    /// It takes the newest parts, or all. Only a merge of all parts replaces those that are under way.
+    Join(Range<usize>),
+    /// It leaves out the records that later parts have replaced.
+    Sift(Range<usize>),
+}
 
-    let needs_all = wastes_room(bytes_from(0), whole) || parts.first()?.sections >= MANY_SECTIONS;
-    let first = if needs_all && !busy.contains(&0) {
-        0
-    } else {
-        let free = busy.end..parts.len();
-        let is_outgrown =
-            |nth: &usize| parts[*nth].bytes * OUTGROWN_PERCENT / 100 <= bytes_from(nth + 1);
-        let newer_half = (free.len() >= MANY_SECTIONS).then_some(free.end - free.len() / 2);
-        free.into_iter().find(is_outgrown).or(newer_half)?
+/// The merge that is due among `parts`, if any is. A snapshot of one part would have `whole` bytes.
+///
+/// `needed_bytes` estimates for each part how much of it is still needed. That takes time, so it is seldom asked.
+pub(crate) fn plan(
+    parts: &[PartSize],
+    whole: u64,
+    room: DiskRoom,
+    needed_bytes: impl FnOnce() -> Vec<u64>,
+) -> Option<Plan> {
+    let first = parts.first()?;
+    let all_bytes = bytes_of(parts);
+    let busy_bytes: u64 = parts.iter().filter(|it| it.is_busy).map(|it| it.bytes).sum();
+    let fitting_bytes = room.merged_bytes_max().saturating_sub(busy_bytes.min(room.part_bytes_max));
+
+    if whole <= room.part_bytes_max.min(room.merged_bytes_max()) {
+        let needs_all = wastes_room(all_bytes, whole) || first.sections >= MANY_SECTIONS;
+        if needs_all && !first.is_busy {
+            return join(parts, 0);
+        }
+    } else if busy_bytes < room.part_bytes_max / 4 {
+        let tolerated_bytes = (whole / 2).min(room.free_bytes / FREE_PER_DEAD_BYTE);
+        let is_due = all_bytes > whole + tolerated_bytes || parts.len() >= CROWDED_PARTS;
+        let sifted = is_due.then(|| best_to_sift(parts, &needed_bytes(), room, fitting_bytes));
+        if let Some(place) = sifted.flatten() {
+            return Some(Plan::Sift(place));
+        }
+    }
+
+    let fits = |first: &usize| bytes_of(&parts[*first..]) <= room.part_bytes_max.min(fitting_bytes);
+    let after_busy = parts.iter().rposition(|part| part.is_busy).map_or(0, |last| last + 1);
+    let free = (after_busy..parts.len()).find(fits)?..parts.len();
+    let is_outgrown =
+        |nth: &usize| parts[*nth].bytes * OUTGROWN_PERCENT / 100 <= bytes_of(&parts[nth + 1..]);
+    let newer_half = (free.len() >= MANY_SECTIONS).then_some(free.end - free.len() / 2);
+    join(parts, free.into_iter().find(is_outgrown).or(newer_half)?)
+}
+
+/// The merge of the `first` of `parts` with all later ones, unless that is a single section.
+fn join(parts: &[PartSize], first: usize) -> Option<Plan> {
+    let sections: usize = parts[first..].iter().map(|part| part.sections).sum();
+    (sections > 1).then_some(Plan::Join(first..parts.len()))
+}
+
+/// The consecutive parts whose sifting gains most, if any is worth it. Their result has at most `fitting_bytes`.
+fn best_to_sift(
+    parts: &[PartSize],
+    needed_bytes: &[u64],
+    room: DiskRoom,
+    fitting_bytes: u64,
+) -> Option<Range<usize>> {
+    let worth_of_a_part = if parts.len() >= CROWDED_PARTS { room.part_bytes_max / 4 } else { 0 };
+    let gain_of = |place: &Range<usize>| {
+        let written: u64 = needed_bytes[place.clone()].iter().sum();
+        // A received or restored snapshot is one part of any length, which can only shrink.
+        let is_short = written <= room.part_bytes_max || place.len() == 1;
+        let is_free = parts[place.clone()].iter().all(|part| !part.is_busy);
+        let freed = bytes_of(&parts[place.clone()]).saturating_sub(written);
+        let gain = (freed + worth_of_a_part * (place.len() as u64 - 1))
+            .checked_sub(written.max(room.part_bytes_max / 4) / WRITTEN_PER_FREED_BYTE_MAX);
+        gain.filter(|_| is_short && is_free && written <= fitting_bytes)
     };
-    (sections_from(first) > 1).then_some(first)
+
+    let places = (1..=parts.len()).flat_map(|end| (0..end).map(move |start| start..end));
+    let gains = places.filter_map(|place| Some((gain_of(&place)?, place)));
+    gains.max_by_key(|(gain, _)| *gain).map(|(_, place)| place)
+}
+
+fn bytes_of(parts: &[PartSize]) -> u64 {
+    parts.iter().map(|part| part.bytes).sum()
 }
 
 /// Whether a snapshot is so much longer than the `whole` state that all its parts should be merged.

@@ -93,6 +93,12 @@ impl<'a> SparseIndex<'a> {
         self.entries[..self.count_below(position)].last().map_or(0, offset_of)
     }
 
+    /// The offset of a record that begins at `offset`, or shortly before.
+    pub(crate) fn start_before(&self, offset: usize) -> usize {
+        let count = self.entries.partition_point(|entry| offset_of(entry) <= offset);
+        self.entries[..count].last().map_or(0, offset_of)
+    }
+
     /// An offset shortly after the records of `position`.
     pub(crate) fn end_of(&self, position: u64) -> usize {
         let first_above = self.entries.partition_point(|entry| position_of(entry) <= position);

@@ -22,9 +22,9 @@ use std::sync::Arc;
 use oarlock_storage::{Snapshot, Spill, StorageError};
 
 use crate::bytes::Bytes;
-use crate::collection::field_times::first_field_deadline;
+use crate::collection::field_times::FieldTimes;
 use crate::key::{Key, Record, SPACES, Value, space_begin, space_last, space_of};
-use crate::tree::compaction::{LEVEL_TWO_SECTIONS_MAX, Policy, SECTIONS_MAX};
+use crate::tree::compaction::{DiskRoom, LEVEL_TWO_SECTIONS_MAX, Policy, SECTIONS_MAX};
 use crate::tree::gaps::{Gaps, LiveRecords};
 use crate::tree::memtable::{MemTable, RECORD_MEMORY_BYTES, Space, Write, heap_bytes_of};
 use crate::tree::merge::{Merged, Source};
@@ -63,8 +63,12 @@ pub struct LsmTree {
     garbage: Vec<Space>,
     /// Present while there is a [`Savepoint`].
     undo_log: Option<UndoLog>,
-    /// The earliest deadline of a field in the value whose bytes were taken, until the next write replaces it.
-    taken_field_deadline: Option<u64>,
+    /// The times of the fields in the value whose bytes were taken, until the next write replaces it.
+    taken_field_times: Option<FieldTimes>,
+    /// How many records were written since the tree was made. Only its differences are the same at every peer.
+    pub(crate) write_count: u64,
+    /// What the disk had left before the next snapshot.
+    disk_room: Option<DiskRoom>,
     gaps: Gaps,
     memory: Memory,
 }
@@ -111,7 +115,7 @@ struct UndoLog {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Overwritten {
     pub(crate) deadline: Option<u64>,
-    pub(crate) field_deadline: Option<u64>,
+    pub(crate) field_times: Option<FieldTimes>,
     pub(crate) collection_number: Option<u64>,
     pub(crate) was_stream: bool,
 }
@@ -143,6 +147,7 @@ impl LsmTree {
 
     /// Sets or deletes a key. Its result tells of the old value only while the tree counts.
     pub(crate) fn put(&mut self, key: &Key, mut write: Write) -> Overwritten {
+        self.write_count += 1;
         let hot_bytes_max = take(&mut self.memory.hot_bytes_max);
         if let Some(value) = &mut write {
             self.gaps.fill(key.position());
@@ -174,10 +179,7 @@ impl LsmTree {
         self.totals.count(key.borrowed(), old_value, None);
         let overwritten = Overwritten {
             deadline: old_value.and_then(|value| value.deadline),
-            field_deadline: self
-                .taken_field_deadline
-                .take()
-                .or(old_value.and_then(first_field_deadline)),
+            field_times: self.taken_field_times.take().or(old_value.and_then(FieldTimes::of)),
             collection_number: old_value.and_then(Value::collection_number),
             was_stream: old_value.is_some_and(|value| value.kind == crate::key::Kind::Stream),
         };
@@ -204,7 +206,7 @@ impl LsmTree {
     /// value that lies in an entry of the log or in a snapshot stays there.
     pub(crate) fn take_value(&mut self, key: &Key, is_rewritten: bool) -> Bytes {
         if self.totals.may_have_expiring_fields() && key.is_of_client() {
-            self.taken_field_deadline = self.get(key).and_then(first_field_deadline);
+            self.taken_field_times = self.get(key).and_then(FieldTimes::of);
         }
         if (self.undo_log.is_none() || is_rewritten)
             && let Some(bytes) = self.memtable[key.space()].take_bytes(key)
@@ -389,6 +391,12 @@ impl LsmTree {
             && self.older.part_files().all(|part| part.check(0..part.len()).is_ok())
     }
 
+    /// Says what the disk has left. The next [`freeze`](Self::freeze) keeps its parts and merges within that.
+    #[doc(hidden)]
+    pub fn set_disk_room(&mut self, room: DiskRoom) {
+        self.disk_room = Some(room);
+    }
+
     /// Freezes the memtable, and returns the tables from which the next snapshot is written.
     ///
     /// That snapshot keeps as many parts of `current`, the last one, as `policy` says. The head of its
@@ -414,6 +422,7 @@ impl LsmTree {
         let whole_bytes = head_bytes + self.totals.record_bytes();
         let has_blocks = self.older.parts.iter().flatten().any(Section::has_blocks);
         let sections_max = if has_blocks { SECTIONS_MAX } else { LEVEL_TWO_SECTIONS_MAX };
+        self.older.disk_room = self.disk_room;
         self.older.choose_kept_parts(current, head_bytes, whole_bytes, policy, sections_max);
         self.older.clone()
     }
@@ -441,7 +450,8 @@ impl LsmTree {
 
     fn set_parts(&mut self, parts: Vec<Vec<Section>>) -> Box<dyn Send> {
         let frozen = self.older.frozen.split_off(take(&mut self.tables_being_saved));
-        let replaced = replace(&mut self.older, OlderTables { frozen, parts, kept: 0 });
+        let replaced =
+            replace(&mut self.older, OlderTables { frozen, parts, ..OlderTables::default() });
         self.memory.frozen_bytes = 0;
         self.memory.garbage_bytes = 0;
         Box::new((replaced, take(&mut self.garbage)))

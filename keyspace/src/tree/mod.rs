@@ -10,6 +10,7 @@
 //! - [`totals`]: the counts of records and bytes.
 //! - [`compaction`]: decides which parts of a snapshot are written again.
 //! - `part_merge`: merges such parts in the background.
+//! - `sieve`: finds the records that later parts have replaced.
 
 pub mod compaction;
 mod gaps;
@@ -21,6 +22,7 @@ mod merge;
 mod older;
 mod part_merge;
 pub mod section;
+mod sieve;
 pub mod totals;
 #[doc(hidden)]
 pub mod view;

@@ -12,11 +12,12 @@ use oarlock_storage::{Part, PartMerge, Snapshot};
 
 use crate::bytes::Bytes;
 use crate::key::{Key, Record, Value, has_space, space_of};
-use crate::tree::compaction::{PartSize, Policy, first_merged};
+use crate::tree::compaction::{self, DiskRoom, PartSize, Plan, Policy};
 use crate::tree::memtable::{MemTable, Space};
 use crate::tree::merge::{Merged, Source};
 use crate::tree::part_merge::SectionMerge;
 use crate::tree::section::{Cursor, Section};
+use crate::tree::sieve::{self, Sieve};
 use crate::tree::totals::Totals;
 
 /// The tables that do not change until the next snapshot.
@@ -28,6 +29,8 @@ pub struct OlderTables {
     pub(super) parts: Vec<Vec<Section>>,
     /// The next snapshot keeps this many of the oldest parts as they are.
     pub(super) kept: usize,
+    /// `None` if the disk sets no limit.
+    pub(super) disk_room: Option<DiskRoom>,
 }
 
 impl OlderTables {
@@ -121,28 +124,54 @@ impl OlderTables {
         self.part_files().take(self.kept).cloned().collect()
     }
 
-    /// The merge that should begin among `parts`, if any, and its first part. It takes all later ones too.
+    /// The merge that should begin among `parts`, if any, and the positions of its parts.
     ///
     /// `parts` are the kept parts, or the results of their merges. Those in `busy` are being merged. A
     /// snapshot of one part would take `whole_bytes`.
     pub fn next_merge(
         &self,
         parts: &[Part],
-        busy: Range<usize>,
+        busy: &[Range<usize>],
         whole_bytes: u64,
-    ) -> Option<(usize, Box<dyn PartMerge>)> {
+    ) -> Option<(Range<usize>, Box<dyn PartMerge>)> {
         let sections = self.sections_in(parts);
-        let size =
-            |it: &Vec<Section>| PartSize { bytes: it[0].part.len() as u64, sections: it.len() };
-        let sizes: Vec<PartSize> = sections.iter().map(size).collect();
-        let first = first_merged(&sizes, busy, whole_bytes)?;
+        // The result takes the head of the last section, whose level must know blocks.
+        let newest = sections.last()?.last().filter(|it| it.has_blocks())?.clone();
 
-        // The result takes the head of its last section, whose level must know blocks.
-        let merged = sections[first..].concat();
-        merged
-            .last()?
-            .has_blocks()
-            .then(|| (first, Box::new(SectionMerge::new(merged, first == 0)) as _))
+        let size = |(nth, it): (usize, &Vec<Section>)| PartSize {
+            bytes: it[0].part.len() as u64,
+            sections: it.len(),
+            is_busy: busy.iter().any(|place| place.contains(&nth)),
+        };
+        let sizes: Vec<PartSize> = sections.iter().enumerate().map(size).collect();
+        let plan =
+            compaction::plan(&sizes, whole_bytes, self.room(), || needed_bytes_of(&sections))?;
+
+        let (Plan::Join(place) | Plan::Sift(place)) = plan.clone();
+        let older = match plan {
+            _ if place.start == 0 => Some(Vec::new()),
+            Plan::Join(_) => None,
+            Plan::Sift(_) => self.sections_before(&parts[place.start]),
+        };
+        let sieve = Sieve { older, newer: sections[place.end..].concat() };
+        let merged = sections[place.clone()].concat();
+        Some((
+            place,
+            Box::new(SectionMerge::new(merged, newest, sieve, self.room().speed_of_merges())),
+        ))
+    }
+
+    /// The sections before `part` in the last snapshot; `None` if that lacks the part.
+    ///
+    /// The result of a merge must not stand in for its parts here. It has fewer keys, and is dropped if the
+    /// next snapshot fails.
+    fn sections_before(&self, part: &Part) -> Option<Vec<Section>> {
+        let count = self.part_files().position(|ours| ours.is(part))?;
+        Some(self.parts[..count].concat())
+    }
+
+    fn room(&self) -> DiskRoom {
+        self.disk_room.unwrap_or(DiskRoom::UNLIMITED)
     }
 
     /// The sections of each of `parts`. Those that are not among these tables were written by this peer.
@@ -171,7 +200,10 @@ impl OlderTables {
         let may_keep = has_room && current.is_some_and(|it| self.are_parts_of(it));
         self.kept = if may_keep {
             let part_lens: Vec<u64> = self.part_files().map(|part| part.len() as u64).collect();
-            policy(&part_lens, head_bytes + self.frozen_bytes(), whole_bytes)
+            let kept = policy(&part_lens, head_bytes + self.frozen_bytes(), whole_bytes);
+            let rewritten_bytes = part_lens[kept..].iter().sum::<u64>().min(whole_bytes);
+            let is_too_long = rewritten_bytes > self.room().part_bytes_max();
+            if is_too_long { part_lens.len() } else { kept }
         } else {
             0
         };
@@ -194,4 +226,11 @@ impl OlderTables {
     pub(super) fn part_files(&self) -> impl Iterator<Item = &Part> {
         self.parts.iter().map(|sections| &sections[0].part)
     }
+}
+
+/// For each part, about how many bytes of its `sections` are still needed.
+fn needed_bytes_of(sections: &[Vec<Section>]) -> Vec<u64> {
+    let all = sections.concat();
+    let mut of_sections = (0..all.len()).map(|nth| sieve::needed_bytes(&all, nth));
+    sections.iter().map(|of_part| of_sections.by_ref().take(of_part.len()).sum()).collect()
 }

@@ -9,13 +9,17 @@ use oarlock_storage::PartMerge;
 
 use crate::tree::merge::Merged;
 use crate::tree::section::{Cursor, Section, SectionWriter};
+use crate::tree::sieve::Sieve;
 
 /// A merge that is under way.
 pub(super) struct SectionMerge {
     /// Newest first.
     inputs: Vec<Input>,
-    /// Whether no section comes before these, so that nothing needs to be hidden.
-    is_bottom: bool,
+    /// The snapshot's newest section, whose head the result gets.
+    newest: Section,
+    sieve: Sieve,
+    /// It reads this many times as much as it is asked to.
+    speed: u64,
     cleared_spaces: u64,
     /// `None` until the head is written.
     writer: Option<SectionWriter>,
@@ -31,7 +35,7 @@ struct Input {
 
 impl SectionMerge {
     /// A merge of `sections`, which come oldest first.
-    pub(super) fn new(sections: Vec<Section>, is_bottom: bool) -> Self {
+    pub(super) fn new(sections: Vec<Section>, newest: Section, sieve: Sieve, speed: u64) -> Self {
         let mut cleared_spaces = 0;
         let input = |section: Section| {
             let hidden_spaces = cleared_spaces;
@@ -39,13 +43,15 @@ impl SectionMerge {
             Input { section, hidden_spaces, cursor: Cell::default() }
         };
         let inputs = sections.into_iter().rev().map(input).collect();
-        Self { inputs, is_bottom, cleared_spaces, writer: None }
+        Self { inputs, newest, sieve, speed, cleared_spaces, writer: None }
     }
 
-    /// Writes the head of the newest section, which describes the state that all of them make.
+    /// Writes a head. Only that of a snapshot's last section counts, and a merged section is never the last.
     fn write_head(&self, out: &mut dyn Write) -> io::Result<SectionWriter> {
-        let newest = &self.inputs[0].section;
+        let newest = &self.newest;
         newest.verify_ends()?;
+        self.inputs.iter().try_for_each(|input| input.section.verify_ends())?;
+        self.sieve.verify()?;
         out.write_all(newest.head())?;
         Ok(SectionWriter::after_head(newest.head().len()))
     }
@@ -73,10 +79,10 @@ impl PartMerge for SectionMerge {
 
         let is_done = loop {
             let Some(record) = records.next() else { break true };
-            if record.value.is_some() || !self.is_bottom {
+            if self.sieve.keeps(record) {
                 writer.push(out, record)?;
             }
-            if read_bytes.get() >= bytes {
+            if read_bytes.get() >= bytes.saturating_mul(self.speed) {
                 break false;
             }
         };
@@ -84,7 +90,7 @@ impl PartMerge for SectionMerge {
         damage.into_inner().map_or(Ok(()), Err)?;
 
         if is_done {
-            writer.finish(out, if self.is_bottom { 0 } else { self.cleared_spaces })?;
+            writer.finish(out, if self.sieve.is_bottom() { 0 } else { self.cleared_spaces })?;
         } else {
             self.writer = Some(writer);
         }

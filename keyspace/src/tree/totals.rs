@@ -3,7 +3,8 @@
 use std::ops::{Index, IndexMut, Range};
 
 use crate::key::{
-    CHUNKS, DATABASES, FIELD_DEADLINES, KeyRef, OVERDUE, Record, SPACES, Value, space_of,
+    ABSOLUTE_DEADLINES, CHUNKS, DATABASES, FIELD_DEADLINES, KeyRef, OVERDUE, Record, SPACES, Value,
+    space_of,
 };
 
 /// The fewest bytes that a record takes in a snapshot besides its key and its value.
@@ -54,9 +55,9 @@ impl Totals {
         (0..SPACES as u8).filter(|space| self[*space].records > 0)
     }
 
-    /// Each hash with expiring fields is in one of two lists, whose counts are always exact.
+    /// Each hash with expiring fields is in one of these lists, whose counts are always exact.
     pub(crate) fn may_have_expiring_fields(&self) -> bool {
-        self[FIELD_DEADLINES].records + self[OVERDUE].records > 0
+        self[FIELD_DEADLINES].records + self[ABSOLUTE_DEADLINES].records + self[OVERDUE].records > 0
     }
 
     /// The total of these spaces together.

@@ -73,7 +73,8 @@ impl Keyspace {
 
     fn check_caller(&self, caller: &Caller, op: &mut Op) -> Result<(), OpError> {
         // A client that has got an element must be able to say so, or the element is handed out again.
-        if caller.settings_changes >= self.settings().changes() || matches!(op, Op::Settle { .. }) {
+        let is_trusted = matches!(op, Op::Settle { .. }) && caller.login != LoginCheck::Settlement;
+        if caller.settings_changes >= self.settings().changes() || is_trusted {
             return Ok(());
         }
 
@@ -84,10 +85,15 @@ impl Keyspace {
         let accepts_login = match caller.login {
             LoginCheck::None => true,
             LoginCheck::Anonymous => user.accepts(None),
-            LoginCheck::Certificate => user.is_on(),
+            LoginCheck::Certificate | LoginCheck::Settlement => user.is_on(),
         };
         if user.made_at() != caller.made_at || !accepts_login {
             return Err(OpError::LoginIsGone);
+        }
+
+        if let Op::Settle { receipt, .. } = op {
+            let has_key = self.delivered_keys(*receipt).all(|key| user.may_change(key));
+            return if has_key { Ok(()) } else { Err(OpError::RightIsGone) };
         }
 
         // The store has no row for `WATCH`, and the transaction that follows is checked.

@@ -119,6 +119,12 @@ impl User {
         rules.any(|(access, glob)| access.reads && glob.matches(key, &mut 0))
     }
 
+    /// Whether the user may change `key` with some command.
+    pub(super) fn may_change(&self, key: &[u8]) -> bool {
+        let mut rules = self.selectors().iter().flat_map(|selector| &selector.keys);
+        rules.any(|(access, glob)| access.writes && glob.matches(key, &mut 0))
+    }
+
     /// Whether one selector allows both `command` and the channel or the pattern `name`.
     #[doc(hidden)]
     pub fn may_use_channel<H>(&self, command: &Spec<H>, name: &[u8], is_pattern: bool) -> bool {

@@ -45,8 +45,8 @@ impl Frozen for FrozenKv {
     fn next_merge(
         &self,
         parts: &[Part],
-        busy: Range<usize>,
-    ) -> Option<(usize, Box<dyn PartMerge>)> {
+        busy: &[Range<usize>],
+    ) -> Option<(Range<usize>, Box<dyn PartMerge>)> {
         if matches!(self.reclaim, Reclaim::Later) {
             return None;
         }

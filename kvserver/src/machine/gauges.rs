@@ -52,8 +52,12 @@ impl PublishedLevel {
 #[derive(Debug, Default)]
 pub(crate) struct PublishedMaintenance {
     state_bytes: AtomicU64,
+    /// What this peer's snapshot takes beyond that.
+    pub(crate) waste_bytes: AtomicU64,
     /// One more than the limit, or 0 without one.
     disk_limit: AtomicU64,
+    /// Whether the level lets the data exceed that limit by half.
+    pub(crate) has_wide_reserve: AtomicBool,
     has_pieces: AtomicBool,
     needs_eviction: AtomicBool,
     is_expiry_paused: AtomicBool,
@@ -90,6 +94,7 @@ impl PublishedMaintenance {
     pub(super) fn set(&self, keyspace: &Keyspace) {
         let limit = keyspace.disk_limit().map_or(0, |limit| limit.saturating_add(1));
         self.disk_limit.store(limit, Ordering::Relaxed);
+        self.has_wide_reserve.store(keyspace.has_wide_reserve(), Ordering::Relaxed);
         self.state_bytes.store(keyspace.state_bytes(), Ordering::Relaxed);
         self.is_expiry_paused.store(keyspace.is_expiry_paused(), Ordering::Relaxed);
         self.has_pieces.store(keyspace.has_pieces(), Ordering::Relaxed);

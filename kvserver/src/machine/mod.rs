@@ -16,6 +16,7 @@ mod view;
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::{fmt, mem};
 
 use oarlock_front_end::listeners::Listeners;
@@ -24,7 +25,7 @@ use oarlock_front_end::listeners::journal::Journal;
 use oarlock_front_end::mistake::NodeMistake;
 use oarlock_keyspace::clock::{Stamp, Timing};
 use oarlock_keyspace::tree::compaction::{
-    Policy, all_parts_kept, parts_kept, parts_kept_beside_merges,
+    DiskRoom, Policy, all_parts_kept, parts_kept, parts_kept_beside_merges,
 };
 use oarlock_keyspace::{
     Answer, Answers, Database, Keyspace, Level, LogEntry, Op, Settings, check_supported,
@@ -96,6 +97,8 @@ pub struct KvMachine {
     compaction: Option<Policy>,
     /// Whether the next snapshot that is published is the one that was frozen last.
     has_frozen: bool,
+    /// The free bytes of the disk, and this peer's share of them.
+    free_disk_bytes: Option<(u64, u64)>,
     reclaimer: Reclaimer,
     gauges: Arc<Gauges>,
     pub(crate) key_counts: Arc<Mutex<KeyCounts>>,
@@ -130,6 +133,7 @@ impl KvMachine {
             extension: Vec::new(),
             compaction: None,
             has_frozen: false,
+            free_disk_bytes: None,
             reclaimer: Reclaimer::default(),
             gauges: Arc::default(),
             key_counts: Arc::default(),
@@ -315,12 +319,13 @@ impl KvMachine {
             self.keyspace.clock.micros += i64::from(std::process::id() % 2);
         }
 
-        let swept = self.keyspace.sweep(SWEPT_KEYS_PER_ENTRY + op_count);
+        self.keyspace.sweep(SWEPT_KEYS_PER_ENTRY + op_count);
         let returned = self.keyspace.return_deliveries(index, SWEPT_KEYS_PER_ENTRY);
-        let fields = self.keyspace.sweep_fields(index);
-        if swept + returned + fields > 0 {
+        let fields = self.keyspace.sweep_listings(index, op_count);
+        let expired = self.keyspace.take_expired_count();
+        if expired > 0 || returned + fields > 0 {
             let mut counts = self.key_counts.lock();
-            counts.expired += self.keyspace.take_expired_count();
+            counts.expired += expired;
             counts.expired_fields += fields as u64;
             counts.returned_elements += returned as u64;
         }
@@ -406,6 +411,7 @@ impl KvMachine {
         self.audience.skip_to(index);
         self.extension = state.extension;
         self.reclaimer = Reclaimer::new(self.counted_bytes());
+        self.publish_waste();
         self.has_frozen = false;
         self.publish();
         Ok(())
@@ -430,6 +436,13 @@ impl KvMachine {
         let reclaim = self.reclaimer.plan(self.counted_bytes(), snapshot_bytes);
         if !self.level().rules().writes_blocks {
             return self.freeze_state(current, room);
+        }
+        if let Some((free_bytes, own_bytes)) = self.free_disk_bytes {
+            // The one rewrite into blocks may make a part of any length, if that fits.
+            let is_rewritten =
+                !self.keyspace.tree.begins_with_blocks() && self.counted_bytes() < own_bytes / 2;
+            let room = DiskRoom::new(free_bytes, own_bytes, snapshot_bytes);
+            self.keyspace.tree.set_disk_room(if is_rewritten { DiskRoom::UNLIMITED } else { room });
         }
         // An older release reads the level of the first section, and can then name the release it lacks.
         if !self.keyspace.tree.begins_with_blocks() {
@@ -474,7 +487,13 @@ impl KvMachine {
             return None;
         }
         self.reclaimer.on_published(snapshot.len() as u64);
+        self.publish_waste();
         Some(self.keyspace.tree.rebase_on(snapshot))
+    }
+
+    fn publish_waste(&self) {
+        let bytes = self.reclaimer.lasting_waste_bytes();
+        self.published_maintenance.waste_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Tells the listeners of the changes, updates the gauges, and reports a change of the timing.
@@ -549,6 +568,10 @@ impl StateMachine for KvMachine {
 
     fn set_spill(&mut self, spill: Arc<dyn Spill>) {
         self.keyspace.tree.set_spill(Some(spill));
+    }
+
+    fn set_free_disk_bytes(&mut self, free_bytes: u64, own_bytes: u64) {
+        self.free_disk_bytes = Some((free_bytes, own_bytes));
     }
 
     fn state_bytes(&self) -> Option<u64> {

@@ -34,6 +34,8 @@ pub(super) struct Reclaimer {
     /// While merges do the work of a rewrite: the length of the snapshot that they began with. Another rewrite would
     /// end them.
     merging_from_bytes: Option<u64>,
+    /// By how much each of the last two snapshots was longer than its state.
+    waste_bytes: [u64; 2],
 }
 
 impl Reclaimer {
@@ -56,9 +58,15 @@ impl Reclaimer {
         }
     }
 
+    /// The room that dead records take although a merge has had its chance. One begins only with the next snapshot.
+    pub(super) fn lasting_waste_bytes(&self) -> u64 {
+        self.waste_bytes[0].min(self.waste_bytes[1])
+    }
+
     /// Notes that the snapshot which was planned last has become current, and has `snapshot_bytes`.
     pub(super) fn on_published(&mut self, snapshot_bytes: u64) {
         self.saved_bytes = self.frozen_bytes;
+        self.waste_bytes = [self.waste_bytes[1], snapshot_bytes.saturating_sub(self.saved_bytes)];
         if self.has_yielded.swap(false, Ordering::AcqRel) {
             self.merging_from_bytes = Some(snapshot_bytes);
         }

@@ -4,6 +4,7 @@
 //! state in the store's snapshots. A server's group also puts a [`ShardState`] in front of the store,
 //! which decides whether the group owns the keys of a request.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::ops::Range;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -46,6 +47,11 @@ pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
 
     /// What the keyspace must know of the groups now.
     fn sharding(&self) -> Sharding;
+
+    /// The number of the group.
+    fn group(&self) -> u64 {
+        1
+    }
 
     /// The slots that the group has released to another, and has not begun to delete.
     fn released_slots(&self) -> Vec<Range<u16>> {
@@ -131,6 +137,12 @@ impl KvMachine {
     /// Takes over the settings of the first group, if they are newer than this group's.
     pub fn adopt_settings(&mut self, settings: Settings) {
         self.keyspace.adopt_settings(settings);
+        self.publish();
+    }
+
+    /// See [`Keyspace::set_slots_in_motion`].
+    pub fn set_slots_in_motion(&mut self, slots_by_group: BTreeMap<u64, u16>) {
+        self.keyspace.set_slots_in_motion(slots_by_group);
         self.publish();
     }
 
@@ -249,6 +261,7 @@ impl KvMachine {
 /// Tells `keyspace` what it must know of the groups.
 pub(super) fn inform(keyspace: &mut Keyspace, shard_state: &dyn ShardState) {
     keyspace.set_sharding(shard_state.sharding());
+    keyspace.set_group(shard_state.group());
     keyspace.set_released_slots(shard_state.released_slots());
 }
 

@@ -8,6 +8,7 @@
 //!   it is far from that size.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -35,13 +36,19 @@ const FAR_BYTES: u64 = 1 << 30;
 /// A change of the disk limit by less than this fraction is not worth an entry.
 const TOLERANCE_DIVISOR: u64 = 32;
 
+/// A capacity allows for dead records of this fraction of it. Further ones take the place of data.
+const WASTE_DIVISOR: u64 = 5;
+
+/// The reserve of level 3 takes this fraction of a capacity.
+const WIDE_RESERVE_DIVISOR: u64 = 4;
+
 /// What a node's machine has room for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Capacity {
     /// The memory of the node's process.
     pub memory_bytes: u64,
-    /// The size of the state for which its disk has room, beside the log and the next snapshot.
+    /// The size of the state for which its disk has room, beside the log and the next merge.
     pub state_bytes: u64,
 }
 
@@ -63,6 +70,24 @@ pub(crate) struct Host {
 impl Host {
     pub(crate) fn new(capacity: Option<Capacity>) -> Arc<Self> {
         Arc::new(Self { capacity: Mutex::new(capacity), replicas: Mutex::default() })
+    }
+
+    /// The size of the states of all replicas, and the capacity for them.
+    pub(crate) fn usage(&self) -> Option<(u64, Capacity)> {
+        let whole = (*self.capacity.lock())?;
+        let mut state_bytes = 0;
+        let mut waste_bytes = 0;
+        let mut whole_bytes = whole.state_bytes;
+        for state in self.replicas.lock().iter().filter_map(Weak::upgrade) {
+            state_bytes += state.state_bytes();
+            waste_bytes += state.waste_bytes.load(Ordering::Relaxed);
+            if state.has_wide_reserve.load(Ordering::Relaxed) {
+                whole_bytes = whole.state_bytes - whole.state_bytes / WIDE_RESERVE_DIVISOR;
+            }
+        }
+        let lost_bytes = waste_bytes.saturating_sub(whole.state_bytes / WASTE_DIVISOR);
+        let room_bytes = whole_bytes.saturating_sub(lost_bytes);
+        Some((state_bytes, Capacity { state_bytes: room_bytes, ..whole }))
     }
 }
 
@@ -150,11 +175,8 @@ impl CapacityKeeper {
 
     /// What the node's other replicas leave for this one; `None` if the node does not know its capacity.
     pub(crate) fn own(&self) -> Option<Capacity> {
-        let whole = (*self.host.capacity.lock())?;
-        let replicas = self.host.replicas.lock();
-        let others =
-            replicas.iter().filter_map(Weak::upgrade).filter(|it| !Arc::ptr_eq(it, &self.state));
-        let taken_bytes: u64 = others.map(|state| state.state_bytes()).sum();
+        let (all_bytes, whole) = self.host.usage()?;
+        let taken_bytes = all_bytes.saturating_sub(self.state.state_bytes());
         Some(Capacity { state_bytes: whole.state_bytes.saturating_sub(taken_bytes), ..whole })
     }
 

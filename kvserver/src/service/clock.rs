@@ -93,6 +93,17 @@ impl NodeClock {
         self.estimate_wall(now).evidence == Evidence::Conclusive
     }
 
+    /// Whether the state has no stamp of the term in which this node `leads_in`, and its Unix time lies further behind
+    /// this node's, or the majority's, than an election takes.
+    pub(crate) fn is_from_before_outage(&self, leads_in: Option<Term>, now: Now) -> bool {
+        const LAG_MAX: Duration = Duration::from_secs(2);
+
+        let clock = self.timing.clock;
+        let lag_ends_at = micros(Duration::from_micros(clock.unix_micros()) + LAG_MAX);
+        leads_in.is_none_or(|term| clock.term < term)
+            && micros(now.wall).max(self.estimate_wall(now).reached) > lag_ends_at
+    }
+
     /// A stamp with the time `now`, for this node as the leader of `term`.
     pub fn stamp(&self, term: Term, now: Now) -> Stamp {
         let estimate = self.estimate_wall(now);

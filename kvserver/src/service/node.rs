@@ -288,7 +288,11 @@ impl Node {
     ) {
         let pending = Arc::downgrade(request);
         let workload = Arc::clone(&self.workload);
+        let timekeeper = Arc::clone(&self.timekeeper);
         let look = move |machine: &KvMachine| {
+            if may_have_overdue_keys(machine, &timekeeper) {
+                return KvReply::Superseded;
+            }
             // The caller may have abandoned the request, or have replaced this attempt with another.
             let read = || Some(machine.read_request(&*pending.upgrade()?, stamp.as_ref()));
             unless_overdue(&workload, read).unwrap_or(KvReply::Superseded)
@@ -297,7 +301,9 @@ impl Node {
         let done = |reply: Result<KvReply, ReadError>| done(reply.unwrap_or_else(KvReply::from));
         if request.is_short_read() {
             let peek = |machine: &KvMachine| {
-                unless_overdue(&self.workload, || machine.peek(request, stamp.as_ref()))
+                let peek = || machine.peek(request, stamp.as_ref());
+                unless_overdue(&self.workload, peek)
+                    .filter(|_| !may_have_overdue_keys(machine, &self.timekeeper))
             };
             self.replicated.read_shortly_with(peek, look, done);
         } else {
@@ -341,6 +347,11 @@ impl Node {
         }
         status
     }
+}
+
+/// Whether absolute deadlines may have passed in an outage of which the state does not know yet.
+fn may_have_overdue_keys(machine: &KvMachine, timekeeper: &Timekeeper) -> bool {
+    machine.keyspace().has_absolute_deadlines() && timekeeper.awaits_first_tick()
 }
 
 /// The reply with the answers of `read`, unless that has seen an overdue key. A pause of expiry is for

@@ -59,6 +59,8 @@ struct State {
     leads_in: Option<Term>,
     /// No tick is appended before this time, because one is in flight or has failed.
     paused_until: Duration,
+    /// Whether the last tick has failed.
+    has_tick_failed: bool,
     polls: Polls,
     /// The requests that wait until they may be stamped.
     delayed: Vec<QueuedCall>,
@@ -209,12 +211,19 @@ impl Timekeeper {
             }
             state.polls.last_at = None;
             state.paused_until = Duration::ZERO;
+            state.has_tick_failed = false;
         });
     }
 
     /// See [`NodeClock::must_stamp`].
     pub(crate) fn must_stamp(&self, ops: &[Op]) -> bool {
         self.state.lock().clock.must_stamp(ops)
+    }
+
+    /// Whether the state's Unix time is that from before an outage, and a tick of this leader is about to correct it.
+    pub(crate) fn awaits_first_tick(&self) -> bool {
+        let state = self.state.lock();
+        !state.has_tick_failed && state.clock.is_from_before_outage(state.leads_in, self.now())
     }
 
     /// A stamp with the current time. The caller has just seen that this node leads in `term`.
@@ -287,7 +296,10 @@ impl Timekeeper {
         let timekeeper = Arc::clone(self);
         replicated.submit_with(tick, move |result| {
             let pause = if result.is_ok() { Duration::ZERO } else { FAILED_TICK_PAUSE };
-            timekeeper.update(|state, now| state.paused_until = now.monotonic + pause);
+            timekeeper.update(|state, now| {
+                state.paused_until = now.monotonic + pause;
+                state.has_tick_failed = result.is_err();
+            });
         });
     }
 

@@ -4,6 +4,7 @@
 
 mod one;
 mod rules;
+mod three;
 mod two;
 
 pub(crate) use self::rules::{Memory, Numbers, Rules, Start};
@@ -19,6 +20,8 @@ pub enum Dialect {
     Two,
     /// The scripts of version 0.3.0, in which no result comes from the C library.
     Three,
+    /// The scripts of version 0.4.0, which also have Valkey's names.
+    Four,
 }
 
 impl Dialect {
@@ -34,7 +37,8 @@ impl Dialect {
         match self {
             Self::One => &one::RULES,
             Self::Two => &two::RULES,
-            Self::Three => &rules::RULES,
+            Self::Three => &three::RULES,
+            Self::Four => &rules::RULES,
         }
     }
 }

@@ -13,6 +13,7 @@ pub(super) static RULES: Rules = Rules {
     hashes_all_bytes: false,
     edits_arrays_in_place: false,
     follows_redis_in_corners: false,
+    has_names_of_valkey: false,
     vararg_parameters_max: 5,
     numbers: Numbers {
         argument_text: |number| number::print(number, EXACT_DIGITS),
@@ -36,6 +37,7 @@ pub(super) static RULES: Rules = Rules {
         power_function: 0,
         json_bytes_per_step: 1,
         json_detail: 0,
+        string_argument: 30,
     },
 };
 

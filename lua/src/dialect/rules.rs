@@ -6,6 +6,7 @@
 use crate::{number, power, source};
 
 /// The behaviours, prices and limits of one dialect.
+#[expect(clippy::struct_excessive_bools, reason = "each is one difference between dialects")]
 pub(crate) struct Rules {
     pub(crate) memory: Memory,
     /// Whether long strings are rehashed (`vm/strings.rs`).
@@ -14,6 +15,8 @@ pub(crate) struct Rules {
     pub(crate) edits_arrays_in_place: bool,
     /// Whether the libraries treat odd input as Redis 7.2 does. Each use says what that means.
     pub(crate) follows_redis_in_corners: bool,
+    /// Whether the library `redis` is also called `server`, and has the constants of Valkey.
+    pub(crate) has_names_of_valkey: bool,
     /// The most parameters that a function may have before `...`.
     pub(crate) vararg_parameters_max: u8,
     pub(crate) numbers: Numbers,
@@ -70,6 +73,9 @@ pub(crate) struct Prices {
     /// `cjson.decode` pays for the bytes of its input, and for each escape and each digit.
     pub(crate) json_bytes_per_step: usize,
     pub(crate) json_detail: usize,
+    /// A command's argument that is a string already, besides its bytes. It is so low that the loops of commands
+    /// which the first dialect had the steps for still fit.
+    pub(crate) string_argument: usize,
 }
 
 /// The facts on which the price of beginning a run depends.
@@ -89,6 +95,7 @@ pub(super) const LATEST: Rules = Rules {
     hashes_all_bytes: true,
     edits_arrays_in_place: true,
     follows_redis_in_corners: true,
+    has_names_of_valkey: true,
     vararg_parameters_max: u8::MAX,
     numbers: Numbers {
         argument_text: number::argument_text,
@@ -112,6 +119,7 @@ pub(super) const LATEST: Rules = Rules {
         power_function: power::POWER_STEPS,
         json_bytes_per_step: 16,
         json_detail: 1,
+        string_argument: 18,
     },
 };
 

@@ -1,8 +1,9 @@
-//! All that [`Dialect::Two`](crate::Dialect::Two) does differently. Logs hold its scripts, so a change of a
-//! present value must name the old one here.
+//! All that [`Dialect::Two`](crate::Dialect::Two) does differently from the next dialect. Logs hold its scripts, so
+//! nothing here may change.
 
-use super::rules::{LATEST, Numbers, Rules};
+use super::rules::{Numbers, Rules};
+use super::three::THREE;
 use crate::elementary;
 
 pub(super) static RULES: Rules =
-    Rules { numbers: Numbers { folded_pow: elementary::system_pow, ..LATEST.numbers }, ..LATEST };
+    Rules { numbers: Numbers { folded_pow: elementary::system_pow, ..THREE.numbers }, ..THREE };

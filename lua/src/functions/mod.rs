@@ -9,6 +9,7 @@ pub use register::Function;
 
 use crate::convert::single_line;
 use crate::frame::{ERROR_HANDLER, ERROR_TEXT, GLOBALS};
+use crate::library::redis::VALKEY_CONSTANTS;
 use crate::vm::calls::Return;
 use crate::vm::heap::Image;
 use crate::vm::interpreter::Vm;
@@ -176,13 +177,17 @@ fn run_code(lua: &mut Stack<'_>, code: &[u8]) -> stack::Result<Vec<Function>> {
     Ok(functions)
 }
 
-/// Pushes the metatable of an environment whose only variable is a part of `redis`.
+/// Pushes the metatable of an environment whose only variable is a part of `redis`, under each of its names.
 fn push_environment_metatable(lua: &mut Stack<'_>) -> stack::Result {
     // The variables, the empty table `redis`, and the fields that it shows.
     (0..3).try_for_each(|_| lua.push(Item::Table))?;
 
     lua.push_field(GLOBALS, Item::String(b"redis"))?;
-    for name in VISIBLE_FIELDS.map(|name| Item::String(name.as_bytes())) {
+    let has_names_of_valkey = lua.rules().has_names_of_valkey;
+    let of_valkey = VALKEY_CONSTANTS.iter().filter(|_| has_names_of_valkey).map(|(name, _)| *name);
+    for name in
+        VISIBLE_FIELDS.into_iter().chain(of_valkey).map(|name| Item::String(name.as_bytes()))
+    {
         lua.push_field(-1, name)?;
         lua.set_field(-3, name)?;
     }
@@ -193,6 +198,10 @@ fn push_environment_metatable(lua: &mut Stack<'_>) -> stack::Result {
 
     wrap_as_metatable(lua)?;
     lua.set_metatable(-2)?;
+    if has_names_of_valkey {
+        lua.push_copy(-1)?;
+        lua.set_field(-3, Item::String(b"server"))?;
+    }
     lua.set_field(-2, Item::String(b"redis"))?;
     wrap_as_metatable(lua)
 }

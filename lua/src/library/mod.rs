@@ -62,6 +62,15 @@ pub(crate) fn install(lua: &mut Stack<'_>) -> Result {
         set(lua, name)?;
     }
 
+    if lua.rules().has_names_of_valkey {
+        for (name, value) in redis::VALKEY_CONSTANTS {
+            lua.push(*value)?;
+            set(lua, name)?;
+        }
+        lua.push_copy(LIBRARY)?;
+        lua.set_field(GLOBALS, Item::String(b"server"))?;
+    }
+
     // Reading an undefined global variable is an error.
     lua.resize(GLOBALS);
     lua.push(Item::Table)?;

@@ -46,6 +46,13 @@ pub(super) const CONSTANTS: &[(&str, Item<'_>)] = &[
     ("REDIS_VERSION_NUM", Item::Number(0x07_04_00 as f64)),
 ];
 
+/// The constants that Valkey has added, with the version that is nearest to Redis 7.4.
+pub(crate) const VALKEY_CONSTANTS: &[(&str, Item<'_>)] = &[
+    ("SERVER_NAME", Item::String(b"oarlock")),
+    ("VALKEY_VERSION", Item::String(b"8.0.0")),
+    ("VALKEY_VERSION_NUM", Item::Number(0x08_00_00 as f64)),
+];
+
 /// The SHA-1 of `bytes` in hexadecimal. `EVALSHA` names a script by the SHA-1 of its source.
 pub fn sha1_hex(bytes: &[u8]) -> String {
     sha1_smol::Sha1::from(bytes).digest().to_string()
@@ -85,7 +92,9 @@ fn execute(lua: &Stack<'_>) -> Result<Reply> {
             Item::Number(number) => (lua.rules().numbers.argument_text)(number).into_bytes().into(),
             _ => return reject("Lua redis lib command arguments must be strings or integers"),
         };
-        lua.spend(PRINT_STEPS + argument.len() / ARGUMENT_BYTES_PER_STEP)?;
+        let is_string = matches!(argument, Cow::Borrowed(_));
+        let steps = if is_string { lua.rules().prices.string_argument } else { PRINT_STEPS };
+        lua.spend(steps + argument.len() / ARGUMENT_BYTES_PER_STEP)?;
         arguments.push(argument);
     }
 

@@ -69,11 +69,13 @@ impl Merges {
         }
 
         self.running.retain(|running| place_of(&running.inputs, &parts).is_some());
-        let places = self.running.iter().filter_map(|running| place_of(&running.inputs, &parts));
-        let busy = places.reduce(|older, newer| older.start..newer.end).unwrap_or(0..0);
-        if let Some((first, merge)) = frozen.state.next_merge(&parts, busy) {
-            self.running.retain(|running| place_of(&running.inputs, &parts[..first]).is_some());
-            let inputs = parts[first..].to_vec();
+        let busy: Vec<_> =
+            self.running.iter().filter_map(|running| place_of(&running.inputs, &parts)).collect();
+        if let Some((place, merge)) = frozen.state.next_merge(&parts, &busy) {
+            let mut are_apart =
+                busy.iter().map(|it| it.end <= place.start || place.end <= it.start);
+            self.running.retain(|_| are_apart.next() == Some(true));
+            let inputs = parts[place].to_vec();
             match stage.begin_merged(inputs.last().expect("a merge has a part")) {
                 Ok(writer) => {
                     self.running.extend(writer.map(|writer| Running { inputs, merge, writer }));

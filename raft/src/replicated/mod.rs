@@ -5,6 +5,7 @@
 //! the log. Both have a variant that returns at once and calls a callback.
 
 pub(crate) mod applied_state;
+mod disk_gauge;
 mod leadership;
 mod read;
 pub(crate) mod sink;
@@ -32,6 +33,7 @@ use oarlock_storage::Persister;
 use oarlock_sync::Mutex;
 use oarlock_sync::deadline_in;
 
+use self::disk_gauge::DiskGauge;
 use crate::change::{Change, ChangeError};
 use crate::cluster::{Cluster, Peers};
 use crate::configuration::Configuration;
@@ -175,7 +177,7 @@ impl<M: StateMachine> Replicated<M> {
             snapshot_log_bytes: options.snapshot_log_bytes,
             snapshot_log_bytes_max: options.snapshot_log_bytes_max,
             last_snapshot_bytes,
-            free_bytes: stage.free_bytes(),
+            disk: DiskGauge::new(stage.free_bytes()),
             work_meter: WorkMeter::default(),
             peak_state_bytes: recovered.snapshot.as_ref().map_or(0, |s| s.len() as u64),
         };

@@ -12,7 +12,6 @@ use oarlock_sync::large_work;
 use crate::comparison::{Outcome, Round};
 use crate::error::{self, SnapshotError, Stopped};
 use crate::log::memory_bytes;
-use crate::memory;
 use crate::memory::spill::{Spiller, spill_entries};
 use crate::peer::Shared;
 use crate::peer::applier::{ServiceGone, Sink, Taken};
@@ -20,6 +19,7 @@ use crate::peer::jobs::{FrozenState, Job, TakenView};
 use crate::peer::snapshots::report_failed_snapshot;
 use crate::peer::work_meter::WorkMeter;
 use crate::replicated::applied_state::{AppliedState, Waiting};
+use crate::replicated::disk_gauge::DiskGauge;
 use crate::replicated::state_machine::{Frozen, Room, StateMachine};
 use crate::rules::{Allowance, ApplyWork, Bounds, Cost, Rules, SnapshotReason, WORK_MIN};
 use crate::types::{Entry, Index, PeerId, Snapshot, SnapshotMeta};
@@ -64,8 +64,7 @@ pub(crate) struct MachineSink<M: StateMachine> {
     pub(crate) last_snapshot_bytes: u64,
     /// The most [`StateMachine::state_bytes`] since most of the state was last deleted.
     pub(crate) peak_state_bytes: u64,
-    /// The free space of the disk after the last snapshot.
-    pub(crate) free_bytes: Option<u64>,
+    pub(crate) disk: DiskGauge,
     pub(crate) work_meter: WorkMeter,
 }
 
@@ -130,10 +129,9 @@ impl<M: StateMachine> MachineSink<M> {
         Ok(Taken::All)
     }
 
-    /// Notes the sizes that the limit of the log follows, when `snapshot` has become current.
+    /// Notes the size that the limit of the log follows, when `snapshot` has become current.
     fn measure(&mut self, snapshot: &Snapshot) {
         self.last_snapshot_bytes = snapshot.len_of_longest_part() as u64;
-        self.free_bytes = self.spiller.stage.free_bytes();
     }
 
     /// Passes a view of the state to the verifier. A round from before the start has long ended.
@@ -204,18 +202,26 @@ impl<M: StateMachine> MachineSink<M> {
     fn log_bytes_max(&self) -> Option<u64> {
         let limit_max = self.snapshot_log_bytes_max;
         let limit_min = self.snapshot_log_bytes.filter(|_| !self.served.is_ahead())?;
-        let free_bytes = self.free_bytes.unwrap_or(u64::MAX) / memory::running_peers();
-        let worth_bytes = log_worth_a_snapshot(self.last_snapshot_bytes, free_bytes);
-        Some(log_limit(limit_min, worth_bytes, limit_max, self.me))
+        let worth_bytes = log_worth_a_snapshot(self.last_snapshot_bytes, self.disk.own_bytes());
+        Some(log_limit(limit_min, worth_bytes, limit_max, self.me).min(self.disk_bytes_max() / 2))
     }
 
-    /// Whether most of the state has been deleted since its peak. The answer is true once for each such deletion.
+    /// What the disk has room for until the next snapshot. Frequent snapshots help only if they write mostly changes.
+    fn disk_bytes_max(&self) -> u64 {
+        let is_bounded =
+            self.served.machine.has_incremental_snapshots() && !self.served.is_replaying();
+        if is_bounded { self.disk.unsaved_bytes_max() } else { u64::MAX }
+    }
+
+    /// Whether most of the state has been deleted since its peak, or more than the disk can spare. The answer is true
+    /// once for each such deletion.
     fn take_shrinkage(&mut self) -> bool {
         let sizes = self.served.machine.state_bytes().zip(self.snapshot_log_bytes);
         let Some((now, limit_min)) = sizes.filter(|_| !self.served.is_replaying()) else {
             return false;
         };
-        let has_shrunk = is_mostly_deleted(self.peak_state_bytes, now, limit_min);
+        let has_shrunk = is_mostly_deleted(self.peak_state_bytes, now, limit_min)
+            || self.peak_state_bytes.saturating_sub(now) > self.disk_bytes_max();
         if has_shrunk || now > self.peak_state_bytes {
             self.peak_state_bytes = now;
         }
@@ -231,6 +237,7 @@ impl<M: StateMachine> MachineSink<M> {
             unsaved_bytes_max: self.spiller.share.unsaved_bytes_max(),
             unapplied_bytes_max: self.spiller.share.unapplied_bytes_max(),
             log_bytes_max,
+            disk_bytes_max: self.disk_bytes_max(),
             ..Bounds::default()
         };
         if !self.served.is_replaying() {
@@ -254,6 +261,7 @@ impl<M: StateMachine> MachineSink<M> {
         why: Option<SnapshotReason>,
         shared: &Shared,
     ) {
+        self.disk.review(&*self.spiller.stage, Shared::now());
         let has_shrunk = self.take_shrinkage();
         let bounds = self.bounds();
         let state_bytes = self.served.machine.unsaved_bytes();
@@ -275,6 +283,9 @@ impl<M: StateMachine> MachineSink<M> {
         self.allowance = allowance;
         self.spiller.set_state_bytes_max(allowance.state_bytes_max);
         let Some(((meta, current), why)) = begun else { return };
+        if let Some(free_bytes) = self.disk.free_bytes() {
+            self.served.machine.set_free_disk_bytes(free_bytes, self.disk.own_bytes());
+        }
         match capture_state(&mut self.served, current.as_ref(), why) {
             Ok(CapturedState::Small(content)) => {
                 self.write_small_snapshot(meta, &content, shared, why);

@@ -215,6 +215,13 @@ pub trait StateMachine: Send + 'static {
         let _ = replaying;
     }
 
+    /// Is told before each [`freeze`](Self::freeze) how much of the disk is free, if that is known, and this peer's
+    /// share of it.
+    #[doc(hidden)]
+    fn set_free_disk_bytes(&mut self, free_bytes: u64, own_bytes: u64) {
+        let _ = (free_bytes, own_bytes);
+    }
+
     /// Is shown the entries that were just applied, also those without a command.
     #[doc(hidden)]
     fn observe_applied_entries(&self, entries: &[Entry]) {
@@ -271,17 +278,17 @@ pub trait Frozen: Send + 'static {
         None
     }
 
-    /// The merge that should begin among `parts`, if any, and its first part. It takes all later ones
-    /// too, and its result stands for them in a later snapshot.
+    /// The merge that should begin among `parts`, if any, and the positions of its parts. Its result
+    /// stands for them in a later snapshot.
     ///
     /// `parts` are those [`below`](Self::below), or the results of their merges. Merges are under way
-    /// within `busy`, which is `0..0` if there is none. Those that overlap the new merge are dropped.
+    /// within `busy`. Those that overlap the new merge are dropped.
     #[doc(hidden)]
     fn next_merge(
         &self,
         parts: &[Part],
-        busy: Range<usize>,
-    ) -> Option<(usize, Box<dyn PartMerge>)> {
+        busy: &[Range<usize>],
+    ) -> Option<(Range<usize>, Box<dyn PartMerge>)> {
         let _ = (parts, busy);
         None
     }

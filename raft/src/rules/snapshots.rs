@@ -214,6 +214,7 @@ impl Rules {
             panic!("a chunk is only sent during a snapshot transfer");
         };
 
+        transfer.first_sent_at.get_or_insert(now);
         // If the chunk is sent again after a time-out, wait twice as long for its reply.
         if transfer.sent_at.replace(now).is_some() {
             transfer.patience = (transfer.patience * 2).min(PATIENCE_MAX);
@@ -263,6 +264,7 @@ impl Rules {
         tell: bool,
     ) -> Garbage {
         let index = staged.meta.last_included.index;
+        self.wake.committed |= self.unsaved.outruns_disk();
         let is_wanted = self.wants_snapshot(index) && self.is_snapshot_due(index, why);
         self.snapshots.own.written(index, tell && is_wanted);
         match (is_wanted, tell) {
@@ -287,6 +289,7 @@ impl Rules {
     /// Ends this peer's own snapshot without a result: the write failed, or a newer snapshot
     /// arrived.
     pub(crate) fn snapshot_failed(&mut self, now: Instant) {
+        self.wake.committed |= self.unsaved.outruns_disk();
         self.snapshots.own.failed(self.log.base().index, now);
         self.unsaved.not_saved();
         self.wake.committed |= self.unsaved.is_costly();

@@ -12,7 +12,7 @@ use crate::types::{Entry, Index};
 /// After this many failed snapshots in a row, not even the changes alone have fitted on the disk.
 const FAILURES_OF_A_FULL_DISK: u32 = 2;
 
-/// A snapshot is taken early if it will be shorter than the last by this fraction.
+/// A snapshot is taken early if it will be shorter by this fraction of the last, or of the log that the disk has room for.
 const FREED_SHARE_DIVISOR: u64 = 4;
 
 impl Rules {
@@ -36,9 +36,9 @@ impl Rules {
 
     /// Records that a merge will shorten the next snapshot by `freed_bytes`.
     pub(crate) fn on_merged(&mut self, freed_bytes: u64) {
-        if self.unsaved.bounds.is_incremental
-            && freed_bytes >= self.snapshot_bytes() / FREED_SHARE_DIVISOR
-        {
+        let Bounds { is_incremental, disk_bytes_max, .. } = self.unsaved.bounds;
+        let worth_bytes = self.snapshot_bytes().min(disk_bytes_max / 2) / FREED_SHARE_DIVISOR;
+        if is_incremental && freed_bytes >= worth_bytes {
             self.on_shrunk();
         }
     }
@@ -80,11 +80,12 @@ impl Rules {
         }
     }
 
-    /// Whether the applier must wait, because it has used up its memory and a snapshot can free some.
+    /// Whether the applier must wait, because it has used up its memory or its disk, and a snapshot can free some.
     pub(super) fn is_applier_out_of_memory(&self) -> bool {
         let may_be_freed =
             self.wants_snapshot(self.applied.index) || self.snapshots.own.is_under_way();
-        may_be_freed && self.unsaved.is_full()
+        (may_be_freed && self.unsaved.is_full())
+            || (self.snapshots.own.is_being_written() && self.unsaved.outruns_disk())
     }
 
     /// Whether the applier waits for a snapshot whose `rest_bytes` take longer to write than all changes would.
@@ -97,7 +98,7 @@ impl Rules {
     /// Records how much of this peer's own snapshot is written, and returns how much should be. Both
     /// are in thousandths.
     pub(crate) fn on_snapshot_progress(&mut self, permille_written: u32) -> u32 {
-        self.wake.committed |= self.unsaved.is_full();
+        self.wake.committed |= self.unsaved.is_full() || self.unsaved.outruns_disk();
         self.unsaved.set_progress(permille_written);
         self.unsaved.permille_due()
     }

@@ -33,6 +33,7 @@ pub enum Kind {
     TooFewVoters,
     MissingZone,
     MaxmemoryNear,
+    DiskLimitNear,
     CertificateExpired,
     CertificateExpires,
     CertificateLacksHost,

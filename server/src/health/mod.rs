@@ -16,6 +16,7 @@ pub mod assessment;
 pub(crate) mod backups;
 pub mod calls;
 pub(crate) mod certificate;
+pub(crate) mod disk_limit;
 pub mod finding;
 pub mod gateways;
 pub(crate) mod monitor;

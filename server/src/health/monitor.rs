@@ -30,7 +30,6 @@ use super::rules::{DEAD_AFTER, assess};
 use super::set_aside;
 use super::stop_turn::StopTurn;
 use super::trends::Trends;
-use crate::capacity::Meter;
 use crate::reports::rounds::Rounds;
 
 /// At most this many tools wait for the next round. Further ones get the picture of the last.
@@ -122,10 +121,9 @@ impl Monitor {
         self.collect_notes();
     }
 
-    /// Tells the store in each round what the machine has room for.
-    pub(crate) fn keep_capacity(&self, meter: Meter) {
-        let first = self.groups.first().clone();
-        self.add_source(move |_| first.set_capacity(meter.measure()));
+    /// The node's member of the first group.
+    pub(super) fn first(&self) -> KvServer {
+        self.groups.first().clone()
     }
 
     /// This node's id.

@@ -45,6 +45,7 @@ use crate::admin::reach::Prober;
 use crate::admin::service::NodeService;
 use crate::admin::writes::WriteCounter;
 use crate::backup::schedule::Schedule;
+use crate::capacity::Meter;
 use crate::config::{Config, Member, address_or_port};
 use crate::error::Error;
 use crate::handle::{Handle, Serving, Stage};
@@ -240,6 +241,8 @@ fn schedule_backups(
     let started_at = Instant::now();
     monitor
         .add_source(move |notes| health::backups::note(me, &watched, started_at.elapsed(), notes));
+
+    health::disk_limit::watch(monitor, Meter::new(config, schedule.archive.clone()));
 
     let services = groups.to_clients().with("Node", Arc::clone(node) as _);
     let started = schedule.start(config, node.cluster_id, groups, rounds, services);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use oarlock_kvserver::resp::FrontEnd;
 use oarlock_rpc::tcp::TlsServer;
 
-use crate::capacity::Meter;
 use crate::config::Config;
 use crate::error::Error;
 use crate::health::monitor::Monitor;
@@ -40,7 +39,6 @@ impl Monitoring {
             notes.replace_after = Some(placement.replace_after);
             notes.lacks_zone = placement.zone.is_none();
         });
-        monitor.keep_capacity(Meter::new(config));
         monitor.watch(front, config.dir.clone());
         pause::watch(monitor, front);
         self.http.as_mut().map_or(Ok(()), |http| http.show(monitor, front))

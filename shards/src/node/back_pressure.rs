@@ -1,4 +1,4 @@
-//! Finds out whether writes must wait for the eviction in a group of which this node has no replica.
+//! Finds out whether writes must wait for the eviction in a group that another node leads.
 //!
 //! The node asks the group's leader, and only while its clients write under a policy. The regular beats are too rare.
 

@@ -139,9 +139,14 @@ impl LocalGroups {
         group: GroupId,
         writer: (u64, Waker),
     ) -> Option<Instant> {
-        if let Some(server) = self.sound_server(group) {
-            return LocalClient::back_pressure_until(&server.client(), Some(writer));
+        let server = self.sound_server(group);
+        let own = server
+            .as_ref()
+            .and_then(|it| LocalClient::back_pressure_until(&it.client(), Some(writer)));
+        if own.is_some() || (server.is_some() && self.leads(group)) {
+            return own;
         }
+        // A follower's own replica may lag behind the writes that the leader has answered.
         let remote = self.remote_pressures.lock().entry(group).or_default().clone();
         remote.holds_until(self.first.heartbeat(), group, || self.leader(group))
     }

@@ -301,7 +301,17 @@ impl GroupShardState {
         let is_from_client =
             matches!(command, ShardCommand::Ops { .. } | ShardCommand::Broadcast(_));
 
+        let changes_moves = matches!(
+            command,
+            ShardCommand::Change { .. }
+                | ShardCommand::Settle(_)
+                | ShardCommand::SettleWithdrawn { .. }
+        );
+
         let output = self.state.apply(store, index, command, call);
+        if changes_moves && self.state.group.ownership.group == FIRST {
+            store.set_slots_in_motion(self.state.controller.placement.slots_in_motion());
+        }
         if !is_from_client {
             self.publish();
         }
@@ -415,6 +425,10 @@ impl ShardState for GroupShardState {
             slots_held: ownership.slots_held(),
             foreign_slots: foreign_slots.cloned().collect(),
         }
+    }
+
+    fn group(&self) -> u64 {
+        self.state.group.ownership.group.0
     }
 
     fn released_slots(&self) -> Vec<Slots> {

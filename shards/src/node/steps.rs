@@ -61,6 +61,8 @@ impl StepCall {
     /// Whether the new group can take the keys of any group. Its bootstrap must be over, and this node's
     /// client must be of that bootstrap. No group is above the level of the first, and the others rise
     /// to that level by themselves.
+    ///
+    /// Both the new group and that of the step must have the settings, with their shares of `maxmemory` during the move.
     fn is_new_group_ready(&self, groups: &LocalGroups) -> bool {
         let Move { num, to, .. } = self.slot_move;
         let view = groups.view.get();
@@ -73,8 +75,9 @@ impl StepCall {
         is_known
             && view.is_open(to)
             && is_reached
-            && groups.figures(to).is_some_and(|figures| {
-                figures.level >= self.level && figures.settings_changes >= self.settings_changes
+            && groups.figures(to).is_some_and(|figures| figures.level >= self.level)
+            && [to, self.group].into_iter().all(|group| {
+                groups.figures(group).is_some_and(|it| it.settings_changes >= self.settings_changes)
             })
     }
 

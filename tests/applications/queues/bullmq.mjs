@@ -19,7 +19,8 @@ if (process.argv[2] === 'work') {
   new Worker('notes', note, { connection, concurrency: 50, ...stalls }).on('error', console.error);
 } else {
   const queue = new Queue('notes', { connection }).on('error', console.error);
+  const payload = 'x'.repeat(process.env.PAYLOAD_BYTES ?? 0);
   for await (const line of createInterface({ input: process.stdin })) {
-    console.log(await queue.add('note', { number: Number(line) }).then(() => 'ok', String));
+    console.log(await queue.add('note', { number: Number(line), payload }).then(() => 'ok', String));
   }
 }

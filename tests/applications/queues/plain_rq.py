@@ -10,8 +10,8 @@ connection = Redis.from_url(os.environ["URL"])
 queue = Queue(connection=connection)
 
 
-def enqueue(number: int) -> None:
-    queue.enqueue(note, number)
+def enqueue(number: int, payload: str) -> None:
+    queue.enqueue(note, number, payload)
 
 
 def work() -> None:

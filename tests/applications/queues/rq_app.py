@@ -25,8 +25,8 @@ else:
 queue = Queue(connection=connection)
 
 
-def enqueue(number):
-    queue.enqueue(note, number)
+def enqueue(number, payload):
+    queue.enqueue(note, number, payload)
 
 
 def work():

@@ -15,7 +15,7 @@ Sidekiq.logger.level = :warn
 class Note
   include Sidekiq::Job
 
-  def perform(number)
+  def perform(number, _payload)
     File.write(ENV.fetch('DONE_FILE'), "#{number}\n", mode: 'a')
   end
 end
@@ -23,7 +23,7 @@ end
 if ARGV == ['produce']
   $stdout.sync = true
   $stdin.each_line do |line|
-    Note.perform_async(Integer(line))
+    Note.perform_async(Integer(line), 'x' * ENV['PAYLOAD_BYTES'].to_i)
     puts 'ok'
   rescue StandardError => e
     puts e.inspect

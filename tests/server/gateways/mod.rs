@@ -48,7 +48,7 @@ impl Gateway {
     }
 }
 
-fn addrs_of(nodes: &Nodes) -> Vec<String> {
+pub(crate) fn addrs_of(nodes: &Nodes) -> Vec<String> {
     (1..=3).map(|id| nodes.client_addr(id)).collect()
 }
 

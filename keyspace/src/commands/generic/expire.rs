@@ -1,5 +1,6 @@
 //! The commands that set, remove and tell the time at which a key expires.
 
+use crate::clock::Clock;
 use crate::commands::error::quoted;
 use crate::commands::prelude::*;
 use crate::commands::time::TimeForm;
@@ -151,7 +152,8 @@ fn set_expiry(context: &mut Context<'_>, mut args: Args<'_>, form: TimeForm) -> 
     let data = &mut context.data;
     let old_deadline = data.deadline_for(key, Expiry::Keep);
     let new_deadline = data.deadline_for(key, expiry);
-    let is_changed = conditions.allow(old_deadline, new_deadline) && data.expire(key, expiry)?;
+    let is_changed =
+        conditions.allow(data.clock, old_deadline, new_deadline) && data.expire(key, expiry)?;
     Ok(Reply::integer(is_changed))
 }
 
@@ -198,7 +200,8 @@ impl Conditions {
     }
 
     /// Whether a key with the `old` deadline may get the `new` one.
-    pub(crate) fn allow(&self, old: Option<u64>, new: Option<u64>) -> bool {
+    pub(crate) fn allow(&self, clock: Clock, old: Option<u64>, new: Option<u64>) -> bool {
+        let [old, new] = [old, new].map(|deadline| deadline.map(|it| clock.resolve(it)));
         if old.is_none() {
             // A key without an expiry lives for ever, so every deadline is earlier and none is later.
             return !self.has_one && !self.is_later;
@@ -242,7 +245,7 @@ fn pttl(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 /// In how many milliseconds `key` expires; or [`NO_EXPIRY`], or [`NO_SUCH_KEY`].
 pub(crate) fn millis_to_live(data: &mut Database<'_>, key: &[u8]) -> Result<i64, OpError> {
     data.budget.charge_operation()?;
-    Ok(tell_deadline(data, key, |deadline| deadline.saturating_sub(data.clock.millis())))
+    Ok(tell_deadline(data, key, |deadline| data.clock.millis_until(deadline)))
 }
 
 /// `EXPIRETIME key`

@@ -135,7 +135,10 @@ pub(crate) fn count_existing(
 /// `TOUCH key [key …]`
 fn touch(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     context.data.budget.charge_operation()?;
-    Ok(Reply::integer(args.rest().iter().filter_map(|key| context.data.touch(key)).count()))
+    // As in Redis, this also holds for a client that touches no other keys.
+    let data = &context.data;
+    let keys = args.rest().iter().map(|key| data.key(key)).filter(|key| data.find(key).is_some());
+    Ok(Reply::integer(keys.inspect(|key| data.keyspace().usage.note(key)).count()))
 }
 
 /// `TYPE key`
@@ -184,6 +187,7 @@ fn rename_key(
     let is_renamed = (destination.is_free(data) && data.rename_in_slot(source, destination.key)?)
         || (copy_key(data, source, &destination)? && data.remove(source));
     if is_renamed {
+        data.keyspace().usage.pass_on(&data.key(source), &data.key(destination.key));
         data.notify(EventClass::Generic, "rename_from", source);
         destination.notify(data, "rename_to");
     }

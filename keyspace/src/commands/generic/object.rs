@@ -84,7 +84,7 @@ fn encoding(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         Kind::List => "quicklist",
         Kind::SortedSet => "skiplist",
         Kind::Hash => match Hash::open(&context.data, key)? {
-            Some(hash) if hash.dict().0.is_small() && hash.first_deadline().is_some() => {
+            Some(hash) if hash.dict().0.is_small() && hash.first_expiry_time().is_some() => {
                 "listpackex"
             }
             hash => hash.map_or("", |hash| dict_encoding(hash.dict().0)),

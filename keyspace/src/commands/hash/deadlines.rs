@@ -1,6 +1,7 @@
 //! The deadlines of the fields of one hash. Its two trees hold times that count from the hash's origin.
 
-use crate::collection::field_times::{FieldTimes, NEVER};
+use crate::clock::Clock;
+use crate::collection::field_times::{ABSOLUTE_TIMES, FieldTimes, NEVER};
 use crate::collection::{BTree, Chunks, Dict, Element};
 use crate::operation::OpError;
 
@@ -16,7 +17,7 @@ pub(super) struct Deadlines<'a> {
 
 impl Default for Deadlines<'_> {
     fn default() -> Self {
-        let times = FieldTimes { origin: 0, first: NEVER, last: i64::MIN };
+        let times = FieldTimes { origin: 0, first: NEVER, last: i64::MIN, seam: None };
         Self { times, by_field: Dict::default(), by_time: BTree::default() }
     }
 }
@@ -46,18 +47,58 @@ impl<'a> Deadlines<'a> {
         self.by_time.is_empty()
     }
 
-    pub(super) fn earliest(&self) -> u64 {
-        self.times.first_deadline()
+    /// The time of the `clock` at which the first field expires.
+    pub(super) fn earliest(&self, clock: Clock) -> u64 {
+        self.times.first_deadline(clock)
+    }
+
+    /// The same as a Unix time.
+    pub(super) fn earliest_unix_millis(&self, clock: Clock) -> u64 {
+        self.times.first_deadlines().map(|it| clock.unix_millis_of(it)).fold(u64::MAX, u64::min)
     }
 
     /// The field with the [`earliest`](Self::earliest) deadline.
-    pub(super) fn earliest_field(&self, chunks: &Chunks<'_>) -> Result<Option<Vec<u8>>, OpError> {
-        Ok(self.by_time.at(chunks, 0)?.map(|element| element.key[TIME_BYTES..].to_vec()))
+    pub(super) fn earliest_field(
+        &self,
+        chunks: &Chunks<'_>,
+        clock: Clock,
+    ) -> Result<Option<Vec<u8>>, OpError> {
+        let is_first =
+            clock.resolve(self.times.deadline_of(self.times.first)) == self.earliest(clock);
+        let rank = if is_first { 0 } else { self.count_relative(chunks)? };
+        Ok(self.by_time.at(chunks, rank)?.map(|element| element.key[TIME_BYTES..].to_vec()))
     }
 
-    /// How many fields have a deadline before `millis`, which is not 0.
-    pub(super) fn count_before(&self, chunks: &Chunks<'_>, millis: u64) -> Result<usize, OpError> {
-        self.by_time.rank_of(chunks, &encode(self.times.time_of(millis)))
+    /// How many fields expire before the time `millis` of the `clock`, which is not 0.
+    pub(super) fn count_before(
+        &self,
+        chunks: &Chunks<'_>,
+        clock: Clock,
+        millis: u64,
+    ) -> Result<usize, OpError> {
+        let relative = self.by_time.rank_of(chunks, &encode(self.times.time_of(millis)))?;
+        if self.times.last < ABSOLUTE_TIMES {
+            return Ok(relative);
+        }
+        let unix_millis = millis.saturating_add(clock.unix_millis()).saturating_sub(clock.millis());
+        let time = ABSOLUTE_TIMES.saturating_add_unsigned(unix_millis);
+        Ok(relative + self.by_time.rank_of(chunks, &encode(time))? - self.count_relative(chunks)?)
+    }
+
+    /// How many deadlines are not absolute. They come first in `by_time`.
+    fn count_relative(&self, chunks: &Chunks<'_>) -> Result<usize, OpError> {
+        self.by_time.rank_of(chunks, &encode(ABSOLUTE_TIMES))
+    }
+
+    /// Finds the times at which the relative deadlines end and the absolute ones begin, if there are both.
+    fn find_seam(&mut self, chunks: &Chunks<'_>) -> Result<(), OpError> {
+        self.times.seam = None;
+        if self.times.first < ABSOLUTE_TIMES && ABSOLUTE_TIMES <= self.times.last {
+            let rank = self.count_relative(chunks)?;
+            let times = self.time_at(chunks, rank - 1)?.zip(self.time_at(chunks, rank)?);
+            self.times.seam = times.map(Into::into);
+        }
+        Ok(())
     }
 
     pub(super) fn get(&self, chunks: &Chunks<'_>, field: &[u8]) -> Result<Option<u64>, OpError> {
@@ -78,7 +119,7 @@ impl<'a> Deadlines<'a> {
             .insert(chunks, Element { key: &[&encode(time), field].concat(), value: &[] })?;
         self.times.first = self.times.first.min(time);
         self.times.last = self.times.last.max(time);
-        Ok(())
+        self.find_seam(chunks)
     }
 
     /// Returns the deadline that `field` had.
@@ -89,6 +130,7 @@ impl<'a> Deadlines<'a> {
     ) -> Result<Option<u64>, OpError> {
         let Some(time) = self.remove_from_order(chunks, field)? else { return Ok(None) };
         self.by_field.remove(chunks, field)?;
+        self.find_seam(chunks)?;
         Ok(Some(self.times.deadline_of(time)))
     }
 

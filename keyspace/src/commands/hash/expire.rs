@@ -124,17 +124,17 @@ const BAD_COUNT: &str = "Number of fields must be a positive integer";
 fn set_deadlines(context: &mut Context<'_>, mut args: Args<'_>, form: TimeForm) -> CommandResult {
     let data = &mut context.data;
     let mut hash = Hash::open_or_new(data, args.take()?)?;
-    let deadline = take_deadline(&mut args, form, data.clock)?;
+    let deadline = take_deadline(&mut args, form, data)?;
     let conditions =
         Conditions::parse(&args.rest()[..1]).inspect(|_| _ = args.take()).unwrap_or_default();
     let fields = parse_fields(args, "Parameter `numFields` should be greater than 0")?;
 
-    let success = if deadline <= data.clock.millis() { REMOVED } else { CHANGED };
+    let success = if data.clock.millis_until(deadline) == 0 { REMOVED } else { CHANGED };
     let outcomes = outcomes_of(data, fields, |field| {
         if hash.get(field)?.is_none() {
             return Ok(NO_SUCH_FIELD);
         }
-        if !conditions.allow(hash.deadline_of(field)?, Some(deadline)) {
+        if !conditions.allow(data.clock, hash.deadline_of(field)?, Some(deadline)) {
             return Ok(CONDITION_NOT_MET);
         }
         hash.expire(field, deadline).map(|()| success)
@@ -150,7 +150,7 @@ fn set_deadlines(context: &mut Context<'_>, mut args: Args<'_>, form: TimeForm) 
 fn tell_deadlines(context: &mut Context<'_>, mut args: Args<'_>, form: TimeForm) -> CommandResult {
     let data = &context.data;
     let hash = Hash::open_or_new(data, args.take()?)?;
-    let millis_left = |deadline: u64| deadline.saturating_sub(data.clock.millis());
+    let millis_left = |deadline: u64| data.clock.millis_until(deadline);
     let time_of = |deadline| match form {
         TimeForm::Seconds => millis_left(deadline).div_ceil(1000),
         TimeForm::Millis => millis_left(deadline),
@@ -186,7 +186,7 @@ fn hpersist(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 /// `HGETEX key [EX | PX | EXAT | PXAT time | PERSIST] FIELDS count field [field …]`
 fn hgetex(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let key = args.take()?;
-    let Options { lifetime, fields, .. } = Options::parse(args, context.data.clock)?;
+    let Options { lifetime, fields, .. } = Options::parse(args, &context.data)?;
     get_and_change(&mut context.data, key, fields, lifetime.unwrap_or(Lifetime::Keep))
 }
 
@@ -230,7 +230,7 @@ fn get_and_change(
 fn hsetex(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let data = &mut context.data;
     let key = args.take()?;
-    let options = Options::parse(args, data.clock)?;
+    let options = Options::parse(args, data)?;
     let (pairs, _) = options.fields.as_chunks();
 
     let mut hash = Hash::open_or_new(data, key)?;
@@ -263,7 +263,7 @@ fn hsetex(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
 /// The notification for fields that get this `deadline`.
 fn event_of(data: &Database<'_>, deadline: u64) -> &'static str {
-    if deadline <= data.clock.millis() { "hdel" } else { "hexpire" }
+    if data.clock.millis_until(deadline) == 0 { "hdel" } else { "hexpire" }
 }
 
 /// The `outcome` for each field. Fails if the reply has no room for them.

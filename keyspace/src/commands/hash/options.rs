@@ -1,7 +1,6 @@
 //! Parses the times, options and lists of fields of the commands on expiring fields.
 
 use super::value::FIELD_UNIX_MILLIS_MAX;
-use crate::clock::Clock;
 use crate::commands::elements::{parse_count, parse_short_count};
 use crate::commands::error::quoted;
 use crate::commands::prelude::*;
@@ -11,18 +10,18 @@ use crate::commands::time::{TimeForm, invalid_time};
 pub(super) fn take_deadline(
     args: &mut Args<'_>,
     form: TimeForm,
-    clock: Clock,
+    data: &Database<'_>,
 ) -> CommandResult<u64> {
     let time = args.take_integer()?;
     if time < 0 {
         return Err(CommandError::new("invalid expire time, must be >= 0"));
     }
     let deadline = match form.expiry(time, args.command())? {
-        Expiry::AfterMillis(millis) => clock.millis().saturating_add(millis),
-        Expiry::AtUnixMillis(millis) => clock.deadline_at(millis),
+        Expiry::AfterMillis(millis) => data.clock.millis().saturating_add(millis),
+        Expiry::AtUnixMillis(millis) => data.deadline_at(millis),
         Expiry::Never | Expiry::Keep => u64::MAX,
     };
-    if clock.unix_millis_of(deadline) > FIELD_UNIX_MILLIS_MAX {
+    if data.clock.unix_millis_of(deadline) > FIELD_UNIX_MILLIS_MAX {
         return Err(invalid_time(args.command()));
     }
     Ok(deadline)
@@ -67,7 +66,7 @@ pub(super) struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    pub(super) fn parse(mut args: Args<'a>, clock: Clock) -> CommandResult<Self> {
+    pub(super) fn parse(mut args: Args<'a>, data: &Database<'_>) -> CommandResult<Self> {
         let sets = args.command() == "hsetex";
         let times =
             if sets { "EX, PX, EXAT, PXAT or KEEPTTL" } else { "EX, PX, EXAT, PXAT or PERSIST" };
@@ -77,7 +76,7 @@ impl<'a> Options<'a> {
             let option = word.to_ascii_uppercase();
             match (option.as_slice(), TimeForm::of_option(&option)) {
                 (_, Some(form)) => {
-                    let deadline = take_deadline(&mut args, form, clock)?;
+                    let deadline = take_deadline(&mut args, form, data)?;
                     set_once(&mut options.lifetime, Lifetime::Until(deadline), times)?;
                 }
                 (b"KEEPTTL", _) if sets => set_once(&mut options.lifetime, Lifetime::Keep, times)?,

@@ -1,48 +1,66 @@
-//! Removes expired fields, a few with each entry that moves the clock.
+//! Removes expired fields, and the keys whose absolute deadline has passed, a few with each entry that moves the clock.
 
 use super::value::{Hash, HashBody};
 use crate::budget::Budget;
+use crate::clock::unix_time_in;
 use crate::collection::Body;
-use crate::collection::field_times::first_field_deadline;
+use crate::collection::field_times::FieldTimes;
 use crate::collection::header::Header;
 use crate::commands::prelude::*;
 use crate::key::{Key, KeyRef};
 use crate::keyspace::Keyspace;
+use crate::listing::Listing;
 
 /// A sweep ends after this many steps: about 2 ms.
 const STEPS_MAX: usize = 100_000;
+
+/// An entry sweeps longer by these steps for each of its operations, so that it removes as many keys as it can write.
+const STEPS_PER_OP: usize = 400;
 
 impl Keyspace {
     /// Removes some expired fields for the entry at `index`, and returns how many.
     #[doc(hidden)]
     pub fn sweep_fields(&mut self, index: u64) -> usize {
-        self.drop_flushed_hash_records();
-        if self.due_hash_record().is_none() {
+        self.sweep_listings(index, 0)
+    }
+
+    /// Like [`sweep_fields`](Self::sweep_fields), for an entry with `op_count` operations.
+    #[doc(hidden)]
+    pub fn sweep_listings(&mut self, index: u64, op_count: usize) -> usize {
+        self.drop_flushed_listings();
+        if self.due_listing().is_none() {
             return 0;
         }
+        let op_count = if self.level().rules().keeps_absolute_times { op_count } else { 0 };
         let mut data = Database::writing(self, index, None);
         data.budget = Budget::unlimited();
 
         let mut removed = 0;
-        while data.budget.spent().steps < STEPS_MAX
-            && let Some(record) = data.keyspace().due_hash_record().map(KeyRef::to_key)
+        while data.budget.spent().steps < STEPS_MAX + op_count * STEPS_PER_OP
+            && let Some(record) = data.keyspace().due_listing().map(KeyRef::to_key)
         {
             data.budget.count(Work::BeginScan { pattern_len: 0 });
             data.budget.count(Work::Write { len: record.bytes().len() });
-            removed += sweep_hash(&mut data, &record);
+            removed += sweep_listed(&mut data, &record);
         }
         removed
     }
 }
 
-/// Sweeps the hash that the due `record` lists, and lists it again if it still has deadlines.
-fn sweep_hash(data: &mut Database<'_>, record: &Key) -> usize {
-    let key = record.listed_hash();
+/// Sweeps the key that the due `record` lists, and lists it again if it still has deadlines.
+fn sweep_listed(data: &mut Database<'_>, record: &Key) -> usize {
+    let key = record.listed_key();
     let keyspace = data.keyspace_mut();
     keyspace.write_own(record, None);
 
     let value = keyspace.tree.get(&key).unwrap_or_default();
-    let first_deadline = first_field_deadline(value);
+    if keyspace.has_passed(value.deadline.filter(|deadline| unix_time_in(*deadline).is_some())) {
+        if !keyspace.postpone_expiry(&key) {
+            keyspace.remove_expired(&key);
+        }
+        return 0;
+    }
+    let first_deadline = FieldTimes::of(value).map(|times| times.first_deadline(keyspace.clock));
     if !keyspace.has_passed(first_deadline) {
         return 0;
     }
@@ -64,7 +82,7 @@ fn sweep_hash(data: &mut Database<'_>, record: &Key) -> usize {
         keyspace.write(key, None);
         return count;
     }
-    keyspace.relist_hash(&key, None, first_deadline);
+    keyspace.relist(&key, Listing::default(), Listing::of(value));
     data.db = key.space();
     remove_expired(data, key.bytes()).expect("only the limits of a budget fail a removal")
 }

@@ -53,8 +53,10 @@ impl HashBody<'_> {
 impl<'a> Hash<'a> {
     pub(crate) fn count(&self) -> Result<usize, OpError> {
         let Some(deadlines) = self.passed_deadlines() else { return Ok(self.body.stored_len()) };
-        let now = self.chunks.data().keyspace().expiry_millis();
-        Ok(self.body.stored_len() - deadlines.count_before(&self.chunks, now)?)
+        let keyspace = self.chunks.data().keyspace();
+        let expired =
+            deadlines.count_before(&self.chunks, keyspace.clock, keyspace.expiry_millis())?;
+        Ok(self.body.stored_len() - expired)
     }
 
     /// The dictionary with the expired fields, for the functions that several types share.
@@ -99,8 +101,10 @@ impl<'a> Hash<'a> {
 
 /// The expiry of fields.
 impl Hash<'_> {
-    pub(crate) fn first_deadline(&self) -> Option<u64> {
-        self.body.deadlines.as_deref().map(Deadlines::earliest)
+    /// The Unix time at which the first field expires, in milliseconds.
+    pub(crate) fn first_expiry_time(&self) -> Option<u64> {
+        let clock = self.chunks.data().clock;
+        self.body.deadlines.as_deref().map(|deadlines| deadlines.earliest_unix_millis(clock))
     }
 
     pub(crate) fn deadline_of(&self, field: &[u8]) -> Result<Option<u64>, OpError> {
@@ -112,7 +116,7 @@ impl Hash<'_> {
 
     /// Lets `field`, which exists, expire at `deadline`. A time that has come removes the field.
     pub(crate) fn expire(&mut self, field: &[u8], deadline: u64) -> Result<(), OpError> {
-        if deadline <= self.chunks.data().clock.millis() {
+        if self.chunks.data().clock.millis_until(deadline) == 0 {
             return self.remove(field).map(drop);
         }
         self.body.deadlines.get_or_insert_default().set(&mut self.chunks, field, deadline)
@@ -133,15 +137,16 @@ impl Hash<'_> {
     }
 
     pub(super) fn first_expired_field(&self) -> Result<Option<Vec<u8>>, OpError> {
-        self.passed_deadlines().map_or(Ok(None), |deadlines| deadlines.earliest_field(&self.chunks))
+        let clock = self.chunks.data().keyspace().clock;
+        self.passed_deadlines()
+            .map_or(Ok(None), |deadlines| deadlines.earliest_field(&self.chunks, clock))
     }
 
     /// The deadlines, if any of them has passed.
     fn passed_deadlines(&self) -> Option<&Deadlines<'_>> {
-        self.body
-            .deadlines
-            .as_deref()
-            .filter(|deadlines| self.has_passed(Some(deadlines.earliest())))
+        let deadlines = self.body.deadlines.as_deref()?;
+        let earliest = deadlines.earliest(self.chunks.data().keyspace().clock);
+        self.has_passed(Some(earliest)).then_some(deadlines)
     }
 
     fn has_passed(&self, deadline: Option<u64>) -> bool {

@@ -18,7 +18,6 @@ const HASH_DIGITS: usize = 40;
 /// sent the source once can send it again.
 #[derive(Clone, Copy)]
 pub(super) enum Origin {
-    #[cfg_attr(not(feature = "scripts"), expect(dead_code, reason = "this build runs no `EVAL`"))]
     Eval = 0,
     Load = 1,
 }
@@ -51,6 +50,11 @@ pub(super) fn insert(data: &mut Database<'_>, hash: &str, source: &[u8], origin:
     }
     let bytes = [&[origin as u8], source].concat().into();
     keyspace.write(key, Some(Value { bytes, changed, ..Value::default() }));
+}
+
+/// Caches a script that `EVAL` has brought.
+pub(crate) fn keep_evaluated(data: &mut Database<'_>, hash: &str, source: &[u8]) {
+    insert(data, hash, source, Origin::Eval);
 }
 
 /// Forgets all scripts.

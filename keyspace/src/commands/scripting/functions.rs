@@ -110,13 +110,6 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// Whether the function of this `name` has neither of the flags `no-writes` and `allow-oom`.
-pub(super) fn may_add_data(data: &Database<'_>, name: &[u8]) -> bool {
-    let excuses = |flag: &String| flag == "no-writes" || flag == "allow-oom";
-    let found = data.keyspace().settings().libraries().find_function(name);
-    found.is_some_and(|(library, position)| !library.functions[position].flags.iter().any(excuses))
-}
-
 /// `FUNCTION LOAD [REPLACE] code`
 fn load(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let options = args.take_many(args.rest().len() - 1)?;

@@ -9,8 +9,8 @@ use crate::commands::args::RunningArguments;
 use crate::commands::error::quoted;
 use crate::commands::prelude::*;
 use crate::commands::routing::Scope;
-use crate::keyspace::fullness::Full;
 use crate::level::prices::Call;
+use crate::level::three::reserve::Full;
 use crate::operation::Protocol;
 
 /// A step pays for this many comparisons of a name with a user's rules.
@@ -20,7 +20,7 @@ const COMPARISONS_PER_STEP: usize = 4;
 pub(super) struct Host<'a, 'b> {
     pub(super) context: &'a mut Context<'b>,
     pub(super) may_write: bool,
-    /// Present while a full store keeps the script from adding to the data.
+    /// Up to level 3: present while a full store keeps the script from adding to the data.
     pub(super) full: Option<Full>,
     /// With several groups, the scope of the keys that the script declares. It may touch no other slot.
     pub(super) declared_scope: Option<Scope>,
@@ -163,8 +163,8 @@ impl Host<'_, '_> {
                 "Write commands are not allowed from read-only scripts.",
             ));
         }
-        if let Some(full) = self.full.filter(|it| self.context.lacks_room(command, arguments, *it))
-        {
+        let level = self.context.data.level();
+        if let Some(full) = self.full.filter(|full| full.refuses(level, command, arguments)) {
             return Err(full.error.into());
         }
 

@@ -22,6 +22,7 @@ mod run;
 #[path = "without_lua.rs"]
 mod run;
 
+pub(crate) use self::cache::keep_evaluated;
 use crate::commands::prelude::*;
 use crate::commands::server::check_flush_mode;
 
@@ -139,19 +140,41 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
 /// Whether `command` runs a script whose shebang line says that it may add to the data: one with
 /// neither of the flags `no-writes` and `allow-oom`. `script` is its source, its hash or the name of a function.
 pub(crate) fn declares_growth(data: &Database<'_>, command: &DataCommand, script: &[u8]) -> bool {
+    let has_excuse = has_flag(data, command, script, &[b"no-writes", b"allow-oom"]);
+    has_excuse.map_or(command.has(DenyOom), |has_excuse| !has_excuse)
+}
+
+/// Whether `command` runs a script or a function with the flag `allow-oom`.
+pub(crate) fn allows_oom(data: &Database<'_>, command: &DataCommand, arguments: &[Bytes]) -> bool {
+    arguments.get(1).and_then(|script| has_flag(data, command, script, &[b"allow-oom"]))
+        == Some(true)
+}
+
+/// Whether the `script` of `command` has one of these `flags`; `None` unless it is a function, or has a shebang line.
+fn has_flag(
+    data: &Database<'_>,
+    command: &DataCommand,
+    script: &[u8],
+    flags: &[&[u8]],
+) -> Option<bool> {
     /// No price pays for this search, and a line with all flags is far shorter.
     const SEARCHED_BYTES_MAX: usize = 256;
 
     let source = match command.name {
         "eval" => script,
-        "evalsha" => data.keyspace().script(script).unwrap_or_default(),
-        "fcall" => return functions::may_add_data(data, script),
-        _ => return command.has(DenyOom),
+        "evalsha" => data.keyspace().script(script)?,
+        "fcall" => {
+            let (library, position) =
+                data.keyspace().settings().libraries().find_function(script)?;
+            let declared = &library.functions[position].flags;
+            return Some(declared.iter().any(|flag| flags.contains(&flag.as_bytes())));
+        }
+        _ => return None,
     };
     let beginning = source.get(..SEARCHED_BYTES_MAX).unwrap_or(source);
     let line = beginning.split(|byte| *byte == b'\n').next().unwrap_or_default();
     let mut words = line.split(|byte| b"=,".contains(byte) || byte.is_ascii_whitespace());
-    line.starts_with(b"#!") && !words.any(|word| matches!(word, b"no-writes" | b"allow-oom"))
+    line.starts_with(b"#!").then(|| words.any(|word| flags.contains(&word)))
 }
 
 /// `EVAL script key-count [key …] [argument …]`

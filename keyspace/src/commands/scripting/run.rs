@@ -2,7 +2,7 @@
 
 use oarlock_lua::{self as lua, Script};
 
-use super::cache::{self, Origin};
+use super::cache;
 use super::host::Host;
 use super::replies::{self, Handover};
 use crate::budget::{Allowance, Budget};
@@ -33,7 +33,10 @@ pub(super) fn from_source(
     let script = compile(context, source)?;
     input.is_cached = context.data.keyspace().script(script.hash().as_bytes()).is_some();
     if access == Access::ReadWrite {
-        cache::insert(&mut context.data, script.hash(), source, Origin::Eval);
+        cache::keep_evaluated(&mut context.data, script.hash(), source);
+        if let Some(effects) = context.effects.as_mut().filter(|_| !input.is_cached) {
+            effects.new_scripts.push((script.hash().to_owned(), source.clone()));
+        }
     }
     run(context, &script, input, access)
 }

@@ -2,6 +2,7 @@
 
 use oarlock_sync::large_work;
 
+use crate::ClientFlags;
 use crate::operation::OpError::{Deferred, NeedsTurn};
 use crate::{Answer, Batch, Database, Keyspace, Level, Op, OpError, Protocol, Watched, execute};
 
@@ -271,8 +272,8 @@ fn a_request_takes_the_permit_once_its_writes_or_replies_exceed_the_free_memory(
 #[test]
 fn the_parts_of_one_client_stay_linked_in_any_selection() {
     let mut batch = Batch::default();
-    batch.push_client(4, &[1..2, 2..3]);
-    batch.push_client(3, &[0..1, 1..3]);
+    batch.push_client(4, &[1..2, 2..3], ClientFlags::default());
+    batch.push_client(3, &[0..1, 1..3], ClientFlags::default());
     for chosen in 0..1 << 7 {
         let positions: Vec<usize> = (0..7).filter(|nth| chosen & (1 << nth) != 0).collect();
         let border = positions.partition_point(|position| *position < 4);

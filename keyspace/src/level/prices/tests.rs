@@ -47,6 +47,8 @@ fn run(keyspace: &mut Keyspace, lines: &[&str]) -> (CommandResult, Cost) {
     let data = Database::writing(keyspace, 2, None);
     let protocol = Protocol::Resp2;
     let mut context = Context {
+        client: crate::ClientFlags::default(),
+        effects: None,
         data,
         commands: &DATA_COMMANDS,
         protocol,

@@ -59,7 +59,7 @@ fn small_or_mostly_deleted_state_is_written_as_a_whole() {
 
 /// Like [`simulate`] with merges in the background, each of which reads four bytes for a byte of a snapshot.
 fn simulate_with_merges(mut live: u64, new: u64, growth: u64, count: u64) -> Cost {
-    let part = |mib| PartSize { bytes: mib * MIB, sections: 1 };
+    let part = |mib| PartSize { bytes: mib * MIB, sections: 1, is_busy: false };
     let mib_of = |parts: &[PartSize]| parts.iter().map(|part| part.bytes / MIB).sum::<u64>();
     let mut parts = vec![part(live)];
     // The parts of each merge, the size of its result, and the snapshot with which it has ended.
@@ -77,8 +77,12 @@ fn simulate_with_merges(mut live: u64, new: u64, growth: u64, count: u64) -> Cos
             cost.mean_written_mib += result;
         }
 
-        let busy = merges.first().zip(merges.last()).map_or(0..0, |(a, b)| a.0.start..b.0.end);
-        if let Some(first) = first_merged(&parts, busy, live * MIB) {
+        for (nth, part) in parts.iter_mut().enumerate() {
+            part.is_busy = merges.iter().any(|(place, ..)| place.contains(&nth));
+        }
+        let due =
+            plan(&parts, live * MIB, DiskRoom::UNLIMITED, || unreachable!("the disk has room"));
+        if let Some(Plan::Join(Range { start: first, .. })) = due {
             let read = mib_of(&parts[first..]);
             merges.retain(|(place, ..)| place.end <= first);
             merges.push((first..parts.len(), read.min(live), now + read.div_ceil(4 * new)));
@@ -101,5 +105,45 @@ fn merges_in_the_background_keep_up_so_that_a_snapshot_writes_only_its_changes()
         assert!(mean_written_mib <= 10 * 40, "{live}: {mean_written_mib} MiB");
         assert!(parts_max <= 2 * MANY_SECTIONS, "{live}: {parts_max} parts");
         assert!(space_percent_max <= 210, "{live}: {space_percent_max} % of the state's size");
+    }
+}
+
+/// Overwrites random keys of a state of `live` MiB on a disk of 1000, 20 MiB for each snapshot. A merge ends with the
+/// snapshot that begins it. Returns the most that the disk has held, with the result of a merge beside its parts.
+fn peak_mib_on_a_small_disk(live: u64) -> u64 {
+    const DISK_BYTES: u64 = 1000 * MIB;
+    const NEW_BYTES: u64 = 20 * MIB;
+
+    // The length of each part, and how much of it is needed.
+    let mut parts: Vec<(u64, u64)> = Vec::new();
+    let mut peak_bytes = 0;
+    for _ in 0..1000 {
+        let whole: u64 = parts.iter().map(|(_, needed)| needed).sum();
+        let used: u64 = parts.iter().map(|(bytes, _)| bytes).sum();
+        let room = DiskRoom::new(DISK_BYTES - used, DISK_BYTES - used, used);
+        let size = |&(bytes, _): &(u64, u64)| PartSize { bytes, sections: 1, is_busy: false };
+        let sizes: Vec<_> = parts.iter().map(size).collect();
+
+        let due = plan(&sizes, whole, room, || parts.iter().map(|(_, needed)| *needed).collect());
+        if let Some(Plan::Join(place) | Plan::Sift(place)) = due {
+            let result = parts[place.clone()].iter().map(|(_, needed)| needed).sum();
+            assert!(result <= room.part_bytes_max(), "{result}");
+            peak_bytes = peak_bytes.max(used + result);
+            parts.splice(place, [(result, result)]);
+        }
+        for (_, needed) in parts.iter_mut().filter(|_| whole >= live * MIB) {
+            *needed -= *needed * NEW_BYTES / whole;
+        }
+        parts.push((NEW_BYTES, NEW_BYTES));
+        assert!(parts.len() < UNMERGED_PARTS_MAX, "{parts:?}");
+    }
+    peak_bytes / MIB
+}
+
+#[test]
+fn a_state_of_over_half_of_its_disk_is_rewritten_without_end() {
+    for (live, at_most) in [(340, 540), (580, 830), (700, 980)] {
+        let peak_mib = peak_mib_on_a_small_disk(live);
+        assert!(peak_mib <= at_most, "{live} MiB take {peak_mib}");
     }
 }

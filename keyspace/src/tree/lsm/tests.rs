@@ -53,8 +53,8 @@ struct World {
     /// The last snapshot.
     current: Option<Snapshot>,
     /// The largest number of sections so far.
-    /// How many merges began at the first part, and how many later.
-    merges: [usize; 2],
+    /// How many merges took all parts, how many the newest ones, and how many left later parts out.
+    merges: [usize; 3],
     most_sections: usize,
     /// The last view, and the records that it must have.
     viewing: Option<(TreeView, Vec<Vec<u8>>)>,
@@ -101,7 +101,7 @@ impl World {
             random,
             freezing: None,
             current: None,
-            merges: [0; 2],
+            merges: [0; 3],
             most_sections: 0,
             viewing: None,
             most_frozen: 0,
@@ -243,6 +243,8 @@ impl World {
         let keep = |parts: &[u64], new: u64, whole: u64| {
             ((new ^ whole) as usize % (4 * parts.len() + 1)).min(parts.len())
         };
+        let small_disk = DiskRoom::with_parts_of(self.random.u64(100..3000));
+        self.data.tree.disk_room = self.random.bool().then_some(small_disk);
         let frozen = self.data.tree.freeze(current.as_ref(), 0, keep);
         let head = head_of(&self.data);
         let whole = encode(&self.data);
@@ -257,11 +259,13 @@ impl World {
         let bytes = section_of(&head, cleared_spaces, records);
         let mut kept = frozen.kept_parts();
         let busy = 0..self.random.usize(..=kept.len());
-        if let Some((first, mut merge)) = frozen.next_merge(&kept, busy, self.random.u64(..2000)) {
+        let busy = std::slice::from_ref(&busy).split_at(self.random.usize(..2)).0;
+        if let Some((place, mut merge)) = frozen.next_merge(&kept, busy, self.random.u64(..2000)) {
             let mut merged = Vec::new();
             while !merge.advance(self.random.u64(..200), &mut merged).unwrap() {}
-            kept.splice(first.., [snapshot_of(merged).parts()[0].clone()]);
-            self.merges[usize::from(first > 0)] += 1;
+            let kind = if place.end < kept.len() { 2 } else { usize::from(place.start > 0) };
+            self.merges[kind] += 1;
+            kept.splice(place, [snapshot_of(merged).parts()[0].clone()]);
         }
         if kept.is_empty() {
             assert!(bytes == whole, "a frozen state has changed");
@@ -304,7 +308,7 @@ impl World {
 fn no_answer_depends_on_the_table_that_a_key_is_in() {
     let mut most_sections = 0;
     let mut most_frozen = 0;
-    let mut merges = [0; 2];
+    let mut merges = [0; 3];
     for seed in 0..300 {
         println!("seed {seed}");
         let mut world = World::new(seed);
@@ -329,7 +333,7 @@ fn no_answer_depends_on_the_table_that_a_key_is_in() {
         compare(&world.data.tree, &world.model);
         most_sections = most_sections.max(world.most_sections);
         most_frozen = most_frozen.max(world.most_frozen);
-        merges = [0, 1].map(|nth| merges[nth] + world.merges[nth]);
+        merges = [0, 1, 2].map(|nth| merges[nth] + world.merges[nth]);
     }
     assert!(merges.iter().all(|count| *count >= 10), "{merges:?}");
     assert!(most_sections > 2 && most_frozen > 2, "{most_sections}, {most_frozen}");

@@ -139,6 +139,22 @@ impl Section {
             .map(|raw| raw.decode().expect(INTACT))
     }
 
+    /// The record that has the byte at this `offset` from the first record, or else the next one.
+    pub(crate) fn record_at(&self, offset: usize) -> Option<Record<'_>> {
+        let wanted = self.layout.records.start + offset;
+        let block = self.blocks.get(self.blocks.partition_point(|it| it.records.end <= wanted))?;
+        let Range { start, end } = block.records;
+        let first = start + self.index(block).start_before(wanted.saturating_sub(start));
+
+        let mut rest = &self.part[first..end];
+        loop {
+            let raw = take_intact(&mut rest)?;
+            if end - rest.len() > wanted {
+                return Some(raw.decode().expect(INTACT));
+            }
+        }
+    }
+
     /// The records in a `range` of the part.
     fn scan(&self, range: Range<usize>) -> impl Iterator<Item = RawRecord<'_>> + Clone {
         let mut rest = &self.part[range.clone()];

@@ -353,7 +353,8 @@ impl CommandQueue {
             (bytes, answer_bytes_max) = (bytes_with_it, answers_with_it);
             self.bytes -= waiting.request.bytes.min(COUNTED_BYTES_MAX);
             lane.ops -= waiting.request.ops.len();
-            batch.push_client(waiting.request.ops.len(), &waiting.request.transactions);
+            let StoreRequest { transactions, flags, .. } = &waiting.request;
+            batch.push_client(waiting.request.ops.len(), transactions, *flags);
             parts.push(BatchPart {
                 token: waiting.token,
                 ops: waiting.request.ops.len(),

@@ -100,7 +100,7 @@ impl Connection {
     fn execute(&self, request: StoreRequest) -> Result<Answers, ExecuteError> {
         let mut batch = Batch::default();
         batch.takes_turn = request.sharing == Sharing::Turn;
-        batch.push_client(request.ops.len(), &request.transactions);
+        batch.push_client(request.ops.len(), &request.transactions, request.flags);
 
         let (promise, awaited) = promise();
         let done = Box::new(move |result: BatchResult| promise.keep(result.of_only_client()));

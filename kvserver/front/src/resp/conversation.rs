@@ -17,6 +17,7 @@
 //! | `dispatch` | takes the next command, and decides who executes it |
 //! | `rights` | checks that the client may give it |
 //! | `back_pressure`, `allowance` | let a write wait for eviction, unless its client writes little |
+//! | `standing` | knows whether the client may use the reserve of a full store |
 //! | `pipelining` | collects the commands on data, and plain transactions |
 //! | `local` | executes other transactions, and the commands about connection and node |
 //! | `waiting` | sleeps in a command that waits for data |
@@ -52,6 +53,7 @@ mod pipelining;
 mod precedence;
 mod rights;
 mod signs;
+mod standing;
 mod subscribing;
 mod tools;
 mod unshown;
@@ -141,6 +143,8 @@ pub(super) struct Conversation {
     signs: Signs,
     precedence: Precedence,
     allowance: Allowance,
+    /// Until then the client is a consumer.
+    consumes_until: Option<Instant>,
     fences: Fences,
     /// Whether the connection is closed once the present burst has its errors.
     closes_after_burst: bool,
@@ -178,6 +182,7 @@ impl Conversation {
             signs: Signs::default(),
             precedence: Precedence::default(),
             allowance: Allowance::default(),
+            consumes_until: None,
             fences: Fences::default(),
             closes_after_burst: false,
             awaited_naming_at: None,
@@ -249,8 +254,18 @@ impl Conversation {
         took: Duration,
         out: &mut Vec<u8>,
     ) -> Option<StoreRequest> {
+        let result = result.map(|answers| self.note_takes(answers));
+        let result = result.as_deref().map_err(|error| *error);
         let noted = result.ok().and_then(|it| level_note::added_to(it, &*self.front.store));
-        let result = noted.as_deref().map_or(result, Ok);
+        self.on_result(noted.as_deref().map_or(result, Ok), took, out)
+    }
+
+    fn on_result(
+        &mut self,
+        result: Result<&[Answer], &ExecuteError>,
+        took: Duration,
+        out: &mut Vec<u8>,
+    ) -> Option<StoreRequest> {
         let InFlight { sent, takes_turn } =
             self.in_flight.take().expect("the store answers only requests in flight");
         let answers = result.unwrap_or_default();
@@ -330,6 +345,7 @@ impl Conversation {
         if request.bytes > TRIED_BYTES_MAX {
             request.sharing = Sharing::Turn;
         }
+        request.flags = self.flags();
         self.subscribing.on_sent();
         self.plan_fence(&request.ops);
         self.observer.on_sent(&request.ops);

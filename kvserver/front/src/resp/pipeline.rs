@@ -17,7 +17,8 @@ use std::{mem, slice};
 use oarlock_keyspace::commands::{CommandError, CommandId, Planned};
 use oarlock_keyspace::reply::Writer;
 use oarlock_keyspace::{
-    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Batch, Caller, Op, OpError, SizeLimits,
+    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Batch, Caller, ClientFlags, Op, OpError,
+    SizeLimits,
 };
 use smallvec::SmallVec;
 
@@ -55,6 +56,8 @@ pub(super) struct StoreRequest {
     pub(super) transactions: Positions,
     /// The client's user when its operations were admitted; `None` for the node's own operations.
     pub(super) caller: Option<Caller>,
+    /// The conversation sets these as it sends the request.
+    pub(super) flags: ClientFlags,
 }
 
 impl StoreRequest {
@@ -230,6 +233,7 @@ impl Pipeline {
             sharing: if writes { Sharing::Writes } else { Sharing::Reads },
             transactions: Positions::default(),
             caller,
+            flags: ClientFlags::default(),
         };
         let sent =
             SentPipeline { commands, transactions, again, early: Vec::new(), is_unshared: false };

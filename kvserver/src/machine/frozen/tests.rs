@@ -136,8 +136,8 @@ fn after_a_rewrite_has_yielded_a_merge_drops_the_deleted_records() {
     machine.published(&snapshot);
 
     let next = machine.freeze(Some(&snapshot), Room::Enough).unwrap();
-    let (first, mut merge) = next.next_merge(next.below(), 0..0).unwrap();
+    let (place, mut merge) = next.next_merge(next.below(), &[]).unwrap();
     let mut merged = Vec::new();
     assert!(merge.advance(u64::MAX, &mut merged).unwrap());
-    assert_eq!((first, merged.len() / 4_000_000), (0, 18));
+    assert_eq!((place.start, merged.len() / 4_000_000), (0, 18));
 }

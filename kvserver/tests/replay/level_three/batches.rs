@@ -113,7 +113,7 @@ fn the_linked_parts_of_a_client_replay_as_released() {
     for takes_turn in [false, true] {
         let mut batch = Batch::default();
         batch.takes_turn = takes_turn;
-        batch.push_client(6, &[1..3, 4..6]);
+        batch.push_client(6, &[1..3, 4..6], oarlock_keyspace::ClientFlags::default());
         batch.push(1, false);
 
         let answers = scene.send(Sent::Alone, [&ops[..], &[Op::Batch(batch)]].concat());

@@ -8,8 +8,8 @@ use crate::mistake;
 use crate::rules::due::Due;
 use crate::types::{Entry, EntryId, Index, PeerId, Snapshot};
 
-/// A snapshot transfer is not resumed after the follower has been silent for this long. The
-/// follower gets the newest snapshot instead, so that the leader need not keep the older one.
+/// A snapshot transfer is not resumed after the follower has been silent for this long, or has had no room for a
+/// chunk. The follower gets the newest snapshot instead, so that the leader need not keep the older one.
 const TRANSFER_RESUMABLE_FOR: Duration = Duration::from_secs(10);
 
 /// A leader whose writes are instant holds entries back for this long at most, and only so many.
@@ -434,7 +434,9 @@ impl Progress {
                 // A chunk is large, so it gets twice the time-out of other messages.
                 let lost_at =
                     transfer.sent_at.map(|sent| sent + view.patience * 2 * transfer.patience);
-                let is_resumable = view.now < self.last_contact + TRANSFER_RESUMABLE_FOR;
+                let stuck_since = transfer.first_sent_at.filter(|_| self.room == Some(false));
+                let is_resumable =
+                    view.now < stuck_since.unwrap_or(self.last_contact) + TRANSFER_RESUMABLE_FOR;
                 let next_message =
                     if is_resumable { NextMessage::Chunk } else { NextMessage::BeginSnapshot };
                 (next_message, lost_at.unwrap_or(self.send_after))
@@ -472,6 +474,7 @@ impl Progress {
             // flight.
             if offset != transfer.offset {
                 transfer.offset = offset;
+                transfer.first_sent_at = None;
                 transfer.sent_at = None;
                 self.send_after = now;
             }
@@ -494,6 +497,7 @@ impl Progress {
             snapshot,
             offset: 0,
             sent_at: None,
+            first_sent_at: None,
             patience: 1,
         });
         self.forget_in_flight();

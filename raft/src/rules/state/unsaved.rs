@@ -5,6 +5,7 @@
 //! written, the applier may use the memory that is left, in step with the snapshot's progress. So a
 //! long snapshot slows the applier evenly, and does not let it run ahead and then stop it for long.
 //! Work is allowed in the same way, but too much of it only makes the applier rest between batches.
+//! A disk with little room bounds the same bytes, unless its snapshots fail.
 
 use std::time::{Duration, Instant};
 
@@ -31,6 +32,9 @@ pub(crate) struct Bounds {
     pub(crate) unapplied_bytes_max: u64,
     /// The size of the log at which a snapshot begins.
     pub(crate) log_bytes_max: u64,
+    /// The bytes of applied entries and changes at which the disk's free space calls for a snapshot. As many again
+    /// are allowed while that is written.
+    pub(crate) disk_bytes_max: u64,
     /// The work at which a snapshot begins.
     pub(crate) work_max: Duration,
     /// Whether snapshots write mostly changes. Then a costly snapshot raises `work_max`, and the applier
@@ -45,6 +49,7 @@ impl Default for Bounds {
             unsaved_bytes_max: u64::MAX,
             unapplied_bytes_max: u64::MAX,
             log_bytes_max: u64::MAX,
+            disk_bytes_max: u64::MAX,
             work_max: Duration::MAX,
             is_incremental: false,
         }
@@ -130,7 +135,7 @@ impl Unsaved {
 
     /// Whether a snapshot should begin.
     pub(crate) fn is_costly(&self) -> bool {
-        self.bytes() > self.bounds.unsaved_bytes_max / 3
+        self.bytes() > self.bounds.disk_bytes_max.min(self.bounds.unsaved_bytes_max / 3)
             || self.recent.work > self.work_max()
             || self.freeing_snapshots > 0
     }
@@ -156,6 +161,14 @@ impl Unsaved {
     /// Whether the applier must wait for a snapshot.
     pub(crate) fn is_full(&self) -> bool {
         self.bytes() >= self.bytes_allowed()
+    }
+
+    /// Whether the applier has got further ahead of the snapshot under way than the disk has room for.
+    pub(crate) fn outruns_disk(&self) -> bool {
+        self.saving.is_some_and(|saving| {
+            let allowed = self.bounds.disk_bytes_max / 1000 * u64::from(saving.allowed());
+            self.bytes().saturating_sub(saving.bytes) > allowed
+        })
     }
 
     /// The most memory that may be used at this moment.
@@ -210,7 +223,8 @@ impl Unsaved {
 
         let micros = |time: Duration| time.as_micros() as u64;
         let work = if self.bounds.is_incremental { micros(self.recent.work) } else { 0 };
-        by_memory.max(permille(work, micros(self.work_beside_snapshot()) * 2 / 3))
+        let by_disk = permille(recent_bytes, self.bounds.disk_bytes_max / 2);
+        by_memory.max(by_disk).max(permille(work, micros(self.work_beside_snapshot()) * 2 / 3))
     }
 
     /// Records that a snapshot of everything so far has begun.

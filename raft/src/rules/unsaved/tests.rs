@@ -18,6 +18,7 @@ const BOUNDS: Bounds = Bounds {
     unsaved_bytes_max: 120_000,
     unapplied_bytes_max: 10_000,
     log_bytes_max: 1 << 30,
+    disk_bytes_max: u64::MAX,
     work_max: WORK_MIN,
     is_incremental: true,
 };
@@ -213,4 +214,21 @@ fn a_follower_that_was_away_gets_the_entries_behind_early_snapshots_while_they_f
         let first = args.entries.first().map(|entry| entry.id.index);
         assert_eq!(first, is_kept.then_some(1), "after {snapshots} snapshots");
     }
+}
+
+#[test]
+fn a_tight_disk_starts_a_snapshot_and_holds_the_applier_until_that_has_gone_on() {
+    let (mut rules, now) = alone();
+    let bounds = Bounds { disk_bytes_max: 10_000, ..BOUNDS };
+    let nothing = Cost { log_bytes: 0, work: Duration::ZERO };
+    rules.count_applied(nothing, 10_000, bounds, now);
+    assert_eq!(rules.costly_reason(), None);
+    rules.count_applied(nothing, 10_001, bounds, now);
+    assert!(takes_entries(&mut rules, now));
+    begin(&mut rules, now);
+
+    rules.count_applied(nothing, 19_000, bounds, now);
+    assert!(!takes_entries(&mut rules, now));
+    rules.on_snapshot_progress(1000);
+    assert!(takes_entries(&mut rules, now));
 }

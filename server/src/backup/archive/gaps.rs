@@ -52,6 +52,8 @@ struct Suspect {
     since: Instant,
     /// Whether this process has archived earlier entries of the group.
     has_predecessor: bool,
+    /// Whether this node has removed the earlier entries. They may have been those of the other nodes' runs.
+    is_cut: bool,
     verdict: Option<Verdict>,
 }
 
@@ -91,6 +93,7 @@ impl Runs {
                 run,
                 since: Instant::now(),
                 has_predecessor,
+                is_cut: false,
                 verdict: None,
             });
         }
@@ -99,6 +102,20 @@ impl Runs {
     /// Notes that the files of `group` may be gone.
     pub(super) fn lose(&mut self, group: u64) {
         self.latest.insert(group, None);
+    }
+
+    /// Notes that the entries of `group` up to `last` were removed, which were committed by this Unix `time`.
+    pub(super) fn cut(&mut self, group: u64, last: u64, time: Duration) {
+        self.lose(group);
+        let run = Run { first: last + 1, last, began: time.as_secs() };
+        self.suspects.push(Suspect {
+            group,
+            run,
+            since: Instant::now(),
+            has_predecessor: true,
+            is_cut: true,
+            verdict: None,
+        });
     }
 
     pub(in crate::backup) fn report(&self) -> ArchiveReport {
@@ -160,6 +177,7 @@ pub(in crate::backup) fn recall(runs: &Mutex<Runs>, archive: &Path, node: u64, s
             if follows_gap && file.node == node && file.time < start {
                 let run = Run { first: file.first, last, began: first_time_of(&file).as_secs() };
                 let suspect = Suspect {
+                    is_cut: false,
                     group,
                     run,
                     since: Instant::now(),
@@ -214,7 +232,7 @@ impl Suspect {
         let covers =
             |run: &Run| run.last >= needed && (run.first <= first_missing || run.began < newest);
         let mut elsewhere = others.iter().filter_map(|report| report.runs.get(&self.group));
-        if first_missing > needed || elsewhere.any(covers) {
+        if first_missing > needed || (!self.is_cut && elsewhere.any(covers)) {
             Verdict::Covered
         } else if present.is_some() || self.has_predecessor {
             Verdict::Gap

@@ -1,6 +1,6 @@
 //! Removes the files of an archive that no backup needs, that are there twice, or that the disk has no room for.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::ops::RangeInclusive;
@@ -135,6 +135,20 @@ impl Pruner {
         }
         Ok(())
     }
+}
+
+/// Removes the oldest closed files of `archive` until `bytes` of its disk are free, whatever they hold. Returns the
+/// last removed file of each group.
+pub(super) fn give_way(archive: &Path, bytes: u64) -> io::Result<BTreeMap<u64, ArchiveFile>> {
+    let mut closed = Vec::new();
+    for group in groups_in(archive)? {
+        let files = ArchiveFile::list(&[folder_of(archive, group)])?;
+        closed.extend(files.into_iter().filter(|it| it.last.is_some()).map(|it| (group, it)));
+    }
+    closed.sort_by_key(|(_, file)| file.committed_by());
+
+    let doomed = closed.into_iter().take_while(|_| Room::at(archive, bytes) == Room::None);
+    doomed.map(|(group, file)| remove(&file).map(|()| (group, file))).collect()
 }
 
 /// The indexes in closed `files`, which are sorted.

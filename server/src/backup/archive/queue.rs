@@ -3,6 +3,7 @@
 //! An applier never waits for the archive. If the queue is full, its entries are dropped.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use oarlock_kvserver::sharding::LogTap;
@@ -49,6 +50,18 @@ pub(crate) struct Status {
     pub(crate) is_full: bool,
     /// When files were last removed before their time because of that.
     pub(crate) shortened_at: Option<Instant>,
+    /// The archive's folder, if it is on the disk of the node's data.
+    pub(super) beside_data: Option<PathBuf>,
+    /// The size of that data. So much stays free for its merges and its growth, even at the cost of a gap.
+    pub(super) store_bytes: u64,
+}
+
+impl Status {
+    /// The archive grows only while this many bytes of its disk are free.
+    pub(super) fn bytes_left_free(&self) -> u64 {
+        // The reserve may be seconds old.
+        self.reserve_bytes.max(self.beside_data.as_ref().map_or(0, |_| 2 * self.store_bytes))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -94,6 +107,13 @@ impl LogTap for Queue {
 }
 
 impl Queue {
+    /// Notes the size of the node's files. Returns the archive's folder, if it would give up its room for them.
+    pub(crate) fn yield_to_store_of(&self, store_bytes: u64) -> Option<PathBuf> {
+        let mut status = self.status.lock();
+        status.store_bytes = store_bytes;
+        status.beside_data.clone()
+    }
+
     /// For how long the oldest entry has waited for its sync.
     pub(crate) fn lag(&self) -> Duration {
         let state = self.state.lock();

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use oarlock_sync::threads::Thread;
 
 use super::blocks;
 use super::names::{ArchiveFile, FILE_AGE_MAX, folder_of, unix_time};
-use super::pruner::Room;
+use super::pruner::{self, Room};
 use super::queue::{Entries, Queue};
 use crate::backup::incomplete::SUFFIX;
 use crate::backup::readers::Readers;
@@ -56,7 +56,8 @@ impl Writer {
         Self { queue, archive, node, file_age, open: BTreeMap::new(), links: BTreeMap::new() }
     }
 
-    pub(in crate::backup) fn run(mut self) {
+    /// `data` is the node's directory.
+    pub(in crate::backup) fn run(mut self, data: &Path) {
         let mut unwritten = Entries::new();
         let mut deadline = Instant::now();
         loop {
@@ -64,6 +65,7 @@ impl Writer {
             let is_last = self.queue.wait_for_entries(&mut unwritten, deadline);
             deadline = Instant::now() + ROUND_INTERVAL;
 
+            self.give_way_to(data);
             self.round(&mut unwritten, is_last);
             self.queue.end_round(&unwritten, is_last);
             if is_last {
@@ -72,8 +74,35 @@ impl Writer {
         }
     }
 
+    /// Frees the room that the store needs, if its `data` is on the same disk. The disk limit counts on that.
+    fn give_way_to(&mut self, data: &Path) {
+        let device_of = |path: &Path| Some(path.metadata().ok()?.dev());
+        let is_beside = device_of(&self.archive).is_some_and(|own| Some(own) == device_of(data));
+        let mut status = self.queue.status.lock();
+        status.beside_data = is_beside.then(|| self.archive.clone());
+        let store_bytes = status.store_bytes;
+        drop(status);
+        if !is_beside || Room::at(&self.archive, store_bytes) != Room::None {
+            return;
+        }
+
+        // A file that cannot be closed stays.
+        _ = self.close_files(true);
+        let removed = pruner::give_way(&self.archive, store_bytes).inspect_err(|error| {
+            log::warn!("cannot remove files of {}: {error}", self.archive.display());
+        });
+        for (group, file) in removed.unwrap_or_default() {
+            let last = file.last.unwrap_or(file.first);
+            log::warn!(
+                "removed the archived log of group {group} up to entry {last}: the data needs its room"
+            );
+            self.queue.runs.lock().cut(group, last, file.committed_by());
+            self.queue.status.lock().shortened_at = Some(Instant::now());
+        }
+    }
+
     pub(super) fn round(&mut self, unwritten: &mut Entries, is_last: bool) {
-        let reserve_bytes = self.queue.status.lock().reserve_bytes;
+        let reserve_bytes = self.queue.status.lock().bytes_left_free();
         let is_full = Room::at(&self.archive, reserve_bytes) == Room::None;
 
         let mut outcome = self.close_files(false);

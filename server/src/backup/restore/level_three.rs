@@ -160,7 +160,7 @@ fn write_archive(dir: &Path) {
         let queue = Arc::<Queue>::default();
         queue.take(FIRST.0, entries);
         queue.close(Duration::ZERO);
-        Writer::new(queue, archive_of(dir, CLUSTER), NODE, Duration::MAX).run();
+        Writer::new(queue, archive_of(dir, CLUSTER), NODE, Duration::MAX).run(dir);
     }
 }
 

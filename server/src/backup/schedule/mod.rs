@@ -96,7 +96,8 @@ impl Schedule {
         };
         let writer =
             Writer::new(Arc::clone(queue), archive_of(&backups.dir, cluster_id), me, backups.every);
-        Thread::needed("backup-archive").spawn_detached(move || writer.run())?;
+        let data = config.dir.clone();
+        Thread::needed("backup-archive").spawn_detached(move || writer.run(&data))?;
         Ok(Some(Archiving(Arc::clone(queue))))
     }
 

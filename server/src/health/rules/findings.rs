@@ -347,7 +347,7 @@ impl Fault<'_> {
             Kind::FullDisk => finding(
                 "has a full disk".to_owned(),
                 "Free space on that disk, or enlarge it. Until then the node cannot be relied on to take \
-                 new entries.",
+                 new entries. If its own data leaves no room for the leader's snapshot, delete keys or replace the node.",
             ),
             Kind::CutOff => finding(
                 format!("does not hear the leader{in_groups}"),

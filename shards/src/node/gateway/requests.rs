@@ -5,9 +5,10 @@
 
 use std::sync::Arc;
 
+use oarlock_keyspace::{ClientFlags, Level};
 use oarlock_kvserver::resp::gateway::{Checked, GatewayUser};
 use oarlock_kvserver::sharding::{Action, Counted, Scope, ServiceRequest, scope_of};
-use oarlock_kvserver::{Answer, Answers, ClientId, Op, REQUEST_BYTES_MAX, SizeLimits};
+use oarlock_kvserver::{Answer, Answers, ClientId, Op, OpError, REQUEST_BYTES_MAX, SizeLimits};
 use oarlock_rpc::codec;
 
 use crate::config::{FIRST, GroupId};
@@ -39,7 +40,12 @@ pub(super) fn admit(
     group: GroupId,
     user: &GatewayUser,
     limits: SizeLimits,
+    level: Level,
 ) -> Result<Admitted, Forbidden> {
+    // An older member would read flags as a number of operations.
+    if let Some(batch) = request.batch.as_mut().filter(|_| level < ClientFlags::LEVEL) {
+        batch.clear_flags();
+    }
     let sent = request.callers.take();
     let check = |mut ops: Vec<&mut Op>| {
         let are_of_clients = ops.iter().all(|op| is_of_client(op));
@@ -109,16 +115,16 @@ fn is_of_client(op: &Op) -> bool {
 }
 
 impl Admitted {
-    /// Calls `done` with the `answers` as the gateway gets them; with `None` if they cannot be read. If they have
+    /// Calls `done` with the `answers` as the gateway gets them. If they have
     /// changed the settings, the node's `clients` first bring those to the other groups.
     pub(super) fn finish(
         self,
         answers: Answers,
         clients: &Arc<GroupClients>,
-        done: impl FnOnce(Option<Answers>) + Send + 'static,
+        done: impl FnOnce(Answers) + Send + 'static,
     ) {
         if self.form != AnswerForm::OfBroadcast && !self.checked.has_receivers() {
-            return done(Some(answers));
+            return done(answers);
         }
         let counted = |answers: &Answers| {
             let mut answers = answers.to_vec();
@@ -128,21 +134,21 @@ impl Admitted {
         let ([Answer::Bytes(encoded)], AnswerForm::OfShard | AnswerForm::OfBroadcast) =
             (&*answers, self.form)
         else {
-            return done(Some(if self.form == AnswerForm::Plain {
-                counted(&answers)
-            } else {
-                answers
-            }));
+            return done(if self.form == AnswerForm::Plain { counted(&answers) } else { answers });
         };
 
         let output = match codec::decode(encoded) {
             Ok(ShardOutput::Answers(answers)) => ShardOutput::Answers(counted(&answers)),
             Ok(output) => output,
-            Err(_) => return done(None),
+            // The output may have the settings, so it is not passed on unread.
+            Err(_) => return done(vec![Answer::Nil].into()),
         };
         clients.finish_change_of_settings(output, move |output| {
-            let encoded = codec::encode(&output).ok();
-            done(encoded.map(|it| vec![Answer::Bytes(it.into())].into()));
+            let too_large = Answer::Error(OpError::AnswerTooLarge);
+            done(
+                vec![codec::encode(&output).map_or(too_large, |it| Answer::Bytes(it.into()))]
+                    .into(),
+            );
         });
     }
 }

@@ -126,7 +126,8 @@ impl GatewayService {
         let Some(mut request) = ServiceRequest::of_call(args, limits) else {
             return answer(reply, &KvReply::TooLarge);
         };
-        let Ok(admitted) = requests::admit(&mut request, group, &user, limits) else {
+        let level = self.node.store.known_level();
+        let Ok(admitted) = requests::admit(&mut request, group, &user, limits, level) else {
             return answer(reply, &KvReply::Answers(vec![Answer::Nil].into()));
         };
         if admitted.checked.is_paused || !self.can_check(group, &admitted) {
@@ -138,9 +139,7 @@ impl GatewayService {
             (Some(KvReply::Answers(answers)), Some(clients)) => {
                 user.on_executed(&admitted.checked);
                 admitted.finish(answers, &clients, |answers| {
-                    if let Some(answers) = answers {
-                        answer(reply, &KvReply::Answers(answers));
-                    }
+                    answer(reply, &KvReply::Answers(answers));
                 });
             }
             (Some(KvReply::Answers(_)) | None, _) => {}

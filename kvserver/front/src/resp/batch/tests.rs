@@ -101,6 +101,7 @@ fn request(op: Op, count: usize, sharing: Sharing) -> StoreRequest {
         sharing,
         transactions: Positions::default(),
         caller: None,
+        flags: oarlock_keyspace::ClientFlags::default(),
     }
 }
 

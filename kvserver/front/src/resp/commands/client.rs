@@ -158,17 +158,17 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Connection,
         arity: Exactly(3),
         flags: &[Admin, NoScript, Loading, Stale],
-        handler: Local(accept_on_or_off),
+        handler: Local(|_, args| take_on_or_off(args).map(|_| Reply::ok())),
         ..DEFAULTS
     },
     Command {
         name: "client|no-touch",
-        summary: "Accepts ON or OFF, without effect",
+        summary: "With ON, the connection's reads protect no key from eviction",
         since: "7.2.0",
         group: Group::Connection,
         arity: Exactly(3),
         flags: &[NoScript, Loading, Stale],
-        handler: Local(accept_on_or_off),
+        handler: Local(no_touch),
         ..DEFAULTS
     },
     Command {
@@ -257,10 +257,16 @@ fn reply(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(Reply::ok())
 }
 
-/// `CLIENT NO-EVICT | NO-TOUCH ON | OFF`. Neither setting has an effect here.
-fn accept_on_or_off(_: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+/// `CLIENT NO-TOUCH ON | OFF`
+fn no_touch(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    context.state.touches_no_keys = take_on_or_off(args)?;
+    Ok(Reply::ok())
+}
+
+fn take_on_or_off(mut args: Args<'_>) -> CommandResult<bool> {
     match args.take_keyword().as_deref() {
-        Some(b"ON" | b"OFF") => Ok(Reply::ok()),
+        Some(b"ON") => Ok(true),
+        Some(b"OFF") => Ok(false),
         _ => Err(CommandError::Syntax),
     }
 }

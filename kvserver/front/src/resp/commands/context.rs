@@ -160,6 +160,8 @@ pub(crate) struct ClientState {
     pub(crate) wants_only_file: bool,
     /// Only a cluster client sends `READONLY`.
     pub(crate) has_sent_readonly: bool,
+    /// Whether the client's reads protect no key from eviction.
+    pub(crate) touches_no_keys: bool,
     /// The survey for the present command.
     pub(in crate::resp) survey: Option<Arc<Survey>>,
     /// Whether the last command that may wait found data at once.
@@ -195,6 +197,7 @@ impl ClientState {
             late_reply: None,
             wants_only_file: false,
             has_sent_readonly: false,
+            touches_no_keys: false,
             resends_at_switch,
             awaited_kills: None,
             survey: None,

@@ -27,7 +27,10 @@ pub(super) const MISSING: &[Missing] = &[
         names: "migrate",
         reason: "a command cannot call another server; use DUMP and RESTORE",
     },
-    Missing { names: "module", reason: "native code could compute differently at each replica" },
+    Missing {
+        names: "module|load module|loadex module|unload",
+        reason: "native code could compute differently at each replica",
+    },
     Missing { names: "shutdown", reason: "a node stops at SIGTERM" },
     Missing {
         names: "pfdebug pfselftest script|debug",

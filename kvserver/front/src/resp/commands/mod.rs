@@ -15,6 +15,7 @@ mod info;
 mod latency;
 mod memory;
 pub(super) mod missing;
+mod module;
 mod monitor;
 #[cfg(test)]
 mod page;

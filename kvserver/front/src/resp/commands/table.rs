@@ -8,8 +8,8 @@ use oarlock_keyspace::reply::Reply;
 
 use super::context::{Command, Handler};
 use super::{
-    acl, client, cluster, command, config, connection, info, latency, memory, monitor, pubsub,
-    saving, sentinel, server, slowlog, tracking, transactions,
+    acl, client, cluster, command, config, connection, info, latency, memory, module, monitor,
+    pubsub, saving, sentinel, server, slowlog, tracking, transactions,
 };
 use crate::resp::server_state::{COMMANDS_MAX, FrontEnd};
 
@@ -30,6 +30,7 @@ pub(crate) static COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
         info::COMMANDS,
         latency::COMMANDS,
         memory::COMMANDS,
+        module::COMMANDS,
         monitor::COMMANDS,
         pubsub::COMMANDS,
         saving::COMMANDS,

@@ -8,6 +8,7 @@
 use std::time::Duration;
 use std::{iter, mem};
 
+use oarlock_keyspace::ClientFlags;
 use oarlock_keyspace::commands::KeyFlag::Ro;
 use oarlock_keyspace::commands::{Arguments, Keys, database};
 use oarlock_keyspace::reply::Writer;
@@ -152,6 +153,7 @@ pub(in crate::resp) fn watch(
         sharing: Sharing::Writes,
         transactions: one_transaction(keys.len()),
         caller: state.caller(),
+        flags: ClientFlags::default(),
     };
     Ok(TransactionStep { request: Some(request), sent: SentTransaction::Watch { keys } })
 }
@@ -170,6 +172,7 @@ pub(in crate::resp) fn config_get(
         sharing: Sharing::Reads,
         transactions: Positions::default(),
         caller: state.caller(),
+        flags: ClientFlags::default(),
     });
     TransactionStep { request, sent: SentTransaction::ConfigGet { patterns } }
 }
@@ -213,7 +216,9 @@ pub(in crate::resp) fn exec(
 
     let caller = state.caller();
     let transactions = one_transaction(ops.len());
-    let request = StoreRequest { ops, bytes, answer_bytes_max, sharing, transactions, caller };
+    let flags = ClientFlags::default();
+    let request =
+        StoreRequest { ops, bytes, answer_bytes_max, sharing, transactions, caller, flags };
     Ok(TransactionStep { request: Some(request), sent })
 }
 

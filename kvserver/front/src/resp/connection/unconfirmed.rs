@@ -24,7 +24,7 @@ use socket2::SockRef;
 /// which the store returns a delivery by itself.
 const STALL_MAX: Duration = Duration::from_secs(5);
 
-/// The longest time for which a delivery is held.
+/// The longest time for which a delivery is held after its reply has arrived.
 pub(in crate::resp) const HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// Beyond this many held deliveries, earlier input ends the holds too. A long pipeline of pops would
@@ -273,6 +273,11 @@ impl Unconfirmed {
         let is_under_way = self.deliveries.get(arrived).is_some_and(|it| it.end != UNPLACED);
         self.stalled_since = is_under_way.then(|| self.stalled_since.unwrap_or(now));
 
+        // A reply may be late, and its client has the whole hold after that.
+        let first_late = arrived.max(self.first_held());
+        for delivery in self.deliveries.range_mut(first_late..) {
+            delivery.held_until = Some(now + HOLD_MAX);
+        }
         self.end_holds_while(|it| it.held_until <= Some(now));
         let confirmed = arrived.min(self.first_held()).min(self.first_awaiting());
         self.deliveries.drain(..confirmed).map(|it| it.receipt)
@@ -333,4 +338,38 @@ pub(in crate::resp) fn acknowledged_bytes(stream: &TcpStream, written: u64) -> u
     // `TIOCOUTQ`, writes one `int` through the pointer, or nothing if it fails.
     unsafe { libc::ioctl(stream.as_raw_fd(), libc::TIOCOUTQ, &raw mut outstanding) };
     written.saturating_sub(outstanding.unsigned_abs().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use oarlock_keyspace::{Batch, Database, Keyspace, Level, Op, Protocol, execute_in_batch};
+
+    use super::*;
+
+    #[test]
+    fn the_hold_of_a_late_reply_begins_at_its_arrival() {
+        let mut keyspace = Keyspace::default();
+        keyspace.raise_level(Level::HIGHEST);
+        let ops: [Op; 2] = ["RPUSH jobs 1", "BLPOP jobs 0"].map(|line| {
+            let words = line.split(' ').map(Into::into).collect();
+            Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words }
+        });
+        let mut batch = Batch::default();
+        batch.notes_deliveries = true;
+        batch.push(2, false);
+        let answers =
+            execute_in_batch(Database::writing(&mut keyspace, 1, None), &ops, Some(&batch));
+
+        let began = Instant::now();
+        let mut unconfirmed = Unconfirmed::default();
+        unconfirmed.add(&answers, began);
+        unconfirmed.place(20, || 0);
+        let looks =
+            [(0, 1200), (20, 1220), (20, 2100), (20, 2300)].map(|(acknowledged, millis)| {
+                unconfirmed
+                    .take_arrived(acknowledged, began + Duration::from_millis(millis))
+                    .count()
+            });
+        assert_eq!(looks, [0, 0, 0, 1]);
+    }
 }

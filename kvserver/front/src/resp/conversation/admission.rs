@@ -4,6 +4,7 @@
 //! refuses a command, and before it judges a password. A password then works at every node as soon as it is
 //! set, and at none once it is removed.
 
+use oarlock_keyspace::ClientFlags;
 use oarlock_keyspace::commands::{Arguments, CommandError, Flag};
 use oarlock_keyspace::users::{DEFAULT_USER, Denial, PasswordHash};
 use oarlock_keyspace::{Answer, Bytes};
@@ -133,6 +134,7 @@ impl UserCheck {
             answer_bytes_max: op.answer_bytes_max(),
             ops: [op].into(),
             bytes: READ_BYTES,
+            flags: ClientFlags::default(),
             // After a long command, reads of overdue keys wait for the renewals of locks. A login may precede a renewal.
             // The store of a gateway answers this request itself.
             sharing: if front.store.is_working_long() || front.is_gateway {

@@ -12,7 +12,7 @@ use oarlock_keyspace::commands::{
     Attempt, CommandError, CommandId, CommandResult, Finding, WaitingCall,
 };
 use oarlock_keyspace::reply::Reply;
-use oarlock_keyspace::{Answer, OpError};
+use oarlock_keyspace::{Answer, ClientFlags, OpError};
 
 use crate::listeners::{Listeners, Waiter};
 use crate::resp::commands::context::ClientState;
@@ -204,6 +204,7 @@ impl Blocked {
             answer_bytes_max: planned.answer_bytes_max,
             transactions: Positions::default(),
             caller: None,
+            flags: ClientFlags::default(),
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Instant;
 use oarlock_keyspace::commands::{DATA_COMMANDS, Flag, Group};
 use oarlock_keyspace::shown::ShownCommand;
 use oarlock_keyspace::users::Denial;
-use oarlock_keyspace::{Answer, Bytes, Caller, Callers, Message, Op, keys_of};
+use oarlock_keyspace::{Answer, Bytes, Caller, Callers, Level, LoginCheck, Message, Op, keys_of};
 
 use crate::listeners::journal::{NewsBatch, Selection};
 use crate::listeners::taps::line_of;
@@ -16,7 +16,6 @@ use crate::mistake::NodeMistake;
 use crate::resp::commands::context::Command;
 use crate::resp::commands::pubsub;
 use crate::resp::commands::table::COMMANDS;
-use crate::resp::pipeline::error_code_of;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::denials::Refusal;
 use crate::resp::server_state::subscriptions::{COUNTING_WORK_MAX, Topic, queue_bytes_max};
@@ -68,10 +67,16 @@ impl GatewayUser {
         let mut trackers = sent.into_iter().flat_map(Callers::trackers);
         let mut work = COUNTING_WORK_MAX;
         let admitted = self.login.caller_of_gateway(true);
+        // Only the store knows from which key a delivery came.
+        let checks_settlements =
+            !self.is_unrestricted() && self.front.store.known_level() >= Level::FOUR;
 
         for (position, op) in ops.iter_mut().enumerate() {
             let verdict = self.authorize(op);
             let mut caller = match &verdict {
+                Ok(()) if checks_settlements && matches!(op, Op::Settle { .. }) => {
+                    self.login.user.as_caller(0, LoginCheck::Settlement)
+                }
                 Ok(()) => admitted.clone(),
                 Err(denial) => {
                     checked.needed_changes = Some(self.login.changes());
@@ -193,10 +198,10 @@ impl Checked {
     /// Puts the numbers of receivers into the `answers` to `PUBLISH`. Neither the store nor a gateway knows them.
     pub fn count_receivers(&self, answers: &mut [Answer]) {
         for (position, count) in &self.receivers {
-            let is_done =
-                |it: &&mut Answer| matches!(it, Answer::Reply(_)) && error_code_of(it).is_none();
-            if let Some(answer) = answers.get_mut(*position).filter(is_done) {
-                *answer = Answer::Reply(format!(":{count}\r\n").as_str().into());
+            if let Some(Answer::Reply(reply) | Answer::Taken(reply)) = answers.get_mut(*position)
+                && !reply.starts_with(b"-")
+            {
+                *reply = format!(":{count}\r\n").as_str().into();
             }
         }
     }

@@ -27,8 +27,8 @@ const COMMANDS: [&str; 15] = [
 /// One such command, with the protocol of its reply.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HomeCommand {
-    pub(in crate::resp) words: Vec<Bytes>,
-    pub(in crate::resp) protocol: Protocol,
+    pub(crate) words: Vec<Bytes>,
+    pub(crate) protocol: Protocol,
 }
 
 impl Wire for HomeCommand {
@@ -36,6 +36,6 @@ impl Wire for HomeCommand {
 }
 
 /// Whether the command with this `name` is one for a gateway's home.
-pub(in crate::resp) fn is_for_home(name: &str) -> bool {
+pub(crate) fn is_for_home(name: &str) -> bool {
     COMMANDS.contains(&name)
 }

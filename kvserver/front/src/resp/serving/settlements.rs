@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
+use oarlock_keyspace::ClientFlags;
 use oarlock_keyspace::{ANSWER_ITEM_BYTES, Op, Receipt, Settlement};
 
 use crate::resp::Destination;
@@ -161,6 +162,7 @@ fn request_for(settlements: &[Pending], sharing: Sharing) -> StoreRequest {
         sharing,
         transactions: Positions::default(),
         caller: None,
+        flags: ClientFlags::default(),
     }
 }
 

@@ -213,7 +213,7 @@ fn transaction_after_a_refused_watch_is_aborted() {
 
 #[test]
 fn unsupported_command_aborts_its_transaction() {
-    for never in ["MODULE LIST", "SCRIPT DEBUG YES"] {
+    for never in ["MODULE LOAD x", "SCRIPT DEBUG YES"] {
         let mut client = TestClient::new();
         let replies = client.send_lines(&format!("MULTI\nSETNX k v\n{never}\nEXEC\nGET k"));
         assert!(replies.starts_with("+OK\r\n+QUEUED\r\n-ERR "), "{replies}");

@@ -106,6 +106,26 @@ fn no_old_snapshot_is_kept_for_a_follower_that_is_gone() {
     assert_eq!(after(10), Due::Now(NextMessage::BeginSnapshot));
 }
 
+#[test]
+fn no_old_snapshot_is_kept_for_a_follower_that_has_no_room_for_it() {
+    #[expect(clippy::disallowed_methods, reason = "an origin for stated times")]
+    let began = leader_view(Instant::now());
+    let mut follower = Progress::new(1, began.now);
+    let base = EntryId::new(50, 1);
+    let meta = oarlock_storage::SnapshotMeta { last_included: base, ..Default::default() };
+    follower.begin_transfer(Snapshot::new(meta, std::sync::Arc::new(vec![7; 100])));
+    let ReplicationMode::Snapshot(transfer) = &mut follower.mode else { unreachable!() };
+    transfer.first_sent_at = Some(began.now);
+
+    let now = began.now + TRANSFER_RESUMABLE_FOR;
+    follower.last_sent = now;
+    follower.last_contact = now;
+    for (has_room, next) in [(true, NextMessage::Chunk), (false, NextMessage::BeginSnapshot)] {
+        follower.room = Some(has_room);
+        assert_eq!(follower.next_message(&LeaderView { now, base, ..began }), Due::Now(next));
+    }
+}
+
 /// On a slow link a chunk is resent before its reply arrives, so the leader gets two replies.
 #[test]
 fn two_replies_to_a_chunk_do_not_send_the_next_twice() {

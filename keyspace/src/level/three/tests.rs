@@ -1,7 +1,7 @@
 //! Tests of what a full store takes and refuses.
 
 use crate::collection::tests::TestStore;
-use crate::{Answer, Op, OpError, Protocol, execute};
+use crate::{Answer, Level, Op, OpError, Protocol, execute};
 
 /// A `~` stands for a space within a word.
 fn is_refused(store: &mut TestStore, transaction: &str) -> bool {
@@ -17,7 +17,7 @@ fn is_refused(store: &mut TestStore, transaction: &str) -> bool {
 #[test]
 fn a_full_store_takes_the_books_of_workers_until_its_reserve_is_spent() {
     for is_of_disks in [false, true] {
-        let mut store = TestStore::new();
+        let mut store = TestStore::at(Level::THREE);
         if is_of_disks {
             store.keyspace.set_disk_limit(Some(1000));
         } else {
@@ -70,7 +70,7 @@ fn a_full_store_takes_the_books_of_workers_until_its_reserve_is_spent() {
 
 #[test]
 fn a_deleted_collection_stops_counting_at_once() {
-    let mut store = TestStore::new();
+    let mut store = TestStore::at(Level::THREE);
     let job = "j".repeat(3000);
     store.call(["RPUSH", "queue"].into_iter().chain(std::iter::repeat_n(&*job, 2000)));
     store.check("CONFIG SET maxmemory 100kb");

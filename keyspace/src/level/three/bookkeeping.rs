@@ -4,7 +4,10 @@
 //! A worker registers, locks its job and records the result with the same commands by which producers add data.
 //! Only the names of the keys, or the fields of a job, tell the two apart. These names belong to the level.
 
-use crate::keyspace::fullness::Reserve;
+use super::reserve::{Full, Reserve};
+use crate::bytes::Bytes;
+use crate::commands::spec::Spec;
+use crate::level::Level;
 
 /// A key is of the books if it has one of these parts. A library may put a prefix before its names.
 const PARTS: &[&str] = &[
@@ -46,8 +49,16 @@ const NEW_JOB_SECONDS: f64 = 0.25;
 /// Sidekiq 8 counts in milliseconds, and earlier versions in seconds. A time above this is in milliseconds.
 const SECONDS_MAX: f64 = 1e11;
 
+impl Full {
+    /// Whether a store of `level` that is so full refuses a command.
+    pub(crate) fn refuses<H>(self, level: Level, command: &Spec<H>, arguments: &[Bytes]) -> bool {
+        command.needs_room_at(level, arguments)
+            && !may_add(self.reserve, command.keys_in(arguments), arguments)
+    }
+}
+
 /// Whether a full store with this `reserve` takes the command with these `keys` and `words`.
-pub(crate) fn may_add(
+fn may_add(
     reserve: Reserve,
     keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     words: &[impl AsRef<[u8]>],
@@ -64,7 +75,7 @@ pub(crate) fn may_add(
 }
 
 /// Whether a full store with this `reserve` takes any write to `key`.
-pub(crate) fn may_add_to(reserve: Reserve, key: &[u8]) -> bool {
+pub(super) fn may_add_to(reserve: Reserve, key: &[u8]) -> bool {
     let is_taken = |key: &str| match reserve {
         Reserve::Absent => false,
         Reserve::Spent => is_vital(key),
@@ -122,7 +133,7 @@ fn is_note_of_bullmq(words: &[impl AsRef<[u8]>]) -> bool {
 
 /// Whether the command with these `words` moves a job that the store has taken already. The rest of its transaction
 /// may put that job, or those that depend on it, into a queue.
-pub(crate) fn moves_job_on(words: &[impl AsRef<[u8]>]) -> bool {
+pub(super) fn moves_job_on(words: &[impl AsRef<[u8]>]) -> bool {
     let [name, key, .., element] = words else { return false };
     let key = key.as_ref();
     let element = element.as_ref();

@@ -1,0 +1,274 @@
+//! Tests of what a full store takes and refuses.
+
+use crate::collection::tests::TestStore;
+use crate::{Answer, Batch, ClientFlags, Op, OpError, Protocol, execute_in_batch};
+
+const LIMIT: u64 = 100_000;
+
+const PRODUCER: ClientFlags =
+    ClientFlags { hears_of_takes: true, is_consumer: false, touches_no_keys: false };
+const CONSUMER: ClientFlags = ClientFlags { is_consumer: true, ..PRODUCER };
+
+fn limit(store: &mut TestStore, is_of_disks: bool) {
+    if is_of_disks {
+        store.keyspace.set_disk_limit(Some(LIMIT));
+    } else {
+        store.check(&format!("CONFIG SET maxmemory {LIMIT}"));
+    }
+}
+
+/// A store that a queue has filled, under `maxmemory` and under the disk limit.
+fn full_stores() -> [TestStore; 2] {
+    [false, true].map(|is_of_disks| {
+        let mut store = TestStore::new();
+        store.check("SET note abc; ZADD window 1 a 2 b");
+        limit(&mut store, is_of_disks);
+        repeat_until_refused(&mut store, PRODUCER, "RPUSH queue KB");
+        store
+    })
+}
+
+/// The answers to commands that `;` separates, as one transaction. A `~` stands for a space within a word, `^` for a
+/// line break, and `KB` for 1000 bytes.
+fn send(store: &mut TestStore, flags: ClientFlags, transaction: &str) -> Vec<Answer> {
+    let word_of = |word: &str| {
+        word.replace('~', " ").replace('^', "\n").replace("KB", &"x".repeat(1000)).as_str().into()
+    };
+    let op_of = |line: &str| {
+        let words = line.split_whitespace().map(word_of).collect();
+        Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words }
+    };
+    let ops: Vec<Op> = transaction.split(';').map(op_of).collect();
+    let mut batch = Batch::default();
+    batch.push_client(ops.len(), std::slice::from_ref(&(0..ops.len())), flags);
+    execute_in_batch(store.data(), &ops, Some(&batch)).to_vec()
+}
+
+fn is_refused(store: &mut TestStore, flags: ClientFlags, transaction: &str) -> bool {
+    let answers = send(store, flags, transaction);
+    assert!(!matches!(&answers[0], Answer::Reply(it) if it.starts_with(b"-")), "{answers:?}");
+    let is_refusal =
+        |it: &Answer| matches!(it, Answer::Error(OpError::OutOfMemory | OpError::DisksAreFull));
+    answers.iter().all(is_refusal)
+}
+
+/// Returns the size of the data afterwards, in percent of the limit. Each `#n` is another number each time.
+fn repeat_until_refused(store: &mut TestStore, flags: ClientFlags, transaction: &str) -> u64 {
+    let mut texts = (0..1000).map(|nth| transaction.replace("#n", &nth.to_string()));
+    assert!(texts.any(|text| is_refused(store, flags, &text)), "{transaction} is never refused");
+    100 * store.keyspace.content_bytes() / LIMIT
+}
+
+#[test]
+fn a_full_store_refuses_what_grows_and_leaves_no_trace_of_it() {
+    for mut store in full_stores() {
+        store.check("CONFIG SET notify-keyspace-events KEA");
+        let bytes = store.keyspace.content_bytes();
+        for growing in [
+            "SET new 1",
+            "APPEND note d",
+            r#"LPUSH queue:q {"created_at":1800000000.5,"enqueued_at":1800000005.1}"#,
+            "DEL note; SET other KB",
+            "HSET rq:job:1 a 1; RPUSH rq:queue:q 1",
+            "EVAL redis.call('del','note')~redis.pcall('set','a',ARGV[1]) 0 KB",
+            "FUNCTION LOAD #!lua~name=a^redis.register_function('f',function()~end)",
+        ] {
+            assert!(is_refused(&mut store, PRODUCER, growing), "{growing}");
+            assert_eq!(store.keyspace.content_bytes(), bytes, "{growing}");
+        }
+        assert_eq!(store.messages(), [""; 0]);
+        store.check("GET note => $3 abc");
+
+        for steady in ["SET note xyz", "SET note KB NX", "ZADD window 3 a", "DEL note; SET n 1"] {
+            assert!(!is_refused(&mut store, PRODUCER, steady), "{steady}");
+        }
+    }
+}
+
+#[test]
+fn no_flag_name_or_script_passes_the_end_of_the_reserve_and_pops_still_work() {
+    for (flags, transaction, percent_min, percent_max) in [
+        (CONSUMER, "RPUSH queue KB", 110, 117),
+        (PRODUCER, "SET celery-task-meta-#n KB", 110, 117),
+        (PRODUCER, "EVAL #!lua~flags=allow-oom^redis.call('rpush','queue',ARGV[1]) 0 KB", 110, 117),
+        (
+            PRODUCER,
+            "EVAL redis.call('lpop','queue')~redis.call('rpush','done',ARGV[1],ARGV[1]) 0 KB",
+            117,
+            122,
+        ),
+    ] {
+        for mut store in full_stores() {
+            let percent = repeat_until_refused(&mut store, flags, transaction);
+            assert!((percent_min..=percent_max).contains(&percent), "{transaction}: {percent} %");
+
+            store.restart();
+            assert!(
+                is_refused(&mut store, flags, &transaction.replace("#n", "again")),
+                "{transaction}"
+            );
+            for shrinking in
+                ["LMOVE queue active LEFT LEFT", "RPOP queue", "DEL note", "FLUSHALL", "SET a KB"]
+            {
+                assert!(!is_refused(&mut store, PRODUCER, shrinking), "{shrinking}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_script_that_takes_a_job_has_room_after_consumers_have_used_theirs() {
+    for mut store in full_stores() {
+        repeat_until_refused(&mut store, CONSUMER, "RPUSH queue KB");
+        let fetch = "EVAL redis.call('set','lock',ARGV[1])~return~redis.call('rpoplpush','queue','active') 0 KB";
+        assert!(matches!(send(&mut store, PRODUCER, fetch)[..], [Answer::Taken(_)]));
+    }
+}
+
+#[test]
+fn only_a_client_that_has_taken_elements_hears_so() {
+    let [mut store, _] = full_stores();
+    for (transaction, has_taken) in [
+        ("LPOP queue", true),
+        ("ZREM window a", true),
+        ("ZREM window a", false),
+        ("LTRIM queue 1 -1", false),
+        ("DEL note", false),
+    ] {
+        let answers = send(&mut store, PRODUCER, transaction);
+        assert_eq!(matches!(answers[..], [Answer::Taken(_)]), has_taken, "{transaction}");
+    }
+    assert!(matches!(
+        send(&mut store, ClientFlags::default(), "LPOP queue")[..],
+        [Answer::Reply(_)]
+    ));
+}
+
+#[test]
+fn the_reserve_begins_at_the_data_if_the_limit_was_lowered() {
+    let [mut store, _] = full_stores();
+    store.check("CONFIG SET maxmemory 0; SET more x; CONFIG SET maxmemory 1");
+    assert!((110..=117).contains(&repeat_until_refused(&mut store, CONSUMER, "RPUSH queue KB")));
+}
+
+#[test]
+fn a_script_cannot_jump_over_the_disk_limit() {
+    let mut store = TestStore::new();
+    store.keyspace.set_disk_limit(Some(LIMIT));
+    assert!(is_refused(
+        &mut store,
+        PRODUCER,
+        "EVAL for~i=1,130~do~redis.call('set',i,ARGV[1])~end 0 KB"
+    ));
+    assert!(!is_refused(
+        &mut store,
+        PRODUCER,
+        "EVAL for~i=1,90~do~redis.call('set',i,ARGV[1])~end 0 KB"
+    ));
+}
+
+#[test]
+fn an_operator_lists_further_keys() {
+    let [mut store, _] = full_stores();
+    assert!(is_refused(&mut store, PRODUCER, "SET arq:result:1 1"));
+    store.call(["CONFIG", "SET", "reserve-keys", " arq:result:*\n arq:retry:* "]);
+    store.restart();
+
+    store.check("CONFIG GET reserve-keys => *2 $12 reserve-keys $24 arq:result:* arq:retry:*");
+    assert!(!is_refused(&mut store, PRODUCER, "SET arq:result:1 1"));
+    assert!(is_refused(&mut store, PRODUCER, "SET celery-task-meta-1 1"));
+}
+
+#[test]
+fn a_refused_script_stays_cached() {
+    let [mut store, _] = full_stores();
+    assert!(is_refused(&mut store, PRODUCER, "EVAL redis.call('set','a',1) 0"));
+    let hash = oarlock_lua::sha1_hex(b"redis.call('set','a',1)");
+    store.check(&format!("SCRIPT EXISTS {hash} => *1 :1"));
+}
+
+#[test]
+fn a_deleted_collection_stops_counting_at_once() {
+    let mut store = TestStore::new();
+    let job = "j".repeat(3000);
+    store.call(["RPUSH", "queue"].into_iter().chain(std::iter::repeat_n(&*job, 2000)));
+    store.check("CONFIG SET maxmemory 100kb");
+    assert!(is_refused(&mut store, PRODUCER, "SET a 1"));
+
+    store.send("DEL queue");
+    assert!(!is_refused(&mut store, PRODUCER, "SET a 1"));
+    assert!(store.keyspace.has_garbage());
+}
+
+#[test]
+fn names_deadlines_and_claims_have_an_end_too() {
+    for transaction in [
+        "SMOVE members #nKB #n",
+        "XAUTOCLAIM stream group #nKB 0 0",
+        "RENAME small#n #nKB",
+        "EVAL redis.call('rename',KEYS[1],KEYS[2]) 2 small#n #nKB",
+    ] {
+        for is_of_disks in [false, true] {
+            let mut store = TestStore::new();
+            store.send("XADD stream 1 a b");
+            store.send("XGROUP CREATE stream group 0");
+            store.send("XREADGROUP GROUP group first STREAMS stream >");
+            for nth in 0..200 {
+                store.send(&format!("SADD members {nth}"));
+                store.send(&format!("SET small{nth} 1"));
+            }
+            limit(&mut store, is_of_disks);
+            let percent = repeat_until_refused(&mut store, PRODUCER, transaction);
+            assert!((100..125).contains(&percent), "{transaction}: {percent} %");
+        }
+    }
+
+    let mut store = TestStore::new();
+    limit(&mut store, true);
+    repeat_until_refused(&mut store, PRODUCER, &format!("SET #n{} 1", "k".repeat(200)));
+    repeat_until_refused(&mut store, PRODUCER, &format!("EXPIRE #n{} 1000", "k".repeat(200)));
+    assert!((120..125).contains(&(100 * store.keyspace.state_bytes() / LIMIT)));
+}
+
+#[test]
+fn nothing_jumps_from_below_maxmemory_over_the_reserve() {
+    let mut store = TestStore::new();
+    store.check("CONFIG SET maxmemory 4m; SETRANGE big 3000000 x");
+    for (flags, jump) in [
+        (PRODUCER, "SETRANGE other 1300000 x"),
+        (PRODUCER, "SETBIT big 35000000 1"),
+        (PRODUCER, "COPY big copy"),
+        (PRODUCER, "SETRANGE a 600000 x; SETRANGE b 700000 x"),
+        (CONSUMER, "EVAL for~i=1,1700~do~redis.call('set',i,ARGV[1])~end 0 KB"),
+    ] {
+        assert!(is_refused(&mut store, flags, jump), "{jump}");
+        assert!(store.keyspace.content_bytes() < 3_001_000, "{jump}");
+    }
+
+    // A consumer that crosses the limit has no further reserve above that.
+    assert!(!is_refused(&mut store, CONSUMER, "SETRANGE a 800000 x; SETRANGE b 790000 x"));
+    assert!(is_refused(&mut store, CONSUMER, "SETRANGE c 20000 x"));
+}
+
+#[test]
+fn a_sliding_window_is_a_producer_and_a_scheduler_is_none() {
+    let [mut store, _] = full_stores();
+    assert!(is_refused(&mut store, PRODUCER, "ZREMRANGEBYSCORE window 0 1; RPUSH queue KB"));
+    let answers = send(&mut store, PRODUCER, "ZREMRANGEBYSCORE window 0 1");
+    assert!(matches!(answers[..], [Answer::Taken(_)]));
+}
+
+#[test]
+fn the_reserve_follows_the_data_down_to_a_lowered_limit() {
+    let [mut store, _] = full_stores();
+    store.check("CONFIG SET maxmemory 1; LTRIM queue 0 49");
+    assert!((55..=60).contains(&repeat_until_refused(&mut store, CONSUMER, "RPUSH queue KB")));
+}
+
+#[test]
+fn far_above_the_disk_limit_producers_replace_no_value() {
+    let [_, mut store] = full_stores();
+    store.keyspace.set_disk_limit(Some(LIMIT / 2));
+    assert!(is_refused(&mut store, PRODUCER, "SET note xyz"));
+    assert!(!is_refused(&mut store, PRODUCER, "DEL note"));
+}

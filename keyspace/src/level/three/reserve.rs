@@ -1,0 +1,67 @@
+//! The reserve of a full store, for the books of its workers. It begins at the size that the store had when it became
+//! full, which may be far above the limit.
+
+use crate::key::FULL_SINCE;
+use crate::keyspace::Keyspace;
+use crate::operation::OpError;
+
+/// The reserve above `maxmemory` is this many times the data. A failed job with its error is far longer than a new one.
+const RESERVE_FACTOR: u64 = 7;
+
+const RESERVE_BYTES_MIN: u64 = 1 << 20;
+
+/// The data is above one of its limits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Full {
+    /// The answer to a command that adds to the data.
+    pub(crate) error: OpError,
+    pub(crate) reserve: Reserve,
+}
+
+/// Whether a full store has room in its reserve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reserve {
+    /// The level has none.
+    Absent,
+    Spent,
+    Left,
+}
+
+impl Full {
+    /// How full `keyspace` is for the next command.
+    ///
+    /// Deleted data must stop counting at once, but the size of the garbage is not known. So while there is garbage,
+    /// each command frees some, and may use the reserve until the data has doubled.
+    pub(super) fn of(keyspace: &mut Keyspace) -> Option<Self> {
+        if !keyspace.level().rules().can_be_emptied {
+            return keyspace.exceeded_limit().map(|error| Self { error, reserve: Reserve::Absent });
+        }
+        let error = keyspace.exceeded_limit_after_freeing();
+
+        let noted = keyspace.number_in(FULL_SINCE);
+        let full_since = error.map(|_| noted.unwrap_or_else(|| keyspace.state_bytes()));
+        if full_since != noted {
+            keyspace.set_number_in(FULL_SINCE, full_since);
+        }
+
+        let (error, full_since) = error.zip(full_since)?;
+        let reserve_bytes = RESERVE_BYTES_MIN.max(match error {
+            OpError::DisksAreFull => full_since / 2,
+            _ => RESERVE_FACTOR * full_since,
+        });
+        let has_reserve = keyspace.state_bytes() < full_since + reserve_bytes;
+        let reserve = if has_reserve { Reserve::Left } else { Reserve::Spent };
+        let may_be_garbage =
+            has_reserve && keyspace.has_garbage() && keyspace.state_bytes() / 2 < full_since;
+        (!may_be_garbage).then_some(Self { error, reserve })
+    }
+}
+
+impl Keyspace {
+    /// Whether the data may exceed the disk limit by half.
+    #[doc(hidden)]
+    pub fn has_wide_reserve(&self) -> bool {
+        let rules = self.level().rules();
+        rules.can_be_emptied && !rules.judges_by_effect
+    }
+}

@@ -1,0 +1,37 @@
+//! When a sweep must look at a key, besides at the deadline in its deadline record (`keyspace::listings`).
+
+use crate::clock::unix_time_in;
+use crate::collection::field_times::FieldTimes;
+use crate::key::Value;
+
+/// The deadlines by which one key is listed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Listing {
+    /// The earliest relative deadline of a field.
+    pub(crate) of_field: Option<u64>,
+    /// The earliest absolute deadline of the key or of a field.
+    pub(crate) absolute: Option<u64>,
+}
+
+impl Listing {
+    #[inline]
+    pub(crate) fn of(value: Value<&[u8]>) -> Self {
+        Self::new(value.deadline, FieldTimes::of(value))
+    }
+
+    /// The listing of a key with this `deadline`, whose fields have these `times`.
+    #[inline]
+    pub(crate) fn new(deadline: Option<u64>, times: Option<FieldTimes>) -> Self {
+        let is_absolute = |deadline: &u64| unix_time_in(*deadline).is_some();
+        let of_key = deadline.filter(is_absolute);
+        let Some(times) = times else { return Self { of_field: None, absolute: of_key } };
+        Self {
+            of_field: times.first_deadlines().find(|deadline| !is_absolute(deadline)),
+            absolute: times.first_deadlines().filter(is_absolute).chain(of_key).min(),
+        }
+    }
+
+    pub(crate) fn deadlines(self) -> impl Iterator<Item = u64> {
+        self.of_field.into_iter().chain(self.absolute)
+    }
+}

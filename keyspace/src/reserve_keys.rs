@@ -1,0 +1,67 @@
+//! The setting `reserve-keys`: the patterns of the keys to which any client may add from the reserve of a full store.
+//!
+//! A worker writes its heartbeats, locks and results on other connections than the one by which it takes jobs. The
+//! store cannot tell those from a producer's.
+
+use std::sync::LazyLock;
+
+use crate::glob::Pattern;
+
+/// The most bytes of all patterns.
+const TEXT_BYTES_MAX: usize = 4096;
+
+/// A longer key matches no pattern. No price pays for the comparisons.
+const KEY_BYTES_MAX: usize = 1024;
+
+/// The notes of Celery, RQ, Sidekiq, `BullMQ`, Dramatiq and huey, in this order. It belongs to the level.
+const DEFAULT_TEXT: &str = "*_kombu.* *unacked *unacked_index *unacked_mutex *celery-task-meta-* \
+    *celery-taskset-meta-* *.reply.celery.pidbox* \
+    rq:clean_registries:* rq:execution* rq:failed:* rq:finished:* rq:job:* rq:results:* rq:scheduler* rq:wip:* \
+    rq:worker* rq:*:intermediate:first_seen:* \
+    processes retry dead stat:failed* stat:processed* j|* *:work *:workers \
+    *:*:[0-9a-f][0-9a-f][0-9a-f][0-9a-f][0-9a-f][0-9a-f][0-9a-f][0-9a-f][0-9a-f][0-9a-f][0-9a-f][0-9a-f] \
+    *:stalled *:stalled-check bull:*:lock bull:*:meta \
+    *:__heartbeats__ \
+    huey.results.* huey.errors.* huey.schedule.*";
+
+/// The value of the setting until it is set.
+pub(crate) static DEFAULT: LazyLock<ReserveKeys> = LazyLock::new(|| ReserveKeys::of(DEFAULT_TEXT));
+
+/// Patterns in the language of `KEYS`, which white space separates.
+#[derive(Debug)]
+pub(crate) struct ReserveKeys {
+    text: String,
+    patterns: Vec<Pattern>,
+}
+
+impl ReserveKeys {
+    /// An error says what the setting takes.
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let text = str::from_utf8(bytes).ok().filter(|text| text.len() <= TEXT_BYTES_MAX);
+        text.map(Self::of).ok_or_else(|| {
+            format!("argument must be patterns of keys, in at most {TEXT_BYTES_MAX} bytes of UTF-8")
+        })
+    }
+
+    fn of(text: &str) -> Self {
+        let words: Vec<&str> = text.split_ascii_whitespace().collect();
+        let patterns = words.iter().map(|word| Pattern::new(word.as_bytes())).collect();
+        Self { text: words.join(" "), patterns }
+    }
+
+    pub(crate) fn text(&self) -> &str {
+        &self.text
+    }
+
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        key.len() <= KEY_BYTES_MAX && self.patterns.iter().any(|pattern| pattern.matches(key))
+    }
+}
+
+impl PartialEq for ReserveKeys {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Eq for ReserveKeys {}

@@ -1,0 +1,53 @@
+//! Tells which records of a snapshot's sections are still needed. So a part in the middle of a snapshot can be
+//! written again without its dead records, and a disk needs no room for a second copy of the state.
+
+use std::io;
+
+use crate::key::{Record, has_space, space_of};
+use crate::tree::section::Section;
+
+/// A section is judged by this many of its records.
+const SAMPLES: u64 = 64;
+
+/// The sections on either side of those that are merged.
+#[derive(Default)]
+pub(super) struct Sieve {
+    /// At least those before the merged ones; `None` keeps every tombstone.
+    pub(super) older: Option<Vec<Section>>,
+    pub(super) newer: Vec<Section>,
+}
+
+impl Sieve {
+    /// Whether no section comes before the merged ones, so that nothing needs to be hidden.
+    pub(super) fn is_bottom(&self) -> bool {
+        self.older.as_ref().is_some_and(Vec::is_empty)
+    }
+
+    /// Verifies the indexes and filters of the older sections. A damaged one could drop a tombstone that is needed.
+    pub(super) fn verify(&self) -> io::Result<()> {
+        self.older.iter().flatten().try_for_each(Section::verify_index)
+    }
+
+    pub(super) fn keeps(&self, record: Record<'_>) -> bool {
+        is_needed(record, self.older.as_deref(), &self.newer)
+    }
+}
+
+/// About how many bytes of the `nth` of all `sections` are still needed.
+pub(super) fn needed_bytes(sections: &[Section], nth: usize) -> u64 {
+    let (older, [section, newer @ ..]) = sections.split_at(nth) else { return 0 };
+    let bytes = section.layout.records.len() as u64;
+    let offsets = (0..SAMPLES).map(|sample| bytes * (2 * sample + 1) / (2 * SAMPLES));
+    let records = offsets.filter_map(|offset| section.record_at(offset as usize));
+    bytes * records.filter(|record| is_needed(*record, Some(older), newer)).count() as u64 / SAMPLES
+}
+
+/// A record is needed unless a `newer` section replaces it, or it is a tombstone for a key that no `older` one has.
+fn is_needed(record: Record<'_>, older: Option<&[Section]>, newer: &[Section]) -> bool {
+    let has_key = |section: &Section| section.get(record.key).is_some();
+    let space = space_of(record.key.position);
+    let replaces =
+        |section: &Section| has_space(section.cleared_spaces(), space) || has_key(section);
+    (record.value.is_some() || older.is_none_or(|older| older.iter().any(has_key)))
+        && !newer.iter().any(replaces)
+}

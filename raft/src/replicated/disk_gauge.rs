@@ -1,0 +1,50 @@
+//! The free space of a peer's disk, and what the peer may write into it before its next snapshot.
+//!
+//! The less is free, the sooner snapshots come. So a log and its changes never take the room of the snapshot that
+//! would replace them.
+
+use std::time::{Duration, Instant};
+
+use oarlock_storage::SnapshotStage;
+
+use crate::memory;
+
+/// The free space is measured again once it is this old, and an entry is applied.
+const AGE_MAX: Duration = Duration::from_millis(100);
+
+/// What no snapshot holds yet may take this fraction of the peer's share, or else these bytes.
+const FREE_PER_UNSAVED_BYTE: u64 = 8;
+const UNSAVED_BYTES_MIN: u64 = 2 << 20;
+
+pub(crate) struct DiskGauge {
+    /// `None` if the storage does not tell.
+    free_bytes: Option<u64>,
+    measured_at: Option<Instant>,
+}
+
+impl DiskGauge {
+    pub(crate) fn new(free_bytes: Option<u64>) -> Self {
+        Self { free_bytes, measured_at: None }
+    }
+
+    /// Measures the disk again, if that is due.
+    pub(crate) fn review(&mut self, stage: &dyn SnapshotStage, now: Instant) {
+        if self.measured_at.is_none_or(|at| now >= at + AGE_MAX) {
+            *self = Self { free_bytes: stage.free_bytes(), measured_at: Some(now) };
+        }
+    }
+
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        self.free_bytes
+    }
+
+    /// This peer's share of the free space. The other peers of the process are taken to have the same disk.
+    pub(crate) fn own_bytes(&self) -> u64 {
+        self.free_bytes.unwrap_or(u64::MAX) / memory::running_peers()
+    }
+
+    /// The size of the applied entries and their changes at which a snapshot must begin.
+    pub(crate) fn unsaved_bytes_max(&self) -> u64 {
+        (self.own_bytes() / FREE_PER_UNSAVED_BYTE).max(UNSAVED_BYTES_MIN)
+    }
+}

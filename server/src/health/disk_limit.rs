@@ -1,0 +1,48 @@
+//! Keeps the store's capacity current, and shows how near a node's data is to what its disk has room for.
+
+use super::finding::{Finding, Kind};
+use super::monitor::{Gauge, Monitor, Notes};
+use crate::capacity::Meter;
+
+/// The finding begins at this percentage of the limit. From about there on, the disk has no room for a leader's
+/// snapshot beside the node's own.
+const NEAR_PERCENT: u64 = 66;
+
+/// Measures the machine in each of the `monitor`'s rounds, and tells the store.
+pub(crate) fn watch(monitor: &Monitor, meter: Meter) {
+    let me = monitor.node();
+    let first = monitor.first();
+    monitor.add_source(move |notes| {
+        first.set_capacity(meter.measure());
+        if let Some((state_bytes, limit_bytes)) = first.disk_usage() {
+            note(me, state_bytes, limit_bytes, first.client().settings().wants_disk_limit(), notes);
+        }
+    });
+}
+
+#[expect(clippy::cast_precision_loss, reason = "the size of a disk has fewer than 52 bits")]
+fn note(me: u64, state_bytes: u64, limit_bytes: u64, is_enforced: bool, notes: &mut Notes) {
+    notes.gauges.extend([
+        Gauge {
+            name: "disk_limit_bytes",
+            help: "The size of the data for which this node's disk has room",
+            value: limit_bytes as f64,
+        },
+        Gauge {
+            name: "disk_limit_used_bytes",
+            help: "The size of this node's data, as the disk limit counts it",
+            value: state_bytes as f64,
+        },
+    ]);
+
+    if is_enforced && state_bytes > limit_bytes / 100 * NEAR_PERCENT {
+        let [state_mib, limit_mib] = [state_bytes >> 20, limit_bytes >> 20];
+        let sentence = format!(
+            "Node {me} has {state_mib} MiB of data, and its disk has room for {limit_mib} MiB."
+        );
+        let cure = "Delete keys, or enlarge the disk. Writes are refused once a majority has no room. \
+                    A node this full that falls far behind may have to be replaced.";
+        let finding = Finding::new(Kind::DiskLimitNear, sentence, cure);
+        notes.findings.push(Finding { node: Some(me), ..finding });
+    }
+}
