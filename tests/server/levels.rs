@@ -43,9 +43,9 @@ fn one_node_holds_the_level_of_all_groups_until_it_lets_go() {
 
     nodes.terminate(3);
     nodes.start_node_through(3, &[]);
-    let risen = json!({"1": 3, "2": 3});
+    let risen = json!({"1": 4, "2": 4});
     wait_for("both groups rise", || (nodes.status(1)?["group_levels"] == risen).then_some(()));
-    wait_for("INFO has it", || info(&nodes, 1).contains("raft_level:3\r").then_some(()));
+    wait_for("INFO has it", || info(&nodes, 1).contains("raft_level:4\r").then_some(()));
     assert_eq!(run_ok(&["get", "k", "--addr", &addr]), "v\n");
 }
 
@@ -64,19 +64,19 @@ fn a_new_cluster_refuses_a_node_of_a_lower_level_and_its_backup_keeps_the_level(
     let new = nodes.new_place();
     nodes.start_node_through(new, &holding());
     let error = run_err(&["member", "add", &nodes.member(new), "--addr", &addr]);
-    assert!(error.contains("at level 3, but node 4 holds level 1"), "{error}");
+    assert!(error.contains("at level 4, but node 4 holds level 1"), "{error}");
     assert!(!run_ok(&["member", "list", "--addr", &addr]).contains("learner"));
 
     // The restored node holds level 1, so its level can come only from the backup.
     let restored = nodes.new_place();
     let dir = nodes.dir_of(restored).display().to_string();
     run_ok(&["backup", &dir, "--addr", &addr]);
-    assert_eq!(run_ok(&["log", "dump", &dir]).matches(": raises the level to 3\n").count(), 1);
+    assert_eq!(run_ok(&["log", "dump", &dir]).matches(": raises the level to 4\n").count(), 1);
     run_ok(&["log", "new-cluster", &dir, &nodes.member(restored)]);
     nodes.start_node_through(restored, &holding());
     assert_eq!(run_ok(&["get", "k", "--addr", &nodes.client_addr(restored)]), "v\n");
     let status = run_ok(&["status", "--addr", &nodes.client_addr(restored)]);
-    assert!(status.contains("holds level 1 in vain: the cluster is at level 3"), "{status}");
+    assert!(status.contains("holds level 1 in vain: the cluster is at level 4"), "{status}");
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn settings_reach_a_group_that_is_added_later_and_each_change_reaches_all_groups
     // The slots of these two keys are in different groups once there are two.
     let refusals = |id| {
         ["a", "b"].map(|key| {
-            let result = redis::cmd("SET").arg(&[key, "value"]).exec(&mut nodes.redis(id));
+            let result = redis::cmd("APPEND").arg(&[key, "value"]).exec(&mut nodes.redis(id));
             result.is_err_and(|error| error.code() == Some("OOM"))
         })
     };

@@ -11,7 +11,8 @@ fn cluster_with(settings: &str) -> (Nodes, redis::Connection) {
     let mut redis = nodes.redis(nodes.leader() % 3 + 1);
     // Only the highest level has this setting.
     let line = format!("CONFIG SET reserve-keys notes:* {settings}");
-    wait_for("the level has risen", || query::<()>(&mut redis, &line).ok());
+    let line = line.trim_end();
+    wait_for("the level has risen", || query::<()>(&mut redis, line).ok());
     (nodes, redis)
 }
 

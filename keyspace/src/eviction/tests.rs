@@ -144,7 +144,7 @@ fn writes_that_outrun_eviction_are_refused_until_it_has_caught_up() {
         each(&mut store, 0..600, &format!("SET {prefix}{round}? v"));
         let choice = chooser.choose(&store.keyspace).unwrap();
         store.keyspace.evict(&choice);
-        assert_eq!(store.send("SET k v").starts_with("-OOM"), round == 1);
+        assert_eq!(store.send(&format!("SET k{round} v")).starts_with("-OOM"), round == 1);
     }
     settle(&mut store);
     store.check("SET k v");

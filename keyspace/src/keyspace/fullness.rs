@@ -15,7 +15,10 @@ use crate::tree::totals::RECORD_HEAD_BYTES;
 const FREED_CHUNKS: usize = 256;
 
 /// A command that begins below `maxmemory` may end this far above it, however small that limit is.
-const CROSSING_BYTES_MIN: u64 = 256 << 10;
+const CROSSING_BYTES_MIN: u64 = 128 << 10;
+
+/// A smaller store has the reserve of one of this size.
+const BASE_BYTES_MIN: u64 = 1 << 20;
 
 /// The part of the reserve that a command or transaction may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +41,7 @@ impl Claim {
             Self::Taker => 20,
             Self::Mover => 22,
         };
-        bytes.saturating_add(bytes.saturating_mul(percent) / 100)
+        bytes.saturating_add(bytes.max(BASE_BYTES_MIN).saturating_mul(percent) / 100)
     }
 }
 

@@ -84,6 +84,12 @@ impl StepCall {
     /// Passes the step to this node's client of its group. `done` gets the reply of a `GroupServer`.
     fn submit(self, groups: &LocalGroups, done: Completion) {
         if !matches!(self.step, Step::Withdraw) && !self.is_new_group_ready(groups) {
+            // A group's leader that is cut off from the first group cannot get the settings by itself.
+            let open = groups.view.get().open_groups();
+            for group in [self.slot_move.to, self.group].into_iter().filter(|it| open.contains(it))
+            {
+                groups.catch_up_settings(group);
+            }
             return;
         }
 

@@ -114,7 +114,7 @@ fn a_node_whose_disk_was_missing_is_replaced_in_all_groups_and_its_files_are_kep
     machines.kill(2);
     fs::rename(machines.data(2), &unmounted).unwrap();
     machines.start(2, &["--hold-level", "1"]);
-    machines.wait_for_line(2, "the cluster is at level 3, and this node offers level 1");
+    machines.wait_for_line(2, "the cluster is at level 4, and this node offers level 1");
     machines.kill(2);
     machines.start(2, &[]);
     assert_eq!(machines.settled()[2], 4);

@@ -80,7 +80,7 @@ fn a_check_foresees_maxmemory_and_the_share_of_each_group() {
     query::<()>(&mut redis, "SET {oarlock-import}filler x");
     let (code, said) = outcome(&mut import_at(&nodes, 1, "keys.rdb"));
     assert!(code == 1 && said.contains("CONFIG SET maxmemory"), "{said}");
-    assert!(said.contains("its keys stay"), "{said}");
+    assert!(said.contains("the same command goes on with it"), "{said}");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use crate::collection::tests::TestStore;
 use crate::{Answer, Batch, ClientFlags, Op, OpError, Protocol, execute_in_batch};
 
-const LIMIT: u64 = 100_000;
+const LIMIT: u64 = 2_000_000;
 
 const PRODUCER: ClientFlags =
     ClientFlags { hears_of_takes: true, is_consumer: false, touches_no_keys: false };
@@ -23,16 +23,20 @@ fn full_stores() -> [TestStore; 2] {
         let mut store = TestStore::new();
         store.check("SET note abc; ZADD window 1 a 2 b");
         limit(&mut store, is_of_disks);
-        repeat_until_refused(&mut store, PRODUCER, "RPUSH queue KB");
+        repeat_until_refused(&mut store, PRODUCER, "RPUSH queue BIG");
         store
     })
 }
 
 /// The answers to commands that `;` separates, as one transaction. A `~` stands for a space within a word, `^` for a
-/// line break, and `KB` for 1000 bytes.
+/// line break, and `BIG` for a hundredth of the limit.
 fn send(store: &mut TestStore, flags: ClientFlags, transaction: &str) -> Vec<Answer> {
     let word_of = |word: &str| {
-        word.replace('~', " ").replace('^', "\n").replace("KB", &"x".repeat(1000)).as_str().into()
+        word.replace('~', " ")
+            .replace('^', "\n")
+            .replace("BIG", &"x".repeat(LIMIT as usize / 100))
+            .as_str()
+            .into()
     };
     let op_of = |line: &str| {
         let words = line.split_whitespace().map(word_of).collect();
@@ -46,9 +50,13 @@ fn send(store: &mut TestStore, flags: ClientFlags, transaction: &str) -> Vec<Ans
 
 fn is_refused(store: &mut TestStore, flags: ClientFlags, transaction: &str) -> bool {
     let answers = send(store, flags, transaction);
-    assert!(!matches!(&answers[0], Answer::Reply(it) if it.starts_with(b"-")), "{answers:?}");
-    let is_refusal =
-        |it: &Answer| matches!(it, Answer::Error(OpError::OutOfMemory | OpError::DisksAreFull));
+    let is_refusal = |answer: &Answer| match answer {
+        Answer::Reply(reply) if reply.starts_with(b"-") => {
+            assert!(reply.starts_with(b"-OOM"), "{answer:?}");
+            true
+        }
+        other => matches!(other, Answer::Error(OpError::OutOfMemory | OpError::DisksAreFull)),
+    };
     answers.iter().all(is_refusal)
 }
 
@@ -68,9 +76,9 @@ fn a_full_store_refuses_what_grows_and_leaves_no_trace_of_it() {
             "SET new 1",
             "APPEND note d",
             r#"LPUSH queue:q {"created_at":1800000000.5,"enqueued_at":1800000005.1}"#,
-            "DEL note; SET other KB",
+            "DEL note; SET other BIG",
             "HSET rq:job:1 a 1; RPUSH rq:queue:q 1",
-            "EVAL redis.call('del','note')~redis.pcall('set','a',ARGV[1]) 0 KB",
+            "EVAL redis.call('del','note')~redis.pcall('set','a',ARGV[1]) 0 BIG",
             "FUNCTION LOAD #!lua~name=a^redis.register_function('f',function()~end)",
         ] {
             assert!(is_refused(&mut store, PRODUCER, growing), "{growing}");
@@ -79,7 +87,7 @@ fn a_full_store_refuses_what_grows_and_leaves_no_trace_of_it() {
         assert_eq!(store.messages(), [""; 0]);
         store.check("GET note => $3 abc");
 
-        for steady in ["SET note xyz", "SET note KB NX", "ZADD window 3 a", "DEL note; SET n 1"] {
+        for steady in ["SET note xyz", "SET note BIG NX", "ZADD window 3 a", "DEL note; SET n 1"] {
             assert!(!is_refused(&mut store, PRODUCER, steady), "{steady}");
         }
     }
@@ -88,12 +96,17 @@ fn a_full_store_refuses_what_grows_and_leaves_no_trace_of_it() {
 #[test]
 fn no_flag_name_or_script_passes_the_end_of_the_reserve_and_pops_still_work() {
     for (flags, transaction, percent_min, percent_max) in [
-        (CONSUMER, "RPUSH queue KB", 110, 117),
-        (PRODUCER, "SET celery-task-meta-#n KB", 110, 117),
-        (PRODUCER, "EVAL #!lua~flags=allow-oom^redis.call('rpush','queue',ARGV[1]) 0 KB", 110, 117),
+        (CONSUMER, "RPUSH queue BIG", 110, 117),
+        (PRODUCER, "SET celery-task-meta-#n BIG", 110, 117),
         (
             PRODUCER,
-            "EVAL redis.call('lpop','queue')~redis.call('rpush','done',ARGV[1],ARGV[1]) 0 KB",
+            "EVAL #!lua~flags=allow-oom^redis.call('rpush','queue',ARGV[1]) 0 BIG",
+            110,
+            117,
+        ),
+        (
+            PRODUCER,
+            "EVAL redis.call('lpop','queue')~redis.call('rpush','done',ARGV[1],ARGV[1]) 0 BIG",
             117,
             122,
         ),
@@ -108,7 +121,7 @@ fn no_flag_name_or_script_passes_the_end_of_the_reserve_and_pops_still_work() {
                 "{transaction}"
             );
             for shrinking in
-                ["LMOVE queue active LEFT LEFT", "RPOP queue", "DEL note", "FLUSHALL", "SET a KB"]
+                ["LMOVE queue active LEFT LEFT", "RPOP queue", "DEL note", "FLUSHALL", "SET a BIG"]
             {
                 assert!(!is_refused(&mut store, PRODUCER, shrinking), "{shrinking}");
             }
@@ -119,8 +132,8 @@ fn no_flag_name_or_script_passes_the_end_of_the_reserve_and_pops_still_work() {
 #[test]
 fn a_script_that_takes_a_job_has_room_after_consumers_have_used_theirs() {
     for mut store in full_stores() {
-        repeat_until_refused(&mut store, CONSUMER, "RPUSH queue KB");
-        let fetch = "EVAL redis.call('set','lock',ARGV[1])~return~redis.call('rpoplpush','queue','active') 0 KB";
+        repeat_until_refused(&mut store, CONSUMER, "RPUSH queue BIG");
+        let fetch = "EVAL redis.call('set','lock',ARGV[1])~return~redis.call('rpoplpush','queue','active') 0 BIG";
         assert!(matches!(send(&mut store, PRODUCER, fetch)[..], [Answer::Taken(_)]));
     }
 }
@@ -148,7 +161,7 @@ fn only_a_client_that_has_taken_elements_hears_so() {
 fn the_reserve_begins_at_the_data_if_the_limit_was_lowered() {
     let [mut store, _] = full_stores();
     store.check("CONFIG SET maxmemory 0; SET more x; CONFIG SET maxmemory 1");
-    assert!((110..=117).contains(&repeat_until_refused(&mut store, CONSUMER, "RPUSH queue KB")));
+    assert!((110..=117).contains(&repeat_until_refused(&mut store, CONSUMER, "RPUSH queue BIG")));
 }
 
 #[test]
@@ -158,12 +171,12 @@ fn a_script_cannot_jump_over_the_disk_limit() {
     assert!(is_refused(
         &mut store,
         PRODUCER,
-        "EVAL for~i=1,130~do~redis.call('set',i,ARGV[1])~end 0 KB"
+        "EVAL for~i=1,130~do~redis.call('set',i,ARGV[1])~end 0 BIG"
     ));
     assert!(!is_refused(
         &mut store,
         PRODUCER,
-        "EVAL for~i=1,90~do~redis.call('set',i,ARGV[1])~end 0 KB"
+        "EVAL for~i=1,90~do~redis.call('set',i,ARGV[1])~end 0 BIG"
     ));
 }
 
@@ -203,10 +216,10 @@ fn a_deleted_collection_stops_counting_at_once() {
 #[test]
 fn names_deadlines_and_claims_have_an_end_too() {
     for transaction in [
-        "SMOVE members #nKB #n",
-        "XAUTOCLAIM stream group #nKB 0 0",
-        "RENAME small#n #nKB",
-        "EVAL redis.call('rename',KEYS[1],KEYS[2]) 2 small#n #nKB",
+        "SMOVE members #nBIG #n",
+        "XAUTOCLAIM stream group #nBIG 0 0",
+        "RENAME small#n #nBIG",
+        "EVAL redis.call('rename',KEYS[1],KEYS[2]) 2 small#n #nBIG",
     ] {
         for is_of_disks in [false, true] {
             let mut store = TestStore::new();
@@ -225,8 +238,8 @@ fn names_deadlines_and_claims_have_an_end_too() {
 
     let mut store = TestStore::new();
     limit(&mut store, true);
-    repeat_until_refused(&mut store, PRODUCER, &format!("SET #n{} 1", "k".repeat(200)));
-    repeat_until_refused(&mut store, PRODUCER, &format!("EXPIRE #n{} 1000", "k".repeat(200)));
+    repeat_until_refused(&mut store, PRODUCER, &format!("SET #n{} 1", "k".repeat(4000)));
+    repeat_until_refused(&mut store, PRODUCER, &format!("EXPIRE #n{} 1000", "k".repeat(4000)));
     assert!((120..125).contains(&(100 * store.keyspace.state_bytes() / LIMIT)));
 }
 
@@ -239,7 +252,7 @@ fn nothing_jumps_from_below_maxmemory_over_the_reserve() {
         (PRODUCER, "SETBIT big 35000000 1"),
         (PRODUCER, "COPY big copy"),
         (PRODUCER, "SETRANGE a 600000 x; SETRANGE b 700000 x"),
-        (CONSUMER, "EVAL for~i=1,1700~do~redis.call('set',i,ARGV[1])~end 0 KB"),
+        (CONSUMER, "EVAL for~i=1,1700~do~redis.call('set',i,ARGV[1])~end 0 BIG"),
     ] {
         assert!(is_refused(&mut store, flags, jump), "{jump}");
         assert!(store.keyspace.content_bytes() < 3_001_000, "{jump}");
@@ -253,7 +266,7 @@ fn nothing_jumps_from_below_maxmemory_over_the_reserve() {
 #[test]
 fn a_sliding_window_is_a_producer_and_a_scheduler_is_none() {
     let [mut store, _] = full_stores();
-    assert!(is_refused(&mut store, PRODUCER, "ZREMRANGEBYSCORE window 0 1; RPUSH queue KB"));
+    assert!(is_refused(&mut store, PRODUCER, "ZREMRANGEBYSCORE window 0 1; RPUSH queue BIG"));
     let answers = send(&mut store, PRODUCER, "ZREMRANGEBYSCORE window 0 1");
     assert!(matches!(answers[..], [Answer::Taken(_)]));
 }
@@ -261,8 +274,8 @@ fn a_sliding_window_is_a_producer_and_a_scheduler_is_none() {
 #[test]
 fn the_reserve_follows_the_data_down_to_a_lowered_limit() {
     let [mut store, _] = full_stores();
-    store.check("CONFIG SET maxmemory 1; LTRIM queue 0 49");
-    assert!((55..=60).contains(&repeat_until_refused(&mut store, CONSUMER, "RPUSH queue KB")));
+    store.check("CONFIG SET maxmemory 1; LTRIM queue 0 59");
+    assert!((66..=70).contains(&repeat_until_refused(&mut store, CONSUMER, "RPUSH queue BIG")));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use crate::input::{choose, joined, pieces};
 use crate::store::{Replica, op_of};
 use crate::test_data::data_dialogues;
 
-const LEVELS: [Level; 3] = [Level::THREE, Level::TWO, Level::ONE];
+const LEVELS: [Level; 4] = [Level::FOUR, Level::THREE, Level::TWO, Level::ONE];
 
 /// The target `commands` has all dialogues, so this one takes only some.
 const DIALOGUE_STRIDE: usize = 8;

@@ -7,7 +7,8 @@ use oarlock_lua::{Dialect, Host, Reply, Script, ScriptInput, ScriptResult};
 use crate::input::{choose, joined};
 use crate::test_data::text_of;
 
-pub(super) const DIALECTS: [Dialect; 3] = [Dialect::Three, Dialect::Two, Dialect::One];
+pub(super) const DIALECTS: [Dialect; 4] =
+    [Dialect::Four, Dialect::Three, Dialect::Two, Dialect::One];
 
 /// A run may take about two milliseconds.
 const STEPS: u64 = 100_000;

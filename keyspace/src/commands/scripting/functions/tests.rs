@@ -57,8 +57,9 @@ fn a_function_has_the_limits_of_a_script() {
     store.check("SET k 1");
     assert!(store.send("FCALL endless 1 k").contains("nothing was done"));
     store.check("GET k; CONFIG SET maxmemory 1; FCALL calls 0 => $1 1 +OK :1");
-    assert!(store.send("FCALL add 1 k 1").starts_with("-OOM"));
-    assert!(store.call(["FUNCTION", "LOAD", "REPLACE", COUNTERS]).starts_with("-OOM"));
+    assert!(store.send("FCALL add 1 new 1").starts_with("-OOM"));
+    let longer = format!("{COUNTERS}\n-- more");
+    assert!(store.call(["FUNCTION", "LOAD", "REPLACE", &longer]).starts_with("-OOM"));
     store.check("FLUSHALL; FUNCTION FLUSH");
     assert!(store.call(["FUNCTION", "LOAD", COUNTERS]).starts_with("-OOM"));
 }

@@ -488,8 +488,10 @@ fn an_encrypted_reply_has_arrived_once_its_whole_record_is_acknowledged() {
 
     unconfirmed.locate(150, 180);
     unconfirmed.locate(200, 260);
-    let arrived =
-        [179, 180, 259, 260].map(|bytes| unconfirmed.take_arrived(bytes, now + HOLD_MAX).count());
+    let arrived = [179, 180, 259, 260].into_iter().zip(1..);
+    let arrived: Vec<usize> = arrived
+        .map(|(bytes, nth)| unconfirmed.take_arrived(bytes, now + nth * HOLD_MAX).count())
+        .collect();
     assert_eq!(arrived, [0, 1, 0, 1]);
 }
 

@@ -82,10 +82,12 @@ fn a_held_level_refuses_config_set_before_the_log() {
 #[test]
 fn maxmemory_refuses_growth_and_serves_reads_deletes_and_expiry() {
     let mut client = client_of_full_store();
-    for command in ["SET c 1", "SET a 1 XX", "INCR a", "APPEND a 1", "SETBIT a 1 1", "COPY a c"] {
+    for command in
+        ["SET c 1", "SET a 10 XX", "INCRBY a 9", "APPEND a 1", "SETBIT a 8 1", "COPY a c"]
+    {
         client.check_dialogue(&format!("{command} => {OOM}"));
     }
-    let put = Op::Put { key: "c".into(), value: "1".into() };
+    let put = Op::Put { key: "c".into(), value: "10".into() };
     let answers = client.store.execute(vec![Op::Del { keys: vec!["a".into()] }, put]).unwrap();
     assert_eq!(*answers, [OpError::OutOfMemory; 2].map(Answer::Error));
 
@@ -105,7 +107,7 @@ fn maxmemory_refuses_growth_and_serves_reads_deletes_and_expiry() {
 #[test]
 fn maxmemory_refuses_a_transaction_whole_or_not_at_all() {
     client_of_full_store().check_dialogue(&format!(
-        "MULTI; DEL a; SET c 1; EXEC => +OK +QUEUED +QUEUED -EXECABORT Transaction discarded because of: {}
+        "MULTI; DEL a; SET c 10; EXEC => +OK +QUEUED +QUEUED -EXECABORT Transaction discarded because of: {}
          MULTI; DEL b; GET a; EXEC => +OK +QUEUED +QUEUED *2 :1 $1 1
          CONFIG SET maxmemory 20 => +OK
          MULTI; SETRANGE c 99 x; SET d 1; EXEC => +OK +QUEUED +QUEUED *2 :100 +OK
@@ -150,22 +152,22 @@ mod scripts {
     }
 
     #[test]
-    fn maxmemory_treats_scripts_as_redis_does() {
+    fn maxmemory_refuses_the_scripts_that_add_to_the_data() {
         let mut client = client_of_full_store();
         let set = "return redis.call('set', 'c', 1)";
         for (source, reply) in [
             ("return redis.call('pexpire', 'lock', 900)", ":1"),
             (set, OOM),
             (&format!("redis.call('get', 'a') {set}"), OOM),
-            (&format!("redis.call('del', 'none') {set}"), "+OK"),
-            ("#!lua\nreturn 1", OOM),
+            (&format!("redis.call('del', 'none') {set}"), OOM),
+            ("#!lua\nreturn 1", ":1"),
             ("#!lua flags=no-writes\nreturn 1", ":1"),
             (&format!("#!lua flags=allow-stale,allow-oom\n{set}"), "+OK"),
         ] {
             check_script(&mut client, source, reply);
         }
 
-        let hash = client.send_lines("SCRIPT LOAD \"#!lua\\nreturn 1\"");
+        let hash = client.send_lines("SCRIPT LOAD \"#!lua\\nreturn redis.call('set', 'd', 1)\"");
         let hash = hash.split_whitespace().last().unwrap();
         client.check_dialogue(&format!("EVALSHA {hash} 0 => {OOM}"));
     }
