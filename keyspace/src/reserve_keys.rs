@@ -16,8 +16,7 @@ const KEY_BYTES_MAX: usize = 1024;
 /// The notes of Celery, RQ, Sidekiq, `BullMQ`, Dramatiq and huey, in this order. It belongs to the level.
 const DEFAULT_TEXT: &str = "*_kombu.* *unacked *unacked_index *unacked_mutex *celery-task-meta-* \
     *celery-taskset-meta-* *.reply.celery.pidbox* \
-    rq:clean_registries:* rq:execution* rq:failed:* rq:finished:* rq:job:* rq:results:* rq:scheduler* rq:wip:* \
-    rq:worker* rq:*:intermediate:first_seen:* \
+    rq:* !rq:deferred:* !rq:queue:* !rq:rl:* !rq:scheduled:* rq:*:intermediate:first_seen:* \
     processes retry dead stat:failed* stat:processed* j|* *:work *:workers \
     *:*:[0-9a-f][0-9a-f][0-9a-f][0-9a-f][0-9a-f][0-9a-f][0-9a-f][0-9a-f][0-9a-f][0-9a-f][0-9a-f][0-9a-f] \
     *:stalled *:stalled-check bull:*:lock bull:*:meta \
@@ -27,11 +26,13 @@ const DEFAULT_TEXT: &str = "*_kombu.* *unacked *unacked_index *unacked_mutex *ce
 /// The value of the setting until it is set.
 pub(crate) static DEFAULT: LazyLock<ReserveKeys> = LazyLock::new(|| ReserveKeys::of(DEFAULT_TEXT));
 
-/// Patterns in the language of `KEYS`, which white space separates.
+/// Patterns in the language of `KEYS`, which white space separates. One that begins with `!` names exceptions to
+/// those before it.
 #[derive(Debug)]
 pub(crate) struct ReserveKeys {
     text: String,
-    patterns: Vec<Pattern>,
+    /// Each with whether it is an exception.
+    patterns: Vec<(Pattern, bool)>,
 }
 
 impl ReserveKeys {
@@ -45,8 +46,11 @@ impl ReserveKeys {
 
     fn of(text: &str) -> Self {
         let words: Vec<&str> = text.split_ascii_whitespace().collect();
-        let patterns = words.iter().map(|word| Pattern::new(word.as_bytes())).collect();
-        Self { text: words.join(" "), patterns }
+        let pattern_of = |word: &&str| {
+            let excepted = word.strip_prefix('!');
+            (Pattern::new(excepted.unwrap_or(word).as_bytes()), excepted.is_some())
+        };
+        Self { text: words.join(" "), patterns: words.iter().map(pattern_of).collect() }
     }
 
     pub(crate) fn text(&self) -> &str {
@@ -54,7 +58,8 @@ impl ReserveKeys {
     }
 
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
-        key.len() <= KEY_BYTES_MAX && self.patterns.iter().any(|pattern| pattern.matches(key))
+        let last_match = || self.patterns.iter().rfind(|(pattern, _)| pattern.matches(key));
+        key.len() <= KEY_BYTES_MAX && last_match().is_some_and(|(_, is_exception)| !is_exception)
     }
 }
 

@@ -57,6 +57,8 @@ def passes(cluster: Cluster, library: str, work: str) -> tuple[bool, str]:
 
     refusals = sum(is_refusal(line) for line in Path(run.log.name).read_text().splitlines())
     size = max(sizes) / limit_bytes
-    is_undisturbed = not refusals and not run.restarts and all(map(is_refusal, run.errors))
+    other_errors = [error for error in run.errors if not is_refusal(error)]
+    is_undisturbed = not refusals and not run.restarts and not other_errors
     report = run.report(f"a backlog of {len(backlog)}, {size:.2f} times the room, {refusals} refusals of workers")
+    report += f"; a producer got {other_errors[0]}" if other_errors else ""
     return bool(backlog) and is_undisturbed and size < SIZE_OVER_LIMIT_MAX and run.has_lost_nothing(), report

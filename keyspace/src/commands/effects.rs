@@ -13,11 +13,12 @@ const TRIMS: [&str; 3] = ["ltrim", "xtrim", "zremrangebyrank"];
 const SWEEPS: [&str; 2] = ["zremrangebyscore", "zremrangebylex"];
 
 /// Redis counts these commands as adding nothing, but they store a name, a deadline or a note of a delivery.
-const MOVES: [&str; 12] = [
+const MOVES: [&str; 13] = [
     "expire",
     "expireat",
     "getex",
     "hgetex",
+    "move",
     "pexpire",
     "pexpireat",
     "rename",
@@ -49,16 +50,11 @@ pub(crate) struct Effects {
     has_swept: bool,
     /// The hash and the source of each script that was not cached before. It stays cached after a refusal.
     pub(crate) new_scripts: Vec<(String, Bytes)>,
-    /// Whether the keys are compared with `reserve-keys`. Only a full store pays for that.
+    /// Whether the keys are compared with `reserve-keys`. Only a unit that may be refused pays for that.
     pub(crate) compares_keys: bool,
 }
 
 impl Effects {
-    /// The effects of a unit that has not begun. Only a store that `is_full` compares its keys with `reserve-keys`.
-    pub(crate) fn new(is_full: bool) -> Self {
-        Self { compares_keys: is_full, ..Self::default() }
-    }
-
     /// Notes that `command` has written to `keyspace`.
     pub(crate) fn note<H>(&mut self, keyspace: &Keyspace, command: &Spec<H>, arguments: &[Bytes]) {
         if command.needs_room_at(keyspace.level(), arguments) {

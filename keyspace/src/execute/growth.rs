@@ -30,8 +30,7 @@ impl Probation {
         context.data.padding_room = None;
         let keyspace = context.data.writable()?;
         let fullness = keyspace.fullness();
-        let is_full = fullness.is_some_and(|it| it.exceeded.is_some());
-        context.effects = keyspace.is_limited().then(|| Effects::new(is_full));
+        context.effects = keyspace.is_limited().then(Effects::default);
 
         let fullness = fullness?;
         let before = context.data.keyspace().sizes();
@@ -45,6 +44,7 @@ impl Probation {
             context.data.padding_room = Some(room);
             return None;
         }
+        context.effects.as_mut()?.compares_keys = true;
         Some(Self { fullness, before, savepoint: context.data.begin() })
     }
 
@@ -55,9 +55,10 @@ impl Probation {
         unit: &[Op<B>],
     ) -> Option<OpError> {
         let claim = claim_of(context, unit);
+        let written_chunks = context.data.garbage_work;
         let keyspace = context.data.keyspace_mut();
-        let Some(error) =
-            claim.and_then(|claim| keyspace.refusal(self.fullness, claim, self.before))
+        let Some(error) = claim
+            .and_then(|claim| keyspace.refusal(self.fullness, claim, self.before, written_chunks))
         else {
             context.data.commit(self.savepoint);
             return None;
@@ -94,7 +95,7 @@ fn growth_bytes_max<B: AsRef<[u8]>>(context: &Context<'_>, op: &Op<B>) -> u64 {
 fn adds_more_than_its_arguments(command: &DataCommand, arguments: &[Bytes]) -> bool {
     command.keys_in(arguments).nth(1).is_some()
         || command.name.starts_with("restore")
-        || matches!(command.name, "xreadgroup" | "xautoclaim")
+        || matches!(command.name, "move" | "xautoclaim" | "xreadgroup")
 }
 
 /// `None` if the unit has only removed.
@@ -109,7 +110,7 @@ fn claim_of<B: AsRef<[u8]>>(context: &Context<'_>, unit: &[Op<B>]) -> Option<Cla
             scripting::allows_oom(&context.data, command, &arguments)
         })
     };
-    let is_on_listed_keys = effects.compares_keys && !effects.has_added_elsewhere;
+    let is_on_listed_keys = !effects.has_added_elsewhere;
     // Deleted data must stop counting at once, and the size of the garbage is not known.
     let may_be_garbage = context.data.keyspace().has_garbage();
 

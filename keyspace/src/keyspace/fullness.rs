@@ -3,8 +3,8 @@
 //! Two limits stop it: the setting `maxmemory`, and the *disk limit*, which the leader derives from the members'
 //! disks. The disk limit leaves room for the log and for merges, so a full store can still delete.
 //!
-//! Above a limit lies a *reserve* of a fifth, for the consumers that work the store off. It begins at the size that
-//! the store had when it became full, or at a smaller one since. That is far above a limit that has been lowered.
+//! Above a limit lies a *reserve* of a fifth, for the consumers that work the store off. If the limit has been
+//! lowered below the data, the reserve begins at the smallest size that the store has had since.
 
 use super::Keyspace;
 use crate::key::{DATA_WHEN_FULL, DISK_LIMIT, FULL_SINCE, PIECES, SCRIPTS, SLOTS};
@@ -43,6 +43,14 @@ impl Claim {
         };
         bytes.saturating_add(bytes.max(BASE_BYTES_MIN).saturating_mul(percent) / 100)
     }
+}
+
+/// Where the reserve above `limit` begins, for a store that became full at `bytes`. A producer that crosses the limit
+/// does not move it.
+fn base_of(limit: u64, bytes: u64) -> u64 {
+    let crossed_bytes =
+        Claim::Producer.end_above(limit).max(limit.saturating_add(CROSSING_BYTES_MIN));
+    if bytes > crossed_bytes { bytes } else { limit }
 }
 
 /// The sizes that the two limits are for.
@@ -133,25 +141,27 @@ impl Keyspace {
         let (state_bytes, data_bytes) =
             self.sizes_when_full(exceeded.is_some()).unwrap_or_default();
 
-        let state_base = self.disk_limit().map(|limit| limit.max(state_bytes));
-        let is_binding = |limit: &u64| match self.settings.eviction_policy() {
-            Some(_) => exceeded.is_some() && self.exceeds_maxmemory(*limit),
-            None => true,
-        };
-        let data_base = self.share_of_maxmemory().filter(is_binding).map(|it| it.max(data_bytes));
+        let state_base = self.disk_limit().map(|limit| base_of(limit, state_bytes));
+        let is_binding =
+            |share: &u64| !self.will_make_room(*share) || self.exceeds_maxmemory(*share);
+        // The functions have a limit of their own.
+        let libraries_bytes = self.settings.libraries().bytes() as u64;
+        let share = self.share_of_maxmemory().filter(is_binding);
+        let data_base = share.map(|it| base_of(it.saturating_add(libraries_bytes), data_bytes));
         state_base.or(data_base).map(|_| Fullness { exceeded, state_base, data_base })
     }
 
     /// The error for a unit with this `claim`, which has just been executed. It began with `fullness`, and with the
-    /// sizes `before`.
+    /// sizes `before`. Its `written_chunks` may replace as many that are garbage now.
     pub(crate) fn refusal(
         &mut self,
         fullness: Fullness,
         claim: Claim,
         before: Sizes,
+        written_chunks: usize,
     ) -> Option<OpError> {
         let mut error = self.judge(fullness, claim, before);
-        if error.is_some() && self.collect_garbage(FREED_CHUNKS) > 0 {
+        if error.is_some() && self.collect_garbage(FREED_CHUNKS + written_chunks) > 0 {
             error = self.judge(fullness, claim, before);
         }
 
@@ -184,7 +194,13 @@ impl Keyspace {
         {
             Some(OpError::DisksAreFull)
         } else {
-            let is_beyond = has_more_content && after.content_bytes > fullness.data_end(claim);
+            let is_evictable = || {
+                let share = self.share_of_maxmemory();
+                fullness.exceeded.is_none() && share.is_some_and(|it| self.will_make_room(it))
+            };
+            let is_beyond = has_more_content
+                && after.content_bytes > fullness.data_end(claim)
+                && !is_evictable();
             is_beyond.then_some(OpError::OutOfMemory)
         }
     }

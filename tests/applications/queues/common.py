@@ -22,4 +22,4 @@ def produce(enqueue):
             enqueue(int(line), os.urandom(PAYLOAD_BYTES // 2).hex())
             print("ok", flush=True)
         except Exception as error:
-            print(repr(error), flush=True)
+            print(repr(error), repr(str(error)), flush=True)

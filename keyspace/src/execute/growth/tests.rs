@@ -44,6 +44,7 @@ fn send(store: &mut TestStore, flags: ClientFlags, transaction: &str) -> Vec<Ans
     };
     let ops: Vec<Op> = transaction.split(';').map(op_of).collect();
     let mut batch = Batch::default();
+    batch.takes_turn = true;
     batch.push_client(ops.len(), std::slice::from_ref(&(0..ops.len())), flags);
     execute_in_batch(store.data(), &ops, Some(&batch)).to_vec()
 }
@@ -249,7 +250,7 @@ fn nothing_jumps_from_below_maxmemory_over_the_reserve() {
     store.check("CONFIG SET maxmemory 4m; SETRANGE big 3000000 x");
     for (flags, jump) in [
         (PRODUCER, "SETRANGE other 1300000 x"),
-        (PRODUCER, "SETBIT big 35000000 1"),
+        (PRODUCER, "SETBIT other 11000000 1"),
         (PRODUCER, "COPY big copy"),
         (PRODUCER, "SETRANGE a 600000 x; SETRANGE b 700000 x"),
         (CONSUMER, "EVAL for~i=1,1700~do~redis.call('set',i,ARGV[1])~end 0 BIG"),
@@ -284,4 +285,29 @@ fn far_above_the_disk_limit_producers_replace_no_value() {
     store.keyspace.set_disk_limit(Some(LIMIT / 2));
     assert!(is_refused(&mut store, PRODUCER, "SET note xyz"));
     assert!(!is_refused(&mut store, PRODUCER, "DEL note"));
+}
+
+#[test]
+fn what_fits_below_maxmemory_is_taken() {
+    let mut store = TestStore::new();
+    let job = "j".repeat(3000);
+    for _ in 0..2 {
+        store.call(["RPUSH", "queue"].into_iter().chain(std::iter::repeat_n(&*job, 1000)));
+    }
+    store.check("CONFIG SET maxmemory 6300k");
+    assert!(!is_refused(&mut store, PRODUCER, "RENAME queue other"));
+
+    // A listed key has the reserve even if the store is not full yet.
+    store.keyspace.collect_garbage(usize::MAX);
+    let write = |key| format!("SETRANGE {key} 300000 x; SETRANGE {key} 600000 x");
+    assert!(is_refused(&mut store, PRODUCER, &write("rq:queue:1")));
+    assert!(!is_refused(&mut store, PRODUCER, &write("rq:results:1")));
+}
+
+#[test]
+fn a_policy_lifts_the_limit_only_while_it_has_keys_to_evict() {
+    let mut store = TestStore::new();
+    store.check("CONFIG SET maxmemory 1m maxmemory-policy volatile-lru");
+    assert!(is_refused(&mut store, PRODUCER, "SETRANGE a 2000000 x; SET b 1"));
+    assert!(!is_refused(&mut store, PRODUCER, "SETRANGE a 2000000 x; EXPIRE a 100"));
 }
