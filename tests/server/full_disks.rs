@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use redis::Commands as _;
 
-use crate::processes::{Nodes, PATIENCE, Start, wait_for};
+use crate::processes::{Nodes, PATIENCE, Start, info_number, wait_for};
 
 const DISK_MIB: u64 = 64;
 const SEGMENT_BYTES: u64 = 1 << 20;
@@ -359,4 +359,43 @@ fn a_third_of_the_disks_is_rewritten_again_and_again() {
     for (key, number) in newest {
         assert!(redis.get(key) == Ok(value(number)), "key {key} lacks write {number}");
     }
+}
+
+#[test]
+#[ignore = "needs mount namespaces"]
+fn a_spent_reserve_is_rewritten_and_a_node_that_has_missed_that_catches_up_after_a_deletion() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let disks = SmallDisks::mount(dir.path()).expect("this machine allows mount namespaces");
+    let through = [(); 3].map(|()| disks.enter.clone());
+    let args = vec!["--segment-bytes".to_owned(), SEGMENT_BYTES.to_string()];
+    let mut nodes = Nodes::start_in(dir, Start { through, args });
+    let follower = nodes.leader() % 3 + 1;
+    let mut redis = nodes.redis(follower % 3 + 1);
+
+    let job = vec![b'j'; 4 * VALUE_BYTES];
+    let mut len: usize = redis.rpush("jobs", &job).unwrap();
+    let mut grow = redis::cmd("EVAL");
+    grow.arg("redis.call('lpop', 'jobs') return redis.call('rpush', 'jobs', ARGV[1], ARGV[1])");
+    while let Ok(longer) = grow.clone().arg(0).arg(&job).query(&mut redis) {
+        len = longer;
+    }
+    assert!((len * job.len()) as u64 > (DISK_MIB << 20) * 6 / 10, "only {len} jobs");
+
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut rewrite = || {
+        for nth in 0..len {
+            let position = random.usize(..len).cast_signed();
+            assert_eq!(redis.lset("jobs", position, &job), Ok(()), "write {nth}");
+        }
+    };
+    nodes.kill(follower);
+    rewrite();
+    nodes.start_node(follower);
+    rewrite();
+
+    assert_eq!(redis.del("jobs"), Ok(1));
+    wait_for("the follower catches up", || {
+        let bytes = info_number(&mut nodes.redis(follower), "used_memory")?;
+        (bytes < 1 << 20 && disks_by_status(&nodes)? == [true; 3]).then_some(())
+    });
 }

@@ -6,7 +6,7 @@
 //!
 //! Merges run in the background. Up to level 2, and in tools, the snapshot itself merges the newest parts.
 //!
-//! No part is made longer than a twelfth of what the disk has. A larger state is never written as a whole. The parts
+//! No part is made longer than 4 % of what the disk has. A larger state is never written as a whole. The parts
 //! with the most dead records are *sifted* instead, a few at a time, so a merge needs room for one part only.
 
 use std::ops::Range;
@@ -27,7 +27,7 @@ pub(crate) const LEVEL_TWO_SECTIONS_MAX: usize = 10;
 const MANY_SECTIONS: usize = 16;
 
 /// So many parts show that merges in the background fail, or that the persister has none.
-const UNMERGED_PARTS_MAX: usize = 40;
+const UNMERGED_PARTS_MAX: usize = 56;
 
 /// Parts are merged in the background only if the state is this many times as long as a new part. Merged
 /// parts stay on the disk for two more snapshots, for which larger parts would leave no room.
@@ -38,7 +38,7 @@ const WHOLE_PER_NEW_BYTE_MIN: u64 = 5;
 const OUTGROWN_PERCENT: u64 = 150;
 
 /// A part takes at most this fraction of its snapshot and the free space together, unless it is shorter than the minimum.
-const PARTS_PER_DISK: u64 = 12;
+const PARTS_PER_DISK: u64 = 25;
 const PART_LIMIT_BYTES_MIN: u64 = 1 << 20;
 
 /// Parts are sifted once the dead records take this fraction of the free space.
@@ -48,10 +48,10 @@ const FREE_PER_DEAD_BYTE: u64 = 8;
 const WRITTEN_PER_FREED_BYTE_MAX: u64 = 8;
 
 /// From this many parts on, sifting also joins short parts that lie between long ones.
-const CROWDED_PARTS: usize = 24;
+const CROWDED_PARTS: usize = 36;
 
 /// With free space for fewer parts, merges go this many times as fast. They then free more than writers add.
-const TIGHT_PARTS: u64 = 3;
+const TIGHT_PARTS: u64 = 8;
 const TIGHT_SPEED: u64 = 4;
 
 /// What a disk has left.

@@ -10,11 +10,11 @@ use oarlock_storage::SnapshotStage;
 use crate::memory;
 
 /// The free space is measured again once it is this old, and an entry is applied.
-const AGE_MAX: Duration = Duration::from_millis(100);
+const AGE_MAX: Duration = Duration::from_millis(10);
 
 /// What no snapshot holds yet may take this fraction of the peer's share, or else these bytes.
 const FREE_PER_UNSAVED_BYTE: u64 = 8;
-const UNSAVED_BYTES_MIN: u64 = 2 << 20;
+const UNSAVED_BYTES_MIN: u64 = 1 << 20;
 
 pub(crate) struct DiskGauge {
     /// `None` if the storage does not tell.

@@ -233,11 +233,18 @@ impl<M: StateMachine> MachineSink<M> {
     /// Clients wait for the replay after a start, so only memory can start a snapshot then.
     fn bounds(&self) -> Bounds {
         let Some(log_bytes_max) = self.log_bytes_max() else { return Bounds::default() };
+        let disk_bytes_max = self.disk_bytes_max();
         let mut bounds = Bounds {
             unsaved_bytes_max: self.spiller.share.unsaved_bytes_max(),
-            unapplied_bytes_max: self.spiller.share.unapplied_bytes_max(),
+            // Entries that wait for the applier take room on the disk too.
+            unapplied_bytes_max: self
+                .spiller
+                .share
+                .unapplied_bytes_max()
+                .min(disk_bytes_max.saturating_mul(2)),
             log_bytes_max,
-            disk_bytes_max: self.disk_bytes_max(),
+            disk_bytes_max,
+            disk_free_bytes: self.disk.own_bytes(),
             ..Bounds::default()
         };
         if !self.served.is_replaying() {

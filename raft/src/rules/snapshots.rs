@@ -7,6 +7,7 @@ use oarlock_storage::{Snapshot, SnapshotMeta, StagedSnapshot};
 
 use super::state::kept_log::KeptLog;
 use super::state::progress::{LeaderView, ReplicationMode};
+use super::state::snapshot_transfer::SnapshotTransfer;
 use super::state::snapshots::Incoming;
 use super::{Due, Outgoing, Role, Rules, SentChunk, SnapshotReason};
 use crate::message::{InstallSnapshotArgs, InstallSnapshotReply};
@@ -20,6 +21,9 @@ const PATIENCE_MAX: u32 = 16;
 /// A leader lets its log grow to this many times the limit while a follower still needs entries
 /// from it.
 const LOG_LIMIT_FACTOR_MAX: u64 = 3;
+
+/// An earlier snapshot is sent on while it is at most this many times as long as the free space.
+const SENT_PER_FREE_BYTE_MAX: u64 = 3;
 
 /// A value that may be slow to drop. The caller drops it after releasing the peer's lock.
 pub(crate) type Garbage = Box<dyn std::any::Any + Send>;
@@ -194,6 +198,21 @@ impl Rules {
         self.advance_commit(now);
     }
 
+    /// Ends the transfers of earlier snapshots if the disk runs short. Their files take room for as long as they are
+    /// sent, and a full leader could not even delete. The followers get the newest snapshot instead.
+    pub(super) fn end_transfers_if_disk_is_short(&mut self, now: Instant) {
+        let Role::Leader { progress } = &mut self.role else { return };
+        let (newest, free_bytes) = (self.log.base().index, self.unsaved.bounds.disk_free_bytes);
+        for follower in progress.values_mut() {
+            if let ReplicationMode::Snapshot(SnapshotTransfer { snapshot, .. }) = &follower.mode
+                && snapshot.meta.last_included.index < newest
+                && free_bytes < snapshot.len() as u64 / SENT_PER_FREE_BYTE_MAX
+            {
+                follower.probe_from(follower.next_index, now);
+            }
+        }
+    }
+
     pub(super) fn begin_snapshot_to(&mut self, peer: PeerId, view: &LeaderView) -> Due<Outgoing> {
         // The newest snapshot may not be on disk yet, and an older one would not reach the start of
         // the log. The log writer wakes this thread when the snapshot is ready.
@@ -352,21 +371,24 @@ impl Rules {
         current
     }
 
-    /// Whether a responsive follower still needs entries that a snapshot up to `applied` would
+    /// Whether a responsive follower with room still needs entries that a snapshot up to `applied` would
     /// discard.
     ///
     /// The follower would need that snapshot instead. Sending a large one can take so long that the
     /// next is taken in the meantime, and the follower never catches up. But a leader that is
-    /// short of memory cannot wait.
+    /// short of memory or of room cannot wait.
     fn is_log_needed(&self, applied: Index, why: SnapshotReason, now: Instant) -> bool {
         let Role::Leader { progress } = &self.role else { return false };
-        let Some(limit) = why.log_limit().filter(|_| !self.unsaved.is_urgent()) else {
+        let is_urgent = self.unsaved.is_urgent() || self.unsaved.outruns_disk();
+        let Some(limit) = why.log_limit().filter(|_| !is_urgent) else {
             return false;
         };
         let silence_limit = now.checked_sub(self.election_timeout_max());
         self.log_bytes() <= limit.saturating_mul(LOG_LIMIT_FACTOR_MAX)
             && progress.values().any(|follower| {
-                follower.next_index <= applied && Some(follower.last_contact) >= silence_limit
+                follower.next_index <= applied
+                    && follower.room != Some(false)
+                    && Some(follower.last_contact) >= silence_limit
             })
     }
 

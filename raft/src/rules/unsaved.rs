@@ -27,6 +27,7 @@ impl Rules {
     ) {
         self.unsaved.bounds = bounds;
         self.unsaved.add(cost, state_bytes, now);
+        self.end_transfers_if_disk_is_short(now);
     }
 
     /// Records the processor time of the snapshot that was just written.
@@ -84,8 +85,9 @@ impl Rules {
     pub(super) fn is_applier_out_of_memory(&self) -> bool {
         let may_be_freed =
             self.wants_snapshot(self.applied.index) || self.snapshots.own.is_under_way();
-        (may_be_freed && self.unsaved.is_full())
-            || (self.snapshots.own.is_being_written() && self.unsaved.outruns_disk())
+        // Reads must go on when other files have filled the disk.
+        let may_fit = self.snapshots.own.failures < FAILURES_OF_A_FULL_DISK && self.has_room();
+        may_be_freed && (self.unsaved.is_full() || (may_fit && self.unsaved.outruns_disk()))
     }
 
     /// Whether the applier waits for a snapshot whose `rest_bytes` take longer to write than all changes would.

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use oarlock_kvserver::resp::Protocol;
-use oarlock_kvserver::{Answer, ClientId, KvCall, KvReply, Op, Request};
+use oarlock_kvserver::{Answer, Batch, ClientId, KvCall, KvReply, Op, Request, Settlement};
 use oarlock_rpc::tcp::{Credentials, EndOptions, TcpEnd};
 use oarlock_rpc::{End as _, Method, codec};
 use redis::{Commands as _, FromRedisValue as _};
@@ -38,8 +38,12 @@ impl Impostor {
 
     /// The answer of group 1 to `op`, as the request `seq` of one session.
     fn execute(&self, seq: u64, op: Op) -> Answer {
-        let request =
-            Request { client: ClientId { born: 1, nonce: 7 }, seq, acked_below: 0, ops: vec![op] };
+        self.execute_all(seq, vec![op])
+    }
+
+    /// The answer to the first of `ops`.
+    fn execute_all(&self, seq: u64, ops: Vec<Op>) -> Answer {
+        let request = Request { client: ClientId { born: 1, nonce: 7 }, seq, acked_below: 0, ops };
         let mut args = codec::encode(&KvCall { forwarded: None, request }).unwrap();
         args.extend([0, 1, 0, 0, 0, 0, 0, 0, 0]);
         wait_for("an answer", || {
@@ -145,6 +149,31 @@ fn a_program_with_the_credential_gets_no_key_channel_or_hash_of_others() {
     // An entry that does not exist holds no read up.
     impostor.news(Some([1, u64::MAX]));
     assert_eq!(admin.get("own-key"), Ok(2));
+}
+
+#[test]
+fn a_program_with_the_credential_settles_no_delivery_from_the_keys_of_others() {
+    let (nodes, mut admin, _) = cluster_with("~own* ~secret* +@all -@dangerous");
+    let impostor = Impostor::at(&nodes, nodes.leader());
+    impostor.beat();
+    let receipts = [(1, "own-jobs"), (2, "secret-jobs")].map(|(seq, key)| {
+        execute(&mut admin, &format!("RPUSH {key} job"));
+        let mut batch = Batch::default();
+        batch.notes_deliveries = true;
+        batch.push(1, false);
+        match impostor
+            .execute_all(seq, vec![command(&format!("BLPOP {key} 0"), true), Op::Batch(batch)])
+        {
+            Answer::Delivered(delivered) => delivered.receipt,
+            other => panic!("{other:?}"),
+        }
+    });
+
+    execute(&mut admin, "ACL SETUSER app resetkeys ~own*");
+    let [own, secret] =
+        receipts.map(|receipt| Op::Settle { receipt, settlement: Settlement::Confirm });
+    assert_eq!(impostor.execute(3, own), Answer::Integer(1));
+    assert!(matches!(impostor.execute(4, secret), Answer::Error(_)));
 }
 
 #[test]

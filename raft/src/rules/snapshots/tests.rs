@@ -95,6 +95,8 @@ fn a_follower_that_answers_gets_the_log_before_it_is_cut_off() {
     assert!(begins(&mut rules, 4, now), "there is an end to it");
     let later = now + rules.election_timeout_max() * 2;
     assert!(begins(&mut rules, 1, later), "it is gone");
+    rules.progress_of(PeerId(2)).room = Some(false);
+    assert!(begins(&mut rules, 1, now), "it has no room for the entries");
 }
 
 /// S1 led term 1, was cut off, and has uncommitted entries 3 to 6 on its disk. S2 sends it a

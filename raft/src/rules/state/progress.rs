@@ -392,7 +392,7 @@ impl Progress {
     }
 
     /// Starts over from `next_index`, in probes.
-    fn probe_from(&mut self, next_index: Index, now: Instant) {
+    pub(crate) fn probe_from(&mut self, next_index: Index, now: Instant) {
         self.mode = ReplicationMode::Probe;
         self.next_index = next_index.max(self.match_index + 1);
         self.send_after = now;

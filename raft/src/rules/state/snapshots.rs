@@ -108,11 +108,6 @@ impl OwnSnapshot {
         self.stage != Stage::None
     }
 
-    /// Whether a snapshot is being written, and the last one has not failed.
-    pub(crate) fn is_being_written(&self) -> bool {
-        matches!(self.stage, Stage::Writing(_)) && self.failures == 0
-    }
-
     /// When the next snapshot may begin.
     pub(crate) fn attempt_due(&self, now: Instant) -> Due<()> {
         match self.retry_at {

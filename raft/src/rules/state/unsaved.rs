@@ -35,6 +35,8 @@ pub(crate) struct Bounds {
     /// The bytes of applied entries and changes at which the disk's free space calls for a snapshot. As many again
     /// are allowed while that is written.
     pub(crate) disk_bytes_max: u64,
+    /// This peer's share of the free space.
+    pub(crate) disk_free_bytes: u64,
     /// The work at which a snapshot begins.
     pub(crate) work_max: Duration,
     /// Whether snapshots write mostly changes. Then a costly snapshot raises `work_max`, and the applier
@@ -50,6 +52,7 @@ impl Default for Bounds {
             unapplied_bytes_max: u64::MAX,
             log_bytes_max: u64::MAX,
             disk_bytes_max: u64::MAX,
+            disk_free_bytes: u64::MAX,
             work_max: Duration::MAX,
             is_incremental: false,
         }
@@ -163,12 +166,13 @@ impl Unsaved {
         self.bytes() >= self.bytes_allowed()
     }
 
-    /// Whether the applier has got further ahead of the snapshot under way than the disk has room for.
+    /// Whether the applier has got further ahead of its snapshots than the disk has room for.
     pub(crate) fn outruns_disk(&self) -> bool {
-        self.saving.is_some_and(|saving| {
-            let allowed = self.bounds.disk_bytes_max / 1000 * u64::from(saving.allowed());
-            self.bytes().saturating_sub(saving.bytes) > allowed
-        })
+        let bytes_max = self.bounds.disk_bytes_max;
+        let allowed = self.saving.map_or(bytes_max.saturating_mul(2), |saving| {
+            saving.bytes.saturating_add(bytes_max / 1000 * u64::from(saving.allowed()))
+        });
+        self.bytes() > allowed
     }
 
     /// The most memory that may be used at this moment.

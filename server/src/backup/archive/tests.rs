@@ -12,7 +12,7 @@ use super::blocks::MARK_BYTES;
 use super::chain::Chain;
 use super::gaps::{look_for_fork, recall, review};
 use super::names::{ArchiveFile, archive_of, folder_of, unix_time};
-use super::pruner::{Pruner, Retention};
+use super::pruner::{Pruner, Retention, give_way};
 use super::queue::{Entries, Queue};
 use super::writer::Writer;
 
@@ -191,4 +191,18 @@ fn a_gap_since_the_newest_backup_is_found_again_after_a_restart() {
         review(&queue.runs, &shelf.archive(), newest, &[], Duration::ZERO);
         assert_eq!(queue.runs.lock().gaps() == [1], is_gap, "{first}, {newest}");
     }
+}
+
+#[test]
+fn files_that_give_way_to_the_data_leave_a_gap_whatever_other_nodes_report() {
+    let shelf = Shelf::new();
+    let other = shelf.write(2, "a", &[(1, 9)]);
+    assert!(give_way(&shelf.archive(), 0).unwrap().is_empty());
+    let removed = give_way(&shelf.archive(), u64::MAX).unwrap();
+    assert_eq!((removed[&1].last, shelf.files().len()), (Some(9), 0));
+
+    let queue = Queue::default();
+    queue.runs.lock().cut(1, 9, unix_time());
+    review(&queue.runs, &shelf.archive(), 0, &[other.runs.lock().report()], Duration::ZERO);
+    assert_eq!(queue.runs.lock().gaps(), [1]);
 }
