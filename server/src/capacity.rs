@@ -16,6 +16,9 @@ const STATE_TWELFTHS: u64 = 7;
 /// The segments of a log that are in use or spare, however short it is.
 const SEGMENTS_MIN: u64 = 5;
 
+/// What is written between two snapshots, however little is free.
+const CHANGES_BYTES_MIN: u64 = 2 << 20;
+
 /// Measures one node.
 #[derive(Clone)]
 pub(crate) struct Meter {
@@ -33,7 +36,8 @@ impl Meter {
     pub(crate) fn measure(&self) -> Capacity {
         let state_bytes = self.disk_bytes().map_or(u64::MAX, |disk_bytes| {
             // On a very small disk a snapshot borrows the room of the spare segments.
-            let room = disk_bytes - (SEGMENTS_MIN * self.segment_bytes).min(disk_bytes / 2);
+            let room = disk_bytes
+                - (SEGMENTS_MIN * self.segment_bytes + CHANGES_BYTES_MIN).min(disk_bytes / 2);
             room / 12 * STATE_TWELFTHS
         });
         Capacity::new(oarlock_raft::memory::limit().bytes, state_bytes)

@@ -379,7 +379,7 @@ fn a_spent_reserve_is_rewritten_and_a_node_that_has_missed_that_catches_up_after
     while let Ok(longer) = grow.clone().arg(0).arg(&job).query(&mut redis) {
         len = longer;
     }
-    assert!((len * job.len()) as u64 > (DISK_MIB << 20) * 6 / 10, "only {len} jobs");
+    assert!((len * job.len()) as u64 > (DISK_MIB << 20) * 55 / 100, "only {len} jobs");
 
     let mut random = fastrand::Rng::with_seed(1);
     let mut rewrite = || {

@@ -43,6 +43,12 @@ impl Claim {
         };
         bytes.saturating_add(bytes.max(BASE_BYTES_MIN).saturating_mul(percent) / 100)
     }
+
+    /// The same above the disk limit, where the reserve is a third smaller. Merges need the rest of the disk.
+    fn end_on_disks_above(self, bytes: u64) -> u64 {
+        let end = self.end_above(bytes);
+        end - (end - bytes) / 3
+    }
 }
 
 /// Where the reserve above `limit` begins, for a store that became full at `bytes`. A producer that crosses the limit
@@ -87,7 +93,7 @@ impl Fullness {
     }
 
     fn state_end(self, claim: Claim) -> u64 {
-        self.state_base.map_or(u64::MAX, |base| claim.end_above(base))
+        self.state_base.map_or(u64::MAX, |base| claim.end_on_disks_above(base))
     }
 
     fn data_end(self, claim: Claim) -> u64 {
@@ -183,7 +189,7 @@ impl Keyspace {
         // Replaced values lower the disk limit until a merge drops them. Deletions need the room that is left.
         let is_far_above = self
             .disk_limit()
-            .is_some_and(|limit| after.state_bytes > Claim::Mover.end_above(limit));
+            .is_some_and(|limit| after.state_bytes > Claim::Mover.end_on_disks_above(limit));
 
         if claim == Claim::Producer && fullness.exceeded.is_some() && has_more_content {
             fullness.exceeded

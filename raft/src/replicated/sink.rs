@@ -233,18 +233,11 @@ impl<M: StateMachine> MachineSink<M> {
     /// Clients wait for the replay after a start, so only memory can start a snapshot then.
     fn bounds(&self) -> Bounds {
         let Some(log_bytes_max) = self.log_bytes_max() else { return Bounds::default() };
-        let disk_bytes_max = self.disk_bytes_max();
         let mut bounds = Bounds {
             unsaved_bytes_max: self.spiller.share.unsaved_bytes_max(),
-            // Entries that wait for the applier take room on the disk too.
-            unapplied_bytes_max: self
-                .spiller
-                .share
-                .unapplied_bytes_max()
-                .min(disk_bytes_max.saturating_mul(2)),
+            unapplied_bytes_max: self.spiller.share.unapplied_bytes_max(),
             log_bytes_max,
-            disk_bytes_max,
-            disk_free_bytes: self.disk.own_bytes(),
+            disk_bytes_max: self.disk_bytes_max(),
             ..Bounds::default()
         };
         if !self.served.is_replaying() {
@@ -274,6 +267,9 @@ impl<M: StateMachine> MachineSink<M> {
         let state_bytes = self.served.machine.unsaved_bytes();
         let watches_log = self.snapshot_log_bytes.is_some() && !self.served.is_replaying();
         let log_is_long = log_is_long(bounds.log_bytes_max, state_bytes);
+        // Only a state with a disk limit may take most of its disk.
+        let free_bytes =
+            self.disk.free_bytes().filter(|_| bounds.is_incremental).unwrap_or(u64::MAX);
         let step = shared.step(|rules, now| {
             rules.on_applied(applied);
             rules.count_applied(cost, state_bytes, bounds, now);
@@ -282,11 +278,12 @@ impl<M: StateMachine> MachineSink<M> {
             }
             let why = why.or(rules.costly_reason()).or(watches_log.then_some(log_is_long));
             let begun = why.and_then(|why| Some((rules.begin_snapshot(applied, why, now)?, why)));
-            (begun, rules.allowance())
+            (begun, rules.allowance(), rules.end_transfers_beyond(free_bytes, now))
         });
 
         // If the peer has stopped, the applier finds out when it next asks for work.
-        let Ok((begun, allowance)) = step else { return };
+        let Ok((begun, allowance, garbage)) = step else { return };
+        drop(garbage);
         self.allowance = allowance;
         self.spiller.set_state_bytes_max(allowance.state_bytes_max);
         let Some(((meta, current), why)) = begun else { return };

@@ -7,13 +7,12 @@ use oarlock_storage::{Snapshot, SnapshotMeta, StagedSnapshot};
 
 use super::state::kept_log::KeptLog;
 use super::state::progress::{LeaderView, ReplicationMode};
-use super::state::snapshot_transfer::SnapshotTransfer;
 use super::state::snapshots::Incoming;
 use super::{Due, Outgoing, Role, Rules, SentChunk, SnapshotReason};
 use crate::message::{InstallSnapshotArgs, InstallSnapshotReply};
 use crate::mistake;
 use crate::mutation::{AfterDurable, WriteStep};
-use crate::types::{Index, PeerId};
+use crate::types::{Index, Part, PeerId};
 
 /// The upper limit of a snapshot transfer's `patience` factor.
 const PATIENCE_MAX: u32 = 16;
@@ -22,8 +21,8 @@ const PATIENCE_MAX: u32 = 16;
 /// from it.
 const LOG_LIMIT_FACTOR_MAX: u64 = 3;
 
-/// An earlier snapshot is sent on while it is at most this many times as long as the free space.
-const SENT_PER_FREE_BYTE_MAX: u64 = 3;
+/// The files that only a transfer keeps may take this fraction of the free space.
+const FREE_PER_PINNED_BYTE: u64 = 2;
 
 /// A value that may be slow to drop. The caller drops it after releasing the peer's lock.
 pub(crate) type Garbage = Box<dyn std::any::Any + Send>;
@@ -198,19 +197,25 @@ impl Rules {
         self.advance_commit(now);
     }
 
-    /// Ends the transfers of earlier snapshots if the disk runs short. Their files take room for as long as they are
-    /// sent, and a full leader could not even delete. The followers get the newest snapshot instead.
-    pub(super) fn end_transfers_if_disk_is_short(&mut self, now: Instant) {
-        let Role::Leader { progress } = &mut self.role else { return };
-        let (newest, free_bytes) = (self.log.base().index, self.unsaved.bounds.disk_free_bytes);
+    /// Ends the transfers of earlier snapshots whose files take too much of the disk's `free_bytes`, since a full leader
+    /// could not even delete. Those followers get the newest snapshot instead. Returns the earlier ones as garbage.
+    pub(crate) fn end_transfers_beyond(&mut self, free_bytes: u64, now: Instant) -> Vec<Snapshot> {
+        let mut ended = Vec::new();
+        let (Role::Leader { progress }, Some(current)) = (&mut self.role, &self.snapshots.current)
+        else {
+            return ended;
+        };
         for follower in progress.values_mut() {
-            if let ReplicationMode::Snapshot(SnapshotTransfer { snapshot, .. }) = &follower.mode
-                && snapshot.meta.last_included.index < newest
-                && free_bytes < snapshot.len() as u64 / SENT_PER_FREE_BYTE_MAX
+            let ReplicationMode::Snapshot(transfer) = &follower.mode else { continue };
+            let is_pinned = |part: &&Part| !current.parts().iter().any(|it| it.is(part));
+            let pinned = transfer.snapshot.parts().iter().filter(is_pinned);
+            if pinned.map(|part| part.len() as u64).sum::<u64>() > free_bytes / FREE_PER_PINNED_BYTE
             {
+                ended.push(transfer.snapshot.clone());
                 follower.probe_from(follower.next_index, now);
             }
         }
+        ended
     }
 
     pub(super) fn begin_snapshot_to(&mut self, peer: PeerId, view: &LeaderView) -> Due<Outgoing> {

@@ -27,7 +27,6 @@ impl Rules {
     ) {
         self.unsaved.bounds = bounds;
         self.unsaved.add(cost, state_bytes, now);
-        self.end_transfers_if_disk_is_short(now);
     }
 
     /// Records the processor time of the snapshot that was just written.
@@ -125,7 +124,9 @@ impl Rules {
     /// A follower whose applier has nothing to do never refuses: its entries may be waiting for a
     /// later one to be committed.
     pub(super) fn refuses_entries(&mut self) -> bool {
-        let bytes_max = self.unsaved.bounds.unapplied_bytes_max;
+        // Entries that wait for the applier take room on the disk too.
+        let Bounds { unapplied_bytes_max, disk_bytes_max, .. } = self.unsaved.bounds;
+        let bytes_max = unapplied_bytes_max.min(disk_bytes_max.saturating_mul(2));
         let bytes_max = if self.applied.is_backlogged { bytes_max / 2 } else { bytes_max };
         self.applied.is_backlogged = self.applied.index < self.commit_index
             && self.applied.pending_memory_bytes(&self.log) > bytes_max;

@@ -19,15 +19,29 @@ fn run_clean_seeds(subject: Subject, default_count: u64) -> Counters {
         Subject::Placement => " --placement",
         Subject::Nodes => " --nodes",
     };
-    let campaign = run_seeds(1..count + 1, RunOptions::new(subject), THREADS, 5, |failure| {
-        eprintln!("replay with `cargo run -p oarlock-simulation -- replay {}{flag}`", failure.seed);
-    });
+    let run = |seeds| {
+        let campaign = run_seeds(seeds, RunOptions::new(subject), THREADS, 5, |failure| {
+            eprintln!(
+                "replay with `cargo run -p oarlock-simulation -- replay {}{flag}`",
+                failure.seed
+            );
+        });
+        assert_eq!(campaign.failures, []);
+        campaign
+    };
+    let campaign = run(1..count + 1);
 
-    assert_eq!(campaign.failures, []);
     // An upgrade shares the cluster's invariants, whose rare checks take the cluster's many seeds.
     let shared = if subject == Subject::Upgrade { Subject::Cluster.invariants() } else { &[] };
-    for &invariant in subject.invariants().iter().filter(|invariant| !shared.contains(invariant)) {
-        assert!(campaign.checks.of(invariant) > 0, "{invariant:?} was never checked");
+    let mut unchecked = subject.invariants().to_vec();
+    unchecked.retain(|it| !shared.contains(it) && campaign.checks.of(*it) == 0);
+
+    // Each change of the code gives a seed another run, so a rare check may come only with a later seed.
+    let mut further = (count + 1..4 * count).step_by(THREADS);
+    while !unchecked.is_empty() {
+        let first = further.next().unwrap_or_else(|| panic!("{unchecked:?} were never checked"));
+        let checks = run(first..first + THREADS as u64).checks;
+        unchecked.retain(|it| checks.of(*it) == 0);
     }
     println!("{}", campaign.counters);
     campaign.counters

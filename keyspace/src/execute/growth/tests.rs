@@ -108,12 +108,13 @@ fn no_flag_name_or_script_passes_the_end_of_the_reserve_and_pops_still_work() {
         (
             PRODUCER,
             "EVAL redis.call('lpop','queue')~redis.call('rpush','done',ARGV[1],ARGV[1]) 0 BIG",
-            117,
+            116,
             122,
         ),
     ] {
-        for mut store in full_stores() {
-            let percent = repeat_until_refused(&mut store, flags, transaction);
+        for (mut store, thirds) in full_stores().into_iter().zip([3, 2]) {
+            let percent =
+                100 + (repeat_until_refused(&mut store, flags, transaction) - 100) * 3 / thirds;
             assert!((percent_min..=percent_max).contains(&percent), "{transaction}: {percent} %");
 
             store.restart();
@@ -241,7 +242,7 @@ fn names_deadlines_and_claims_have_an_end_too() {
     limit(&mut store, true);
     repeat_until_refused(&mut store, PRODUCER, &format!("SET #n{} 1", "k".repeat(4000)));
     repeat_until_refused(&mut store, PRODUCER, &format!("EXPIRE #n{} 1000", "k".repeat(4000)));
-    assert!((120..125).contains(&(100 * store.keyspace.state_bytes() / LIMIT)));
+    assert!((113..116).contains(&(100 * store.keyspace.state_bytes() / LIMIT)));
 }
 
 #[test]

@@ -35,8 +35,6 @@ pub(crate) struct Bounds {
     /// The bytes of applied entries and changes at which the disk's free space calls for a snapshot. As many again
     /// are allowed while that is written.
     pub(crate) disk_bytes_max: u64,
-    /// This peer's share of the free space.
-    pub(crate) disk_free_bytes: u64,
     /// The work at which a snapshot begins.
     pub(crate) work_max: Duration,
     /// Whether snapshots write mostly changes. Then a costly snapshot raises `work_max`, and the applier
@@ -52,7 +50,6 @@ impl Default for Bounds {
             unapplied_bytes_max: u64::MAX,
             log_bytes_max: u64::MAX,
             disk_bytes_max: u64::MAX,
-            disk_free_bytes: u64::MAX,
             work_max: Duration::MAX,
             is_incremental: false,
         }

@@ -19,7 +19,6 @@ const BOUNDS: Bounds = Bounds {
     unapplied_bytes_max: 10_000,
     log_bytes_max: 1 << 30,
     disk_bytes_max: u64::MAX,
-    disk_free_bytes: u64::MAX,
     work_max: WORK_MIN,
     is_incremental: true,
 };
