@@ -33,7 +33,7 @@ pub(crate) enum Claim {
 }
 
 impl Claim {
-    /// The size at which the claim ends, in a reserve that begins at `bytes`.
+    /// The size at which the claim ends, in a reserve above `maxmemory` that begins at `bytes`.
     fn end_above(self, bytes: u64) -> u64 {
         let percent = match self {
             Self::Producer => 2,
@@ -41,14 +41,21 @@ impl Claim {
             Self::Taker => 20,
             Self::Mover => 22,
         };
-        bytes.saturating_add(bytes.max(BASE_BYTES_MIN).saturating_mul(percent) / 100)
+        plus_percent(bytes, percent)
     }
 
-    /// The same above the disk limit, where the reserve is a third smaller. Merges need the rest of the disk.
+    /// The same above the disk limit. Merges need the rest of the disk.
     fn end_on_disks_above(self, bytes: u64) -> u64 {
-        let end = self.end_above(bytes);
-        end - (end - bytes) / 3
+        match self {
+            Self::Producer | Self::Consumer => self.end_above(bytes),
+            Self::Taker => plus_percent(bytes, 16),
+            Self::Mover => plus_percent(bytes, 17),
+        }
     }
+}
+
+fn plus_percent(bytes: u64, percent: u64) -> u64 {
+    bytes.saturating_add(bytes.max(BASE_BYTES_MIN).saturating_mul(percent) / 100)
 }
 
 /// Where the reserve above `limit` begins, for a store that became full at `bytes`. A producer that crosses the limit

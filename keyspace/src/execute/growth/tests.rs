@@ -96,9 +96,9 @@ fn a_full_store_refuses_what_grows_and_leaves_no_trace_of_it() {
 
 #[test]
 fn no_flag_name_or_script_passes_the_end_of_the_reserve_and_pops_still_work() {
-    for (flags, transaction, percent_min, percent_max) in [
-        (CONSUMER, "RPUSH queue BIG", 110, 117),
-        (PRODUCER, "SET celery-task-meta-#n BIG", 110, 117),
+    for (flags, transaction, ends) in [
+        (CONSUMER, "RPUSH queue BIG", [115, 115]),
+        (PRODUCER, "SET celery-task-meta-#n BIG", [115, 115]),
         (
             PRODUCER,
             "EVAL #!lua~flags=allow-oom^redis.call('rpush','queue',ARGV[1]) 0 BIG",
@@ -108,14 +108,12 @@ fn no_flag_name_or_script_passes_the_end_of_the_reserve_and_pops_still_work() {
         (
             PRODUCER,
             "EVAL redis.call('lpop','queue')~redis.call('rpush','done',ARGV[1],ARGV[1]) 0 BIG",
-            116,
-            122,
+            [120, 116],
         ),
     ] {
-        for (mut store, thirds) in full_stores().into_iter().zip([3, 2]) {
-            let percent =
-                100 + (repeat_until_refused(&mut store, flags, transaction) - 100) * 3 / thirds;
-            assert!((percent_min..=percent_max).contains(&percent), "{transaction}: {percent} %");
+        for (mut store, end) in full_stores().into_iter().zip(ends) {
+            let percent = repeat_until_refused(&mut store, flags, transaction);
+            assert!((end - 2..=end).contains(&percent), "{transaction}: {percent} %");
 
             store.restart();
             assert!(
@@ -135,7 +133,7 @@ fn no_flag_name_or_script_passes_the_end_of_the_reserve_and_pops_still_work() {
 fn a_script_that_takes_a_job_has_room_after_consumers_have_used_theirs() {
     for mut store in full_stores() {
         repeat_until_refused(&mut store, CONSUMER, "RPUSH queue BIG");
-        let fetch = "EVAL redis.call('set','lock',ARGV[1])~return~redis.call('rpoplpush','queue','active') 0 BIG";
+        let fetch = "EVAL redis.call('set','lock',ARGV[1]:sub(1,19000))~return~redis.call('rpoplpush','queue','active') 0 BIG";
         assert!(matches!(send(&mut store, PRODUCER, fetch)[..], [Answer::Taken(_)]));
     }
 }
@@ -242,7 +240,7 @@ fn names_deadlines_and_claims_have_an_end_too() {
     limit(&mut store, true);
     repeat_until_refused(&mut store, PRODUCER, &format!("SET #n{} 1", "k".repeat(4000)));
     repeat_until_refused(&mut store, PRODUCER, &format!("EXPIRE #n{} 1000", "k".repeat(4000)));
-    assert!((113..116).contains(&(100 * store.keyspace.state_bytes() / LIMIT)));
+    assert!((115..=117).contains(&(100 * store.keyspace.state_bytes() / LIMIT)));
 }
 
 #[test]

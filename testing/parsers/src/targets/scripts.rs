@@ -66,6 +66,11 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         }
     }
 
-    sources.retain(|source| Script::compile(source.as_bytes(), Dialect::Three).is_ok());
-    sources.iter().enumerate().map(|(nth, source)| joined(&[nth as u8], &[source])).collect()
+    // The dialects take turns, each with the sources that it can compile.
+    let with_dialect = |(nth, source): (usize, &String)| {
+        let compiles =
+            |byte: &u8| Script::compile(source.as_bytes(), *choose(&DIALECTS, *byte)).is_ok();
+        Some(joined(&[[nth as u8, 0].into_iter().find(compiles)?], &[source]))
+    };
+    sources.iter().enumerate().filter_map(with_dialect).collect()
 }
