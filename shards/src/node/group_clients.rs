@@ -77,6 +77,15 @@ impl GroupClients {
         })
     }
 
+    /// The groups that have left in the last seconds and are not in `view` again, with their clients. Requests may still
+    /// wait for them.
+    pub(super) fn lingering(&self, view: &View) -> BTreeMap<GroupId, Arc<GroupClient>> {
+        let groups = view.groups();
+        let departed = self.departed.lock();
+        let gone = departed.iter().filter(|(_, client)| !groups.contains(&client.group));
+        gone.map(|(_, client)| (client.group, Arc::clone(&client.calls))).collect()
+    }
+
     /// The client of `group`, or else a new one with the ends of `end_to`, which the caller must add to the others.
     pub(super) fn get_or_start(
         &self,

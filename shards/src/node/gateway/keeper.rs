@@ -219,9 +219,15 @@ impl Keeper {
             }
         }
 
+        for (group, client) in self.clients.lingering(&view) {
+            client.hear(hint_of(group, reports));
+        }
+
         let mut leaderless = view.open_groups();
         leaderless.retain(|group| !self.clients.has_leader(*group));
-        let mut of_groups: Vec<_> = reports.iter().flat_map(|report| &report.groups).collect();
+        let groups = view.groups();
+        let of_groups = reports.iter().flat_map(|report| &report.groups);
+        let mut of_groups: Vec<_> = of_groups.filter(|it| groups.contains(&it.group)).collect();
         of_groups.sort_by_key(|it| it.applied);
         let owned: BTreeMap<_, _> =
             of_groups.iter().map(|it| (it.group, it.owned.clone())).collect();

@@ -16,6 +16,7 @@ use super::requests::{self, Admitted};
 use crate::config::GroupId;
 use crate::node::local_groups::LocalGroups;
 use crate::remote::new_identity;
+use crate::replicas::observed::Figures;
 
 /// Only from this level on can a store check the users of a request.
 const LEVEL_MIN: Level = Level::THREE;
@@ -226,9 +227,11 @@ impl ServingNode {
     fn report(&self, is_killed: bool) -> Report {
         let groups = &self.groups;
         let view = groups.view.get();
+        let lingering = groups.clients.lingering(&view);
         let report_of = |group| {
             let leader = groups.clients.present_or_departed(group)?.leader();
-            let figures = groups.figures(group)?;
+            let of_lingering = || lingering.contains_key(&group).then(Figures::default);
+            let figures = groups.figures(group).or_else(of_lingering)?;
             let leader = leader.map(|(term, replica)| (term, replica.node()));
             Some(GroupReport { group, leader, applied: figures.applied, owned: figures.owned })
         };
@@ -240,7 +243,12 @@ impl ServingNode {
             level: groups.clients.context().known_level(),
             settings: None,
             controller: ((*view.controller).clone(), view.controller.state().clone()),
-            groups: view.groups().into_iter().filter_map(report_of).collect(),
+            groups: view
+                .groups()
+                .into_iter()
+                .chain(lingering.keys().copied())
+                .filter_map(report_of)
+                .collect(),
             status: self.link.status(),
             key_counts: self.store.key_counts(),
             is_killed,
