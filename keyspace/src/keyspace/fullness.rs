@@ -150,6 +150,9 @@ impl Keyspace {
 
     /// The limits for the next command; `None` if it may add any amount. With a result, the tree counts.
     pub(crate) fn fullness(&mut self) -> Option<Fullness> {
+        if !self.is_limited() && self.tree.counted()[FULL_SINCE].records == 0 {
+            return None;
+        }
         let exceeded = self.exceeded_limit_after_freeing();
         let (state_bytes, data_bytes) =
             self.sizes_when_full(exceeded.is_some()).unwrap_or_default();

@@ -102,8 +102,7 @@ fn no_flag_name_or_script_passes_the_end_of_the_reserve_and_pops_still_work() {
         (
             PRODUCER,
             "EVAL #!lua~flags=allow-oom^redis.call('rpush','queue',ARGV[1]) 0 BIG",
-            110,
-            117,
+            [115, 115],
         ),
         (
             PRODUCER,

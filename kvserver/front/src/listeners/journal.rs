@@ -358,7 +358,7 @@ impl Journal {
         let mut question =
             Question { after, skips_to: after, skipped_bytes: 0, selection, since, reader };
 
-        let begin = state.news.partition_point(|(_, news)| news.index <= after);
+        let begin = state.position_after(after);
         if state.news.range(begin..).any(|(_, news)| question.is_answered_by(news)) {
             let batch = state.batch_for(&question);
             drop(state);
@@ -410,6 +410,16 @@ impl Journal {
 }
 
 impl State {
+    /// Where the news after the entry `after` begins. Most readers lack only the newest, and a search of all news
+    /// waits for memory at each step.
+    fn position_after(&self, after: Index) -> usize {
+        const NEWEST: usize = 4;
+
+        let is_known = |(_, news): &(Instant, Arc<News>)| news.index <= after;
+        let lacking = self.news.iter().rev().take(NEWEST).position(is_known);
+        lacking.map_or_else(|| self.news.partition_point(is_known), |count| self.news.len() - count)
+    }
+
     fn forget_oldest(&mut self) {
         if let Some((_, news)) = self.news.pop_front() {
             self.bytes -= news.bytes();
@@ -434,7 +444,7 @@ impl State {
             settings_changes: 0,
         };
 
-        let begin = self.news.partition_point(|(_, news)| news.index <= after);
+        let begin = self.position_after(after);
         let mut bytes = 0;
         for (_, news) in self.news.range(begin..) {
             if bytes > BATCH_BYTES {
