@@ -66,7 +66,7 @@ pub(crate) struct Args {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     http_port: Option<u16>,
     /// Keep the cluster from rising above this level, so that an earlier version can run it again:
-    /// 1 is the level of 0.1.0, and 2 that of 0.2.0.
+    /// 1 is the level of 0.1.0, 2 of 0.2.0, and 3 of 0.3.0.
     #[arg(long, value_name = "LEVEL", value_parser = level::parse)]
     hold_level: Option<u32>,
     /// The memory for all nodes together, such as 3G. Without it, they share the machine's memory,

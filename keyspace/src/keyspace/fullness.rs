@@ -58,7 +58,7 @@ fn plus_percent(bytes: u64, percent: u64) -> u64 {
     bytes.saturating_add(bytes.max(BASE_BYTES_MIN).saturating_mul(percent) / 100)
 }
 
-/// Where the reserve above `limit` begins, for a store that became full at `bytes`. A producer that crosses the limit
+/// Where the reserve above the `limit` of memory begins, for a store that became full at `bytes`. A producer that crosses the limit
 /// does not move it.
 fn base_of(limit: u64, bytes: u64) -> u64 {
     let crossed_bytes =
@@ -157,7 +157,8 @@ impl Keyspace {
         let (state_bytes, data_bytes) =
             self.sizes_when_full(exceeded.is_some()).unwrap_or_default();
 
-        let state_base = self.disk_limit().map(|limit| base_of(limit, state_bytes));
+        // The disk limit moves, and the reserve must not fall below what consumers have used of it.
+        let state_base = self.disk_limit().map(|limit| limit.max(state_bytes));
         let is_binding =
             |share: &u64| !self.will_make_room(*share) || self.exceeds_maxmemory(*share);
         // The functions have a limit of their own.

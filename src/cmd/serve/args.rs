@@ -123,7 +123,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE", requires = "secret_file")]
     other_secret_file: Option<PathBuf>,
     /// Keep the cluster from rising above this level, so that its nodes can go back to an earlier
-    /// version: 1 is the level of 0.1.0, and 2 that of 0.2.0. The cluster rises once no node has this
+    /// version: 1 is the level of 0.1.0, 2 of 0.2.0, and 3 of 0.3.0. The cluster rises once no node has this
     /// flag.
     #[arg(long, value_name = "LEVEL", value_parser = level::parse)]
     hold_level: Option<u32>,
