@@ -115,8 +115,9 @@ fn a_transfer_passes_over_the_voter_that_is_far_behind() {
 #[test]
 fn the_leader_learns_which_voter_keeps_up() {
     let peers = with_the_third_far_behind();
-    wait_until("S1 keeps up", || peers[0].raft().keeps_up(PeerId(1)));
-    assert!(!peers[0].raft().keeps_up(PeerId(2)));
+    // An answer counts for two seconds, so the first may date from before the lag.
+    let keep_up = || [1, 2].map(|id| peers[0].raft().keeps_up(PeerId(id)));
+    wait_until("only S1 keeps up", || keep_up() == [true, false]);
 }
 
 #[test]
