@@ -29,6 +29,8 @@ struct KeyHistory {
     /// The latest send time among the key's answered writes. A write that was answered before this
     /// time has been overwritten.
     settled: Option<Instant>,
+    /// The latest answer to a write that is no longer remembered.
+    forgotten_until: Option<Instant>,
 }
 
 /// The recent writes of all keys.
@@ -66,9 +68,12 @@ impl Checker {
         let number = self.next;
         self.next += 1;
 
-        let Some(KeyHistory { writes, .. }) = self.keys.get_mut(key) else { return number };
+        let Some(KeyHistory { writes, forgotten_until, .. }) = self.keys.get_mut(key) else {
+            return number;
+        };
         writes.push_back(Write { number, sent: now, answered: None });
         while writes.len() > WRITES_KEPT && writes[0].answered.is_some() {
+            *forgotten_until = (*forgotten_until).max(writes[0].answered);
             writes.pop_front();
         }
         number
@@ -115,10 +120,12 @@ impl Checker {
             };
         };
 
-        let writes = &self.keys[key].writes;
+        let KeyHistory { writes, forgotten_until, .. } = &self.keys[key];
         let is_stale = match writes.iter().find(|write| write.number == number) {
             Some(write) => write.answered.zip(settled).is_some_and(|(end, settled)| end < settled),
-            None => settled.is_some(),
+            None if number >= self.next => settled.is_some(),
+            // Many writes may pass while the answer to a read is under way.
+            None => *forgotten_until < settled,
         };
         if is_stale { Err(format!("{name}: write {number}, which is too old")) } else { Ok(()) }
     }
@@ -181,6 +188,21 @@ mod tests {
         }
         checker.answered(0, 3, at(6));
         assert_eq!(checker.check(0, checker.settled(0), Some(&of(2))), Ok(()));
+    }
+
+    #[test]
+    fn a_slow_answer_may_have_a_write_that_is_forgotten() {
+        let mut checker = checker();
+        let start = Instant::now();
+        let mut at_first = None;
+        for nth in 1..=2 * WRITES_KEPT as u64 {
+            let now = start + Duration::from_millis(nth);
+            let number = checker.begin(0, now);
+            checker.answered(0, number, now);
+            at_first = at_first.or(checker.settled(0));
+        }
+        assert_eq!(checker.check(0, at_first, Some(&of(1))), Ok(()));
+        assert!(checker.check(0, checker.settled(0), Some(&of(1))).is_err());
     }
 
     #[test]
