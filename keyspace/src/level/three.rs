@@ -5,7 +5,7 @@
 //! `kvserver/tests/replay` pins the answers, prices and states of this level.
 //!
 //! Up to this level a full store refuses a command before it runs (`refusal`), unless its keys or its values look
-//! like those of a worker (`bookkeeping`), who has a `reserve`.
+//! like those of a worker (`bookkeeping`). Such writes may use the `reserve`.
 
 mod bookkeeping;
 pub(crate) mod refusal;
