@@ -93,6 +93,14 @@ impl<'a> ShownCommand<'a> {
         self.is("FLUSHALL") || self.is("FLUSHDB")
     }
 
+    /// Whether its whole words, with a space between two, begin with `text` in any case.
+    pub fn begins_with(&self, text: &str) -> bool {
+        self.words
+            .join(&b' ')
+            .get(..text.len())
+            .is_some_and(|begin| begin.eq_ignore_ascii_case(text.as_bytes()))
+    }
+
     /// Whether its whole words, with a space between two, contain `text` in any case.
     pub fn contains(&self, text: &str) -> bool {
         contains(&self.words.join(&b' '), text.as_bytes())

@@ -58,6 +58,7 @@ pub use handle::{Handle, Serving};
 pub use http::answer_http_while_starting;
 #[doc(hidden)]
 pub use lifecycle::memory::{NODE_BYTES_MIN, check_memory};
+pub use oarlock_bucket::Options as BucketOptions;
 pub use oarlock_kvserver::Level;
 pub use oarlock_node::StartError;
 pub use oarlock_raft::Stopped;

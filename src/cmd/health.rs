@@ -142,6 +142,12 @@ fn sentences(health: &Health) -> String {
     if !health.findings.is_empty() {
         text.push('\n');
     }
+    if let Some(backups) = &health.backups {
+        _ = writeln!(text, "backups: {}", backups.sentence());
+        for place in &backups.places {
+            _ = writeln!(text, "  {}", place.line());
+        }
+    }
     if !health.gateways.is_empty() {
         let clients: u64 = health.gateways.iter().map(|it| it.clients).fold(0, u64::saturating_add);
         _ = writeln!(text, "gateways: {}; their clients: {clients}", health.gateways.len());

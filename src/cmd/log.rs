@@ -3,6 +3,7 @@
 
 mod dump;
 mod each_group;
+mod offers;
 mod search;
 
 use std::path::{Path, PathBuf};
@@ -11,12 +12,14 @@ use anyhow::bail;
 use oarlock::storage::inspect::{self, Repaired, Salvage};
 use oarlock::storage::{DiskPersister, StorageError};
 use oarlock_cli::output::{remark, say};
-use oarlock_migrate::backup::for_tool;
+use oarlock_migrate::backup::bucket::{BucketArgs, fetch};
 use oarlock_migrate::backup::groups::{MissingGroups, of_backup, scratch_beside};
+use oarlock_migrate::backup::{Attempt, for_tool};
 use oarlock_node::begin_new_cluster;
 use oarlock_raft::PeerId;
 use oarlock_server::Member;
 use oarlock_server::backup;
+use oarlock_server::backup::bucket::Bucket;
 use oarlock_shards::node::group_dirs;
 
 use self::each_group::for_each_group;
@@ -35,8 +38,10 @@ pub(crate) struct Args {
 enum Command {
     /// Read the whole directory, and list every defect with its file and offset. Changes nothing.
     Verify {
-        /// The node's directory, or a backup.
+        /// The node's directory, or a backup. Of a bucket, the newest backup is read.
         dir: PathBuf,
+        #[command(flatten)]
+        bucket: BucketArgs,
         /// Do not replay a backup to see which groups it must have, which takes memory.
         #[arg(long, hide = true)]
         only_files: bool,
@@ -68,14 +73,27 @@ enum Command {
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     match &args.command {
-        Command::Verify { dir, only_files } => {
-            for_each_group(dir, |group, folder| {
-                if let Some(group) = group {
-                    say(format_args!("{group}:"))?;
-                }
-                verify(folder)
-            })?;
-            if *only_files { Ok(()) } else { verify_groups(dir) }
+        Command::Verify { dir, bucket, only_files } => match bucket.open(dir)? {
+            Some(address) => Attempt::in_temporary_dir(|attempt| {
+                let copy = attempt.incomplete.join("data");
+                let backup = fetch(&address, &copy)?;
+                verify_groups(&copy)?;
+                Ok(say(format_args!("{}: no damage", backup.display()))?)
+            }),
+            None => {
+                for_each_group(dir, |group, folder| {
+                    if let Some(group) = group {
+                        say(format_args!("{group}:"))?;
+                    }
+                    verify(folder)
+                })?;
+                if *only_files { Ok(()) } else { verify_groups(dir) }
+            }
+        },
+        Command::Repair { dir, .. } | Command::NewCluster { dir, .. }
+            if Bucket::is_address(dir) =>
+        {
+            bail!("this command changes a directory in its place; `oarlock restore` takes a bucket")
         }
         Command::Dump(args) => dump::run(args),
         Command::Repair { dir, as_node } => repair(dir, *as_node).map_err(for_tool),

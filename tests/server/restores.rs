@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use oarlock::storage::inspect::Scratch;
 use oarlock_rpc::tcp::{EndOptions, TcpEnd};
+use oarlock_server::BucketOptions;
 use oarlock_server::admin::messages::ask;
 use oarlock_server::backup::restore::survey::survey;
 use oarlock_server::backup::restore::{Observer, Sources, Until, replay};
@@ -358,7 +359,9 @@ fn a_short_log_is_told_from_a_growing_one_whatever_the_clock_says() {
             write_files(&whole);
         }
     });
-    let sources = Sources::choose(&[shelf.clone().into()], None, Until::Latest).unwrap();
+    let sources =
+        Sources::choose(&[shelf.clone().into()], &BucketOptions::default(), None, Until::Latest)
+            .unwrap();
     replay(&sources, Until::Latest, &scratch(&nodes), &grow).unwrap();
 
     let at_once = String::from_utf8(restore_behind_by(1, &[]).stderr).unwrap();
@@ -398,7 +401,8 @@ fn a_survey_turns_to_the_backup_that_has_replaced_the_only_one() {
     let newer = fs::read_dir(&shelf).unwrap().map(|entry| entry.unwrap().path()).max().unwrap();
     let older = Path::new(&shelf).join("scheduled-2020-01-01T00-00-00Z");
     fs::rename(&newer, &older).unwrap();
-    let sources = Sources::choose(&[shelf.into()], None, Until::Latest).unwrap();
+    let sources =
+        Sources::choose(&[shelf.into()], &BucketOptions::default(), None, Until::Latest).unwrap();
     fs::rename(older, &newer).unwrap();
 
     let found = survey(&sources, &scratch(&nodes), &OnProgress(drop::<String>));

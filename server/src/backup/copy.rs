@@ -1,7 +1,7 @@
-//! Copies all groups of a cluster into a directory, and checks the result.
+//! Copies all groups of a cluster to a target, and checks a directory that it has made.
 
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use oarlock_shards::GroupId;
 use oarlock_shards::node::group_dirs;
@@ -11,43 +11,58 @@ use oarlock_storage::inspect::{self, Copy};
 use super::cut::{Cut, NoCut};
 use super::error::Error;
 use super::incomplete::{Incomplete, rename_durably};
-use super::source::{BREAKS_MAX, NO_NODE, Source, folder_of};
+use super::source::{BREAKS_MAX, NO_NODE, Source};
+use super::target::{Directory, Target};
 
-/// A backup that is copied, and not verified yet.
-pub struct Copied {
-    pub dir: PathBuf,
-    /// What it holds, for the user.
+/// What a backup has.
+pub struct Summary {
+    /// For the user.
     pub description: String,
     /// Set if its groups are not of one moment.
     pub no_cut: Option<NoCut>,
 }
 
+/// A backup that is copied, and not verified yet.
+pub struct Copied {
+    pub dir: PathBuf,
+    pub summary: Summary,
+}
+
 /// Copies all groups into a directory within `incomplete`.
+pub fn copy(source: &Source<'_>, incomplete: &Incomplete) -> Result<Copied, Error> {
+    rehearse(incomplete)?;
+    let dir = incomplete.join("data");
+    let summary = copy_to(source, &Directory(&dir), Some(incomplete))?;
+    Ok(Copied { dir, summary })
+}
+
+/// Copies all groups to `target`. The states that nodes have pinned for it are noted in `pins`.
 ///
 /// A slot that moves meanwhile could be in the middle of its move, or missing from both groups. The
 /// backup begins again in that case, for as long as its time limit allows.
-pub fn copy(source: &Source<'_>, incomplete: &Incomplete) -> Result<Copied, Error> {
-    rehearse(incomplete)?;
-    incomplete.pinned().for_each(|pin| source.release(pin));
-
-    let dir = incomplete.join("data");
-    if let Some(contents) = source.copy(None, &dir, incomplete)? {
+pub(super) fn copy_to(
+    source: &Source<'_>,
+    target: &dyn Target,
+    pins: Option<&Incomplete>,
+) -> Result<Summary, Error> {
+    pins.into_iter().flat_map(Incomplete::pinned).for_each(|pin| source.release(pin));
+    if let Some(contents) = source.copy(None, target, pins)? {
         let last = contents.last_index;
         let bytes = contents.snapshot.map_or(0, |head| head.bytes);
         let description = format!("all up to entry {last}, with a snapshot of {bytes} bytes");
-        return Ok(Copied { dir, description, no_cut: None });
+        return Ok(Summary { description, no_cut: None });
     }
 
     let mut before = source.groups_at_rest()?;
     loop {
         let groups: Vec<GroupId> = before.groups.iter().map(|report| report.group).collect();
-        before = match copy_groups(source, &groups, &dir, incomplete) {
+        before = match copy_groups(source, &groups, target, pins) {
             Ok(no_cut) => {
                 let after = source.groups_at_rest()?;
                 if after.settled == before.settled {
                     let description = format!("{} groups", groups.len());
                     let no_cut = no_cut.filter(|_| groups.len() > 1);
-                    return Ok(Copied { dir, description, no_cut });
+                    return Ok(Summary { description, no_cut });
                 }
                 after
             }
@@ -56,47 +71,43 @@ pub fn copy(source: &Source<'_>, incomplete: &Incomplete) -> Result<Copied, Erro
         };
 
         source.report("beginning again, because slots have moved");
-        discard(&dir)?;
+        target.discard()?;
     }
 }
 
-/// Copies `groups` into `dir` as they are at one moment. If that is not possible, copies one after the
+/// Copies `groups` to `target` as they are at one moment. If that is not possible, copies one after the
 /// other, and returns the reason.
 fn copy_groups(
     source: &Source<'_>,
     groups: &[GroupId],
-    dir: &Path,
-    incomplete: &Incomplete,
+    target: &dyn Target,
+    pins: Option<&Incomplete>,
 ) -> Result<Option<NoCut>, Error> {
     let mut failed = Vec::new();
     let mut breaks = 0;
     let no_cut = loop {
-        let copied = match Cut::make(source, groups, incomplete, &mut failed)? {
-            Ok(cut) => cut.copy(dir, &mut failed),
+        let copied = match Cut::make(source, groups, pins, &mut failed)? {
+            Ok(cut) => cut.copy(target, &mut failed),
             Err(no_cut) => break no_cut,
         };
         match copied {
             Err(Error::BrokenOff(_)) if breaks < BREAKS_MAX => breaks += 1,
             copied => return copied.map(|()| None),
         }
-        discard(dir)?;
+        target.discard()?;
     };
 
     for &group in groups {
-        source.copy(Some(group), &folder_of(group, dir), incomplete)?;
+        source.copy(Some(group), target, pins)?;
     }
     Ok(Some(no_cut))
-}
-
-fn discard(dir: &Path) -> io::Result<()> {
-    if dir.exists() { fs::remove_dir_all(dir) } else { Ok(()) }
 }
 
 /// Runs the final steps on an empty backup. A file system that cannot lock, read or rename as needed
 /// then fails now, and not after everything was copied.
 fn rehearse(incomplete: &Incomplete) -> Result<(), Error> {
     let [trial, named] = ["trial", "trial-named"].map(|name| incomplete.join(name));
-    drop(Copy::begin(&trial, Identity { cluster_id: 0, node_id: NO_NODE }, 1)?);
+    drop(Copy::begin_for(&trial, Identity { cluster_id: 0, node_id: NO_NODE }, 1, 0)?);
     verify(&trial).and_then(|()| rename_durably(&trial, &named)).map_err(|error| {
         Error::Failed(format!("this file system cannot hold a backup: {error}"))
     })?;

@@ -13,7 +13,6 @@
 //! indexes. If a snapshot has passed an index by then, the next attempt pins during the hold. Where
 //! snapshots are that frequent, logs are short, and pinning is quick.
 
-use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -21,12 +20,13 @@ use oarlock_kvserver::{Level, NodeMistake};
 use oarlock_shards::GroupId;
 
 use super::error::Error;
-use super::incomplete::Incomplete;
+use super::incomplete::{Incomplete, note_pinned};
 use super::message::{
     BeginPart, BeginReply, CommitIndex, CommitsCall, CommitsStep, Contents, DonorCall, HOLD_MAX,
     Pin,
 };
-use super::source::{Source, folder_of};
+use super::source::Source;
+use super::target::Target;
 
 /// After this many attempts the groups are copied one after the other.
 const ATTEMPTS_MAX: usize = 10;
@@ -97,7 +97,7 @@ impl<'a> Cut<'a> {
     pub(super) fn make(
         source: &'a Source<'a>,
         groups: &[GroupId],
-        incomplete: &Incomplete,
+        pins: Option<&Incomplete>,
         failed: &mut Vec<Option<u64>>,
     ) -> Result<Result<Self, NoCut>, Error> {
         if source.level()? < Level::THREE || NodeMistake::BacksUpGroupByGroup.is_made() {
@@ -109,7 +109,7 @@ impl<'a> Cut<'a> {
         let mut pinning = Pinning::AfterHold;
         let mut attempts = 0;
         loop {
-            match Self::reserve(source, backup, groups, incomplete, failed) {
+            match Self::reserve(source, backup, groups, pins, failed) {
                 Err(Error::Busy) => source.report("waiting for another backup"),
                 reserved => {
                     let mut cut = reserved?;
@@ -134,7 +134,7 @@ impl<'a> Cut<'a> {
         source: &'a Source<'a>,
         backup: u64,
         groups: &[GroupId],
-        incomplete: &Incomplete,
+        pins: Option<&Incomplete>,
         failed: &[Option<u64>],
     ) -> Result<Self, Error> {
         let mut cut = Self { source, backup, donors: Vec::new(), parts: Vec::new() };
@@ -148,7 +148,7 @@ impl<'a> Cut<'a> {
             let all_parts = Pin { number: backup, ..pin };
             if !cut.donors.contains(&all_parts) {
                 cut.donors.push(all_parts);
-                incomplete.note_pinned(&cut.donors)?;
+                note_pinned(pins, &cut.donors)?;
             }
         }
         Ok(cut)
@@ -252,14 +252,17 @@ impl<'a> Cut<'a> {
         Ok(Ok(()))
     }
 
-    /// Copies each group into its folder within `dir`, and releases it. A donor whose copy has broken off
+    /// Copies each group into `target`, and releases it. A donor whose copy has broken off
     /// joins those that have `failed`.
-    pub(super) fn copy(mut self, dir: &Path, failed: &mut Vec<Option<u64>>) -> Result<(), Error> {
+    pub(super) fn copy(
+        mut self,
+        target: &dyn Target,
+        failed: &mut Vec<Option<u64>>,
+    ) -> Result<(), Error> {
         while !self.parts.is_empty() {
             let Part { group, pin, contents } = self.parts.remove(0);
             self.keep_parts();
-            let copied =
-                self.source.copy_pieces(pin, &contents, Some(group), &folder_of(group, dir));
+            let copied = self.source.copy_pieces(pin, &contents, Some(group), target);
             if matches!(copied, Err(Error::BrokenOff(_))) {
                 failed.push(pin.donor);
             }

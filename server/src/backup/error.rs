@@ -22,6 +22,9 @@ pub enum Error {
     /// The node whose schedule makes the backup has stopped.
     #[error("the node has stopped")]
     Stopped,
+    /// A source or a place cannot be used now. Unlike damage, that is no reason to turn to another backup.
+    #[error("{0}")]
+    Unavailable(String),
     /// Any other failure, of the node or of the maker's disk.
     #[error("{0}")]
     Failed(String),
@@ -41,7 +44,19 @@ impl From<io::Error> for Error {
 
 impl From<StorageError> for Error {
     fn from(error: StorageError) -> Self {
-        Self::Failed(error.to_string())
+        match error {
+            StorageError::InUse { .. } => Self::Unavailable(error.to_string()),
+            _ => Self::Failed(error.to_string()),
+        }
+    }
+}
+
+impl From<oarlock_bucket::Error> for Error {
+    fn from(error: oarlock_bucket::Error) -> Self {
+        match error {
+            oarlock_bucket::Error::Missing(_) => Self::Failed(error.to_string()),
+            _ => Self::Unavailable(error.to_string()),
+        }
     }
 }
 

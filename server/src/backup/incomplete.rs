@@ -96,7 +96,7 @@ impl Incomplete {
         })
     }
 
-    pub(super) fn note_pinned(&self, pins: &[Pin]) -> io::Result<()> {
+    fn note_pinned(&self, pins: &[Pin]) -> io::Result<()> {
         let words = pins.iter().flat_map(|pin| [pin.number, pin.donor.unwrap_or(0)]);
         let bytes: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
         self.lock.write_all_at(&bytes, 0)?;
@@ -139,6 +139,11 @@ impl Drop for Incomplete {
         }
         _ = fs::remove_dir_all(&self.path);
     }
+}
+
+/// Notes `pins` in the directory of a maker that has one, so that they can be released if it is killed.
+pub(super) fn note_pinned(incomplete: Option<&Incomplete>, pins: &[Pin]) -> Result<(), Error> {
+    Ok(incomplete.map_or(Ok(()), |incomplete| incomplete.note_pinned(pins))?)
 }
 
 /// Takes the lock of the directory `dir`; `None` if another process has it.

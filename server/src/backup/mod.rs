@@ -1,7 +1,7 @@
-//! Backups: a node pins and sends its state, and a maker copies that into a new directory. The maker is
+//! Backups: a node pins and sends its state, and a maker copies that into a new directory or a bucket. The maker is
 //! `oarlock backup`, or the node's own schedule.
 //!
-//! A backup is a data directory with node id 0, which no member can have. So it cannot be started
+//! A backup on a disk is a data directory with node id 0, which no member can have. So it cannot be started
 //! by mistake as a member that has forgotten its later writes. `oarlock restore` makes a node of it.
 //!
 //! | file | job |
@@ -9,7 +9,9 @@
 //! | `message`, `serving` | the calls, and the node's side of them |
 //! | `source`, `coverage` | the maker's side for one group: which replica is copied, and how far |
 //! | `cut` | one moment for all groups |
-//! | `copy`, `incomplete` | all groups, and the directory in which they are gathered |
+//! | `copy`, `target`, `incomplete` | all groups, where they go, and the directory in which they are gathered |
+//! | `names` | the names that have a backup's time |
+//! | `bucket` | backups and the archive in S3-compatible storage |
 //! | `readers` | who may read a backup besides its owner |
 //! | `error`, `disk_error` | why a backup has failed |
 //! | `schedule` | the thread that makes backups at a node |
@@ -18,6 +20,7 @@
 //! | `export` | makes an RDB file of a backup |
 
 pub(crate) mod archive;
+pub mod bucket;
 pub mod copy;
 mod coverage;
 mod cut;
@@ -26,11 +29,13 @@ mod error;
 pub mod export;
 pub mod incomplete;
 mod message;
+mod names;
 pub mod readers;
 pub mod restore;
 pub(crate) mod schedule;
 mod serving;
 pub mod source;
+mod target;
 
 use std::path::Path;
 

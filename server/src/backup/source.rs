@@ -1,9 +1,8 @@
-//! The maker's side of a backup: fetches one group's snapshot and log from a node, and writes
-//! them into a directory. If the node lacks the group, it relays the calls to a *donor* that has it.
+//! The maker's side of a backup: fetches one group's snapshot and log from a node, and passes
+//! them to a target. If the node lacks the group, it relays the calls to a *donor* that has it.
 
 use std::cell::{Cell, RefCell};
-use std::fs;
-use std::path::{Path, PathBuf};
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,17 +11,16 @@ use oarlock_kvserver::Level;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{Call, End, Method};
 use oarlock_shards::GroupId;
-use oarlock_shards::node::{FIRST, GROUPS_CALL, GroupsCall, GroupsReply, Report, group_dir};
-use oarlock_storage::inspect::Copy;
-use oarlock_storage::{Identity, SnapshotMeta};
+use oarlock_shards::node::{FIRST, GROUPS_CALL, GroupsCall, GroupsReply, Report};
 
 use super::coverage::{Obstacle, donors, has_leader, needed_index};
 use super::error::Error;
-use super::incomplete::Incomplete;
+use super::incomplete::{Incomplete, note_pinned};
 use super::message::{
     BEGIN, Begin, BeginGroup, BeginPart, BeginReply, Contents, DonorCall, Piece, Pin, Position,
-    SnapshotHead, encode,
+    encode,
 };
+use super::target::Target;
 use crate::admin::messages::{
     Ask, AskGroup, CLUSTER, ClusterStatus, GROUP, LEVELS, NodeLevels, ask_overview,
 };
@@ -175,27 +173,24 @@ impl<'a> Source<'a> {
         Ok(levels.map_or(Level::ONE, |levels| levels.report.level))
     }
 
-    /// Copies into `dir` every write that `group` has answered by now. Without a `group` it copies
+    /// Copies into `target` every write that `group` has answered by now. Without a `group` it copies
     /// the node's only group, and returns `None` if the node has several.
     pub(super) fn copy(
         &self,
         group: Option<GroupId>,
-        dir: &Path,
-        incomplete: &Incomplete,
+        target: &dyn Target,
+        pins: Option<&Incomplete>,
     ) -> Result<Option<Contents>, Error> {
         let mut failed = Vec::new();
         loop {
             let Some((pin, contents)) = self.begin(None, group, &failed)? else { return Ok(None) };
-            let noted = incomplete.note_pinned(&[pin]).map_err(Error::from);
-            let copied = noted.and_then(|()| self.copy_pieces(pin, &contents, group, dir));
+            let noted = note_pinned(pins, &[pin]);
+            let copied = noted.and_then(|()| self.copy_pieces(pin, &contents, group, target));
             self.release(pin);
 
             let may_repeat = further(group).is_some() && failed.len() < BREAKS_MAX;
             match copied {
-                Err(Error::BrokenOff(_)) if may_repeat => {
-                    failed.push(pin.donor);
-                    fs::remove_dir_all(dir)?;
-                }
+                Err(Error::BrokenOff(_)) if may_repeat => failed.push(pin.donor),
                 copied => return copied.map(|()| Some(contents)),
             }
         }
@@ -358,28 +353,27 @@ impl<'a> Source<'a> {
         self.doing.replace(doing);
     }
 
-    /// Copies the pinned state into `dir`, up to the last index of `contents`.
+    /// Copies the pinned state into `target`, up to the last index of `contents`.
     pub(super) fn copy_pieces(
         &self,
         pin: Pin,
         contents: &Contents,
         group: Option<GroupId>,
-        dir: &Path,
+        target: &dyn Target,
     ) -> Result<(), Error> {
         let of_group = group.map_or_else(String::new, |group| format!(" of {group}"));
-        let identity = Identity { cluster_id: contents.cluster_id, node_id: NO_NODE };
-        let mut copy = Copy::begin(dir, identity, contents.current_term)?;
+        let mut writer = target.begin(group.unwrap_or(FIRST), contents)?;
         let mut last = 0;
-        if let Some(SnapshotHead { last_included, configuration, bytes }) = &contents.snapshot {
-            check_room(dir, *bytes)?;
-            let configuration = (**configuration).into();
-            let meta = SnapshotMeta { last_included: *last_included, configuration };
-            let mut writer = copy.snapshot(meta)?;
-            while writer.len_bytes() < *bytes {
-                let [done, all] = [writer.len_bytes(), *bytes].map(|bytes| bytes.div_ceil(1 << 20));
+        if let Some(head) = &contents.snapshot {
+            let mut copied_bytes = 0;
+            while copied_bytes < head.bytes {
+                let [done, all] = [copied_bytes, head.bytes].map(|bytes| bytes.div_ceil(1 << 20));
                 self.report(format!("copying the snapshot{of_group}: {done} of {all} MiB"));
-                match self.piece(pin, Position::Snapshot(writer.len_bytes()))? {
-                    Piece::Content(content) if !content.is_empty() => writer.write(&content)?,
+                match self.piece(pin, Position::Snapshot(copied_bytes))? {
+                    Piece::Content(content) if !content.is_empty() => {
+                        writer.add_to_snapshot(&content)?;
+                        copied_bytes += content.len() as u64;
+                    }
                     other => {
                         return Err(Error::Failed(format!(
                             "expected more of the snapshot, got {other:?}"
@@ -387,8 +381,7 @@ impl<'a> Source<'a> {
                     }
                 }
             }
-            copy.keep(writer)?;
-            last = last_included.index;
+            last = head.last_included.index;
         }
 
         while last < contents.last_index {
@@ -401,7 +394,7 @@ impl<'a> Source<'a> {
                     if entries.first().is_some_and(|first| first.id.index == last + 1) =>
                 {
                     entries.retain(|entry| entry.id.index <= contents.last_index);
-                    copy.append(&entries)?;
+                    writer.append(&entries)?;
                     last += entries.len() as u64;
                 }
                 other => {
@@ -412,7 +405,7 @@ impl<'a> Source<'a> {
                 }
             }
         }
-        Ok(())
+        writer.finish()
     }
 
     /// Fetches a piece, and repeats the request if no answer comes.
@@ -435,11 +428,6 @@ impl<'a> Source<'a> {
             }
         }
     }
-}
-
-/// The folder of `group` in the backup `dir`.
-pub(super) fn folder_of(group: GroupId, dir: &Path) -> PathBuf {
-    if group == FIRST { dir.to_owned() } else { group_dir(dir, group) }
 }
 
 /// `group`, unless it is the first, of which every node has a replica.
@@ -479,32 +467,5 @@ fn why_not_begun(cluster: &ClusterStatus, group: Option<GroupId>) -> Error {
         Error::NoAnswer(why)
     } else {
         Error::Failed(why)
-    }
-}
-
-/// Fails early if the file system has no room for `needed` bytes.
-fn check_room(dir: &Path, needed: u64) -> Result<(), Error> {
-    // If the file system reports no size, just try.
-    let Ok(system) = rustix::fs::statvfs(dir) else { return Ok(()) };
-    let free = system.f_bavail.saturating_mul(system.f_frsize);
-    if free < needed && system.f_blocks > 0 {
-        return Err(Error::Failed(format!(
-            "no room for it beside {}: {free} bytes are free, and the snapshot has {needed}",
-            dir.display()
-        )));
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_backup_does_not_begin_without_room() {
-        let dir = tempfile::tempdir().unwrap();
-        check_room(dir.path(), 1).unwrap();
-        let error = check_room(dir.path(), u64::MAX).unwrap_err().to_string();
-        assert!(error.contains("no room for it"), "{error}");
     }
 }

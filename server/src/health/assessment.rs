@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::finding::{Finding, Kind, Severity};
 use super::gateways::Gateway;
 use super::picture::{FIRST, Resources};
+use super::restorable::Restorable;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Health {
@@ -33,6 +34,9 @@ pub struct Health {
     /// Those that reach the node that judges. Only tools and the console get them.
     #[serde(default)]
     pub gateways: Vec<Gateway>,
+    /// `None` if the node that judges makes no backups.
+    #[serde(default)]
+    pub backups: Option<Restorable>,
 }
 
 /// Which nodes may be stopped, one at a time, while every group keeps a sound majority.
@@ -147,6 +151,11 @@ impl Health {
     /// Whether all keys can be read and written, and no replica's data is known to be wrong.
     pub fn serves_all_keys(&self) -> bool {
         self.findings.iter().all(|finding| finding.severity != Severity::Critical)
+    }
+
+    /// The address at which clients reach `node`.
+    pub(super) fn address_of(&self, node: u64) -> Option<String> {
+        self.nodes.iter().find(|it| it.id == node)?.client_addr.clone()
     }
 
     /// The part that `INFO`, `CLUSTER` and `SENTINEL` go by.

@@ -6,7 +6,7 @@ use super::finding::{Finding, Kind, listed};
 use super::monitor::{Gauge, Notes};
 use crate::backup::schedule::Schedule;
 
-/// An archive that is further behind hangs at its disk.
+/// An archive that is further behind hangs at its disk, or its bucket is too slow.
 const ARCHIVE_LAG_MAX: Duration = Duration::from_secs(30);
 
 /// A backup may take this long beyond two periods. A node that has just started gets this time too, to hear of the
@@ -37,6 +37,7 @@ pub(crate) fn note(me: u64, schedule: &Schedule, uptime: Duration, notes: &mut N
     ]);
 
     note_archive(me, schedule, every, notes);
+    note_place(me, schedule, notes);
     let age_of = |began| (UNIX_EPOCH + Duration::from_secs(began)).elapsed().unwrap_or_default();
     if is_overdue(standing.newest.map(age_of), uptime, every) {
         let sentence = format!("Node {me} knows of no scheduled backup from the last two periods.");
@@ -47,11 +48,40 @@ pub(crate) fn note(me: u64, schedule: &Schedule, uptime: Duration, notes: &mut N
     }
     if let Some(error) = standing.error {
         let sentence = format!("A scheduled backup has failed at node {me}: {error}.");
-        let cure = "The node tries again by itself, and other nodes stand in. If its disk is the \
+        let cure = "The node tries again by itself, and other nodes stand in. If its disk or its bucket is the \
                     cause, look at its --backup-dir.";
         notes
             .findings
             .push(Finding { node: Some(me), ..Finding::new(Kind::BackupFailed, sentence, cure) });
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "a Unix time in seconds has far fewer than 52 bits")]
+fn note_place(me: u64, schedule: &Schedule, notes: &mut Notes) {
+    notes.restorable = schedule.restorable();
+    let moments = notes.restorable.as_ref().and_then(|it| it.from.zip(it.until));
+    let (from, until) = moments.unwrap_or_default();
+    notes.gauges.extend([
+        Gauge {
+            name: "restorable_from_timestamp_seconds",
+            help: "Any moment after this one can be restored from the places of the nodes that answer; 0 if none can",
+            value: from as f64,
+        },
+        Gauge { name: "restorable_until_timestamp_seconds", help: "The last such moment; 0 if there is none", value: until as f64 },
+    ]);
+
+    if let Some(error) = schedule.place_error() {
+        let sentence = format!("The place for backups fails at node {me}: {error}.");
+        let cure = match schedule.bucket {
+            Some(_) => {
+                "The node tries again by itself. Check the bucket, and the node's keys and endpoint."
+            }
+            None => "Mount it. Until then its backups and its archive go to the disk below.",
+        };
+        notes.findings.push(Finding {
+            node: Some(me),
+            ..Finding::new(Kind::BackupPlaceFails, sentence, cure)
+        });
     }
 }
 
@@ -89,8 +119,10 @@ fn note_archive(me: u64, schedule: &Schedule, period: Duration, notes: &mut Note
             "Make room on the disk of its --backup-dir, or lower --backup-keep.",
         );
     }
-    let hang = (lag > ARCHIVE_LAG_MAX && !status.is_full)
-        .then(|| "its disk for backups does not answer".to_owned());
+    let hang = (lag > ARCHIVE_LAG_MAX && !status.is_full).then(|| match &schedule.bucket {
+        Some(bucket) => format!("{bucket} does not keep up"),
+        None => "its disk for backups does not answer".to_owned(),
+    });
     if let Some(error) = status.error.or(hang) {
         let sentence = format!("Node {me} archives no log: {error}.");
         find(
@@ -109,7 +141,7 @@ fn note_archive(me: u64, schedule: &Schedule, period: Duration, notes: &mut Note
         find(
             Kind::ArchiveGap,
             sentence,
-            "The next scheduled backup ends that. One in each period is made at once for it.",
+            "The next backup ends that. The nodes make one at once, unless they have just done so.",
         );
     }
 }

@@ -41,6 +41,7 @@ pub enum Kind {
     ClientsPaused,
     BackupFailed,
     BackupOverdue,
+    BackupPlaceFails,
     ArchiveFailed,
     ArchiveFull,
     ArchiveGap,

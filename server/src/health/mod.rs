@@ -24,6 +24,7 @@ pub(crate) mod other_cluster;
 pub(crate) mod pause;
 pub(crate) mod peers;
 pub(crate) mod picture;
+pub mod restorable;
 mod rules;
 mod set_aside;
 mod stop_turn;

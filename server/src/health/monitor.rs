@@ -26,6 +26,7 @@ use super::peers::Peers;
 use super::picture::{
     Contact, Integrity, Listing, MemberReport, NodeReport, Picture, Resources, StopStage,
 };
+use super::restorable::Restorable;
 use super::rules::{DEAD_AFTER, assess};
 use super::set_aside;
 use super::stop_turn::StopTurn;
@@ -49,6 +50,7 @@ pub(crate) struct Notes {
     pub(crate) lacks_zone: bool,
     /// See [`NodeReport::apart`].
     pub(crate) apart: BTreeSet<u64>,
+    pub(crate) restorable: Option<Restorable>,
 }
 
 /// A metric without labels.
@@ -161,9 +163,14 @@ impl Monitor {
         assess(&picture)
     }
 
-    /// Like [`health`](Self::health), with the gateways, which may be hundreds.
-    pub(crate) fn health_with_gateways(&self) -> Health {
-        Health { gateways: self.gateways(), ..self.health() }
+    /// Like [`health`](Self::health), with what only tools and the console show: the gateways, and the backups.
+    pub(crate) fn full_health(&self) -> Health {
+        let health = self.health();
+        let mut backups = self.notes.lock().restorable.clone();
+        for place in backups.iter_mut().flat_map(|backups| &mut backups.places) {
+            place.address = place.node.and_then(|node| health.address_of(node));
+        }
+        Health { gateways: self.gateways(), backups, ..health }
     }
 
     /// The gateways that reach this node, in the order of their names.
@@ -213,7 +220,7 @@ impl Monitor {
     /// the other must not get a verdict from before its last stop.
     pub(crate) fn answer_health(&self, reply: ReplySlot) {
         if let Err(TrySendError::Full(reply)) = self.askers.0.try_send(reply) {
-            reply.complete(serde_json::to_vec(&self.health_with_gateways()).ok());
+            reply.complete(serde_json::to_vec(&self.full_health()).ok());
         }
         self.rounds.request();
     }
@@ -287,7 +294,7 @@ impl Monitor {
         self.stop_turn.lock().advance(&picture, now);
 
         if !askers.is_empty() {
-            let health = serde_json::to_vec(&self.health_with_gateways()).ok();
+            let health = serde_json::to_vec(&self.full_health()).ok();
             for reply in askers {
                 reply.complete(health.clone());
             }

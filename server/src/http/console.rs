@@ -49,7 +49,7 @@ pub(super) fn state(
     let gauges: BTreeMap<_, _> =
         monitor.notes().gauges.iter().map(|gauge| (gauge.name, gauge.value)).collect();
     json_response(&json!({
-        "health": monitor.health_with_gateways(),
+        "health": monitor.full_health(),
         "history": history.samples(),
         "slow": front.ok().map(slow_requests),
         "withheld": front.err(),

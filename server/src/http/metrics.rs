@@ -73,7 +73,7 @@ pub(super) fn scrape(monitor: &Monitor, front: FrontEndFigures) -> Response {
         verified_index: verified_index(&server),
     });
     let scrape = Scrape {
-        health: monitor.health_with_gateways(),
+        health: monitor.full_health(),
         notes: monitor.notes(),
         front,
         maxmemory: monitor.maxmemory(),

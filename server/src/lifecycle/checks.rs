@@ -6,6 +6,7 @@ use oarlock_node::StartError;
 use oarlock_storage::DiskPersister;
 
 use super::memory::check_memory;
+use crate::backup::bucket::Bucket;
 use crate::backup::{NO_NODE, restore_command};
 use crate::config::Config;
 use crate::error::Error;
@@ -33,7 +34,8 @@ fn refuse_backup(Config { dir, program, .. }: &Config) -> Result<(), Error> {
 
 /// Fails if the scheduled backups would be in the node's directory.
 fn check_backup_dir(config: &Config) -> Result<(), Error> {
-    let Some(backups) = &config.backups else { return Ok(()) };
+    let on_disk = config.backups.as_ref().filter(|it| !Bucket::is_address(&it.dir));
+    let Some(backups) = on_disk else { return Ok(()) };
     let unusable = |reason| Error::io("cannot use --dir or --backup-dir", reason);
     if absolute(&backups.dir)
         .map_err(unusable)?

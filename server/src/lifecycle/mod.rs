@@ -95,12 +95,12 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
         peer_addrs: peer_listener.local_addrs().map_err(unreadable)?,
     };
 
-    let schedule = Arc::new(Schedule::new(config));
-    let archiving = schedule.start_archive(config, identity.cluster_id, own.id);
+    let schedule = Arc::new(Schedule::new(config).map_err(Error::Config)?);
+    let rounds = Arc::new(Rounds::default());
+    let archiving = schedule.start_archive(config, identity.cluster_id, own.id, &rounds);
     let archiving =
         archiving.map_err(|reason| Error::io("cannot start the thread for the archive", reason))?;
     let groups = Groups::open(config, &own, &list, cluster, persister, &schedule)?;
-    let rounds = Arc::new(Rounds::default());
     let monitor = Monitor::new(own.id, Arc::clone(&groups), Arc::clone(&rounds));
     let reporter =
         Arc::new(Reporter { monitor: Arc::clone(&monitor), schedule, tls_address: tls.address() });

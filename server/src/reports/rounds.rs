@@ -54,6 +54,10 @@ impl Rounds {
         self.state.lock().last_begun
     }
 
+    pub(crate) fn last_ended(&self) -> Round {
+        self.state.lock().last_ended.clone()
+    }
+
     /// The newest round with a higher number than `earlier`. Requests one if none has begun. `None` if
     /// none has ended by the `deadline`, or if the node has stopped.
     pub(crate) fn wait_for_later(&self, earlier: RoundNumber, deadline: Instant) -> Option<Round> {

@@ -128,6 +128,12 @@ impl Ownership {
         })
     }
 
+    /// Whether this group, the new one of `slot_move`, has got its slots. A later configuration begins only after that.
+    pub(crate) fn has_taken_over(&self, slot_move: &Move) -> bool {
+        slot_move.num < self.config_num
+            || (self.has_begun(slot_move) && self.owned.contains_all(&slot_move.slots))
+    }
+
     /// If `slot` is leaving this group, the set in which writes to its keys must be marked.
     pub(crate) fn dirty_keys_of(&mut self, slot: u16) -> Option<&mut DirtyKeys<Key>> {
         let (_, state) = self.moves.range_mut(..=slot).next_back()?;

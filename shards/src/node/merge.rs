@@ -29,6 +29,7 @@ use crate::config::{FIRST, GroupId};
 use crate::dirty_keys::DirtyKeys;
 use crate::group::messages::Cursor;
 use crate::group::pages::{GroupData, PAGE_BYTES_MAX, PIECE_BYTES_MAX};
+use crate::placement::Move;
 use crate::sessions::{SESSIONS_MAX, Sessions};
 use crate::slots::{SLOTS, SlotSet, Slots};
 
@@ -167,6 +168,18 @@ impl Replayed {
         self.state.group.ownership.claim_to(slot).is_some()
     }
 
+    /// Whether the slots of `slot_move` have arrived at this group, which is their new one.
+    #[doc(hidden)]
+    pub fn has_taken_over(&self, slot_move: &Move) -> bool {
+        self.state.group.ownership.has_taken_over(slot_move)
+    }
+
+    /// The memory that [`save`](Self::save) would free.
+    #[doc(hidden)]
+    pub fn unsaved_bytes(&self) -> u64 {
+        self.store.unsaved_bytes()
+    }
+
     /// Lets the fencing numbers of the merged group go on above `number`.
     #[doc(hidden)]
     pub fn skip_fencing_numbers(&mut self, number: u64) {
@@ -198,23 +211,42 @@ impl Replayed {
 
         let state = NodeGroupState::from_extension(&store.current_extension())?;
         let mut replayed = Self { store, state, meta, base: snapshot.cloned() };
+        replayed.apply(entries, scratch.map(Arc::as_ref))?;
+        Ok(replayed)
+    }
+
+    /// Applies further `entries`. The changes go to `scratch` once they take too much memory.
+    #[doc(hidden)]
+    pub fn extend(
+        &mut self,
+        entries: impl IntoIterator<Item = Entry>,
+        scratch: &Scratch,
+    ) -> Result<(), String> {
+        self.apply(entries, Some(scratch))
+    }
+
+    fn apply(
+        &mut self,
+        entries: impl IntoIterator<Item: Borrow<Entry>>,
+        scratch: Option<&Scratch>,
+    ) -> Result<(), String> {
         for entry in entries {
             let Entry { id, tag, data } = entry.borrow();
             match EntryKind::from_tag(*tag) {
                 Some(EntryKind::Command) => {
-                    let applied = replayed.store.apply_encoded(*id, data);
+                    let applied = self.store.apply_encoded(*id, data);
                     _ = applied.map_err(|error| format!("entry {id}: {error}"))?;
                 }
-                Some(EntryKind::Configuration) => replayed.meta.configuration = (**data).into(),
+                Some(EntryKind::Configuration) => self.meta.configuration = (**data).into(),
                 Some(EntryKind::NoOp) => {}
                 None => return Err(format!("entry {id} is of an unknown kind")),
             }
-            replayed.meta.last_included = *id;
-            replayed.save_if_short(scratch.map(Arc::as_ref))?;
+            self.meta.last_included = *id;
+            self.save_if_short(scratch)?;
         }
 
-        replayed.state = NodeGroupState::from_extension(&replayed.store.current_extension())?;
-        Ok(replayed)
+        self.state = NodeGroupState::from_extension(&self.store.current_extension())?;
+        Ok(())
     }
 
     /// Merges the keys of the `others` into this group, which must be the first group.
@@ -349,7 +381,8 @@ impl Replayed {
     }
 
     /// Takes a snapshot in `scratch`, and frees the memory of the changes.
-    fn save(&mut self, scratch: &Scratch) -> Result<Snapshot, String> {
+    #[doc(hidden)]
+    pub fn save(&mut self, scratch: &Scratch) -> Result<Snapshot, String> {
         let frozen = self.store.freeze_state(self.base.as_ref(), Room::Enough);
         let content = scratch
             .write(|out| frozen.write_to(out))

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::ensure;
 use oarlock_cli::output::{remark, say};
 use oarlock_cli::table::aligned;
+use oarlock_migrate::backup::bucket::BucketArgs;
 use oarlock_migrate::backup::groups::scratch_beside;
 use oarlock_server::backup::restore::Sources;
 use oarlock_server::backup::restore::survey::{Backup, Survey, survey};
@@ -26,6 +27,9 @@ pub(super) struct Args {
     /// Print one JSON object for each cluster.
     #[arg(long)]
     json: bool,
+
+    #[command(flatten)]
+    bucket: BucketArgs,
 }
 
 pub(super) fn run(args: &Args) -> anyhow::Result<()> {
@@ -33,7 +37,9 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
     let scratch = scratch_beside(&std::env::temp_dir().join("oarlock"));
     let mut defects = Vec::new();
     let mut of_newest_cluster = None;
-    for sources in Sources::of_all_clusters(&[&*args.dirs, &args.with].concat())? {
+    for sources in
+        Sources::of_all_clusters(&[&*args.dirs, &args.with].concat(), &args.bucket.options())?
+    {
         let survey = survey(&sources, &scratch, &OnTerminal::new());
         say(if args.json {
             as_json(sources.cluster_id, &survey)
@@ -80,7 +86,7 @@ fn as_text(cluster_id: u64, Survey { backups, archive_bytes, spans, .. }: &Surve
         let line = match archive_bytes {
             None => "No archived log goes on from a backup here.",
             Some(_) if backups.is_empty() => {
-                "No backup is here. One node makes them, usually that with the lowest id: look on its machine too."
+                "No backup is here. Two nodes make them: `oarlock health` shows which."
             }
             Some(_) => {
                 "No log with times goes on from a backup here. An entry that `oarlock log dump` shows may still be restored by its index."

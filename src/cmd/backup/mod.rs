@@ -1,17 +1,21 @@
-//! `oarlock backup`: copies a running cluster's data into a new directory.
+//! `oarlock backup`: copies a running cluster's data into a new directory or a bucket.
 
 mod list;
 pub(crate) mod observer;
 pub(crate) mod survivors;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use oarlock_cli::output::{program, remark, say};
+use oarlock_migrate::backup::bucket::BucketArgs;
 use oarlock_migrate::backup::{Attempt, NodeArgs};
+use oarlock_server::backup::bucket::Bucket;
 use oarlock_server::backup::incomplete::Incomplete;
 use oarlock_server::backup::readers::admit_within_umask;
 
-/// Copy a running cluster's data into a new directory. The backup contains every write that was
+use crate::cmd::shared::shell::quoted;
+
+/// Copy a running cluster's data into a new directory or a bucket. The backup contains every write that was
 /// answered before it began. `oarlock restore` makes a node of it.
 #[derive(clap::Args)]
 #[command(
@@ -23,11 +27,13 @@ pub(crate) struct Args {
     #[command(subcommand)]
     command: Option<Command>,
 
-    /// The directory to create; it must not exist yet.
+    /// The directory to create; it must not exist yet. Or a place in a bucket, as s3://BUCKET/PREFIX.
     #[arg(required = true)]
     dir: Option<PathBuf>,
     #[command(flatten)]
     node: NodeArgs,
+    #[command(flatten)]
+    bucket: BucketArgs,
 }
 
 #[derive(clap::Subcommand)]
@@ -41,21 +47,38 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     }
 
     let dir = args.dir.as_ref().expect("clap requires it without a subcommand");
+    if let Some(place) = args.bucket.open(dir)? {
+        let (address, description) = args.node.back_up_to(&place)?;
+        say(format_args!("{address}: {description}"))?;
+        return say_how_to_restore(Path::new(&address), &args.bucket);
+    }
+
     let description = Attempt::run(
         || Incomplete::begin(dir),
         |attempt| {
-            let copied = args.node.back_up(attempt)?;
-            if let Err(warning) = admit_within_umask(&copied.dir, dir) {
+            let (copy, description) = args.node.back_up(attempt)?;
+            if let Err(warning) = admit_within_umask(&copy, dir) {
                 remark(format!("warning: {warning}"));
             }
-            Ok((copied.dir, copied.description))
+            Ok((copy, description))
         },
     )?;
 
     say(format_args!("{}: {description}, read again and whole", dir.display()))?;
+    say_how_to_restore(dir, &args.bucket)
+}
+
+fn say_how_to_restore(backup: &Path, bucket: &BucketArgs) -> anyhow::Result<()> {
     Ok(say(format_args!(
-        "To make a store of it on any machine: {} restore {} --dir NEW_DIRECTORY",
-        program(),
-        dir.display()
+        "To make a store of it on any machine: {} --dir NEW_DIRECTORY",
+        restore_command(backup, bucket)
     ))?)
+}
+
+/// The beginning of a command that restores from `source`.
+pub(crate) fn restore_command(source: &Path, bucket: &BucketArgs) -> String {
+    let flags = if Bucket::is_address(source) { bucket.flags() } else { Vec::new() };
+    let words = [source.display().to_string()].into_iter().chain(flags);
+    let words: Vec<_> = words.map(|word| quoted(&word)).collect();
+    format!("{} restore {}", program(), words.join(" "))
 }

@@ -1,7 +1,12 @@
 //! Shows the progress of work on backups and archives.
 
+use std::time::Duration;
+
 use oarlock_cli::progress::{ProgressReporter, Stream, clock};
 use oarlock_server::backup::restore::Observer;
+
+/// Work that ends sooner shows only its result.
+const QUIET_TIME: Duration = Duration::from_secs(5);
 
 /// Dropping this value erases its line.
 pub(crate) struct OnTerminal(pub(crate) ProgressReporter);
@@ -15,6 +20,12 @@ impl OnTerminal {
 impl Observer for OnTerminal {
     fn progress(&self, line: &dyn Fn() -> String) {
         self.0.update(|| format!("{}, {}", line(), clock(self.0.elapsed())));
+    }
+
+    fn step(&self, result: &str) {
+        if self.0.elapsed() >= QUIET_TIME {
+            self.0.print(result);
+        }
     }
 
     fn warn(&self, warning: &str) {

@@ -6,16 +6,20 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use oarlock::storage::inspect::{self, Record};
 use oarlock::storage::{DiskPersister, Entry};
-use oarlock_cli::output::{self, program, remark};
+use oarlock_cli::output::{self, remark};
 use oarlock_kvserver::sharding::{Action, RequestReader};
+use oarlock_migrate::backup::Attempt;
+use oarlock_migrate::backup::bucket::{BucketArgs, fetch};
 use oarlock_raft::PeerId;
 use oarlock_server::backup::restore::survey::archived_entries;
 use oarlock_server::backup::restore::{Observer as _, Sources};
 use oarlock_shards::GroupId;
 
 use super::each_group::for_each_group;
+use super::offers::Offers;
 use super::search::{Search, name_of_entry};
 use crate::cmd::backup::observer::OnTerminal;
+use crate::cmd::backup::restore_command;
 
 /// Print a node's directory record by record, or search the commands in it or in the archived log. Changes nothing.
 #[derive(clap::Args)]
@@ -29,6 +33,9 @@ pub(super) struct Args {
 
     #[command(flatten)]
     search: Search,
+
+    #[command(flatten)]
+    bucket: BucketArgs,
 }
 
 struct Dump<'a> {
@@ -38,8 +45,7 @@ struct Dump<'a> {
     reader: RequestReader,
     /// The cluster that is printed, if there are several.
     cluster_id: Option<u64>,
-    /// The time of the earliest match, and the flags that restore up to the entry before it.
-    first_match: Option<(Option<i64>, String)>,
+    offers: Offers,
     /// Whether damage may have hidden entries.
     is_damaged: bool,
 }
@@ -53,28 +59,38 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
         observer: OnTerminal::new(),
         reader: RequestReader::default(),
         cluster_id: None,
-        first_match: None,
+        offers: Offers::default(),
         is_damaged: false,
     };
 
-    let has_no_log = matches!(DiskPersister::read_identity(&args.dir), Ok(None));
-    match has_no_log.then(|| Sources::of_all_clusters(std::slice::from_ref(&args.dir))) {
-        Some(Ok(clusters)) => dump.archives(&clusters)?,
-        _ => for_each_group(&args.dir, |group, folder| dump.directory(group, folder))?,
+    let find_sources =
+        || Sources::of_all_clusters(std::slice::from_ref(&args.dir), &args.bucket.options());
+    if let Some(address) = args.bucket.open(&args.dir)? {
+        let clusters = find_sources()?;
+        if clusters.iter().any(Sources::has_archive) {
+            dump.archives(&clusters)?;
+        } else {
+            Attempt::in_temporary_dir(|attempt| {
+                let copy = attempt.incomplete.join("data");
+                remark(format_args!("reading {}", fetch(&address, &copy)?.display()));
+                for_each_group(&copy, |group, folder| dump.directory(group, folder))
+            })?;
+        }
+    } else {
+        let has_no_log = matches!(DiskPersister::read_identity(&args.dir), Ok(None));
+        match has_no_log.then(find_sources) {
+            Some(Ok(clusters)) => dump.archives(&clusters)?,
+            _ => for_each_group(&args.dir, |group, folder| dump.directory(group, folder))?,
+        }
     }
     unless_unread(dump.out.flush())?;
 
     drop(dump.observer);
-    match (&args.search.find, dump.first_match) {
+    match (&args.search.find, dump.offers.text(&restore_command(&args.dir, &args.bucket))) {
         (None, _) => {}
         (Some(_), None) if dump.is_damaged => {}
         (Some(text), None) => remark(format_args!("no command in this log contains {text:?}")),
-        (Some(_), Some((_, flags))) => remark(format_args!(
-            "To go back to just before the earliest of these{}: {} restore {} {flags} --dir NEW_DIRECTORY",
-            if dump.cluster_id.is_some() { " in the last cluster that has any" } else { "" },
-            program(),
-            args.dir.display()
-        )),
+        (Some(_), Some(offers)) => remark(offers),
     }
     ensure!(
         !dump.is_damaged,
@@ -106,7 +122,7 @@ impl Dump<'_> {
             }
 
             // An older cluster's match has been undone already.
-            let of_older = self.first_match.take();
+            let of_older = std::mem::take(&mut self.offers);
             let groups = sources.groups()?;
             for &group in &groups {
                 let named = (groups.len() > 1).then_some(group);
@@ -117,7 +133,9 @@ impl Dump<'_> {
                 )?;
                 self.is_damaged |= is_damaged;
             }
-            self.first_match = self.first_match.take().or(of_older);
+            if self.offers.is_empty() {
+                self.offers = of_older;
+            }
         }
         Ok(())
     }
@@ -163,18 +181,9 @@ impl Dump<'_> {
             return Ok(());
         }
 
-        if self
-            .first_match
-            .as_ref()
-            .is_none_or(|(time, _)| request.wall_micros.is_some() && request.wall_micros < *time)
-        {
-            let cluster =
-                self.cluster_id.map_or_else(String::new, |id| format!(" --cluster-id {id}"));
-            self.first_match = Some((
-                request.wall_micros,
-                format!("--until {}{cluster}", name_of_entry(group, index - 1)),
-            ));
-        }
+        let cluster = self.cluster_id.map_or_else(String::new, |id| format!(" --cluster-id {id}"));
+        let flags = format!("--until {}{cluster}", name_of_entry(group, index - 1));
+        self.offers.add(request.wall_micros, &lines, flags);
         self.observer.0.erase();
         lines
             .iter()

@@ -26,10 +26,13 @@ pub(super) struct Search {
 /// One command of a client.
 #[derive(Serialize)]
 pub(super) struct Line {
-    time: Option<String>,
+    pub(super) time: Option<String>,
     user: Option<String>,
     db: u8,
-    command: String,
+    pub(super) command: String,
+    /// Whether the search has found the command by its name, and not within a key, a value or a script.
+    #[serde(skip)]
+    pub(super) is_named: bool,
 }
 
 impl Search {
@@ -52,6 +55,7 @@ impl Search {
                     user,
                     db: command.db,
                     command: command.to_string(),
+                    is_named: self.find.as_ref().is_some_and(|text| command.begins_with(text)),
                 });
             }
         });

@@ -7,6 +7,7 @@ use oarlock_cli::address::{check_address, check_host, warn};
 use oarlock_cli::output::program;
 use oarlock_cli::secret::{read_password, read_secret};
 use oarlock_cli::size;
+use oarlock_migrate::backup::bucket::BucketArgs;
 use oarlock_server::{
     BackupConfig, Config, FixedMembers, Level, ListedMembers, Member, MemberSource, Membership,
     PlacementOptions, parse_list_entry, parse_zone,
@@ -241,8 +242,8 @@ impl ListArgs {
 
 #[derive(clap::Args)]
 struct BackupArgs {
-    /// Make backups in this directory, which must exist. Give all nodes the same flags: one of them
-    /// makes each backup.
+    /// Make backups in this directory, which must exist; or in a bucket, as s3://BUCKET/PREFIX. Give all nodes the
+    /// same flags: they agree on who makes each backup.
     #[arg(long, value_name = "DIR", help_heading = "Backups")]
     backup_dir: Option<PathBuf>,
     /// The time between two backups, such as 30m, 6h or 1d [default: 1h].
@@ -256,6 +257,9 @@ struct BackupArgs {
     /// Do not archive the log beside the backups. Only the moments of the backups can be restored then.
     #[arg(long, help_heading = "Backups", requires = "backup_dir")]
     no_archive: bool,
+
+    #[command(flatten)]
+    bucket: BucketArgs,
 }
 
 impl BackupArgs {
@@ -263,6 +267,7 @@ impl BackupArgs {
         let mut config = BackupConfig::new(self.backup_dir.as_ref()?);
         config.every = self.backup_every.unwrap_or(config.every);
         config.keep = self.backup_keep.unwrap_or(config.keep);
+        config.bucket = self.bucket.options();
         config.archives_log = !self.no_archive;
         // An upgrade may replace the program's file while the node runs.
         let running = Some(PathBuf::from("/proc/self/exe")).filter(|path| path.exists());

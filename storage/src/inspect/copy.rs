@@ -23,9 +23,26 @@ impl Copy {
     /// Creates `dir`, which may exist if it is empty. The new directory has `current_term` and no
     /// vote.
     pub fn begin(dir: &Path, identity: Identity, current_term: u64) -> Result<Self, StorageError> {
+        Self::begin_for(dir, identity, current_term, u64::MAX)
+    }
+
+    /// Like [`begin`](Self::begin), for about `entry_count` entries. A short log then takes little room.
+    #[doc(hidden)]
+    pub fn begin_for(
+        dir: &Path,
+        identity: Identity,
+        current_term: u64,
+        entry_count: u64,
+    ) -> Result<Self, StorageError> {
+        const SEGMENT_BYTES_MIN: u64 = 64 << 10;
+        const USUAL_ENTRY_BYTES: u64 = 128;
+
         let usual = DiskOptions::new(identity.node_id);
+        let segment_bytes = entry_count
+            .saturating_mul(USUAL_ENTRY_BYTES)
+            .clamp(SEGMENT_BYTES_MIN, usual.segment_bytes);
         let cluster_id = Some(identity.cluster_id);
-        let options = DiskOptions { cluster_id, prepare_spares: false, ..usual };
+        let options = DiskOptions { cluster_id, segment_bytes, prepare_spares: false, ..usual };
         Self::begin_on(Arc::new(RealFs), dir, &options, current_term)
     }
 

@@ -16,6 +16,7 @@ use oarlock_server::backup::export::write_rdb;
 use oarlock_server::backup::incomplete::Incomplete;
 use oarlock_storage::inspect::Salvage;
 
+use crate::backup::bucket::{BucketArgs, fetch};
 use crate::backup::{Attempt, NodeArgs, groups};
 
 /// Write the keys of a running cluster, or of a backup, to an RDB file for Redis 7.0 or later, or for
@@ -24,7 +25,7 @@ use crate::backup::{Attempt, NodeArgs, groups};
 pub struct Args {
     /// The file to create; it must not exist yet.
     file: PathBuf,
-    /// Export this backup, and ask no cluster.
+    /// Export this backup, or the newest one in this bucket, and ask no cluster.
     #[arg(long, value_name = "DIR")]
     from: Option<PathBuf>,
     /// The server that will load the file, such as redis-7.0 or valkey-9.1. Only some values need this, and the
@@ -33,6 +34,8 @@ pub struct Args {
     destination: Option<Destination>,
     #[command(flatten)]
     node: NodeArgs,
+    #[command(flatten)]
+    bucket: BucketArgs,
 }
 
 pub fn run(args: &Args) -> anyhow::Result<()> {
@@ -40,8 +43,15 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         || Incomplete::begin(&args.file),
         |attempt| {
             let dir = match &args.from {
-                Some(dir) => dir.clone(),
-                None => args.node.back_up(attempt)?.dir,
+                Some(from) => match args.bucket.open(from)? {
+                    Some(address) => {
+                        let dir = attempt.incomplete.join("data");
+                        remark(format_args!("exporting {}", fetch(&address, &dir)?.display()));
+                        dir
+                    }
+                    None => from.clone(),
+                },
+                None => args.node.back_up(attempt)?.0,
             };
 
             let built = attempt.incomplete.join("export.rdb");

@@ -26,9 +26,10 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Write};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::sync::Arc;
 
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_storage::Entry;
+use oarlock_storage::{Entry, SnapshotBytes};
 use serde::{Deserialize, Serialize};
 
 const FORMAT: &[u8; 4] = b"OAL1";
@@ -95,7 +96,7 @@ fn marked_index(bytes: &[u8]) -> Option<u64> {
 }
 
 /// Appends `entries` to `out`, and returns the number of bytes.
-pub(super) fn write(out: &mut impl Write, mut entries: &[Entry]) -> io::Result<u64> {
+pub(in crate::backup) fn write(out: &mut impl Write, mut entries: &[Entry]) -> io::Result<u64> {
     let mut written = 0;
     while !entries.is_empty() {
         let mut bytes = 0;
@@ -117,9 +118,24 @@ pub(super) fn write(out: &mut impl Write, mut entries: &[Entry]) -> io::Result<u
     Ok(written)
 }
 
+enum Content {
+    File(File),
+    Bytes(Arc<dyn SnapshotBytes>),
+}
+
+impl Content {
+    /// The caller has checked the length.
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        match self {
+            Self::File(file) => file.read_exact_at(buffer, offset),
+            Self::Bytes(bytes) => (&bytes.bytes()[offset as usize..]).read_exact(buffer),
+        }
+    }
+}
+
 /// Reads a file as far as it was written when it was opened. A block that is cut off ends it.
-pub(super) struct Reader {
-    file: File,
+pub(in crate::backup) struct Reader {
+    content: Content,
     len: u64,
     /// The file has once had the entries up to this index.
     pub(super) synced: Option<u64>,
@@ -139,11 +155,24 @@ impl Reader {
 
         // A file may also begin with its first block.
         let offset = if mark.starts_with(FORMAT) { 0 } else { MARK_BYTES as u64 };
-        Ok(Self { file, len, synced: marked_index(&mark), offset, entries: Vec::new().into_iter() })
+        let entries = Vec::new().into_iter();
+        Ok(Self { content: Content::File(file), len, synced: marked_index(&mark), offset, entries })
+    }
+
+    /// Reads blocks without a mark before them.
+    pub(in crate::backup) fn of_bytes(bytes: Arc<dyn SnapshotBytes>) -> Self {
+        let len = bytes.bytes().len() as u64;
+        Self {
+            content: Content::Bytes(bytes),
+            len,
+            synced: None,
+            offset: 0,
+            entries: Vec::new().into_iter(),
+        }
     }
 
     /// The entry at `index`, if the rest of the file has it.
-    pub(super) fn entry_at(&mut self, index: u64) -> io::Result<Option<Entry>> {
+    pub(in crate::backup) fn entry_at(&mut self, index: u64) -> io::Result<Option<Entry>> {
         loop {
             if let Some(entry) = self.entries.find(|entry| entry.id.index >= index) {
                 return Ok(Some(entry).filter(|entry| entry.id.index == index));
@@ -152,7 +181,7 @@ impl Reader {
             let Some(head) = self.pass_block()? else { return Ok(None) };
             if head.last >= index {
                 let mut bytes = vec![0; head.len as usize];
-                self.file.read_exact_at(&mut bytes, at + HEAD_BYTES as u64)?;
+                self.content.read_exact_at(&mut bytes, at + HEAD_BYTES as u64)?;
                 let is_whole = crc32fast::hash(&bytes) == head.checksum;
                 let block = is_whole.then(|| codec::decode::<Block>(&bytes).ok()).flatten();
                 self.entries = block.ok_or_else(|| damaged(at))?.0.into_iter();
@@ -176,7 +205,7 @@ impl Reader {
             return Ok(None);
         }
         let mut bytes = [0; HEAD_BYTES];
-        self.file.read_exact_at(&mut bytes, self.offset)?;
+        self.content.read_exact_at(&mut bytes, self.offset)?;
         let head = Head::decode(&bytes).ok_or_else(|| damaged(self.offset))?;
         self.offset = begin + u64::from(head.len);
         Ok((self.offset <= self.len).then_some(head))

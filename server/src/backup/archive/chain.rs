@@ -1,4 +1,4 @@
-//! Reads one group's log from an archive, and changes to another file wherever one ends or is damaged.
+//! Reads one group's log from archives, and changes to another file or object wherever one ends or is damaged.
 //!
 //! An archive may hold two histories of one group: after an abandoned bootstrap, or if all nodes were set back to
 //! earlier copies. So each file begins with the last entry of its writer's previous one, and the chain goes on only in
@@ -8,18 +8,29 @@ use std::cmp::Reverse;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
+use oarlock_bucket::Bucket;
 use oarlock_storage::{Entry, EntryId, Payload};
 
 use super::blocks::Reader;
 use super::names::ArchiveFile;
+use crate::backup::bucket::log_objects::LogCursor;
+use crate::backup::error::Error;
 
 /// Running nodes rename and remove files. The folders are listed this often for one entry.
 const LISTINGS_MAX: usize = 3;
+
+/// Where the log of one group is.
+#[derive(Clone, Debug, Default)]
+pub(in crate::backup) struct Folders {
+    pub(in crate::backup) on_disks: Vec<PathBuf>,
+    pub(in crate::backup) in_buckets: Vec<Bucket>,
+}
 
 pub(in crate::backup) struct Chain {
     /// Empty if the chain keeps to the files that it was given.
     folders: Vec<PathBuf>,
     files: Vec<ArchiveFile>,
+    cursors: Vec<LogCursor>,
     reader: Option<Reader>,
     last: EntryId,
     /// The data of the last entry, unless only a snapshot had that.
@@ -31,32 +42,53 @@ pub(in crate::backup) struct Chain {
 impl Chain {
     /// The entries in `folders` that follow the entry `last`.
     pub(in crate::backup) fn after(
-        folders: Vec<PathBuf>,
+        Folders { on_disks, in_buckets }: Folders,
         last: EntryId,
         last_data: Option<Payload>,
     ) -> Self {
-        Self { folders, files: Vec::new(), reader: None, last, last_data, defect: None }
+        let cursors = in_buckets.into_iter().map(LogCursor::new).collect();
+        Self {
+            folders: on_disks,
+            files: Vec::new(),
+            cursors,
+            reader: None,
+            last,
+            last_data,
+            defect: None,
+        }
     }
 
     /// The entries in `files` from the index `first` on.
     pub(super) fn within(files: Vec<ArchiveFile>, first: u64) -> Self {
-        Self { files, ..Self::at(Vec::new(), first) }
+        Self { files, ..Self::at(Folders::default(), first) }
     }
 
     /// The entries in `folders` from the index `first` on.
-    pub(in crate::backup) fn at(folders: Vec<PathBuf>, first: u64) -> Self {
+    pub(in crate::backup) fn at(folders: Folders, first: u64) -> Self {
         Self::after(folders, EntryId::new(first - 1, 0), None)
     }
 
     /// After the chain has ended: the index at which the next later file begins.
     pub(in crate::backup) fn resumes_at(&self) -> Option<u64> {
-        self.files.iter().map(|file| file.first).find(|first| *first > self.last.index + 1)
+        let in_files = self.files.iter().map(|file| file.first);
+        let in_buckets = self.cursors.iter().filter_map(LogCursor::resumes_at);
+        in_files.chain(in_buckets).filter(|first| *first > self.last.index + 1).min()
+    }
+
+    /// After the chain has ended: lets it go on with the objects that were written since.
+    pub(in crate::backup) fn look_again(&mut self) {
+        for cursor in &mut self.cursors {
+            *cursor = LogCursor::new(cursor.log.clone());
+        }
+        self.defect = None;
     }
 
     /// After the chain has ended: why, unless the archive has no later entries.
     pub(in crate::backup) fn obstacle(&self) -> Option<String> {
+        let archive =
+            self.cursors.first().map_or("the archive".to_owned(), |it| it.log.to_string());
         let lacking =
-            |next| format!("the archive lacks the entries {} to {}", self.last.index + 1, next - 1);
+            |next| format!("{archive} lacks the entries {} to {}", self.last.index + 1, next - 1);
         self.defect.clone().or_else(|| self.resumes_at().map(lacking))
     }
 
@@ -88,7 +120,48 @@ impl Chain {
             && self.files.iter().any(|it| it.node == file.node && it.time > file.time)
     }
 
+    fn change_object(&mut self) -> Option<Entry> {
+        for nth in 0..self.cursors.len() {
+            loop {
+                match self.try_object(nth) {
+                    Ok(Tried::Follows(reader, entry)) => {
+                        self.reader = Some(reader);
+                        self.defect = None;
+                        return Some(entry);
+                    }
+                    Ok(Tried::OtherHistory) => {}
+                    Ok(Tried::NoneLeft) => break,
+                    Err(error) => {
+                        self.defect = Some(error.to_string());
+                        if matches!(error, Error::Unavailable(_)) {
+                            break;
+                        }
+                    }
+                }
+            }
+        }
+        None
+    }
+
+    /// Tries one more object of the `nth` bucket.
+    fn try_object(&mut self, nth: usize) -> Result<Tried, Error> {
+        let Some(object) = self.cursors[nth].take(self.last.index + 1)? else {
+            return Ok(Tried::NoneLeft);
+        };
+        let reader = self.cursors[nth].open(&object)?;
+        match self.go_on_in(reader, object.first, Some(object.last)) {
+            Ok(next) => {
+                Ok(next
+                    .map_or(Tried::OtherHistory, |(reader, entry)| Tried::Follows(reader, entry)))
+            }
+            Err(reason) => Err(Error::io(self.cursors[nth].address_of(&object), reason)),
+        }
+    }
+
     fn change_file(&mut self) -> Option<Entry> {
+        if self.folders.is_empty() && self.files.is_empty() {
+            return None;
+        }
         let mut found = self.try_files();
         for _ in 0..LISTINGS_MAX {
             if found.is_some() || self.folders.is_empty() {
@@ -134,8 +207,17 @@ impl Chain {
 
     /// The next entry, if `file` has it and is of the same history.
     fn try_file(&self, file: &ArchiveFile) -> io::Result<Option<(Reader, Entry)>> {
-        let mut reader = Reader::open(&file.path())?;
-        let promised = file.last.or(reader.synced).filter(|last| *last > self.last.index);
+        self.go_on_in(Reader::open(&file.path())?, file.first, file.last)
+    }
+
+    /// The same for a file or an object whose name has the indexes `first` and `last`.
+    fn go_on_in(
+        &self,
+        mut reader: Reader,
+        first: u64,
+        last: Option<u64>,
+    ) -> io::Result<Option<(Reader, Entry)>> {
+        let promised = last.or(reader.synced).filter(|last| *last > self.last.index);
         // A loss of power may leave any bytes after the synced entries of an open file.
         let may_be_torn = reader.synced.is_some() && promised.is_none();
         let mut entry_at = |index| match (reader.entry_at(index), promised) {
@@ -148,7 +230,7 @@ impl Chain {
         };
 
         // No entry has the term 0, which stands for an unknown one.
-        if file.first <= self.last.index && self.last.term != 0 {
+        if first <= self.last.index && self.last.term != 0 {
             let is_same = |entry: Entry| {
                 entry.id == self.last
                     && self.last_data.as_ref().is_none_or(|data| *data == entry.data)
@@ -162,6 +244,12 @@ impl Chain {
     }
 }
 
+enum Tried {
+    Follows(Reader, Entry),
+    OtherHistory,
+    NoneLeft,
+}
+
 impl Iterator for Chain {
     type Item = Entry;
 
@@ -169,7 +257,7 @@ impl Iterator for Chain {
         // After an error the same file is tried again among the others, and its defect is noted then.
         let in_same_file =
             self.reader.as_mut().and_then(|reader| reader.entry_at(self.last.index + 1).ok()?);
-        let entry = in_same_file.or_else(|| self.change_file())?;
+        let entry = in_same_file.or_else(|| self.change_file()).or_else(|| self.change_object())?;
         self.last = entry.id;
         self.last_data = Some(entry.data.clone());
         Some(entry)

@@ -5,8 +5,9 @@
 //! reports a run that has them. A gap matters until a backup has begun after it.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use oarlock_kvserver::sharding::RequestReader;
 use parking_lot::Mutex;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::blocks::Reader;
 use super::chain::Chain;
 use super::names::{ArchiveFile, folder_of, groups_in, unix_time};
+use crate::backup::schedule::holding::Holding;
 
 /// The other nodes have this long to archive the entries before a run, and to report that.
 pub(in crate::backup) const GRACE: Duration = Duration::from_secs(5);
@@ -42,6 +44,12 @@ pub(crate) struct ArchiveReport {
     pub(crate) needs_backup_after: Option<u64>,
     /// The Unix time of the oldest backup in the node's directory, if that also has recent ones.
     pub(crate) oldest_backup: Option<u64>,
+    /// `None` if the node's version does not tell.
+    #[serde(default)]
+    pub(crate) holding: Option<Holding>,
+    /// For each group, entries that the node's bucket has.
+    #[serde(default)]
+    pub(in crate::backup) sent: BTreeMap<u64, RangeInclusive<u64>>,
 }
 
 /// The beginning of a run, before which entries may be missing.
@@ -55,6 +63,8 @@ struct Suspect {
     /// Whether this node has removed the earlier entries. They may have been those of the other nodes' runs.
     is_cut: bool,
     verdict: Option<Verdict>,
+    /// The time of the newest backup at the last review, and how often that has changed since the first.
+    backups_seen: Option<(u64, u32)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,8 +82,12 @@ pub(crate) struct Runs {
     latest: BTreeMap<u64, Option<Run>>,
     suspects: Vec<Suspect>,
     /// The Unix time at which this node has found that its directory was set back.
-    forked_at: Option<u64>,
+    pub(in crate::backup) forked_at: Option<u64>,
     pub(in crate::backup) oldest_backup: Option<u64>,
+    /// For each group, entries that the bucket has.
+    pub(in crate::backup) sent: BTreeMap<u64, RangeInclusive<u64>>,
+    /// When this node has first sent entries to the bucket before which some may be missing, until it has looked.
+    pub(in crate::backup) suspected_at: Option<Instant>,
 }
 
 impl Runs {
@@ -95,6 +109,7 @@ impl Runs {
                 has_predecessor,
                 is_cut: false,
                 verdict: None,
+                backups_seen: None,
             });
         }
     }
@@ -115,6 +130,7 @@ impl Runs {
             has_predecessor: true,
             is_cut: true,
             verdict: None,
+            backups_seen: None,
         });
     }
 
@@ -124,6 +140,8 @@ impl Runs {
             runs: self.latest.iter().filter_map(|(group, run)| Some((*group, (*run)?))).collect(),
             needs_backup_after: judged.map(|it| it.run.began).chain(self.forked_at).max(),
             oldest_backup: self.oldest_backup,
+            holding: None,
+            sent: self.sent.clone(),
         }
     }
 
@@ -144,7 +162,7 @@ pub(in crate::backup) fn review(
     others: &[ArchiveReport],
     grace: Duration,
 ) {
-    runs.lock().suspects.retain(|it| it.run.began >= newest);
+    runs.lock().suspects.retain_mut(|it| it.still_matters(newest));
     let suspects = runs.lock().suspects.clone();
 
     // Only this thread removes suspects, so each keeps its position.
@@ -183,12 +201,31 @@ pub(in crate::backup) fn recall(runs: &Mutex<Runs>, archive: &Path, node: u64, s
                     since: Instant::now(),
                     has_predecessor: true,
                     verdict: None,
+                    backups_seen: None,
                 };
                 runs.lock().suspects.push(suspect);
             }
             present = present.max(Some(last));
         }
     }
+}
+
+/// The Unix times between which `archive` has the log of `group` without a gap, up to its last file.
+pub(in crate::backup) fn last_span(archive: &Path, group: u64) -> Option<RangeInclusive<u64>> {
+    let files = ArchiveFile::list(&[folder_of(archive, group)]).ok()?;
+    let mut span: Option<(&ArchiveFile, &ArchiveFile, u64)> = None;
+    for file in &files {
+        let Some(last) = last_of(file) else { continue };
+        span = match span {
+            Some((.., end)) if last <= end => span,
+            Some((first, _, end)) if file.first <= end + 1 => Some((first, file, last)),
+            _ => Some((file, file, last)),
+        };
+    }
+    let (first, last, _) = span?;
+    let since = if first.first == 1 { Duration::ZERO } else { first_time_of(first) };
+    let until = last.path().metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
+    Some(since.as_secs()..=until.as_secs())
 }
 
 /// The Unix time of the first request in `file`, or else the time in its name.
@@ -220,6 +257,15 @@ fn last_of(file: &ArchiveFile) -> Option<u64> {
 }
 
 impl Suspect {
+    /// Whether no backup has begun after it, now that the `newest` has that time. This node's clock may be ahead. But of two
+    /// backups that have ended since, the second has begun since too.
+    fn still_matters(&mut self, newest: u64) -> bool {
+        let (seen, changes) = self.backups_seen.get_or_insert((newest, 0));
+        *changes += u32::from(newest > *seen);
+        *seen = newest.max(*seen);
+        self.run.began >= newest && *changes < 2
+    }
+
     fn judge(&self, archive: &Path, newest: u64, others: &[ArchiveReport]) -> Verdict {
         let needed = self.run.first - 1;
         let files = ArchiveFile::list(&[folder_of(archive, self.group)]).unwrap_or_default();

@@ -28,7 +28,7 @@ const ENTRY_OVERHEAD_BYTES: u64 = 128;
 const MAPPED_FRACTION: u64 = 16;
 
 /// The entries of each group.
-pub(super) type Entries = BTreeMap<u64, Vec<Entry>>;
+pub(in crate::backup) type Entries = BTreeMap<u64, Vec<Entry>>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
@@ -78,7 +78,7 @@ struct State {
     has_ended: bool,
 }
 
-fn bytes_of(entry: &Entry) -> u64 {
+pub(in crate::backup) fn bytes_of(entry: &Entry) -> u64 {
     let len = entry.data.len() as u64;
     ENTRY_OVERHEAD_BYTES + if entry.data.is_mapped() { len / MAPPED_FRACTION } else { len }
 }
@@ -122,7 +122,11 @@ impl Queue {
 
     /// Waits until the `deadline` at most, and adds all entries to those that are `unwritten`. Returns whether these
     /// are the last.
-    pub(super) fn wait_for_entries(&self, unwritten: &mut Entries, deadline: Instant) -> bool {
+    pub(in crate::backup) fn wait_for_entries(
+        &self,
+        unwritten: &mut Entries,
+        deadline: Instant,
+    ) -> bool {
         let mut state = self.state.lock();
         self.changed.wait_while_until(&mut state, |it| !it.must_hurry && !it.is_closed, deadline);
         state.must_hurry = false;
@@ -141,9 +145,15 @@ impl Queue {
     /// Notes that the writer holds only the entries that are `unwritten`.
     pub(super) fn end_round(&self, unwritten: &Entries, is_last: bool) {
         let bytes = unwritten.values().flatten().map(bytes_of).sum();
+        let since = self.state.lock().taken_since.filter(|_| bytes > 0);
+        self.hold(bytes, since, is_last);
+    }
+
+    /// Notes that the writer holds entries of this many `bytes`, which have waited `since` then.
+    pub(in crate::backup) fn hold(&self, bytes: u64, since: Option<Instant>, is_last: bool) {
         let mut state = self.state.lock();
         state.taken_bytes = bytes;
-        state.taken_since = state.taken_since.filter(|_| bytes > 0);
+        state.taken_since = since;
         state.has_ended = is_last;
         self.changed.notify_all();
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use oarlock_storage::{Entry, EntryId};
 
 use super::blocks::MARK_BYTES;
-use super::chain::Chain;
+use super::chain::{Chain, Folders};
 use super::gaps::{look_for_fork, recall, review};
 use super::names::{ArchiveFile, archive_of, folder_of, unix_time};
 use super::pruner::{Pruner, Retention, give_way};
@@ -58,7 +58,10 @@ impl Shelf {
     }
 
     fn chain(&self) -> Chain {
-        Chain::at(vec![folder_of(&self.archive(), 1)], 1)
+        Chain::at(
+            Folders { on_disks: vec![folder_of(&self.archive(), 1)], ..Folders::default() },
+            1,
+        )
     }
 }
 
@@ -167,6 +170,16 @@ fn skipped_entries_are_a_gap_unless_another_node_or_a_later_backup_has_them() {
         let runs = queue.runs.lock();
         assert_eq!(runs.gaps() == [1], is_gap, "{shared:?}, {others:?}");
         assert_eq!(runs.report().needs_backup_after.is_some(), is_gap);
+    }
+}
+
+#[test]
+fn a_gap_ends_with_the_second_backup_after_it_whatever_the_clocks_say() {
+    let shelf = Shelf::new();
+    let queue = shelf.write(1, "a", &[(1, 3), (7, 9)]);
+    for (newest, is_gap) in [(10, true), (10, true), (20, true), (30, false)] {
+        review(&queue.runs, &shelf.archive(), newest, &[], Duration::ZERO);
+        assert_eq!(queue.runs.lock().gaps() == [1], is_gap, "{newest}");
     }
 }
 

@@ -181,7 +181,8 @@ impl Observer for Silent {
 
 /// The store that a restore makes of the archive in `dir`.
 fn restore(dir: &Path, until: Until) -> KvMachine {
-    let sources = Sources::choose(&[dir.to_owned()], None, until).unwrap();
+    let sources =
+        Sources::choose(&[dir.to_owned()], &crate::BucketOptions::default(), None, until).unwrap();
     let scratch = Arc::new(Scratch::beside(&dir.join("node"), u64::MAX));
     let restored = replay(&sources, until, &scratch, &Silent).unwrap();
 

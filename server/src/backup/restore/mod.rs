@@ -4,13 +4,15 @@
 //! | file | job |
 //! |---|---|
 //! | `until` | the moment that the operator names |
-//! | `sources` | what the named directories hold |
+//! | `sources`, `base` | what the named directories and buckets hold |
 //! | `scan` | finds the last entry before that moment in one log |
 //! | `route` | chooses the snapshot from which one group is replayed |
 //! | `replay` | replays all groups, and checks that they fit together |
+//! | `standby` | goes on with the log as it grows |
 //! | `first_node` | writes the new node's directory |
 //! | `survey` | what can be restored, and the entries of all logs, for a person |
 
+mod base;
 mod first_node;
 #[cfg(test)]
 mod level_three;
@@ -18,6 +20,7 @@ mod replay;
 mod route;
 mod scan;
 mod sources;
+mod standby;
 pub mod survey;
 mod until;
 
@@ -25,4 +28,5 @@ pub use first_node::FirstNode;
 pub use replay::{Restored, fencing_floor, replay};
 pub use route::Observer;
 pub use sources::Sources;
+pub use standby::{Progress, Standby};
 pub use until::{Moment, Until};

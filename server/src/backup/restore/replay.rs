@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use oarlock_kvserver::{DATABASES, SLOTS};
 use oarlock_shards::GroupId;
-use oarlock_shards::node::{FIRST, Replayed};
+use oarlock_shards::node::{FIRST, Merged, Replayed};
 use oarlock_storage::inspect::Scratch;
 use oarlock_storage::{Entry, Snapshot};
 
@@ -56,22 +56,38 @@ pub fn replay(
         format!("{}: from {base}, up to {}", route.group, route.describe_end())
     };
     let descriptions = groups.iter().map(describe).collect();
-    let may_lack_writes = (matches!(until, Until::Latest | Until::End) && sources.has_archive())
+    let may_lack_writes = (matches!(until, Until::Latest | Until::End)
+        && sources.has_archive_of_one_node())
         || groups.iter().any(|it| it.route.is_from_node() && !it.route.scan.is_reached);
 
-    observer.progress(&|| "writing the data".to_owned());
     // The routes keep nodes away from the files that the states read.
-    let (_routes, mut states): (Vec<_>, Vec<_>) =
-        groups.into_iter().map(|it| (it.route, it.state)).unzip();
-    let mut first = states.remove(0);
-    first.skip_fencing_numbers(fencing_floor());
-    let snapshot = first.merge_on_disk(states, scratch).map_err(Error::Failed)?.snapshot;
-
-    let keys = keys_of(&Replayed::new(FIRST, Some(&snapshot), &[]).map_err(Error::Failed)?);
+    let (_routes, states): (Vec<_>, Vec<_>) = Groups(groups).into_parts().unzip();
+    let (snapshot, keys) = merged(states, scratch, observer)?;
     Ok(Restored { snapshot, keys, descriptions, may_lack_writes })
 }
 
-fn keys_of(state: &Replayed) -> u64 {
+/// The `states` of all groups as the snapshot of one, and its number of keys.
+pub(super) fn merged(
+    mut states: Vec<Replayed>,
+    scratch: &Scratch,
+    observer: &dyn Observer,
+) -> Result<(Snapshot, u64), Error> {
+    observer.progress(&|| "writing the data".to_owned());
+    let mut first = states.remove(0);
+    first.skip_fencing_numbers(fencing_floor());
+    let Merged { snapshot, incomplete, .. } =
+        first.merge_on_disk(states, scratch).map_err(Error::Failed)?;
+    if let Some(slots) = incomplete.first() {
+        return Err(Error::Failed(format!(
+            "no group has all keys of slot {}. {CURE}",
+            slots.start
+        )));
+    }
+    let keys = keys_of(&Replayed::new(FIRST, Some(&snapshot), &[]).map_err(Error::Failed)?);
+    Ok((snapshot, keys))
+}
+
+pub(super) fn keys_of(state: &Replayed) -> u64 {
     state.keyspace().tree.totals().sum(0..DATABASES).records
 }
 
@@ -87,7 +103,7 @@ impl<'a> Groups<'a> {
             Until::Latest | Until::End => Goal::End,
             Until::Time(moment) => Goal::Time(moment),
             Until::Entry(group, index) => {
-                let route = Route::choose(sources, group, Goal::Index(index), observer)?;
+                let route = Route::choose(sources, group, Goal::Index(index), scratch, observer)?;
                 let route = named.insert(route.ok_or_else(|| missing(group, until))?);
                 if !route.scan.is_reached {
                     return Err(too_short(route));
@@ -97,7 +113,7 @@ impl<'a> Groups<'a> {
         };
         let mut replay = |group| {
             let route = match named.take_if(|it| it.group == group) {
-                None => Route::choose(sources, group, goal, observer)?
+                None => Route::choose(sources, group, goal, scratch, observer)?
                     .map(|it| check_past(&it, until).and_then(|()| check_dated(it, goal)))
                     .transpose()?,
                 named => named,
@@ -125,7 +141,7 @@ impl<'a> Groups<'a> {
         }
         groups.check_ends(sources, until, are_all_served)?;
         groups.undo_early_deletions(scratch, observer)?;
-        if until == Until::Latest && sources.has_archive() {
+        if until == Until::Latest && sources.has_archive_of_one_node() {
             groups.warn_of_old_end(observer);
         }
         Ok(groups)
@@ -154,7 +170,7 @@ impl<'a> Groups<'a> {
         let ends = self
             .0
             .iter()
-            .filter(|_| !sources.archives.is_empty())
+            .filter(|_| sources.has_archive())
             .filter_map(|it| it.route.complete_until());
         let expected = ends.max().map(|end| end.plus_seconds(-UNEVEN_SECONDS_MAX));
 
@@ -163,7 +179,7 @@ impl<'a> Groups<'a> {
                 Until::End => false,
                 _ if route.obstacle.is_some() => true,
                 // An idle node's log tells no time.
-                _ if route.is_from_node() && sources.archives.is_empty() => false,
+                _ if route.is_from_node() && !sources.has_archive() => false,
                 Until::Latest if route.complete_until() < sources.newest() => true,
                 Until::Latest => expected.is_some_and(|end| {
                     route.complete_until() < Some(end) && !route.has_grown_to(end)
@@ -210,6 +226,10 @@ impl<'a> Groups<'a> {
         Ok(())
     }
 
+    pub(super) fn into_parts(self) -> impl Iterator<Item = (Route<'a>, Replayed)> {
+        self.0.into_iter().map(|it| (it.route, it.state))
+    }
+
     pub(super) fn routes(&self) -> impl Iterator<Item = &Route<'a>> {
         self.0.iter().map(|it| &it.route)
     }
@@ -236,8 +256,9 @@ pub(super) fn replay_route(
     let state = Replayed::of_stream(*group, log.history.snapshot.as_ref(), entries, scratch);
     let state = state.map_err(|why| Error::Failed(format!("{group}: {why}")))?;
     if state.index() < last {
+        let why = chain.obstacle().map_or_else(String::new, |why| format!(" ({why})"));
         return Err(Error::Failed(format!(
-            "files of {group} were removed during the restore; stop the nodes, or restore from a copy"
+            "files of {group} were removed during the restore, or cannot be read again{why}; stop the nodes, or restore from a copy"
         )));
     }
     Ok(state)

@@ -3,20 +3,23 @@
 use std::path::PathBuf;
 
 use oarlock_shards::GroupId;
-use oarlock_storage::inspect::History;
-use oarlock_storage::{Entry, EntryId, StorageError};
+use oarlock_storage::inspect::{History, Scratch};
+use oarlock_storage::{Entry, EntryId};
 
+use super::base::{Base, Origin};
 use super::scan::{Goal, Scan, scan};
-use super::sources::{Base, Origin, Sources};
+use super::sources::Sources;
 use super::until::Moment;
-use crate::backup::archive::chain::Chain;
+use crate::backup::archive::chain::{Chain, Folders};
 use crate::backup::error::Error;
-use crate::backup::source::folder_of;
 
 /// Is told how long work goes on.
 pub trait Observer {
     /// Is called many times a second, and calls `line` if it wants to show the progress.
     fn progress(&self, line: &dyn Fn() -> String);
+
+    /// Tells of a step that has ended, if the work takes long.
+    fn step(&self, _result: &str) {}
 
     /// Shows a defect that the work may get around.
     fn warn(&self, warning: &str);
@@ -25,7 +28,7 @@ pub trait Observer {
 /// A snapshot of a group, and the log behind it in its directory and in the archives.
 pub(super) struct Log {
     pub(super) history: History,
-    pub(super) folders: Vec<PathBuf>,
+    pub(super) folders: Folders,
 }
 
 impl Log {
@@ -68,6 +71,7 @@ impl<'a> Route<'a> {
         sources: &'a Sources,
         group: GroupId,
         goal: Goal,
+        scratch: &Scratch,
         observer: &dyn Observer,
     ) -> Result<Option<Self>, Error> {
         let mut best: Option<Self> = None;
@@ -78,14 +82,14 @@ impl<'a> Route<'a> {
             let is_in_vain = base
                 .began()
                 .is_some_and(|began| best.is_some() || goal.moment().is_some_and(|it| began > it));
-            if is_in_vain || !folder_of(group, &base.path).is_dir() {
+            if is_in_vain {
                 continue;
             }
-            match Self::from_base(sources, base, group, goal, observer) {
+            match Self::from_base(sources, base, group, goal, scratch, observer) {
                 Ok(Some(route)) if route.is_from_node() => of_nodes.push(route),
                 Ok(Some(route)) if route.scan.is_reached => return Ok(Some(route)),
                 Ok(route) => best = route.into_iter().chain(best).max_by_key(|it| it.scan.end.last),
-                Err(error @ StorageError::InUse { .. }) => return Err(error.into()),
+                Err(error @ Error::Unavailable(_)) => return Err(error),
                 Err(error) => {
                     observer.warn(&format!("{} is passed over: {error}", base.path.display()));
                     damage.get_or_insert(error);
@@ -98,7 +102,7 @@ impl<'a> Route<'a> {
         let of_node = of_nodes.into_iter().max_by_key(|it| (it.log.last().term, rank(it)));
         let best = of_node.into_iter().chain(best).max_by_key(rank);
         match (best.or_else(|| Self::from_start(sources, group, goal, observer)), damage) {
-            (None, Some(damage)) => Err(damage.into()),
+            (None, Some(damage)) => Err(damage),
             (route, _) => Ok(route),
         }
     }
@@ -108,13 +112,13 @@ impl<'a> Route<'a> {
         base: &'a Base,
         group: GroupId,
         goal: Goal,
+        scratch: &Scratch,
         observer: &dyn Observer,
-    ) -> Result<Option<Self>, StorageError> {
-        let folder = folder_of(group, &base.path);
+    ) -> Result<Option<Self>, Error> {
+        let tell = |doing: &str| observer.progress(&|| doing.to_owned());
         let mut index_max = Some(if let Goal::Index(index) = goal { index } else { u64::MAX });
         while let Some(index) = index_max {
-            observer.progress(&|| format!("reading {}", folder.display()));
-            let Some(history) = History::read(&folder, index)? else { break };
+            let Some(history) = base.read(group, index, scratch, &tell)? else { break };
             let log = Log { history, folders: sources.folders(group) };
             index_max = log.base().index.checked_sub(1);
             if let Some(route) = Self::along(log, Some(base), group, goal, observer) {

@@ -4,54 +4,47 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use oarlock_bucket::{Bucket, Options};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::{FIRST, group_dirs};
 use oarlock_storage::DiskPersister;
 
+use super::base::{Base, Origin};
 use super::until::{Moment, Until};
+use crate::backup::archive::chain::Folders;
 use crate::backup::archive::names::{self, archive_of, cluster_of, paths_in};
+use crate::backup::bucket::download::{StoredBackup, clusters_at};
+use crate::backup::bucket::layout::ClusterFolder;
+use crate::backup::bucket::log_objects;
 use crate::backup::error::Error;
-use crate::backup::incomplete::SUFFIX;
-use crate::backup::schedule::directory::time_of;
+use crate::backup::incomplete::{SUFFIX, bytes_in};
+use crate::backup::names::time_of;
 use crate::backup::source::NO_NODE;
-
-/// Where a [`Base`] is from. Bases are tried in this order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Origin {
-    /// It has every write that was answered before this moment.
-    Schedule(Reverse<Moment>),
-    Hand,
-    /// It may have lagged.
-    Node,
-}
-
-/// A directory with a snapshot and a log for each of its groups.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Base {
-    pub(super) origin: Origin,
-    pub(super) path: PathBuf,
-}
-
-impl Base {
-    pub(super) fn began(&self) -> Option<Moment> {
-        if let Origin::Schedule(Reverse(moment)) = self.origin { Some(moment) } else { None }
-    }
-}
 
 /// All that is there of one cluster.
 #[derive(Debug, Default)]
 pub struct Sources {
     pub cluster_id: u64,
     pub(super) bases: BTreeSet<Base>,
-    pub(super) archives: BTreeSet<PathBuf>,
+    archives: BTreeSet<PathBuf>,
+    /// The buckets that have a log, each with its groups.
+    logs: Vec<(ClusterFolder, Vec<u64>)>,
 }
 
 impl Sources {
+    pub(super) fn of(base: Base) -> Self {
+        Self { bases: [base].into(), ..Self::default() }
+    }
+
     /// What `paths` have of each cluster. The cluster with the newest scheduled backup is the last.
-    pub fn of_all_clusters(paths: &[PathBuf]) -> Result<Vec<Self>, Error> {
+    pub fn of_all_clusters(paths: &[PathBuf], options: &Options) -> Result<Vec<Self>, Error> {
         let mut clusters = BTreeMap::new();
         let mut unreadable = Vec::new();
         for path in paths {
+            if Bucket::is_address(path) {
+                add_bucket(&mut clusters, &Bucket::open(path, options)?)?;
+                continue;
+            }
             path.read_dir()
                 .map_err(|reason| Error::io(format!("cannot read {}", path.display()), reason))?;
             let mut is_of_use = add(&mut clusters, path, true)?;
@@ -63,9 +56,8 @@ impl Sources {
                     is_of_use |= match add(&mut clusters, inner, false) {
                         // Other things may lie beside the backups, such as `lost+found`.
                         Err(_) => {
-                            unreadable.extend(scheduled_at(inner).map(|began| Base {
-                                origin: Origin::Schedule(Reverse(began)),
-                                path: inner.clone(),
+                            unreadable.extend(scheduled_at(inner).map(|began| {
+                                Base::on_disk(Origin::Dated(Reverse(began)), inner.clone())
                             }));
                             false
                         }
@@ -91,11 +83,22 @@ impl Sources {
     }
 
     /// The sources for a restore. If the first of `paths` is a single backup or node, it chooses the cluster.
-    pub fn choose(paths: &[PathBuf], cluster_id: Option<u64>, until: Until) -> Result<Self, Error> {
-        let mut clusters = Self::of_all_clusters(paths)?;
+    pub fn choose(
+        paths: &[PathBuf],
+        options: &Options,
+        cluster_id: Option<u64>,
+        until: Until,
+    ) -> Result<Self, Error> {
+        let mut clusters = Self::of_all_clusters(paths, options)?;
         let ids: Vec<_> = clusters.iter().map(|it| it.cluster_id.to_string()).collect();
-        let single = DiskPersister::read_identity(&paths[0])?;
-        if let Some(id) = cluster_id.or(single.map(|it| it.cluster_id)) {
+        let bucket =
+            Bucket::is_address(&paths[0]).then(|| Bucket::open(&paths[0], options)).transpose()?;
+        let single = if bucket.is_some() { None } else { DiskPersister::read_identity(&paths[0])? };
+        let of_stored =
+            bucket.as_ref().and_then(ClusterFolder::of_backup).map(|(cluster, _)| cluster);
+        let of_single =
+            single.map(|it| it.cluster_id).or(of_stored.as_ref().map(|it| it.cluster_id));
+        if let Some(id) = cluster_id.or(of_single) {
             clusters.retain(|it| it.cluster_id == id);
         }
         let Ok([mut chosen]) = <[Self; 1]>::try_from(clusters) else {
@@ -109,6 +112,12 @@ impl Sources {
             let beside =
                 paths[0].canonicalize()?.parent().map(|dir| archive_of(dir, chosen.cluster_id));
             chosen.archives.extend(beside.filter(|it| it.is_dir()));
+        }
+
+        if let Some(cluster) =
+            of_stored.filter(|it| it.cluster_id == chosen.cluster_id && until != Until::Latest)
+        {
+            chosen.add_log(cluster)?;
         }
 
         let backups: Vec<_> = chosen.bases.iter().filter(|it| it.origin != Origin::Node).collect();
@@ -132,11 +141,16 @@ impl Sources {
 
     /// The same sources with the backups that are there now, if running nodes have removed the newest of these.
     pub(super) fn renewed(&self) -> Option<Self> {
-        let removed = self.bases.first().filter(|newest| !newest.path.exists())?;
-        let clusters = Self::of_all_clusters(&[removed.path.parent()?.to_owned()]).ok()?;
+        let removed = self.bases.first().filter(|newest| newest.is_gone())?;
+        let clusters = Self::of_all_clusters(
+            &[removed.path.parent().filter(|it| it.is_dir())?.to_owned()],
+            &Options::default(),
+        )
+        .ok()?;
         let mut renewed = clusters.into_iter().find(|it| it.cluster_id == self.cluster_id)?;
-        renewed.bases.extend(self.bases.iter().filter(|it| it.path.exists()).cloned());
+        renewed.bases.extend(self.bases.iter().filter(|it| !it.is_gone()).cloned());
         renewed.archives.clone_from(&self.archives);
+        renewed.logs.clone_from(&self.logs);
         Some(renewed)
     }
 
@@ -146,23 +160,77 @@ impl Sources {
     }
 
     /// The folders of `group` in the archives.
-    pub(super) fn folders(&self, group: GroupId) -> Vec<PathBuf> {
-        self.archives.iter().map(|archive| names::folder_of(archive, group.0)).collect()
+    pub(super) fn folders(&self, group: GroupId) -> Folders {
+        Folders {
+            on_disks: self
+                .archives
+                .iter()
+                .map(|archive| names::folder_of(archive, group.0))
+                .collect(),
+            in_buckets: self.logs.iter().map(|(cluster, _)| cluster.log_of(group.0)).collect(),
+        }
     }
 
     pub fn has_archive(&self) -> bool {
-        !self.archives.is_empty()
+        !self.archives.is_empty() || !self.logs.is_empty()
+    }
+
+    /// Whether the log may be only that of one node, which may have lagged. A bucket has that of all.
+    pub(super) fn has_archive_of_one_node(&self) -> bool {
+        !self.archives.is_empty() && self.logs.is_empty()
+    }
+
+    /// `None` if there is no archive.
+    pub(super) fn archive_bytes(&self) -> Option<u64> {
+        let logs = self
+            .logs
+            .iter()
+            .flat_map(|(cluster, groups)| groups.iter().map(|group| cluster.log_of(*group)));
+        let in_buckets = logs.map(|log| log_objects::bytes_in(&log));
+        self.archives.iter().map(|it| bytes_in(it)).chain(in_buckets).reduce(|sum, more| sum + more)
+    }
+
+    fn add_log(&mut self, cluster: ClusterFolder) -> Result<(), Error> {
+        let groups = cluster.logged_groups()?;
+        if !groups.is_empty() {
+            self.logs.push((cluster, groups));
+        }
+        Ok(())
     }
 
     /// All groups of which there is anything.
     pub fn groups(&self) -> Result<BTreeSet<GroupId>, Error> {
         let mut groups = BTreeSet::from([FIRST]);
-        groups.extend(self.bases.iter().flat_map(|base| group_dirs(&base.path).into_keys()));
+        groups.extend(self.bases.iter().flat_map(Base::further_groups));
+        groups.extend(self.logs.iter().flat_map(|(_, groups)| groups.iter().copied().map(GroupId)));
         for archive in &self.archives {
             groups.extend(names::groups_in(archive)?.into_iter().map(GroupId));
         }
         Ok(groups)
     }
+}
+
+/// Adds what is at `address` to its clusters.
+fn add_bucket(clusters: &mut BTreeMap<u64, Sources>, address: &Bucket) -> Result<(), Error> {
+    let mut is_of_use = false;
+    for (cluster, only) in clusters_at(address)? {
+        let backups = StoredBackup::all_of(&cluster, only.as_deref())?;
+        is_of_use |= !backups.is_empty() || only.is_none();
+        let cluster_id = cluster.cluster_id;
+        let sources = clusters
+            .entry(cluster_id)
+            .or_insert_with(|| Sources { cluster_id, ..Sources::default() });
+        sources.bases.extend(backups.into_iter().map(Base::in_bucket));
+        if only.is_none() {
+            sources.add_log(cluster)?;
+        }
+    }
+    if is_of_use {
+        return Ok(());
+    }
+    Err(Error::Failed(format!(
+        "{address} has no backup; name the nodes' --backup-dir, or one backup as `oarlock backup list` shows it"
+    )))
 }
 
 /// Adds `path` to its cluster, and returns whether it is of one. The directory of a node counts only if it `is_named`.
@@ -186,14 +254,14 @@ fn add(clusters: &mut BTreeMap<u64, Sources>, path: &Path, is_named: bool) -> Re
     }
     let origin = match scheduled_at(path) {
         _ if identity.node_id != NO_NODE => Origin::Node,
-        Some(began) => Origin::Schedule(Reverse(began)),
+        Some(began) => Origin::Dated(Reverse(began)),
         None => Origin::Hand,
     };
     clusters
         .entry(identity.cluster_id)
         .or_insert_with_key(new)
         .bases
-        .insert(Base { origin, path: path.to_owned() });
+        .insert(Base::on_disk(origin, path.to_owned()));
     Ok(true)
 }
 

@@ -7,17 +7,17 @@ use std::sync::Arc;
 
 use oarlock_kvserver::SLOTS;
 use oarlock_shards::GroupId;
-use oarlock_shards::node::{FIRST, group_dirs};
+use oarlock_shards::node::FIRST;
 use oarlock_storage::Entry;
 use oarlock_storage::inspect::Scratch;
 
+use super::base::Base;
 use super::replay::{Groups, replay_route};
 use super::route::{Observer, Route};
 use super::scan::Goal;
-use super::sources::{Base, Sources};
+use super::sources::Sources;
 use super::until::{Moment, Until};
 use crate::backup::archive::chain::Chain;
-use crate::backup::incomplete::bytes_in;
 
 /// A survey turns to newer backups at most this often, since nodes may replace them faster than they can be read.
 const RENEWALS_MAX: usize = 3;
@@ -58,15 +58,20 @@ pub fn survey(sources: &Sources, scratch: &Arc<Scratch>, observer: &dyn Observer
 }
 
 fn survey_once(sources: &Sources, scratch: &Arc<Scratch>, observer: &dyn Observer) -> Survey {
-    let mut backups: Vec<_> =
-        sources.bases.iter().map(|base| (base, read(base, scratch, observer))).collect();
+    let read_and_tell = |base| {
+        let backup = read(base, scratch, observer);
+        if let Ok(keys) = backup.keys {
+            observer.step(&format!("{} is whole, with {keys} keys", backup.path.display()));
+        }
+        (base, backup)
+    };
+    let mut backups: Vec<_> = sources.bases.iter().map(read_and_tell).collect();
     // Running nodes remove old backups.
-    backups.retain(|(base, _)| base.path.exists());
+    backups.retain(|(base, _)| !base.is_gone());
     backups.sort_by_key(|(_, backup)| backup.time);
 
     let mut spans: Vec<RangeInclusive<Moment>> = Vec::new();
-    for (base, backup) in
-        backups.iter().filter(|(_, it)| it.keys.is_ok() && !sources.archives.is_empty())
+    for (base, backup) in backups.iter().filter(|(_, it)| it.keys.is_ok() && sources.has_archive())
     {
         if spans.last().is_none_or(|span| backup.time > Some(*span.end())) {
             spans.extend(span_from(sources, base, scratch, observer));
@@ -79,8 +84,7 @@ fn survey_once(sources: &Sources, scratch: &Arc<Scratch>, observer: &dyn Observe
         .and_then(Result::err)
         .map(|why| format!("the last writes cannot be restored: {why}"));
 
-    let archive_bytes =
-        sources.archives.iter().map(|it| bytes_in(it)).reduce(|sum, more| sum + more);
+    let archive_bytes = sources.archive_bytes();
     Survey {
         backups: backups.into_iter().map(|(_, backup)| backup).collect(),
         archive_bytes,
@@ -90,13 +94,13 @@ fn survey_once(sources: &Sources, scratch: &Arc<Scratch>, observer: &dyn Observe
 }
 
 fn read(base: &Base, scratch: &Arc<Scratch>, observer: &dyn Observer) -> Backup {
-    let alone = Sources { bases: [base.clone()].into(), ..Sources::default() };
+    let alone = Sources::of(base.clone());
     let groups = Groups::replay(&alone, Until::End, scratch, observer);
     let ended =
         groups.iter().flat_map(Groups::routes).filter_map(|route| route.scan.end.time).max();
     Backup {
         path: base.path.clone(),
-        bytes: bytes_in(&base.path),
+        bytes: base.bytes(),
         time: base.began().or(ended.map(Moment::second)),
         keys: groups.map(|groups| groups.keys()).map_err(|error| error.to_string()),
     }
@@ -109,7 +113,8 @@ fn span_from(
     scratch: &Arc<Scratch>,
     observer: &dyn Observer,
 ) -> Option<RangeInclusive<Moment>> {
-    let from_base = |group| Route::from_base(sources, base, group, Goal::End, observer).ok()?;
+    let from_base =
+        |group| Route::from_base(sources, base, group, Goal::End, scratch, observer).ok()?;
     let first = from_base(FIRST)?;
     let removals = completed_removals(&first, scratch, observer);
     let end_of = |route: &Route<'_>| {
@@ -131,14 +136,14 @@ fn span_from(
 
     let mut begin = Some(first.scan.dated_from?).max(base.began());
     let mut end = end_of(&first);
-    let in_base = group_dirs(&base.path);
-    for &group in in_base.keys() {
+    let in_base = base.further_groups();
+    for &group in &in_base {
         let route = from_base(group)?;
         begin = begin.max(route.scan.first_time.filter(|_| route.log.base().index > 0));
         end = end.min(end_of(&route));
     }
     for (&group, &opened) in
-        first.scan.openings.iter().filter(|(group, _)| !in_base.contains_key(group))
+        first.scan.openings.iter().filter(|(group, _)| !in_base.contains(group))
     {
         let is_older = removals.get(&group).is_some_and(|at| Some(*at) < begin);
         if !is_older {

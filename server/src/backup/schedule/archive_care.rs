@@ -1,10 +1,16 @@
 //! What the schedule's thread does for the archive between two backups.
 
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use oarlock_shards::GroupId;
+
 use super::directory::BackupDirectory;
+use super::holding::GOES_ON;
+use super::place::{Outlook, Plan};
 use super::turn::ScheduleState;
 use crate::backup::archive::gaps::{self, GRACE};
 use crate::backup::archive::names::unix_time;
@@ -26,6 +32,8 @@ pub(super) struct ArchiveCare {
     oldest_elsewhere: Option<u64>,
     pruner: Pruner,
     pruned_at: Option<Instant>,
+    /// The span of each group in the archive, as of the last pass of the pruner.
+    spans: BTreeMap<u64, Option<RangeInclusive<u64>>>,
 }
 
 impl ArchiveCare {
@@ -40,12 +48,18 @@ impl ArchiveCare {
             oldest_elsewhere: None,
             pruner,
             pruned_at: None,
+            spans: BTreeMap::new(),
         }
     }
 
     /// Whether the archive of any node cannot go on from the `newest` backup.
-    pub(super) fn needs_backup(&mut self, newest: u64, others: Vec<ScheduleState>) -> bool {
-        let mut reports: Vec<_> = others.into_iter().map(|standing| standing.archive).collect();
+    pub(super) fn needs_backup(
+        &mut self,
+        newest: u64,
+        others: &BTreeMap<u64, ScheduleState>,
+    ) -> bool {
+        let mut reports: Vec<_> =
+            others.values().map(|standing| standing.archive.clone()).collect();
         self.oldest_elsewhere = reports.iter().filter_map(|report| report.oldest_backup).min();
         if let Some(start) = self.start.take() {
             gaps::look_for_fork(&self.queue.runs, &self.archive, self.node, start);
@@ -56,18 +70,35 @@ impl ArchiveCare {
         reports.iter().any(|report| report.needs_backup_after >= Some(newest))
     }
 
-    /// Prunes the archive, if that is due. There is a backup `every` so often, and `keep` of them stay.
+    /// For each group, the times between which the archive has its log without a gap.
+    pub(super) fn spans(&mut self, outlook: &Outlook<'_>) -> BTreeMap<u64, RangeInclusive<u64>> {
+        let span_of = |&group: &u64| {
+            let span = self
+                .spans
+                .entry(group)
+                .or_insert_with(|| gaps::last_span(&self.archive, group))
+                .clone()?;
+            // The replica of a node that is cut off gets no entries.
+            let member = outlook.node.member_of(GroupId(group));
+            let goes_on = member.is_some_and(|member| member.status().leader.is_some());
+            Some((group, *span.start()..=if goes_on { GOES_ON } else { *span.end() }))
+        };
+        outlook.groups.iter().filter_map(span_of).collect()
+    }
+
+    /// Prunes the archive, if that is due.
     pub(super) fn prune(
         &mut self,
         directory: &BackupDirectory,
         newest: u64,
-        (every, keep): (Duration, u32),
+        Plan { every, keep }: Plan,
         reserve_bytes: impl FnOnce() -> u64,
     ) {
         if self.pruned_at.is_some_and(|at| at.elapsed() < PRUNING_INTERVAL.min(every)) {
             return;
         }
         self.pruned_at = Some(Instant::now());
+        self.spans.clear();
         let reserve_bytes = reserve_bytes();
         self.queue.status.lock().reserve_bytes = reserve_bytes;
 

@@ -4,17 +4,16 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, UNIX_EPOCH};
 
 use oarlock_storage::{DiskPersister, Identity};
 
+use super::mounts;
 use crate::backup::archive::names::cluster_of;
 use crate::backup::error::Error;
 use crate::backup::incomplete::{self, SUFFIX, bytes_in};
+use crate::backup::names::{Origin, name_of, time_of};
 use crate::backup::readers::Readers;
 use crate::backup::source::NO_NODE;
-
-const PREFIX: &str = "scheduled-";
 
 /// An empty file that tells of backups on other machines, where no archive does.
 const TRACE: &str = ".backups-elsewhere";
@@ -25,10 +24,9 @@ pub(super) struct BackupDirectory {
 }
 
 impl BackupDirectory {
-    /// The path of a backup that began at this Unix time. Some file systems allow no colon in it.
+    /// The path of a backup that began at this Unix time.
     pub(super) fn path_at(&self, seconds: u64) -> PathBuf {
-        let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds));
-        self.dir.join(format!("{PREFIX}{time}").replace(':', "-"))
+        self.dir.join(name_of(Origin::Schedule, seconds))
     }
 
     /// The times of this cluster's scheduled backups up to `latest`, the newest first.
@@ -113,10 +111,20 @@ impl BackupDirectory {
         Ok(())
     }
 
+    /// Whether the directory is on the same disk as `data`.
+    pub(super) fn is_beside(&self, data: &Path) -> bool {
+        let [own, of_data] = [&*self.dir, data].map(|path| path.metadata().map(|it| it.dev()).ok());
+        own == of_data
+    }
+
+    /// The mount point of the directory, if its disk or its share is not mounted.
+    pub(super) fn missing_mount(&self) -> Option<PathBuf> {
+        mounts::missing_above(&self.dir)
+    }
+
     /// The room that the archive must leave for the next backup, and for the node if it has the same disk.
     pub(super) fn reserve_bytes(&self, data: &Path, times_larger: u64) -> u64 {
-        let [own, of_data] = [&*self.dir, data].map(|path| path.metadata().map(|it| it.dev()).ok());
-        times_larger * bytes_in(data) * if own == of_data { 3 } else { 1 }
+        times_larger * bytes_in(data) * if self.is_beside(data) { 3 } else { 1 }
     }
 
     /// Removes the backups up to the one of the time `newest`, except for the last `keep`.
@@ -151,11 +159,4 @@ pub(super) fn newest_in(dir: &Path) -> Option<PathBuf> {
 fn names_in(dir: &Path) -> impl Iterator<Item = String> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().into_string().ok())
-}
-
-/// The Unix time in the name of a scheduled backup.
-pub(in crate::backup) fn time_of(name: &str) -> Option<u64> {
-    let (day, time) = name.strip_prefix(PREFIX)?.split_once('T')?;
-    let time = humantime::parse_rfc3339(&format!("{day}T{}", time.replace('-', ":"))).ok()?;
-    Some(time.duration_since(UNIX_EPOCH).ok()?.as_secs())
 }

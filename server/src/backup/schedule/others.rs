@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use oarlock_raft::PeerId;
 
-use super::turn::{Activity, ScheduleState};
+use super::turn::ScheduleState;
 use crate::reports::rounds::{RoundNumber, Rounds};
 
 /// How long a check waits for a round. The one under way and the next each take less than a second.
@@ -23,7 +23,7 @@ pub(super) struct Others {
 }
 
 struct LastAnswer {
-    activity: Activity,
+    standing: ScheduleState,
     /// How many checks have had no answer since.
     missed_checks: u32,
 }
@@ -35,7 +35,7 @@ impl Others {
 
     /// Acts as if these `nodes` had just said that they are ready.
     pub(super) fn take_for_ready(&mut self, nodes: impl Iterator<Item = PeerId>) {
-        let ready = || LastAnswer { activity: Activity::Ready, missed_checks: 0 };
+        let ready = || LastAnswer { standing: ScheduleState::default(), missed_checks: 0 };
         self.nodes.extend(nodes.map(|node| (node.0, ready())));
     }
 
@@ -44,24 +44,27 @@ impl Others {
         self.last_round = self.rounds.last_begun();
     }
 
-    /// Takes a round that no check has had yet, and returns its answers. `None` if no such round ends in
+    /// Takes a round that no check has had yet, and notes its answers. Returns `false` if no such round ends in
     /// time, because the node is starting or stopping.
-    pub(super) fn check(&mut self) -> Option<Vec<ScheduleState>> {
-        let round = self.rounds.wait_for_later(self.last_round, Instant::now() + ROUND_WAIT_MAX)?;
+    pub(super) fn check(&mut self) -> bool {
+        let deadline = Instant::now() + ROUND_WAIT_MAX;
+        let Some(round) = self.rounds.wait_for_later(self.last_round, deadline) else {
+            return false;
+        };
         self.last_round = round.number;
 
         self.nodes.retain(|_, answer| {
             answer.missed_checks += 1;
             answer.missed_checks <= MISSED_CHECKS_MAX
         });
-        for (node, standing) in &round.standings {
-            self.nodes.insert(*node, LastAnswer { activity: standing.activity, missed_checks: 0 });
+        for (node, standing) in round.standings {
+            self.nodes.insert(node, LastAnswer { standing, missed_checks: 0 });
         }
-        Some(round.standings.into_values().collect())
+        true
     }
 
     /// What each node that does not count as down has said last.
-    pub(super) fn activities(&self) -> BTreeMap<u64, Activity> {
-        self.nodes.iter().map(|(node, answer)| (*node, answer.activity)).collect()
+    pub(super) fn standings(&self) -> BTreeMap<u64, ScheduleState> {
+        self.nodes.iter().map(|(node, answer)| (*node, answer.standing.clone())).collect()
     }
 }

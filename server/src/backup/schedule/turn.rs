@@ -1,14 +1,13 @@
 //! Decides whether this node is to make a backup now, from what the nodes say of themselves.
 //!
-//! Time is cut into periods, from the beginning of 1970 in UTC, and each period gets one backup. The
-//! node with the lowest id that answers and is ready makes it. No record of this is replicated: a node
-//! knows the backups in its directory, and hears of the newest one from the others.
-
-use std::collections::BTreeMap;
+//! Time is cut into periods, from the beginning of 1970 in UTC, and each period needs a backup. The node with the lowest
+//! id that answers and is ready makes it. No record of this is replicated: a node sees what its own place holds, and hears
+//! from the others what theirs do.
 
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
+use super::holding::Holding;
 use crate::backup::archive::gaps::ArchiveReport;
 
 /// What a node tells the others of its schedule.
@@ -25,6 +24,13 @@ pub(crate) struct ScheduleState {
 }
 
 impl Wire for ScheduleState {}
+
+impl ScheduleState {
+    /// The newest backup in the node's own place, or that of which a node of an earlier version has heard.
+    pub(super) fn own_newest(&self) -> Option<u64> {
+        self.archive.holding.as_ref().map_or(self.newest, Holding::newest)
+    }
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Activity {
@@ -43,8 +49,8 @@ pub(super) fn is_due(newest: Option<u64>, now: u64, every: u64) -> bool {
 }
 
 /// Whether a backup that is due falls to node `me`.
-pub(super) fn falls_to(me: u64, others: &BTreeMap<u64, Activity>) -> bool {
-    others.iter().all(|(&id, activity)| match activity {
+pub(super) fn falls_to(me: u64, others: impl IntoIterator<Item = (u64, Activity)>) -> bool {
+    others.into_iter().all(|(id, activity)| match activity {
         Activity::Ready => id > me,
         Activity::Working => false,
         Activity::Aside => true,
@@ -61,7 +67,7 @@ mod tests {
         assert!(is_due(None, 3700, 3600) && is_due(Some(3599), 3600, 3600));
         assert!(!is_due(Some(3600), 7199, 3600) && !is_due(Some(7200), 7199, 3600));
 
-        assert!(falls_to(2, &[(3, Ready)].into()) && falls_to(2, &[(1, Aside)].into()));
-        assert!(!falls_to(2, &[(1, Ready)].into()) && !falls_to(1, &[(3, Working)].into()));
+        assert!(falls_to(2, [(3, Ready)]) && falls_to(2, [(1, Aside)]));
+        assert!(!falls_to(2, [(1, Ready)]) && !falls_to(1, [(3, Working)]));
     }
 }

@@ -36,9 +36,11 @@ pub(crate) fn assess(picture: &Picture) -> Health {
     let groups: Vec<Group> = slots.iter().map(|(&id, &slots)| group(picture, id, slots)).collect();
     let nodes = nodes(picture, &groups);
     let verdict = verdict(picture, &nodes, &groups);
-    let findings = findings::all(picture, &groups, &verdict.may_stop);
+    let mut findings = findings::all(picture, &groups, &verdict.may_stop);
+    findings.iter_mut().for_each(|finding| name_machine(finding, &nodes));
     Health {
         gateways: Vec::new(),
+        backups: None,
         node: picture.me,
         summary: summary(&findings, &nodes, &groups),
         verdict,
@@ -48,6 +50,15 @@ pub(crate) fn assess(picture: &Picture) -> Health {
         under_way: placement::under_way(picture),
         nodes,
         groups,
+    }
+}
+
+/// Says where the node of `finding` is. An operator knows machines, and a node that is replaced gets another id.
+fn name_machine(finding: &mut Finding, nodes: &[Node]) {
+    if let Some(Node { id, client_addr: Some(address), .. }) =
+        nodes.iter().find(|it| Some(it.id) == finding.node)
+    {
+        finding.cure = format!("Node {id} is at {address}. {}", finding.cure);
     }
 }
 

@@ -175,6 +175,23 @@ function showGroups({ groups }) {
   ], groups, "This node knows no group yet."));
 }
 
+function restorable(backups) {
+  if (!backups) return [];
+  const time = (seconds) => new Date(seconds * 1000).toISOString().replace(".000", "");
+  const moments = backups.from === null
+    ? "No log goes on from a backup."
+    : `Any moment after ${time(backups.from)} can be restored, up to ${time(backups.until)}.`;
+  const machine = ({ node, address }) => (node === null ? "" : ` at ${address ?? `node ${node}`}`);
+  return [
+    element("p", {}, moments),
+    table([
+      ["Place", "wide", (place) => `${place.place}${machine(place)}`],
+      ["Backups", "number", (place) => String(place.backups)],
+      ["Log of groups", "optional", (place) => place.logged_groups.join(", ") || "–"],
+    ], backups.places, ""),
+  ];
+}
+
 function showUpkeep({ health, gauges, now }) {
   const { backup_last_success_timestamp_seconds: backup, archive_lag_seconds: lag } = gauges;
   const lastBackup = backup > 0 ? `The last backup began ${ago(Math.max(0, now - backup))}.` : "There is no backup yet.";
@@ -188,6 +205,7 @@ function showUpkeep({ health, gauges, now }) {
 
   show("upkeep",
     element("p", {}, prose(backup === undefined ? "This node makes no backups: give it `--backup-dir`." : `${lastBackup} ${archive}`)),
+    ...restorable(health.backups),
     table([
       ["Node", "", (node) => String(node.id)],
       ["Version", "", (node) => node.version ?? "–"],

@@ -108,7 +108,7 @@ impl Operator {
         let source = Source::new(Arc::clone(&self.end) as _, BACKUP_TIME_MAX, &|_| {});
         let copied = backup::copy::copy(&source, &incomplete)?;
         incomplete.put_in_place(&copied.dir)?;
-        Ok(copied.no_cut)
+        Ok(copied.summary.no_cut)
     }
 
     pub(super) fn compare(&self, group: GroupId) -> Result<Comparison, String> {

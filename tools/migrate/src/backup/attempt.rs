@@ -27,6 +27,21 @@ impl Attempt {
         begin: impl FnOnce() -> Result<Incomplete, backup::Error>,
         build: impl FnOnce(&Self) -> anyhow::Result<(PathBuf, T)>,
     ) -> anyhow::Result<T> {
+        let (attempt, (path, result)) = Self::guard(begin, build)?;
+        attempt.incomplete.put_in_place(&path).map_err(|error| for_tool(error.into()))?;
+        Ok(result)
+    }
+
+    /// Gives `work` a private directory among the temporary files, of which nothing stays.
+    pub fn in_temporary_dir<T>(work: impl FnOnce(&Self) -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let name = std::env::temp_dir().join(format!("oarlock-{:016x}", fastrand::u64(..)));
+        Self::guard(|| Incomplete::begin(&name), work).map(|(_, result)| result)
+    }
+
+    fn guard<T>(
+        begin: impl FnOnce() -> Result<Incomplete, backup::Error>,
+        build: impl FnOnce(&Self) -> anyhow::Result<T>,
+    ) -> anyhow::Result<(Self, T)> {
         let heeded = [SIGINT, SIGTERM, SIGHUP].into_iter().filter(|&it| !signals::ignores(it));
         let mut requests = Signals::new(heeded).context("cannot listen for signals")?;
         let incomplete = begin().map_err(|error| for_tool(error.into()))?;
@@ -41,9 +56,7 @@ impl Attempt {
             build(&attempt)
         });
 
-        let (path, result) = outcome.map_err(for_tool)?;
-        attempt.incomplete.put_in_place(&path).map_err(|error| for_tool(error.into()))?;
-        Ok(result)
+        Ok((attempt, outcome.map_err(for_tool)?))
     }
 
     /// Cleans up while the other thread still works, and lets `signal` end the process.

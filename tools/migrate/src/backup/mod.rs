@@ -2,6 +2,7 @@
 //! use these parts too.
 
 mod attempt;
+pub mod bucket;
 pub mod groups;
 mod node;
 

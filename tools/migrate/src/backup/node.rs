@@ -1,5 +1,6 @@
 //! The flags that name a running node, and the copy of that node's data.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,10 @@ use oarlock_cli::progress::{ProgressReporter, Stream, clock};
 use oarlock_rpc::End;
 use oarlock_rpc::tcp::{self, TcpEnd};
 use oarlock_server::admin::messages::{self, ClusterStatus};
-use oarlock_server::backup::copy::{self, Copied};
+use oarlock_server::backup;
+use oarlock_server::backup::bucket::Bucket;
+use oarlock_server::backup::bucket::upload::back_up_by_hand;
+use oarlock_server::backup::copy::{self, Copied, Summary};
 use oarlock_server::backup::source::{PIECE_TIMEOUT, STATUS_TIMEOUT, Source, TIME_LIMIT};
 
 use super::attempt::Attempt;
@@ -31,29 +35,48 @@ pub struct NodeArgs {
 }
 
 impl NodeArgs {
-    /// Makes a backup within the directory of `attempt`, and reads it again.
-    pub fn back_up(&self, attempt: &Attempt) -> anyhow::Result<Copied> {
+    /// Makes a backup within the directory of `attempt`, and reads it again. Returns its path, and what it has.
+    pub fn back_up(&self, attempt: &Attempt) -> anyhow::Result<(PathBuf, String)> {
+        self.copy(attempt, |source, _, tell| {
+            let Copied { dir, summary } = copy::copy(source, &attempt.incomplete)?;
+            tell("reading the copy again");
+            copy::verify(&dir).map(|()| (dir, summary))
+        })
+    }
+
+    /// Makes a backup at `place`. Returns its address, and what it has.
+    pub fn back_up_to(&self, place: &Bucket) -> anyhow::Result<(String, String)> {
+        Attempt::in_temporary_dir(|attempt| {
+            self.copy(attempt, |source, cluster_id, _| {
+                back_up_by_hand(source, place, cluster_id, &attempt.incomplete)
+            })
+        })
+    }
+
+    /// Lets `make` copy the node. It gets the cluster's id, and a function that shows progress.
+    fn copy<T>(
+        &self,
+        attempt: &Attempt,
+        make: impl FnOnce(&Source<'_>, u64, &dyn Fn(&str)) -> Result<(T, Summary), backup::Error>,
+    ) -> anyhow::Result<(T, String)> {
         let connector = self.access.connector()?;
         let addr = self.addr.choose(&connector);
         let progress = ProgressReporter::new(Stream::Stderr);
         let tell =
             |what: &str| progress.update(|| format!("{what}, {}", clock(progress.elapsed())));
-        let back_up = || -> anyhow::Result<Copied> {
-            let (end, cluster) = connect(addr, &connector)?;
+        let copied = connect(addr, &connector).and_then(|(end, cluster)| {
             let end = Arc::clone(attempt.node.get_or_init(|| end));
             let source = Source::new(end, self.timeout.unwrap_or(TIME_LIMIT), &tell);
             source.report_wait(&cluster, None);
-            let copied = copy::copy(&source, &attempt.incomplete)?;
-            tell("reading the copy again");
-            copy::verify(&copied.dir)?;
-            Ok(copied)
-        };
-        let copied = back_up();
+            Ok(make(&source, cluster.cluster_id, &tell)?)
+        });
         progress.erase();
-        if let Ok(Copied { no_cut: Some(no_cut), .. }) = &copied {
+
+        let (made, summary) = copied.with_context(|| format!("no backup from {addr}"))?;
+        if let Some(no_cut) = summary.no_cut {
             remark(format!("warning: {}", no_cut.warning()));
         }
-        copied.with_context(|| format!("no backup from {addr}"))
+        Ok((made, summary.description))
     }
 }
 

@@ -56,7 +56,10 @@ enum Queued {
 /// Starts the logger.
 pub(crate) fn start(args: &LogArgs) -> io::Result<Logging> {
     let format = *FORMAT.get_or_init(|| args.log_format.unwrap_or_default());
-    let filter = env_logger::Builder::new().parse_filters(&args.filter()).build();
+    let mut builder = env_logger::Builder::new();
+    // The requests to a bucket have keys and signatures in them.
+    let filter =
+        builder.parse_filters(&args.filter()).filter_module("ureq", log::LevelFilter::Off).build();
     let level_max = filter.filter();
     let (sender, receiver) = bounded(EVENTS_MAX);
     let write = move || write_all(&receiver, format, level_max <= Level::Info, io::stderr());

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use oarlock_server::BucketOptions;
 use oarlock_server::backup::Error;
 use oarlock_server::backup::restore::{FirstNode, Moment, Observer, Sources, Until, replay};
 use oarlock_storage::inspect::Scratch;
@@ -58,7 +59,7 @@ fn moment_of(time: SystemTime) -> Moment {
 
 /// The steps of `oarlock restore`.
 fn restore(world: &World, until: Until, destination: &Path) -> Result<(), Error> {
-    let sources = Sources::choose(&[world.backup_dir()], None, until)?;
+    let sources = Sources::choose(&[world.backup_dir()], &BucketOptions::default(), None, until)?;
     let scratch = Arc::new(Scratch::beside(destination, SCRATCH_MEMORY_BYTES));
     let restored = replay(&sources, until, &scratch, &InTrace)?;
     let node = FirstNode { id: None, peer_addr: peer_addr(GUEST), client_addr: client_addr(GUEST) };

@@ -1,16 +1,22 @@
 //! `oarlock restore`: makes the first node of a new cluster from backups and the archived log.
 
+mod follow;
+
 use std::io::ErrorKind;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
+use oarlock::storage::Identity;
 use oarlock_cli::address::check_address;
 use oarlock_cli::output::{remark, say};
 use oarlock_migrate::backup::Attempt;
+use oarlock_migrate::backup::bucket::BucketArgs;
 use oarlock_migrate::backup::groups::scratch_beside;
+use oarlock_server::backup;
+use oarlock_server::backup::bucket::Bucket;
 use oarlock_server::backup::incomplete::Incomplete;
-use oarlock_server::backup::restore::{FirstNode, Sources, Until, replay};
+use oarlock_server::backup::restore::{FirstNode, Moment, Restored, Sources, Until, replay};
 
 use super::backup::observer::OnTerminal;
 use super::shared::first_start::how_to_start;
@@ -18,7 +24,7 @@ use super::shared::first_start::how_to_start;
 /// Make the first node of a new cluster, with the data as it was at any moment. The source is only read.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The nodes' --backup-dir, one backup, or the directory of a stopped node.
+    /// The nodes' --backup-dir, one backup, or the directory of a stopped node. The first two may be s3://BUCKET/PREFIX.
     source: PathBuf,
 
     /// The new node's directory. It must be empty, or not exist.
@@ -29,6 +35,10 @@ pub(crate) struct Args {
     /// `end`, each group goes as far as it can, even if later writes are missing [default: the source's last write].
     #[arg(long, value_name = "TIME|INDEX")]
     until: Option<Until>,
+
+    /// Be a stand-by: go on with the archived log as it grows, and write the directory at Ctrl-C or SIGTERM.
+    #[arg(long, conflicts_with = "until")]
+    follow: bool,
 
     /// A further source, such as a copy of another machine's --backup-dir. May be repeated.
     #[arg(long, value_name = "DIR")]
@@ -49,12 +59,20 @@ pub(crate) struct Args {
     /// The new node's address for clients.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7001", value_parser = check_address)]
     client_addr: String,
+
+    #[command(flatten)]
+    bucket: BucketArgs,
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let until = args.until.unwrap_or(Until::Latest);
     let paths: Vec<_> = [&args.source].into_iter().chain(&args.with).cloned().collect();
-    let sources = Sources::choose(&paths, args.cluster_id, until)?;
+    ensure!(
+        !Bucket::is_address(&args.dir),
+        "--dir is the new node's directory; the bucket is the first argument"
+    );
+    let find = |cluster_id| Sources::choose(&paths, &args.bucket.options(), cluster_id, until);
+    let sources = find(args.cluster_id)?;
     let dir = unused(&args.dir)?;
     if let Some(source) = sources.around(&dir) {
         bail!("{} lies within the source {}; name another --dir", dir.display(), source.display());
@@ -65,26 +83,73 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         peer_addr: args.peer_addr.clone(),
         client_addr: args.client_addr.clone(),
     };
+    let cluster_id = sources.cluster_id;
+    let without_log_after = sources.newest().filter(|_| !sources.has_archive());
+
+    let (restored, identity, obstacle) = if args.follow {
+        ensure!(
+            sources.has_archive(),
+            "{} has no archived log to follow; name the nodes' whole --backup-dir",
+            args.source.display()
+        );
+        // The directory must be writable now, and not only when the site is lost. This also keeps a second stand-by away.
+        let reserved = Incomplete::begin_over(&dir)?;
+        let scratch = scratch_beside(&dir);
+        let standby = follow::follow(sources, || Ok(find(Some(cluster_id))?), &scratch)
+            .context("nothing was restored")?;
+        let obstacle = standby.progress().obstacle;
+        drop(reserved);
+        let (restored, identity) =
+            write(&node, cluster_id, &dir, |_| standby.end(&OnTerminal::new()))?;
+        (restored, identity, obstacle)
+    } else {
+        let restore =
+            |built: &Path| replay(&sources, until, &scratch_beside(built), &OnTerminal::new());
+        let (restored, identity) = write(&node, cluster_id, &dir, restore)?;
+        (restored, identity, None)
+    };
+
+    report(&restored, cluster_id, without_log_after)?;
+    say(how_to_start(&args.dir, identity, &node.peer_addr, &node.client_addr))?;
+    match obstacle {
+        Some(why) => {
+            bail!("the directory can be started, but later writes may be missing, because {why}")
+        }
+        None => Ok(()),
+    }
+}
+
+/// Makes `dir` the directory of `node`, with what `restore` returns. That gets a path beside which it may keep files.
+fn write(
+    node: &FirstNode,
+    old_cluster_id: u64,
+    dir: &Path,
+    restore: impl FnOnce(&Path) -> Result<Restored, backup::Error>,
+) -> anyhow::Result<(Restored, Identity)> {
     let build = |attempt: &Attempt| {
         let built = attempt.incomplete.join("data");
-        let observer = OnTerminal::new();
-        let restored = replay(&sources, until, &scratch_beside(&built), &observer)?;
-        let identity = node.write(&restored, sources.cluster_id, &built)?;
-        hand_over(&built, &dir).context("cannot give the new files to the directory's owner")?;
+        let restored = restore(&built)?;
+        let identity = node.write(&restored, old_cluster_id, &built)?;
+        hand_over(&built, dir).context("cannot give the new files to the directory's owner")?;
         Ok((built, (restored, identity)))
     };
-    let (restored, identity) =
-        Attempt::run(|| Incomplete::begin_over(&dir), build).context("nothing was restored")?;
+    Attempt::run(|| Incomplete::begin_over(dir), build).context("nothing was restored")
+}
 
+/// Says what was restored. If no log was read, the backup is of the time `without_log_after`.
+fn report(
+    restored: &Restored,
+    cluster_id: u64,
+    without_log_after: Option<Moment>,
+) -> anyhow::Result<()> {
     restored.descriptions.iter().try_for_each(say)?;
     say(format_args!("restored: {} keys", restored.keys))?;
     if restored.descriptions.len() > 1 {
         say("the groups are one now; `oarlock group add` makes more again")?;
     }
-    if let Some(time) = sources.newest().filter(|_| !sources.has_archive()) {
+    if let Some(time) = without_log_after {
         remark(format_args!(
-            "warning: no archived log was read, so the writes after {time} may be missing. If the nodes keep one, name their whole --backup-dir, with its hidden folder .archive-{}",
-            sources.cluster_id
+            "warning: no archived log was read, so the writes after {time} may be missing. If the nodes keep one, name their whole --backup-dir, which on a disk has the hidden folder .archive-{cluster_id}"
         ));
     }
     if restored.keys == 0 {
@@ -98,7 +163,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
              copies of the other nodes' directories with --with",
         );
     }
-    Ok(say(how_to_start(&args.dir, identity, &node.peer_addr, &node.client_addr))?)
+    Ok(())
 }
 
 /// The place of `dir`, if the restored directory can be renamed to it.

@@ -1,0 +1,171 @@
+//! Reads one backup from a bucket. Each chunk is checked against its name.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use oarlock_bucket::{Bucket, Object};
+use oarlock_shards::GroupId;
+use oarlock_storage::inspect::{Copy, History, Scratch};
+use oarlock_storage::{Identity, Snapshot, SnapshotBytes, Spill as _};
+
+use super::layout::{ClusterFolder, damaged, unpack};
+use super::manifest::{Chunk, GroupCopy, Manifest};
+use super::parallel;
+use super::upload::name_of_chunk;
+use crate::backup::archive::blocks::Reader;
+use crate::backup::error::Error;
+use crate::backup::names::time_in;
+use crate::backup::source::NO_NODE;
+use crate::backup::target::folder_of;
+
+/// So many chunks are fetched at once.
+const CHUNKS_AT_ONCE: usize = 8;
+
+/// One backup in a bucket.
+#[derive(Clone, Debug)]
+pub(in crate::backup) struct StoredBackup {
+    cluster: ClusterFolder,
+    pub(in crate::backup) address: PathBuf,
+    /// The Unix time at which it began.
+    pub(in crate::backup) began: u64,
+    /// An error names the manifest's defect.
+    pub(in crate::backup) manifest: Result<Arc<Manifest>, String>,
+}
+
+impl StoredBackup {
+    /// The backups of `cluster`, or `only` the one of that name.
+    pub(in crate::backup) fn all_of(
+        cluster: &ClusterFolder,
+        only: Option<&str>,
+    ) -> Result<Vec<Self>, Error> {
+        let backups = cluster.backups();
+        let objects = backups.objects()?;
+        let wanted = objects.iter().filter(|it| only.is_none_or(|name| name == it.name));
+        let named = wanted.filter_map(|it| Some((&it.name, time_in(&it.name)?.1)));
+        let read = |(name, began): (&String, u64)| {
+            let manifest = match Manifest::read(&backups, name) {
+                Err(error @ Error::Unavailable(_)) => return Err(error),
+                read => read.map(Arc::new).map_err(|error| error.to_string()),
+            };
+            Ok(Self {
+                cluster: cluster.clone(),
+                address: backups.address_of(name).into(),
+                began,
+                manifest,
+            })
+        };
+        parallel::map(named, read).into_iter().collect()
+    }
+
+    pub(in crate::backup) fn is_gone(&self) -> bool {
+        let is_it = |object: &Object| Some(object.name.as_ref()) == self.address.file_name();
+        self.cluster.backups().objects().is_ok_and(|objects| !objects.iter().any(is_it))
+    }
+
+    pub(in crate::backup) fn copy_of(&self, group: GroupId) -> Result<Option<&GroupCopy>, Error> {
+        Ok(self.manifest.as_ref().map_err(|why| Error::Failed(why.clone()))?.groups.get(&group.0))
+    }
+
+    /// Fetches `copy` into `scratch`, and lets `tell` show the progress.
+    pub(in crate::backup) fn read(
+        &self,
+        copy: &GroupCopy,
+        scratch: &Scratch,
+        tell: &dyn Fn(&str),
+    ) -> Result<History, Error> {
+        let mut history = History::default();
+        if let Some(head) = &copy.snapshot {
+            history.snapshot =
+                Some(Snapshot::new(head.meta(), self.fetch(&copy.content, scratch, tell)?));
+        }
+        if copy.last_index == copy.base_index() {
+            return Ok(history);
+        }
+
+        let mut reader = Reader::of_bytes(self.fetch(&copy.log, scratch, tell)?);
+        let mut held_bytes = 0;
+        for index in copy.base_index() + 1..=copy.last_index {
+            let lacking =
+                || Error::Failed(format!("{} lacks entry {index}", self.address.display()));
+            let mut entry = reader.entry_at(index)?.ok_or_else(lacking)?;
+            held_bytes += entry.logical_bytes();
+            if let Some(spilled) = scratch.spill_if_short(held_bytes, &entry.data) {
+                entry.data = spilled;
+            }
+            history.entries.push(entry);
+        }
+        Ok(history)
+    }
+
+    fn fetch(
+        &self,
+        chunks: &[Chunk],
+        scratch: &Scratch,
+        tell: &dyn Fn(&str),
+    ) -> Result<Arc<dyn SnapshotBytes>, Error> {
+        let folder = self.cluster.chunks();
+        let mib_in = |chunks: &[Chunk]| chunks.iter().map(|it| it.bytes).sum::<u64>() >> 20;
+        let write = |out: &mut dyn Write| {
+            for (nth, some) in chunks.chunks(CHUNKS_AT_ONCE).enumerate() {
+                let [done, all] = [&chunks[..nth * CHUNKS_AT_ONCE], chunks].map(mib_in);
+                tell(&format!("fetching {}: {done} of {all} MiB", self.address.display()));
+                for content in parallel::map(some, |chunk| content_of(&folder, chunk)) {
+                    out.write_all(&content.map_err(io::Error::other)?)?;
+                }
+            }
+            Ok(())
+        };
+        // An older backup is no cure for a full disk here.
+        let of_disk = |error| Error::Unavailable(format!("cannot write a temporary file: {error}"));
+        scratch.write(write).map_err(|error| error.downcast().unwrap_or_else(of_disk))
+    }
+}
+
+fn content_of(folder: &Bucket, Chunk { name, .. }: &Chunk) -> Result<Vec<u8>, Error> {
+    let content = unpack(folder, name, &folder.get(name)?)?;
+    if name_of_chunk(&content) != *name {
+        return Err(damaged(folder, name, &"it has another content than its name says"));
+    }
+    Ok(content)
+}
+
+/// Makes the new directory `dir` a copy of the backup at `address`, or of the newest one below it. Returns the address of
+/// that backup.
+pub fn fetch_backup(
+    address: &Bucket,
+    dir: &Path,
+    scratch: &Scratch,
+    tell: &dyn Fn(&str),
+) -> Result<PathBuf, Error> {
+    let mut backups = Vec::new();
+    for (cluster, only) in clusters_at(address)? {
+        backups.extend(StoredBackup::all_of(&cluster, only.as_deref())?);
+    }
+    let newest = backups.into_iter().max_by_key(|backup| backup.began);
+    let backup = newest
+        .ok_or_else(|| Error::Failed(format!("{address} has no backup; check the prefix")))?;
+
+    let identity = Identity { cluster_id: backup.cluster.cluster_id, node_id: NO_NODE };
+    for (&group, stored) in &backup.manifest.clone().map_err(Error::Failed)?.groups {
+        let history = backup.read(stored, scratch, tell)?;
+        let mut copy = Copy::begin(&folder_of(GroupId(group), dir), identity, stored.current_term)?;
+        history.snapshot.iter().try_for_each(|snapshot| copy.write_snapshot(snapshot))?;
+        copy.append(&history.entries)?;
+    }
+    Ok(backup.address)
+}
+
+/// The clusters that `address` stands for, with the name of a backup if it stands for that alone.
+pub(in crate::backup) fn clusters_at(
+    address: &Bucket,
+) -> Result<Vec<(ClusterFolder, Option<String>)>, Error> {
+    if let Some((cluster, name)) = ClusterFolder::of_backup(address) {
+        return Ok(vec![(cluster, Some(name))]);
+    }
+    let mut clusters = ClusterFolder::all_at(address)?;
+    if clusters.is_empty() {
+        clusters.extend(ClusterFolder::at(address));
+    }
+    Ok(clusters.into_iter().map(|cluster| (cluster, None)).collect())
+}

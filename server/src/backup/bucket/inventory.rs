@@ -1,0 +1,259 @@
+//! What a bucket can restore of one cluster, according to its listings; and the removal of what it need not keep.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use oarlock_bucket::Object;
+
+use super::layout::ClusterFolder;
+use super::log_objects::Pages;
+use super::manifest::Manifest;
+use crate::backup::error::Error;
+use crate::backup::names::{Origin, time_in};
+
+/// The log of a group that no backup has stays this much longer than the oldest backup, because clocks may differ.
+const CLOCK_MARGIN: Duration = Duration::from_secs(60);
+
+/// What the listings have shown.
+#[derive(Debug, Default)]
+pub(in crate::backup) struct Stock {
+    /// The Unix times of the scheduled backups that have all their chunks, the oldest first.
+    pub(in crate::backup) backups: Vec<u64>,
+    /// For each group, the time of the oldest backup from which its log goes on to its end.
+    pub(in crate::backup) logged_since: BTreeMap<u64, u64>,
+    /// How many requests the listing of the logs has taken.
+    pub(in crate::backup) pages: u32,
+}
+
+/// What is kept of a manifest, so that it is read only once.
+struct Outline {
+    object: Object,
+    origin: Origin,
+    began: u64,
+    /// `None` if the manifest is damaged.
+    content: Option<Content>,
+}
+
+struct Content {
+    last_indexes: BTreeMap<u64, u64>,
+    /// The [`digest`] of each chunk's name, and the chunk's length.
+    chunks: Vec<(u64, u64)>,
+}
+
+/// The first bytes of a chunk's `name`. Two chunks with the same digest could only keep a useless one.
+fn digest(name: &str) -> u64 {
+    name.get(..16).and_then(|begin| u64::from_str_radix(begin, 16).ok()).unwrap_or(0)
+}
+
+pub(in crate::backup) struct Inventory {
+    pub(in crate::backup) cluster: ClusterFolder,
+    /// The oldest first.
+    outlines: Vec<Outline>,
+    /// The backups whose defect the node's log has told of.
+    reported: BTreeSet<String>,
+}
+
+impl Inventory {
+    pub(in crate::backup) fn new(cluster: ClusterFolder) -> Self {
+        Self { cluster, outlines: Vec::new(), reported: BTreeSet::new() }
+    }
+
+    /// Lists the backups, and the logs of `groups`.
+    pub(in crate::backup) fn take_stock(&mut self, groups: &[u64]) -> Result<Stock, Error> {
+        self.read_manifests()?;
+        let chunks = self.cluster.chunks().objects()?;
+        let present: BTreeSet<_> = chunks.iter().map(|it| (digest(&it.name), it.bytes)).collect();
+
+        let mut whole = Vec::new();
+        for outline in self.outlines.iter().filter(|it| it.origin == Origin::Schedule) {
+            let Some(content) = &outline.content else { continue };
+            match content.chunks.iter().find(|chunk| !present.contains(chunk)) {
+                None => whole.push((outline.began, &content.last_indexes)),
+                Some((digest, _)) if self.reported.insert(outline.object.name.clone()) => {
+                    log::warn!(
+                        "{} cannot be restored: {}… is missing, or has changed",
+                        self.cluster.backups().address_of(&outline.object.name),
+                        self.cluster.chunks().address_of(&format!("{digest:016x}"))
+                    )
+                }
+                Some(_) => {}
+            }
+        }
+
+        let mut stock =
+            Stock { backups: whole.iter().map(|(began, _)| *began).collect(), ..Stock::default() };
+        for &group in groups {
+            let mut ranges = Vec::new();
+            for page in Pages::from(&self.cluster.log_of(group), 0) {
+                page?.into_iter().for_each(|it| add_range(&mut ranges, it.first..=it.last));
+                stock.pages += 1;
+            }
+            let first = ranges.last().map_or(1, |range| *range.start());
+            let goes_on = |last: &BTreeMap<u64, u64>| last.get(&group).unwrap_or(&0) + 1 >= first;
+            let oldest = whole.iter().find(|(_, last_indexes)| goes_on(last_indexes));
+            stock.logged_since.extend(oldest.map(|(began, _)| (group, *began)));
+        }
+        Ok(stock)
+    }
+
+    fn read_manifests(&mut self) -> Result<(), Error> {
+        let backups = self.cluster.backups();
+        let objects = backups.objects()?;
+        let is_same = |one: &Object, other: &Object| one.name == other.name && one.tag == other.tag;
+        self.outlines.retain(|known| objects.iter().any(|it| is_same(it, &known.object)));
+
+        for object in objects {
+            let is_known = self.outlines.iter().any(|known| is_same(&known.object, &object));
+            let Some((origin, began)) = time_in(&object.name).filter(|_| !is_known) else {
+                continue;
+            };
+            let content = match Manifest::read(&backups, &object.name) {
+                Ok(manifest) => Some(Content {
+                    last_indexes: manifest
+                        .groups
+                        .iter()
+                        .map(|(group, it)| (*group, it.last_index))
+                        .collect(),
+                    chunks: manifest.chunks().map(|it| (digest(&it.name), it.bytes)).collect(),
+                }),
+                Err(error @ Error::Unavailable(_)) => return Err(error),
+                Err(error) => {
+                    log::warn!("a backup cannot be restored: {error}");
+                    None
+                }
+            };
+            self.outlines.push(Outline { object, origin, began, content });
+        }
+        self.outlines.sort_by_key(|outline| outline.began);
+        Ok(())
+    }
+
+    /// Removes the scheduled backups up to the time `newest` that [are not kept](kept), and what only they have needed.
+    /// A backup is made `every` so often, and takes `time_max` at most.
+    pub(in crate::backup) fn remove_old(
+        &mut self,
+        newest: u64,
+        (every, keep): (Duration, u32),
+        time_max: Duration,
+    ) -> Result<(), Error> {
+        self.read_manifests()?;
+        let is_scheduled = |it: &Outline| it.origin == Origin::Schedule && it.began <= newest;
+        let times: Vec<_> =
+            self.outlines.iter().filter(|it| is_scheduled(it)).map(|it| it.began).collect();
+        let kept = kept(&times, every.as_secs(), keep as usize);
+        let old: Vec<_> = self
+            .outlines
+            .extract_if(.., |it| is_scheduled(it) && !kept.contains(&it.began))
+            .collect();
+
+        let backups = self.cluster.backups();
+        backups.delete(&old.iter().map(|it| it.object.name.clone()).collect::<Vec<_>>())?;
+        for outline in &old {
+            log::info!("removed the old backup {}", backups.address_of(&outline.object.name));
+        }
+        self.remove_unused_chunks(&old, time_max)?;
+        self.remove_old_log()
+    }
+
+    /// A chunk that no manifest names may be of a backup that is being made, until `time_max` has passed.
+    fn remove_unused_chunks(&self, removed: &[Outline], time_max: Duration) -> Result<(), Error> {
+        let digests_in = |outlines: &[Outline]| -> BTreeSet<u64> {
+            outlines
+                .iter()
+                .flat_map(|it| &it.content)
+                .flat_map(|it| &it.chunks)
+                .map(|(digest, _)| *digest)
+                .collect()
+        };
+        if self.outlines.iter().any(|outline| outline.content.is_none()) {
+            return Ok(());
+        }
+        let (used, freed) = (digests_in(&self.outlines), digests_in(removed));
+        let now = self.outlines.iter().filter_map(|it| it.object.written_at).max();
+        let is_abandoned = |chunk: &Object| {
+            chunk
+                .written_at
+                .zip(now)
+                .is_some_and(|(then, now)| now - then > time_max.as_secs().cast_signed())
+        };
+
+        let folder = self.cluster.chunks();
+        let unused = folder.objects()?.into_iter().filter(|chunk| {
+            let digest = digest(&chunk.name);
+            digest != 0
+                && !used.contains(&digest)
+                && (freed.contains(&digest) || is_abandoned(chunk))
+        });
+        Ok(folder.delete(&unused.map(|chunk| chunk.name).collect::<Vec<_>>())?)
+    }
+
+    /// Removes the log from before the oldest scheduled backup.
+    fn remove_old_log(&self) -> Result<(), Error> {
+        let scheduled = self.outlines.iter().filter(|it| it.origin == Origin::Schedule);
+        let kept: Vec<_> = scheduled
+            .filter_map(|it| Some((it.began, &it.content.as_ref()?.last_indexes)))
+            .collect();
+        let Some(&(began, in_oldest)) = kept.first() else { return Ok(()) };
+
+        for group in self.cluster.logged_groups()? {
+            // After all nodes were set back, a later backup may have fewer entries.
+            let lowest = kept.iter().filter_map(|(_, last_indexes)| last_indexes.get(&group)).min();
+            let index_max = lowest.filter(|_| in_oldest.contains_key(&group));
+            let log = self.cluster.log_of(group);
+            let mut old = Vec::new();
+            for page in Pages::from(&log, 0) {
+                let mut page = page?;
+                let count = page.len();
+                page.retain(|object| match index_max {
+                    Some(index_max) => object.last <= *index_max,
+                    None => {
+                        lowest.is_none() && object.time + CLOCK_MARGIN < Duration::from_secs(began)
+                    }
+                });
+                let is_last = page.len() < count;
+                old.extend(page.into_iter().map(|object| object.name));
+                if is_last {
+                    break;
+                }
+            }
+            log.delete(&old)?;
+        }
+        Ok(())
+    }
+}
+
+/// Of the backups at the ascending `times`: the first and the last of each of the newest `keep` periods. So the backups
+/// that mend a gap push no older ones out.
+fn kept(times: &[u64], every: u64, keep: usize) -> BTreeSet<u64> {
+    let periods = times.chunk_by(|one, next| one / every == next / every).rev().take(keep);
+    periods.flat_map(|times| [times[0], times[times.len() - 1]]).collect()
+}
+
+/// Adds `new` to the ascending `ranges`, none of which ends later, and joins those that touch.
+pub(super) fn add_range(ranges: &mut Vec<RangeInclusive<u64>>, mut new: RangeInclusive<u64>) {
+    while let Some(touching) = ranges.pop_if(|last| last.end() + 1 >= *new.start()) {
+        new = *touching.start().min(new.start())..=*new.end();
+    }
+    ranges.push(new);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn extra_backups_in_one_period_push_no_older_period_out() {
+        assert_eq!(kept(&[5, 110, 201, 220, 240, 260], 100, 2), [110, 201, 260].into());
+    }
+
+    #[test]
+    fn a_late_object_closes_the_gap_between_earlier_ones() {
+        let mut ranges = Vec::new();
+        for (new, count) in [(1..=3, 1), (6..=7, 2), (9..=9, 3), (4..=10, 1)] {
+            add_range(&mut ranges, new);
+            assert_eq!(ranges.len(), count);
+        }
+        assert_eq!(ranges, [1..=10]);
+    }
+}

@@ -1,0 +1,155 @@
+//! The objects of one group's log: `LAST-FIRST-TIME-NODE-MARK`. Each has blocks, as the file of an archive has.
+//!
+//! A name begins with the last index, so a listing that starts at an index has all objects with later entries.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use oarlock_bucket::{Bucket, Listing, Object};
+use oarlock_storage::Entry;
+
+use super::layout::{pack, unpack};
+use super::parallel;
+use crate::backup::archive::blocks::{self, Reader};
+use crate::backup::archive::names::unix_time;
+use crate::backup::error::Error;
+
+/// A reader fetches at most so many objects at once, and so many bytes.
+const AHEAD_OBJECTS: usize = 32;
+const AHEAD_BYTES: u64 = 16 << 20;
+
+/// One object, with consecutive entries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::backup) struct LogObject {
+    pub(super) name: String,
+    pub(in crate::backup) first: u64,
+    pub(in crate::backup) last: u64,
+    /// The Unix time at which it was sent.
+    pub(in crate::backup) time: Duration,
+    /// See [`mark_of`].
+    pub(super) mark: u32,
+    bytes: u64,
+}
+
+/// Tells the last `entry` of an object from one with the same index in another history of the group.
+pub(super) fn mark_of(entry: &Entry) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(&entry.id.term.to_le_bytes());
+    hasher.update(&entry.data);
+    hasher.finalize()
+}
+
+impl LogObject {
+    /// Writes `entries`, which are consecutive, as `node`.
+    pub(super) fn write(log: &Bucket, entries: &[Entry], node: u64) -> Result<(), Error> {
+        let (first, last) = (&entries[0], &entries[entries.len() - 1]);
+        let name = format!(
+            "{:020}-{:020}-{}-{node}-{:08x}",
+            last.id.index,
+            first.id.index,
+            unix_time().as_micros(),
+            mark_of(last)
+        );
+        let mut content = Vec::new();
+        blocks::write(&mut content, entries)?;
+        Ok(log.put(&name, &pack(&content)).map(drop)?)
+    }
+
+    fn of(Object { name, bytes, .. }: Object) -> Option<Self> {
+        let [last, first, time, _node, mark] = name.split('-').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let last = last.parse().ok().filter(|last| *last < u64::MAX)?;
+        Some(Self {
+            first: first.parse().ok().filter(|first| (1..=last).contains(first))?,
+            last,
+            time: Duration::from_micros(time.parse().ok()?),
+            mark: u32::from_str_radix(mark, 16).ok()?,
+            bytes,
+            name,
+        })
+    }
+}
+
+/// The objects of a log that have entries from some index on, by their last index, a page at a time.
+pub(super) struct Pages(Listing);
+
+impl Pages {
+    pub(super) fn from(log: &Bucket, index: u64) -> Self {
+        Self(log.list(&format!("{index:020}")))
+    }
+}
+
+impl Iterator for Pages {
+    type Item = Result<Vec<LogObject>, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let of_log = |page: Vec<Object>| page.into_iter().filter_map(LogObject::of).collect();
+        Some(self.0.next()?.map(of_log).map_err(Error::from))
+    }
+}
+
+/// The length of all objects in `log`.
+pub(in crate::backup) fn bytes_in(log: &Bucket) -> u64 {
+    Pages::from(log, 0).flatten().flatten().map(|object| object.bytes).sum()
+}
+
+/// Finds and fetches the objects for a reader that goes forward through a log.
+pub(in crate::backup) struct LogCursor {
+    pub(in crate::backup) log: Bucket,
+    /// `None` until the first entry is wanted. The listing is made once, so a reader never chases a running cluster.
+    pages: Option<Pages>,
+    /// The listed objects that are neither read nor passed.
+    listed: VecDeque<LogObject>,
+    fetched: BTreeMap<String, Result<Vec<u8>, oarlock_bucket::Error>>,
+}
+
+impl LogCursor {
+    pub(in crate::backup) fn new(log: Bucket) -> Self {
+        Self { log, pages: None, listed: VecDeque::new(), fetched: BTreeMap::new() }
+    }
+
+    /// Takes the newest object that has the entry at `index`, and is not taken yet. One that also has the entry before
+    /// comes first.
+    pub(in crate::backup) fn take(&mut self, index: u64) -> Result<Option<LogObject>, Error> {
+        loop {
+            while self.listed.front().is_some_and(|object| object.last < index) {
+                self.listed.pop_front();
+            }
+            let with_entry = self.listed.iter().enumerate().filter(|(_, it)| it.first <= index);
+            if let Some((at, _)) = with_entry.max_by_key(|(_, it)| (it.first < index, it.time)) {
+                return Ok(self.listed.remove(at));
+            }
+            match self.pages.get_or_insert_with(|| Pages::from(&self.log, index)).next() {
+                Some(page) => self.listed.extend(page?),
+                None => return Ok(None),
+            }
+        }
+    }
+
+    /// Fetches `object`, and the next ones with it.
+    pub(in crate::backup) fn open(&mut self, object: &LogObject) -> Result<Reader, Error> {
+        if !self.fetched.contains_key(&object.name) {
+            let mut bytes = object.bytes;
+            let next = self.listed.iter().take(AHEAD_OBJECTS - 1).take_while(|it| {
+                bytes += it.bytes;
+                bytes <= AHEAD_BYTES
+            });
+            let fetch = |it: &LogObject| (it.name.clone(), self.log.get(&it.name));
+            self.fetched =
+                parallel::map([object].into_iter().chain(next), fetch).into_iter().collect();
+        }
+        let packed = self.fetched.remove(&object.name).expect("it was fetched")?;
+        Ok(Reader::of_bytes(Arc::new(unpack(&self.log, &object.name, &packed)?)))
+    }
+
+    pub(in crate::backup) fn address_of(&self, object: &LogObject) -> String {
+        self.log.address_of(&object.name)
+    }
+
+    /// After [`take`](Self::take) has found nothing: the index at which the next later object begins.
+    pub(in crate::backup) fn resumes_at(&self) -> Option<u64> {
+        self.listed.iter().map(|object| object.first).min()
+    }
+}

@@ -1,0 +1,100 @@
+//! The manifest of a backup in a bucket, as JSON. The backup exists once its manifest does.
+
+use std::collections::BTreeMap;
+
+use oarlock_bucket::Bucket;
+use oarlock_storage::{EntryId, SnapshotMeta};
+use serde::{Deserialize, Serialize};
+
+use super::layout::{damaged, pack, unpack};
+use crate::backup::error::Error;
+
+const FORMAT: u32 = 1;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::backup) struct Manifest {
+    format: u32,
+    pub(in crate::backup) groups: BTreeMap<u64, GroupCopy>,
+}
+
+/// One group of a backup.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(in crate::backup) struct GroupCopy {
+    pub(super) current_term: u64,
+    /// `None` if the log begins with the first entry.
+    pub(super) snapshot: Option<SnapshotHead>,
+    /// The snapshot's content.
+    pub(super) content: Vec<Chunk>,
+    /// The entries after the snapshot, as the blocks of an archive.
+    pub(super) log: Vec<Chunk>,
+    pub(in crate::backup) last_index: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct SnapshotHead {
+    pub(super) index: u64,
+    pub(super) term: u64,
+    #[serde(with = "hex")]
+    pub(super) configuration: Vec<u8>,
+}
+
+/// One object in the folder of chunks.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Chunk {
+    /// The SHA-256 of its content.
+    pub(super) name: String,
+    /// Its compressed length.
+    pub(super) bytes: u64,
+    /// The bucket's tag of the object as it was written.
+    pub(super) tag: String,
+}
+
+impl SnapshotHead {
+    pub(super) fn meta(&self) -> SnapshotMeta {
+        let configuration = self.configuration.clone().into();
+        SnapshotMeta { last_included: EntryId::new(self.index, self.term), configuration }
+    }
+}
+
+impl GroupCopy {
+    /// The index of the last entry in the snapshot.
+    pub(in crate::backup) fn base_index(&self) -> u64 {
+        self.snapshot.as_ref().map_or(0, |head| head.index)
+    }
+}
+
+impl Manifest {
+    pub(super) fn new(groups: BTreeMap<u64, GroupCopy>) -> Self {
+        Self { format: FORMAT, groups }
+    }
+
+    pub(in crate::backup) fn read(backups: &Bucket, name: &str) -> Result<Self, Error> {
+        #[derive(Deserialize)]
+        struct Head {
+            format: u32,
+        }
+
+        let json = unpack(backups, name, &backups.get(name)?)?;
+        match serde_json::from_slice(&json) {
+            Ok(Head { format }) if format > FORMAT => Err(Error::Unavailable(format!(
+                "{} has the format {format}, which needs a later version of Oarlock",
+                backups.address_of(name)
+            ))),
+            _ => serde_json::from_slice(&json).map_err(|error| damaged(backups, name, &error)),
+        }
+    }
+
+    pub(super) fn write(&self, backups: &Bucket, name: &str) -> Result<(), Error> {
+        let json = serde_json::to_vec(self).expect("all keys are texts or numbers");
+        Ok(backups.put(name, &pack(&json)).map(drop)?)
+    }
+
+    pub(super) fn chunks(&self) -> impl Iterator<Item = &Chunk> {
+        self.groups.values().flat_map(|group| group.content.iter().chain(&group.log))
+    }
+
+    /// The length of its chunks, which other backups may share.
+    pub(in crate::backup) fn bytes(&self) -> u64 {
+        self.chunks().map(|chunk| chunk.bytes).sum()
+    }
+}

@@ -1,0 +1,31 @@
+//! Backups and the archive in S3-compatible storage. Below the operator's prefix, each cluster has these objects:
+//!
+//! ```text
+//! cluster-ID/backups/scheduled-TIME          a backup's manifest, which is written last
+//! cluster-ID/chunks/SHA256                   a piece of a snapshot or a log, which backups share
+//! cluster-ID/log/group-N/LAST-FIRST-…        consecutive entries of one group
+//! ```
+//!
+//! Each object is a gzip file, and is never renamed or appended to.
+//!
+//! | file | job |
+//! |---|---|
+//! | `layout` | those names, and the compression |
+//! | `manifest` | what a backup consists of |
+//! | `upload`, `download` | write and read one backup |
+//! | `log_objects` | the names of the log's objects, and their reader |
+//! | `uploader` | the thread that writes the log |
+//! | `inventory` | what the bucket can restore, and what it need not keep |
+//! | `parallel` | sends several requests at once |
+
+pub(super) mod download;
+pub(super) mod inventory;
+pub(super) mod layout;
+pub(super) mod log_objects;
+pub(super) mod manifest;
+pub(super) mod parallel;
+pub mod upload;
+pub(super) mod uploader;
+
+pub use download::fetch_backup;
+pub use oarlock_bucket::Bucket;

@@ -1,0 +1,189 @@
+//! Writes one backup to a bucket as it comes from the nodes, without a copy on a disk.
+//!
+//! Snapshot and log are cut into *chunks* where their content says so (`FastCDC`). The parts of a snapshot never change, so
+//! they give the same chunks in the next backup, wherever they lie then. Those chunks are not sent again.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use fastcdc::v2020::FastCDC;
+use oarlock_bucket::Bucket;
+use oarlock_shards::GroupId;
+use oarlock_storage::Entry;
+use sha2::{Digest as _, Sha256};
+
+use super::layout::{ClusterFolder, pack};
+use super::manifest::{Chunk, GroupCopy, Manifest, SnapshotHead};
+use crate::backup::archive::blocks;
+use crate::backup::archive::names::unix_time;
+use crate::backup::copy::{Summary, copy_to};
+use crate::backup::error::Error;
+use crate::backup::incomplete::Incomplete;
+use crate::backup::message::Contents;
+use crate::backup::names::{Origin, name_of, time_in};
+use crate::backup::source::Source;
+use crate::backup::target::{GroupWriter, Target};
+
+const CHUNK_BYTES_MIN: usize = 512 << 10;
+const CHUNK_BYTES_USUAL: usize = 2 << 20;
+const CHUNK_BYTES_MAX: usize = 8 << 20;
+
+/// Makes a backup of the cluster `cluster_id` at `place`, which no schedule removes. Returns its address too.
+pub fn back_up_by_hand(
+    source: &Source<'_>,
+    place: &Bucket,
+    cluster_id: u64,
+    pins: &Incomplete,
+) -> Result<(String, Summary), Error> {
+    let cluster = ClusterFolder { place: place.clone(), cluster_id };
+    back_up(source, &cluster, &name_of(Origin::Hand, unix_time().as_secs()), Some(pins))
+}
+
+/// Makes the backup `name`. Returns its address too.
+pub(in crate::backup) fn back_up(
+    source: &Source<'_>,
+    cluster: &ClusterFolder,
+    name: &str,
+    pins: Option<&Incomplete>,
+) -> Result<(String, Summary), Error> {
+    source.report("looking at what the bucket has");
+    let upload = Upload {
+        chunks: cluster.chunks(),
+        present: RefCell::new(chunks_to_reuse(cluster)?),
+        groups: RefCell::default(),
+        sent_bytes: Cell::new(0),
+    };
+    let mut summary = copy_to(source, &upload, pins)?;
+    let manifest = Manifest::new(upload.groups.take());
+
+    // Another maker may have removed chunks meanwhile, and some servers acknowledge what they do not keep.
+    let tags = tags_in(&upload.chunks)?;
+    if let Some(lost) = manifest.chunks().find(|chunk| !tags.contains_key(&chunk.name)) {
+        return Err(Error::Failed(format!(
+            "{} was written, and is gone",
+            upload.chunks.address_of(&lost.name)
+        )));
+    }
+    source.check_not_stopped()?;
+    manifest.write(&cluster.backups(), name)?;
+
+    let [sent, all] =
+        [upload.sent_bytes.get(), manifest.bytes()].map(|bytes| bytes.div_ceil(1 << 10));
+    summary.description = format!("{}; {sent} of its {all} KiB were sent", summary.description);
+    Ok((cluster.backups().address_of(name), summary))
+}
+
+/// The chunks of the newest backup that the bucket has unchanged.
+fn chunks_to_reuse(cluster: &ClusterFolder) -> Result<BTreeMap<String, Chunk>, Error> {
+    let backups = cluster.backups();
+    let newest =
+        backups.objects()?.into_iter().max_by_key(|it| time_in(&it.name).map(|(_, time)| time));
+    let Some(Ok(manifest)) = newest.map(|it| Manifest::read(&backups, &it.name)) else {
+        return Ok(BTreeMap::new());
+    };
+    let tags = tags_in(&cluster.chunks())?;
+    let unchanged = manifest.chunks().filter(|chunk| tags.get(&chunk.name) == Some(&chunk.tag));
+    Ok(unchanged.map(|chunk| (chunk.name.clone(), chunk.clone())).collect())
+}
+
+fn tags_in(folder: &Bucket) -> Result<BTreeMap<String, String>, Error> {
+    Ok(folder.objects()?.into_iter().map(|it| (it.name, it.tag)).collect())
+}
+
+pub(super) fn name_of_chunk(content: &[u8]) -> String {
+    hex::encode(Sha256::digest(content))
+}
+
+struct Upload {
+    chunks: Bucket,
+    present: RefCell<BTreeMap<String, Chunk>>,
+    groups: RefCell<BTreeMap<u64, GroupCopy>>,
+    sent_bytes: Cell<u64>,
+}
+
+impl Upload {
+    /// Stores the chunks at the beginning of `unsent`, until fewer than `bytes_min` are left, and lists them in `stored`.
+    fn store(
+        &self,
+        unsent: &mut Vec<u8>,
+        bytes_min: usize,
+        stored: &mut Vec<Chunk>,
+    ) -> Result<(), Error> {
+        while unsent.len() >= bytes_min {
+            let cutter = FastCDC::new(unsent, CHUNK_BYTES_MIN, CHUNK_BYTES_USUAL, CHUNK_BYTES_MAX);
+            let (_, end) = cutter.cut(0, unsent.len());
+            stored.push(self.store_chunk(&unsent[..end])?);
+            unsent.drain(..end);
+        }
+        Ok(())
+    }
+
+    fn store_chunk(&self, content: &[u8]) -> Result<Chunk, Error> {
+        let name = name_of_chunk(content);
+        if let Some(chunk) = self.present.borrow().get(&name) {
+            return Ok(chunk.clone());
+        }
+        let packed = pack(content);
+        let chunk =
+            Chunk { tag: self.chunks.put(&name, &packed)?, bytes: packed.len() as u64, name };
+        self.sent_bytes.set(self.sent_bytes.get() + chunk.bytes);
+        self.present.borrow_mut().insert(chunk.name.clone(), chunk.clone());
+        Ok(chunk)
+    }
+}
+
+impl Target for Upload {
+    fn begin(
+        &self,
+        group: GroupId,
+        contents: &Contents,
+    ) -> Result<Box<dyn GroupWriter + '_>, Error> {
+        let snapshot = contents.snapshot.as_ref().map(|head| SnapshotHead {
+            index: head.last_included.index,
+            term: head.last_included.term,
+            configuration: head.configuration.to_vec(),
+        });
+        let Contents { current_term, last_index, .. } = *contents;
+        let copy = GroupCopy { current_term, snapshot, last_index, ..GroupCopy::default() };
+        Ok(Box::new(GroupUpload {
+            upload: self,
+            group,
+            copy,
+            content: Vec::new(),
+            log: Vec::new(),
+        }))
+    }
+
+    fn discard(&self) -> Result<(), Error> {
+        self.groups.take();
+        Ok(())
+    }
+}
+
+struct GroupUpload<'a> {
+    upload: &'a Upload,
+    group: GroupId,
+    copy: GroupCopy,
+    /// The bytes that are in no chunk yet.
+    content: Vec<u8>,
+    log: Vec<u8>,
+}
+
+impl GroupWriter for GroupUpload<'_> {
+    fn add_to_snapshot(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        self.content.extend_from_slice(bytes);
+        self.upload.store(&mut self.content, CHUNK_BYTES_MAX, &mut self.copy.content)
+    }
+
+    fn append(&mut self, entries: &[Entry]) -> Result<(), Error> {
+        blocks::write(&mut self.log, entries)?;
+        self.upload.store(&mut self.log, CHUNK_BYTES_MAX, &mut self.copy.log)
+    }
+
+    fn finish(mut self: Box<Self>) -> Result<(), Error> {
+        self.upload.store(&mut self.content, 1, &mut self.copy.content)?;
+        self.upload.store(&mut self.log, 1, &mut self.copy.log)?;
+        self.upload.groups.borrow_mut().insert(self.group.0, self.copy);
+        Ok(())
+    }
+}

@@ -1,0 +1,283 @@
+//! The thread that sends a node's entries to the bucket.
+//!
+//! Requests cost money, so only a group's leader sends. Every replica holds its entries until it hears, by the other
+//! nodes' reports, that the bucket has them. If it does not hear that in time, it sends them itself. So no change of
+//! leaders, members or groups needs a hand-over, and a node that cannot reach the bucket loses nothing.
+//!
+//! Writes go within a second. The ticks of an idle group wait much longer, except for those that follow a write. Thus the
+//! newest object, whose loss no reader could notice, has no write unless the cluster has ended within a second of it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
+
+use oarlock_bucket::Bucket;
+use oarlock_kvserver::sharding::{Action, RequestReader};
+use oarlock_shards::GroupId;
+use oarlock_shards::node::ShardedNode;
+use oarlock_storage::Entry;
+use oarlock_sync::threads::Thread;
+
+use super::layout::ClusterFolder;
+use super::log_objects::{LogObject, Pages, mark_of};
+use super::parallel;
+use crate::backup::archive::names::unix_time;
+use crate::backup::archive::queue::{Entries, Queue, bytes_of};
+use crate::backup::error::Error;
+use crate::reports::rounds::Rounds;
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A follower waits this much longer than its leader: for the leader's round, its request, and a round of reports.
+const STAND_IN_AFTER: Duration = Duration::from_secs(3);
+
+/// How long ticks wait in a cluster of one group.
+const IDLE_WAIT: Duration = Duration::from_secs(300);
+/// The same with several groups. A restore must tell an idle group from one whose log breaks off.
+const IDLE_WAIT_OF_SEVERAL: Duration = Duration::from_secs(4);
+
+/// An object ends with the entry that brings it to this size.
+const OBJECT_BYTES: u64 = 8 << 20;
+
+/// No tick is longer.
+const TICK_BYTES_MAX: usize = 128;
+
+pub(in crate::backup) struct Uploader {
+    pub(in crate::backup) queue: Arc<Queue>,
+    pub(in crate::backup) cluster: ClusterFolder,
+    pub(in crate::backup) node: u64,
+    pub(in crate::backup) rounds: Arc<Rounds>,
+    /// Set once the groups run.
+    pub(in crate::backup) groups: Arc<OnceLock<Weak<ShardedNode>>>,
+}
+
+/// An entry that the bucket may lack.
+struct Held {
+    entry: Entry,
+    since: Instant,
+}
+
+/// What a node holds of one group.
+#[derive(Default)]
+struct Backlog {
+    held: VecDeque<Held>,
+    /// The index of the last held entry that is no tick.
+    last_write: u64,
+    /// The last entry that the bucket is known to have. The next object repeats it.
+    link: Option<Entry>,
+    /// The consecutive entries that this node has last sent, or has found in the bucket.
+    sent: Option<RangeInclusive<u64>>,
+    /// Whether the last object of this node has writes.
+    ends_with_write: bool,
+    /// Whether the bucket may lack entries before those that this node has sent.
+    may_have_gap: bool,
+    /// Whether the bucket has entries that the group has never had.
+    has_forked: bool,
+}
+
+impl Uploader {
+    pub(in crate::backup) fn run(self) {
+        let mut backlogs: BTreeMap<u64, Backlog> = BTreeMap::new();
+        let mut deadline = Instant::now();
+        loop {
+            Thread::checkpoint();
+            let mut taken = Entries::new();
+            let is_last = self.queue.wait_for_entries(&mut taken, deadline);
+            deadline = Instant::now() + ROUND_INTERVAL;
+            for (group, entries) in taken {
+                backlogs.entry(group).or_default().hold(entries);
+            }
+
+            self.forget_what_others_have_sent(&mut backlogs);
+            let error = self.send_what_is_due(&mut backlogs, is_last).err();
+            self.publish(&mut backlogs, error, is_last);
+            if is_last {
+                return;
+            }
+        }
+    }
+
+    fn forget_what_others_have_sent(&self, backlogs: &mut BTreeMap<u64, Backlog>) {
+        let place = self.cluster.place.to_string();
+        for standing in self.rounds.last_ended().standings.into_values() {
+            let is_same_place = standing.archive.holding.is_some_and(|it| it.place == place);
+            for (group, sent) in standing.archive.sent.iter().filter(|_| is_same_place) {
+                if let Some(backlog) = backlogs.get_mut(group) {
+                    backlog.forget(sent);
+                }
+            }
+        }
+    }
+
+    fn send_what_is_due(
+        &self,
+        backlogs: &mut BTreeMap<u64, Backlog>,
+        is_last: bool,
+    ) -> Result<(), Error> {
+        let has_several = self.node().is_some_and(|node| node.has_other_groups());
+        let idle_wait = if has_several { IDLE_WAIT_OF_SEVERAL } else { IDLE_WAIT };
+        let due = backlogs.iter_mut().filter_map(|(&group, backlog)| {
+            let leads = self.last_index_as_leader(group).is_some();
+            let is_due = backlog.is_due(leads, idle_wait) || (is_last && !backlog.held.is_empty());
+            is_due.then_some((group, backlog, leads))
+        });
+
+        let send = |(group, backlog, leads): (u64, &mut Backlog, bool)| {
+            let log = self.cluster.log_of(group);
+            if !(leads && backlog.goes_on_from_sent()) {
+                let bucket_end = backlog.forget_what_is_in(&log)?;
+                // A leader has all committed entries.
+                backlog.has_forked |=
+                    self.last_index_as_leader(group).is_some_and(|last| last < bucket_end);
+            }
+            backlog.send(&log, self.node)
+        };
+        parallel::map(due, send).into_iter().collect()
+    }
+
+    fn node(&self) -> Option<Arc<ShardedNode>> {
+        self.groups.get()?.upgrade()
+    }
+
+    /// The end of this node's log of `group`, if it leads that group.
+    fn last_index_as_leader(&self, group: u64) -> Option<u64> {
+        let status = self.node()?.member_of(GroupId(group))?.status();
+        (status.leader == Some(status.id)).then_some(status.last_index)
+    }
+
+    /// Tells the other threads what the round has done.
+    fn publish(&self, backlogs: &mut BTreeMap<u64, Backlog>, error: Option<Error>, is_last: bool) {
+        let mut runs = self.queue.runs.lock();
+        for (&group, backlog) in &mut *backlogs {
+            runs.sent.extend(backlog.sent.clone().map(|sent| (group, sent)));
+            if std::mem::take(&mut backlog.may_have_gap) {
+                runs.suspected_at.get_or_insert_with(Instant::now);
+            }
+            if std::mem::take(&mut backlog.has_forked) {
+                runs.forked_at = Some(unix_time().as_secs());
+            }
+        }
+        drop(runs);
+
+        let error = error.map(|error| error.to_string());
+        let earlier = std::mem::replace(&mut self.queue.status.lock().error, error.clone());
+        match (error, earlier) {
+            (Some(error), None) => log::error!("the log is not archived: {error}"),
+            (None, Some(_)) => log::info!("the log is archived again"),
+            _ => {}
+        }
+
+        let bytes = backlogs.values().flat_map(|it| &it.held).map(|it| bytes_of(&it.entry)).sum();
+        let since = backlogs.values().filter_map(Backlog::writes_since).min();
+        self.queue.hold(bytes, since, is_last);
+    }
+}
+
+impl Backlog {
+    fn hold(&mut self, entries: Vec<Entry>) {
+        if let Some(write) = entries.iter().rfind(|entry| !is_tick(entry)) {
+            self.last_write = self.last_write.max(write.id.index);
+        }
+        let since = Instant::now();
+        self.held.extend(entries.into_iter().map(|entry| Held { entry, since }));
+    }
+
+    /// Since when the oldest entry has been held, unless all held entries are ticks.
+    fn writes_since(&self) -> Option<Instant> {
+        let oldest = self.held.front().filter(|it| it.entry.id.index <= self.last_write)?;
+        // Idle ticks may lie before the first write.
+        let first_write = self.held.iter().find(|it| !is_tick(&it.entry));
+        Some(first_write.unwrap_or(oldest).since)
+    }
+
+    fn is_due(&self, leads: bool, idle_wait: Duration) -> bool {
+        let Some(oldest) = self.held.front() else { return false };
+        let wait = if leads { Duration::ZERO } else { STAND_IN_AFTER };
+        (leads && self.ends_with_write)
+            || self.writes_since().is_some_and(|since| since.elapsed() >= wait)
+            || oldest.since.elapsed() >= idle_wait + wait
+    }
+
+    fn goes_on_from_sent(&self) -> bool {
+        let next = self.held.front().map(|it| it.entry.id.index);
+        self.sent.as_ref().is_some_and(|sent| Some(sent.end() + 1) == next)
+    }
+
+    /// Drops the entries that the bucket has.
+    fn forget(&mut self, stored: &RangeInclusive<u64>) {
+        let mut last = None;
+        self.held.retain(|Held { entry, .. }| {
+            let is_stored = stored.contains(&entry.id.index);
+            if is_stored {
+                last = Some(entry.clone());
+            }
+            !is_stored
+        });
+        // A copy, so that a replica that has left keeps no mapped file.
+        if let Some(last) = last {
+            self.link = Some(Entry { data: (*last.data).into(), ..last });
+        }
+    }
+
+    /// Drops the entries that a listing of `log` shows. Returns the highest index there.
+    fn forget_what_is_in(&mut self, log: &Bucket) -> Result<u64, Error> {
+        let Some(first) = self.held.front().map(|it| it.entry.id.index) else { return Ok(0) };
+        let objects = Pages::from(log, first - 1).collect::<Result<Vec<_>, _>>()?.concat();
+
+        let mut stored: Vec<RangeInclusive<u64>> = Vec::new();
+        for object in &objects {
+            let at = self.held.binary_search_by_key(&object.last, |it| it.entry.id.index);
+            if at.is_ok_and(|at| mark_of(&self.held[at].entry) == object.mark) {
+                super::inventory::add_range(&mut stored, object.first..=object.last);
+            }
+        }
+        for range in stored {
+            self.forget(&range);
+            self.sent = Some(range);
+        }
+        self.may_have_gap |= first > 1 && objects.iter().all(|object| object.first >= first);
+        Ok(objects.last().map_or(0, |object| object.last))
+    }
+
+    /// Sends all held entries.
+    fn send(&mut self, log: &Bucket, node: u64) -> Result<(), Error> {
+        // Bytes that the node's disk has corrupted must not get a new checksum.
+        self.held.retain(|it| it.entry.data.check().is_ok());
+
+        while let Some(first) = self.held.front().map(|it| it.entry.id.index) {
+            let link = self.link.clone().filter(|link| link.id.index + 1 == first);
+            self.may_have_gap |= link.is_none() && self.sent.is_some();
+
+            let mut entries = Vec::from_iter(link);
+            let mut bytes = 0;
+            for (Held { entry, .. }, index) in self.held.iter().zip(first..) {
+                if entry.id.index != index || bytes >= OBJECT_BYTES {
+                    break;
+                }
+                bytes += entry.logical_bytes();
+                entries.push(entry.clone());
+            }
+            LogObject::write(log, &entries, node)?;
+
+            let last = entries[entries.len() - 1].id.index;
+            let begin = self
+                .sent
+                .as_ref()
+                .filter(|_| self.goes_on_from_sent())
+                .map_or(first, |it| *it.start());
+            self.sent = Some(begin..=last);
+            self.ends_with_write = first <= self.last_write;
+            self.forget(&(first..=last));
+        }
+        Ok(())
+    }
+}
+
+/// Whether `entry` only advances the group's clock.
+fn is_tick(entry: &Entry) -> bool {
+    entry.data.len() <= TICK_BYTES_MAX
+        && RequestReader::default()
+            .read(entry)
+            .is_some_and(|request| matches!(request.action, Action::Execute(ops) if ops.is_empty()))
+}

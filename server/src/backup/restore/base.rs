@@ -1,0 +1,109 @@
+//! A snapshot and a log for each group, from which a restore can begin: a backup, or the directory of a node.
+
+use std::cmp::{Ordering, Reverse};
+use std::path::PathBuf;
+
+use oarlock_shards::GroupId;
+use oarlock_shards::node::{FIRST, group_dirs};
+use oarlock_storage::inspect::{History, Scratch};
+
+use super::until::Moment;
+use crate::backup::bucket::download::StoredBackup;
+use crate::backup::error::Error;
+use crate::backup::incomplete::bytes_in;
+use crate::backup::target::folder_of;
+
+/// Where a [`Base`] is from. Bases are tried in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Origin {
+    /// It has every write that was answered before this moment.
+    Dated(Reverse<Moment>),
+    /// A directory that `oarlock backup` has made.
+    Hand,
+    /// It may have lagged.
+    Node,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Base {
+    pub(super) origin: Origin,
+    /// The directory, or the address in a bucket.
+    pub(super) path: PathBuf,
+    stored: Option<StoredBackup>,
+}
+
+impl Base {
+    pub(super) fn on_disk(origin: Origin, path: PathBuf) -> Self {
+        Self { origin, path, stored: None }
+    }
+
+    pub(super) fn in_bucket(backup: StoredBackup) -> Self {
+        let origin = Origin::Dated(Reverse(Moment::of_seconds(backup.began)));
+        Self { origin, path: backup.address.clone(), stored: Some(backup) }
+    }
+
+    pub(super) fn began(&self) -> Option<Moment> {
+        if let Origin::Dated(Reverse(moment)) = self.origin { Some(moment) } else { None }
+    }
+
+    /// Whether running nodes have removed it since it was found.
+    pub(super) fn is_gone(&self) -> bool {
+        self.stored.as_ref().map_or_else(|| !self.path.exists(), StoredBackup::is_gone)
+    }
+
+    /// The groups beside the first.
+    pub(super) fn further_groups(&self) -> Vec<GroupId> {
+        let Some(stored) = &self.stored else {
+            return group_dirs(&self.path).into_keys().collect();
+        };
+        let groups = stored.manifest.iter().flat_map(|it| it.groups.keys().copied().map(GroupId));
+        groups.filter(|group| *group != FIRST).collect()
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        match &self.stored {
+            Some(stored) => stored.manifest.as_ref().map_or(0, |manifest| manifest.bytes()),
+            None => bytes_in(&self.path),
+        }
+    }
+
+    /// Reads `group` from its newest snapshot up to `index_max` on. `None` if the base has none, or lacks the group.
+    pub(super) fn read(
+        &self,
+        group: GroupId,
+        index_max: u64,
+        scratch: &Scratch,
+        tell: &dyn Fn(&str),
+    ) -> Result<Option<History>, Error> {
+        if let Some(stored) = &self.stored {
+            let copy = stored.copy_of(group)?.filter(|copy| copy.base_index() <= index_max);
+            return copy.map(|copy| stored.read(copy, scratch, tell)).transpose();
+        }
+        let folder = folder_of(group, &self.path);
+        if !folder.is_dir() {
+            return Ok(None);
+        }
+        tell(&format!("reading {}", folder.display()));
+        Ok(History::read(&folder, index_max)?)
+    }
+}
+
+impl Ord for Base {
+    fn cmp(&self, other: &Self) -> Ordering {
+        (self.origin, &self.path).cmp(&(other.origin, &other.path))
+    }
+}
+
+impl PartialOrd for Base {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Base {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Base {}

@@ -1,0 +1,247 @@
+//! A restore that does not end: it applies each group's log as the archive gets it.
+//!
+//! The groups' logs arrive independently. Only one step depends on another group: the old group of a move must not delete
+//! the slots before the new group has taken them over here too. So some group always has each slot whole, and the groups
+//! can be merged at any time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use oarlock_kvserver::SLOTS;
+use oarlock_kvserver::sharding::RequestReader;
+use oarlock_shards::node::logged::{Tie, tie_of};
+use oarlock_shards::node::{FIRST, Replayed};
+use oarlock_shards::{GroupId, Move};
+use oarlock_storage::inspect::Scratch;
+use oarlock_storage::{Entry, EntryId};
+
+use super::replay::{Groups, Restored, keys_of, merged};
+use super::route::Observer;
+use super::sources::Sources;
+use super::until::{Moment, Until};
+use crate::backup::archive::chain::Chain;
+use crate::backup::bucket::parallel;
+use crate::backup::error::Error;
+
+/// The groups of a cluster, as far as its archive has them.
+pub struct Standby {
+    sources: Sources,
+    scratch: Arc<Scratch>,
+    groups: BTreeMap<GroupId, Followed>,
+    /// When the newest backup began that the sources had when the groups were read from them.
+    based_on: Option<Moment>,
+}
+
+struct Followed {
+    state: Replayed,
+    log: Log,
+}
+
+/// The rest of one group's log.
+struct Log {
+    chain: Chain,
+    reader: RequestReader,
+    /// The entry that is taken from the chain, and not applied yet.
+    next: Option<Entry>,
+    /// The move whose deletion that entry is, if it has to wait.
+    awaited: Option<Move>,
+    /// The last move whose new group has taken its slots over.
+    cleared: Option<Move>,
+    /// The time of the last applied entry.
+    time: Option<Moment>,
+    /// The groups that the applied entries have opened.
+    opened: BTreeSet<GroupId>,
+}
+
+/// How far a stand-by has come.
+pub struct Progress {
+    pub keys: u64,
+    /// It has every write that was answered before this moment.
+    pub complete_until: Option<Moment>,
+    /// Why it may lack writes that the archive has, or should have.
+    pub obstacle: Option<String>,
+}
+
+impl Standby {
+    /// Reads the newest backup of `sources`, and the log since.
+    pub fn begin(
+        sources: Sources,
+        scratch: Arc<Scratch>,
+        observer: &dyn Observer,
+    ) -> Result<Self, Error> {
+        let mut groups = BTreeMap::new();
+        for (route, state) in Groups::replay(&sources, Until::End, &scratch, observer)?.into_parts()
+        {
+            let mut log = Log::after(&sources, route.group, route.scan.end.last);
+            log.time = route.complete_until();
+            groups.insert(route.group, Followed { state, log });
+        }
+        let mut standby = Self { based_on: sources.newest(), sources, scratch, groups };
+        standby.catch_up()?;
+        Ok(standby)
+    }
+
+    /// Applies the entries that the archive has got since the last call.
+    pub fn catch_up(&mut self) -> Result<(), Error> {
+        parallel::map(self.groups.values_mut().map(|group| &mut group.log), Log::look_again);
+        loop {
+            for (id, Followed { state, log }) in &mut self.groups {
+                state
+                    .extend(log, &self.scratch)
+                    .map_err(|why| Error::Failed(format!("{id}: {why}")))?;
+            }
+            self.free_memory()?;
+            let has_new_group = self.follow_new_groups()?;
+            if !self.clear_deletions() && !has_new_group {
+                break;
+            }
+        }
+
+        let open = self.open_groups();
+        self.groups
+            .retain(|id, it| open.contains(id) || (0..SLOTS).any(|slot| it.state.has_whole(slot)));
+        Ok(())
+    }
+
+    fn open_groups(&self) -> Vec<GroupId> {
+        [vec![FIRST], self.groups[&FIRST].state.open_groups()].concat()
+    }
+
+    /// All groups together may hold as much as the scratch allows.
+    fn free_memory(&mut self) -> Result<(), Error> {
+        while self
+            .scratch
+            .is_memory_short(self.groups.values().map(|it| it.state.unsaved_bytes()).sum())
+        {
+            let largest = self.groups.values_mut().max_by_key(|it| it.state.unsaved_bytes());
+            let state = &mut largest.expect("there is a first group").state;
+            let before = state.unsaved_bytes();
+            state.save(&self.scratch).map_err(Error::Failed)?;
+            if state.unsaved_bytes() >= before {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether there is a new group.
+    fn follow_new_groups(&mut self) -> Result<bool, Error> {
+        // A group may have been opened and removed again since the last call.
+        let mut new =
+            std::mem::take(&mut self.groups.get_mut(&FIRST).expect("it stays").log.opened);
+        new.extend(self.open_groups());
+        new.retain(|id| !self.groups.contains_key(id));
+        for &id in &new {
+            let state = Replayed::on_disk(id, None, &[], &self.scratch).map_err(Error::Failed)?;
+            let log = Log::after(&self.sources, id, EntryId::default());
+            self.groups.insert(id, Followed { state, log });
+        }
+        Ok(!new.is_empty())
+    }
+
+    /// Lets the groups go on whose deletions need not wait any longer. Returns whether there is one.
+    fn clear_deletions(&mut self) -> bool {
+        let has_arrived = |id: GroupId, slot_move: &Move| match self.groups.get(&slot_move.to) {
+            Some(new) => new.state.has_taken_over(slot_move),
+            // The new group is removed already, or not opened yet.
+            None => self
+                .groups
+                .iter()
+                .any(|(other, it)| *other != id && it.state.has_whole(slot_move.slots.start)),
+        };
+        let waiting =
+            self.groups.iter().filter_map(|(id, it)| Some((*id, it.log.awaited.as_ref()?)));
+        let free: Vec<_> =
+            waiting.filter(|(id, it)| has_arrived(*id, it)).map(|(id, _)| id).collect();
+        for (_, Followed { log, .. }) in self.groups.iter_mut().filter(|(id, _)| free.contains(id))
+        {
+            log.cleared = log.awaited.take();
+        }
+        !free.is_empty()
+    }
+
+    pub fn progress(&self) -> Progress {
+        let open = self.open_groups();
+        let needed = self.groups.iter().filter(|(id, _)| open.contains(id));
+        let obstacle_of = |(id, it): (&GroupId, &Followed)| {
+            Some(format!("the log of {id} breaks off: {}", it.log.chain.obstacle()?))
+        };
+        Progress {
+            keys: self.groups.values().map(|it| keys_of(&it.state)).sum(),
+            complete_until: needed.clone().filter_map(|(_, it)| it.log.time).min(),
+            obstacle: needed.filter(|(_, it)| it.log.next.is_none()).find_map(obstacle_of),
+        }
+    }
+
+    /// Whether `sources` have a new backup to which the log has not led: because of a gap, or because it is of another
+    /// history. The log of an idle group is up to `idle_max` old.
+    pub fn is_overtaken_by(&self, sources: &Sources, idle_max: Duration) -> bool {
+        let Progress { complete_until, obstacle, .. } = self.progress();
+        let margin = if obstacle.is_some() { 0 } else { idle_max.as_secs().cast_signed() };
+        sources.newest() > self.based_on
+            && sources.newest() > complete_until.map(|it| it.plus_seconds(margin))
+    }
+
+    /// Merges the groups.
+    pub fn end(self, observer: &dyn Observer) -> Result<Restored, Error> {
+        let describe = |(id, it): (&GroupId, &Followed)| {
+            let time = it.log.time.map_or_else(String::new, |time| format!(", at {time}"));
+            format!("{id}: up to entry {}{time}", it.state.index())
+        };
+        let descriptions = self.groups.iter().map(describe).collect();
+        let states = self.groups.into_values().map(|it| it.state).collect();
+        let (snapshot, keys) = merged(states, &self.scratch, observer)?;
+        Ok(Restored {
+            snapshot,
+            keys,
+            descriptions,
+            may_lack_writes: self.sources.has_archive_of_one_node(),
+        })
+    }
+}
+
+impl Log {
+    fn after(sources: &Sources, group: GroupId, last: EntryId) -> Self {
+        // The next look repeats a request, and an operator who ends the stand-by must not wait for a lost bucket.
+        let mut folders = sources.folders(group);
+        for bucket in &mut folders.in_buckets {
+            *bucket = bucket.with_patience(Duration::ZERO);
+        }
+        Self {
+            chain: Chain::after(folders, last, None),
+            reader: RequestReader::default(),
+            next: None,
+            awaited: None,
+            cleared: None,
+            time: None,
+            opened: BTreeSet::new(),
+        }
+    }
+
+    fn look_again(&mut self) {
+        self.chain.look_again();
+        self.next = self.next.take().or_else(|| self.chain.next());
+    }
+}
+
+/// The entries that may be applied now.
+impl Iterator for Log {
+    type Item = Entry;
+
+    fn next(&mut self) -> Option<Entry> {
+        let entry = self.next.as_ref().filter(|_| self.awaited.is_none())?;
+        if let Some(request) = self.reader.read(entry) {
+            match tie_of(&request) {
+                Some(Tie::Deletion(slot_move)) if self.cleared.as_ref() != Some(&slot_move) => {
+                    self.awaited = Some(slot_move);
+                    return None;
+                }
+                Some(Tie::Opening(group)) => _ = self.opened.insert(group),
+                _ => {}
+            }
+            self.time = request.wall_micros.map(Moment).or(self.time);
+        }
+        std::mem::replace(&mut self.next, self.chain.next())
+    }
+}

@@ -1,0 +1,177 @@
+//! What each node's place for backups holds, and what all those places together can restore.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use oarlock_bucket::Bucket;
+use serde::{Deserialize, Serialize};
+
+use crate::health::restorable::{BackupPlace, Restorable};
+
+/// A holding names at most this many backups.
+const BACKUPS_MAX: usize = 64;
+
+/// The end of a log that its writer still adds to.
+pub(super) const GOES_ON: u64 = u64::MAX;
+
+/// What a node has found in its directory or its bucket. The times are Unix times in seconds.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Holding {
+    /// The directory on the node's machine, or the bucket's address.
+    pub(in crate::backup) place: String,
+    pub(super) is_bucket: bool,
+    /// Whether the directory is on the disk of the node's data.
+    pub(super) is_beside_data: bool,
+    /// How many seconds ago the node has listed the bucket; `None` if it has not yet.
+    pub(super) age_seconds: Option<u64>,
+    /// When scheduled backups began, the oldest first. Of very many, some are left out.
+    pub(super) backups: Vec<u64>,
+    pub(super) backup_count: usize,
+    /// For each group, the times between which the log has no gap. It may end with [`GOES_ON`].
+    pub(super) logs: BTreeMap<u64, RangeInclusive<u64>>,
+    /// The groups whose log in the bucket does not go on from the newest backup.
+    pub(super) gaps: Vec<u64>,
+    /// For how long a write has waited for this node's archive.
+    pub(super) lag_seconds: u64,
+}
+
+impl Holding {
+    /// That of a bucket which was not listed yet.
+    pub(super) fn of_bucket(bucket: &Bucket) -> Self {
+        Self { place: bucket.to_string(), is_bucket: true, ..Self::default() }
+    }
+
+    /// Takes the ascending `times` of the backups.
+    pub(super) fn set_backups(&mut self, times: &[u64]) {
+        self.backup_count = times.len();
+        let step = times.len().div_ceil(BACKUPS_MAX - 1).max(1);
+        self.backups = times.iter().step_by(step).chain(times.last()).copied().collect();
+        self.backups.dedup();
+    }
+
+    pub(super) fn newest(&self) -> Option<u64> {
+        self.backups.last().copied()
+    }
+
+    pub(super) fn has_bucket_of(&self, other: &Self) -> bool {
+        self.is_bucket && other.is_bucket && self.place == other.place
+    }
+}
+
+/// Of the `holdings` of the same bucket as `own`, the one with the latest listing.
+pub(super) fn freshest<'a>(
+    own: &'a Holding,
+    holdings: impl Iterator<Item = &'a Holding>,
+) -> &'a Holding {
+    let same = holdings.filter(|other| other.has_bucket_of(own));
+    [own].into_iter().chain(same).min_by_key(|it| it.age_seconds.unwrap_or(u64::MAX)).unwrap_or(own)
+}
+
+/// What the `holdings` of the nodes can restore of a cluster with these `groups`, at the time `now`.
+pub(super) fn restorable(
+    holdings: &BTreeMap<u64, &Holding>,
+    groups: &[u64],
+    now: u64,
+) -> Restorable {
+    let mut places: Vec<(Option<u64>, &Holding, u64)> = Vec::new();
+    for (&node, holding) in holdings {
+        if !holding.is_bucket {
+            places.push((Some(node), holding, holding.lag_seconds));
+        } else if places.iter().all(|(_, known, _)| !known.has_bucket_of(holding)) {
+            let writers = holdings.values().filter(|it| it.has_bucket_of(holding));
+            let lag = writers.map(|it| it.lag_seconds).max().unwrap_or(0);
+            places.push((None, freshest(holding, holdings.values().copied()), lag));
+        }
+    }
+
+    let last_span_of = |group| {
+        let span = |(_, holding, lag): &(_, &Holding, u64)| {
+            let span = holding.logs.get(group)?;
+            Some(*span.start()..=now.saturating_sub(*lag).min(*span.end()))
+        };
+        last_span(places.iter().filter_map(span).collect())
+    };
+    let spans: Option<Vec<_>> = groups.iter().map(last_span_of).collect();
+    let backups: BTreeSet<u64> =
+        places.iter().flat_map(|(_, it, _)| it.backups.iter().copied()).collect();
+    let moments = spans.and_then(|spans| {
+        let since = spans.iter().map(|span| *span.start()).max()?;
+        let until = spans.iter().map(|span| *span.end()).min()?;
+        Some(*backups.range(since..).next()?..=until).filter(|moments| !moments.is_empty())
+    });
+
+    let place = |&(node, holding, _): &(Option<u64>, &Holding, u64)| BackupPlace {
+        node,
+        address: None,
+        place: holding.place.clone(),
+        is_beside_data: holding.is_beside_data,
+        backups: holding.backup_count,
+        newest: holding.newest(),
+        logged_groups: groups
+            .iter()
+            .copied()
+            .filter(|group| holding.logs.contains_key(group))
+            .collect(),
+    };
+    Restorable {
+        from: moments.as_ref().map(|moments| *moments.start()),
+        until: moments.map(|moments| *moments.end()),
+        places: places.iter().map(place).collect(),
+    }
+}
+
+/// The span that ends last, joined with those that reach it. A replica may have moved from one node to another.
+fn last_span(mut spans: Vec<RangeInclusive<u64>>) -> Option<RangeInclusive<u64>> {
+    spans.sort_by_key(|span| *span.end());
+    let last = spans.pop()?;
+    let join = |since: u64, span: &RangeInclusive<u64>| {
+        if *span.end() >= since { since.min(*span.start()) } else { since }
+    };
+    Some(spans.iter().rev().fold(*last.start(), join)..=*last.end())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn holding(backups: &[u64], logs: &[(u64, RangeInclusive<u64>)]) -> Holding {
+        let mut holding = Holding { logs: logs.iter().cloned().collect(), ..Holding::default() };
+        holding.set_backups(backups);
+        holding
+    }
+
+    fn moments(holdings: &[&Holding], groups: &[u64]) -> Option<(u64, u64)> {
+        let found = restorable(&(1..).zip(holdings.iter().copied()).collect(), groups, 100);
+        found.from.zip(found.until)
+    }
+
+    #[test]
+    fn a_moment_needs_a_backup_and_the_log_of_every_group_since_then_on_any_machines() {
+        let first = holding(&[10, 40], &[(1, 0..=GOES_ON), (2, 0..=50)]);
+        let second = Holding { lag_seconds: 3, ..holding(&[], &[(2, 30..=GOES_ON)]) };
+        assert_eq!(moments(&[&first, &second], &[1, 2]), Some((10, 97)));
+        assert_eq!(moments(&[&first], &[1, 2]), Some((10, 50)));
+        assert_eq!(moments(&[&second], &[2]), None);
+        assert_eq!(moments(&[&first, &second], &[1, 2, 3]), None);
+
+        let backups_only = holding(&[10, 40], &[]);
+        assert_eq!(moments(&[&backups_only, &second], &[2]), Some((40, 97)));
+    }
+
+    #[test]
+    fn of_one_bucket_the_latest_listing_counts() {
+        let of_bucket =
+            |age, holding| Holding { is_bucket: true, age_seconds: Some(age), ..holding };
+        let old = of_bucket(500, holding(&[10, 40], &[(1, 10..=GOES_ON)]));
+        let new = of_bucket(5, holding(&[40], &[(1, 40..=GOES_ON)]));
+        assert_eq!(moments(&[&old, &new], &[1]), Some((40, 100)));
+    }
+
+    #[test]
+    fn a_holding_of_many_backups_names_the_oldest_and_the_newest() {
+        let many = holding(&(1..=1000).collect::<Vec<_>>(), &[]);
+        assert_eq!((many.backups[0], many.newest(), many.backup_count), (1, Some(1000), 1000));
+        assert!(many.backups.len() <= BACKUPS_MAX);
+    }
+}

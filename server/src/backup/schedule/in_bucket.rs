@@ -1,0 +1,197 @@
+//! The schedule with a bucket. The node whose turn it is lists the bucket from time to time, and the others go by its report.
+//! If the listing shows no backup of this period, or a gap in the log since the newest, that node makes a backup at once.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::holding::{GOES_ON, Holding, freshest};
+use super::place::{Outlook, Place, Plan};
+use super::turn::{Activity, falls_to, is_due};
+use crate::backup::archive::gaps::GRACE;
+use crate::backup::archive::queue::Queue;
+use crate::backup::bucket::inventory::Inventory;
+use crate::backup::bucket::layout::ClusterFolder;
+use crate::backup::bucket::upload::back_up;
+use crate::backup::copy::Summary;
+use crate::backup::error::Error;
+use crate::backup::names::{Origin, name_of};
+use crate::backup::source::Source;
+
+/// The time between two listings, unless the periods are shorter. Each page of the log adds [`PAUSE_PER_PAGE`].
+const LISTING_INTERVAL: Duration = Duration::from_secs(600);
+const PAUSE_PER_PAGE: Duration = Duration::from_secs(10);
+
+/// A listing that has failed is repeated after this time. One that is older does not justify a backup.
+const LISTING_AGE_MAX: Duration = Duration::from_secs(10);
+
+/// The least time between two backups for the log's sake, unless the periods are shorter.
+const EXTRA_BACKUP_PAUSE: Duration = Duration::from_secs(60);
+
+/// How long the requests of a backup are repeated. Its pinned states are released after a minute of silence.
+const BACKUP_PATIENCE: Duration = Duration::from_secs(20);
+
+pub(super) struct InBucket {
+    inventory: Inventory,
+    plan: Plan,
+    queue: Option<Arc<Queue>>,
+    holding: Holding,
+    /// When the listing behind `holding` began, and how many pages it had.
+    listed: Option<(Instant, u32)>,
+    /// Whether this node has made a backup since.
+    is_outdated: bool,
+    failure: Option<(Instant, String)>,
+    extra_backup_at: Option<Instant>,
+}
+
+impl InBucket {
+    pub(super) fn new(cluster: ClusterFolder, plan: Plan, queue: Option<Arc<Queue>>) -> Self {
+        let holding = Holding::of_bucket(&cluster.place);
+        let inventory = Inventory::new(cluster);
+        Self {
+            inventory,
+            plan,
+            queue,
+            holding,
+            listed: None,
+            is_outdated: false,
+            failure: None,
+            extra_backup_at: None,
+        }
+    }
+
+    /// Whether the next backup falls to this node, among those with the same bucket.
+    fn is_first(&self, outlook: &Outlook<'_>) -> bool {
+        let rivals = outlook.others.iter().filter(|(_, it)| {
+            let is_same =
+                it.archive.holding.as_ref().is_some_and(|it| it.has_bucket_of(&self.holding));
+            is_same || it.activity == Activity::Working
+        });
+        falls_to(outlook.me, rivals.map(|(node, it)| (*node, it.activity)))
+    }
+
+    /// The newest backup in `holding`. One from the future is of a wrong clock, and must not hold up the next ones.
+    fn newest_in(&self, holding: &Holding, outlook: &Outlook<'_>) -> Option<u64> {
+        holding
+            .backups
+            .iter()
+            .copied()
+            .rfind(|time| *time <= outlook.now + self.plan.every.as_secs())
+    }
+
+    fn needs_backup(&self, holding: &Holding, outlook: &Outlook<'_>) -> bool {
+        let newest = self.newest_in(holding, outlook);
+        let own_fork = self.queue.as_ref().and_then(|queue| queue.runs.lock().forked_at);
+        let forks =
+            outlook.others.values().map(|it| it.archive.needs_backup_after).chain([own_fork]);
+        let is_cut_off = !holding.gaps.is_empty() || forks.max().flatten() >= newest;
+        let may_add = self
+            .extra_backup_at
+            .is_none_or(|at| at.elapsed() >= EXTRA_BACKUP_PAUSE.min(self.plan.every));
+        is_due(newest, outlook.now, self.plan.every.as_secs()) || (is_cut_off && may_add)
+    }
+
+    fn must_list(&self, outlook: &Outlook<'_>) -> bool {
+        if let Some((failed_at, _)) = &self.failure {
+            return failed_at.elapsed() >= LISTING_AGE_MAX.min(self.plan.every);
+        }
+        let Some((listed_at, pages)) = self.listed.filter(|_| !self.is_outdated) else {
+            return true;
+        };
+        // The other nodes may be about to send what is missing.
+        let suspected_at = self.queue.as_ref().and_then(|queue| queue.runs.lock().suspected_at);
+        if suspected_at.is_some_and(|at| at.elapsed() >= GRACE) {
+            return true;
+        }
+
+        let own = self.holding();
+        let known = freshest(&own, outlook.holdings());
+        let interval = (LISTING_INTERVAL + pages * PAUSE_PER_PAGE).min(self.plan.every);
+        let is_old = known.age_seconds.is_none_or(|age| age >= interval.as_secs());
+        let is_unsure =
+            known.age_seconds != own.age_seconds || listed_at.elapsed() >= LISTING_AGE_MAX;
+        self.is_first(outlook) && (is_old || (is_unsure && self.needs_backup(known, outlook)))
+    }
+
+    fn list(&mut self, outlook: &Outlook<'_>) -> Result<(), Error> {
+        let began = Instant::now();
+        let logged = if self.queue.is_some() { &outlook.groups[..] } else { &[] };
+        let stock = self.inventory.take_stock(logged)?;
+        if let Some(queue) = &self.queue {
+            queue.runs.lock().suspected_at.take_if(|at| *at + GRACE <= began);
+        }
+
+        let lacks_log =
+            |group: &u64| !stock.backups.is_empty() && !stock.logged_since.contains_key(group);
+        self.holding.gaps = logged.iter().copied().filter(lacks_log).collect();
+        self.holding.logs =
+            stock.logged_since.iter().map(|(group, since)| (*group, *since..=GOES_ON)).collect();
+        self.holding.set_backups(&stock.backups);
+        self.listed = Some((began, stock.pages));
+        self.is_outdated = false;
+        Ok(())
+    }
+}
+
+impl Place for InBucket {
+    /// Each request ends in time, but a long log takes many.
+    fn look_time_max(&self) -> Duration {
+        self.plan.time_max()
+    }
+
+    fn look(&mut self, outlook: &Outlook<'_>) -> Result<(), Error> {
+        if self.must_list(outlook) {
+            self.failure =
+                self.list(outlook).err().map(|error| (Instant::now(), error.to_string()));
+        } else if self.queue.is_some() && !self.holding.backups.is_empty() {
+            // A group that was added since has its log from the first entry on.
+            for group in outlook.groups.iter().filter(|group| !self.holding.gaps.contains(group)) {
+                self.holding.logs.entry(*group).or_insert(0..=GOES_ON);
+            }
+        }
+        self.failure.as_ref().map_or(Ok(()), |(_, why)| Err(Error::Unavailable(why.clone())))
+    }
+
+    fn is_usable(&self) -> bool {
+        self.failure.is_none()
+    }
+
+    fn holding(&self) -> Holding {
+        Holding {
+            age_seconds: self.listed.map(|(at, _)| at.elapsed().as_secs()),
+            ..self.holding.clone()
+        }
+    }
+
+    fn is_own_turn(&self, outlook: &Outlook<'_>) -> bool {
+        let own = self.holding();
+        self.is_first(outlook) && self.needs_backup(freshest(&own, outlook.holdings()), outlook)
+    }
+
+    fn back_up(
+        &mut self,
+        source: &Source<'_>,
+        outlook: &Outlook<'_>,
+    ) -> Result<(String, Summary), Error> {
+        let cluster = &self.inventory.cluster;
+        let patient =
+            ClusterFolder { place: cluster.place.with_patience(BACKUP_PATIENCE), ..*cluster };
+        let made = back_up(source, &patient, &name_of(Origin::Schedule, outlook.now), None)?;
+
+        if !is_due(self.newest_in(&self.holding, outlook), outlook.now, self.plan.every.as_secs()) {
+            self.extra_backup_at = Some(Instant::now());
+        }
+        // The other nodes must hear of the backup before the next listing has ended.
+        self.holding.backups.push(outlook.now);
+        self.holding.backup_count += 1;
+        for group in std::mem::take(&mut self.holding.gaps) {
+            self.holding.logs.insert(group, outlook.now..=GOES_ON);
+        }
+        self.listed = Some((Instant::now(), 0));
+        self.is_outdated = true;
+        Ok(made)
+    }
+
+    fn remove_old(&mut self, newest: u64) -> Result<(), Error> {
+        self.inventory.remove_old(newest, (self.plan.every, self.plan.keep), self.plan.time_max())
+    }
+}

@@ -1,0 +1,191 @@
+//! The thread that looks at the place and at the other nodes' reports every few seconds, and makes a backup in its turn.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use oarlock_kvserver::resp::FirstUsers;
+use oarlock_rpc::End;
+use oarlock_shards::node::{FIRST, ShardedNode};
+use oarlock_sync::threads::Thread;
+
+use super::Schedule;
+use super::holding::{self, freshest};
+use super::others::Others;
+use super::place::{Outlook, Place, Plan};
+use super::turn::{Activity, ScheduleState, is_due};
+use crate::backup::archive::names::unix_time;
+use crate::backup::disk_error::for_tool;
+use crate::backup::error::Error;
+use crate::backup::source::{Source, WAITING_FOR_MOVE};
+
+/// How often a node looks at the others' reports, unless the periods are shorter than four times this.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// After a failure a node leaves backups to the others for this long, or for one period.
+const FAILURE_PAUSE: Duration = Duration::from_secs(60);
+/// How often the log tells of a backup that waits for a move.
+const WAIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(super) struct Maker {
+    pub(super) schedule: Arc<Schedule>,
+    pub(super) groups: Arc<ShardedNode>,
+    pub(super) own_end: Arc<dyn End>,
+    pub(super) place: Box<dyn Place>,
+    pub(super) plan: Plan,
+    pub(super) others: Others,
+    pub(super) failed_at: Option<Instant>,
+}
+
+impl Maker {
+    /// If the node `awaits_users`, it makes no backup before those, since that would restore to an open cluster.
+    pub(super) fn run(mut self, mut awaits_users: bool) {
+        let raft = self.groups.first().replicated().raft().clone();
+        let me = raft.status().id;
+        let stopped = raft.stop_signal();
+        let interval = CHECK_INTERVAL.min(self.plan.every / 4);
+        let place = self.place.holding().place;
+        let every = humantime::format_duration(self.plan.every);
+        log::info!("a backup is due every {every}; if this node makes it, it goes to {place}");
+
+        // Nodes that start together must not take each other for down.
+        let others = raft.configuration().members().into_iter().filter(|&id| id != me);
+        self.others.take_for_ready(others);
+        Thread::checkpoint();
+        while stopped.recv_timeout(interval).is_err_and(|error| error.is_timeout()) {
+            awaits_users &=
+                FirstUsers::are_missing_in(self.groups.first().client().settings().users());
+            let is_ready = !awaits_users
+                && !self.rests()
+                && raft.configuration().is_voter(me)
+                && raft.status().leader.is_some();
+            let activity = if is_ready { Activity::Ready } else { Activity::Aside };
+            self.schedule.announce(activity, interval + self.place.look_time_max());
+
+            if self.check(me.0) && is_ready {
+                self.take_turn(me.0);
+            }
+        }
+    }
+
+    /// Whether this node leaves the backups to the others, because of a failure.
+    fn rests(&self) -> bool {
+        self.failed_at.is_some_and(|at| at.elapsed() < FAILURE_PAUSE.min(self.plan.every))
+            || !self.place.is_usable()
+    }
+
+    fn take_turn(&mut self, me: u64) {
+        // Of two nodes that announce their work and then ask, at least one hears of the other.
+        self.schedule.announce(Activity::Working, self.plan.time_max());
+        self.others.skip_begun_rounds();
+        if self.check(me) {
+            // If an operator is copying this node, the backup stays due until the next check.
+            let is_failure = |error: &Error| !matches!(error, Error::Busy | Error::Stopped);
+            let error = self.make(me).err().filter(is_failure);
+            let error = error.map(|error| for_tool(&error).unwrap_or_else(|| error.to_string()));
+            if let Some(error) = &error {
+                log::error!("the scheduled backup has failed: {error}");
+            }
+            self.failed_at = error.is_some().then(Instant::now);
+            self.schedule.state.lock().standing.error = error;
+        }
+        let activity = if self.rests() { Activity::Aside } else { Activity::Ready };
+        self.schedule.announce(activity, CHECK_INTERVAL);
+    }
+
+    /// Looks at the other nodes' reports, and then at the place. Returns whether this node is to make a backup.
+    fn check(&mut self, me: u64) -> bool {
+        if !self.others.check() {
+            return false;
+        }
+        let others = self.others.standings();
+        let groups = Arc::clone(&self.groups);
+        let outlook = outlook(me, &groups, &others);
+
+        let error = self.place.look(&outlook).err().map(|error| error.to_string());
+        let earlier = std::mem::replace(&mut self.schedule.state.lock().place_error, error.clone());
+        if let (Some(error), None) = (&error, earlier) {
+            log::error!("the place for backups fails: {error}");
+        }
+        self.publish(&outlook);
+        self.place.is_usable() && self.place.is_own_turn(&outlook)
+    }
+
+    /// Tells the other threads what this node's place holds, and what the cluster can restore.
+    fn publish(&mut self, outlook: &Outlook<'_>) {
+        let mut own = self.place.holding();
+        own.lag_seconds = self.schedule.archive.as_ref().map_or(0, |queue| queue.lag().as_secs());
+        let heard = outlook
+            .others
+            .iter()
+            .filter_map(|(node, it)| Some((*node, it.archive.holding.as_ref()?)));
+        let holdings: BTreeMap<_, _> = heard.chain([(outlook.me, &own)]).collect();
+        let restorable = holding::restorable(&holdings, &outlook.groups, outlook.now);
+        let gaps = freshest(&own, outlook.holdings()).gaps.clone();
+
+        // Nodes of earlier versions tell only of the newest backup that they have heard of.
+        let of_earlier = outlook
+            .others
+            .values()
+            .filter(|it| it.archive.holding.is_none())
+            .filter_map(|it| it.newest);
+        let every = self.plan.every.as_secs();
+        let times = restorable.places.iter().filter_map(|place| place.newest).chain(of_earlier);
+        let newest = times.filter(|time| *time <= outlook.now + every).max();
+
+        let mut state = self.schedule.state.lock();
+        state.standing.newest = newest;
+        // A node that stood in for another once has no further attempt by which its error would go.
+        let is_served = !is_due(newest, outlook.now, every);
+        if is_served && self.failed_at.take_if(|at| at.elapsed() > 2 * self.plan.every).is_some() {
+            state.standing.error = None;
+        }
+        state.holding = Some(own);
+        state.bucket_gaps = gaps;
+        state.restorable = Some(restorable);
+    }
+
+    fn make(&mut self, me: u64) -> Result<(), Error> {
+        let began = Instant::now();
+        let warned_at = Cell::new(began);
+        let tell = |doing: &str| {
+            let is_due = warned_at.get().elapsed() >= WAIT_WARNING_INTERVAL;
+            if is_due && doing.starts_with(WAITING_FOR_MOVE) {
+                log::warn!("the scheduled backup is {doing}");
+                warned_at.set(Instant::now());
+            }
+        };
+
+        let others = self.others.standings();
+        let groups = Arc::clone(&self.groups);
+        let outlook = outlook(me, &groups, &others);
+        let stopped = groups.first().replicated().raft().stop_signal();
+        let source =
+            Source::new(Arc::clone(&self.own_end), self.plan.time_max(), &tell).until(stopped);
+        let (name, summary) = self.place.back_up(&source, &outlook)?;
+        self.publish(&outlook);
+
+        log::info!("made the backup {name} in {:.1?}: {}", began.elapsed(), summary.description);
+        if let Some(no_cut) = summary.no_cut {
+            log::warn!("{name}: {}", no_cut.warning());
+        }
+        self.place.remove_old(outlook.now)
+    }
+}
+
+fn outlook<'a>(
+    me: u64,
+    node: &'a ShardedNode,
+    others: &'a BTreeMap<u64, ScheduleState>,
+) -> Outlook<'a> {
+    let needed =
+        node.slot_counts().into_iter().filter(|(group, slots)| *slots > 0 || *group == FIRST);
+    Outlook {
+        me,
+        node,
+        groups: needed.map(|(group, _)| group.0).collect(),
+        now: unix_time().as_secs(),
+        others,
+    }
+}

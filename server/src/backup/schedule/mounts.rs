@@ -1,0 +1,32 @@
+//! Notices a directory whose disk or share is not mounted. Backups there would go to the disk below it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The mount point above `dir` that `/etc/fstab` names, if nothing is mounted there.
+pub(super) fn missing_above(dir: &Path) -> Option<PathBuf> {
+    let wanted = fs::read_to_string("/etc/fstab").ok()?;
+    let dir = dir.canonicalize().ok()?;
+    let point = mount_points(&wanted).filter(|point| dir.starts_with(point)).max()?;
+    let mounted = fs::read_to_string("/proc/self/mounts").ok()?;
+    // A container or a service may see the directory through a mount of its own.
+    let is_mounted = mount_points(&mounted).any(|it| it.starts_with(&point) && dir.starts_with(it));
+    (!is_mounted && point.parent().is_some()).then_some(point)
+}
+
+/// The second field of each line in a table of the form that fstab(5) describes.
+fn mount_points(table: &str) -> impl Iterator<Item = PathBuf> {
+    let lines = table.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let points = lines.filter_map(|line| line.split_whitespace().nth(1));
+    let points =
+        points.map(|point| PathBuf::from(point.replace("\\040", " ").replace("\\011", "\t")));
+    points.map(|point| resolved(&point))
+}
+
+/// Only the parent is resolved, since a look at a share that hangs would hang too.
+fn resolved(point: &Path) -> PathBuf {
+    let parent = point.parent().and_then(|parent| parent.canonicalize().ok());
+    parent
+        .zip(point.file_name())
+        .map_or_else(|| point.to_owned(), |(parent, name)| parent.join(name))
+}

@@ -1,0 +1,214 @@
+//! The schedule with a directory. Two nodes are to find each period's backup in theirs, so that no machine has the only one.
+//! If the nodes share the directory, one backup does that.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use oarlock_shards::node::ShardedNode;
+
+use super::archive_care::ArchiveCare;
+use super::directory::BackupDirectory;
+use super::holding::Holding;
+use super::place::{Outlook, Place, Plan};
+use super::turn::{Activity, ScheduleState, falls_to, is_due};
+use crate::backup::copy::{Summary, copy, verify};
+use crate::backup::error::Error;
+use crate::backup::incomplete::Incomplete;
+use crate::backup::readers::Readers;
+use crate::backup::source::Source;
+
+const COPIES: usize = 2;
+
+pub(super) struct OnDisk {
+    directory: BackupDirectory,
+    /// The node's own directory.
+    data: PathBuf,
+    plan: Plan,
+    verifier: Option<PathBuf>,
+    archive: Option<ArchiveCare>,
+    holding: Holding,
+    /// The group that may read the backups, as of the last look.
+    admitted: Option<Readers>,
+    /// Whether the archive of any node cannot go on from the newest backup.
+    has_gap: bool,
+    /// The Unix time of the last backup that this node has made for the archive's sake. A period gets only one, since
+    /// each pushes an old backup out.
+    extra_backup: Option<u64>,
+}
+
+impl OnDisk {
+    pub(super) fn new(
+        directory: BackupDirectory,
+        data: PathBuf,
+        plan: Plan,
+        verifier: Option<PathBuf>,
+        archive: Option<ArchiveCare>,
+    ) -> Self {
+        let path = std::path::absolute(&directory.dir).unwrap_or_else(|_| directory.dir.clone());
+        let holding = Holding { place: path.display().to_string(), ..Holding::default() };
+        Self {
+            directory,
+            data,
+            plan,
+            verifier,
+            archive,
+            holding,
+            admitted: None,
+            has_gap: false,
+            extra_backup: None,
+        }
+    }
+
+    /// A backup from after this time is of a wrong clock, and must not hold up the next ones.
+    fn latest(&self, outlook: &Outlook<'_>) -> u64 {
+        outlook.now + self.plan.every.as_secs()
+    }
+
+    fn is_recent(&self, holding: &Holding, outlook: &Outlook<'_>) -> bool {
+        let newest = holding.backups.iter().rfind(|time| **time <= self.latest(outlook));
+        !is_due(newest.copied(), outlook.now, self.plan.every.as_secs())
+    }
+
+    fn list_backups(&mut self, latest: u64) {
+        let mut times: Vec<_> = self.directory.times(latest).collect();
+        times.reverse();
+        self.holding.set_backups(&times);
+    }
+}
+
+impl Place for OnDisk {
+    fn look_time_max(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn look(&mut self, outlook: &Outlook<'_>) -> Result<(), Error> {
+        // Older backups may be private, and the directory may get another group while the node runs.
+        let readers = Readers::of(&self.directory.dir);
+        if let Some(new) = readers.filter(|_| readers != self.admitted) {
+            self.directory.admit_to_all(new);
+        }
+        self.admitted = readers;
+
+        let latest = self.latest(outlook);
+        self.list_backups(latest);
+        self.holding.is_beside_data = self.directory.is_beside(&self.data);
+        let heard = outlook
+            .others
+            .values()
+            .filter(|it| !has_bucket(it))
+            .filter_map(ScheduleState::own_newest);
+        let newest = heard.chain(self.holding.newest()).filter(|time| *time <= latest).max();
+
+        if let Some(archive) = &mut self.archive {
+            self.has_gap =
+                newest.is_some_and(|newest| archive.needs_backup(newest, outlook.others));
+            let reserve_bytes =
+                || self.directory.reserve_bytes(&self.data, times_larger(outlook.node));
+            archive.prune(&self.directory, newest.unwrap_or(0), self.plan, reserve_bytes);
+            self.holding.logs = archive.spans(outlook);
+        } else if newest.is_some() {
+            self.directory.leave_trace();
+        }
+        self.directory.missing_mount().map_or(Ok(()), |point| {
+            Err(Error::Unavailable(format!(
+                "/etc/fstab names {}, and nothing is mounted there",
+                point.display()
+            )))
+        })
+    }
+
+    /// A backup on the disk below a missing share is better than none.
+    fn is_usable(&self) -> bool {
+        true
+    }
+
+    fn holding(&self) -> Holding {
+        self.holding.clone()
+    }
+
+    fn is_own_turn(&self, outlook: &Outlook<'_>) -> bool {
+        let others = outlook
+            .others
+            .iter()
+            .filter(|(_, it)| !has_bucket(it) || it.activity == Activity::Working);
+        let is_extra_due =
+            self.has_gap && is_due(self.extra_backup, outlook.now, self.plan.every.as_secs());
+        if is_extra_due
+            && falls_to(outlook.me, others.clone().map(|(node, it)| (*node, it.activity)))
+        {
+            return true;
+        }
+
+        let has_copy = |it: &ScheduleState| {
+            it.archive.holding.as_ref().is_some_and(|it| self.is_recent(it, outlook))
+        };
+        let candidates =
+            others.clone().filter(|(_, it)| !has_copy(it) || it.activity == Activity::Working);
+        !self.is_recent(&self.holding, outlook)
+            && others.filter(|(_, it)| has_copy(it)).count() < COPIES
+            && falls_to(outlook.me, candidates.map(|(node, it)| (*node, it.activity)))
+    }
+
+    fn back_up(
+        &mut self,
+        source: &Source<'_>,
+        outlook: &Outlook<'_>,
+    ) -> Result<(String, Summary), Error> {
+        let path = self.directory.path_at(outlook.now);
+        self.directory.prepare(&self.data, times_larger(outlook.node))?;
+        source.check_not_stopped()?;
+        let incomplete = Incomplete::begin(&path)?;
+        let copied = copy(source, &incomplete)?;
+        match &self.verifier {
+            Some(program) => verify_apart(program, &copied.dir)?,
+            None => verify(&copied.dir)?,
+        }
+        source.check_not_stopped()?;
+        self.directory.admit_readers_to(&copied.dir);
+        incomplete.put_in_place(&copied.dir)?;
+
+        if self.is_recent(&self.holding, outlook) {
+            self.extra_backup = Some(outlook.now);
+        }
+        self.has_gap = false;
+        self.list_backups(outlook.now);
+        Ok((path.display().to_string(), copied.summary))
+    }
+
+    fn remove_old(&mut self, newest: u64) -> Result<(), Error> {
+        self.directory.remove_old(newest, self.plan.keep as usize)
+    }
+}
+
+fn has_bucket(standing: &ScheduleState) -> bool {
+    standing.archive.holding.as_ref().is_some_and(|holding| holding.is_bucket)
+}
+
+/// Verifies a backup in a process of its own. Verifying maps the files, and a mapped file on a failing
+/// disk ends its process.
+fn verify_apart(program: &Path, dir: &Path) -> Result<(), Error> {
+    let mut command = Command::new(program);
+    command.args(["log", "verify", "--only-files", "--"]).arg(dir).stdin(Stdio::null());
+
+    let output = command.output().map_err(|reason| {
+        Error::io("cannot start the process that verifies it".to_owned(), reason)
+    })?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    if !output.status.success() {
+        return Err(Error::Failed(format!(
+            "it does not pass `log verify` ({}): {}",
+            output.status,
+            said.trim()
+        )));
+    }
+    Ok(())
+}
+
+/// About how many times larger all groups are than those of this `node`.
+fn times_larger(node: &ShardedNode) -> u64 {
+    let groups = node.slot_counts();
+    let with_slots = groups.iter().filter(|(_, slots)| **slots > 0);
+    let here = with_slots.clone().filter(|(it, _)| node.member_of(**it).is_some());
+    with_slots.count().div_ceil(here.count().max(1)).max(1) as u64
+}
