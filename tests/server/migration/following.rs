@@ -23,7 +23,7 @@ const STEP: &str = "local n = redis.call('INCR', 'steps')
     redis.call('ZINCRBY', 'scores', 0.5, n % 900) redis.call('SADD', 'seen', n) redis.call('HSET', 'wide', n, n)
     redis.call('XADD', 'events', '*', 'n', n) redis.call('XREADGROUP', 'GROUP', 'workers', 'ann', 'STREAMS', 'events', '>')";
 
-fn follow(nodes: &Nodes, id: usize, port: u16, log: &str) -> Process {
+pub(super) fn follow(nodes: &Nodes, id: usize, port: u16, log: &str) -> Process {
     let mut command = import_at(nodes, id, format!("redis://127.0.0.1:{port}"));
     let process = Process::start(command.arg("--follow"), nodes.path().join(log)).unwrap();
     process.log().wait_for("ready:");
@@ -31,7 +31,7 @@ fn follow(nodes: &Nodes, id: usize, port: u16, log: &str) -> Process {
 }
 
 #[track_caller]
-fn assert_ends(import: &mut Process, code: i32, words: &str) {
+pub(super) fn assert_ends(import: &mut Process, code: i32, words: &str) {
     let status = import.wait_within(PATIENCE).and_then(|status| status.code());
     let said = import.log().text();
     assert!(status == Some(code) && said.contains(words), "{status:?}: {said}");

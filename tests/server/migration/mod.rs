@@ -4,6 +4,7 @@
 
 mod following;
 mod forms;
+mod harmless;
 mod interruptions;
 mod obstacles;
 mod running;

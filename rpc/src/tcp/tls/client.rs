@@ -1,7 +1,6 @@
 //! The client's settings: which servers it trusts, and when it shows a certificate of its own.
 
 use std::fmt;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -23,22 +22,14 @@ use super::files::{Contents, PemFile, Renewable, TlsFiles, fields, provider};
 use super::session::Session;
 use crate::tcp::encryption::session::{TlsConnector, TlsError, TlsSession};
 
-/// Where the distributions of Linux keep the public authorities.
-const SYSTEM_AUTHORITIES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
-
 /// A new connection looks for renewed files if the last look is this long ago.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The client's side of TLS. New connections take renewed files.
 ///
-/// It accepts a server whose certificate names the dialled host and is signed by one of the
-/// authorities, or is itself among them. It also accepts a server that has the client's own certificate
-/// and key, under any name: so a tool reaches the node whose files it shares.
+/// It accepts a server whose certificate names the dialled host and is signed by one of the authorities. Under any name, it
+/// also accepts a server whose certificate is itself among them, or is the client's own: so a tool reaches the node whose
+/// files it shares.
 pub struct TlsClient {
     config: Renewable<ClientConfig>,
     looked_at: Mutex<Instant>,
@@ -107,12 +98,12 @@ fn build(contents: &Contents) -> Result<ClientConfig, TlsError> {
 
 fn system_roots() -> Result<RootCertStore, TlsError> {
     let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
-    let found = || SYSTEM_AUTHORITIES.iter().map(PathBuf::from).find(|path| path.exists());
 
     let mut roots = RootCertStore::empty();
-    if let Some(path) = named.map(PathBuf::from).or_else(found) {
-        roots.add_parsable_certificates(PemFile::read(&path)?.certificates()?);
-    }
+    roots.add_parsable_certificates(match named {
+        Some(path) => PemFile::read(path.as_ref())?.certificates()?,
+        None => rustls_native_certs::load_native_certs().certs,
+    });
     Ok(roots)
 }
 
@@ -136,8 +127,7 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(shown)?;
-        let is_own = self.own.as_ref() == Some(shown);
-        if is_own || self.listed.contains(shown) {
+        if self.own.as_ref() == Some(shown) || self.listed.contains(shown) {
             check_known(shown)?;
         } else {
             let Self { roots, algorithms, .. } = self;
@@ -148,9 +138,6 @@ impl ServerCertVerifier for Verifier {
                 now,
                 algorithms.all,
             )?;
-        }
-
-        if !is_own {
             verify_server_name(&parsed, name)?;
         }
         Ok(ServerCertVerified::assertion())

@@ -153,8 +153,8 @@ fn fault(error: &CertificateError) -> String {
             "is not valid yet; check the clocks".to_owned()
         }
         E::NotValidForName | E::NotValidForNameContext { .. } => format!(
-            "is for another host ({error}); dial a name that it has, or add this one to its \
-             subjectAltName"
+            "is for another host ({error}); dial a name that it has, add this one to its \
+             subjectAltName, or give that very certificate as --tls-ca"
         ),
         E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
             format!("is for another purpose ({error}); sign it again with that extendedKeyUsage")

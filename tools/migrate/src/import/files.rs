@@ -60,7 +60,7 @@ impl Files {
 
         let mut reader = match RdbReader::open(File::open(path)?) {
             Err(error @ FileError::NoRdbFile) => bail!(
-                "{error}. Unpack a compressed file first. An append-only file is not read. {}",
+                "{error}. Unpack a compressed file first; a Valkey with `rdbcompression lz4` must save it again with `yes`. An append-only file is not read. {}",
                 append_only::CURE
             ),
             opened => opened?.for_values_of(self.value_bytes_max),
@@ -155,7 +155,15 @@ impl Section {
 }
 
 fn with_cure(error: FileError) -> anyhow::Error {
+    /// The opcode and the types of Redis 8.10's hash templates.
+    const OF_TEMPLATES: [u8; 5] = [242, 29, 30, 31, 32];
+
     match error {
+        FileError::UnknownType { number, .. } if OF_TEMPLATES.contains(&number) => anyhow!(
+            "{error}. Redis 8.10 writes that for hashes that share a template, which HIMPORT and the settings \
+             hash-min-template-entries and hash-rdb-load-min-template-entries make. Set both to 0, and write those hashes \
+             anew with DEL and HSET; an import with --scan names them"
+        ),
         FileError::UnknownType { .. } => anyhow!(
             "{error}. From a running server, an import with --scan names such keys, and takes the others"
         ),

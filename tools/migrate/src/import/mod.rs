@@ -10,7 +10,8 @@
 //! With `--follow`, `follow` applies the later writes of the source as well.
 //!
 //! `target` talks to the cluster, and `report` to the user. `room` serves `--check`, `single` lets the cluster appear as one server, and `time` says
-//! which keys have expired. `abandoned` has the writes that may still arrive, and `closing` rules that out.
+//! which keys have expired. `abandoned` has the writes that may still arrive, and `closing` rules that out. `tally` counts the
+//! writes that were sent.
 
 mod abandoned;
 mod append_only;
@@ -30,6 +31,7 @@ mod single;
 mod sizes;
 mod source;
 mod state;
+mod tally;
 mod target;
 mod time;
 mod transfer;
@@ -58,7 +60,8 @@ use self::time::UnixClock;
 /// After an interruption, the same command goes on.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Import into databases that have keys, and overwrite those with the names of the source's.
+    /// Import into databases that have keys, and overwrite those with the names of the source's. With --follow, go on
+    /// after an interruption although that deletes what other clients have written.
     #[arg(long)]
     replace: bool,
     /// Only read the source, name what would be left out, and see whether the keys fit into maxmemory. Changes nothing.
@@ -66,7 +69,7 @@ pub struct Args {
     check: bool,
     /// Follow a running source as its replica, so that its clients may go on writing. Stop them for a few seconds at
     /// the end, and press Ctrl-C: the import then compares both sides.
-    #[arg(long, conflicts_with_all = ["replace", "check", "scan"])]
+    #[arg(long, conflicts_with_all = ["check", "scan"])]
     follow: bool,
 
     /// Where the import keeps its progress, and its copy of a running source, until it has ended.
@@ -113,7 +116,7 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
         room::refuse_eviction(&target)?;
     }
     if args.follow {
-        return follow::run(&source, &target, state, args.timeout, progress);
+        return follow::run(&source, &target, state, (args.timeout, args.replace), progress);
     }
     // The source may be stopped once it is copied.
     let is_single_server = earlier.is_none() && single::is_single_server(&source);
@@ -142,6 +145,7 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
         let demand = check(&source, &files, &report)?;
         libraries::check(&files, &target, args.replace, &report)?;
         demand.check(&target, with_keys.is_some(), &report)?;
+        follow::check(&source, unix_clock, &report);
         return verdict(report.counts());
     }
 

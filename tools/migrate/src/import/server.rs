@@ -28,6 +28,7 @@ const SCAN_COUNT: usize = 200;
 const MARK_BYTES: usize = 40;
 
 /// A server that holds keys of the source.
+#[derive(Clone)]
 pub(super) struct Server<'a> {
     connector: &'a Connector,
     pub(super) addr: String,
@@ -79,13 +80,15 @@ impl SourceSession {
         Ok(replies)
     }
 
-    /// Like [`info`](Self::info) for the offset, and calls `on_silence` if that takes longer than `time`.
-    pub(super) fn watched_offset(
+    /// Like [`info`](Self::info) for the server's state and its offset, and calls `on_silence` if that takes longer than `time`.
+    pub(super) fn watched_info(
         &mut self,
         time: Duration,
         on_silence: impl FnOnce(),
-    ) -> anyhow::Result<u64> {
-        self.0.send([&Command::of_text("INFO replication")]).map_err(SourceLost::from)?;
+    ) -> anyhow::Result<Info> {
+        const SECTIONS: &str = "server replication";
+
+        self.0.send([&Command::of_text(&format!("INFO {SECTIONS}"))]).map_err(SourceLost::from)?;
         let input = self.0.input();
         let silence_max = input.get_ref().socket().read_timeout()?;
         input.get_ref().socket().set_read_timeout(Some(time))?;
@@ -98,7 +101,7 @@ impl SourceSession {
 
         let reply = self.0.reply().map_err(SourceLost::from)?;
         // A source that runs a script replies with an error, which `info` waits out.
-        Info::of(&reply).offset().or_else(|_| self.info("replication")?.offset())
+        if reply.error().is_some() { self.info(SECTIONS) } else { Ok(Info::of(&reply)) }
     }
 
     pub(super) fn info(&mut self, section: &str) -> anyhow::Result<Info> {
@@ -134,6 +137,12 @@ impl Info {
         self.get("master_repl_offset")
             .and_then(|it| it.parse().ok())
             .context("the source's INFO has no master_repl_offset")
+    }
+
+    /// The major and minor version of Redis, or of the Redis that a Valkey is compatible with.
+    pub(super) fn version(&self) -> Option<(u32, u32)> {
+        let mut numbers = self.get("redis_version")?.split('.').map(|number| number.parse().ok());
+        Some((numbers.next()??, numbers.next()??))
     }
 
     fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
@@ -176,9 +185,9 @@ impl<'a> Server<'a> {
         let (mut connection, info) = asked.connect()?;
         match info.get("redis_mode").or(info.get("server_mode")) {
             Some("cluster") => {}
-            Some("sentinel") => bail!(
-                "{addr} is a Sentinel; name the server that `SENTINEL GET-MASTER-ADDR-BY-NAME` returns"
-            ),
+            Some("sentinel") => {
+                bail!("{addr} is a Sentinel; add the name of its master, with --source-master NAME")
+            }
             _ => return Ok(vec![asked]),
         }
 
@@ -202,12 +211,54 @@ impl<'a> Server<'a> {
             .collect())
     }
 
+    /// The server that the Sentinel at `addr` names as the master of that `name`. Only a Sentinel that asks for a password
+    /// gets the source's.
+    pub(super) fn of_sentinel(
+        connector: &'a Connector,
+        addr: &str,
+        name: &str,
+    ) -> anyhow::Result<Self> {
+        let ask = |connector: &Connector| -> anyhow::Result<Reply> {
+            let mut connection = connector.redis_connection(addr, SILENCE_MAX)?;
+            connection.send([&Command::new(&[
+                b"SENTINEL",
+                b"GET-MASTER-ADDR-BY-NAME",
+                name.as_bytes(),
+            ])])?;
+            Ok(connection.reply()?)
+        };
+        let mut reply = ask(&connector.anonymous())?;
+        if reply.error().is_some_and(|error| error.starts_with("NOAUTH")) {
+            reply = ask(connector)?;
+        }
+
+        if let Some(error) = reply.error() {
+            bail!(
+                "{addr} names no master: {error}. With --source-master, the URL is that of a Sentinel"
+            );
+        }
+        let [Reply::Bulk(host), Reply::Bulk(port)] = reply.items() else {
+            bail!("the Sentinel at {addr} knows no master {name:?}; `SENTINEL MASTERS` lists them");
+        };
+        let [host, port] = [host, port].map(|text| String::from_utf8_lossy(text));
+        let addr =
+            if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        Ok(Self { connector, addr, silence_max: SILENCE_MAX })
+    }
+
     pub(super) fn connect(&self) -> anyhow::Result<(Connection, Info)> {
         let addr = &self.addr;
         let mut connection = self.connector.redis_connection(addr, self.silence_max)?;
         let reply = connection.ask("INFO");
         match reply.with_context(|| format!("no answer from {addr}; does it need rediss://?"))? {
-            text @ Reply::Bulk(_) => Ok((connection, Info::of(&text))),
+            text @ Reply::Bulk(_) => {
+                let info = Info::of(&text);
+                // Reads would make every key look recently used. A user may lack the right to this command.
+                if info.version() >= Some((7, 2)) {
+                    connection.ask("CLIENT NO-TOUCH ON")?;
+                }
+                Ok((connection, info))
+            }
             Reply::Error(error) if error.starts_with("NOAUTH") => {
                 bail!("{addr} needs a password; give it with --source-password-file")
             }
@@ -399,7 +450,7 @@ pub(super) fn copy_key(
 ) -> anyhow::Result<()> {
     let time_left = connection.reply()?;
     if let Some(error) = time_left.error() {
-        bail!("it refuses PTTL: {error}");
+        return Err(refusal(error));
     }
     let expiry_millis = time_left.count().map(|left| origin_millis.saturating_add(left));
 

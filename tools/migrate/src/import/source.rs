@@ -28,7 +28,7 @@ pub(super) struct SourceArgs {
     #[arg(long, value_name = "FILE", help_heading = HEADING,
           help = "A file whose first line is the source's password. Or put the password itself into OARLOCK_SOURCE_PASSWORD")]
     source_password_file: Option<PathBuf>,
-    /// The authority that has signed the source's certificate [default: the system's].
+    /// The authority that has signed the source's certificate, or that certificate itself, which then needs no host name [default: the system's].
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     source_tls_ca: Option<PathBuf>,
     /// A client certificate, for a source that asks for one.
@@ -37,6 +37,9 @@ pub(super) struct SourceArgs {
     /// The private key of that certificate.
     #[arg(long, value_name = "FILE", help_heading = HEADING, requires = "source_tls_cert")]
     source_tls_key: Option<PathBuf>,
+    /// The URL is that of a Sentinel, and the source is its master of this name. --follow then follows a failover.
+    #[arg(long, value_name = "NAME", help_heading = HEADING)]
+    source_master: Option<String>,
     /// Read the source key by key, and do not ask it for a snapshot, for which it forks.
     #[arg(long, help_heading = HEADING)]
     scan: bool,
@@ -48,6 +51,8 @@ pub(super) enum Source {
         url: Url,
         connector: Connector,
         tries_sync: bool,
+        /// The name of the master, if the URL is that of a Sentinel.
+        master: Option<String>,
         /// What may be missing from the credentials, for the case that the source refuses them.
         hint: Option<&'static str>,
     },
@@ -83,7 +88,13 @@ impl SourceArgs {
         let apart = self.password()?;
         let hint = hint_for(&url).filter(|_| apart.is_none());
         let connector = Connector::new(credentials(&url, apart), url.uses_tls.then_some(files))?;
-        Ok(Source::Running { url, connector, tries_sync: !self.scan, hint })
+        Ok(Source::Running {
+            url,
+            connector,
+            tries_sync: !self.scan,
+            master: self.source_master.clone(),
+            hint,
+        })
     }
 
     /// The password that is given apart from the URL. An empty variable is unset.
@@ -132,7 +143,8 @@ impl Source {
     pub(super) fn name(&self) -> String {
         match self {
             Self::File(path) => path.display().to_string(),
-            Self::Running { url, .. } => url.name(),
+            Self::Running { url, master: None, .. } => url.name(),
+            Self::Running { url, master: Some(name), .. } => format!("{name} at {}", url.name()),
         }
     }
 
@@ -155,8 +167,20 @@ impl Source {
 
     /// The servers of a running source.
     pub(super) fn masters(&self) -> anyhow::Result<Vec<Server<'_>>> {
-        let Self::Running { url, connector, hint, .. } = self else { return Ok(Vec::new()) };
-        Server::masters(connector, &url.addr).map_err(|error| explain(error, *hint))
+        let Self::Running { url, connector, master, hint, .. } = self else {
+            return Ok(Vec::new());
+        };
+        let found = match master {
+            Some(name) => Server::of_sentinel(connector, &url.addr, name)
+                .and_then(|it| Server::masters(connector, &it.addr)),
+            None => Server::masters(connector, &url.addr),
+        };
+        found.map_err(|error| explain(error, *hint))
+    }
+
+    /// Whether a Sentinel names the master, which may therefore change.
+    pub(super) fn has_sentinel(&self) -> bool {
+        matches!(self, Self::Running { master: Some(_), .. })
     }
 
     /// Copies a running source into `state`, and returns the files to import.
@@ -187,11 +211,10 @@ impl Source {
     /// Whether the source has surely taken writes since it had these counts. A count begins anew when
     /// its server saves, so some writes go unnoticed.
     pub(super) fn was_written(&self, before: &WriteCounts) -> bool {
-        let Self::Running { url, connector, .. } = self else { return false };
         if before.0.is_empty() {
             return false;
         }
-        let masters = Server::masters(connector, &url.addr).unwrap_or_default();
+        let masters = self.masters().unwrap_or_default();
         masters.iter().zip(&before.0).any(|(master, before)| {
             master
                 .unsaved_writes()

@@ -3,6 +3,7 @@
 //!
 //! The bookmark may lag, because importing a key twice does no harm.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -38,6 +39,18 @@ pub(super) struct Following {
     pub(super) position: Option<Position>,
     /// When the source was last known to be in use.
     pub(super) active_at: SystemTime,
+    /// `None` until the comparison has begun, or if the nodes do not tell their counts.
+    #[serde(default)]
+    pub(super) baseline: Option<Baseline>,
+}
+
+/// The nodes' counts of writes at a moment when the import had none in flight.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Baseline {
+    /// `None` for a member that has not answered.
+    pub(super) run_ids: BTreeMap<u64, Option<u64>>,
+    /// Their sum less the import's tally, modulo 2⁶⁴.
+    pub(super) surplus: u64,
 }
 
 /// A place in the stream of commands that a source sends to its replicas.
@@ -119,6 +132,7 @@ impl Drop for StateDir {
             nth += 1;
         }
         _ = fs::remove_file(self.path.join(NEW_BOOKMARK));
+        _ = fs::remove_file(self.path.join(super::tally::FILE_NAME));
         _ = fs::remove_dir(&self.path);
     }
 }

@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 
 use super::abandoned::{Abandoned, Channel, NamedConnection, Node};
 use super::closing::{self, STATUS_TIMEOUT, client_addr_of};
+use super::tally::Tally;
 use super::time::UnixClock;
 
 /// A node replies within a few seconds even if it has no leader. After this time another is asked.
@@ -51,6 +52,8 @@ pub(super) struct Target {
     remarked_at: Mutex<Option<Instant>>,
     /// How many writes of all sessions the cluster has surely executed.
     write_count: AtomicU64,
+    /// How many they have sent.
+    pub(super) tally: Tally,
     /// The index of the address to use, so that only one session waits for a silent node.
     preferred: AtomicUsize,
     pub(super) abandoned: Abandoned,
@@ -84,6 +87,7 @@ impl Target {
                 patience,
                 remarked_at: Mutex::default(),
                 write_count: 0.into(),
+                tally: Tally::default(),
                 preferred: 0.into(),
                 abandoned: Abandoned::new(state_dir),
                 held_up_at: OnceLock::new(),
@@ -415,6 +419,9 @@ impl Session<'_> {
             self.db = db;
         }
 
+        self.target
+            .tally
+            .add(commands.iter().filter(|it| writes::is_counted(it.name())).count() as u64);
         connection.send(commands.iter().copied())?;
         let replies: Vec<_> =
             commands.iter().map(|_| connection.reply()).collect::<Result<_, _>>()?;

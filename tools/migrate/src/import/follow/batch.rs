@@ -91,7 +91,7 @@ impl Write {
                 Vec::new()
             },
             keys,
-            command: Command::new(&words.iter().map(|word| &**word).collect::<Vec<_>>()),
+            command: Command::new(&as_from_client(row.name, words)),
         })
     }
 
@@ -121,6 +121,34 @@ impl Write {
             matches!(self.name, "pexpireat" | "persist") && replies == [Reply::Integer(0)];
         has_missed_key || replies.iter().any(|reply| reply.error().is_some())
     }
+}
+
+/// The `words` of the command `name`, without those that only a master passes on, or that Oarlock lacks.
+///
+/// A master turns `~ N` into `= N` with the length that it has trimmed to, and keeps a `LIMIT` that no longer applies. The
+/// other options only decide which entries come or go. If one matters, the comparison finds the stream.
+fn as_from_client<'a>(name: &str, words: &'a [Bytes]) -> Vec<&'a [u8]> {
+    let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
+    if !matches!(name, "xadd" | "xtrim") {
+        return words;
+    }
+
+    let (mut kept, mut rest) = (words[..2].to_vec(), &words[2..]);
+    while let Some(option) = rest.first() {
+        let has_sign = rest.get(1).is_some_and(|word| [b"=", b"~"].iter().any(|sign| word == sign));
+        let (count, is_kept) = match &option.to_ascii_lowercase()[..] {
+            b"nomkstream" => (1, true),
+            b"maxlen" | b"minid" => (2 + usize::from(has_sign), true),
+            b"keepref" | b"delref" | b"acked" => (1, false),
+            b"limit" | b"idmpauto" => (2, false),
+            b"idmp" => (3, false),
+            _ => (rest.len(), true),
+        };
+        let (taken, after) = rest.split_at(count.min(rest.len()));
+        kept.extend(taken.iter().filter(|_| is_kept));
+        rest = after;
+    }
+    kept
 }
 
 /// Whether a client has made any of the `writes`, which have not been sent yet.
@@ -200,6 +228,25 @@ pub(super) fn send(session: &mut Session<'_>, db: u64, writes: &[Write]) -> anyh
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_trim_is_taken_as_a_master_passes_it_on() {
+        for (line, sent) in [
+            (
+                "XADD limit MAXLEN = 5 LIMIT 9 1-1 limit acked",
+                "XADD limit MAXLEN = 5 1-1 limit acked",
+            ),
+            (
+                "XADD s NOMKSTREAM KEEPREF IDMP p i MINID 3 4-0 a b",
+                "XADD s NOMKSTREAM MINID 3 4-0 a b",
+            ),
+            ("XTRIM s MAXLEN = 5 LIMIT 9 DELREF", "XTRIM s MAXLEN = 5"),
+        ] {
+            let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
+            let taken = as_from_client(&line[..line.find(' ').unwrap()].to_lowercase(), &words);
+            assert_eq!(taken.join(&b' '), sent.as_bytes(), "{line}");
+        }
+    }
 
     #[test]
     fn writes_are_sorted_by_slot_unless_one_ties_their_slots() {

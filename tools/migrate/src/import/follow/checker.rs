@@ -93,7 +93,7 @@ fn some(
     Ok(())
 }
 
-fn all(
+pub(super) fn all(
     live: &mut Comparison<'_>,
     databases: &[u64],
     go_on: &mut dyn FnMut(usize) -> anyhow::Result<()>,

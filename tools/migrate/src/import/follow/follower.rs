@@ -8,14 +8,17 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{anyhow, bail, ensure};
 use crossbeam_channel::{Receiver, Sender, TryRecvError, unbounded};
 use oarlock_sync::threads::Thread;
+use parking_lot::Mutex;
 
 use super::batch::{self, Effect, Write};
 use super::checker::{self, Checked, Round};
-use super::link::{self, Link};
+use super::link::{self, Deposed, Link};
 use super::other_writers::OtherWriters;
 use super::recopy::{Copier, Recopy};
+use super::sentinels::{self, Sentinels};
 use crate::import::libraries;
 use crate::import::live::{Comparison, Key};
+use crate::import::report::name_of_key;
 use crate::import::server::{Server, SourceLost, SourceSession};
 use crate::import::state::Following;
 use crate::import::target::Session;
@@ -48,14 +51,19 @@ type Save<'a> = &'a dyn Fn(Following) -> anyhow::Result<()>;
 
 /// What all connections of one import have in common.
 pub(super) struct Sides<'a> {
-    pub(super) server: Server<'a>,
+    /// A Sentinel may name another one later.
+    pub(super) server: Mutex<Server<'a>>,
     pub(super) copier: Copier<'a>,
     /// The followed databases that the cluster has.
     pub(super) databases: Vec<u64>,
     pub(super) is_ending: &'a AtomicBool,
 }
 
-impl Sides<'_> {
+impl<'a> Sides<'a> {
+    pub(super) fn server(&self) -> Server<'a> {
+        self.server.lock().clone()
+    }
+
     fn follows(&self, db: u64) -> bool {
         self.copier.only_db.is_none_or(|only| only == db)
     }
@@ -108,6 +116,8 @@ struct Rounds<'a> {
     last_took: Duration,
     failed: usize,
     is_ready: bool,
+    /// When the follower has first seen that the end is asked for.
+    ending_since: Option<Instant>,
 }
 
 impl Rounds<'_> {
@@ -137,6 +147,15 @@ pub(super) struct Follower<'a> {
     /// When the last write of a client was applied.
     written_at: Instant,
     active_at: SystemTime,
+    sentinels: Sentinels,
+}
+
+/// What is left to say when the import has ended.
+pub(super) struct Ending {
+    /// Why a write of another client may have gone unnoticed, if it may.
+    pub(super) blind_spot: Option<String>,
+    /// The name under which Sentinels watch the source, if any do.
+    pub(super) watched_as: Option<String>,
 }
 
 impl<'a> Follower<'a> {
@@ -145,7 +164,7 @@ impl<'a> Follower<'a> {
         link: Link,
         active_at: SystemTime,
     ) -> anyhow::Result<Self> {
-        let (connection, info) = link::connect(&sides.server)?;
+        let (connection, info) = link::connect(&sides.server())?;
         ensure!(
             info.get("master_replid") == Some(&link.position.replication_id),
             SourceLost("it was restarted".to_owned())
@@ -165,12 +184,12 @@ impl<'a> Follower<'a> {
             samples: VecDeque::new(),
             written_at: Instant::now(),
             active_at,
+            sentinels: Sentinels::default(),
         })
     }
 
-    /// Returns once the end was asked for, the writers have stopped, and both sides are the same. The result says
-    /// why a write of another client may have gone unnoticed, if it may.
-    pub(super) fn run(mut self, save: Save<'_>) -> anyhow::Result<Option<String>> {
+    /// Returns once the end was asked for, the writers have stopped, and both sides are the same.
+    pub(super) fn run(mut self, save: Save<'_>) -> anyhow::Result<Ending> {
         let followed = self.follow(save);
         if followed.as_ref().is_err_and(anyhow::Error::is::<SourceLost>) {
             // The source may never send again what has arrived.
@@ -179,19 +198,23 @@ impl<'a> Follower<'a> {
             while !self.must_copy_all && self.apply().is_ok() {}
             self.save(save)?;
         }
-        followed.map(|()| self.other_writers.blind_spot())
+        followed.map(|()| Ending {
+            blind_spot: self.other_writers.blind_spot(),
+            watched_as: self.sentinels.name().map(str::to_owned),
+        })
     }
 
     fn save(&self, save: Save<'_>) -> anyhow::Result<()> {
         save(Following {
             position: (!self.must_copy_all).then(|| self.link.position.clone()),
             active_at: self.active_at,
+            baseline: self.other_writers.baseline.clone(),
         })
     }
 
     fn follow(&mut self, save: Save<'_>) -> anyhow::Result<()> {
-        let Sides { server, copier, databases, .. } = self.sides;
-        let source = SourceSession(link::connect(server)?.0);
+        let Sides { copier, databases, .. } = self.sides;
+        let source = SourceSession(link::connect(&self.sides.server())?.0);
         let live = Comparison {
             source,
             cluster: copier.target.session(),
@@ -223,6 +246,7 @@ impl<'a> Follower<'a> {
                 last_took: Duration::MAX,
                 failed: 0,
                 is_ready: false,
+                ending_since: None,
             };
 
             let [mut samples_at, mut saves_at] = [Instant::now(); 2];
@@ -250,10 +274,21 @@ impl<'a> Follower<'a> {
     }
 
     fn sample_offset(&mut self, rounds: &mut Rounds<'_>) -> anyhow::Result<()> {
-        let offset = self.source.watched_offset(READY_TIME_MAX, || {
+        let info = self.source.watched_info(READY_TIME_MAX, || {
             rounds.is_ready = false;
             self.sides.copier.report.print("the source does not answer; do not switch now");
         })?;
+        let offset = info.offset()?;
+        if let Some((host, port)) = info.get("master_host").zip(info.get("master_port")) {
+            bail!(Deposed(format!(
+                "the source has become a replica of {host}:{port}, which gets the writes now"
+            )));
+        }
+        // A server that shuts down waits until each replica has named its exact offset, or has gone.
+        ensure!(
+            info.get("shutdown_in_milliseconds").is_none() || self.link.position.offset < offset,
+            SourceLost("it is shutting down".to_owned())
+        );
         self.samples.push_back((Instant::now(), offset));
         Ok(())
     }
@@ -272,6 +307,14 @@ impl<'a> Follower<'a> {
         while self.link.position.offset < limit
             && let Some(words) = self.link.take()?
         {
+            if let Some(view) = self.sentinels.hear(&words) {
+                // The new master may never have got the writes that are not sent yet.
+                self.must_copy_all = true;
+                bail!(Deposed(format!(
+                    "the Sentinels have made {} the master of {}, and it gets the writes now",
+                    view.master, view.name
+                )));
+            }
             let db = self.link.position.db;
             match Effect::of(&words, db)? {
                 Effect::Select(db) => self.link.position.db = db,
@@ -392,6 +435,7 @@ impl<'a> Follower<'a> {
         let has_late_writes = target.abandoned.take_has_any_ended();
         rounds.is_ready &= is_settled;
         let is_last = is_settled
+            && self.is_still_master(rounds, is_ending)?
             && rounds.may_be_last
             && is_quiet
             && different.is_empty()
@@ -419,6 +463,11 @@ impl<'a> Follower<'a> {
             return Err(self.give_up(&different));
         }
 
+        if let Some((db, key)) = different.first().filter(|_| has_other_writes || has_changed_keys)
+        {
+            let example = name_of_key(*db, key);
+            report.print(format_args!("{} keys differ from the source, and are replaced or deleted, such as the {example}", different.len()));
+        }
         self.open.stale.append(&mut different);
         rounds.done.store(0, Ordering::Relaxed);
         if has_other_writes || has_changed_keys {
@@ -427,6 +476,18 @@ impl<'a> Follower<'a> {
         }
 
         self.begin_round(rounds, is_ending, is_settled).map(|()| false)
+    }
+
+    /// Whether a Sentinel has named the source as the master since the end was asked for, if it has any.
+    fn is_still_master(&self, rounds: &mut Rounds<'_>, is_ending: bool) -> anyhow::Result<bool> {
+        let Some(heard_at) = self.sentinels.heard_at.filter(|_| is_ending) else { return Ok(true) };
+        let since = *rounds.ending_since.get_or_insert_with(Instant::now);
+        ensure!(
+            heard_at >= since || since.elapsed() < sentinels::SILENCE_MAX,
+            "the source's Sentinels have fallen silent, and may have chosen another master. Ask them; if they have not, \
+             the same command goes on"
+        );
+        Ok(heard_at >= since)
     }
 
     /// Lets the checker compare the written keys. The user is told once a switch would be quick.

@@ -1,16 +1,20 @@
 //! The connection on which the import is a replica of the source: `PSYNC`, the snapshot, and the stream of commands.
+//!
+//! The import acknowledges what it has received, at once if it is asked, so that `WAIT` at the source is not held up. But
+//! it names an offset at which no command ends. `FAILOVER` chooses a replica whose offset equals the master's, and the
+//! import takes no connections.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::io::{BufRead as _, ErrorKind};
 use std::net::Shutdown;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use oarlock_cli::progress::ProgressReporter;
-use oarlock_cli::resp::{self, Command, Connection, Header};
+use oarlock_cli::resp::{self, Command, Connection, Header, Reply};
 use oarlock_keyspace::Bytes;
 use oarlock_sync::threads::Thread;
 
@@ -21,21 +25,43 @@ use crate::import::server::{
 use crate::import::state::Position;
 use crate::import::time::{EXPIRY_ERROR_MILLIS, UnixClock};
 
-/// How often the source is told how far the cluster is.
+/// How often the source is told how far the import is, unless it asks.
 const ACKNOWLEDGEMENT_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) fn connect(server: &Server<'_>) -> Result<(Connection, Info), SourceLost> {
     server.connect().map_err(|error| SourceLost(format!("{error:#}")))
 }
 
+/// The followed server is no master any more.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Deposed(pub(super) String);
+
+/// Fails if `server` has no `PSYNC` for this user. The commands that find that out begin no replication.
+pub(super) fn check_replication(server: &Server<'_>) -> anyhow::Result<()> {
+    let (mut connection, _) = connect(server)?;
+    let replies = [connection.ask("PSYNC")?, connection.ask("REPLCONF")?];
+    let mut errors = replies.iter().filter_map(Reply::error);
+    errors
+        .find(|error| !error.contains("wrong number of arguments"))
+        .map_or(Ok(()), |error| Err(no_replication(error)))
+}
+
+fn no_replication(error: &str) -> anyhow::Error {
+    let cure = if error.starts_with("NOPERM") {
+        "Give its user +psync +replconf, or stop the writers and import without --follow"
+    } else {
+        "Managed services take no replicas; stop the writers, and import without --follow"
+    };
+    anyhow!("the source refuses PSYNC: {}. {cure}", error.trim())
+}
+
 /// Fails unless `server` can be followed into a cluster with this `clock`.
 pub(super) fn check_source(server: &Server<'_>, clock: UnixClock) -> anyhow::Result<()> {
     let (connection, info) = connect(server)?;
     let addr = &server.addr;
-    let version =
-        info.get("redis_version").and_then(|it| it.split('.').next()?.parse::<u32>().ok());
     ensure!(
-        version >= Some(7),
+        info.version() >= Some((7, 0)),
         "--follow needs Redis 7.0 or later, or Valkey; import {addr} without that flag"
     );
     ensure!(
@@ -43,12 +69,11 @@ pub(super) fn check_source(server: &Server<'_>, clock: UnixClock) -> anyhow::Res
         "--follow takes no Redis Cluster; import it without that flag"
     );
     if let Some((host, port)) = info.get("master_host").zip(info.get("master_port")) {
-        bail!("{addr} is a replica; follow its master {host}:{port}");
+        bail!(Deposed(format!("{addr} is a replica; follow its master {host}:{port}")));
     }
 
     // The later commands show now whether the user has the rights for the comparison and for copies of keys.
-    let commands =
-        ["TIME", "SCAN 0 COUNT 1", "MULTI", "DUMP oarlock-import", "EXEC"].map(Command::of_text);
+    let commands = ["TIME", "SCAN 0 COUNT 1", "DUMP oarlock-import"].map(Command::of_text);
     let earliest = clock.millis().saturating_sub(EXPIRY_ERROR_MILLIS);
     let replies = SourceSession(connection).execute(0, &commands)?;
     let theirs =
@@ -73,16 +98,15 @@ pub(super) struct Link {
     taken: usize,
     /// How long the follower has waited since the last byte.
     pub(super) starved_for: Duration,
-    acknowledged: Arc<AtomicU64>,
     receiver: Option<Thread>,
 }
 
 impl Link {
-    /// Asks for the stream `from` a position on. If the source sends a snapshot instead, it goes to that file.
+    /// Asks for the stream `from` a position on. If the source sends a snapshot instead, it goes to that file, and counts in `snapshots`.
     pub(super) fn open(
         server: &Server<'_>,
         from: Option<&Position>,
-        snapshot: &File,
+        (snapshot, snapshots): (&File, &Cell<u32>),
         dir: &Path,
         progress: &ProgressReporter,
     ) -> anyhow::Result<Self> {
@@ -94,7 +118,8 @@ impl Link {
             .and_then(|()| connection.send([&Command::of_text(&format!("PSYNC {wanted}"))]))
             .and_then(|()| line_after(&mut connection, "+"));
         let answer = answer.map_err(SourceLost::from)?.map_err(|error| {
-            anyhow!("the source refuses PSYNC: {error}. Give its user +psync +replconf, or import without --follow")
+            let is_passing = ["NOMASTERLINK", "LOADING"].iter().any(|it| error.starts_with(it));
+            if is_passing { SourceLost(error).into() } else { no_replication(&error) }
         })?;
 
         let (position, has_snapshot) = match (&answer.split(' ').collect::<Vec<_>>()[..], from) {
@@ -103,6 +128,7 @@ impl Link {
                 (Position { replication_id: id.to_owned(), ..from.clone() }, false)
             }
             (&["FULLRESYNC", id, offset], _) => {
+                snapshots.set(snapshots.get() + 1);
                 let announcement = line_after(&mut connection, "$")
                     .map_err(SourceLost::from)?
                     .map_err(SourceLost)?;
@@ -113,13 +139,11 @@ impl Link {
         };
 
         let spool = Arc::new(Spool::within(dir)?);
-        let acknowledged = Arc::new(AtomicU64::new(0));
         let socket = connection.input().get_ref().socket().try_clone()?;
         socket.set_read_timeout(Some(ACKNOWLEDGEMENT_INTERVAL))?;
         let receiver = Thread::optional("import-stream").spawn({
             let spool = Arc::clone(&spool);
-            let acknowledged = Arc::clone(&acknowledged);
-            move || spool.end(receive(&mut connection, &spool, &acknowledged))
+            move || spool.end(receive(&mut connection, &spool, position.offset))
         })?;
         let receiver = receiver.stopped_by(move || _ = socket.shutdown(Shutdown::Both));
         Ok(Self {
@@ -129,14 +153,12 @@ impl Link {
             buffer: Vec::new(),
             taken: 0,
             starved_for: Duration::ZERO,
-            acknowledged,
             receiver: Some(receiver),
         })
     }
 
-    /// Acknowledges all commands so far, and waits for `time_max` unless a further one is there.
+    /// Waits for `time_max`, unless a further command is there.
     pub(super) fn wait(&mut self, time_max: Duration) -> anyhow::Result<()> {
-        self.acknowledged.store(self.position.offset, Ordering::Relaxed);
         if parse(&self.buffer[self.taken..])?.is_some() {
             return Ok(());
         }
@@ -162,8 +184,12 @@ impl Link {
     }
 }
 
-/// Moves the stream to the `spool`, and returns why that has ended. A source pings its replicas every ten seconds.
-fn receive(connection: &mut Connection, spool: &Spool, acknowledged: &AtomicU64) -> anyhow::Error {
+/// Moves the stream after `offset` to the `spool`, and returns why that has ended. A source pings its replicas every ten seconds.
+fn receive(connection: &mut Connection, spool: &Spool, mut offset: u64) -> anyhow::Error {
+    const QUESTION: &[u8] = b"GETACK";
+
+    // The last bytes, in which a question may have begun.
+    let mut tail = Vec::new();
     let mut heard_at = Instant::now();
     let mut acknowledges_at = heard_at;
     let error = loop {
@@ -172,7 +198,7 @@ fn receive(connection: &mut Connection, spool: &Spool, acknowledged: &AtomicU64)
             // The next read shows a broken connection, after the bytes that have still arrived.
             _ = connection.send([&Command::of_text(&format!(
                 "REPLCONF ACK {}",
-                acknowledged.load(Ordering::Relaxed)
+                off_the_commands(offset, &tail)
             ))]);
         }
 
@@ -183,6 +209,12 @@ fn receive(connection: &mut Connection, spool: &Spool, acknowledged: &AtomicU64)
                     return anyhow!("cannot keep the source's writes in --state-dir: {error}");
                 }
                 let len = bytes.len();
+                offset += len as u64;
+                tail.extend_from_slice(bytes);
+                if memchr::memmem::find(&tail, QUESTION).is_some() {
+                    acknowledges_at = Instant::now();
+                }
+                tail.drain(..tail.len().saturating_sub(QUESTION.len() - 1));
                 connection.input().consume(len);
                 heard_at = Instant::now();
             }
@@ -193,6 +225,11 @@ fn receive(connection: &mut Connection, spool: &Spool, acknowledged: &AtomicU64)
         }
     };
     SourceLost::from(error).into()
+}
+
+/// The `offset` after the bytes `tail`, or the next one, so that no command ends there. Each ends with `\r\n`.
+fn off_the_commands(offset: u64, tail: &[u8]) -> u64 {
+    offset + u64::from(tail.last() != Some(&b'\r'))
 }
 
 type Words<'a> = Vec<&'a [u8]>;

@@ -13,6 +13,8 @@
 //! | `recopy` | copies stale keys |
 //! | `checker` | the thread that compares |
 //! | `other_writers` | notices the writes of other clients to the cluster |
+//! | `resumption` | keeps a second run from undoing such writes |
+//! | `sentinels` | notices a failover of the source |
 //! | `follower` | does these in turn, until the end |
 
 mod batch;
@@ -21,30 +23,35 @@ mod follower;
 mod link;
 mod other_writers;
 mod recopy;
+mod resumption;
+mod sentinels;
 mod spool;
 
+use std::cell::Cell;
 use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, bail, ensure};
 use oarlock_cli::exit::{Failure, LEFT_OUT, NoAnswer};
 use oarlock_cli::output::{remark, say};
 use oarlock_cli::progress::{ProgressReporter, clock};
 use oarlock_server::admin::retry::Retry;
+use parking_lot::Mutex;
 use signal_hook::consts::SIGINT;
 use signal_hook::flag;
 
-use self::follower::{Follower, STALL_MAX, Sides};
-use self::link::Link;
+use self::follower::{Ending, Follower, STALL_MAX, Sides};
+use self::link::{Deposed, Link};
 use self::recopy::Copier;
 use super::libraries;
 use super::report::Report;
-use super::server::SourceLost;
+use super::server::{Server, SourceLost};
 use super::source::Source;
 use super::state::{Bookmark, Following, StateDir};
 use super::target::Target;
+use super::time::UnixClock;
 
 /// After this time without a write at the source, its clients may have moved to the cluster. Following the source
 /// anew would then undo their writes.
@@ -52,23 +59,38 @@ const IDLE_MAX: Duration = Duration::from_secs(600);
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 
-/// Follows `source` until the user asks for the end. It may fail to answer for the time `patience`.
+/// The source forks for each snapshot. If it cuts the import off after so many, it will do so again.
+const SNAPSHOTS_MAX: u32 = 3;
+
+/// For `--check`: says why `source` could not be followed, if it is a running server.
+pub(super) fn check(source: &Source, clock: UnixClock, report: &Report<'_>) {
+    let Some(server) = source.masters().ok().and_then(|masters| masters.into_iter().next()) else {
+        return;
+    };
+    if let Err(error) =
+        link::check_source(&server, clock).and_then(|()| link::check_replication(&server))
+    {
+        report.print(format_args!("note: --follow would not work: {error:#}"));
+    }
+}
+
+/// Follows `source` until the user asks for the end. It may fail to answer for the time `patience`. If the import `replaces`,
+/// it goes on after an interruption whatever other clients have written.
 pub(super) fn run(
     source: &Source,
     target: &Target,
     state: StateDir,
-    patience: Duration,
+    (patience, replaces): (Duration, bool),
     progress: &ProgressReporter,
 ) -> anyhow::Result<()> {
     ensure!(source.is_running(), "--follow needs a running source: redis://HOST:PORT");
-    let mut server = source.masters()?.swap_remove(0);
-    server.silence_max = patience.clamp(STALL_MAX, server.silence_max);
+    let server = Mutex::new(master_of(source, patience)?);
+    target
+        .tally
+        .keep_in(&state.path)
+        .with_context(|| format!("cannot write in {}", state.path.display()))?;
 
-    // The first Ctrl-C asks for the end, and the second ends the process.
     let is_ending = Arc::new(AtomicBool::new(false));
-    flag::register_conditional_default(SIGINT, Arc::clone(&is_ending))?;
-    flag::register(SIGINT, Arc::clone(&is_ending))?;
-
     let report = Report::new(progress, target.clock()?, [].into());
     let only_db = source.only_db();
     let copier = Copier {
@@ -87,40 +109,103 @@ pub(super) fn run(
         );
     }
 
-    let mut retry = None;
-    let blind_spot = loop {
-        match follow(&sides, source, &state, &mut retry) {
-            Ok(blind_spot) => break blind_spot,
-            Err(error) if error.is::<SourceLost>() => {
-                if retry.is_none() {
-                    progress
-                        .print(&format!("connecting to {} again: {error:#}", sides.server.addr));
-                }
-                let may_go_on = retry
-                    .get_or_insert_with(|| Retry::new(patience).with_pause(RECONNECT_PAUSE))
-                    .wait_for_next();
-                ensure!(
-                    may_go_on,
-                    NoAnswer(format!(
-                        "the source is lost ({error:#}), and the cluster may lack writes. The same command goes on"
-                    ))
-                );
-            }
-            Err(error) => return Err(error),
-        }
-    };
+    let baseline = earlier_state(source, target, &state).ok().and_then(|it| it.baseline);
+    if let Some(baseline) = baseline.filter(|_| !replaces)
+        && key_count(target, only_db)? > 0
+    {
+        resumption::check(&sides, &baseline)?;
+    }
+
+    // The first Ctrl-C asks for the end, and the second ends the process.
+    flag::register_conditional_default(SIGINT, Arc::clone(&is_ending))?;
+    flag::register(SIGINT, Arc::clone(&is_ending))?;
+    let Ending { blind_spot, watched_as } = follow_and_reconnect(&sides, source, &state, patience)?;
 
     if report.counts().left_out_libraries == 0 {
-        libraries::compare(&sides.server, target, &report)?;
+        libraries::compare(&sides.server(), target, &report)?;
     }
     state.finish()?;
     progress.erase();
+    if let Some(name) = watched_as {
+        remark(format_args!(
+            "note: the source's Sentinels remember the import as a replica with port 0. If they stay in use, type \
+             `SENTINEL RESET {name}` at each, 30 s apart"
+        ));
+    }
     tell_result(key_count(target, only_db)?, progress.elapsed(), blind_spot.as_deref())?;
     ensure!(
         report.counts().left_out_libraries == 0,
         Failure(LEFT_OUT, "some of the source's functions are left out".to_owned())
     );
     Ok(())
+}
+
+fn master_of(source: &Source, patience: Duration) -> anyhow::Result<Server<'_>> {
+    let mut server = source.masters()?.swap_remove(0);
+    server.silence_max = patience.clamp(STALL_MAX, server.silence_max);
+    Ok(server)
+}
+
+/// Follows the source on one connection after the other, with the result of [`Follower::run`].
+fn follow_and_reconnect<'a>(
+    sides: &'a Sides<'a>,
+    source: &'a Source,
+    state: &StateDir,
+    patience: Duration,
+) -> anyhow::Result<Ending> {
+    let progress = sides.copier.report.progress;
+    let mut retry = None;
+    let mut attempts = Attempts::default();
+    loop {
+        let error = match follow(sides, source, state, &mut retry, &mut attempts) {
+            Ok(ending) => return Ok(ending),
+            Err(error) if error.is::<Deposed>() && !source.has_sentinel() => bail!(
+                "{error}. To follow a master through its failovers, run FLUSHALL in Oarlock, and import from the URL of a \
+                 Sentinel with --source-master NAME"
+            ),
+            Err(error) if error.is::<SourceLost>() || error.is::<Deposed>() => error,
+            Err(error) => return Err(error),
+        };
+
+        if retry.is_none() {
+            progress.print(&format!("connecting to {} again: {error:#}", sides.server().addr));
+        }
+        let retry = retry.get_or_insert_with(|| Retry::new(patience).with_pause(RECONNECT_PAUSE));
+        ensure!(
+            retry.wait_for_next(),
+            NoAnswer(format!(
+                "the source is lost ({error:#}), and the cluster may lack writes. The same command goes on"
+            ))
+        );
+        if source.has_sentinel()
+            && let Ok(master) = master_of(source, patience)
+        {
+            *sides.server.lock() = master;
+        }
+    }
+}
+
+/// The snapshots that one run of the source has made since the import last kept its connection for long.
+#[derive(Default)]
+struct Attempts {
+    run_id: Option<String>,
+    snapshots: Cell<u32>,
+}
+
+impl Attempts {
+    /// Fails if `server` has made too many snapshots in vain.
+    fn check(&mut self, server: &Server<'_>) -> anyhow::Result<()> {
+        let run_id = link::connect(server)?.1.get("run_id").map(str::to_owned);
+        if self.run_id != run_id {
+            *self = Self { run_id, snapshots: Cell::new(0) };
+        }
+        ensure!(
+            self.snapshots.get() < SNAPSHOTS_MAX,
+            "the source has forked {SNAPSHOTS_MAX} times for the import, and has cut it off each time. Raise its \
+             `client-output-buffer-limit replica` and its `repl-backlog-size`; the same command then goes on"
+        );
+        Ok(())
+    }
 }
 
 fn tell_result(key_count: u64, time: Duration, blind_spot: Option<&str>) -> std::io::Result<()> {
@@ -140,13 +225,15 @@ fn tell_result(key_count: u64, time: Duration, blind_spot: Option<&str>) -> std:
 }
 
 /// Follows the source on one connection, with the result of [`Follower::run`]. `retry` ends once that is made.
-fn follow(
-    sides: &Sides<'_>,
+fn follow<'a>(
+    sides: &'a Sides<'a>,
     source: &Source,
     state: &StateDir,
     retry: &mut Option<Retry>,
-) -> anyhow::Result<Option<String>> {
-    let Sides { server, copier, .. } = sides;
+    attempts: &mut Attempts,
+) -> anyhow::Result<Ending> {
+    let server = &sides.server();
+    let copier = &sides.copier;
     let Copier { target, report, .. } = copier;
     let our_count = key_count(target, source.only_db())?;
     let has_keys = our_count > 0;
@@ -155,9 +242,15 @@ fn follow(
     let save = |following| state.save(&Bookmark { following: Some(following), ..bookmark.clone() });
 
     link::check_source(server, report.clock)?;
+    attempts.check(server)?;
     let from = earlier.as_ref().and_then(|it| it.position.as_ref());
-    let link =
-        Link::open(server, from, &File::create(&copier.path)?, &state.path, report.progress)?;
+    let link = Link::open(
+        server,
+        from,
+        (&File::create(&copier.path)?, &attempts.snapshots),
+        &state.path,
+        report.progress,
+    )?;
     *retry = None;
 
     let is_same_run = from.is_some_and(|it| it.replication_id == link.position.replication_id);
@@ -170,7 +263,8 @@ fn follow(
             files.key_count()
         );
         files.key_counts.keys().try_for_each(|db| sides.check_database(*db))?;
-        let note_copying = |_| save(Following { position: None, active_at: SystemTime::now() });
+        let note_copying =
+            |_| save(Following { position: None, active_at: SystemTime::now(), baseline: None });
         note_copying(0)?;
         if has_keys {
             report.progress.print(
@@ -184,7 +278,12 @@ fn follow(
         active_at = SystemTime::now();
     }
 
-    Follower::new(sides, link, active_at)?.run(&save)
+    let began = Instant::now();
+    let ending = Follower::new(sides, link, active_at)?.run(&save);
+    if began.elapsed() >= IDLE_MAX {
+        attempts.snapshots.set(0);
+    }
+    ending
 }
 
 /// How far the import has come that has written the cluster's keys. Fails if they may be those of clients.

@@ -13,6 +13,7 @@ use oarlock_server::admin::messages::{self, Ask};
 use oarlock_server::admin::writes::{CLUSTER_WRITES, ClusterWrites};
 use oarlock_server::health::finding::listed;
 
+use crate::import::state::Baseline;
 use crate::import::target::Target;
 
 /// The node that is asked waits two seconds for its peers.
@@ -36,9 +37,19 @@ pub(super) struct OtherWriters<'a> {
     end: Option<TcpEnd>,
     /// `None` if no node has told the counts.
     last: Option<Reading>,
+    /// The last reading, for a later run.
+    pub(super) baseline: Option<Baseline>,
     due_at: Instant,
     /// Whether writes were put down to the clients of a database that is not followed.
     has_excused_writes: bool,
+}
+
+/// Whether the nodes have counted no more writes since `baseline` than the import has sent.
+pub(super) fn are_ruled_out_since(target: &Target, baseline: &Baseline) -> bool {
+    OtherWriters::watch(target, None).baseline.is_some_and(|now| {
+        now.run_ids == baseline.run_ids
+            && now.surplus.wrapping_sub(baseline.surplus).cast_signed() <= 0
+    })
 }
 
 impl<'a> OtherWriters<'a> {
@@ -49,6 +60,7 @@ impl<'a> OtherWriters<'a> {
             only_db,
             end: None,
             last: None,
+            baseline: None,
             due_at: Instant::now(),
             has_excused_writes: false,
         };
@@ -97,13 +109,13 @@ impl<'a> OtherWriters<'a> {
 
         let ClusterWrites(nodes) = answer?;
         let count: u64 = nodes.values().flatten().map(|it| it.count).sum();
-        Some(Reading {
-            run_ids: nodes
-                .iter()
-                .map(|(node, writes)| (*node, writes.map(|it| it.run_id)))
-                .collect(),
-            surplus: count.wrapping_sub(self.target.write_count()),
-        })
+        let run_ids: BTreeMap<_, _> =
+            nodes.iter().map(|(node, writes)| (*node, writes.map(|it| it.run_id))).collect();
+        self.baseline = Some(Baseline {
+            run_ids: run_ids.clone(),
+            surplus: count.wrapping_sub(self.target.tally.count()),
+        });
+        Some(Reading { run_ids, surplus: count.wrapping_sub(self.target.write_count()) })
     }
 
     fn ask(&self) -> Option<ClusterWrites> {

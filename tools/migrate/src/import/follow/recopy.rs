@@ -55,26 +55,23 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// Dumps `keys` to the file, in one transaction with the question for the offset.
+    /// Dumps `keys` to the file, and then asks for the offset.
+    ///
+    /// That is no transaction, which a full Redis 7.0 would refuse. A server executes a short pipeline in one go anyway. In a
+    /// long one a write may come between a dump and the offset; the next comparison then finds that key.
     pub(super) fn fetch(
         &self,
         source: &mut Connection,
         is_valkey: bool,
         keys: Vec<Key>,
     ) -> anyhow::Result<Recopy> {
-        let mut commands = Vec::from(
-            [&format!("SELECT {}", keys[0].0), "MULTI", "INFO replication"].map(Command::of_text),
-        );
+        let mut commands = vec![Command::of_text(&format!("SELECT {}", keys[0].0))];
         commands.extend(keys.iter().flat_map(|(_, key)| {
             [&b"PEXPIRETIME"[..], b"DUMP"].map(|name| Command::new(&[name, key]))
         }));
-        source
-            .send(commands.iter().chain([&Command::of_text("EXEC")]))
-            .map_err(SourceLost::from)?;
-        for sign in commands.iter().map(|_| "+").chain(["*"]) {
-            line_after(source, sign).map_err(SourceLost::from)?.map_err(|error| refusal(&error))?;
-        }
-        let offset = Info::of(&source.reply().map_err(SourceLost::from)?).offset()?;
+        commands.push(Command::of_text("INFO replication"));
+        source.send(&commands).map_err(SourceLost::from)?;
+        line_after(source, "+").map_err(SourceLost::from)?.map_err(|error| refusal(&error))?;
 
         let file = File::create(&self.path)?;
         let mut writer = RdbWriter::begin(&file, is_valkey)?;
@@ -91,7 +88,12 @@ impl Copier<'_> {
             }
         }
         writer.finish()?;
-        Ok(Recopy { keys, offset })
+
+        let info = source.reply().map_err(SourceLost::from)?;
+        if let Some(error) = info.error() {
+            return Err(refusal(error));
+        }
+        Ok(Recopy { keys, offset: Info::of(&info).offset()? })
     }
 
     /// Replaces the keys of `recopy`. The cluster must have the stream up to its offset, and no more.

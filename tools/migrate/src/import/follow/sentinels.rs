@@ -1,0 +1,81 @@
+//! Notices that the source's Sentinels have chosen another master.
+//!
+//! A deposed master takes writes for ten seconds or more, and does not know its fate. But each Sentinel publishes its view
+//! there every two seconds, and a replica gets those messages in its stream.
+
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::Bytes;
+
+const CHANNEL: &[u8] = b"__sentinel__:hello";
+
+/// A source that hears no Sentinel for this long is cut off from them, and may have been deposed.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// What the Sentinels have published on one connection.
+#[derive(Default)]
+pub(super) struct Sentinels {
+    /// The first view that was heard.
+    first: Option<View>,
+    pub(super) heard_at: Option<Instant>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct View {
+    /// The Sentinels' name for the master.
+    pub(super) name: String,
+    pub(super) master: String,
+    /// It rises with each failover.
+    epoch: u64,
+}
+
+impl View {
+    /// A message has the Sentinel's host, port, id and epoch, and then the master's name, host, port and epoch.
+    fn of(words: &[Bytes]) -> Option<Self> {
+        let [command, channel, message] = words else { return None };
+        if **channel != *CHANNEL || !command.eq_ignore_ascii_case(b"publish") {
+            return None;
+        }
+        let fields: Vec<_> = str::from_utf8(message).ok()?.split(',').collect();
+        let [_, _, _, _, name, host, port, epoch] = fields[..] else { return None };
+        let [name, host, port] = [name, host, port].map(|text| text.escape_debug().to_string());
+        Some(Self { name, master: format!("{host}:{port}"), epoch: epoch.parse().ok()? })
+    }
+}
+
+impl Sentinels {
+    /// Takes a command of the stream. Returns the view in it, if that has a new master.
+    pub(super) fn hear(&mut self, words: &[Bytes]) -> Option<View> {
+        let view = View::of(words)?;
+        self.heard_at = Some(Instant::now());
+        let first = self.first.get_or_insert_with(|| view.clone());
+        (view.name == first.name && view.epoch > first.epoch && view.master != first.master)
+            .then_some(view)
+    }
+
+    /// The Sentinels' name for the master, if there are any.
+    pub(super) fn name(&self) -> Option<&str> {
+        self.first.as_ref().map(|view| &*view.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_later_view_with_another_master_is_a_failover() {
+        let mut sentinels = Sentinels::default();
+        let mut hear = |view: &str| {
+            let message = format!("10.0.0.5,26379,id,9,{view}");
+            let words = ["PUBLISH", "__sentinel__:hello", &message].map(Bytes::from);
+            sentinels.hear(&words).map(|view| view.master)
+        };
+        for harmless in
+            ["shop,10.0.0.1,6379,3", "shop,10.0.0.2,6379,2", "other,10.0.0.2,6379,4", "shop"]
+        {
+            assert_eq!(hear(harmless), None, "{harmless}");
+        }
+        assert_eq!(hear("shop,10.0.0.2,6379,4").as_deref(), Some("10.0.0.2:6379"));
+    }
+}

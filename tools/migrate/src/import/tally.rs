@@ -1,0 +1,45 @@
+//! Counts the writes that an import has sent, in a file that outlasts its process.
+//!
+//! The count is written before the writes are sent, and is never synced. So it is never too low after a kill. After a loss
+//! of power it may be, and the next run then takes some of its own writes for those of other clients, which is the safe side.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use parking_lot::Mutex;
+
+pub(super) const FILE_NAME: &str = "sent-writes";
+
+/// It counts nothing until it is [kept](Self::keep_in).
+#[derive(Default)]
+pub(super) struct Tally(Mutex<Option<(File, u64)>>);
+
+impl Tally {
+    /// Goes on with the count in the state directory `dir`.
+    pub(super) fn keep_in(&self, dir: &Path) -> io::Result<()> {
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(dir.join(FILE_NAME))?;
+        let mut bytes = [0; size_of::<u64>()];
+        let count = file.read_exact_at(&mut bytes, 0).map_or(0, |()| u64::from_le_bytes(bytes));
+        *self.0.lock() = Some((file, count));
+        Ok(())
+    }
+
+    pub(super) fn add(&self, writes: u64) {
+        if let Some((file, count)) = self.0.lock().as_mut().filter(|_| writes > 0) {
+            *count += writes;
+            // A count that is too low is safe.
+            _ = file.write_all_at(&count.to_le_bytes(), 0);
+        }
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.0.lock().as_ref().map_or(0, |(_, count)| *count)
+    }
+}
