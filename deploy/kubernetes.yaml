@@ -56,6 +56,7 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock
 spec:
+  type: ClusterIP
   # Some commands name another connection of the same program, which must be at the same node.
   sessionAffinity: ClientIP
   selector:
@@ -126,6 +127,9 @@ spec:
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            # As variables, these also serve the tools under `kubectl exec`.
+            - {name: OARLOCK_TLS_CERT, value: /etc/oarlock/node.crt}
+            - {name: OARLOCK_TLS_KEY, value: /etc/oarlock/node.key}
           # A rollback or a new installation may lack restore.name, and would serve the data from before the restore.
           command: [sh, -ec]
           args:

@@ -2,8 +2,28 @@
 groups:
   - name: oarlock
     rules:
+      # The best that any node of each cluster knows. One job may have several clusters, and nodes before 0.4.0 name none.
+      - record: cluster_id_group:oarlock_has_leader:max
+        expr: |
+          max by (job, namespace, cluster_id, group) (
+            oarlock_has_leader * on (job, instance) group_left (cluster_id) oarlock_cluster_info
+            or oarlock_has_leader unless on (job, instance) oarlock_cluster_info
+          )
+      - record: cluster_id:oarlock_may_stop_one_more:max
+        expr: |
+          max by (job, namespace, cluster_id) (
+            oarlock_may_stop_one_more * on (job, instance) group_left (cluster_id) oarlock_cluster_info
+            or oarlock_may_stop_one_more unless on (job, instance) oarlock_cluster_info
+          )
+      - record: cluster_id:oarlock_voters:max
+        expr: |
+          max by (job, namespace, cluster_id) (
+            oarlock_voters * on (job, instance) group_left (cluster_id) oarlock_cluster_info
+            or oarlock_voters unless on (job, instance) oarlock_cluster_info
+          )
+
       - alert: OarlockNoLeader
-        expr: count by (job) (max by (job, group) (oarlock_has_leader) == 0)
+        expr: count by (job, namespace, cluster_id) (cluster_id_group:oarlock_has_leader:max == 0)
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -11,7 +31,7 @@ groups:
           description: "Run `oarlock health`, which says what to do."
 
       - alert: OarlockOwnerlessSlots
-        expr: max by (job) (oarlock_finding{kind="ownerless_slots"})
+        expr: max by (job, namespace) (oarlock_finding{kind="ownerless_slots"})
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -19,7 +39,7 @@ groups:
           description: "Run `oarlock health`, which names the slots."
 
       - alert: OarlockWritesRefused
-        expr: max by (job) (oarlock_finding{kind=~"writes_refused|disk_limit_reached"})
+        expr: max by (job, namespace) (oarlock_finding{kind=~"writes_refused|disk_limit_reached"})
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -27,7 +47,7 @@ groups:
           description: "Free space on the full disks, or enlarge them."
 
       - alert: OarlockMaxmemoryReached
-        expr: max by (job) (oarlock_finding{kind="maxmemory_reached"})
+        expr: max by (job, namespace) (oarlock_finding{kind="maxmemory_reached"})
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -35,29 +55,32 @@ groups:
           description: "Delete keys, or raise the limit with CONFIG SET maxmemory."
 
       - alert: OarlockDataDamaged
-        expr: max by (job, kind, node) (oarlock_finding{kind=~"diverged_replica|replicas_disagree|damaged_file"})
+        expr: max by (job, namespace, kind, node) (oarlock_finding{kind=~"diverged_replica|replicas_disagree|damaged_file"})
         labels: { severity: critical }
         annotations:
           summary: "Not every copy of the data is sound: {{ $labels.kind }}."
           description: "Run `oarlock health`, which says what to do."
 
       - alert: OarlockCertificateExpired
-        expr: max by (job, node) (oarlock_finding{kind="certificate_expired", severity="critical"})
+        expr: max by (job, namespace, node) (oarlock_finding{kind="certificate_expired", severity="critical"})
         labels: { severity: critical }
         annotations:
           summary: "Clients cannot connect to node {{ $labels.node }} with TLS."
           description: "Renew its certificate. The node takes the new files without a restart."
 
       - alert: OarlockNoNodeStarted
-        expr: max by (job) (oarlock_starting) unless on (job) oarlock_node_info
+        expr: max by (job, namespace) (oarlock_starting) unless on (job, namespace) oarlock_node_info
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "The nodes that run are starting or waiting, and none serves."
           description: "Their /readyz says what they wait for."
 
+      # Pods that vanish leave no target behind, so the nodes of the last day count. Silence it after removing a cluster.
       - alert: OarlockAllNodesDown
-        expr: max by (job) (up{job=~"oarlock.*"}) == 0
+        expr: |
+          max by (job, namespace) (up{job=~"oarlock.*"}) == 0
+          or (max by (job, namespace) (last_over_time(oarlock_ready[1d])) unless on (job, namespace) oarlock_ready)
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -65,7 +88,10 @@ groups:
           description: "Check that the nodes run, with --http-addr."
 
       - alert: OarlockGatewayNotReady
-        expr: oarlock_gateway_ready == 0 or up{job="gateways"} == 0
+        expr: |
+          oarlock_gateway_ready == 0
+          or up{job="gateways"} == 0
+          or (up == 0 and on (job, instance) last_over_time(oarlock_gateway_ready[1d]))
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -73,7 +99,7 @@ groups:
           description: "If it runs, its /readyz says why."
 
       - alert: OarlockNodeDown
-        expr: up{job=~"oarlock.*"} == 0
+        expr: up{job=~"oarlock.*"} == 0 or (up == 0 and on (job, instance) last_over_time(oarlock_ready[1d]))
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -82,7 +108,7 @@ groups:
 
       # A cluster of one or two nodes can never spare one.
       - alert: OarlockNoNodeToSpare
-        expr: max by (job) (oarlock_may_stop_one_more) == 0 and on (job) oarlock_voters >= 3
+        expr: cluster_id:oarlock_may_stop_one_more:max == 0 and cluster_id:oarlock_voters:max >= 3
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -92,9 +118,9 @@ groups:
       # A node that is cut off finds all others dead, so only ready nodes count, as long as there is one.
       - alert: OarlockNodeDead
         expr: |
-          max by (job, node) (
+          max by (job, namespace, node) (
             (oarlock_finding{kind="dead_node"} and on (job, instance) oarlock_ready == 1)
-            or (oarlock_finding{kind="dead_node"} unless on (job) oarlock_ready == 1)
+            or (oarlock_finding{kind="dead_node"} unless on (job, namespace) oarlock_ready == 1)
           )
         for: 1m
         labels: { severity: warning }
@@ -103,7 +129,7 @@ groups:
           description: "Run `oarlock health`, which says what to do."
 
       - alert: OarlockDataLost
-        expr: max by (job, node) (oarlock_finding{kind=~"lost_node|lost_group"})
+        expr: max by (job, namespace, node) (oarlock_finding{kind=~"lost_node|lost_group"})
         for: 1m
         labels: { severity: warning }
         annotations:
@@ -111,7 +137,7 @@ groups:
           description: "Run `oarlock health`, which says what to do."
 
       - alert: OarlockDiskFull
-        expr: max by (job, node) (oarlock_finding{kind="full_disk"})
+        expr: max by (job, namespace, node) (oarlock_finding{kind="full_disk"})
         for: 30s
         labels: { severity: warning }
         annotations:
@@ -119,7 +145,7 @@ groups:
           description: "Free space on that disk, or enlarge it."
 
       - alert: OarlockDiskLimitNear
-        expr: max by (job, node) (oarlock_finding{kind="disk_limit_near"})
+        expr: max by (job, namespace, node) (oarlock_finding{kind="disk_limit_near"})
         for: 1m
         labels: { severity: warning }
         annotations:
@@ -128,7 +154,7 @@ groups:
 
       # Every other warning, also those of later versions.
       - alert: OarlockFinding
-        expr: max by (job, kind, node) (oarlock_finding{severity="warning", kind!~"dead_node|lost_node|lost_group|full_disk|disk_limit_near"})
+        expr: max by (job, namespace, kind, node) (oarlock_finding{severity="warning", kind!~"dead_node|lost_node|lost_group|full_disk|disk_limit_near"})
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -152,7 +178,7 @@ groups:
           description: "Free space on that disk, or enlarge it."
 
       - alert: OarlockSlowLogSyncs
-        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(oarlock_log_sync_seconds_bucket[5m]))) > 0.5
+        expr: histogram_quantile(0.99, sum by (job, namespace, instance, le) (rate(oarlock_log_sync_seconds_bucket[5m]))) > 0.5
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -161,7 +187,7 @@ groups:
 
       # Restarting each of three nodes once causes fewer changes.
       - alert: OarlockFrequentElections
-        expr: max by (job, group) (increase(oarlock_leader_changes_total[15m])) > 6
+        expr: max by (job, namespace, group) (increase(oarlock_leader_changes_total[15m])) > 6
         for: 1m
         labels: { severity: warning }
         annotations:
@@ -177,14 +203,14 @@ groups:
           description: "Spread the clients over the nodes, or look for leaked connections with CLIENT LIST."
 
       - alert: OarlockFailedLogins
-        expr: sum by (job) (increase(oarlock_failed_logins_total[10m])) > 20
+        expr: sum by (job, namespace) (increase(oarlock_failed_logins_total[10m])) > 20
         labels: { severity: warning }
         annotations:
           summary: "More than 20 logins have failed in ten minutes."
           description: "The nodes' logs name the addresses, and ACL LOG the users."
 
       - alert: OarlockBackupOverdue
-        expr: time() - max by (job) (oarlock_backup_last_success_timestamp_seconds) > 2 * max by (job) (oarlock_backup_period_seconds)
+        expr: time() - max by (job, namespace) (oarlock_backup_last_success_timestamp_seconds) > 2 * max by (job, namespace) (oarlock_backup_period_seconds)
         for: 30m
         labels: { severity: warning }
         annotations:

@@ -395,3 +395,35 @@ tests:
             exp_annotations:
               summary: "The gateway a cannot serve its clients."
               description: "If it runs, its /readyz says why."
+
+  # Two clusters in one job of any name. The first loses its leader, and then the pods of both vanish.
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_has_leader{job="pods",namespace="shop",instance="a",group="1"}'
+        values: 1 1 0x3 stale
+      - series: 'oarlock_has_leader{job="pods",namespace="shop",instance="b",group="1"}'
+        values: 1x5 stale
+      - series: 'oarlock_cluster_info{job="pods",namespace="shop",instance="a",cluster_id="7"}'
+        values: 1x5 stale
+      - series: 'oarlock_cluster_info{job="pods",namespace="shop",instance="b",cluster_id="8"}'
+        values: 1x5 stale
+      - series: 'oarlock_ready{job="pods",namespace="shop",instance="b"}'
+        values: 1x5 stale
+      - series: 'oarlock_ready{job="pods",namespace="other",instance="c"}'
+        values: 1x20
+    alert_rule_test:
+      - alertname: OarlockNoLeader
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: { job: "pods", namespace: "shop", cluster_id: "7", severity: "critical" }
+            exp_annotations:
+              summary: "No node reaches a leader in 1 of the groups."
+              description: "Run `oarlock health`, which says what to do."
+      - { alertname: OarlockAllNodesDown, eval_time: 5m }
+      - alertname: OarlockAllNodesDown
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: "pods", namespace: "shop", severity: "critical" }
+            exp_annotations:
+              summary: "Prometheus reaches no node of the cluster."
+              description: "Check that the nodes run, with --http-addr."

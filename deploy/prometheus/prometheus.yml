@@ -1,5 +1,5 @@
-# Scrapes three nodes that run with `--http-addr 10.0.0.N:7201`. Give each cluster a job whose name
-# begins with `oarlock`: the alerts and the dashboard tell clusters apart by their jobs.
+# Scrapes three nodes that run with `--http-addr 10.0.0.N:7201`. Give each cluster a job of its own: the dashboard
+# tells clusters apart by their jobs. If its name begins with `oarlock`, the alerts also miss a node that has never run.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -12,6 +12,7 @@ use oarlock_cli::{open_files, size};
 use oarlock_server::{Error, Gateway, GatewayConfig, Handle};
 
 use crate::cmd::shared::process::logging::{self, LogArgs};
+use crate::cmd::shared::process::readiness;
 use crate::cmd::shared::process::{memory, stop};
 use crate::cmd::shared::settings;
 
@@ -81,6 +82,6 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         .context("cannot listen for signals")?;
     match Gateway::start_with(config, handle) {
         Err(Error::Config(why)) => Err(Failure(WRONG_USAGE, why).into()),
-        started => Ok(started?.wait()?),
+        started => Ok(started.inspect(|_| readiness::announce())?.wait()?),
     }
 }

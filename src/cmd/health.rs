@@ -1,7 +1,9 @@
 //! `oarlock health`: prints the health that a node reports, and turns it into an exit code.
 
 use std::fmt::Write as _;
+use std::fs::File;
 use std::io::ErrorKind;
+use std::net::ToSocketAddrs as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
@@ -9,12 +11,17 @@ use oarlock_cli::access::{ADDR_VARIABLE, Access, Connector};
 use oarlock_cli::address::check_address;
 use oarlock_cli::exit::{KEYS_NOT_SERVED, NO_NODE_TO_SPARE, NoAnswer};
 use oarlock_cli::output::{json, say, write};
+use oarlock_rpc::Denial;
+use oarlock_rpc::tcp::TlsFiles;
 use oarlock_server::admin::messages::ask_status;
 use oarlock_server::health::assessment::{Health, State};
 use oarlock_server::health::calls::{HEALTH_TIMEOUT, ask_health, ask_stop_turn};
 use oarlock_server::health::finding::{listed, name_of};
 
 use crate::cmd::shared::no_answer::no_answer;
+
+/// The node's certificate, in the settings that `oarlock init` writes.
+const INSTALLED_CERTIFICATE: &str = "/etc/oarlock/node.crt";
 
 /// The pause between two questions for a turn to stop.
 const TURN_PAUSE: Duration = Duration::from_millis(250);
@@ -57,6 +64,9 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
 
     let connector = args.access.anonymous_connector()?;
     let mut result = ask(&args.addr[0], &connector);
+    if connector.is_plain() {
+        result = result.or_else(|error| ask_own_node(&args.addr[0], error));
+    }
     for addr in &args.addr[1..] {
         result = result.or_else(|_| ask(addr, &connector));
     }
@@ -111,6 +121,24 @@ fn wait_for_turn(http_addr: &str, timeout: Duration) -> anyhow::Result<u8> {
         std::thread::sleep(TURN_PAUSE);
     }
     Ok(NO_NODE_TO_SPARE)
+}
+
+/// If `error` is the refusal of a node on this machine, asks again with TLS, and trusts that node's own certificate.
+fn ask_own_node(addr: &str, error: anyhow::Error) -> anyhow::Result<Health> {
+    let is_here = addr.to_socket_addrs().is_ok_and(|mut all| all.all(|it| it.ip().is_loopback()));
+    if !is_here || !error.is::<Denial>() {
+        return Err(error);
+    }
+    match File::open(INSTALLED_CERTIFICATE) {
+        Ok(_) => {
+            let trusted = TlsFiles::new(None, None, Some(INSTALLED_CERTIFICATE.into()));
+            Connector::new(None, Some(trusted)).and_then(|it| ask(addr, &it)).or(Err(error))
+        }
+        Err(why) if why.kind() == ErrorKind::PermissionDenied => {
+            Err(error.context("on a node, type `sudo oarlock health`"))
+        }
+        Err(_) => Err(error),
+    }
 }
 
 pub(super) fn ask(addr: &str, connector: &Connector) -> anyhow::Result<Health> {

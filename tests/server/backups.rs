@@ -213,3 +213,51 @@ fn empty_nodes_bootstrap_no_cluster_whose_backups_are_on_another_machine() {
         nodes.log(2).wait_for("whose backups may be on another machine");
     }
 }
+
+#[test]
+fn two_machines_have_each_backup_and_another_is_made_when_one_of_them_loses_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let shelves = [1, 2, 3].map(|id| dir.path().join(format!("backups-{id}")));
+    let through = shelves.clone().map(|shelf| {
+        fs::create_dir(&shelf).unwrap();
+        vec![
+            "env".to_owned(),
+            format!("OARLOCK_BACKUP_DIR={}", shelf.display()),
+            "OARLOCK_BACKUP_EVERY=365d".to_owned(),
+        ]
+    });
+    let mut nodes = Nodes::start_in(dir, Start { through, ..Start::default() });
+    let addr = nodes.client_addr(3);
+    let wait_for_holders = |expected: &[u64]| {
+        wait_for(&format!("backups at the nodes {expected:?}"), || {
+            let health: serde_json::Value =
+                serde_json::from_slice(&run(&["health", "--json", "--addr", &addr]).stdout).ok()?;
+            let places = health["backups"]["places"].as_array()?.iter();
+            let holders: Vec<_> = places
+                .filter(|it| it["backups"] == 1)
+                .filter_map(|it| it["node"].as_u64())
+                .collect();
+            (holders == expected && health["backups"]["from"].is_u64()).then_some(())
+        });
+    };
+    wait_for_holders(&[1, 2]);
+    let shown = run_ok(&["health", "--addr", &addr]);
+    assert!(shown.contains(&format!("backups-2 at node 2 ({})", nodes.client_addr(2))), "{shown}");
+
+    let backup = Path::new(&made_by(&nodes, 1)[0]).to_owned();
+    let bytes: u64 =
+        backup.read_dir().unwrap().map(|it| it.unwrap().metadata().unwrap().len()).sum();
+    assert!(bytes < 1 << 20, "an empty backup takes {bytes} bytes");
+    fs::rename(&backup, nodes.path().join("lost")).unwrap();
+    wait_for("a new backup", || (made_by(&nodes, 1).len() == 2).then_some(()));
+    wait_for_holders(&[1, 2]);
+
+    nodes.kill(2);
+    wait_for_holders(&[1, 3]);
+    let cure = format!("Node 2 is at {}.", nodes.client_addr(2));
+    wait_for("its address", || {
+        String::from_utf8_lossy(&run(&["health", "--addr", &addr]).stdout)
+            .contains(&cure)
+            .then_some(())
+    });
+}

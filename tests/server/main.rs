@@ -22,6 +22,7 @@
 //! - `backups`: `oarlock backup`, of a store that is written to; and backups on a schedule.
 //! - `backup_readers`: which other users may read backups.
 //! - `restores`: the archived log, `oarlock backup list`, searches of the log, and `oarlock restore`.
+//! - `buckets`: backups and the archive in S3 servers that fail, and a stand-by.
 //! - `migration`: `oarlock import` and `oarlock export`.
 //! - `bench`: `oarlock bench`, on a cluster, and on a store that forgets.
 //! - `garbage`: arbitrary bytes on a node's ports.
@@ -50,6 +51,7 @@ mod backlogs;
 mod backup_readers;
 mod backups;
 mod bench;
+mod buckets;
 mod caching;
 mod clients;
 mod cluster;

@@ -38,6 +38,18 @@ storage:
   className: ""
 
 backups:
+  # Back up to S3-compatible storage. That needs no volume, and turns the backups on.
+  bucket:
+    # s3://BUCKET/PREFIX
+    address: ""
+    # The default is Amazon's.
+    endpoint: ""
+    region: ""
+    # A secret whose key `credentials` has the form of ~/.aws/credentials. The pods take a new one without a restart.
+    existingSecret: ""
+    # Whether that secret also has the authority of the endpoint's certificate, as `ca.crt`.
+    hasAuthority: false
+  # Or back up to volumes.
   enabled: false
   every: 1h
   keep: 24
@@ -53,7 +65,7 @@ restore:
   # A new name restores the backups once, into the directory `restored-NAME`. Keep it: it says which data the pods
   # serve. `none` goes back to the data from before all restores.
   name: ""
-  # The backups' directory, or one backup in it.
+  # The backups' directory, or one backup in it. With a bucket, /backups stands for its address.
   source: /backups
   # As the flags of `oarlock restore`. Write numbers in quotes, or give them with --set-string.
   until: ""
@@ -70,6 +82,23 @@ terminationGracePeriodSeconds: 86400
 # Further flags and variables of `oarlock serve`.
 extraArgs: []
 extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# Listen on IPv6 too. A cluster without IPv4 needs that.
+ipv6: false
+# The end of the services' full names, for the certificate.
+clusterDomain: cluster.local
+
+# The clients' service.
+service:
+  type: ClusterIP
+  annotations: {}
+
+# For the Prometheus Operator, which may select it by its labels.
+podMonitor:
+  enabled: false
+  labels: {}
 
 resources:
   requests: {cpu: 500m, memory: 1Gi}

@@ -17,6 +17,7 @@ use oarlock_raft::PeerId;
 use oarlock_rpc::ReplySlot;
 use oarlock_shards::GroupId;
 use oarlock_shards::node::{Overview, ShardedNode, Tenure};
+use oarlock_storage::inspect;
 use parking_lot::Mutex;
 
 use super::assessment::Health;
@@ -51,6 +52,8 @@ pub(crate) struct Notes {
     /// See [`NodeReport::apart`].
     pub(crate) apart: BTreeSet<u64>,
     pub(crate) restorable: Option<Restorable>,
+    pub(crate) snapshot_bytes: u64,
+    pub(crate) cluster_id: u64,
 }
 
 /// A metric without labels.
@@ -113,6 +116,7 @@ impl Monitor {
             let figures = front.upgrade().map(|front| front.figures()).unwrap_or_default();
             notes.resources.clients = figures.clients;
             notes.resources.resident_bytes = figures.resident_bytes;
+            notes.snapshot_bytes = inspect::snapshot_bytes_in(&dir);
             if let Ok(disk) = rustix::fs::statvfs(&dir) {
                 notes.resources.disk_bytes = disk.f_blocks.saturating_mul(disk.f_frsize);
                 notes.resources.disk_free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
@@ -231,7 +235,15 @@ impl Monitor {
             (group, report_of(&server, self.groups.tenure(GroupId(group))))
         };
         let Notes {
-            findings, advice, resources, listing, replace_after, lacks_zone, apart, ..
+            findings,
+            advice,
+            resources,
+            listing,
+            replace_after,
+            lacks_zone,
+            apart,
+            snapshot_bytes,
+            ..
         } = self.notes();
         let now = Instant::now();
         let (stop_stage, asks_to_stop) = self.stop_turn.lock().report(now);
@@ -254,6 +266,7 @@ impl Monitor {
             replace_after,
             lacks_zone,
             apart,
+            snapshot_bytes,
         }
     }
 

@@ -47,6 +47,8 @@ pub(crate) struct NodeReport {
     /// The nodes that only seem dead or lost, because they are on two sides of a refusal. One of
     /// `findings` says so.
     pub(crate) apart: BTreeSet<u64>,
+    /// The length of the snapshots in its directory, also of one that it is getting.
+    pub(crate) snapshot_bytes: u64,
 }
 
 impl NodeReport {

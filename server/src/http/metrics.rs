@@ -175,6 +175,8 @@ impl Scrape {
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let identity = vec![("node", node.to_string()), ("version", version)];
         out.gauges("node_info", "This node's id and version", [(identity, 1)])?;
+        let cluster = vec![("cluster_id", self.notes.cluster_id.to_string())];
+        out.gauges("cluster_info", "The id of this node's cluster", [(cluster, 1)])?;
         out.readiness(readiness.is_ready, None)?;
         let may_stop = verdict.may_stop_one_more.into();
         out.gauge("may_stop_one_more", "1 if any one node may be stopped", may_stop)?;

@@ -102,6 +102,7 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
         archiving.map_err(|reason| Error::io("cannot start the thread for the archive", reason))?;
     let groups = Groups::open(config, &own, &list, cluster, persister, &schedule)?;
     let monitor = Monitor::new(own.id, Arc::clone(&groups), Arc::clone(&rounds));
+    monitor.add_source(move |notes| notes.cluster_id = identity.cluster_id);
     let reporter =
         Arc::new(Reporter { monitor: Arc::clone(&monitor), schedule, tls_address: tls.address() });
     let prober = Prober { identity, secret: config.secret.clone() };

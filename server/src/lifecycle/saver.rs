@@ -92,5 +92,10 @@ fn write_keys(dir: &Path, file: &File, on_progress: &dyn Fn()) -> io::Result<()>
     if exported.misfits.newest || exported.misfits.redis_7_0 {
         log::warn!("some servers cannot load a stream in the RDB file; see `oarlock export --for`");
     }
+    if exported.misfits.all_but_redis_7_4 {
+        log::warn!(
+            "the RDB file has expiring fields, which only Redis 7.4 and later load; for Valkey, use `oarlock export --for`"
+        );
+    }
     Ok(())
 }

@@ -7,13 +7,13 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use anyhow::{Context as _, anyhow};
-use oarlock_cli::exit::UselessToRestart;
+use oarlock_cli::exit::{Failure, UselessToRestart, WRONG_USAGE};
 use oarlock_cli::open_files;
 use oarlock_server::{Config, Error, Handle, Membership, Server};
 use oarlock_shards::node::group_dirs;
 
 pub(crate) use self::args::Args;
-use crate::cmd::shared::process::{logging, memory, stop};
+use crate::cmd::shared::process::{logging, memory, readiness, stop};
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let _allocator = memory::settle(args.memory);
@@ -38,7 +38,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     stop::at_requests(handle.clone(), args.stop_with_stdin, finishes_start)
         .context("cannot listen for signals")?;
 
-    let ended = Server::start_with(config, handle.clone()).and_then(Server::wait);
+    let started = Server::start_with(config, handle.clone());
+    let ended = started.inspect(|_| readiness::announce()).and_then(Server::wait);
     #[cfg(feature = "stages")]
     write_stages();
     drop(logging);
@@ -66,6 +67,9 @@ fn warn_of_ignored_variables(config: &Config) {
 
 /// Gives `error` the type by which the exit code is chosen.
 fn with_exit_code(error: Error) -> anyhow::Error {
+    if let Error::Config(why) = error {
+        return Failure(WRONG_USAGE, why).into();
+    }
     let is_restart_useless = error.is_restart_useless();
     let error = anyhow::Error::from(error);
     if is_restart_useless { UselessToRestart(format!("{error:#}")).into() } else { error }

@@ -52,6 +52,15 @@ pub fn newest_snapshot_bytes(dir: &Path) -> Result<u64, StorageError> {
     parts.into_iter().flatten().map(len).sum()
 }
 
+/// The length of all files of snapshots in `dir`, also of those that are being written.
+#[doc(hidden)]
+pub fn snapshot_bytes_in(dir: &Path) -> u64 {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let of_snapshots =
+        entries.filter(|entry| entry.file_name().to_string_lossy().contains(".snap"));
+    of_snapshots.filter_map(|entry| Some(entry.metadata().ok()?.len())).sum()
+}
+
 /// The defects of the snapshot file `name`, which must belong to the cluster `cluster_id`.
 pub(super) fn defects_of_snapshot(
     files: &Files,

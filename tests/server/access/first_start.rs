@@ -68,6 +68,7 @@ fn the_users_of_the_file_come_before_any_client_and_only_once_and_changes_are_lo
         ("user a on >tiger +@all\nuser a off", "line 2 repeats"),
         ("user a on >tiger +gte", "line 1: Unknown command"),
         ("", "add the line `user admin on"),
+        ("user a on >tiger #the admin", "put a blank after its #"),
         ("user >tiger on", "line 1 has a password in place"),
     ] {
         fs::write(&file, text).unwrap();
@@ -130,7 +131,7 @@ fn an_open_cluster_of_groups_is_named_and_the_file_closes_it() {
     wait_for("the advice", || is_open().then_some(()));
 
     let file = nodes.path().join("users.acl");
-    fs::write(&file, "user admin on >tiger ~* &* +@all").unwrap();
+    fs::write(&file, "user admin on >tiger ~* &* +@all # off on Sundays").unwrap();
     nodes.add_args(&["--users-file", file.to_str().unwrap()]);
     nodes.terminate(2);
     nodes.start_node(2);

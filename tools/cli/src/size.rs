@@ -7,7 +7,7 @@ pub fn parse(text: &str) -> Result<usize, String> {
     let (number, unit) = text.split_at(digits);
 
     let unit = unit.trim().to_ascii_lowercase();
-    let unit = unit.strip_suffix("ib").or(unit.strip_suffix('b')).unwrap_or(&unit);
+    let unit = unit.strip_suffix("ib").or(unit.strip_suffix(['b', 'i'])).unwrap_or(&unit);
     let shift = match unit {
         "k" => 10,
         "m" => 20,
@@ -28,6 +28,7 @@ mod tests {
     fn sizes_have_a_unit() {
         assert_eq!(parse("256M"), Ok(256 << 20));
         assert_eq!(parse("4 GiB"), parse("4g"));
+        assert_eq!(parse("2Gi"), Ok(2 << 30));
         for wrong in ["", "256", "M", "-1M", "1.5G", "99999999999999T", "5 apples"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }

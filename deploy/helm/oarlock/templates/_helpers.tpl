@@ -32,7 +32,7 @@ app.kubernetes.io/name: {{ include "oarlock.name" . }}
 $(POD).{{ include "oarlock.name" . }}-nodes.$(NAMESPACE).svc
 {{- end -}}
 
-{{/* What both containers have. It ends within the list `env`. */}}
+{{/* What both containers have. */}}
 {{- define "oarlock.container" -}}
 image: {{ print .Values.image.repository ":" (.Values.image.tag | default .Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
@@ -50,9 +50,44 @@ volumeMounts:
   {{- if .Values.backups.enabled }}
   - {name: backups, mountPath: /backups}
   {{- end }}
+  {{- with .Values.extraVolumeMounts }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
 env:
   - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
   - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+  # As variables, these also serve the tools under `kubectl exec`.
+  {{- if .Values.tls.enabled }}
+  - {name: OARLOCK_TLS_CERT, value: /etc/oarlock/node.crt}
+  - {name: OARLOCK_TLS_KEY, value: /etc/oarlock/node.key}
+  {{- end }}
+  {{- with .Values.backups.bucket }}
+  {{- with .endpoint }}
+  - {name: OARLOCK_S3_ENDPOINT, value: {{ quote . }}}
+  {{- end }}
+  {{- with .region }}
+  - {name: OARLOCK_S3_REGION, value: {{ quote . }}}
+  {{- end }}
+  {{- if .existingSecret }}
+  - {name: OARLOCK_S3_KEYS_FILE, value: /etc/oarlock/s3-keys}
+  {{- end }}
+  {{- if .hasAuthority }}
+  - {name: OARLOCK_S3_CA, value: /etc/oarlock/s3-ca.crt}
+  {{- end }}
+  {{- end }}
+  {{- with .Values.extraEnv }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- end -}}
+
+{{/* The names that a certificate needs, one a line: those of the pods, and those by which applications dial the service. */}}
+{{- define "oarlock.hosts" -}}
+{{- $name := include "oarlock.name" . -}}
+*.{{ $name }}-nodes.{{ .Release.Namespace }}.svc
+{{ $name }}
+{{ $name }}.{{ .Release.Namespace }}
+{{ $name }}.{{ .Release.Namespace }}.svc
+{{ $name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
 {{- define "oarlock.claim" -}}

@@ -15,9 +15,7 @@ spec:
   # Tools in a pod show this certificate where clients need one.
   usages: [digital signature, server auth, client auth]
   dnsNames:
-    - "*.{{ $name }}-nodes.{{ .Release.Namespace }}.svc"
-    - {{ $name }}.{{ .Release.Namespace }}.svc
-    {{- range .Values.tls.extraNames }}
+    {{- range concat (include "oarlock.hosts" . | splitList "\n") .Values.tls.extraNames }}
     - {{ quote . }}
     {{- end }}
 {{- end }}

@@ -28,8 +28,16 @@
   {{- end -}}
 {{- end -}}
 
-{{- if and (or $restore .Values.backups.existingClaim) (not .Values.backups.enabled) -}}
-  {{- fail "restore.name and backups.existingClaim need backups.enabled=true" -}}
+{{- with .Values.backups -}}
+  {{- if and (not .enabled) (or .existingClaim (and $restore (not .bucket.address))) -}}
+    {{- fail "backups.existingClaim, and restore.name without a bucket, need backups.enabled=true" -}}
+  {{- end -}}
+  {{- if and (not .bucket.address) (or .bucket.endpoint .bucket.existingSecret) -}}
+    {{- fail "no bucket is used without backups.bucket.address" -}}
+  {{- end -}}
+  {{- if and .bucket.hasAuthority (not .bucket.existingSecret) -}}
+    {{- fail "backups.bucket.hasAuthority needs backups.bucket.existingSecret" -}}
+  {{- end -}}
 {{- end -}}
 {{- with .Values.restore -}}
   {{- if and (or .until .clusterId) (not .name) -}}

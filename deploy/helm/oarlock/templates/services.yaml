@@ -22,7 +22,12 @@ metadata:
   name: {{ include "oarlock.name" . }}
   labels:
     {{- include "oarlock.selector" . | nindent 4 }}
+  {{- with .Values.service.annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
+  type: {{ .Values.service.type }}
   # Some commands name another connection of the same program, which must be at the same node.
   sessionAffinity: ClientIP
   selector:

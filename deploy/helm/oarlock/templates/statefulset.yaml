@@ -3,6 +3,9 @@
 {{- $tls := .Values.tls -}}
 {{- $checksClients := ne $tls.clientCertificates "ignored" -}}
 {{- $backups := .Values.backups -}}
+{{- $bucket := $backups.bucket.address -}}
+{{- $source := and (eq .Values.restore.source "/backups") $bucket | default .Values.restore.source -}}
+{{- $anyHost := .Values.ipv6 | ternary "[::]" "0.0.0.0" -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -55,14 +58,21 @@ spec:
       initContainers:
         - name: restore
           {{- include "oarlock.container" . | nindent 10 }}
-          # One pod restores, and the others join it. The mark lies beside the backups, so that this pod too
-          # joins if it later loses its data volume.
+          # One pod restores, and the others join it. So does this pod if it later loses its data volume: a mark on
+          # the backups' volume says so, or else another pod that serves.
           command:
             - sh
             - -ec
             - |
               [ "$POD" = {{ $name }}-{{ int .Values.restore.pod }} ] || exit 0
-              mark=/backups/.restored-{{ $restore }}
+              mark={{ $backups.enabled | ternary "/backups" "/var/lib/oarlock" }}/.restored-{{ $restore }}
+              {{- if not $backups.enabled }}
+              {{- range until (int .Values.replicas) }}
+              code=0
+              oarlock health --addr={{ $name }}-{{ . }}.{{ $name }}-nodes:7001 >/dev/null 2>&1 || code=$?
+              case $code in 0 | 8 | 9) touch $mark ;; esac
+              {{- end }}
+              {{- end }}
               if [ -e $mark ] || [ -e {{ include "oarlock.dir" . }} ]; then
                 echo "{{ $restore }} was restored before; another restore needs another restore.name"
               else
@@ -71,7 +81,7 @@ spec:
               [ -e $mark ] || touch $mark
             - restore
           args:
-            - {{ quote .Values.restore.source }}
+            - {{ quote $source }}
             {{- include "oarlock.place" . | nindent 12 }}
             {{- with .Values.restore.until }}
             - --until={{ . }}
@@ -96,23 +106,15 @@ spec:
       containers:
         - name: oarlock
           {{- include "oarlock.container" . | nindent 10 }}
-            {{- if $tls.enabled }}
-            # As variables, these also serve the tools under `kubectl exec`.
-            - {name: OARLOCK_TLS_CERT, value: /etc/oarlock/node.crt}
-            - {name: OARLOCK_TLS_KEY, value: /etc/oarlock/node.key}
-            {{- end }}
-            {{- with .Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
           args:
             - serve
             {{- include "oarlock.place" . | nindent 12 }}
             - --members-file=/etc/oarlock/members
             # The least size. A new cluster waits for all listed pods.
             - --expect=3
-            - --listen-host=0.0.0.0
-            - --sentinel-addr=0.0.0.0:26379
-            - --http-addr=0.0.0.0:7201
+            - --listen-host={{ $anyHost }}
+            - --sentinel-addr={{ $anyHost }}:26379
+            - --http-addr={{ $anyHost }}:7201
             - --secret-file=/etc/oarlock/secret
             - --users-file=/etc/oarlock/users.acl
             {{- if $checksClients }}
@@ -122,8 +124,8 @@ spec:
             {{- if and $tls.enabled $tls.allowPlaintext }}
             - --tls-addr={{ include "oarlock.clientHost" . }}:7002
             {{- end }}
-            {{- if $backups.enabled }}
-            - --backup-dir=/backups
+            {{- if or $bucket $backups.enabled }}
+            - {{ print "--backup-dir=" ($bucket | default "/backups") | quote }}
             - --backup-every={{ $backups.every }}
             - --backup-keep={{ int $backups.keep }}
             {{- if not $backups.archive }}
@@ -184,6 +186,15 @@ spec:
                     - {key: ca.crt, path: ca.crt}
                     {{- end }}
               {{- end }}
+              {{- with $backups.bucket.existingSecret }}
+              - secret:
+                  name: {{ quote . }}
+                  items:
+                    - {key: credentials, path: s3-keys}
+                    {{- if $backups.bucket.hasAuthority }}
+                    - {key: ca.crt, path: s3-ca.crt}
+                    {{- end }}
+              {{- end }}
             # 0440
             defaultMode: 288
         # For tools such as `oarlock backup list`.
@@ -191,6 +202,9 @@ spec:
         {{- with $backups.existingClaim }}
         - name: backups
           persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - metadata:

@@ -36,7 +36,9 @@ impl FirstUsers {
         let own_password = own_password.as_deref();
         let mut users: Vec<(String, &str, Vec<&str>)> = Vec::new();
         for (number, line) in (1..).zip(text.split(['\n', '\r'])) {
-            match line.split_whitespace().collect::<Vec<_>>()[..] {
+            // Only a lone `#` begins a comment after a rule. Another word may be a hash that was cut short.
+            let words: Vec<_> = line.split_whitespace().take_while(|word| *word != "#").collect();
+            match words[..] {
                 [] => {}
                 [first, ..] if first.starts_with('#') => {}
                 ["user", name, ..] if is_password(name.as_bytes()) => {
@@ -83,7 +85,12 @@ impl FirstUsers {
             if error.contains("no user that can run ACL SETUSER") {
                 return Err("it has no user that can change users; add the line `user admin on >PASSWORD ~* &* +@all`".to_owned());
             }
-            Err(format!("{place}: {}", error.rsplit("': ").next().unwrap_or_default()))
+            let hint = if error.contains("password hash") {
+                ". If that is a comment, put a blank after its #"
+            } else {
+                ""
+            };
+            Err(format!("{place}: {}{hint}", error.rsplit("': ").next().unwrap_or_default()))
         };
         let users = users.iter().map(check).collect::<Result<_, _>>()?;
 

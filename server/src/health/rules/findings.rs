@@ -357,11 +357,41 @@ impl Fault<'_> {
                 "needs more than half a second for a write to its log".to_owned(),
                 "Check its disk, and the other programs that use that disk.",
             ),
+            _ if self.is_joining(node) => finding(
+                format!("is joining, and {}", self.progress_of(node)),
+                "It needs nothing but time. If these figures stand still, check its network and its disk.",
+            ),
             _ => finding(
                 format!("is more than three seconds behind the other members{in_groups}"),
                 "After a restart it catches up by itself. If this lasts, check its processor, its \
                  disk and its network.",
             ),
+        }
+    }
+
+    /// Whether `node` has no vote in the first group yet, or none of its data.
+    fn is_joining(&self, node: u64) -> bool {
+        let member = self
+            .affected
+            .iter()
+            .find(|group| group.id == FIRST)
+            .and_then(|group| group.member(node));
+        let is_empty =
+            self.picture.status(node, FIRST).is_some_and(|status| status.last_applied == 0);
+        member.is_some_and(|member| member.role == MemberRole::Learner || is_empty)
+    }
+
+    /// How much the joining `node` has of the first group, as a predicate.
+    fn progress_of(&self, node: u64) -> String {
+        let applied = self.picture.status(node, FIRST).map_or(0, |status| status.last_applied);
+        let received_mib =
+            self.picture.report(node).map_or(0, |report| report.snapshot_bytes >> 20);
+        let furthest = self.picture.statuses(FIRST).max_by_key(|status| status.last_applied);
+        let (last, data_mib) =
+            furthest.map_or((0, 0), |status| (status.last_applied, status.data_bytes >> 20));
+        match applied {
+            0 => format!("has {received_mib} MiB of a snapshot with {data_mib} MiB of data"),
+            _ => format!("has applied {applied} of {last} entries"),
         }
     }
 

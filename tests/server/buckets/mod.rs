@@ -1,0 +1,396 @@
+//! Backups and the archive in a bucket, as `docs/operate/buckets.md` describes them.
+
+mod servers;
+mod standby;
+
+use std::process::Output;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{JoinHandle, sleep};
+use std::time::{Duration, Instant, SystemTime};
+
+use redis::Commands as _;
+use serde_json::Value;
+
+use self::servers::{ADDRESS, Fault, KEY_ID, Kind, SECRET, Server};
+use crate::expiry::clock_ahead_by;
+use crate::processes::{Nodes, Start, oarlock, redis_at, run, run_ok, wait_for};
+
+/// Three nodes with a bucket.
+struct Site {
+    nodes: Nodes,
+    server: Server,
+}
+
+impl Site {
+    /// Returns once the bucket has the first backup.
+    fn start(kind: Kind, flags: &str) -> Self {
+        let server = Server::start(kind);
+        let mut args = server.flags();
+        args.extend(
+            ["--backup-dir", ADDRESS].into_iter().chain(flags.split(' ')).map(str::to_owned),
+        );
+        let nodes =
+            Nodes::start_in(tempfile::tempdir().unwrap(), Start { args, ..Start::default() });
+        nodes.wait_for_bootstrap();
+        wait_for("a backup", || server.names("/backups/").pop());
+        Self { nodes, server }
+    }
+
+    fn tool(&self, words: &[&str]) -> Output {
+        oarlock(words).args(self.server.flags()).output().unwrap()
+    }
+
+    /// The arguments that restore the bucket into the place of the new node `id`.
+    fn restore_args(&self, id: usize) -> Vec<String> {
+        let Self { nodes, server } = self;
+        let flags = [
+            format!("--id={id}"),
+            format!("--dir={}", nodes.dir_of(id).display()),
+            format!("--peer-addr={}", nodes.peer_addr(id)),
+            format!("--client-addr={}", nodes.client_addr(id)),
+        ];
+        [vec!["restore".to_owned(), ADDRESS.to_owned()], flags.into(), server.flags()].concat()
+    }
+
+    /// Restores into a new place, which it returns with the number of keys; or else all that the command has said.
+    fn restore(&mut self, flags: &[&str]) -> Result<(usize, usize), String> {
+        let id = self.nodes.new_place();
+        let output = oarlock(self.restore_args(id)).args(flags).output().unwrap();
+        let said = said(&output);
+        if output.status.success() { Ok((id, restored_keys(&said))) } else { Err(said) }
+    }
+
+    fn health(&self, id: usize) -> Value {
+        let output = run(&["health", "--json", "--addr", &self.nodes.client_addr(id)]);
+        serde_json::from_slice(&output.stdout).unwrap_or_default()
+    }
+
+    fn wait_for_finding(&self, kind: &str, words: &str) {
+        let is_it =
+            |it: &Value| it["kind"] == kind && it["sentence"].as_str().unwrap().contains(words);
+        wait_for(&format!("{kind}: {words}"), || {
+            self.health(1)["findings"].as_array()?.iter().any(is_it).then_some(())
+        });
+    }
+
+    fn wait_until_well(&self) {
+        wait_for("no finding", || self.health(1)["findings"].as_array()?.is_empty().then_some(()));
+    }
+
+    fn operate(&self, id: usize, line: &str) {
+        run_ok(&[line.split(' ').collect(), vec!["--addr", &self.nodes.client_addr(id)]].concat());
+    }
+
+    fn lose_all_machines(&mut self) {
+        (1..=3).for_each(|id| self.nodes.signal(id, rustix::process::Signal::KILL));
+        (1..=3).for_each(|id| self.nodes.kill(id));
+    }
+
+    /// Writes `count` further keys, and waits until the bucket has an object without writes after them.
+    fn write_and_wait(&self, count: usize) {
+        let mut redis = self.nodes.redis(1);
+        let first: usize = wait_for("the size", || redis::cmd("DBSIZE").query(&mut redis).ok());
+        (first..first + count).for_each(|key| redis.set(key, "v").unwrap());
+        let now = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
+        wait_for("the archive", || {
+            let dir = tempfile::tempdir().unwrap();
+            let output = self.tool(&[
+                "restore",
+                ADDRESS,
+                "--until",
+                &now,
+                "--dir",
+                dir.path().to_str().unwrap(),
+            ]);
+            output.status.success().then_some(())
+        });
+    }
+}
+
+fn said(output: &Output) -> String {
+    String::from_utf8_lossy(&[&*output.stdout, &output.stderr].concat()).into_owned()
+}
+
+fn restored_keys(said: &str) -> usize {
+    let (_, rest) = said.split_once("restored: ").expect(said);
+    rest.split(' ').next().unwrap().parse().unwrap()
+}
+
+/// Writes the keys 0, 1, 2, … one after the other.
+struct Writer {
+    is_over: Arc<AtomicBool>,
+    thread: JoinHandle<Vec<SystemTime>>,
+}
+
+impl Writer {
+    fn start(addr: &str) -> Self {
+        let mut redis = redis_at(addr);
+        let is_over = Arc::new(AtomicBool::new(false));
+        let ends = is_over.clone();
+        let thread = std::thread::spawn(move || {
+            let mut moments = Vec::new();
+            while !ends.load(Ordering::SeqCst) {
+                if redis.set::<_, _, ()>(moments.len(), "v").is_ok() {
+                    moments.push(SystemTime::now());
+                }
+                sleep(Duration::from_millis(5));
+            }
+            moments
+        });
+        Self { is_over, thread }
+    }
+
+    /// When each key was answered.
+    fn end(self) -> Vec<SystemTime> {
+        self.is_over.store(true, Ordering::SeqCst);
+        self.thread.join().unwrap()
+    }
+}
+
+const PROMISED_LAG: Duration = Duration::from_secs(5);
+
+fn all_machines_are_lost(kind: Kind) {
+    let mut site = Site::start(kind, "--backup-every 365d --snapshot-log-bytes 65536");
+    site.server.set(Fault::Slow(Duration::from_millis(50)));
+    let leader = site.nodes.leader();
+    let other = leader % 3 + 1;
+    let writer = Writer::start(&site.nodes.client_addr(other));
+    for line in ["group replicas 2", "group add", "group add"] {
+        site.operate(other, line);
+    }
+    site.nodes.kill(leader);
+    site.nodes.start_node(leader);
+    site.operate(other, "group remove 2");
+    sleep(PROMISED_LAG + Duration::from_secs(1));
+    let lost_at = SystemTime::now();
+    site.lose_all_machines();
+    let moments = writer.end();
+    site.server.set(Fault::None);
+
+    let due = moments.partition_point(|moment| *moment < lost_at - PROMISED_LAG);
+    let (id, keys) = site.restore(&[]).unwrap();
+    site.nodes.start_node(id);
+    let mut restored = site.nodes.redis(id);
+    let found: usize = wait_for("it serves", || restored.exists((0..due).collect::<Vec<_>>()).ok());
+    assert!(found == due && keys <= moments.len() + 1, "{found} of {due}, and {keys} in all");
+    site.nodes.kill(id);
+
+    let seed = fastrand::u64(..);
+    let mut random = fastrand::Rng::with_seed(seed);
+    let cluster = site.server.names("/group-3/")[0].split(['-', '/']).nth(1).unwrap().to_owned();
+    for key in std::iter::repeat_with(|| random.usize(..due)).take(10) {
+        let moment = humantime::format_rfc3339_micros(moments[key]).to_string();
+        let restored = site.restore(&["--until", &moment, "--cluster-id", &cluster]);
+        assert_eq!(restored.map(|(_, keys)| keys), Ok(key + 1), "seed {seed}");
+    }
+}
+
+#[test]
+#[ignore = "needs minio"]
+fn with_minio_a_lost_site_comes_back_with_its_writes_and_at_any_moment() {
+    all_machines_are_lost(Kind::Minio);
+}
+
+#[test]
+#[ignore = "needs garage"]
+fn with_garage_a_lost_site_comes_back_with_its_writes_and_at_any_moment() {
+    all_machines_are_lost(Kind::Garage);
+}
+
+fn the_bucket_fails(kind: Kind) {
+    let mut site = Site::start(kind, "--backup-every 365d --log-level debug");
+    let writer = Writer::start(&site.nodes.client_addr(1));
+    for (fault, words) in [
+        (Fault::Down, "no answer from http://127.0.0.1"),
+        (Fault::Refusal("507 Insufficient Storage", "XMinioStorageFull"), "507 XMinioStorageFull"),
+        (Fault::Refusal("503 Slow Down", "SlowDown"), "503 SlowDown"),
+        (Fault::Refusal("200 OK", "InternalError"), "200 InternalError"),
+    ] {
+        site.server.set(fault);
+        site.wait_for_finding("archive_failed", words);
+    }
+    site.server.set(Fault::Slow(Duration::from_secs(1)));
+    site.server.set_key_id(&KEY_ID.replace('0', "9"));
+    site.wait_for_finding("archive_failed", "answers 403");
+    site.server.set_key_id(KEY_ID);
+    site.wait_until_well();
+    site.server.set(Fault::None);
+    let written = writer.end().len();
+    site.write_and_wait(1);
+
+    site.lose_all_machines();
+    assert_eq!(site.restore(&[]).unwrap().1, written + 1);
+    for id in 1..=3 {
+        let log = site.nodes.log(id).text();
+        let secrets = [KEY_ID, &KEY_ID.replace('0', "9"), SECRET, "X-Amz-"];
+        assert!(secrets.iter().all(|secret| !log.contains(secret)), "{log}");
+    }
+}
+
+#[test]
+#[ignore = "needs minio"]
+fn with_minio_a_bucket_that_fails_is_a_finding_and_costs_no_write() {
+    the_bucket_fails(Kind::Minio);
+}
+
+#[test]
+#[ignore = "needs garage"]
+fn with_garage_a_bucket_that_fails_is_a_finding_and_costs_no_write() {
+    the_bucket_fails(Kind::Garage);
+}
+
+#[test]
+#[ignore = "needs garage"]
+fn an_object_that_is_damaged_or_missing_is_named_and_fails_the_restore() {
+    let mut site = Site::start(Kind::Garage, "--backup-every 365d");
+    (0..2).for_each(|_| site.write_and_wait(10));
+    let by_hand =
+        site.tool(&["backup", "s3://shop/site é+1/monday", "--addr", &site.nodes.client_addr(1)]);
+    assert!(by_hand.status.success(), "{by_hand:?}");
+    site.lose_all_machines();
+
+    let bucket = site.server.bucket();
+    let mut of_log = site.server.names("/log/");
+    // The newest object has no write.
+    bucket.delete(&of_log.split_off(of_log.len() - 1)).unwrap();
+    assert_eq!(site.restore(&[]).unwrap().1, 20);
+
+    let dir = site.nodes.path().join("monday").display().to_string();
+    let restore_by_hand = ["restore", "s3://shop/site é+1/monday", "--dir", &dir];
+    for name in [vec![of_log[of_log.len() - 2].clone()], site.server.names("monday/")].concat() {
+        let whole = bucket.get(&name).unwrap();
+        let mut flipped = whole.clone();
+        flipped[whole.len() / 2] ^= 1;
+        for content in [Some(&flipped[..]), Some(&whole[..whole.len() - 1]), Some(&[]), None] {
+            match content {
+                Some(content) => drop(bucket.put(&name, content).unwrap()),
+                None => bucket.delete(std::slice::from_ref(&name)).unwrap(),
+            }
+            let said = if name.starts_with("monday") {
+                let output = site.tool(&restore_by_hand);
+                assert_eq!(output.status.code(), Some(1), "{name}: {output:?}");
+                said(&output)
+            } else {
+                site.restore(&[]).unwrap_err()
+            };
+            let words = match content {
+                None if name.contains("/log/") => "group-1 lacks the entries",
+                None if name.contains("/backups/") => "has no backup",
+                _ => &name,
+            };
+            assert!(said.contains(words), "{name}: {said}");
+        }
+        bucket.put(&name, &whole).unwrap();
+    }
+    assert_eq!(restored_keys(&said(&site.tool(&restore_by_hand))), 20);
+}
+
+#[test]
+#[ignore = "needs garage"]
+fn a_backup_sends_only_what_has_changed_and_old_ones_go_with_their_chunks_and_their_log() {
+    const VALUE_BYTES: usize = 1 << 20;
+
+    let mut site =
+        Site::start(Kind::Garage, "--backup-every 4s --backup-keep 2 --snapshot-log-bytes 1048576");
+    let first_objects = site.server.names("/backups/");
+    assert!(
+        site.server.link.sent_bytes.load(Ordering::Relaxed) < 1 << 20,
+        "an empty backup is small"
+    );
+    let mut redis = site.nodes.redis(1);
+    for key in 0..30 {
+        let value: Vec<u8> =
+            std::iter::repeat_with(|| fastrand::u8(..)).take(VALUE_BYTES).collect();
+        redis.set::<_, _, ()>(key, value).unwrap();
+    }
+    let early_log = wait_for("the log", || site.server.names("/log/").into_iter().next());
+
+    let wait_for_backups = |count| {
+        for _ in 0..count {
+            let newest = site.server.names("/backups/").pop();
+            wait_for("a backup", || (site.server.names("/backups/").pop() != newest).then_some(()));
+        }
+    };
+    wait_for_backups(3);
+    let before = site.server.link.sent_bytes.load(Ordering::Relaxed);
+    site.write_and_wait(1);
+    wait_for_backups(2);
+    let sent_bytes = site.server.link.sent_bytes.load(Ordering::Relaxed) - before;
+    assert!(
+        sent_bytes < 15 * VALUE_BYTES as u64,
+        "two backups of 30 MiB have sent {sent_bytes} bytes"
+    );
+
+    redis::cmd("FLUSHALL").exec(&mut redis).unwrap();
+    site.write_and_wait(3);
+    run_ok(&["snapshot", "--addr", &site.nodes.client_addr(1)]);
+    wait_for("the removal of all that is old", || {
+        let objects = site.server.bucket().objects().unwrap();
+        let is_old = |name: &String| first_objects.contains(name) || *name == early_log;
+        let bytes: u64 = objects.iter().map(|object| object.bytes).sum();
+        (bytes < VALUE_BYTES as u64 && !objects.iter().any(|it| is_old(&it.name))).then_some(())
+    });
+    site.lose_all_machines();
+    assert_eq!(site.restore(&[]).unwrap().1, 3);
+}
+
+#[test]
+#[ignore = "needs garage"]
+fn an_idle_cluster_makes_no_requests_and_a_bucket_that_was_emptied_gets_a_backup() {
+    let mut site = Site::start(Kind::Garage, "--backup-every 365d");
+    site.write_and_wait(5);
+    let backups = &site.health(2)["backups"];
+    assert!(backups["from"].is_u64() && backups["places"][0]["place"] == ADDRESS, "{backups}");
+
+    let requests = || site.server.link.requests.load(Ordering::Relaxed);
+    let mut quiet = (requests(), Instant::now());
+    wait_for("ten seconds without a request", || {
+        if requests() != quiet.0 {
+            quiet = (requests(), Instant::now());
+        }
+        (quiet.1.elapsed() > Duration::from_secs(10)).then_some(())
+    });
+
+    // A node that starts looks at the bucket.
+    site.server.bucket().delete(&site.server.names("")).unwrap();
+    site.nodes.terminate(3);
+    site.nodes.start_node(3);
+    wait_for("a new backup", || site.server.names("/backups/").pop());
+    site.write_and_wait(1);
+    site.lose_all_machines();
+    assert_eq!(site.restore(&[]).unwrap().1, 6);
+
+    std::fs::remove_dir_all(site.nodes.dir_of(1)).unwrap();
+    site.nodes.start_node(1);
+    site.nodes.log(1).wait_for("bootstraps no new cluster beside the backups of cluster");
+}
+
+#[test]
+#[ignore = "needs minio and faketime"]
+fn a_tool_with_a_wrong_clock_reads_the_bucket_and_every_tool_takes_its_address() {
+    let site = Site::start(Kind::Minio, "--backup-every 365d");
+    site.write_and_wait(3);
+    let file = site.nodes.path().join("dump.rdb").display().to_string();
+    for (line, words) in [
+        (&["backup", "list", ADDRESS][..], "can be restored"),
+        (&["log", "verify", ADDRESS], "no damage"),
+        (
+            &["log", "dump", ADDRESS, "--find", "set 2"],
+            "restore 's3://shop/site é+1' --s3-endpoint",
+        ),
+        (&["export", &file, "--from", ADDRESS], "keys, of one moment"),
+    ] {
+        let output = site.tool(line);
+        assert!(output.status.success() && said(&output).contains(words), "{line:?}: {output:?}");
+    }
+
+    for seconds in [-7200, 7200] {
+        let mut command = crate::processes::program().through(clock_ahead_by(seconds)).command();
+        let output =
+            command.args(["log", "verify", ADDRESS]).args(site.server.flags()).output().unwrap();
+        assert!(output.status.success(), "{seconds}: {output:?}");
+    }
+    let wrong = site.tool(&["backup", "list", "s3://shop/elsewhere"]);
+    assert!(said(&wrong).contains("s3://shop/elsewhere has no backup"), "{wrong:?}");
+}

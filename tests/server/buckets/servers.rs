@@ -1,0 +1,215 @@
+//! Two S3 servers on loopback, and a link to them that can be slow or broken.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use oarlock_processes::Process;
+use oarlock_server::BucketOptions;
+use oarlock_server::backup::bucket::Bucket;
+use parking_lot::Mutex;
+
+use crate::processes::{free_ports, wait_for};
+
+pub(super) const KEY_ID: &str = "GK0123456789abcdef01234567";
+pub(super) const SECRET: &str = "5ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2";
+
+/// The prefix has letters that a signature must encode.
+pub(super) const ADDRESS: &str = "s3://shop/site é+1";
+
+#[derive(Clone, Copy)]
+pub(super) enum Kind {
+    Minio,
+    Garage,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) enum Fault {
+    #[default]
+    None,
+    /// Each request takes this much longer.
+    Slow(Duration),
+    Down,
+    /// Each `PUT` gets this status, and an error with this code.
+    Refusal(&'static str, &'static str),
+}
+
+#[derive(Default)]
+pub(super) struct Link {
+    pub(super) fault: Mutex<Fault>,
+    pub(super) requests: AtomicU64,
+    pub(super) sent_bytes: AtomicU64,
+}
+
+/// A server with the bucket `shop`. Dropping this value kills it.
+pub(super) struct Server {
+    _process: Process,
+    dir: tempfile::TempDir,
+    port: u16,
+    link_port: u16,
+    pub(super) link: Arc<Link>,
+}
+
+impl Server {
+    pub(super) fn start(kind: Kind) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let [port, other_port] = free_ports(2)[..] else { unreachable!() };
+        let process = match kind {
+            Kind::Minio => start_minio(dir.path(), port, other_port),
+            Kind::Garage => start_garage(dir.path(), port, other_port),
+        };
+        let link = Arc::<Link>::default();
+        let server =
+            Self { _process: process, dir, port, link_port: relay(port, link.clone()), link };
+        server.set_key_id(KEY_ID);
+        wait_for("the bucket", || server.bucket().folders().ok());
+        server
+    }
+
+    fn keys_file(&self) -> PathBuf {
+        self.dir.path().join("keys")
+    }
+
+    pub(super) fn set_key_id(&self, id: &str) {
+        let new = self.dir.path().join("keys.new");
+        fs::write(
+            &new,
+            format!(
+                "[default]\r\naws_access_key_id = {id}\r\naws_secret_access_key = {SECRET}\r\n"
+            ),
+        )
+        .unwrap();
+        fs::rename(new, self.keys_file()).unwrap();
+    }
+
+    /// The flags with which the program reaches the server over the link.
+    pub(super) fn flags(&self) -> Vec<String> {
+        vec![
+            format!("--s3-endpoint=http://127.0.0.1:{}", self.link_port),
+            format!("--s3-keys-file={}", self.keys_file().display()),
+        ]
+    }
+
+    /// What is at [`ADDRESS`], past the link.
+    pub(super) fn bucket(&self) -> Bucket {
+        let mut options = BucketOptions::default();
+        options.endpoint = Some(format!("http://127.0.0.1:{}", self.port));
+        options.keys_file = Some(self.keys_file());
+        Bucket::open(ADDRESS.as_ref(), &options).unwrap().with_patience(Duration::ZERO)
+    }
+
+    /// The names of the objects that have `part` in them.
+    pub(super) fn names(&self, part: &str) -> Vec<String> {
+        let objects = self.bucket().objects().unwrap().into_iter();
+        objects.map(|object| object.name).filter(|name| name.contains(part)).collect()
+    }
+
+    pub(super) fn set(&self, fault: Fault) {
+        *self.link.fault.lock() = fault;
+    }
+}
+
+fn start_minio(dir: &Path, port: u16, console_port: u16) -> Process {
+    fs::create_dir_all(dir.join("data/shop")).unwrap();
+    let mut command = Command::new("minio");
+    command.args(["server", "data", "--certs-dir=certs"]).current_dir(dir);
+    command.args([
+        format!("--address=127.0.0.1:{port}"),
+        format!("--console-address=127.0.0.1:{console_port}"),
+    ]);
+    command.envs([
+        ("MINIO_ROOT_USER", KEY_ID),
+        ("MINIO_ROOT_PASSWORD", SECRET),
+        ("MINIO_UPDATE", "off"),
+        ("MINIO_BROWSER", "off"),
+    ]);
+    Process::start(&mut command, dir.join("log")).unwrap()
+}
+
+fn start_garage(dir: &Path, port: u16, peer_port: u16) -> Process {
+    let settings = format!(
+        "metadata_dir = 'meta'\ndata_dir = 'data'\ndb_engine = 'sqlite'\nreplication_factor = 1\nrpc_secret = '{SECRET}'\n\
+         rpc_bind_addr = '127.0.0.1:{peer_port}'\nrpc_public_addr = '127.0.0.1:{peer_port}'\n\
+         [s3_api]\ns3_region = 'us-east-1'\napi_bind_addr = '127.0.0.1:{port}'\n"
+    );
+    fs::write(dir.join("garage.toml"), settings).unwrap();
+    let garage = |line: &str| {
+        let mut command = Command::new("garage");
+        command.args(["--config", "garage.toml"]).args(line.split(' ')).current_dir(dir);
+        command
+    };
+    let process = Process::start(&mut garage("server"), dir.join("log")).unwrap();
+
+    let ask =
+        |line: &str| wait_for(line, || garage(line).output().ok().filter(|it| it.status.success()));
+    let id = String::from_utf8(ask("node id --quiet").stdout).unwrap();
+    ask(&format!("layout assign --zone here --capacity 10G {}", &id[..16]));
+    ask("layout apply --version 1");
+    ask("bucket create shop");
+    ask(&format!("key import --yes {KEY_ID} {SECRET}"));
+    ask(&format!("bucket allow --read --write --key {KEY_ID} shop"));
+    process
+}
+
+/// Returns the port of a relay to `port`.
+fn relay(port: u16, link: Arc<Link>) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let own_port = listener.local_addr().unwrap().port();
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let Ok(server) = TcpStream::connect(("127.0.0.1", port)) else { continue };
+            for socket in [&client, &server] {
+                socket.set_nodelay(true).unwrap();
+            }
+            let [mut from, mut to] = [&server, &client].map(|socket| socket.try_clone().unwrap());
+            std::thread::spawn(move || {
+                _ = std::io::copy(&mut from, &mut to);
+                _ = to.shutdown(Shutdown::Write);
+            });
+            let link = link.clone();
+            std::thread::spawn(move || pass_requests(client, server, &link));
+        }
+    });
+    own_port
+}
+
+fn pass_requests(mut client: TcpStream, mut server: TcpStream, link: &Link) {
+    let mut buffer = vec![0; 1 << 16];
+    while let Ok(len @ 1..) = client.read(&mut buffer) {
+        let bytes = &buffer[..len];
+        let begins_request =
+            [&b"GET /shop"[..], b"PUT /shop", b"POST /shop"].iter().any(|it| bytes.starts_with(it));
+        link.requests.fetch_add(begins_request.into(), Ordering::Relaxed);
+        link.sent_bytes.fetch_add(len as u64, Ordering::Relaxed);
+
+        let fault = *link.fault.lock();
+        match fault {
+            Fault::Down => break,
+            Fault::Slow(time) if begins_request => std::thread::sleep(time),
+            Fault::Refusal(status, code) if bytes.starts_with(b"PUT /shop") => {
+                let body = format!(
+                    "<Error><Code>{code}</Code><Message>not for {KEY_ID}</Message></Error>"
+                );
+                _ = write!(
+                    client,
+                    "HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
+                    body.len()
+                );
+                _ = std::io::copy(&mut client, &mut std::io::sink());
+                break;
+            }
+            _ => {}
+        }
+        if server.write_all(bytes).is_err() {
+            break;
+        }
+    }
+    for socket in [client, server] {
+        _ = socket.shutdown(Shutdown::Both);
+    }
+}

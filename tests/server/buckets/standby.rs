@@ -1,0 +1,89 @@
+//! `oarlock restore --follow`.
+
+use oarlock_processes::{PATIENCE, Process};
+use redis::Commands as _;
+use rustix::process::Signal;
+
+use super::servers::{Fault, Kind};
+use super::{Site, Writer, restored_keys};
+use crate::processes::{oarlock, wait_for};
+
+/// Returns the stand-by's place too, once it follows.
+fn follow(site: &mut Site) -> (usize, Process) {
+    let id = site.nodes.new_place();
+    let log = site.nodes.path().join(format!("standby-{id}.log"));
+    let process = Process::start(oarlock(site.restore_args(id)).arg("--follow"), log).unwrap();
+    process.log().wait_for("following: ");
+    (id, process)
+}
+
+/// Returns its exit code and what it has said.
+fn end(mut standby: Process) -> (Option<i32>, String) {
+    standby.signal(Signal::TERM);
+    (standby.wait_within(PATIENCE).and_then(|status| status.code()), standby.log().text())
+}
+
+#[test]
+#[ignore = "needs garage"]
+fn a_stand_by_follows_moves_and_an_outage_and_ends_with_a_directory_that_has_every_write() {
+    let mut site = Site::start(Kind::Garage, "--backup-every 365d");
+    site.write_and_wait(1);
+    let (id, steady) = follow(&mut site);
+    // This one gets all moves at once.
+    let (_, paused) = follow(&mut site);
+    paused.signal(Signal::STOP);
+
+    let writer = Writer::start(&site.nodes.client_addr(1));
+    for line in ["group add", "group add", "group move 0-99 2", "group remove 2"] {
+        site.operate(1, line);
+    }
+    site.server.set(Fault::Down);
+    steady.log().wait_for("warning: the log of group 1 breaks off");
+    site.server.set(Fault::None);
+    steady.log().wait_for("the log goes on again");
+    let written = writer.end().len();
+    site.write_and_wait(1);
+    site.lose_all_machines();
+
+    paused.signal(Signal::CONT);
+    for standby in [steady, paused] {
+        let (code, said) = end(standby);
+        assert_eq!((code, restored_keys(&said)), (Some(0), written + 1), "{said}");
+    }
+    site.nodes.start_node(id);
+    let mut redis = site.nodes.redis(id);
+    let found: usize =
+        wait_for("it serves", || redis.exists((0..=written).collect::<Vec<_>>()).ok());
+    assert_eq!(found, written + 1);
+}
+
+#[test]
+#[ignore = "needs garage"]
+fn a_stand_by_says_that_the_log_has_a_gap_and_goes_on_from_the_backup_that_the_nodes_make_for_it() {
+    let mut site = Site::start(Kind::Garage, "--backup-every 365d");
+    site.write_and_wait(1);
+    let [(_, early), (_, late)] = [(); 2].map(|()| follow(&mut site));
+    for standby in [&early, &late] {
+        standby.signal(Signal::STOP);
+    }
+    let before = site.server.names("/log/").len();
+    site.write_and_wait(2);
+    let lost = site.server.names("/log/").split_off(before);
+    site.write_and_wait(3);
+    site.server.bucket().delete(&lost).unwrap();
+
+    early.signal(Signal::CONT);
+    early.log().wait_for("lacks the entries");
+    let (code, said) = end(early);
+    assert!(code == Some(1) && said.contains("later writes may be missing"), "{said}");
+
+    // A node that starts looks at the bucket.
+    site.nodes.terminate(3);
+    site.nodes.start_node(3);
+    wait_for("a second backup", || (site.server.names("/backups/").len() > 1).then_some(()));
+    late.signal(Signal::CONT);
+    late.log().wait_for("beginning again with a newer backup");
+    site.write_and_wait(4);
+    let (code, said) = end(late);
+    assert_eq!((code, restored_keys(&said)), (Some(0), 10), "{said}");
+}
