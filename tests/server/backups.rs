@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use oarlock_processes::{Addrs, Process, Serve};
 use redis::Commands as _;
 
-use crate::processes::{Nodes, Start, oarlock, redis_at, run_err, run_ok, wait_for};
+use crate::processes::{Nodes, Start, oarlock, redis_at, run, run_err, run_ok, wait_for};
 
 #[test]
 fn a_backup_has_every_write_that_was_answered_before_it_and_none_without_those_before() {
