@@ -56,7 +56,6 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock
 spec:
-  type: ClusterIP
   # Some commands name another connection of the same program, which must be at the same node.
   sessionAffinity: ClientIP
   selector:

@@ -254,7 +254,7 @@ fn two_machines_have_each_backup_and_another_is_made_when_one_of_them_loses_it()
 
     nodes.kill(2);
     wait_for_holders(&[1, 3]);
-    let cure = format!("Node 2 is at {}.", nodes.client_addr(2));
+    let cure = format!("Node 2 is at {}.", nodes.peer_addr(2));
     wait_for("its address", || {
         String::from_utf8_lossy(&run(&["health", "--addr", &addr]).stdout)
             .contains(&cure)

@@ -113,7 +113,8 @@ impl Config {
     }
 
     /// Returns the configuration with its addresses and its zone normalised, or its first mistake.
-    pub(crate) fn checked(mut self) -> Result<Self, Error> {
+    #[doc(hidden)]
+    pub fn checked(mut self) -> Result<Self, Error> {
         self.check().map_err(Error::Config)?;
         Ok(self)
     }

@@ -7,7 +7,9 @@ use anyhow::Context as _;
 use oarlock::storage::inspect::Scratch;
 use oarlock_cli::output::remark;
 use oarlock_cli::signals::stop_requests;
-use oarlock_server::backup::restore::{Observer as _, Progress, Sources, Standby};
+use oarlock_server::backup;
+use oarlock_server::backup::restore::{Moment, Observer as _, Progress, Sources, Standby};
+use oarlock_sync::threads::Thread;
 
 use crate::cmd::backup::observer::OnTerminal;
 
@@ -21,10 +23,13 @@ const BLOCKED_INTERVAL: Duration = Duration::from_secs(10);
 /// The archive of an idle cluster is not older than this.
 const IDLE_MAX: Duration = Duration::from_secs(330);
 
-/// Follows `sources`, which `find` looks at anew, until a signal. Returns the stand-by with all that the archive has then.
+/// Looks at the sources anew.
+pub(super) type Find = Arc<dyn Fn() -> Result<Sources, backup::Error> + Send + Sync>;
+
+/// Follows `sources` until a signal. Returns the stand-by with all that the archive has then. Further signals have no effect.
 pub(super) fn follow(
     sources: Sources,
-    find: impl Fn() -> anyhow::Result<Sources>,
+    find: &Find,
     scratch: &Arc<Scratch>,
 ) -> anyhow::Result<Standby> {
     let observer = OnTerminal::new();
@@ -38,39 +43,63 @@ pub(super) fn follow(
 
     let mut looked_at = Instant::now();
     let mut backups_seen_at = Instant::now();
-    let mut warned = None;
+    let mut renewal: Option<Thread<Option<Standby>>> = None;
+    let mut obstacle = None;
     while stop.recv_deadline(looked_at + LOOK_INTERVAL).is_err() {
+        if let Some(thread) = renewal.take_if(|thread| thread.is_finished()) {
+            backups_seen_at = Instant::now();
+            if let Ok(Some(renewed)) = thread.join() {
+                observer
+                    .0
+                    .print("beginning again with a newer backup, to which the log did not lead");
+                standby = renewed;
+            }
+        }
+
         looked_at = Instant::now();
         standby.catch_up()?;
         let progress = standby.progress();
         observer.0.update(|| describe(&progress));
-        match (&progress.obstacle, std::mem::replace(&mut warned, progress.obstacle.clone())) {
-            (Some(obstacle), None) => observer.warn(obstacle),
+        match (&progress.obstacle, std::mem::replace(&mut obstacle, progress.obstacle.clone())) {
+            (Some(new), None) => observer.warn(new),
             (None, Some(_)) => observer.0.print("the log goes on again"),
             _ => {}
         }
 
         let is_still = lag_of(&progress).is_none_or(|lag| lag > IDLE_MAX);
         let waited = backups_seen_at.elapsed();
-        if (progress.obstacle.is_some() && waited >= BLOCKED_INTERVAL)
-            || (is_still && waited >= BACKUPS_INTERVAL)
-        {
-            // If the bucket fails, the obstacle says so.
-            if let Some(sources) = find().ok().filter(|it| standby.is_overtaken_by(it, IDLE_MAX)) {
-                observer
-                    .0
-                    .print("beginning again with a newer backup, to which the log does not lead");
-                match Standby::begin(sources, Arc::clone(scratch), &observer) {
-                    Ok(renewed) => standby = renewed,
-                    Err(error) => observer.warn(&error.to_string()),
-                }
-            }
-            backups_seen_at = Instant::now();
+        let is_due = (obstacle.is_some() && waited >= BLOCKED_INTERVAL)
+            || (is_still && waited >= BACKUPS_INTERVAL);
+        if is_due && renewal.is_none() {
+            renewal =
+                renew(standby.overtaken_after(IDLE_MAX), Arc::clone(find), Arc::clone(scratch))
+                    .ok();
         }
     }
 
-    standby.catch_up()?;
+    // An operator who has lost a site must not wait twice for its bucket.
+    observer.0.print("ending");
+    if obstacle.is_none() || looked_at.elapsed() < 2 * LOOK_INTERVAL {
+        standby.catch_up()?;
+    }
     Ok(standby)
+}
+
+/// Starts a thread that makes another stand-by, if there is a backup from after the moment `after`. No signal waits for it.
+fn renew(
+    after: Option<Moment>,
+    find: Find,
+    scratch: Arc<Scratch>,
+) -> std::io::Result<Thread<Option<Standby>>> {
+    let thread = Thread::optional("standby-renewal").spawn(move || {
+        // If the bucket fails, the obstacle says so.
+        let sources = find().ok().filter(|sources| sources.newest() > after)?;
+        let observer = OnTerminal::new();
+        Standby::begin(sources, scratch, &observer)
+            .inspect_err(|error| observer.warn(&error.to_string()))
+            .ok()
+    });
+    thread.map(Thread::detached_on_drop)
 }
 
 fn lag_of(progress: &Progress) -> Option<Duration> {

@@ -5,19 +5,22 @@ mod follow;
 use std::io::ErrorKind;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use oarlock::storage::Identity;
 use oarlock_cli::address::check_address;
 use oarlock_cli::output::{remark, say};
-use oarlock_migrate::backup::Attempt;
 use oarlock_migrate::backup::bucket::BucketArgs;
 use oarlock_migrate::backup::groups::scratch_beside;
-use oarlock_server::backup;
+use oarlock_migrate::backup::{Attempt, for_tool};
 use oarlock_server::backup::bucket::Bucket;
 use oarlock_server::backup::incomplete::Incomplete;
-use oarlock_server::backup::restore::{FirstNode, Moment, Restored, Sources, Until, replay};
+use oarlock_server::backup::restore::{
+    FirstNode, Moment, Progress, Restored, Sources, Until, replay,
+};
 
+use self::follow::{Find, follow};
 use super::backup::observer::OnTerminal;
 use super::shared::first_start::how_to_start;
 
@@ -71,8 +74,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         !Bucket::is_address(&args.dir),
         "--dir is the new node's directory; the bucket is the first argument"
     );
-    let find = |cluster_id| Sources::choose(&paths, &args.bucket.options(), cluster_id, until);
-    let sources = find(args.cluster_id)?;
+    let options = args.bucket.options();
+    let sources = Sources::choose(&paths, &options, args.cluster_id, until)?;
     let dir = unused(&args.dir)?;
     if let Some(source) = sources.around(&dir) {
         bail!("{} lies within the source {}; name another --dir", dir.display(), source.display());
@@ -86,28 +89,34 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let cluster_id = sources.cluster_id;
     let without_log_after = sources.newest().filter(|_| !sources.has_archive());
 
-    let (restored, identity, obstacle) = if args.follow {
+    let write = |restored: &Restored,
+                 incomplete: &Incomplete|
+     -> anyhow::Result<(PathBuf, Identity)> {
+        let built = incomplete.join("data");
+        let identity = node.write(restored, cluster_id, &built)?;
+        hand_over(&built, &dir).context("cannot give the new files to the directory's owner")?;
+        Ok((built, identity))
+    };
+
+    let outcome = if args.follow {
         ensure!(
             sources.has_archive(),
             "{} has no archived log to follow; name the nodes' whole --backup-dir",
             args.source.display()
         );
-        // The directory must be writable now, and not only when the site is lost. This also keeps a second stand-by away.
-        let reserved = Incomplete::begin_over(&dir)?;
-        let scratch = scratch_beside(&dir);
-        let standby = follow::follow(sources, || Ok(find(Some(cluster_id))?), &scratch)
-            .context("nothing was restored")?;
-        let obstacle = standby.progress().obstacle;
-        drop(reserved);
-        let (restored, identity) =
-            write(&node, cluster_id, &dir, |_| standby.end(&OnTerminal::new()))?;
-        (restored, identity, obstacle)
+        let find: Find =
+            Arc::new(move || Sources::choose(&paths, &options, Some(cluster_id), until));
+        stand_by(sources, &find, &dir, write).map_err(for_tool)
     } else {
-        let restore =
-            |built: &Path| replay(&sources, until, &scratch_beside(built), &OnTerminal::new());
-        let (restored, identity) = write(&node, cluster_id, &dir, restore)?;
-        (restored, identity, None)
+        let build = |attempt: &Attempt| {
+            let scratch = scratch_beside(&attempt.incomplete.join("data"));
+            let restored = replay(&sources, until, &scratch, &OnTerminal::new())?;
+            let (built, identity) = write(&restored, &attempt.incomplete)?;
+            Ok((built, (restored, identity, None)))
+        };
+        Attempt::run(|| Incomplete::begin_over(&dir), build)
     };
+    let (restored, identity, obstacle) = outcome.context("nothing was restored")?;
 
     report(&restored, cluster_id, without_log_after)?;
     say(how_to_start(&args.dir, identity, &node.peer_addr, &node.client_addr))?;
@@ -119,21 +128,21 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     }
 }
 
-/// Makes `dir` the directory of `node`, with what `restore` returns. That gets a path beside which it may keep files.
-fn write(
-    node: &FirstNode,
-    old_cluster_id: u64,
+/// Follows `sources` until a signal, and then lets `write` make what becomes `dir`. Also returns why writes may be missing.
+fn stand_by(
+    sources: Sources,
+    find: &Find,
     dir: &Path,
-    restore: impl FnOnce(&Path) -> Result<Restored, backup::Error>,
-) -> anyhow::Result<(Restored, Identity)> {
-    let build = |attempt: &Attempt| {
-        let built = attempt.incomplete.join("data");
-        let restored = restore(&built)?;
-        let identity = node.write(&restored, old_cluster_id, &built)?;
-        hand_over(&built, dir).context("cannot give the new files to the directory's owner")?;
-        Ok((built, (restored, identity)))
-    };
-    Attempt::run(|| Incomplete::begin_over(dir), build).context("nothing was restored")
+    write: impl FnOnce(&Restored, &Incomplete) -> anyhow::Result<(PathBuf, Identity)>,
+) -> anyhow::Result<(Restored, Identity, Option<String>)> {
+    // The directory must be writable now, and not only when the site is lost. This also keeps a second stand-by away.
+    let incomplete = Incomplete::begin_over(dir)?;
+    let standby = follow(sources, find, &scratch_beside(dir))?;
+    let Progress { obstacle, waiting, .. } = standby.progress();
+    let restored = standby.end(&OnTerminal::new())?;
+    let (built, identity) = write(&restored, &incomplete)?;
+    incomplete.put_in_place(&built)?;
+    Ok((restored, identity, obstacle.or(waiting)))
 }
 
 /// Says what was restored. If no log was read, the backup is of the time `without_log_after`.

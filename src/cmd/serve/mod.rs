@@ -23,7 +23,9 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let handle = Handle::default();
     let _entered = handle.thread_supervisor().enter();
     let logging = logging::start(&args.log).context("cannot start the thread that logs")?;
-    let config = args.config()?;
+    // A service manager does not restart a node with this code. Faults of the machine show later, and may pass.
+    let config =
+        args.config()?.checked().map_err(|error| Failure(WRONG_USAGE, error.to_string()))?;
     if args.lease_reads.is_some() {
         log::warn!(
             "--lease-reads has no effect: a leader always asks the other nodes before it answers a read"
@@ -67,9 +69,6 @@ fn warn_of_ignored_variables(config: &Config) {
 
 /// Gives `error` the type by which the exit code is chosen.
 fn with_exit_code(error: Error) -> anyhow::Error {
-    if let Error::Config(why) = error {
-        return Failure(WRONG_USAGE, why).into();
-    }
     let is_restart_useless = error.is_restart_useless();
     let error = anyhow::Error::from(error);
     if is_restart_useless { UselessToRestart(format!("{error:#}")).into() } else { error }

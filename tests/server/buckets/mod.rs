@@ -3,7 +3,7 @@
 mod servers;
 mod standby;
 
-use std::process::Output;
+use std::process::{Command, Output};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{JoinHandle, sleep};
@@ -245,6 +245,13 @@ fn with_garage_a_bucket_that_fails_is_a_finding_and_costs_no_write() {
 fn an_object_that_is_damaged_or_missing_is_named_and_fails_the_restore() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
     (0..2).for_each(|_| site.write_and_wait(10));
+    let found = site.tool(&["log", "dump", ADDRESS, "--find", "set 19", "--json"]).stdout;
+    let last_write = serde_json::from_slice::<Value>(&found).unwrap()["index"].as_u64().unwrap();
+    wait_for("an object after the last write", || {
+        let newest = site.server.names("/log/").pop()?;
+        let first: u64 = newest.rsplit('-').nth(3)?.parse().unwrap();
+        (first >= last_write).then_some(())
+    });
     let by_hand =
         site.tool(&["backup", "s3://shop/site é+1/monday", "--addr", &site.nodes.client_addr(1)]);
     assert!(by_hand.status.success(), "{by_hand:?}");
@@ -324,7 +331,6 @@ fn a_backup_sends_only_what_has_changed_and_old_ones_go_with_their_chunks_and_th
 
     redis::cmd("FLUSHALL").exec(&mut redis).unwrap();
     site.write_and_wait(3);
-    run_ok(&["snapshot", "--addr", &site.nodes.client_addr(1)]);
     wait_for("the removal of all that is old", || {
         let objects = site.server.bucket().objects().unwrap();
         let is_old = |name: &String| first_objects.contains(name) || *name == early_log;
@@ -340,8 +346,10 @@ fn a_backup_sends_only_what_has_changed_and_old_ones_go_with_their_chunks_and_th
 fn an_idle_cluster_makes_no_requests_and_a_bucket_that_was_emptied_gets_a_backup() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
     site.write_and_wait(5);
-    let backups = &site.health(2)["backups"];
-    assert!(backups["from"].is_u64() && backups["places"][0]["place"] == ADDRESS, "{backups}");
+    let backups = wait_for("the view", || {
+        Some(site.health(2)["backups"].take()).filter(|it| it["from"].is_u64())
+    });
+    assert_eq!(backups["places"][0]["place"], ADDRESS);
 
     let requests = || site.server.link.requests.load(Ordering::Relaxed);
     let mut quiet = (requests(), Instant::now());
@@ -373,7 +381,7 @@ fn a_tool_with_a_wrong_clock_reads_the_bucket_and_every_tool_takes_its_address()
     site.write_and_wait(3);
     let file = site.nodes.path().join("dump.rdb").display().to_string();
     for (line, words) in [
-        (&["backup", "list", ADDRESS][..], "can be restored"),
+        (&["backup", "list", ADDRESS][..], "/backups/scheduled-"),
         (&["log", "verify", ADDRESS], "no damage"),
         (
             &["log", "dump", ADDRESS, "--find", "set 2"],
@@ -393,4 +401,38 @@ fn a_tool_with_a_wrong_clock_reads_the_bucket_and_every_tool_takes_its_address()
     }
     let wrong = site.tool(&["backup", "list", "s3://shop/elsewhere"]);
     assert!(said(&wrong).contains("s3://shop/elsewhere has no backup"), "{wrong:?}");
+}
+
+#[test]
+#[ignore = "needs garage"]
+fn nodes_that_were_all_set_back_make_a_backup_of_their_new_history() {
+    let mut site = Site::start(Kind::Garage, "--backup-every 365d");
+    site.write_and_wait(1);
+    let copy = |site: &Site, from: &str, to: &str| {
+        let line =
+            format!("for id in 1 2 3; do rm -rf {to}-$id && cp -a {from}-$id {to}-$id; done");
+        assert!(
+            Command::new("sh")
+                .args(["-c", &line])
+                .current_dir(site.nodes.path())
+                .status()
+                .unwrap()
+                .success()
+        );
+    };
+    for (from, to, further_keys) in [("node", "copy", 50), ("copy", "node", 100)] {
+        site.lose_all_machines();
+        copy(&site, from, to);
+        // The new history passes the end of the old one before a node sees the bucket.
+        site.server.set(Fault::Down);
+        (1..=3).for_each(|id| site.nodes.start_node(id));
+        site.nodes.leader();
+        let mut redis = site.nodes.redis(1);
+        (1..=further_keys).for_each(|key| wait_for("a write", || redis.set(key, to).ok()));
+        site.server.set(Fault::None);
+        site.write_and_wait(0);
+    }
+    wait_for("a second backup", || (site.server.names("/backups/").len() > 1).then_some(()));
+    site.lose_all_machines();
+    assert_eq!(site.restore(&[]).unwrap().1, 101);
 }

@@ -38,15 +38,17 @@ fn a_stand_by_follows_moves_and_an_outage_and_ends_with_a_directory_that_has_eve
         site.operate(1, line);
     }
     site.server.set(Fault::Down);
-    steady.log().wait_for("warning: the log of group 1 breaks off");
+    steady.log().wait_for("breaks off: cannot list");
     site.server.set(Fault::None);
     steady.log().wait_for("the log goes on again");
     let written = writer.end().len();
     site.write_and_wait(1);
     site.lose_all_machines();
 
+    // Its last look is its first at the new groups.
+    paused.signal(Signal::TERM);
     paused.signal(Signal::CONT);
-    for standby in [steady, paused] {
+    for standby in [paused, steady] {
         let (code, said) = end(standby);
         assert_eq!((code, restored_keys(&said)), (Some(0), written + 1), "{said}");
     }

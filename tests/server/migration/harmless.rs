@@ -108,7 +108,7 @@ fn a_failover_by_sentinel_ends_the_import_unless_it_has_the_name_of_the_master()
     let [by_address, by_name] = [(); 2].map(|()| Nodes::start());
     let (source, mut theirs) = Redis::load(by_name.path(), "none.rdb");
     query::<()>(&mut theirs, "RPUSH jobs first");
-    let (replica, mut at_replica) = replica_of(&by_name, &source);
+    let (replica, _) = replica_of(&by_name, &source);
     let port = free_ports(1)[0];
     let settings = by_name.path().join("sentinel.conf");
     std::fs::write(
@@ -141,7 +141,7 @@ fn a_failover_by_sentinel_ends_the_import_unless_it_has_the_name_of_the_master()
         let master: (String, u16) = query(&mut sentinel, "SENTINEL GET-MASTER-ADDR-BY-NAME shop");
         (master.1 == replica.port).then_some(())
     });
-    query::<()>(&mut at_replica, "RPUSH jobs second");
+    query::<()>(&mut redis_at(format!("127.0.0.1:{}", replica.port)), "RPUSH jobs second");
     for import in [&fixed, &named] {
         import.signal(Signal::INT);
     }
@@ -174,5 +174,6 @@ fn a_source_that_keeps_cutting_the_import_off_or_takes_no_replica_is_left_alone(
         import.ended()
     });
     assert_ends(&mut import, 1, "client-output-buffer-limit");
-    assert!(info(&mut theirs, "stats").contains("sync_full:3\r\n"));
+    let stats = info(&mut theirs, "stats");
+    assert!(stats.contains("sync_full:3\r\n"), "{stats}");
 }

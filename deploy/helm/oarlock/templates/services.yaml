@@ -27,7 +27,9 @@ metadata:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
+  {{- if ne .Values.service.type "ClusterIP" }}
   type: {{ .Values.service.type }}
+  {{- end }}
   # Some commands name another connection of the same program, which must be at the same node.
   sessionAffinity: ClientIP
   selector:

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::blocks::Reader;
 use super::chain::Chain;
 use super::names::{ArchiveFile, folder_of, groups_in, unix_time};
+use crate::backup::bucket::log_objects::Sent;
 use crate::backup::schedule::holding::Holding;
 
 /// The other nodes have this long to archive the entries before a run, and to report that.
@@ -49,7 +50,7 @@ pub(crate) struct ArchiveReport {
     pub(crate) holding: Option<Holding>,
     /// For each group, entries that the node's bucket has.
     #[serde(default)]
-    pub(in crate::backup) sent: BTreeMap<u64, RangeInclusive<u64>>,
+    pub(in crate::backup) sent: BTreeMap<u64, Sent>,
 }
 
 /// The beginning of a run, before which entries may be missing.
@@ -85,9 +86,13 @@ pub(crate) struct Runs {
     pub(in crate::backup) forked_at: Option<u64>,
     pub(in crate::backup) oldest_backup: Option<u64>,
     /// For each group, entries that the bucket has.
-    pub(in crate::backup) sent: BTreeMap<u64, RangeInclusive<u64>>,
-    /// When this node has first sent entries to the bucket before which some may be missing, until it has looked.
-    pub(in crate::backup) suspected_at: Option<Instant>,
+    pub(in crate::backup) sent: BTreeMap<u64, Sent>,
+    /// When this node has first and last sent entries before which the bucket may lack some, until it has looked.
+    pub(in crate::backup) suspected_at: Option<(Instant, Instant)>,
+    /// Since when this node has held an entry that the bucket may lack, even if it is only a tick.
+    pub(in crate::backup) held_since: Option<Instant>,
+    /// Whether such ticks are to be sent now.
+    pub(in crate::backup) wants_ticks_sent: bool,
 }
 
 impl Runs {

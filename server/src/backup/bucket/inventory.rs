@@ -9,6 +9,7 @@ use oarlock_bucket::Object;
 use super::layout::ClusterFolder;
 use super::log_objects::Pages;
 use super::manifest::Manifest;
+use crate::backup::archive::names::unix_time;
 use crate::backup::error::Error;
 use crate::backup::names::{Origin, time_in};
 
@@ -52,11 +53,21 @@ pub(in crate::backup) struct Inventory {
     outlines: Vec<Outline>,
     /// The backups whose defect the node's log has told of.
     reported: BTreeSet<String>,
+    /// The chunks that the last removal has found unused, and has left for the next.
+    doomed: BTreeSet<u64>,
+    /// A manifest with a later Unix time in its name is of a wrong clock.
+    pub(in crate::backup) latest: u64,
 }
 
 impl Inventory {
     pub(in crate::backup) fn new(cluster: ClusterFolder) -> Self {
-        Self { cluster, outlines: Vec::new(), reported: BTreeSet::new() }
+        Self {
+            cluster,
+            outlines: Vec::new(),
+            reported: BTreeSet::new(),
+            doomed: BTreeSet::new(),
+            latest: u64::MAX,
+        }
     }
 
     /// Lists the backups, and the logs of `groups`.
@@ -66,7 +77,11 @@ impl Inventory {
         let present: BTreeSet<_> = chunks.iter().map(|it| (digest(&it.name), it.bytes)).collect();
 
         let mut whole = Vec::new();
-        for outline in self.outlines.iter().filter(|it| it.origin == Origin::Schedule) {
+        for outline in self
+            .outlines
+            .iter()
+            .filter(|it| it.origin == Origin::Schedule && it.began <= self.latest)
+        {
             let Some(content) = &outline.content else { continue };
             match content.chunks.iter().find(|chunk| !present.contains(chunk)) {
                 None => whole.push((outline.began, &content.last_indexes)),
@@ -125,20 +140,23 @@ impl Inventory {
             };
             self.outlines.push(Outline { object, origin, began, content });
         }
+        for outline in self.outlines.iter_mut().filter(|it| it.began > self.latest) {
+            outline.began = outline.object.written_at.map_or(outline.began, i64::unsigned_abs);
+        }
         self.outlines.sort_by_key(|outline| outline.began);
         Ok(())
     }
 
-    /// Removes the scheduled backups up to the time `newest` that [are not kept](kept), and what only they have needed.
+    /// Removes the scheduled backups that [are not kept](kept), and what only they have needed.
     /// A backup is made `every` so often, and takes `time_max` at most.
     pub(in crate::backup) fn remove_old(
         &mut self,
-        newest: u64,
         (every, keep): (Duration, u32),
         time_max: Duration,
     ) -> Result<(), Error> {
         self.read_manifests()?;
-        let is_scheduled = |it: &Outline| it.origin == Origin::Schedule && it.began <= newest;
+        let latest = self.latest;
+        let is_scheduled = |it: &Outline| it.origin == Origin::Schedule && it.began <= latest;
         let times: Vec<_> =
             self.outlines.iter().filter(|it| is_scheduled(it)).map(|it| it.began).collect();
         let kept = kept(&times, every.as_secs(), keep as usize);
@@ -156,8 +174,13 @@ impl Inventory {
         self.remove_old_log()
     }
 
-    /// A chunk that no manifest names may be of a backup that is being made, until `time_max` has passed.
-    fn remove_unused_chunks(&self, removed: &[Outline], time_max: Duration) -> Result<(), Error> {
+    /// A backup that is being made may use a chunk that no manifest names: a new one, until `time_max` has passed, or one of
+    /// a backup that was just `removed`. So a chunk goes only if the previous call has found it unused too.
+    fn remove_unused_chunks(
+        &mut self,
+        removed: &[Outline],
+        time_max: Duration,
+    ) -> Result<(), Error> {
         let digests_in = |outlines: &[Outline]| -> BTreeSet<u64> {
             outlines
                 .iter()
@@ -166,26 +189,25 @@ impl Inventory {
                 .map(|(digest, _)| *digest)
                 .collect()
         };
-        if self.outlines.iter().any(|outline| outline.content.is_none()) {
-            return Ok(());
-        }
         let (used, freed) = (digests_in(&self.outlines), digests_in(removed));
-        let now = self.outlines.iter().filter_map(|it| it.object.written_at).max();
-        let is_abandoned = |chunk: &Object| {
-            chunk
-                .written_at
-                .zip(now)
-                .is_some_and(|(then, now)| now - then > time_max.as_secs().cast_signed())
-        };
+        let written_by = unix_time().saturating_sub(time_max).as_secs().cast_signed();
 
         let folder = self.cluster.chunks();
-        let unused = folder.objects()?.into_iter().filter(|chunk| {
+        let mut unused = folder.objects()?;
+        unused.retain(|chunk| {
             let digest = digest(&chunk.name);
+            let is_old = chunk.written_at.is_some_and(|at| at < written_by);
             digest != 0
                 && !used.contains(&digest)
-                && (freed.contains(&digest) || is_abandoned(chunk))
+                && (is_old || freed.contains(&digest) || self.doomed.contains(&digest))
         });
-        Ok(folder.delete(&unused.map(|chunk| chunk.name).collect::<Vec<_>>())?)
+        let earlier =
+            std::mem::replace(&mut self.doomed, unused.iter().map(|it| digest(&it.name)).collect());
+        let twice = unused
+            .into_iter()
+            .map(|chunk| chunk.name)
+            .filter(|name| earlier.contains(&digest(name)));
+        Ok(folder.delete(&twice.collect::<Vec<_>>())?)
     }
 
     /// Removes the log from before the oldest scheduled backup.

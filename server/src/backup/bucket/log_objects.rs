@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use oarlock_bucket::{Bucket, Listing, Object};
 use oarlock_storage::Entry;
+use serde::{Deserialize, Serialize};
 
 use super::layout::{pack, unpack};
 use super::parallel;
@@ -30,6 +31,15 @@ pub(in crate::backup) struct LogObject {
     /// See [`mark_of`].
     pub(super) mark: u32,
     bytes: u64,
+}
+
+/// Consecutive entries that the bucket has.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(in crate::backup) struct Sent {
+    pub(super) first: u64,
+    pub(super) last: u64,
+    /// See [`mark_of`].
+    pub(super) mark: u32,
 }
 
 /// Tells the last `entry` of an object from one with the same index in another history of the group.

@@ -19,8 +19,9 @@ use oarlock_shards::node::ShardedNode;
 use oarlock_storage::Entry;
 use oarlock_sync::threads::Thread;
 
+use super::inventory::add_range;
 use super::layout::ClusterFolder;
-use super::log_objects::{LogObject, Pages, mark_of};
+use super::log_objects::{LogObject, Pages, Sent, mark_of};
 use super::parallel;
 use crate::backup::archive::names::unix_time;
 use crate::backup::archive::queue::{Entries, Queue, bytes_of};
@@ -39,6 +40,9 @@ const IDLE_WAIT_OF_SEVERAL: Duration = Duration::from_secs(4);
 
 /// An object ends with the entry that brings it to this size.
 const OBJECT_BYTES: u64 = 8 << 20;
+
+/// A follower sends so many objects before it looks again whether its leader sends them too.
+const STAND_IN_OBJECTS: usize = 2;
 
 /// No tick is longer.
 const TICK_BYTES_MAX: usize = 128;
@@ -67,7 +71,7 @@ struct Backlog {
     /// The last entry that the bucket is known to have. The next object repeats it.
     link: Option<Entry>,
     /// The consecutive entries that this node has last sent, or has found in the bucket.
-    sent: Option<RangeInclusive<u64>>,
+    sent: Option<Sent>,
     /// Whether the last object of this node has writes.
     ends_with_write: bool,
     /// Whether the bucket may lack entries before those that this node has sent.
@@ -103,8 +107,10 @@ impl Uploader {
         for standing in self.rounds.last_ended().standings.into_values() {
             let is_same_place = standing.archive.holding.is_some_and(|it| it.place == place);
             for (group, sent) in standing.archive.sent.iter().filter(|_| is_same_place) {
-                if let Some(backlog) = backlogs.get_mut(group) {
-                    backlog.forget(sent);
+                if let Some(backlog) =
+                    backlogs.get_mut(group).filter(|it| it.mark_at(sent.last) == Some(sent.mark))
+                {
+                    backlog.forget(&(sent.first..=sent.last));
                 }
             }
         }
@@ -117,9 +123,11 @@ impl Uploader {
     ) -> Result<(), Error> {
         let has_several = self.node().is_some_and(|node| node.has_other_groups());
         let idle_wait = if has_several { IDLE_WAIT_OF_SEVERAL } else { IDLE_WAIT };
+        let wants_all = std::mem::take(&mut self.queue.runs.lock().wants_ticks_sent) || is_last;
         let due = backlogs.iter_mut().filter_map(|(&group, backlog)| {
             let leads = self.last_index_as_leader(group).is_some();
-            let is_due = backlog.is_due(leads, idle_wait) || (is_last && !backlog.held.is_empty());
+            let is_due =
+                backlog.is_due(leads, idle_wait) || (wants_all && !backlog.held.is_empty());
             is_due.then_some((group, backlog, leads))
         });
 
@@ -131,7 +139,11 @@ impl Uploader {
                 backlog.has_forked |=
                     self.last_index_as_leader(group).is_some_and(|last| last < bucket_end);
             }
-            backlog.send(&log, self.node)
+            backlog.send(
+                &log,
+                self.node,
+                if leads || is_last { usize::MAX } else { STAND_IN_OBJECTS },
+            )
         };
         parallel::map(due, send).into_iter().collect()
     }
@@ -150,14 +162,16 @@ impl Uploader {
     fn publish(&self, backlogs: &mut BTreeMap<u64, Backlog>, error: Option<Error>, is_last: bool) {
         let mut runs = self.queue.runs.lock();
         for (&group, backlog) in &mut *backlogs {
-            runs.sent.extend(backlog.sent.clone().map(|sent| (group, sent)));
+            runs.sent.extend(backlog.sent.map(|sent| (group, sent)));
             if std::mem::take(&mut backlog.may_have_gap) {
-                runs.suspected_at.get_or_insert_with(Instant::now);
+                let now = Instant::now();
+                runs.suspected_at = Some((runs.suspected_at.map_or(now, |(first, _)| first), now));
             }
             if std::mem::take(&mut backlog.has_forked) {
                 runs.forked_at = Some(unix_time().as_secs());
             }
         }
+        runs.held_since = backlogs.values().filter_map(|it| Some(it.held.front()?.since)).min();
         drop(runs);
 
         let error = error.map(|error| error.to_string());
@@ -201,7 +215,13 @@ impl Backlog {
 
     fn goes_on_from_sent(&self) -> bool {
         let next = self.held.front().map(|it| it.entry.id.index);
-        self.sent.as_ref().is_some_and(|sent| Some(sent.end() + 1) == next)
+        self.sent.is_some_and(|sent| Some(sent.last + 1) == next)
+    }
+
+    /// The mark of the held entry at `index`. Another one means that the bucket has another history of the group.
+    fn mark_at(&self, index: u64) -> Option<u32> {
+        let at = self.held.binary_search_by_key(&index, |it| it.entry.id.index).ok()?;
+        Some(mark_of(&self.held[at].entry))
     }
 
     /// Drops the entries that the bucket has.
@@ -227,25 +247,30 @@ impl Backlog {
 
         let mut stored: Vec<RangeInclusive<u64>> = Vec::new();
         for object in &objects {
-            let at = self.held.binary_search_by_key(&object.last, |it| it.entry.id.index);
-            if at.is_ok_and(|at| mark_of(&self.held[at].entry) == object.mark) {
-                super::inventory::add_range(&mut stored, object.first..=object.last);
+            match self.mark_at(object.last) {
+                Some(mark) if mark == object.mark => {
+                    add_range(&mut stored, object.first..=object.last)
+                }
+                Some(_) => self.has_forked = true,
+                None => {}
             }
         }
         for range in stored {
+            let (first, last) = (*range.start(), *range.end());
+            self.sent = self.mark_at(last).map(|mark| Sent { first, last, mark });
             self.forget(&range);
-            self.sent = Some(range);
         }
         self.may_have_gap |= first > 1 && objects.iter().all(|object| object.first >= first);
         Ok(objects.last().map_or(0, |object| object.last))
     }
 
-    /// Sends all held entries.
-    fn send(&mut self, log: &Bucket, node: u64) -> Result<(), Error> {
+    /// Sends the held entries, in `objects_max` objects at most.
+    fn send(&mut self, log: &Bucket, node: u64, objects_max: usize) -> Result<(), Error> {
         // Bytes that the node's disk has corrupted must not get a new checksum.
         self.held.retain(|it| it.entry.data.check().is_ok());
 
-        while let Some(first) = self.held.front().map(|it| it.entry.id.index) {
+        for _ in 0..objects_max {
+            let Some(first) = self.held.front().map(|it| it.entry.id.index) else { break };
             let link = self.link.clone().filter(|link| link.id.index + 1 == first);
             self.may_have_gap |= link.is_none() && self.sent.is_some();
 
@@ -260,13 +285,10 @@ impl Backlog {
             }
             LogObject::write(log, &entries, node)?;
 
-            let last = entries[entries.len() - 1].id.index;
-            let begin = self
-                .sent
-                .as_ref()
-                .filter(|_| self.goes_on_from_sent())
-                .map_or(first, |it| *it.start());
-            self.sent = Some(begin..=last);
+            let last_entry = &entries[entries.len() - 1];
+            let last = last_entry.id.index;
+            let begin = self.sent.filter(|_| self.goes_on_from_sent()).map_or(first, |it| it.first);
+            self.sent = Some(Sent { first: begin, last, mark: mark_of(last_entry) });
             self.ends_with_write = first <= self.last_write;
             self.forget(&(first..=last));
         }

@@ -16,7 +16,7 @@ use crate::backup::archive::names::unix_time;
 use crate::backup::error::Error;
 
 /// The archives of running groups end within this many seconds of each other.
-const UNEVEN_SECONDS_MAX: i64 = 10;
+pub(super) const UNEVEN_SECONDS_MAX: i64 = 10;
 
 const CURE: &str = "If other machines have backups or an archive, name copies of those with --with DIR. \
                     `oarlock backup list` shows what can be restored";

@@ -16,7 +16,7 @@ use oarlock_shards::{GroupId, Move};
 use oarlock_storage::inspect::Scratch;
 use oarlock_storage::{Entry, EntryId};
 
-use super::replay::{Groups, Restored, keys_of, merged};
+use super::replay::{Groups, Restored, UNEVEN_SECONDS_MAX, keys_of, merged};
 use super::route::Observer;
 use super::sources::Sources;
 use super::until::{Moment, Until};
@@ -61,6 +61,8 @@ pub struct Progress {
     pub complete_until: Option<Moment>,
     /// Why it may lack writes that the archive has, or should have.
     pub obstacle: Option<String>,
+    /// Why a group holds entries back. That is usual for a moment during each move.
+    pub waiting: Option<String>,
 }
 
 impl Standby {
@@ -134,7 +136,8 @@ impl Standby {
         new.retain(|id| !self.groups.contains_key(id));
         for &id in &new {
             let state = Replayed::on_disk(id, None, &[], &self.scratch).map_err(Error::Failed)?;
-            let log = Log::after(&self.sources, id, EntryId::default());
+            let mut log = Log::after(&self.sources, id, EntryId::default());
+            log.look_again();
             self.groups.insert(id, Followed { state, log });
         }
         Ok(!new.is_empty())
@@ -162,25 +165,39 @@ impl Standby {
     }
 
     pub fn progress(&self) -> Progress {
-        let open = self.open_groups();
-        let needed = self.groups.iter().filter(|(id, _)| open.contains(id));
-        let obstacle_of = |(id, it): (&GroupId, &Followed)| {
+        let serves = |it: &Followed| (0..SLOTS).any(|slot| it.state.serves(slot));
+        let needed: Vec<_> =
+            self.groups.iter().filter(|(id, it)| **id == FIRST || serves(it)).collect();
+        let times = needed.iter().filter_map(|(_, it)| it.log.time);
+        let expected = times.clone().max().map(|latest| latest.plus_seconds(-UNEVEN_SECONDS_MAX));
+
+        let mut at_their_ends = self.groups.iter().filter(|(_, it)| it.log.next.is_none());
+        let broken_off = at_their_ends.find_map(|(id, it)| {
             Some(format!("the log of {id} breaks off: {}", it.log.chain.obstacle()?))
-        };
+        });
+        let short = needed.iter().find(|(_, it)| it.log.time < expected);
+        let short =
+            short.map(|(id, _)| format!("the log of {id} ends before those of the other groups"));
+        let waiting = self.groups.iter().find_map(|(id, it)| {
+            Some(format!(
+                "{id} has given slots to {}, whose log does not have them",
+                it.log.awaited.as_ref()?.to
+            ))
+        });
         Progress {
             keys: self.groups.values().map(|it| keys_of(&it.state)).sum(),
-            complete_until: needed.clone().filter_map(|(_, it)| it.log.time).min(),
-            obstacle: needed.filter(|(_, it)| it.log.next.is_none()).find_map(obstacle_of),
+            complete_until: times.min(),
+            obstacle: broken_off.or(short),
+            waiting,
         }
     }
 
-    /// Whether `sources` have a new backup to which the log has not led: because of a gap, or because it is of another
+    /// A backup after this moment is one to which the log has not led: because of a gap, or because it is of another
     /// history. The log of an idle group is up to `idle_max` old.
-    pub fn is_overtaken_by(&self, sources: &Sources, idle_max: Duration) -> bool {
+    pub fn overtaken_after(&self, idle_max: Duration) -> Option<Moment> {
         let Progress { complete_until, obstacle, .. } = self.progress();
         let margin = if obstacle.is_some() { 0 } else { idle_max.as_secs().cast_signed() };
-        sources.newest() > self.based_on
-            && sources.newest() > complete_until.map(|it| it.plus_seconds(margin))
+        complete_until.map(|it| it.plus_seconds(margin)).max(self.based_on)
     }
 
     /// Merges the groups.

@@ -32,7 +32,7 @@ pub(crate) struct Holding {
     pub(super) logs: BTreeMap<u64, RangeInclusive<u64>>,
     /// The groups whose log in the bucket does not go on from the newest backup.
     pub(super) gaps: Vec<u64>,
-    /// For how long a write has waited for this node's archive.
+    /// For how long an entry has waited for this node's archive.
     pub(super) lag_seconds: u64,
 }
 

@@ -35,12 +35,23 @@ pub(super) struct InBucket {
     plan: Plan,
     queue: Option<Arc<Queue>>,
     holding: Holding,
-    /// When the listing behind `holding` began, and how many pages it had.
+    /// When the listing behind `holding` ended, and how many pages it had.
     listed: Option<(Instant, u32)>,
     /// Whether this node has made a backup since.
     is_outdated: bool,
     failure: Option<(Instant, String)>,
+    /// Set until the removal of old objects has succeeded after an attempt at a backup.
+    removal: Option<Removal>,
     extra_backup_at: Option<Instant>,
+    /// The newest backup when this node first knew that the log has forked.
+    newest_at_fork: Option<u64>,
+}
+
+struct Removal {
+    due_at: Instant,
+    /// The pause after the next failure.
+    pause: Duration,
+    error: Option<String>,
 }
 
 impl InBucket {
@@ -56,6 +67,8 @@ impl InBucket {
             is_outdated: false,
             failure: None,
             extra_backup_at: None,
+            removal: None,
+            newest_at_fork: None,
         }
     }
 
@@ -66,7 +79,7 @@ impl InBucket {
                 it.archive.holding.as_ref().is_some_and(|it| it.has_bucket_of(&self.holding));
             is_same || it.activity == Activity::Working
         });
-        falls_to(outlook.me, rivals.map(|(node, it)| (*node, it.activity)))
+        outlook.is_ready && falls_to(outlook.me, rivals.map(|(node, it)| (*node, it.activity)))
     }
 
     /// The newest backup in `holding`. One from the future is of a wrong clock, and must not hold up the next ones.
@@ -99,7 +112,7 @@ impl InBucket {
         };
         // The other nodes may be about to send what is missing.
         let suspected_at = self.queue.as_ref().and_then(|queue| queue.runs.lock().suspected_at);
-        if suspected_at.is_some_and(|at| at.elapsed() >= GRACE) {
+        if suspected_at.is_some_and(|(first, _)| first.elapsed() >= GRACE) {
             return true;
         }
 
@@ -117,7 +130,10 @@ impl InBucket {
         let logged = if self.queue.is_some() { &outlook.groups[..] } else { &[] };
         let stock = self.inventory.take_stock(logged)?;
         if let Some(queue) = &self.queue {
-            queue.runs.lock().suspected_at.take_if(|at| *at + GRACE <= began);
+            let mut runs = queue.runs.lock();
+            let later =
+                runs.suspected_at.map(|(_, last)| last).filter(|last| *last + GRACE > began);
+            runs.suspected_at = later.map(|last| (last, last));
         }
 
         let lacks_log =
@@ -126,9 +142,38 @@ impl InBucket {
         self.holding.logs =
             stock.logged_since.iter().map(|(group, since)| (*group, *since..=GOES_ON)).collect();
         self.holding.set_backups(&stock.backups);
-        self.listed = Some((began, stock.pages));
+        self.listed = Some((Instant::now(), stock.pages));
         self.is_outdated = false;
         Ok(())
+    }
+
+    /// Removes what is old, if that is due. It also follows a backup that has failed, since the bucket may be full.
+    fn remove_if_due(&mut self) {
+        let Some(removal) = self.removal.as_mut().filter(|it| it.due_at <= Instant::now()) else {
+            return;
+        };
+        match self.inventory.remove_old((self.plan.every, self.plan.keep), self.plan.time_max()) {
+            Ok(()) => self.removal = None,
+            Err(error) => {
+                let pause = LISTING_INTERVAL.min(2 * removal.pause);
+                *removal = Removal {
+                    due_at: Instant::now() + removal.pause,
+                    pause,
+                    error: Some(error.to_string()),
+                };
+            }
+        }
+    }
+
+    /// A fork matters until the next backup, whatever the clocks say.
+    fn forget_mended_fork(&mut self, outlook: &Outlook<'_>) {
+        let newest = self.newest_in(freshest(&self.holding(), outlook.holdings()), outlook);
+        let Some((queue, newest)) = self.queue.as_ref().zip(newest) else { return };
+        let mut runs = queue.runs.lock();
+        if runs.forked_at.is_some() && newest > *self.newest_at_fork.get_or_insert(newest) {
+            runs.forked_at = None;
+            self.newest_at_fork = None;
+        }
     }
 }
 
@@ -139,6 +184,12 @@ impl Place for InBucket {
     }
 
     fn look(&mut self, outlook: &Outlook<'_>) -> Result<(), Error> {
+        self.inventory.latest = outlook.now + self.plan.every.as_secs();
+        self.remove_if_due();
+        if let Some(queue) = self.queue.as_ref().filter(|_| self.is_outdated) {
+            // The moments after a new backup of an idle cluster can be restored only with these.
+            queue.runs.lock().wants_ticks_sent = true;
+        }
         if self.must_list(outlook) {
             self.failure =
                 self.list(outlook).err().map(|error| (Instant::now(), error.to_string()));
@@ -148,7 +199,11 @@ impl Place for InBucket {
                 self.holding.logs.entry(*group).or_insert(0..=GOES_ON);
             }
         }
-        self.failure.as_ref().map_or(Ok(()), |(_, why)| Err(Error::Unavailable(why.clone())))
+        self.forget_mended_fork(outlook);
+
+        let of_removal = self.removal.as_ref().and_then(|removal| removal.error.as_ref());
+        let error = self.failure.as_ref().map(|(_, why)| why).or(of_removal);
+        error.map_or(Ok(()), |why| Err(Error::Unavailable(why.clone())))
     }
 
     fn is_usable(&self) -> bool {
@@ -156,7 +211,9 @@ impl Place for InBucket {
     }
 
     fn holding(&self) -> Holding {
+        let held_since = self.queue.as_ref().and_then(|queue| queue.runs.lock().held_since);
         Holding {
+            lag_seconds: held_since.map_or(0, |since| since.elapsed().as_secs()),
             age_seconds: self.listed.map(|(at, _)| at.elapsed().as_secs()),
             ..self.holding.clone()
         }
@@ -172,6 +229,11 @@ impl Place for InBucket {
         source: &Source<'_>,
         outlook: &Outlook<'_>,
     ) -> Result<(String, Summary), Error> {
+        self.removal.get_or_insert(Removal {
+            due_at: Instant::now(),
+            pause: LISTING_AGE_MAX,
+            error: None,
+        });
         let cluster = &self.inventory.cluster;
         let patient =
             ClusterFolder { place: cluster.place.with_patience(BACKUP_PATIENCE), ..*cluster };
@@ -189,9 +251,5 @@ impl Place for InBucket {
         self.listed = Some((Instant::now(), 0));
         self.is_outdated = true;
         Ok(made)
-    }
-
-    fn remove_old(&mut self, newest: u64) -> Result<(), Error> {
-        self.inventory.remove_old(newest, (self.plan.every, self.plan.keep), self.plan.time_max())
     }
 }

@@ -63,7 +63,7 @@ impl Maker {
             let activity = if is_ready { Activity::Ready } else { Activity::Aside };
             self.schedule.announce(activity, interval + self.place.look_time_max());
 
-            if self.check(me.0) && is_ready {
+            if self.check(me.0, is_ready) && is_ready {
                 self.take_turn(me.0);
             }
         }
@@ -79,7 +79,7 @@ impl Maker {
         // Of two nodes that announce their work and then ask, at least one hears of the other.
         self.schedule.announce(Activity::Working, self.plan.time_max());
         self.others.skip_begun_rounds();
-        if self.check(me) {
+        if self.check(me, true) {
             // If an operator is copying this node, the backup stays due until the next check.
             let is_failure = |error: &Error| !matches!(error, Error::Busy | Error::Stopped);
             let error = self.make(me).err().filter(is_failure);
@@ -95,13 +95,13 @@ impl Maker {
     }
 
     /// Looks at the other nodes' reports, and then at the place. Returns whether this node is to make a backup.
-    fn check(&mut self, me: u64) -> bool {
+    fn check(&mut self, me: u64, is_ready: bool) -> bool {
         if !self.others.check() {
             return false;
         }
         let others = self.others.standings();
         let groups = Arc::clone(&self.groups);
-        let outlook = outlook(me, &groups, &others);
+        let outlook = Outlook { is_ready, ..outlook(me, &groups, &others) };
 
         let error = self.place.look(&outlook).err().map(|error| error.to_string());
         let earlier = std::mem::replace(&mut self.schedule.state.lock().place_error, error.clone());
@@ -115,7 +115,8 @@ impl Maker {
     /// Tells the other threads what this node's place holds, and what the cluster can restore.
     fn publish(&mut self, outlook: &Outlook<'_>) {
         let mut own = self.place.holding();
-        own.lag_seconds = self.schedule.archive.as_ref().map_or(0, |queue| queue.lag().as_secs());
+        let lag = self.schedule.archive.as_ref().map_or(0, |queue| queue.lag().as_secs());
+        own.lag_seconds = own.lag_seconds.max(lag);
         let heard = outlook
             .others
             .iter()
@@ -136,9 +137,14 @@ impl Maker {
 
         let mut state = self.schedule.state.lock();
         state.standing.newest = newest;
-        // A node that stood in for another once has no further attempt by which its error would go.
+        // A node that stood in for another once has no further attempt by which its error would go. An error of a bucket
+        // is over once any node has written there again.
         let is_served = !is_due(newest, outlook.now, every);
-        if is_served && self.failed_at.take_if(|at| at.elapsed() > 2 * self.plan.every).is_some() {
+        let is_over = |at: &mut Instant| {
+            let failed = outlook.now.saturating_sub(at.elapsed().as_secs());
+            at.elapsed() > 2 * self.plan.every || (own.is_bucket && newest >= Some(failed))
+        };
+        if is_served && self.failed_at.take_if(is_over).is_some() {
             state.standing.error = None;
         }
         state.holding = Some(own);
@@ -183,6 +189,7 @@ fn outlook<'a>(
         node.slot_counts().into_iter().filter(|(group, slots)| *slots > 0 || *group == FIRST);
     Outlook {
         me,
+        is_ready: true,
         node,
         groups: needed.map(|(group, _)| group.0).collect(),
         now: unix_time().as_secs(),

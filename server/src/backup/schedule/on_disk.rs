@@ -143,8 +143,14 @@ impl Place for OnDisk {
         let has_copy = |it: &ScheduleState| {
             it.archive.holding.as_ref().is_some_and(|it| self.is_recent(it, outlook))
         };
-        let candidates =
-            others.clone().filter(|(_, it)| !has_copy(it) || it.activity == Activity::Working);
+        // A node of an earlier version makes no second copy.
+        let is_content = |it: &ScheduleState| {
+            it.archive.holding.is_none()
+                && !is_due(it.newest, outlook.now, self.plan.every.as_secs())
+        };
+        let candidates = others.clone().filter(|(_, it)| {
+            !(has_copy(it) || is_content(it)) || it.activity == Activity::Working
+        });
         !self.is_recent(&self.holding, outlook)
             && others.filter(|(_, it)| has_copy(it)).count() < COPIES
             && falls_to(outlook.me, candidates.map(|(node, it)| (*node, it.activity)))

@@ -28,6 +28,8 @@ impl Plan {
 /// What a node knows at one check.
 pub(super) struct Outlook<'a> {
     pub(super) me: u64,
+    /// Whether this node would make a backup that is due.
+    pub(super) is_ready: bool,
     pub(super) node: &'a ShardedNode,
     /// The groups that a restore needs.
     pub(super) groups: Vec<u64>,
@@ -66,6 +68,8 @@ pub(super) trait Place: Send {
         outlook: &Outlook<'_>,
     ) -> Result<(String, Summary), Error>;
 
-    /// After the backup of the time `newest`: removes those that are not kept.
-    fn remove_old(&mut self, newest: u64) -> Result<(), Error>;
+    /// After the backup of the time `newest`: removes those that are not kept, unless the next look does that.
+    fn remove_old(&mut self, _newest: u64) -> Result<(), Error> {
+        Ok(())
+    }
 }

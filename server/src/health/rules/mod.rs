@@ -37,7 +37,7 @@ pub(crate) fn assess(picture: &Picture) -> Health {
     let nodes = nodes(picture, &groups);
     let verdict = verdict(picture, &nodes, &groups);
     let mut findings = findings::all(picture, &groups, &verdict.may_stop);
-    findings.iter_mut().for_each(|finding| name_machine(finding, &nodes));
+    findings.iter_mut().for_each(|finding| name_machine(finding, picture));
     Health {
         gateways: Vec::new(),
         backups: None,
@@ -54,11 +54,15 @@ pub(crate) fn assess(picture: &Picture) -> Health {
 }
 
 /// Says where the node of `finding` is. An operator knows machines, and a node that is replaced gets another id.
-fn name_machine(finding: &mut Finding, nodes: &[Node]) {
-    if let Some(Node { id, client_addr: Some(address), .. }) =
-        nodes.iter().find(|it| Some(it.id) == finding.node)
+fn name_machine(finding: &mut Finding, picture: &Picture) {
+    let Some(node) = finding.node else { return };
+    let listings =
+        || picture.statuses(FIRST).flat_map(|view| &view.members).filter(|it| it.id.0 == node);
+    let of_clients = listings().find_map(|member| member.client_addr.as_ref());
+    if let Some(address) =
+        of_clients.or_else(|| listings().find_map(|member| member.peer_addr.as_ref()))
     {
-        finding.cure = format!("Node {id} is at {address}. {}", finding.cure);
+        finding.cure = format!("Node {node} is at {address}. {}", finding.cure);
     }
 }
 

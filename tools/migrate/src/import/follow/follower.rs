@@ -57,6 +57,8 @@ pub(super) struct Sides<'a> {
     /// The followed databases that the cluster has.
     pub(super) databases: Vec<u64>,
     pub(super) is_ending: &'a AtomicBool,
+    /// What the Sentinels have said at that server. A new connection must not forget a failover.
+    pub(super) sentinels: Mutex<Sentinels>,
 }
 
 impl<'a> Sides<'a> {
@@ -147,7 +149,6 @@ pub(super) struct Follower<'a> {
     /// When the last write of a client was applied.
     written_at: Instant,
     active_at: SystemTime,
-    sentinels: Sentinels,
 }
 
 /// What is left to say when the import has ended.
@@ -184,7 +185,6 @@ impl<'a> Follower<'a> {
             samples: VecDeque::new(),
             written_at: Instant::now(),
             active_at,
-            sentinels: Sentinels::default(),
         })
     }
 
@@ -200,7 +200,7 @@ impl<'a> Follower<'a> {
         }
         followed.map(|()| Ending {
             blind_spot: self.other_writers.blind_spot(),
-            watched_as: self.sentinels.name().map(str::to_owned),
+            watched_as: self.sides.sentinels.lock().name().map(str::to_owned),
         })
     }
 
@@ -307,9 +307,7 @@ impl<'a> Follower<'a> {
         while self.link.position.offset < limit
             && let Some(words) = self.link.take()?
         {
-            if let Some(view) = self.sentinels.hear(&words) {
-                // The new master may never have got the writes that are not sent yet.
-                self.must_copy_all = true;
+            if let Some(view) = self.sides.sentinels.lock().hear(&words) {
                 bail!(Deposed(format!(
                     "the Sentinels have made {} the master of {}, and it gets the writes now",
                     view.master, view.name
@@ -480,7 +478,9 @@ impl<'a> Follower<'a> {
 
     /// Whether a Sentinel has named the source as the master since the end was asked for, if it has any.
     fn is_still_master(&self, rounds: &mut Rounds<'_>, is_ending: bool) -> anyhow::Result<bool> {
-        let Some(heard_at) = self.sentinels.heard_at.filter(|_| is_ending) else { return Ok(true) };
+        let Some(heard_at) = self.sides.sentinels.lock().heard_at.filter(|_| is_ending) else {
+            return Ok(true);
+        };
         let since = *rounds.ending_since.get_or_insert_with(Instant::now);
         ensure!(
             heard_at >= since || since.elapsed() < sentinels::SILENCE_MAX,
@@ -507,6 +507,9 @@ impl<'a> Follower<'a> {
             report.print("ready: all keys are copied and compared. To switch, stop the clients that write, and press Ctrl-C here");
         }
 
+        if rounds.is_ready {
+            self.other_writers.note_all_mended();
+        }
         if is_ending {
             self.open.unchecked.append(&mut self.open.doubted);
         }

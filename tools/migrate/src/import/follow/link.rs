@@ -117,6 +117,11 @@ impl Link {
         let answer = introduce_replica(&mut connection, &info)
             .and_then(|()| connection.send([&Command::of_text(&format!("PSYNC {wanted}"))]))
             .and_then(|()| line_after(&mut connection, "+"));
+        // The source may fork and cut the connection before its answer has left.
+        let is_refused_or_partial = answer
+            .as_ref()
+            .is_ok_and(|it| it.as_ref().map_or(true, |line| line.starts_with("CONTINUE")));
+        snapshots.set(snapshots.get() + u32::from(!is_refused_or_partial));
         let answer = answer.map_err(SourceLost::from)?.map_err(|error| {
             let is_passing = ["NOMASTERLINK", "LOADING"].iter().any(|it| error.starts_with(it));
             if is_passing { SourceLost(error).into() } else { no_replication(&error) }
@@ -128,7 +133,6 @@ impl Link {
                 (Position { replication_id: id.to_owned(), ..from.clone() }, false)
             }
             (&["FULLRESYNC", id, offset], _) => {
-                snapshots.set(snapshots.get() + 1);
                 let announcement = line_after(&mut connection, "$")
                     .map_err(SourceLost::from)?
                     .map_err(SourceLost)?;

@@ -45,6 +45,7 @@ use signal_hook::flag;
 use self::follower::{Ending, Follower, STALL_MAX, Sides};
 use self::link::{Deposed, Link};
 use self::recopy::Copier;
+use self::sentinels::Sentinels;
 use super::libraries;
 use super::report::Report;
 use super::server::{Server, SourceLost};
@@ -101,7 +102,8 @@ pub(super) fn run(
         value_bytes_max: target.value_bytes_max()?,
     };
     let databases = target.key_counts(only_db)?.into_iter().map(|(db, _)| db).collect();
-    let sides = Sides { server, copier, databases, is_ending: &is_ending };
+    let sides =
+        Sides { server, copier, databases, is_ending: &is_ending, sentinels: Mutex::default() };
     if let Some(db) = only_db {
         ensure!(
             sides.databases.contains(&db),
@@ -179,8 +181,10 @@ fn follow_and_reconnect<'a>(
         );
         if source.has_sentinel()
             && let Ok(master) = master_of(source, patience)
+            && master.addr != sides.server().addr
         {
             *sides.server.lock() = master;
+            *sides.sentinels.lock() = Sentinels::default();
         }
     }
 }

@@ -37,7 +37,9 @@ pub(super) struct OtherWriters<'a> {
     end: Option<TcpEnd>,
     /// `None` if no node has told the counts.
     last: Option<Reading>,
-    /// The last reading, for a later run.
+    /// The last reading, as a later run needs it.
+    reading_for_later: Option<Baseline>,
+    /// The last such reading before which no other client has left a write.
     pub(super) baseline: Option<Baseline>,
     due_at: Instant,
     /// Whether writes were put down to the clients of a database that is not followed.
@@ -61,11 +63,18 @@ impl<'a> OtherWriters<'a> {
             end: None,
             last: None,
             baseline: None,
+            reading_for_later: None,
             due_at: Instant::now(),
             has_excused_writes: false,
         };
         this.last = this.read();
+        this.note_all_mended();
         this
+    }
+
+    /// Notes that all keys were compared since the last write of another client.
+    pub(super) fn note_all_mended(&mut self) {
+        self.baseline.clone_from(&self.reading_for_later);
     }
 
     pub(super) fn is_due(&self) -> bool {
@@ -111,7 +120,7 @@ impl<'a> OtherWriters<'a> {
         let count: u64 = nodes.values().flatten().map(|it| it.count).sum();
         let run_ids: BTreeMap<_, _> =
             nodes.iter().map(|(node, writes)| (*node, writes.map(|it| it.run_id))).collect();
-        self.baseline = Some(Baseline {
+        self.reading_for_later = Some(Baseline {
             run_ids: run_ids.clone(),
             surplus: count.wrapping_sub(self.target.tally.count()),
         });
