@@ -73,23 +73,18 @@ enum Command {
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     match &args.command {
-        Command::Verify { dir, bucket, only_files } => match bucket.open(dir)? {
-            Some(address) => Attempt::in_temporary_dir(|attempt| {
-                let copy = attempt.incomplete.join("data");
-                let backup = fetch(&address, &copy)?;
-                verify_groups(&copy)?;
-                Ok(say(format_args!("{}: no damage", backup.display()))?)
-            }),
-            None => {
-                for_each_group(dir, |group, folder| {
-                    if let Some(group) = group {
-                        say(format_args!("{group}:"))?;
-                    }
-                    verify(folder)
-                })?;
-                if *only_files { Ok(()) } else { verify_groups(dir) }
+        Command::Verify { dir, bucket, only_files } => {
+            if let Some(address) = bucket.open(dir)? {
+                return verify_in_bucket(&address);
             }
-        },
+            for_each_group(dir, |group, folder| {
+                if let Some(group) = group {
+                    say(format_args!("{group}:"))?;
+                }
+                verify(folder)
+            })?;
+            if *only_files { Ok(()) } else { verify_groups(dir) }
+        }
         Command::Repair { dir, .. } | Command::NewCluster { dir, .. }
             if Bucket::is_address(dir) =>
         {
@@ -101,6 +96,16 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
             new_cluster(dir, first, survivors).map_err(for_tool)
         }
     }
+}
+
+/// The fetch checks each object.
+fn verify_in_bucket(address: &Bucket) -> anyhow::Result<()> {
+    Attempt::in_temporary_dir(|attempt| {
+        let copy = attempt.incomplete.join("data");
+        let backup = fetch(address, &copy)?;
+        verify_groups(&copy)?;
+        Ok(say(format_args!("{}: no damage", backup.display()))?)
+    })
 }
 
 fn verify(dir: &Path) -> anyhow::Result<()> {

@@ -27,7 +27,7 @@ pub(crate) struct Args {
     #[command(subcommand)]
     command: Option<Command>,
 
-    /// The directory to create; it must not exist yet. Or a place in a bucket, as s3://BUCKET/PREFIX.
+    /// The directory to create; it must not exist yet. Or a place in a bucket, as `s3://BUCKET/PREFIX`.
     #[arg(required = true)]
     dir: Option<PathBuf>,
     #[command(flatten)]

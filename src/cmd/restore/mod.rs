@@ -27,7 +27,7 @@ use super::shared::first_start::how_to_start;
 /// Make the first node of a new cluster, with the data as it was at any moment. The source is only read.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The nodes' --backup-dir, one backup, or the directory of a stopped node. The first two may be s3://BUCKET/PREFIX.
+    /// The nodes' --backup-dir, one backup, or the directory of a stopped node. The first two may be `s3://BUCKET/PREFIX`.
     source: PathBuf,
 
     /// The new node's directory. It must be empty, or not exist.

@@ -242,7 +242,7 @@ impl ListArgs {
 
 #[derive(clap::Args)]
 struct BackupArgs {
-    /// Make backups in this directory, which must exist; or in a bucket, as s3://BUCKET/PREFIX. Give all nodes the
+    /// Make backups in this directory, which must exist; or in a bucket, as `s3://BUCKET/PREFIX`. Give all nodes the
     /// same flags: they agree on who makes each backup.
     #[arg(long, value_name = "DIR", help_heading = "Backups")]
     backup_dir: Option<PathBuf>,

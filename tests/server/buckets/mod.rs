@@ -283,7 +283,7 @@ fn an_object_that_is_damaged_or_missing_is_named_and_fails_the_restore() {
             };
             let words = match content {
                 None if name.contains("/log/") => "group-1 lacks the entries",
-                None if name.contains("/backups/") => "has no backup",
+                None if name.contains("/backups/") => "there is no copy of group 1",
                 _ => &name,
             };
             assert!(said.contains(words), "{name}: {said}");

@@ -128,7 +128,11 @@ fn a_key_that_has_expired_before_its_renewal_or_differs_in_any_way_is_copied_ane
     let changes = "SET steps 1201,LSET jobs 1199 x,HSET session:1 hits 0,PERSIST session:2,ZINCRBY scores 1 99,SREM seen 1,SADD seen 0,\
                    HSET wide 9 x,XAUTOCLAIM events workers bob 0 0 COUNT 1,SET extra v,DEL old:1";
     changes.split(',').for_each(|change| query::<()>(&mut ours, change));
-    let mut import = follow(&nodes, 1, source.port, "second.log");
+    let mut again = import_at(&nodes, 1, format!("redis://127.0.0.1:{}", source.port));
+    let mut import =
+        Process::start(again.args(["--follow", "--replace"]), nodes.path().join("second.log"))
+            .unwrap();
+    import.log().wait_for("ready:");
 
     for (is_ours, command) in [
         (true, "PEXPIREAT session:3 1"),

@@ -175,5 +175,8 @@ fn a_source_that_keeps_cutting_the_import_off_or_takes_no_replica_is_left_alone(
     });
     assert_ends(&mut import, 1, "client-output-buffer-limit");
     let stats = info(&mut theirs, "stats");
-    assert!(stats.contains("sync_full:3\r\n"), "{stats}");
+    assert!(
+        stats.contains("sync_full:4\r\n"),
+        "one for the check, and three for the import: {stats}"
+    );
 }

@@ -90,7 +90,7 @@ impl Inventory {
                         "{} cannot be restored: {}… is missing, or has changed",
                         self.cluster.backups().address_of(&outline.object.name),
                         self.cluster.chunks().address_of(&format!("{digest:016x}"))
-                    )
+                    );
                 }
                 Some(_) => {}
             }

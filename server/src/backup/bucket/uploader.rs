@@ -249,7 +249,7 @@ impl Backlog {
         for object in &objects {
             match self.mark_at(object.last) {
                 Some(mark) if mark == object.mark => {
-                    add_range(&mut stored, object.first..=object.last)
+                    add_range(&mut stored, object.first..=object.last);
                 }
                 Some(_) => self.has_forked = true,
                 None => {}

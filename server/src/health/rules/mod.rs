@@ -37,7 +37,9 @@ pub(crate) fn assess(picture: &Picture) -> Health {
     let nodes = nodes(picture, &groups);
     let verdict = verdict(picture, &nodes, &groups);
     let mut findings = findings::all(picture, &groups, &verdict.may_stop);
-    findings.iter_mut().for_each(|finding| name_machine(finding, picture));
+    for finding in &mut findings {
+        name_machine(finding, picture);
+    }
     Health {
         gateways: Vec::new(),
         backups: None,

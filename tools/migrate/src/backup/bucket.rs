@@ -13,7 +13,7 @@ use super::groups::scratch_beside;
 #[derive(clap::Args)]
 #[group(skip)]
 pub struct BucketArgs {
-    /// The server of a bucket that is named as s3://BUCKET/PREFIX [default: `AWS_ENDPOINT_URL`, or Amazon's].
+    /// The server of a bucket that is named as `s3://BUCKET/PREFIX` [default: `AWS_ENDPOINT_URL`, or Amazon's].
     #[arg(
         long = "s3-endpoint",
         id = "s3_endpoint",

@@ -72,11 +72,11 @@ impl NodeArgs {
         });
         progress.erase();
 
-        let (made, summary) = copied.with_context(|| format!("no backup from {addr}"))?;
+        let (backup, summary) = copied.with_context(|| format!("no backup from {addr}"))?;
         if let Some(no_cut) = summary.no_cut {
             remark(format!("warning: {}", no_cut.warning()));
         }
-        Ok((made, summary.description))
+        Ok((backup, summary.description))
     }
 }
 

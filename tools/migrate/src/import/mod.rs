@@ -97,6 +97,11 @@ fn open(args: &Args) -> anyhow::Result<(Target, StateDir)> {
     let target = Target::find(connector, args.servers.addrs(), args.timeout, &args.state_dir)?;
     let state = StateDir::open(&args.state_dir)?;
 
+    target
+        .tally
+        .keep_in(&state.path)
+        .with_context(|| format!("cannot write in {}", state.path.display()))?;
+
     let recalled = target.abandoned.recall(target.cluster_id);
     recalled.with_context(|| format!("cannot read {}", state.path.display()))?;
     target.close_abandoned();

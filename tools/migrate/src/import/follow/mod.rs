@@ -45,7 +45,6 @@ use signal_hook::flag;
 use self::follower::{Ending, Follower, STALL_MAX, Sides};
 use self::link::{Deposed, Link};
 use self::recopy::Copier;
-use self::sentinels::Sentinels;
 use super::libraries;
 use super::report::Report;
 use super::server::{Server, SourceLost};
@@ -86,11 +85,6 @@ pub(super) fn run(
 ) -> anyhow::Result<()> {
     ensure!(source.is_running(), "--follow needs a running source: redis://HOST:PORT");
     let server = Mutex::new(master_of(source, patience)?);
-    target
-        .tally
-        .keep_in(&state.path)
-        .with_context(|| format!("cannot write in {}", state.path.display()))?;
-
     let is_ending = Arc::new(AtomicBool::new(false));
     let report = Report::new(progress, target.clock()?, [].into());
     let only_db = source.only_db();
@@ -184,7 +178,7 @@ fn follow_and_reconnect<'a>(
             && master.addr != sides.server().addr
         {
             *sides.server.lock() = master;
-            *sides.sentinels.lock() = Sentinels::default();
+            sides.sentinels.lock().turn_to_new_master();
         }
     }
 }

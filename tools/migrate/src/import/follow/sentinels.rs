@@ -12,7 +12,7 @@ const CHANNEL: &[u8] = b"__sentinel__:hello";
 /// A source that hears no Sentinel for this long is cut off from them, and may have been deposed.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// What the Sentinels have published on one connection.
+/// What the Sentinels have published at the followed server.
 #[derive(Default)]
 pub(super) struct Sentinels {
     /// The first view that was heard.
@@ -51,6 +51,11 @@ impl Sentinels {
         let first = self.first.get_or_insert_with(|| view.clone());
         (view.name == first.name && view.epoch > first.epoch && view.master != first.master)
             .then_some(view)
+    }
+
+    /// Takes the next view for that of the followed server. The end still waits for one.
+    pub(super) fn turn_to_new_master(&mut self) {
+        self.first = None;
     }
 
     /// The Sentinels' name for the master, if there are any.
