@@ -11,12 +11,14 @@ use super::watched::{LoneNode, get};
 use crate::gateways::Gateway;
 
 /// A node has these only with the flags for their features.
-const OPTIONAL: [&str; 5] = [
+const OPTIONAL: [&str; 7] = [
     "oarlock_archive_lag_seconds",
     "oarlock_backup_failed",
     "oarlock_backup_last_success_timestamp_seconds",
     "oarlock_backup_period_seconds",
     "oarlock_certificate_expiry_timestamp_seconds",
+    "oarlock_restorable_from_timestamp_seconds",
+    "oarlock_restorable_until_timestamp_seconds",
 ];
 
 fn read(path: &str) -> String {

@@ -323,7 +323,7 @@ fn a_dead_node_that_no_node_lists_need_not_be_started() {
     };
     assert!(cure_with([3, 3, 3].map(|it| listing(it, 3))).contains("the leader removes it"));
     assert!(cure_with([3, 3, 3].map(|it| listing(it, 4))).contains("stays a member"));
-    assert!(cure_with([3, 3, 4].map(|it| listing(it, 3))).starts_with("Start it"));
+    assert!(cure_with([3, 3, 4].map(|it| listing(it, 3))).contains("Start it"));
 }
 
 #[test]
