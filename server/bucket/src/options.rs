@@ -34,6 +34,19 @@ pub(crate) fn variable(names: &[&str]) -> Option<String> {
 }
 
 impl Options {
+    /// The flags of `oarlock` that give these options, for a command that the user is to type next.
+    pub fn flags(&self) -> Vec<String> {
+        let shown = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+        let values = [
+            self.endpoint.clone(),
+            self.region.clone(),
+            shown(&self.keys_file),
+            shown(&self.authorities),
+        ];
+        let named = ["endpoint", "region", "keys-file", "ca"].into_iter().zip(values);
+        named.filter_map(|(name, value)| Some([format!("--s3-{name}"), value?])).flatten().collect()
+    }
+
     /// What signs the requests for the bucket `name`.
     pub(crate) fn signer(&self, name: &str) -> Result<rusty_s3::Bucket, Error> {
         let region =

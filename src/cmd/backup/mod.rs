@@ -77,7 +77,7 @@ fn say_how_to_restore(backup: &Path, bucket: &BucketArgs) -> anyhow::Result<()> 
 
 /// The beginning of a command that restores from `source`.
 pub(crate) fn restore_command(source: &Path, bucket: &BucketArgs) -> String {
-    let flags = if Bucket::is_address(source) { bucket.flags() } else { Vec::new() };
+    let flags = if Bucket::is_address(source) { bucket.options().flags() } else { Vec::new() };
     let words = [source.display().to_string()].into_iter().chain(flags);
     let words: Vec<_> = words.map(|word| quoted(&word)).collect();
     format!("{} restore {}", program(), words.join(" "))

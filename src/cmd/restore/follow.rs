@@ -1,5 +1,6 @@
 //! `oarlock restore --follow`: keeps a stand-by current, and shows its lag, until a signal comes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -26,13 +27,15 @@ const IDLE_MAX: Duration = Duration::from_secs(330);
 /// Looks at the sources anew.
 pub(super) type Find = Arc<dyn Fn() -> Result<Sources, backup::Error> + Send + Sync>;
 
-/// Follows `sources` until a signal. Returns the stand-by with all that the archive has then. Further signals have no effect.
+/// Follows `sources` until a signal. Returns the stand-by with all that the archive has then, and why it may lack
+/// writes. Further signals have no effect.
 pub(super) fn follow(
     sources: Sources,
     find: &Find,
     scratch: &Arc<Scratch>,
-) -> anyhow::Result<Standby> {
+) -> anyhow::Result<(Standby, Option<String>)> {
     let observer = OnTerminal::new();
+    let neighbours = sources.neighbours.clone();
     let mut standby = Standby::begin(sources, Arc::clone(scratch), &observer)?;
     let stop = stop_requests().context("cannot listen for signals")?;
     observer.0.erase();
@@ -71,9 +74,8 @@ pub(super) fn follow(
         let is_due = (obstacle.is_some() && waited >= BLOCKED_INTERVAL)
             || (is_still && waited >= BACKUPS_INTERVAL);
         if is_due && renewal.is_none() {
-            renewal =
-                renew(standby.overtaken_after(IDLE_MAX), Arc::clone(find), Arc::clone(scratch))
-                    .ok();
+            let after = standby.overtaken_after(IDLE_MAX);
+            renewal = renew(after, neighbours.clone(), Arc::clone(find), Arc::clone(scratch)).ok();
         }
     }
 
@@ -82,19 +84,36 @@ pub(super) fn follow(
     if obstacle.is_none() || looked_at.elapsed() < 2 * LOOK_INTERVAL {
         standby.catch_up()?;
     }
-    Ok(standby)
+    let Progress { obstacle, waiting, .. } = standby.progress();
+    let doubt = obstacle.or(waiting).or_else(|| successor_in(&find().ok()?, &neighbours));
+    Ok((standby, doubt))
+}
+
+/// Names a cluster that `sources` did not have among its `neighbours` at first. A restore makes such a one.
+fn successor_in(sources: &Sources, neighbours: &BTreeSet<u64>) -> Option<String> {
+    let id = sources.neighbours.difference(neighbours).next()?;
+    Some(format!(
+        "the new cluster {id} writes to the source. If it replaces this one, run a stand-by with --cluster-id {id}"
+    ))
 }
 
 /// Starts a thread that makes another stand-by, if there is a backup from after the moment `after`. No signal waits for it.
 fn renew(
     after: Option<Moment>,
+    neighbours: BTreeSet<u64>,
     find: Find,
     scratch: Arc<Scratch>,
 ) -> std::io::Result<Thread<Option<Standby>>> {
     let thread = Thread::optional("standby-renewal").spawn(move || {
         // If the bucket fails, the obstacle says so.
-        let sources = find().ok().filter(|sources| sources.newest() > after)?;
+        let sources = find().ok()?;
         let observer = OnTerminal::new();
+        if let Some(successor) = successor_in(&sources, &neighbours) {
+            observer.warn(&successor);
+        }
+        if sources.newest() <= after {
+            return None;
+        }
         Standby::begin(sources, scratch, &observer)
             .inspect_err(|error| observer.warn(&error.to_string()))
             .ok()

@@ -16,9 +16,7 @@ use oarlock_migrate::backup::groups::scratch_beside;
 use oarlock_migrate::backup::{Attempt, for_tool};
 use oarlock_server::backup::bucket::Bucket;
 use oarlock_server::backup::incomplete::Incomplete;
-use oarlock_server::backup::restore::{
-    FirstNode, Moment, Progress, Restored, Sources, Until, replay,
-};
+use oarlock_server::backup::restore::{FirstNode, Moment, Restored, Sources, Until, replay};
 
 use self::follow::{Find, follow};
 use super::backup::observer::OnTerminal;
@@ -137,12 +135,11 @@ fn stand_by(
 ) -> anyhow::Result<(Restored, Identity, Option<String>)> {
     // The directory must be writable now, and not only when the site is lost. This also keeps a second stand-by away.
     let incomplete = Incomplete::begin_over(dir)?;
-    let standby = follow(sources, find, &scratch_beside(dir))?;
-    let Progress { obstacle, waiting, .. } = standby.progress();
+    let (standby, doubt) = follow(sources, find, &scratch_beside(dir))?;
     let restored = standby.end(&OnTerminal::new())?;
     let (built, identity) = write(&restored, &incomplete)?;
     incomplete.put_in_place(&built)?;
-    Ok((restored, identity, obstacle.or(waiting)))
+    Ok((restored, identity, doubt))
 }
 
 /// Says what was restored. If no log was read, the backup is of the time `without_log_after`.

@@ -4,7 +4,7 @@ use oarlock_processes::{PATIENCE, Process};
 use redis::Commands as _;
 use rustix::process::Signal;
 
-use super::servers::{Fault, Kind};
+use super::servers::{ADDRESS, Fault, Kind};
 use super::{Site, Writer, restored_keys};
 use crate::processes::{oarlock, wait_for};
 
@@ -68,9 +68,10 @@ fn a_stand_by_says_that_the_log_has_a_gap_and_goes_on_from_the_backup_that_the_n
     for standby in [&early, &late] {
         standby.signal(Signal::STOP);
     }
-    let before = site.server.names("/log/").len();
+    let before = site.server.names("/log/");
     site.write_and_wait(2);
-    let lost = site.server.names("/log/").split_off(before);
+    let mut lost = site.server.names("/log/");
+    lost.retain(|name| !before.contains(name));
     site.write_and_wait(3);
     site.server.bucket().delete(&lost).unwrap();
 
@@ -88,4 +89,36 @@ fn a_stand_by_says_that_the_log_has_a_gap_and_goes_on_from_the_backup_that_the_n
     site.write_and_wait(4);
     let (code, said) = end(late);
     assert_eq!((code, restored_keys(&said)), (Some(0), 10), "{said}");
+}
+
+#[test]
+#[ignore = "needs garage"]
+fn a_stand_by_names_the_cluster_that_has_replaced_the_one_that_it_follows() {
+    let mut site = Site::start(Kind::Garage, "--backup-every 365d");
+    site.write_and_wait(1);
+    let (_, standby) = follow(&mut site);
+    site.lose_all_machines();
+    let (id, _) = site.restore(&[]).unwrap();
+    site.nodes.start_node(id);
+    let backup = ["backup", ADDRESS, "--addr", &site.nodes.client_addr(id)];
+    wait_for("its backup", || site.tool(&backup).status.success().then_some(()));
+
+    let (code, said) = end(standby);
+    assert!(code == Some(1) && said.contains("run a stand-by with --cluster-id"), "{said}");
+}
+
+#[test]
+#[ignore = "needs garage"]
+fn a_node_that_stops_with_writes_that_the_bucket_lacks_says_so() {
+    const WARNING: &str = "the archive may lack the last writes";
+
+    let mut site = Site::start(Kind::Garage, "--backup-every 365d");
+    site.write_and_wait(1);
+    site.nodes.terminate(3);
+    assert!(!site.nodes.log(3).text().contains(WARNING));
+
+    site.server.set(Fault::Refusal("507 Insufficient Storage", "XMinioStorageFull"));
+    wait_for("a write", || site.nodes.redis(1).set::<_, _, ()>("late", "v").ok());
+    site.nodes.terminate(1);
+    assert!(site.nodes.log(1).text().contains(WARNING));
 }

@@ -141,22 +141,14 @@ impl<'a> Groups<'a> {
         }
         groups.check_ends(sources, until, are_all_served)?;
         groups.undo_early_deletions(scratch, observer)?;
-        if until == Until::Latest && sources.has_archive_of_one_node() {
-            groups.warn_of_old_end(observer);
+        if until == Until::Latest && sources.has_archive() {
+            warn_of_old_end(
+                groups.routes().filter_map(Route::complete_until).max(),
+                sources,
+                observer,
+            );
         }
         Ok(groups)
-    }
-
-    /// The archive of a node that was cut off looks like that of a cluster which has stopped. Only the operator can tell.
-    fn warn_of_old_end(&self, observer: &dyn Observer) {
-        let now = Moment::of_seconds(unix_time().as_secs());
-        let end = self.routes().filter_map(Route::complete_until).max();
-        if let Some(end) = end.filter(|end| end.plus_seconds(UNEVEN_SECONDS_MAX) < now) {
-            observer.warn(&format!(
-                "this archive ends at {end}, and it is {now}. If the cluster has served since, other machines have the \
-                 later writes; give copies of their --backup-dir to `oarlock restore`, with --with DIR"
-            ));
-        }
     }
 
     /// Fails if a group that may have keys ends too early. The groups are read one after the other, so a running
@@ -295,6 +287,20 @@ fn check_dated(route: Route<'_>, goal: Goal) -> Result<Route<'_>, Error> {
          one of the backups that `oarlock backup list` shows",
         route.scan.end.last.index, route.group
     )))
+}
+
+/// An archive that the nodes could not write looks like that of a cluster which has stopped. Only the operator can tell.
+pub(super) fn warn_of_old_end(end: Option<Moment>, sources: &Sources, observer: &dyn Observer) {
+    let now = Moment::of_seconds(unix_time().as_secs());
+    let Some(end) = end.filter(|end| end.plus_seconds(UNEVEN_SECONDS_MAX) < now) else { return };
+    let cure = if sources.has_archive_of_one_node() {
+        "If the cluster has served since, other machines have the later writes; give copies of their --backup-dir"
+    } else {
+        "If the cluster has taken writes since, only its nodes have them; give the directory of one"
+    };
+    observer.warn(&format!(
+        "this archive ends at {end}, and it is {now}. {cure} to `oarlock restore`, with --with DIR"
+    ));
 }
 
 fn missing(group: GroupId, until: Until) -> Error {

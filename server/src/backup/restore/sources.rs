@@ -25,6 +25,8 @@ use crate::backup::source::NO_NODE;
 #[derive(Debug, Default)]
 pub struct Sources {
     pub cluster_id: u64,
+    /// The other clusters that [`choose`](Self::choose) has found in the same places.
+    pub neighbours: BTreeSet<u64>,
     pub(super) bases: BTreeSet<Base>,
     archives: BTreeSet<PathBuf>,
     /// The buckets that have a log, each with its groups.
@@ -90,7 +92,7 @@ impl Sources {
         until: Until,
     ) -> Result<Self, Error> {
         let mut clusters = Self::of_all_clusters(paths, options)?;
-        let ids: Vec<_> = clusters.iter().map(|it| it.cluster_id.to_string()).collect();
+        let ids: Vec<_> = clusters.iter().map(|it| it.cluster_id).collect();
         let bucket =
             Bucket::is_address(&paths[0]).then(|| Bucket::open(&paths[0], options)).transpose()?;
         let single = if bucket.is_some() { None } else { DiskPersister::read_identity(&paths[0])? };
@@ -104,9 +106,11 @@ impl Sources {
         let Ok([mut chosen]) = <[Self; 1]>::try_from(clusters) else {
             return Err(Error::Failed(format!(
                 "there is data of the clusters {}; name one with --cluster-id. `oarlock backup list` shows their times",
-                ids.join(", ")
+                ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
             )));
         };
+
+        chosen.neighbours = ids.into_iter().filter(|id| *id != chosen.cluster_id).collect();
 
         if single.is_some_and(|it| it.node_id == NO_NODE) && until != Until::Latest {
             let beside =

@@ -16,7 +16,7 @@ use oarlock_shards::{GroupId, Move};
 use oarlock_storage::inspect::Scratch;
 use oarlock_storage::{Entry, EntryId};
 
-use super::replay::{Groups, Restored, UNEVEN_SECONDS_MAX, keys_of, merged};
+use super::replay::{Groups, Restored, UNEVEN_SECONDS_MAX, keys_of, merged, warn_of_old_end};
 use super::route::Observer;
 use super::sources::Sources;
 use super::until::{Moment, Until};
@@ -202,6 +202,7 @@ impl Standby {
 
     /// Merges the groups.
     pub fn end(self, observer: &dyn Observer) -> Result<Restored, Error> {
+        warn_of_old_end(self.progress().complete_until, &self.sources, observer);
         let describe = |(id, it): (&GroupId, &Followed)| {
             let time = it.log.time.map_or_else(String::new, |time| format!(", at {time}"));
             format!("{id}: up to entry {}{time}", it.state.index())

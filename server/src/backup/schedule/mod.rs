@@ -263,6 +263,12 @@ impl Drop for Archiving {
                 "the archive still waits for its disk or its bucket; the node ends without it"
             );
         }
+        if !self.0.lag().is_zero() {
+            log::warn!(
+                "the archive may lack the last writes. Before you restore from it, start the nodes again until \
+                 `oarlock health` has no finding, or give this node's directory to `oarlock restore` with --with"
+            );
+        }
     }
 }
 
@@ -271,8 +277,12 @@ impl Drop for Archiving {
 pub(crate) fn objection_to_bootstrap(config: &Config) -> Option<String> {
     let backups = config.backups.as_ref()?;
     let dir = &backups.dir;
+    let mut source = vec![dir.display().to_string()];
     let evidence = match backups.open_bucket().ok()? {
-        Some(bucket) => evidence_in(&bucket)?,
+        Some(bucket) => {
+            source.extend(backups.bucket.flags());
+            evidence_in(&bucket)?
+        }
         None => match directory::newest_in(dir) {
             Some(backup) => format!("the backup {}", backup.display()),
             None => format!(
@@ -288,7 +298,7 @@ pub(crate) fn objection_to_bootstrap(config: &Config) -> Option<String> {
          `--with DIR` for each node's directory that has data, since it may have later writes. To begin empty on \
          purpose, restart each node with an empty --backup-dir",
         config.program,
-        dir.display(),
+        source.join(" "),
         config.dir.display()
     ))
 }

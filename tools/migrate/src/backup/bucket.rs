@@ -67,19 +67,6 @@ impl BucketArgs {
         let bucket = Bucket::is_address(path).then(|| Bucket::open(path, &self.options()));
         Ok(bucket.transpose().map_err(|error| Failure(WRONG_USAGE, error.to_string()))?)
     }
-
-    /// The flags that were given, for a command that the user is to type next.
-    pub fn flags(&self) -> Vec<String> {
-        let shown = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
-        let values = [
-            self.endpoint.clone(),
-            self.region.clone(),
-            shown(&self.keys_file),
-            shown(&self.authorities),
-        ];
-        let named = ["endpoint", "region", "keys-file", "ca"].into_iter().zip(values);
-        named.filter_map(|(name, value)| Some([format!("--s3-{name}"), value?])).flatten().collect()
-    }
 }
 
 /// Makes the new directory `dir` a copy of the backup at `address`, or of the newest one there, and returns that one's address.
