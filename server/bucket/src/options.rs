@@ -34,11 +34,12 @@ pub(crate) fn variable(names: &[&str]) -> Option<String> {
 }
 
 impl Options {
-    /// The flags of `oarlock` that give these options, for a command that the user is to type next.
+    /// The flags of `oarlock` that give these options, for a command that the user is to type next. An endpoint
+    /// that may have a password in it is left out.
     pub fn flags(&self) -> Vec<String> {
         let shown = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let values = [
-            self.endpoint.clone(),
+            self.endpoint.clone().filter(|it| !it.contains('@')),
             self.region.clone(),
             shown(&self.keys_file),
             shown(&self.authorities),

@@ -85,7 +85,13 @@ pub(super) fn follow(
         standby.catch_up()?;
     }
     let Progress { obstacle, waiting, .. } = standby.progress();
-    let doubt = obstacle.or(waiting).or_else(|| successor_in(&find().ok()?, &neighbours));
+    let doubt = obstacle.or(waiting).or_else(|| match find() {
+        Ok(sources) if sources.newest() > standby.overtaken_after(IDLE_MAX) => Some(
+            "the source has a newer backup, to which the log did not lead. Restore that".to_owned(),
+        ),
+        Ok(sources) => successor_in(&sources, &neighbours),
+        Err(error) => Some(format!("the backups are not known: {error}")),
+    });
     Ok((standby, doubt))
 }
 

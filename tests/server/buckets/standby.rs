@@ -38,7 +38,7 @@ fn a_stand_by_follows_moves_and_an_outage_and_ends_with_a_directory_that_has_eve
         site.operate(1, line);
     }
     site.server.set(Fault::Down);
-    steady.log().wait_for("breaks off: cannot list");
+    steady.log().wait_for("breaks off: cannot");
     site.server.set(Fault::None);
     steady.log().wait_for("the log goes on again");
     let written = writer.end().len();
@@ -73,6 +73,9 @@ fn a_stand_by_says_that_the_log_has_a_gap_and_goes_on_from_the_backup_that_the_n
     let mut lost = site.server.names("/log/");
     lost.retain(|name| !before.contains(name));
     site.write_and_wait(3);
+    // A node that still had the entries would send them again.
+    (1..=3).for_each(|id| redis::cmd("SAVE").exec(&mut site.nodes.redis(id)).unwrap());
+    (1..=3).for_each(|id| site.nodes.terminate(id));
     site.server.bucket().delete(&lost).unwrap();
 
     early.signal(Signal::CONT);
@@ -81,8 +84,7 @@ fn a_stand_by_says_that_the_log_has_a_gap_and_goes_on_from_the_backup_that_the_n
     assert!(code == Some(1) && said.contains("later writes may be missing"), "{said}");
 
     // A node that starts looks at the bucket.
-    site.nodes.terminate(3);
-    site.nodes.start_node(3);
+    (1..=3).for_each(|id| site.nodes.start_node(id));
     wait_for("a second backup", || (site.server.names("/backups/").len() > 1).then_some(()));
     late.signal(Signal::CONT);
     late.log().wait_for("beginning again with a newer backup");

@@ -104,6 +104,21 @@ fn a_second_run_deletes_the_writes_of_switched_clients_only_if_it_is_told_to() {
 
 #[test]
 #[ignore = "needs redis-server"]
+fn a_key_that_was_written_to_the_cluster_while_the_source_was_away_is_named() {
+    let nodes = Nodes::start();
+    let (source, mut theirs) = Redis::load(nodes.path(), "none.rdb");
+    query::<()>(&mut theirs, "SET old 1");
+    let import = follow(&nodes, 1, source.port, "import.log");
+
+    import.signal(Signal::STOP);
+    query::<()>(&mut theirs, "CLIENT KILL TYPE replica");
+    query::<()>(&mut nodes.redis(2), "SET order paid");
+    import.signal(Signal::CONT);
+    import.log().wait_for("such as the key \"order\"");
+}
+
+#[test]
+#[ignore = "needs redis-server"]
 fn a_failover_by_sentinel_ends_the_import_unless_it_has_the_name_of_the_master() {
     let [by_address, by_name] = [(); 2].map(|()| Nodes::start());
     let (source, mut theirs) = Redis::load(by_name.path(), "none.rdb");

@@ -13,7 +13,7 @@ use oarlock_storage::{Entry, EntryId, Payload};
 
 use super::blocks::Reader;
 use super::names::ArchiveFile;
-use crate::backup::bucket::log_objects::LogCursor;
+use crate::backup::bucket::log_objects::{LogCursor, mark_of};
 use crate::backup::error::Error;
 
 /// Running nodes rename and remove files. The folders are listed this often for one entry.
@@ -122,14 +122,17 @@ impl Chain {
 
     fn change_object(&mut self) -> Option<Entry> {
         for nth in 0..self.cursors.len() {
+            // An object repeats the last entry of the one before it. If that was of another history, so is this one.
+            let mut foreign_marks = Vec::new();
             loop {
                 match self.try_object(nth) {
+                    Ok(Tried::Follows(_, entry)) if foreign_marks.contains(&mark_of(&entry)) => {}
                     Ok(Tried::Follows(reader, entry)) => {
                         self.reader = Some(reader);
                         self.defect = None;
                         return Some(entry);
                     }
-                    Ok(Tried::OtherHistory) => {}
+                    Ok(Tried::OtherHistory { last_mark }) => foreign_marks.push(last_mark),
                     Ok(Tried::NoneLeft) => break,
                     Err(error) => {
                         self.defect = Some(error.to_string());
@@ -150,10 +153,10 @@ impl Chain {
         };
         let reader = self.cursors[nth].open(&object)?;
         match self.go_on_in(reader, object.first, Some(object.last)) {
-            Ok(next) => {
-                Ok(next
-                    .map_or(Tried::OtherHistory, |(reader, entry)| Tried::Follows(reader, entry)))
-            }
+            Ok(next) => Ok(next
+                .map_or(Tried::OtherHistory { last_mark: object.mark }, |(reader, entry)| {
+                    Tried::Follows(reader, entry)
+                })),
             Err(reason) => Err(Error::io(self.cursors[nth].address_of(&object), reason)),
         }
     }
@@ -246,7 +249,7 @@ impl Chain {
 
 enum Tried {
     Follows(Reader, Entry),
-    OtherHistory,
+    OtherHistory { last_mark: u32 },
     NoneLeft,
 }
 

@@ -116,7 +116,10 @@ impl Inventory {
         let backups = self.cluster.backups();
         let objects = backups.objects()?;
         let is_same = |one: &Object, other: &Object| one.name == other.name && one.tag == other.tag;
-        self.outlines.retain(|known| objects.iter().any(|it| is_same(it, &known.object)));
+        // One bad read must not doom the chunks of a sound backup.
+        self.outlines.retain(|known| {
+            known.content.is_some() && objects.iter().any(|it| is_same(it, &known.object))
+        });
 
         for object in objects {
             let is_known = self.outlines.iter().any(|known| is_same(&known.object, &object));

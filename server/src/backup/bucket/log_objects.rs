@@ -29,7 +29,7 @@ pub(in crate::backup) struct LogObject {
     /// The Unix time at which it was sent.
     pub(in crate::backup) time: Duration,
     /// See [`mark_of`].
-    pub(super) mark: u32,
+    pub(in crate::backup) mark: u32,
     bytes: u64,
 }
 
@@ -43,7 +43,7 @@ pub(in crate::backup) struct Sent {
 }
 
 /// Tells the last `entry` of an object from one with the same index in another history of the group.
-pub(super) fn mark_of(entry: &Entry) -> u32 {
+pub(in crate::backup) fn mark_of(entry: &Entry) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&entry.id.term.to_le_bytes());
     hasher.update(&entry.data);

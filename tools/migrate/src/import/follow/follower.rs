@@ -20,7 +20,7 @@ use crate::import::libraries;
 use crate::import::live::{Comparison, Key};
 use crate::import::report::name_of_key;
 use crate::import::server::{Server, SourceLost, SourceSession};
-use crate::import::state::Following;
+use crate::import::state::{Baseline, Following};
 use crate::import::target::Session;
 
 /// How long one turn waits for the stream.
@@ -186,6 +186,11 @@ impl<'a> Follower<'a> {
             written_at: Instant::now(),
             active_at,
         })
+    }
+
+    /// Lets the first comparison name the keys that other clients have written since `baseline`.
+    pub(super) fn look_back_to(&mut self, baseline: Baseline) {
+        self.other_writers.look_back_to(baseline);
     }
 
     /// Returns once the end was asked for, the writers have stopped, and both sides are the same.

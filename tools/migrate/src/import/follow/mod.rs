@@ -177,8 +177,8 @@ fn follow_and_reconnect<'a>(
             && let Ok(master) = master_of(source, patience)
             && master.addr != sides.server().addr
         {
+            sides.sentinels.lock().turn_to(&master.addr);
             *sides.server.lock() = master;
-            sides.sentinels.lock().turn_to_new_master();
         }
     }
 }
@@ -252,6 +252,8 @@ fn follow<'a>(
     *retry = None;
 
     let is_same_run = from.is_some_and(|it| it.replication_id == link.position.replication_id);
+    let baseline =
+        earlier.as_ref().and_then(|it| it.baseline.clone()).filter(|_| !link.has_snapshot);
     let mut active_at = earlier.map_or_else(SystemTime::now, |it| it.active_at);
     if link.has_snapshot {
         let files = copier.read()?;
@@ -277,7 +279,11 @@ fn follow<'a>(
     }
 
     let began = Instant::now();
-    let ending = Follower::new(sides, link, active_at)?.run(&save);
+    let mut follower = Follower::new(sides, link, active_at)?;
+    if let Some(baseline) = baseline {
+        follower.look_back_to(baseline);
+    }
+    let ending = follower.run(&save);
     if began.elapsed() >= IDLE_MAX {
         attempts.snapshots.set(0);
     }

@@ -48,10 +48,7 @@ pub(super) struct OtherWriters<'a> {
 
 /// Whether the nodes have counted no more writes since `baseline` than the import has sent.
 pub(super) fn are_ruled_out_since(target: &Target, baseline: &Baseline) -> bool {
-    OtherWriters::watch(target, None).baseline.is_some_and(|now| {
-        now.run_ids == baseline.run_ids
-            && now.surplus.wrapping_sub(baseline.surplus).cast_signed() <= 0
-    })
+    OtherWriters::watch(target, None).is_as_at(baseline)
 }
 
 impl<'a> OtherWriters<'a> {
@@ -70,6 +67,20 @@ impl<'a> OtherWriters<'a> {
         this.last = this.read();
         this.note_all_mended();
         this
+    }
+
+    /// Counts the writes since an `earlier` connection's baseline too.
+    pub(super) fn look_back_to(&mut self, earlier: Baseline) {
+        if !self.is_as_at(&earlier) {
+            (self.last, self.due_at, self.baseline) = (None, Instant::now(), Some(earlier));
+        }
+    }
+
+    fn is_as_at(&self, earlier: &Baseline) -> bool {
+        self.baseline.as_ref().is_some_and(|now| {
+            now.run_ids == earlier.run_ids
+                && now.surplus.wrapping_sub(earlier.surplus).cast_signed() <= 0
+        })
     }
 
     /// Notes that all keys were compared since the last write of another client.

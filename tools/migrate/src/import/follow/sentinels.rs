@@ -15,8 +15,10 @@ pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// What the Sentinels have published at the followed server.
 #[derive(Default)]
 pub(super) struct Sentinels {
-    /// The first view that was heard.
+    /// The first view that was heard, or a later one that names the `new_master`.
     first: Option<View>,
+    /// The followed server after a failover, as the Sentinels write it. Its backlog may still have older views.
+    new_master: Option<String>,
     pub(super) heard_at: Option<Instant>,
 }
 
@@ -49,13 +51,17 @@ impl Sentinels {
         let view = View::of(words)?;
         self.heard_at = Some(Instant::now());
         let first = self.first.get_or_insert_with(|| view.clone());
+        if self.new_master.as_ref() == Some(&view.master) && view.epoch > first.epoch {
+            first.clone_from(&view);
+        }
         (view.name == first.name && view.epoch > first.epoch && view.master != first.master)
             .then_some(view)
     }
 
-    /// Takes the next view for that of the followed server. The end still waits for one.
-    pub(super) fn turn_to_new_master(&mut self) {
+    /// Notes that the server at `addr` is followed from now on. The end still waits for a view.
+    pub(super) fn turn_to(&mut self, addr: &str) {
         self.first = None;
+        self.new_master = Some(addr.replace(['[', ']'], ""));
     }
 
     /// The Sentinels' name for the master, if there are any.
@@ -68,14 +74,25 @@ impl Sentinels {
 mod tests {
     use super::*;
 
+    fn hear(sentinels: &mut Sentinels, view: &str) -> Option<String> {
+        let message = format!("10.0.0.5,26379,id,9,{view}");
+        let words = ["PUBLISH", "__sentinel__:hello", &message].map(Bytes::from);
+        sentinels.hear(&words).map(|view| view.master)
+    }
+
+    #[test]
+    fn an_old_view_in_the_backlog_of_the_new_master_makes_no_second_failover() {
+        let mut sentinels = Sentinels::default();
+        sentinels.turn_to("[::2]:6379");
+        assert_eq!(hear(&mut sentinels, "shop,::1,6379,3"), None);
+        assert_eq!(hear(&mut sentinels, "shop,::2,6379,4"), None);
+        assert_eq!(hear(&mut sentinels, "shop,::1,6379,5").as_deref(), Some("::1:6379"));
+    }
+
     #[test]
     fn only_a_later_view_with_another_master_is_a_failover() {
         let mut sentinels = Sentinels::default();
-        let mut hear = |view: &str| {
-            let message = format!("10.0.0.5,26379,id,9,{view}");
-            let words = ["PUBLISH", "__sentinel__:hello", &message].map(Bytes::from);
-            sentinels.hear(&words).map(|view| view.master)
-        };
+        let mut hear = |view| hear(&mut sentinels, view);
         for harmless in
             ["shop,10.0.0.1,6379,3", "shop,10.0.0.2,6379,2", "other,10.0.0.2,6379,4", "shop"]
         {
