@@ -7,6 +7,11 @@
 
 /// Compiles the page's example.
 #[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
+
+/// Compiles the page's example.
+#[cfg(doctest)]
 #[doc = include_str!("../docs/library/embedding.md")]
 struct EmbeddingPage;
 

@@ -3,7 +3,7 @@
 In a rule, a word in lower case names another rule or an entry of WORDS, and any other word stands for itself.
 `( A | B )` is a choice, `[ A | B ]` a choice that may be left out, and `{ A }` stands for one to three of A.
 
-The rules leave out what docs/use/commands.md lists as different, and what Redis leaves to chance or to the clock.
+The rules leave out what docs/reference/differences.md lists as different, and what Redis leaves to chance or to the clock.
 """
 
 KEYS = {"list": ["l1", "l2"], "hash": ["h1", "h2"], "set": ["s1", "s2"], "zset": ["z1", "z2"], "stream": ["x1", "x2"]}

@@ -43,6 +43,7 @@
 //! - `lost_threads`: each needed thread panics, in the program and in an embedded store.
 //! - `locks`: `oarlock lock`, and locks that Redis clients make of scripts.
 //! - `logs`: what a node logs, and a standard error that is not read.
+//! - `manual`: the examples of the README and the pages.
 //! - `lab`: `oarlock lab`, on a script that acts like a test binary, and on a student's crate.
 
 mod access;
@@ -81,6 +82,7 @@ mod logs;
 mod long_commands;
 mod lost_directories;
 mod lost_threads;
+mod manual;
 mod members;
 mod memory;
 mod migration;

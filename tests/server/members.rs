@@ -1,4 +1,4 @@
-//! A new node replaces a broken one, by the commands of `docs/operate/operations.md`. A node that
+//! A new node replaces a broken one, by the commands of `docs/operate/deployment.md`. A node that
 //! must not come back is refused.
 
 use std::fs;
@@ -148,7 +148,7 @@ fn a_node_that_has_moved_is_found_by_all_also_after_they_were_started_again() {
     wait_for("writes go on", || connection.set::<_, _, ()>("k", "2").ok());
 }
 
-/// Follows the procedure in `docs/operate/operations.md`.
+/// Follows the procedure in `docs/operate/deployment.md`.
 #[test]
 fn one_node_of_a_lost_cluster_begins_another_with_all_that_it_had() {
     let mut nodes = Nodes::start();
