@@ -15,11 +15,11 @@ const ELECTED: [&str; 2] = ["leader", "role"];
 const END_OF_BLOCK: &str = "--- end of a block ---\n";
 
 const PRELUDE: &str = "
-ip link set lo up
+ip link set lo up || exit 1
 PATH=$PWD/target/release:$PATH
 redis-cli() { command redis-cli --no-raw \"$@\"; }
 # Progress depends on the machine, so of a command that succeeds only the remarks on the page count.
-show() { if (($1)); then cat remarks; else grep --fixed-strings --line-regexp --file page remarks; fi; cat out; }
+show() { if (($1)); then echo exit $1; cat remarks; else grep --fixed-strings --line-regexp --file page remarks; fi; cat out; }
 oarlock cluster > cluster.log 2>&1 &
 until oarlock health > /dev/null 2>&1; do sleep 0.1; done
 ";
@@ -131,7 +131,7 @@ fn pages() -> Vec<PathBuf> {
 }
 
 #[test]
-#[ignore = "needs redis-cli and namespaces"]
+#[ignore = "needs redis-cli, ip and namespaces"]
 fn the_examples_print_what_the_pages_show() {
     let mut block_count = 0;
     let mut differences = String::new();
@@ -152,5 +152,5 @@ fn the_examples_print_what_the_pages_show() {
             }
         }
     }
-    assert!(block_count > 10 && differences.is_empty(), "of {block_count} blocks:\n{differences}");
+    assert!(block_count >= 16 && differences.is_empty(), "of {block_count} blocks:\n{differences}");
 }

@@ -122,17 +122,15 @@ impl Chain {
 
     fn change_object(&mut self) -> Option<Entry> {
         for nth in 0..self.cursors.len() {
-            // An object repeats the last entry of the one before it. If that was of another history, so is this one.
             let mut foreign_marks = Vec::new();
             loop {
-                match self.try_object(nth) {
-                    Ok(Tried::Follows(_, entry)) if foreign_marks.contains(&mark_of(&entry)) => {}
+                match self.try_object(nth, &mut foreign_marks) {
                     Ok(Tried::Follows(reader, entry)) => {
                         self.reader = Some(reader);
                         self.defect = None;
                         return Some(entry);
                     }
-                    Ok(Tried::OtherHistory { last_mark }) => foreign_marks.push(last_mark),
+                    Ok(Tried::OtherHistory) => {}
                     Ok(Tried::NoneLeft) => break,
                     Err(error) => {
                         self.defect = Some(error.to_string());
@@ -146,17 +144,22 @@ impl Chain {
         None
     }
 
-    /// Tries one more object of the `nth` bucket.
-    fn try_object(&mut self, nth: usize) -> Result<Tried, Error> {
-        let Some(object) = self.cursors[nth].take(self.last.index + 1)? else {
+    /// Tries one more object of the `nth` bucket. The `foreign_marks` are those that other histories have at the next index.
+    fn try_object(&mut self, nth: usize, foreign_marks: &mut Vec<u32>) -> Result<Tried, Error> {
+        let next = self.last.index + 1;
+        let Some(object) = self.cursors[nth].take(next)? else {
             return Ok(Tried::NoneLeft);
         };
         let reader = self.cursors[nth].open(&object)?;
+        // An object repeats the last entry of the one before it. If that was of another history, so is this one.
+        let is_foreign =
+            |entry: &Entry| object.first == next && foreign_marks.contains(&mark_of(entry));
         match self.go_on_in(reader, object.first, Some(object.last)) {
-            Ok(next) => Ok(next
-                .map_or(Tried::OtherHistory { last_mark: object.mark }, |(reader, entry)| {
-                    Tried::Follows(reader, entry)
-                })),
+            Ok(Some((reader, entry))) if !is_foreign(&entry) => Ok(Tried::Follows(reader, entry)),
+            Ok(_) => {
+                foreign_marks.extend((object.last == next).then_some(object.mark));
+                Ok(Tried::OtherHistory)
+            }
             Err(reason) => Err(Error::io(self.cursors[nth].address_of(&object), reason)),
         }
     }
@@ -249,7 +252,7 @@ impl Chain {
 
 enum Tried {
     Follows(Reader, Entry),
-    OtherHistory { last_mark: u32 },
+    OtherHistory,
     NoneLeft,
 }
 

@@ -137,7 +137,9 @@ impl Inventory {
                 }),
                 Err(error @ Error::Unavailable(_)) => return Err(error),
                 Err(error) => {
-                    log::warn!("a backup cannot be restored: {error}");
+                    if self.reported.insert(object.name.clone()) {
+                        log::warn!("a backup cannot be restored: {error}");
+                    }
                     None
                 }
             };
@@ -216,9 +218,9 @@ impl Inventory {
     /// Removes the log from before the oldest scheduled backup.
     fn remove_old_log(&self) -> Result<(), Error> {
         let scheduled = self.outlines.iter().filter(|it| it.origin == Origin::Schedule);
-        let kept: Vec<_> = scheduled
-            .filter_map(|it| Some((it.began, &it.content.as_ref()?.last_indexes)))
-            .collect();
+        // A manifest that could not be read may be sound, and need any entry.
+        let kept = scheduled.map(|it| Some((it.began, &it.content.as_ref()?.last_indexes)));
+        let kept = kept.collect::<Option<Vec<_>>>().unwrap_or_default();
         let Some(&(began, in_oldest)) = kept.first() else { return Ok(()) };
 
         for group in self.cluster.logged_groups()? {

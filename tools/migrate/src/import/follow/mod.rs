@@ -98,6 +98,9 @@ pub(super) fn run(
     let databases = target.key_counts(only_db)?.into_iter().map(|(db, _)| db).collect();
     let sides =
         Sides { server, copier, databases, is_ending: &is_ending, sentinels: Mutex::default() };
+    if source.has_sentinel() {
+        sides.sentinels.lock().turn_to(&sides.server().addr);
+    }
     if let Some(db) = only_db {
         ensure!(
             sides.databases.contains(&db),

@@ -15,10 +15,10 @@ pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// What the Sentinels have published at the followed server.
 #[derive(Default)]
 pub(super) struct Sentinels {
-    /// The first view that was heard, or a later one that names the `new_master`.
+    /// The first view that was heard, or a later one that names the `followed` server.
     first: Option<View>,
-    /// The followed server after a failover, as the Sentinels write it. Its backlog may still have older views.
-    new_master: Option<String>,
+    /// The followed server, if a Sentinel has named it. Its backlog may still have older views.
+    followed: Option<String>,
     pub(super) heard_at: Option<Instant>,
 }
 
@@ -51,7 +51,7 @@ impl Sentinels {
         let view = View::of(words)?;
         self.heard_at = Some(Instant::now());
         let first = self.first.get_or_insert_with(|| view.clone());
-        if self.new_master.as_ref() == Some(&view.master) && view.epoch > first.epoch {
+        if self.followed.as_ref() == Some(&view.master) && view.epoch > first.epoch {
             first.clone_from(&view);
         }
         (view.name == first.name && view.epoch > first.epoch && view.master != first.master)
@@ -61,7 +61,7 @@ impl Sentinels {
     /// Notes that the server at `addr` is followed from now on. The end still waits for a view.
     pub(super) fn turn_to(&mut self, addr: &str) {
         self.first = None;
-        self.new_master = Some(addr.replace(['[', ']'], ""));
+        self.followed = Some(addr.replace(['[', ']'], ""));
     }
 
     /// The Sentinels' name for the master, if there are any.
