@@ -210,7 +210,7 @@ fn empty_nodes_bootstrap_no_cluster_whose_backups_are_on_another_machine() {
         }
         let refusal = nodes.redis(2).set::<_, _, ()>("k", "v").unwrap_err();
         assert_eq!(refusal.code(), Some("CLUSTERDOWN"), "{refusal}");
-        nodes.log(2).wait_for("whose backups may be on another machine");
+        nodes.log(3).wait_for("whose backups may be on another machine");
     }
 }
 

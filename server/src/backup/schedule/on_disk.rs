@@ -20,6 +20,9 @@ use crate::backup::source::Source;
 
 const COPIES: usize = 2;
 
+/// A report may be this many seconds old, so only a clock that differs by more counts as another one.
+const REPORT_AGE_MAX: u64 = 10;
+
 pub(super) struct OnDisk {
     directory: BackupDirectory,
     /// The node's own directory.
@@ -70,6 +73,13 @@ impl OnDisk {
         !is_due(newest.copied(), outlook.now, self.plan.every.as_secs())
     }
 
+    /// Whether the backups of another node can stand for those of this one. With another clock, they are of other periods.
+    fn can_serve(&self, other: &ScheduleState, outlook: &Outlook<'_>) -> bool {
+        let tolerance = self.plan.every.as_secs().max(REPORT_AGE_MAX);
+        let looked_at = other.archive.holding.as_ref().and_then(|it| it.looked_at);
+        !has_bucket(other) && looked_at.is_none_or(|at| at.abs_diff(outlook.now) <= tolerance)
+    }
+
     fn list_backups(&mut self, latest: u64) {
         let mut times: Vec<_> = self.directory.times(latest).collect();
         times.reverse();
@@ -92,6 +102,7 @@ impl Place for OnDisk {
 
         let latest = self.latest(outlook);
         self.list_backups(latest);
+        self.holding.looked_at = Some(outlook.now);
         self.holding.is_beside_data = self.directory.is_beside(&self.data);
         let heard = outlook
             .others
@@ -131,7 +142,7 @@ impl Place for OnDisk {
         let others = outlook
             .others
             .iter()
-            .filter(|(_, it)| !has_bucket(it) || it.activity == Activity::Working);
+            .filter(|(_, it)| self.can_serve(it, outlook) || it.activity == Activity::Working);
         let is_extra_due =
             self.has_gap && is_due(self.extra_backup, outlook.now, self.plan.every.as_secs());
         if is_extra_due
