@@ -119,8 +119,10 @@ fn a_node_that_stops_with_writes_that_the_bucket_lacks_says_so() {
     site.nodes.terminate(3);
     assert!(!site.nodes.log(3).text().contains(WARNING));
 
+    // A follower may stop before it has applied the write.
     site.server.set(Fault::Refusal("507 Insufficient Storage", "XMinioStorageFull"));
     wait_for("a write", || site.nodes.redis(1).set::<_, _, ()>("late", "v").ok());
-    site.nodes.terminate(1);
-    assert!(site.nodes.log(1).text().contains(WARNING));
+    let leader = site.nodes.leader();
+    site.nodes.terminate(leader);
+    assert!(site.nodes.log(leader).text().contains(WARNING));
 }
