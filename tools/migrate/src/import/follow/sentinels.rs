@@ -3,6 +3,7 @@
 //! A deposed master takes writes for ten seconds or more, and does not know its fate. But each Sentinel publishes its view
 //! there every two seconds, and a replica gets those messages in its stream.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::Bytes;
@@ -19,6 +20,8 @@ pub(super) struct Sentinels {
     first: Option<View>,
     /// The followed server, if a Sentinel has named it. Its backlog may still have older views.
     followed: Option<String>,
+    /// The addresses of the server's replicas. Even the first view may be from after a failover to one of them.
+    replicas: BTreeSet<String>,
     pub(super) heard_at: Option<Instant>,
 }
 
@@ -50,12 +53,23 @@ impl Sentinels {
     pub(super) fn hear(&mut self, words: &[Bytes]) -> Option<View> {
         let view = View::of(words)?;
         self.heard_at = Some(Instant::now());
+        if self.followed.is_none() && self.replicas.contains(&view.master) {
+            return Some(view);
+        }
         let first = self.first.get_or_insert_with(|| view.clone());
         if self.followed.as_ref() == Some(&view.master) && view.epoch > first.epoch {
             first.clone_from(&view);
         }
         (view.name == first.name && view.epoch > first.epoch && view.master != first.master)
             .then_some(view)
+    }
+
+    /// Takes the `lines` about replicas in the server's `INFO`, such as `ip=10.0.0.2,port=6379,state=online`.
+    pub(super) fn note_replicas<'a>(&mut self, lines: impl Iterator<Item = &'a str>) {
+        self.replicas.extend(lines.filter_map(|line| {
+            let (host, rest) = line.strip_prefix("ip=")?.split_once(",port=")?;
+            Some(format!("{host}:{}", rest.split_once(',')?.0))
+        }));
     }
 
     /// Notes that the server at `addr` is followed from now on. The end still waits for a view.
@@ -78,6 +92,13 @@ mod tests {
         let message = format!("10.0.0.5,26379,id,9,{view}");
         let words = ["PUBLISH", "__sentinel__:hello", &message].map(Bytes::from);
         sentinels.hear(&words).map(|view| view.master)
+    }
+
+    #[test]
+    fn a_first_view_that_names_a_replica_is_a_failover() {
+        let mut sentinels = Sentinels::default();
+        sentinels.note_replicas(["ip=10.0.0.2,port=6379,state=online"].into_iter());
+        assert_eq!(hear(&mut sentinels, "shop,10.0.0.2,6379,1").as_deref(), Some("10.0.0.2:6379"));
     }
 
     #[test]
