@@ -175,6 +175,11 @@ impl Inventory {
         for outline in &old {
             log::info!("removed the old backup {}", backups.address_of(&outline.object.name));
         }
+        // A manifest that could not be read may be sound, and need any chunk or entry.
+        if self.outlines.iter().any(|it| it.origin == Origin::Schedule && it.content.is_none()) {
+            self.doomed.clear();
+            return Ok(());
+        }
         self.remove_unused_chunks(&old, time_max)?;
         self.remove_old_log()
     }
@@ -218,9 +223,9 @@ impl Inventory {
     /// Removes the log from before the oldest scheduled backup.
     fn remove_old_log(&self) -> Result<(), Error> {
         let scheduled = self.outlines.iter().filter(|it| it.origin == Origin::Schedule);
-        // A manifest that could not be read may be sound, and need any entry.
-        let kept = scheduled.map(|it| Some((it.began, &it.content.as_ref()?.last_indexes)));
-        let kept = kept.collect::<Option<Vec<_>>>().unwrap_or_default();
+        let kept: Vec<_> = scheduled
+            .filter_map(|it| Some((it.began, &it.content.as_ref()?.last_indexes)))
+            .collect();
         let Some(&(began, in_oldest)) = kept.first() else { return Ok(()) };
 
         for group in self.cluster.logged_groups()? {

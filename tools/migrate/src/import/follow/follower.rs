@@ -170,10 +170,6 @@ impl<'a> Follower<'a> {
             info.get("master_replid") == Some(&link.position.replication_id),
             SourceLost("it was restarted".to_owned())
         );
-        sides
-            .sentinels
-            .lock()
-            .note_replicas((0..).map_while(|nth| info.get(&format!("slave{nth}"))));
         // The first round compares all keys anyway.
         sides.copier.target.abandoned.take_has_any_ended();
         Ok(Self {

@@ -156,7 +156,13 @@ fn follow_and_reconnect<'a>(
     let mut retry = None;
     let mut attempts = Attempts::default();
     loop {
-        let error = match follow(sides, source, state, &mut retry, &mut attempts) {
+        let followed = follow(sides, source, state, &mut retry, &mut attempts).and_then(|ending| {
+            let is_deposed =
+                source.has_sentinel() && master_of(source, patience)?.addr != sides.server().addr;
+            ensure!(!is_deposed, Deposed("the Sentinel names another master".to_owned()));
+            Ok(ending)
+        });
+        let error = match followed {
             Ok(ending) => return Ok(ending),
             Err(error) if error.is::<Deposed>() && !source.has_sentinel() => bail!(
                 "{error}. To follow a master through its failovers, run FLUSHALL in Oarlock, and import from the URL of a \
@@ -244,6 +250,8 @@ fn follow<'a>(
 
     link::check_source(server, report.clock)?;
     attempts.check(server)?;
+    let info = link::connect(server)?.1;
+    sides.sentinels.lock().note_replicas((0..).map_while(|nth| info.get(&format!("slave{nth}"))));
     let from = earlier.as_ref().and_then(|it| it.position.as_ref());
     let link = Link::open(
         server,
