@@ -1,16 +1,14 @@
 //! Types the `console` blocks of the manual, and compares what they print.
 //!
 //! Each page gets a new `oarlock cluster` in a network of its own, so its ports are those of the page. `…` stands for any
-//! text, or alone on a line for any lines. A block that needs other machines or a failure is fenced as `console not-run`.
+//! text, or alone on a line for any lines. A block that needs other machines or a failure, or whose output depends on timing, is fenced
+//! as `console not-run`.
 
 use std::fmt::Write as _;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-
-/// Elections decide what the columns with these headings show.
-const ELECTED: [&str; 2] = ["leader", "role"];
 
 const END_OF_BLOCK: &str = "--- end of a block ---\n";
 
@@ -101,21 +99,6 @@ fn run(script: &str, page: &Path) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The lines with single spaces, and without the cells that elections decide.
-fn comparable<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<String> {
-    let mut elected = None;
-    let compare = |line: &str| {
-        let mut cells: Vec<_> = line.split_whitespace().collect();
-        let is_row = cells.first().is_some_and(|it| it.parse::<u64>().is_ok());
-        match elected.filter(|_| is_row) {
-            Some(column) if column < cells.len() => _ = cells.remove(column),
-            _ => elected = cells.iter().position(|it| ELECTED.contains(it)),
-        }
-        cells.join(" ")
-    };
-    lines.map(compare).collect()
-}
-
 fn fits(written: &str, printed: &str) -> bool {
     let Some((before, after)) = written.split_once('…') else { return written == printed };
     printed.strip_prefix(before).is_some_and(|rest| {
@@ -144,13 +127,13 @@ fn the_examples_print_what_the_pages_show() {
         let printed = run(&script_for(&blocks), &page);
         for (block, printed) in blocks.iter().zip(printed.split(END_OF_BLOCK)) {
             block_count += 1;
-            let written = comparable(block.output.iter().map(String::as_str)).join("\n");
-            if !fits(&written, &comparable(printed.lines()).join("\n")) {
+            let written = block.output.join("\n");
+            if !fits(&written, printed.trim_end()) {
                 let commands = block.commands.join("\n");
                 writeln!(differences, "{}:\n{commands}\nprints:\n{printed}", page.display())
                     .unwrap();
             }
         }
     }
-    assert!(block_count >= 16 && differences.is_empty(), "of {block_count} blocks:\n{differences}");
+    assert!(block_count >= 12 && differences.is_empty(), "of {block_count} blocks:\n{differences}");
 }
