@@ -79,7 +79,7 @@ pub(super) fn follow(
         }
     }
 
-    // An operator who has lost a site must not wait twice for its bucket.
+    // If the last look has waited for a bucket that fails, another would only delay the switch.
     observer.0.print("ending");
     if obstacle.is_none() || looked_at.elapsed() < 2 * LOOK_INTERVAL {
         standby.catch_up()?;

@@ -199,7 +199,8 @@ impl Inventory {
                 .map(|(digest, _)| *digest)
                 .collect()
         };
-        let (used, freed) = (digests_in(&self.outlines), digests_in(removed));
+        let used = digests_in(&self.outlines);
+        let freed = digests_in(removed);
         let written_by = unix_time().saturating_sub(time_max).as_secs().cast_signed();
 
         let folder = self.cluster.chunks();

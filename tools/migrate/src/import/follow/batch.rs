@@ -133,7 +133,8 @@ fn as_from_client<'a>(name: &str, words: &'a [Bytes]) -> Vec<&'a [u8]> {
         return words;
     }
 
-    let (mut kept, mut rest) = (words[..2].to_vec(), &words[2..]);
+    let mut kept = words[..2].to_vec();
+    let mut rest = &words[2..];
     while let Some(option) = rest.first() {
         let has_sign = rest.get(1).is_some_and(|word| [b"=", b"~"].iter().any(|sign| word == sign));
         let (count, is_kept) = match &option.to_ascii_lowercase()[..] {
