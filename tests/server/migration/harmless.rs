@@ -120,7 +120,7 @@ fn a_key_that_was_written_to_the_cluster_while_the_source_was_away_is_named() {
 #[test]
 #[ignore = "needs redis-server"]
 fn a_failover_by_sentinel_ends_the_import_unless_it_has_the_name_of_the_master() {
-    let [by_address, by_name] = [(); 2].map(|()| Nodes::start());
+    let [by_address, by_name, too_late] = [(); 3].map(|()| Nodes::start());
     let (source, mut theirs) = Redis::load(by_name.path(), "none.rdb");
     query::<()>(&mut theirs, "RPUSH jobs first");
     let (replica, _) = replica_of(&by_name, &source);
@@ -160,7 +160,19 @@ fn a_failover_by_sentinel_ends_the_import_unless_it_has_the_name_of_the_master()
     for import in [&fixed, &named] {
         import.signal(Signal::INT);
     }
-    assert_ends(&mut fixed, 1, &format!("127.0.0.1:{}", replica.port));
+
+    // The deposed master plays its part for some seconds more, and has no replica left that a view could name.
+    let mut command = import_at(&too_late, 1, format!("redis://127.0.0.1:{}", source.port));
+    let mut late =
+        Process::start(command.arg("--follow"), too_late.path().join("import.log")).unwrap();
+    wait_for("the late import", || {
+        (late.ended().is_some() || late.log().text().contains("ready:")).then_some(())
+    });
+    late.signal(Signal::INT);
+
+    for import in [&mut fixed, &mut late] {
+        assert_ends(import, 1, &format!("127.0.0.1:{}", replica.port));
+    }
     assert_ends(&mut named, 0, "SENTINEL RESET shop");
     assert_eq!(
         query::<Vec<String>>(&mut by_name.redis(1), "LRANGE jobs 0 -1"),

@@ -165,11 +165,13 @@ impl<'a> Follower<'a> {
         link: Link,
         active_at: SystemTime,
     ) -> anyhow::Result<Self> {
-        let (connection, info) = link::connect(&sides.server())?;
+        let (mut connection, info) = link::connect(&sides.server())?;
         ensure!(
             info.get("master_replid") == Some(&link.position.replication_id),
             SourceLost("it was restarted".to_owned())
         );
+        let addr = connection.input().get_ref().socket().peer_addr().map_err(SourceLost::from)?;
+        sides.sentinels.lock().note_connection(addr);
         // The first round compares all keys anyway.
         sides.copier.target.abandoned.take_has_any_ended();
         Ok(Self {
@@ -483,8 +485,10 @@ impl<'a> Follower<'a> {
 
     /// Whether a Sentinel has named the source as the master since the end was asked for, if it has any.
     fn is_still_master(&self, rounds: &mut Rounds<'_>, is_ending: bool) -> anyhow::Result<bool> {
-        let Some(heard_at) = self.sides.sentinels.lock().heard_at.filter(|_| is_ending) else {
-            return Ok(true);
+        let sentinels = self.sides.sentinels.lock();
+        let is_trusted = sentinels.rule_out_earlier_failover(Instant::now());
+        let Some(heard_at) = sentinels.heard_at.filter(|_| is_ending) else {
+            return Ok(is_trusted);
         };
         let since = *rounds.ending_since.get_or_insert_with(Instant::now);
         ensure!(
@@ -492,7 +496,7 @@ impl<'a> Follower<'a> {
             "the source's Sentinels have fallen silent, and may have chosen another master. Ask them; if they have not, \
              the same command goes on"
         );
-        Ok(heard_at >= since)
+        Ok(is_trusted && heard_at >= since)
     }
 
     /// Lets the checker compare the written keys. The user is told once a switch would be quick.

@@ -251,8 +251,6 @@ fn follow<'a>(
 
     link::check_source(server, report.clock)?;
     attempts.check(server)?;
-    let info = link::connect(server)?.1;
-    sides.sentinels.lock().note_replicas((0..).map_while(|nth| info.get(&format!("slave{nth}"))));
     let from = earlier.as_ref().and_then(|it| it.position.as_ref());
     let link = Link::open(
         server,

@@ -3,7 +3,7 @@
 //! A deposed master takes writes for ten seconds or more, and does not know its fate. But each Sentinel publishes its view
 //! there every two seconds, and a replica gets those messages in its stream.
 
-use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::Bytes;
@@ -13,6 +13,12 @@ const CHANNEL: &[u8] = b"__sentinel__:hello";
 /// A source that hears no Sentinel for this long is cut off from them, and may have been deposed.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
 
+/// Each Sentinel publishes once within this time.
+const HELLO_INTERVAL_MAX: Duration = Duration::from_millis(2500);
+
+/// Sentinels that reach a deposed master make it a replica within this time: they read its role every 10 s, and wait 8 s.
+const DEMOTION_TIME_MAX: Duration = Duration::from_secs(20);
+
 /// What the Sentinels have published at the followed server.
 #[derive(Default)]
 pub(super) struct Sentinels {
@@ -20,8 +26,11 @@ pub(super) struct Sentinels {
     first: Option<View>,
     /// The followed server, if a Sentinel has named it. Its backlog may still have older views.
     followed: Option<String>,
-    /// The addresses of the server's replicas. Even the first view may be from after a failover to one of them.
-    replicas: BTreeSet<String>,
+    /// Where the import has reached the server, and when.
+    reached: Option<(SocketAddr, Instant)>,
+    /// When a first view was heard that names another address. That may be a second one of the same server, or be from
+    /// after a failover.
+    doubted_at: Option<Instant>,
     pub(super) heard_at: Option<Instant>,
 }
 
@@ -53,9 +62,14 @@ impl Sentinels {
     pub(super) fn hear(&mut self, words: &[Bytes]) -> Option<View> {
         let view = View::of(words)?;
         self.heard_at = Some(Instant::now());
-        if self.followed.is_none() && self.replicas.contains(&view.master) {
-            return Some(view);
+        let is_reached = |(addr, _): (SocketAddr, _)| {
+            format!("{}:{}", addr.ip().to_canonical(), addr.port()) == view.master
+        };
+        if self.first.is_none() && self.followed.is_none() && !self.reached.is_some_and(is_reached)
+        {
+            self.doubted_at = self.heard_at;
         }
+
         let first = self.first.get_or_insert_with(|| view.clone());
         if self.followed.as_ref() == Some(&view.master) && view.epoch > first.epoch {
             first.clone_from(&view);
@@ -64,12 +78,15 @@ impl Sentinels {
             .then_some(view)
     }
 
-    /// Takes the `lines` about replicas in the server's `INFO`, such as `ip=10.0.0.2,port=6379,state=online`.
-    pub(super) fn note_replicas<'a>(&mut self, lines: impl Iterator<Item = &'a str>) {
-        self.replicas.extend(lines.filter_map(|line| {
-            let (host, rest) = line.strip_prefix("ip=")?.split_once(",port=")?;
-            Some(format!("{host}:{}", rest.split_once(',')?.0))
-        }));
+    /// Notes that the import has connected to the server at `addr`.
+    pub(super) fn note_connection(&mut self, addr: SocketAddr) {
+        self.reached.get_or_insert((addr, Instant::now()));
+    }
+
+    /// Whether a failover from before the import began would have shown by `now`.
+    pub(super) fn rule_out_earlier_failover(&self, now: Instant) -> bool {
+        self.reached.is_some_and(|(_, at)| now >= at + HELLO_INTERVAL_MAX)
+            && self.doubted_at.is_none_or(|at| now >= at + DEMOTION_TIME_MAX)
     }
 
     /// Notes that the server at `addr` is followed from now on. The end still waits for a view.
@@ -95,10 +112,19 @@ mod tests {
     }
 
     #[test]
-    fn a_first_view_that_names_a_replica_is_a_failover() {
-        let mut sentinels = Sentinels::default();
-        sentinels.note_replicas(["ip=10.0.0.2,port=6379,state=online"].into_iter());
-        assert_eq!(hear(&mut sentinels, "shop,10.0.0.2,6379,1").as_deref(), Some("10.0.0.2:6379"));
+    fn a_first_view_with_another_address_must_outlast_a_demotion() {
+        for (view, is_trusted) in [("shop,10.0.0.1,6379,1", true), ("shop,10.0.0.2,6379,1", false)]
+        {
+            let mut sentinels = Sentinels::default();
+            let began = Instant::now();
+            sentinels.note_connection("[::ffff:10.0.0.1]:6379".parse().unwrap());
+            assert!(!sentinels.rule_out_earlier_failover(began));
+
+            assert_eq!(hear(&mut sentinels, view), None);
+            let after = |time| sentinels.rule_out_earlier_failover(Instant::now() + time);
+            assert_eq!(after(HELLO_INTERVAL_MAX), is_trusted, "{view}");
+            assert!(after(DEMOTION_TIME_MAX), "{view}");
+        }
     }
 
     #[test]
