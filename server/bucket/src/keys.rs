@@ -1,11 +1,10 @@
 //! Finds the keys. They are looked up for each request, so a file with renewed ones needs no restart.
 
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use rusty_s3::Credentials;
 
-use crate::options::variable;
+use crate::options::{read_text, variable};
 
 const NAMES: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
 
@@ -66,12 +65,6 @@ fn of_values([id, secret, token]: [Option<String>; 3]) -> Option<Credentials> {
         Some(token) => Credentials::new_with_token(id?, secret?, token),
         None => Credentials::new(id?, secret?),
     })
-}
-
-/// The ASCII text of a file, also if it was saved with a byte order mark or as UTF-16.
-pub(crate) fn read_text(path: &Path) -> io::Result<String> {
-    let bytes = fs::read(path)?;
-    Ok(bytes.into_iter().filter(|byte| (1..0x80).contains(byte)).map(char::from).collect())
 }
 
 /// `text` without any of the `keys`. Some servers repeat them in their errors.

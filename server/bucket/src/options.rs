@@ -1,7 +1,7 @@
 //! How a bucket is reached. What the options leave open comes from the variables that other clients of S3 read.
 
-use std::env;
 use std::path::{Path, PathBuf};
+use std::{env, fs, io};
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -25,6 +25,12 @@ pub struct Options {
     /// A file with the lines `aws_access_key_id = …` and `aws_secret_access_key = …`, which is read for each request.
     /// Default: the variables of those names in capitals, `AWS_SHARED_CREDENTIALS_FILE`, or `~/.aws/credentials`.
     pub keys_file: Option<PathBuf>,
+}
+
+/// The ASCII text of a file, also if it was saved with a byte order mark or as UTF-16.
+pub(crate) fn read_text(path: &Path) -> io::Result<String> {
+    let bytes = fs::read(path)?;
+    Ok(bytes.into_iter().filter(|byte| (1..0x80).contains(byte)).map(char::from).collect())
 }
 
 /// The value of the first of the variables `names` that has one.
@@ -90,7 +96,7 @@ fn certificates_in(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
             path.display()
         ))
     };
-    let text = crate::keys::read_text(path).map_err(|error| unusable(&error))?;
+    let text = read_text(path).map_err(|error| unusable(&error))?;
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     match certificates {
         Ok(certificates) if !certificates.is_empty() => Ok(certificates),

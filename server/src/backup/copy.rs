@@ -11,8 +11,8 @@ use oarlock_storage::inspect::{self, Copy};
 use super::cut::{Cut, NoCut};
 use super::error::Error;
 use super::incomplete::{Incomplete, rename_durably};
-use super::source::{BREAKS_MAX, NO_NODE, Source};
-use super::target::{Directory, Target};
+use super::source::{BREAKS_MAX, Source};
+use super::target::{Directory, NO_NODE, Target};
 
 /// What a backup has.
 pub struct Summary {

@@ -45,7 +45,7 @@ pub(crate) use message::{
     BEGIN, BEGIN_GROUP, BEGIN_PART, Begin, BeginGroup, BeginPart, COMMITS, PIECE, RELAY, Relay,
 };
 pub(crate) use serving::{Backups, Wanted, relay, step_commits};
-pub use source::NO_NODE;
+pub use target::NO_NODE;
 
 /// The command that restores the backup in `dir`.
 pub fn restore_command(program: &str, dir: &Path) -> String {

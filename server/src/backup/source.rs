@@ -26,9 +26,6 @@ use crate::admin::messages::{
 };
 use crate::admin::retry::Retry;
 
-/// The node id of a backup. No running node has it.
-pub const NO_NODE: u64 = oarlock_node::BACKUP_NODE_ID;
-
 /// How long a node may take to report its status.
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the node may lag behind the others, or fail to answer.

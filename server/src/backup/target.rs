@@ -10,7 +10,9 @@ use oarlock_storage::{Entry, Identity, SnapshotMeta, SnapshotWriter};
 
 use super::error::Error;
 use super::message::{Contents, SnapshotHead};
-use super::source::NO_NODE;
+
+/// The node id of a backup. No running node has it.
+pub const NO_NODE: u64 = oarlock_node::BACKUP_NODE_ID;
 
 pub(super) trait Target {
     /// Begins the copy of `group`. The first group comes first, and a further one may be begun again.

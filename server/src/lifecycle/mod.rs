@@ -44,7 +44,7 @@ use self::saver::NodeSaver;
 use crate::admin::reach::Prober;
 use crate::admin::service::NodeService;
 use crate::admin::writes::WriteCounter;
-use crate::backup::schedule::Schedule;
+use crate::backup::schedule::{self, Schedule};
 use crate::capacity::Meter;
 use crate::config::{Config, Member, address_or_port};
 use crate::error::Error;
@@ -97,7 +97,8 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
 
     let schedule = Arc::new(Schedule::new(config).map_err(Error::Config)?);
     let rounds = Arc::new(Rounds::default());
-    let archiving = schedule.start_archive(config, identity.cluster_id, own.id, &rounds);
+    let archiving =
+        schedule::start_archive(&schedule, config, identity.cluster_id, own.id, &rounds);
     let archiving =
         archiving.map_err(|reason| Error::io("cannot start the thread for the archive", reason))?;
     let groups = Groups::open(config, &own, &list, cluster, persister, &schedule)?;
@@ -246,7 +247,7 @@ fn schedule_backups(
     health::disk_limit::watch(monitor, Meter::new(config, schedule.archive.clone()));
 
     let services = groups.to_clients().with("Node", Arc::clone(node) as _);
-    let started = schedule.start(config, node.cluster_id, groups, rounds, services);
+    let started = schedule::start(schedule, config, node.cluster_id, groups, rounds, services);
     started.map_err(|reason| Error::io("cannot start the thread for backups", reason))
 }
 

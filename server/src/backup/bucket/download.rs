@@ -16,8 +16,7 @@ use super::upload::name_of_chunk;
 use crate::backup::archive::blocks::Reader;
 use crate::backup::error::Error;
 use crate::backup::names::time_in;
-use crate::backup::source::NO_NODE;
-use crate::backup::target::folder_of;
+use crate::backup::target::{NO_NODE, folder_of};
 
 /// So many chunks are fetched at once.
 const CHUNKS_AT_ONCE: usize = 8;

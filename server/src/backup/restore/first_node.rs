@@ -10,7 +10,7 @@ use oarlock_storage::inspect::Copy;
 use super::replay::Restored;
 use crate::backup::copy::verify;
 use crate::backup::error::Error;
-use crate::backup::source::NO_NODE;
+use crate::backup::target::NO_NODE;
 use crate::config::Member;
 
 /// The node that is to serve the restored data.

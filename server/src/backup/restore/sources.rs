@@ -19,7 +19,7 @@ use crate::backup::bucket::log_objects;
 use crate::backup::error::Error;
 use crate::backup::incomplete::{SUFFIX, bytes_in};
 use crate::backup::names::time_of;
-use crate::backup::source::NO_NODE;
+use crate::backup::target::NO_NODE;
 
 /// All that is there of one cluster.
 #[derive(Debug, Default)]

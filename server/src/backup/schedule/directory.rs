@@ -13,7 +13,7 @@ use crate::backup::error::Error;
 use crate::backup::incomplete::{self, SUFFIX, bytes_in};
 use crate::backup::names::{Origin, name_of, time_of};
 use crate::backup::readers::Readers;
-use crate::backup::source::NO_NODE;
+use crate::backup::target::NO_NODE;
 
 /// An empty file that tells of backups on other machines, where no archive does.
 const TRACE: &str = ".backups-elsewhere";

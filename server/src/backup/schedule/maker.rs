@@ -10,10 +10,10 @@ use oarlock_rpc::End;
 use oarlock_shards::node::{FIRST, ShardedNode};
 use oarlock_sync::threads::Thread;
 
-use super::Schedule;
 use super::holding::{self, freshest};
 use super::others::Others;
 use super::place::{Outlook, Place, Plan};
+use super::shared::Schedule;
 use super::turn::{Activity, ScheduleState, is_due};
 use crate::backup::archive::names::unix_time;
 use crate::backup::disk_error::for_tool;

@@ -1,0 +1,130 @@
+//! What the schedule's thread shares with the other threads of its node.
+
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
+
+use oarlock_bucket::Bucket;
+use oarlock_shards::node::ShardedNode;
+use parking_lot::{Condvar, Mutex};
+
+use super::holding::Holding;
+use super::turn::{Activity, ScheduleState};
+use crate::backup::archive::gaps::ArchiveReport;
+use crate::backup::archive::queue::Queue;
+use crate::config::{BackupConfig, Config};
+use crate::health::restorable::Restorable;
+
+/// How long the threads repeat a request to a bucket. Their next round tries again.
+pub(super) const BUCKET_PATIENCE: Duration = Duration::from_secs(2);
+
+/// A check that takes this long hangs at the disk.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(30);
+/// How long a stopping node waits for the thread to remove the backup that it has begun.
+const END_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// What the thread shares with the node: it answers the other nodes, and the node's metrics.
+pub(crate) struct Schedule {
+    /// The length of a period; `None` if the node makes no backups.
+    pub(crate) every: Option<Duration>,
+    /// `None` if the node archives no log.
+    pub(crate) archive: Option<Arc<Queue>>,
+    /// `None` if the backups go to a directory.
+    pub(crate) bucket: Option<Bucket>,
+    pub(super) groups: Arc<OnceLock<Weak<ShardedNode>>>,
+    pub(super) state: Mutex<State>,
+    /// Predicate: the thread's activity is not [`Activity::Working`].
+    announced: Condvar,
+}
+
+pub(super) struct State {
+    pub(super) standing: ScheduleState,
+    /// If the thread has not come back by then, it hangs.
+    expected_by: Instant,
+    /// What the thread's last check has found.
+    pub(super) holding: Option<Holding>,
+    pub(super) restorable: Option<Restorable>,
+    pub(super) place_error: Option<String>,
+    pub(super) bucket_gaps: Vec<u64>,
+}
+
+impl Schedule {
+    /// The schedule of a node with this `config`. It does nothing until it is [started](super::start).
+    pub(crate) fn new(config: &Config) -> Result<Self, String> {
+        let backups = config.backups.as_ref();
+        let bucket = backups.map(BackupConfig::open_bucket).transpose()?.flatten();
+        let state = State {
+            standing: ScheduleState::default(),
+            expected_by: Instant::now() + CHECK_TIME_MAX,
+            // The other nodes must know the bucket before they hear what this one has sent there.
+            holding: bucket.as_ref().map(Holding::of_bucket),
+            restorable: None,
+            place_error: None,
+            bucket_gaps: Vec::new(),
+        };
+        Ok(Self {
+            every: backups.map(|backups| backups.every),
+            archive: backups.filter(|backups| backups.archives_log).map(|_| Arc::default()),
+            bucket: bucket.map(|bucket| bucket.with_patience(BUCKET_PATIENCE)),
+            groups: Arc::default(),
+            state: Mutex::new(state),
+            announced: Condvar::new(),
+        })
+    }
+
+    pub(crate) fn archive_report(&self) -> ArchiveReport {
+        let mut report =
+            self.archive.as_ref().map(|queue| queue.runs.lock().report()).unwrap_or_default();
+        report.holding.clone_from(&self.state.lock().holding);
+        report
+    }
+
+    /// The groups whose archive has a gap since the newest backup.
+    pub(crate) fn archive_gaps(&self) -> Vec<u64> {
+        let on_disk =
+            self.archive.as_ref().map(|queue| queue.runs.lock().gaps()).unwrap_or_default();
+        [on_disk, self.state.lock().bucket_gaps.clone()].concat()
+    }
+
+    /// What the places of all nodes can restore, once the thread has looked.
+    pub(crate) fn restorable(&self) -> Option<Restorable> {
+        self.state.lock().restorable.clone()
+    }
+
+    /// Why this node's directory or bucket cannot be used.
+    pub(crate) fn place_error(&self) -> Option<String> {
+        self.state.lock().place_error.clone()
+    }
+
+    /// The newest backup of the cluster, and this node's last error.
+    pub(crate) fn standing(&self) -> ScheduleState {
+        let state = self.state.lock();
+        if self.every.is_none() || Instant::now() < state.expected_by {
+            return state.standing.clone();
+        }
+        let error = Some("the disk for backups does not answer".to_owned());
+        ScheduleState { error, activity: Activity::Aside, ..state.standing.clone() }
+    }
+
+    /// Waits until the thread has given up the backup that it makes, if any. Call this after the first group
+    /// has stopped.
+    pub(crate) fn wait_until_idle(&self) {
+        let is_working = |state: &mut State| state.standing.activity == Activity::Working;
+        if self
+            .announced
+            .wait_while_for(&mut self.state.lock(), is_working, END_WAIT_MAX)
+            .timed_out()
+        {
+            log::warn!(
+                "a scheduled backup still waits for its disk, its bucket or its verifier; the node ends without it"
+            );
+        }
+    }
+
+    /// Says what the thread does, and how long that may take.
+    pub(super) fn announce(&self, activity: Activity, time_max: Duration) {
+        let mut state = self.state.lock();
+        state.standing.activity = activity;
+        state.expected_by = Instant::now() + time_max + CHECK_TIME_MAX;
+        self.announced.notify_all();
+    }
+}
