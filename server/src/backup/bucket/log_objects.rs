@@ -66,7 +66,8 @@ impl LogObject {
         Ok(log.put(&name, &pack(&content)).map(drop)?)
     }
 
-    fn of(Object { name, bytes, .. }: Object) -> Option<Self> {
+    /// The object of this `name` and length, unless the name is of another kind.
+    pub(super) fn named(name: String, bytes: u64) -> Option<Self> {
         let [last, first, time, _node, mark] = name.split('-').collect::<Vec<_>>()[..] else {
             return None;
         };
@@ -95,7 +96,8 @@ impl Iterator for Pages {
     type Item = Result<Vec<LogObject>, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let of_log = |page: Vec<Object>| page.into_iter().filter_map(LogObject::of).collect();
+        let named = |object: Object| LogObject::named(object.name, object.bytes);
+        let of_log = |page: Vec<Object>| page.into_iter().filter_map(named).collect();
         Some(self.0.next()?.map(of_log).map_err(Error::from))
     }
 }

@@ -17,6 +17,12 @@ pub(in crate::backup) struct Manifest {
     pub(in crate::backup) groups: BTreeMap<u64, GroupCopy>,
 }
 
+/// Why a text is no manifest.
+pub(super) enum Defect {
+    LaterFormat(u32),
+    Damaged(String),
+}
+
 /// One group of a backup.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(in crate::backup) struct GroupCopy {
@@ -69,19 +75,36 @@ impl Manifest {
     }
 
     pub(in crate::backup) fn read(backups: &Bucket, name: &str) -> Result<Self, Error> {
+        let json = unpack(backups, name, &backups.get(name)?)?;
+        Self::parse(&json).map_err(|defect| match defect {
+            Defect::LaterFormat(format) => Error::Unavailable(format!(
+                "{} has the format {format}, which needs a later version of Oarlock",
+                backups.address_of(name)
+            )),
+            Defect::Damaged(why) => damaged(backups, name, &why),
+        })
+    }
+
+    pub(super) fn parse(json: &[u8]) -> Result<Self, Defect> {
         #[derive(Deserialize)]
         struct Head {
             format: u32,
         }
 
-        let json = unpack(backups, name, &backups.get(name)?)?;
-        match serde_json::from_slice(&json) {
-            Ok(Head { format }) if format > FORMAT => Err(Error::Unavailable(format!(
-                "{} has the format {format}, which needs a later version of Oarlock",
-                backups.address_of(name)
-            ))),
-            _ => serde_json::from_slice(&json).map_err(|error| damaged(backups, name, &error)),
+        if let Ok(Head { format }) = serde_json::from_slice(json)
+            && format > FORMAT
+        {
+            return Err(Defect::LaterFormat(format));
         }
+        let manifest: Self =
+            serde_json::from_slice(json).map_err(|error| Defect::Damaged(error.to_string()))?;
+
+        let has_range = |copy: &GroupCopy| (copy.base_index()..u64::MAX).contains(&copy.last_index);
+        let has_size = |chunk: &Chunk| u32::try_from(chunk.bytes).is_ok();
+        if !manifest.groups.values().all(has_range) || !manifest.chunks().all(has_size) {
+            return Err(Defect::Damaged("an index or a length is out of range".to_owned()));
+        }
+        Ok(manifest)
     }
 
     pub(super) fn write(&self, backups: &Bucket, name: &str) -> Result<(), Error> {

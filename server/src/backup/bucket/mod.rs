@@ -17,8 +17,10 @@
 //! | `uploader` | the thread that writes the log |
 //! | `inventory` | what the bucket can restore, and what it need not keep |
 //! | `parallel` | sends several requests at once |
+//! | `fuzzing` | reads one object without a bucket |
 
 pub(super) mod download;
+mod fuzzing;
 pub(super) mod inventory;
 pub(super) mod layout;
 pub(super) mod log_objects;
@@ -28,4 +30,5 @@ pub mod upload;
 pub(super) mod uploader;
 
 pub use download::fetch_backup;
+pub use fuzzing::read_object;
 pub use oarlock_bucket::Bucket;

@@ -1,6 +1,7 @@
 //! The list of targets. Each has a file of its name, which describes its input.
 
 mod acl;
+mod buckets;
 mod commands;
 mod dump;
 mod frames;
@@ -28,8 +29,9 @@ pub struct Target {
 }
 
 /// All targets, in the order of their names.
-pub const TARGETS: [Target; 15] = [
+pub const TARGETS: [Target; 16] = [
     Target { name: "acl", run: acl::run, seeds: acl::seeds },
+    Target { name: "buckets", run: buckets::run, seeds: buckets::seeds },
     Target { name: "commands", run: commands::run, seeds: commands::seeds },
     Target { name: "dump", run: dump::run, seeds: dump::seeds },
     Target { name: "frames", run: frames::run, seeds: frames::seeds },
