@@ -299,9 +299,13 @@ fn an_object_that_is_damaged_or_missing_is_named_and_fails_the_restore() {
 #[ignore = "needs garage"]
 fn a_damaged_backup_for_which_the_log_stands_in_gives_all_writes_and_fails_the_restore() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
+    // The log from before the oldest backup is removed, so only a later backup can be done without.
+    sleep(Duration::from_secs(1));
+    let by_hand = site.tool(&["backup", ADDRESS, "--addr", &site.nodes.client_addr(1)]);
+    assert!(by_hand.status.success(), "{by_hand:?}");
     site.write_and_wait(10);
     site.lose_all_machines();
-    let manifest = site.server.names("/backups/").remove(0);
+    let manifest = site.server.names("/backups/by-hand-").remove(0);
     site.server.bucket().put(&manifest, b"no manifest").unwrap();
 
     let said = site.restore(&[]).unwrap_err();
