@@ -1,9 +1,9 @@
 //! An entry replays to what was answered: seeded logs give the answers and the states that they give
-//! in the release that closed their level. That is 4eba479 for level 1, bbccc67a for level 2, and
-//! 70417d92 for level 3.
+//! in the release that closed their level. That is 4eba479 for level 1, bbccc67a for level 2,
+//! 70417d92 for level 3, and version 0.4.0 for level 4.
 //!
 //! The logs hold every command on data, directly and in scripts, with good and bad arguments. Those of
-//! this file are about strings and keys, and `level_two` and `level_three` have the rest. Each test compares
+//! this file are about strings and keys, and the `level_…` modules have the rest. Each test compares
 //! a digest of a transcript with the digest that the release produces. To see where two builds differ,
 //! run the test in both with `-- --nocapture` and `OARLOCK_TRANSCRIPT=1`.
 #![cfg(feature = "scripts")]
@@ -11,6 +11,7 @@
 mod generator;
 mod groups;
 mod independence;
+mod level_four;
 mod level_three;
 mod level_two;
 mod numbers;
@@ -128,4 +129,16 @@ fn strings_of_one_of_several_groups_replay_as_released_at_level_three() {
 fn entries_at_the_limit_of_their_answers_replay_as_released_at_level_three() {
     let machine = at_level(Level::THREE, KvMachine::default());
     assert_eq!(replay(machine, 11, 6, Generator::entry_at_limit), 0x3c24_f6fb, "seed 11");
+}
+
+#[test]
+fn strings_of_one_group_replay_as_released_at_level_four() {
+    let machine = at_level(Level::FOUR, KvMachine::default());
+    assert_eq!(replay(machine, 16, 4000, Generator::entry), 0x60ec_ce13, "seed 16");
+}
+
+#[test]
+fn strings_of_one_of_several_groups_replay_as_released_at_level_four() {
+    let machine = at_level(Level::FOUR, one_of_several());
+    assert_eq!(replay(machine, 17, 2000, Generator::entry), 0x4553_a637, "seed 17");
 }

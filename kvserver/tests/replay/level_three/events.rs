@@ -19,14 +19,14 @@ const COMMANDS_PER_FAMILY: u64 = 400;
 const EVENTS: [&str; 8] =
     ["expired", "hexpire", "hexpired", "hpersist", "new", "xgroup-create", "zadd", "sortstore"];
 
-#[test]
-fn messages_and_wake_ups_replay_as_released() {
+/// Executes commands of each family, and returns the digest of their messages.
+pub(crate) fn replay(level: Level) -> u32 {
     let mut transcript = Transcript::default();
     let mut payloads = BTreeSet::new();
     for family in FAMILIES {
         let mut clients = Clients::new(SEED, family.vocabulary);
         let mut keyspace = Keyspace::default();
-        keyspace.raise_level(Level::THREE);
+        keyspace.raise_level(level);
         keyspace.activity.is_on = true;
         execute(
             Database::writing(&mut keyspace, 1, None),
@@ -64,5 +64,10 @@ fn messages_and_wake_ups_replay_as_released() {
     let missed: Vec<_> =
         EVENTS.iter().filter(|event| !payloads.contains(event.as_bytes())).collect();
     assert!(missed.is_empty(), "the log has no event {missed:?}");
-    assert_eq!(transcript.digest(), 0xc53d_bb46, "seed {SEED}");
+    transcript.digest()
+}
+
+#[test]
+fn messages_and_wake_ups_replay_as_released() {
+    assert_eq!(replay(Level::THREE), 0xc53d_bb46, "seed {SEED}");
 }

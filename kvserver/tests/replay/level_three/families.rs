@@ -22,8 +22,8 @@ use crate::workload::marks::names_in;
 const SEED: u64 = 12;
 
 /// The commands of a family, and the length of its log.
-pub(super) struct Family {
-    name: &'static str,
+pub(crate) struct Family {
+    pub(crate) name: &'static str,
     pub(super) vocabulary: Vocabulary,
     steps: usize,
 }
@@ -32,7 +32,7 @@ const fn family(name: &'static str, steps: usize, known: &'static [&'static str]
     Family { name, vocabulary: Vocabulary { known, refused: LATER }, steps }
 }
 
-pub(super) const FAMILIES: [Family; 20] = [
+pub(crate) const FAMILIES: [Family; 20] = [
     family("strings", 1200, &[STRINGS]),
     family("bits", 1200, &[BITS, SOME_STRINGS]),
     family("keys", 1200, &[KEYS_OF_ANY_TYPE, KEYS_OF_ANY_TYPE, ALL_TYPES]),
@@ -55,10 +55,14 @@ pub(super) const FAMILIES: [Family; 20] = [
     family("publish", 100, &[PUBLISH]),
 ];
 
-/// Applies the log of the family with this `name`, and returns its digest.
 fn replay(name: &str) -> u32 {
+    replay_at(Level::THREE, name)
+}
+
+/// Applies the log of the family with this `name`, and returns its digest.
+pub(crate) fn replay_at(level: Level, name: &str) -> u32 {
     let family = FAMILIES.iter().find(|family| family.name == name).unwrap();
-    let mut scene = Scene::seeded(SEED, family.vocabulary);
+    let mut scene = Scene::seeded(level, SEED, family.vocabulary);
     let mut last = Bytes::default();
     for _ in 0..family.steps {
         let mut words = scene.clients.any_command();

@@ -1,5 +1,5 @@
 //! All kinds of entries meet in one seeded log. It begins at level 1, and has data, users and deliveries of level 2
-//! when it is raised to level 3.
+//! when it is raised to level 3 or above.
 
 use std::time::Duration;
 
@@ -46,20 +46,20 @@ const VOCABULARY: Vocabulary = Vocabulary {
 
 const STEPS_AT_LEVEL_ONE: usize = 50;
 const STEPS_AT_LEVEL_TWO: usize = 400;
-const STEPS_AT_LEVEL_THREE: usize = 3000;
+const STEPS_AT_LAST_LEVEL: usize = 3000;
 
 /// Applies the log of `seed`. A second replica, which never restarts, must keep the same digest.
-fn replay(machine: fn() -> KvMachine, seed: u64) -> Store {
+pub(crate) fn replay(level: Level, machine: fn() -> KvMachine, seed: u64) -> Store {
     let mut store = Store::new(machine(), Some(Twin::new(machine())));
     let mut clients = Clients::new(seed, VOCABULARY);
     (0..STEPS_AT_LEVEL_ONE).for_each(|_| clients.step(&mut store));
     store.apply(&Request::raise_level(Level::TWO)).unwrap();
     (0..STEPS_AT_LEVEL_TWO).for_each(|_| clients.step(&mut store));
 
-    // Only the cases that level 3 reaches count.
+    // Only the cases that the last level reaches count.
     store.marks = Marks::default();
-    store.apply(&Request::raise_level(Level::THREE)).unwrap();
-    for _ in 0..STEPS_AT_LEVEL_THREE {
+    store.apply(&Request::raise_level(level)).unwrap();
+    for _ in 0..STEPS_AT_LAST_LEVEL {
         clients.step(&mut store);
         take_step_of_level_three(&mut clients, &mut store);
     }
@@ -131,7 +131,7 @@ fn prolong_or_reset(clients: &mut Clients, store: &mut Store) {
 
 #[test]
 fn all_kinds_of_entries_of_one_group_replay_as_released() {
-    let store = replay(KvMachine::default, 13);
+    let store = replay(Level::THREE, KvMachine::default, 13);
 
     // `full_store` has a snapshot with garbage.
     store.marks.assert_all_reached_except(&[
@@ -144,7 +144,7 @@ fn all_kinds_of_entries_of_one_group_replay_as_released() {
 
 #[test]
 fn all_kinds_of_entries_of_one_of_several_groups_replay_as_released() {
-    let store = replay(one_of_several, 14);
+    let store = replay(Level::THREE, one_of_several, 14);
 
     // Such a store has no sessions in front of its commands. The other log has the rarest cases.
     store.marks.assert_all_reached_except(&[

@@ -15,12 +15,12 @@
 //! changes its digest. No log names the highest level, so a later level leaves them all as they are.
 
 mod batches;
-mod events;
-mod families;
+pub(crate) mod events;
+pub(crate) mod families;
 mod full_store;
 mod limits;
 mod maintenance;
-mod mixed;
+pub(crate) mod mixed;
 mod payloads;
-mod scene;
+pub(crate) mod scene;
 mod templates;

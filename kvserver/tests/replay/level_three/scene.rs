@@ -1,4 +1,4 @@
-//! A store of level 3 whose log a test writes by hand.
+//! A store of level 3 or above whose log a test writes by hand.
 //!
 //! The digest covers every byte of every answer. The test also names a part of each answer, which shows that the entry
 //! has taken the path that it is meant to pin.
@@ -16,7 +16,7 @@ const SHOWN_BYTES: usize = 400;
 
 /// The kinds of requests in which a command can reach the store.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Sent {
+pub(crate) enum Sent {
     /// As a clerk's request, which is no batch.
     Alone,
     /// As a pipeline in an ordinary batch.
@@ -27,25 +27,29 @@ pub(super) enum Sent {
     AsTransaction,
 }
 
-pub(super) struct Scene {
-    pub(super) store: Store,
-    pub(super) clients: Clients,
+pub(crate) struct Scene {
+    pub(crate) store: Store,
+    pub(crate) clients: Clients,
 }
 
 impl Scene {
-    pub(super) fn new() -> Self {
-        Self::seeded(0, OF_LEVEL_TWO)
+    pub(crate) fn new() -> Self {
+        Self::at(Level::THREE)
+    }
+
+    pub(crate) fn at(level: Level) -> Self {
+        Self::seeded(level, 0, OF_LEVEL_TWO)
     }
 
     /// An empty store, whose clients can also make random commands.
-    pub(super) fn seeded(seed: u64, vocabulary: Vocabulary) -> Self {
+    pub(crate) fn seeded(level: Level, seed: u64, vocabulary: Vocabulary) -> Self {
         let mut store = Store::new(KvMachine::default(), None);
-        store.apply(&Request::raise_level(Level::THREE)).unwrap();
+        store.apply(&Request::raise_level(level)).unwrap();
         Self { store, clients: Clients::new(seed, vocabulary) }
     }
 
     /// Applies one request with these `ops`, and returns the answers.
-    pub(super) fn send(&mut self, sent: Sent, mut ops: Vec<Op>) -> Vec<Answer> {
+    pub(crate) fn send(&mut self, sent: Sent, mut ops: Vec<Op>) -> Vec<Answer> {
         if !matches!(sent, Sent::Alone) {
             let mut batch = Batch::default();
             batch.notes_deliveries = true;
@@ -58,12 +62,12 @@ impl Scene {
 
     /// Sends the [command] in `line` in a turn, and checks that its answer [shows](show) the `expected` text.
     #[track_caller]
-    pub(super) fn check(&mut self, line: &str, expected: &str) {
+    pub(crate) fn check(&mut self, line: &str, expected: &str) {
         self.check_sent(Sent::InTurn, line, expected);
     }
 
     #[track_caller]
-    pub(super) fn check_sent(&mut self, sent: Sent, line: &str, expected: &str) {
+    pub(crate) fn check_sent(&mut self, sent: Sent, line: &str, expected: &str) {
         let shown = show(&self.send(sent, vec![command(line)])[0]);
         // A nil has a minus sign too.
         let is_error = shown.starts_with('-');
@@ -73,26 +77,26 @@ impl Scene {
         );
     }
 
-    pub(super) fn maintenance(&mut self, maintenance: &Maintenance) {
+    pub(crate) fn maintenance(&mut self, maintenance: &Maintenance) {
         self.store.apply_maintenance(maintenance).unwrap();
     }
 
-    pub(super) fn tick(&mut self) {
+    pub(crate) fn tick(&mut self) {
         self.clients.tick(&mut self.store);
     }
 
-    pub(super) fn digest(self) -> u32 {
+    pub(crate) fn digest(self) -> u32 {
         self.store.digest()
     }
 }
 
 /// The command with the [words](words_of) in `line`.
-pub(super) fn command(line: &str) -> Op {
+pub(crate) fn command(line: &str) -> Op {
     Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words: words_of(line) }
 }
 
 /// Splits `line` at its blanks. A text between backticks is one word, and `<7>` stands for a word of seven bytes.
-pub(super) fn words_of(line: &str) -> Vec<Bytes> {
+pub(crate) fn words_of(line: &str) -> Vec<Bytes> {
     let expand = |word: &str| {
         let len = word.strip_prefix('<').and_then(|rest| rest.strip_suffix('>')?.parse().ok());
         len.map_or_else(|| word.into(), |len| Bytes::from(vec![b'x'; len]))
@@ -110,7 +114,7 @@ pub(super) fn words_of(line: &str) -> Vec<Bytes> {
 }
 
 /// The beginning of a reply, or the name of another answer.
-pub(super) fn show(answer: &Answer) -> String {
+pub(crate) fn show(answer: &Answer) -> String {
     let begin =
         |reply: &[u8]| String::from_utf8_lossy(&reply[..reply.len().min(SHOWN_BYTES)]).into_owned();
     match answer {

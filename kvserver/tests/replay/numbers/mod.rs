@@ -12,6 +12,7 @@ use crate::transcript::Transcript;
 const LEVEL_ONE_DIGEST: u32 = 0xf4e2_1991;
 const LEVEL_TWO_DIGEST: u32 = 0xb5f2_e4d0;
 const LEVEL_THREE_DIGEST: u32 = 0xaa2c_dd70;
+const LEVEL_FOUR_DIGEST: u32 = 0xd285_7505;
 
 const PRELUDE: &str = include_str!("prelude.lua");
 
@@ -71,4 +72,9 @@ fn numbers_replay_as_released_at_level_two() {
 #[test]
 fn numbers_are_the_same_in_every_build_at_level_three() {
     assert_eq!(replay(Level::THREE), LEVEL_THREE_DIGEST);
+}
+
+#[test]
+fn numbers_are_the_same_in_every_build_at_level_four() {
+    assert_eq!(replay(Level::FOUR), LEVEL_FOUR_DIGEST);
 }

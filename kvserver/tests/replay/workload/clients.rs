@@ -87,6 +87,12 @@ impl Clients {
         self.elapsed += time;
     }
 
+    /// Lets `time` pass without a leader.
+    pub(crate) fn outage(&mut self, time: Duration) {
+        self.wait(time);
+        self.term += 1;
+    }
+
     pub(crate) fn tick(&mut self, store: &mut Store) {
         store.apply(&Request::tick(self.stamp())).unwrap();
     }

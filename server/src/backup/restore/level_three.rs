@@ -43,7 +43,7 @@ const LIBRARY: &str = "#!lua name=shop\nredis.register_function('add', \
     function(keys, args) return redis.call('incrby', keys[1], args[1]) end)";
 
 /// The log of the first group, as its leaders write it.
-struct Log {
+pub(super) struct Log {
     entries: Vec<Entry>,
     random: SplitMix64,
     term: u64,
@@ -51,7 +51,7 @@ struct Log {
 }
 
 impl Log {
-    fn seeded() -> Self {
+    pub(super) fn seeded() -> Self {
         let mut log = Self {
             entries: Vec::new(),
             random: SplitMix64::new(SEED),
@@ -76,7 +76,7 @@ impl Log {
         self.entries.push(Entry { id, tag: kind.tag(), data: data.into() });
     }
 
-    fn append(&mut self, entry: &impl Wire) {
+    pub(super) fn append(&mut self, entry: &impl Wire) {
         self.push(EntryKind::Command, codec::encode(entry).unwrap());
     }
 
@@ -112,7 +112,7 @@ impl Log {
         self.append(&request);
     }
 
-    fn serve_clients(&mut self, requests: usize) {
+    pub(super) fn serve_clients(&mut self, requests: usize) {
         for _ in 0..requests {
             let template = self.random.pick(&COMMANDS.split("; ").collect::<Vec<_>>());
             let number = self.random.below(10).to_string();
@@ -124,7 +124,7 @@ impl Log {
     }
 
     /// Writes each kind of maintenance. The request in pieces is longer than a block of the archive.
-    fn keep_up(&mut self) {
+    pub(super) fn keep_up(&mut self) {
         let request = self.request(vec!["SET".into(), "long".into(), vec![b'x'; 600_000].into()]);
         let bytes = codec::encode(&request).unwrap();
         for (nth, piece) in (0..).zip(bytes.chunks(bytes.len().div_ceil(2))) {
@@ -153,9 +153,8 @@ impl Log {
     }
 }
 
-/// Archives the seeded log in `dir`, in two lives of one node.
-fn write_archive(dir: &Path) {
-    let entries = Log::seeded().entries;
+/// Archives `log` in `dir`, in two lives of one node.
+pub(super) fn write_archive(dir: &Path, Log { entries, .. }: &Log) {
     for entries in entries.chunks(entries.len().div_ceil(2)) {
         let queue = Arc::<Queue>::default();
         queue.take(FIRST.0, entries);
@@ -165,7 +164,7 @@ fn write_archive(dir: &Path) {
 }
 
 /// The files have CRCs of their own parts, so a CRC of a whole file would not see a change.
-fn digest_of(bytes: &[u8]) -> u64 {
+pub(super) fn digest_of(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |digest, byte| mix(digest ^ u64::from(*byte)).wrapping_add(1))
 }
 
@@ -180,7 +179,7 @@ impl Observer for Silent {
 }
 
 /// The store that a restore makes of the archive in `dir`.
-fn restore(dir: &Path, until: Until) -> KvMachine {
+pub(super) fn restore(dir: &Path, until: Until) -> KvMachine {
     let sources =
         Sources::choose(&[dir.to_owned()], &crate::BucketOptions::default(), None, until).unwrap();
     let scratch = Arc::new(Scratch::beside(&dir.join("node"), u64::MAX));
@@ -196,7 +195,7 @@ fn restore(dir: &Path, until: Until) -> KvMachine {
 #[test]
 fn the_files_of_an_archive_are_as_released() {
     let dir = tempfile::tempdir().unwrap();
-    write_archive(dir.path());
+    write_archive(dir.path(), &Log::seeded());
 
     let mut paths = paths_in(&dir.path().join(".archive-7/group-1")).unwrap();
     paths.sort();
@@ -218,7 +217,7 @@ fn the_files_of_an_archive_are_as_released() {
 #[test]
 fn an_archive_restores_to_the_released_states() {
     let dir = tempfile::tempdir().unwrap();
-    write_archive(dir.path());
+    write_archive(dir.path(), &Log::seeded());
 
     let after = |seconds| Until::Time(Moment::of_seconds(BEGINNING.as_secs() + seconds));
     let mut states = Vec::new();

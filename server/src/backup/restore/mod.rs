@@ -15,6 +15,8 @@
 mod base;
 mod first_node;
 #[cfg(test)]
+mod level_four;
+#[cfg(test)]
 mod level_three;
 mod replay;
 mod route;

@@ -29,14 +29,14 @@ const CASES: [&str; 7] = [
     "an expiring field at the new group",
 ];
 
-fn raise(run: &mut Run, level: Level) {
+pub(super) fn raise(run: &mut Run, level: Level) {
     for group in [FIRST, SECOND] {
         run.apply(group, &Request::raise_level(level));
     }
 }
 
 /// Executes one command on a key with the tag, and returns the answer.
-fn execute(run: &mut Run, group: GroupId, op: Op) -> Answer {
+pub(super) fn execute(run: &mut Run, group: GroupId, op: Op) -> Answer {
     run.call(group, &ShardCommand::Ops { ops: vec![(tag_slot(), op)], request_id: None }).answers()
         [0]
     .clone()
@@ -146,12 +146,12 @@ fn use_new_group(run: &mut Run) {
     );
 }
 
-#[test]
-fn the_entries_answers_and_snapshots_of_two_groups_are_as_released() {
+/// Writes the log of two groups that end at `level`, and returns its digest.
+pub(super) fn replay(level: Level) -> u64 {
     let mut run = Run::new(SEED, COMMANDS);
     raise(&mut run, Level::TWO);
     run.send(FIRST, vec![command(&format!("HSET {TAG}lasting field 1"))]);
-    raise(&mut run, Level::THREE);
+    raise(&mut run, level);
     run.send(FIRST, vec![command(&format!("HEXPIRE {TAG}lasting 900 FIELDS 1 field"))]);
 
     adopt_library(&mut run);
@@ -163,7 +163,12 @@ fn the_entries_answers_and_snapshots_of_two_groups_are_as_released() {
     merge(&mut run);
 
     run.assert_reached(&CASES);
-    assert_eq!(run.digest.0, 0x8269_6b27_08f1_2b41, "seed {SEED}");
+    run.digest.0
+}
+
+#[test]
+fn the_entries_answers_and_snapshots_of_two_groups_are_as_released() {
+    assert_eq!(replay(Level::THREE), 0x8269_6b27_08f1_2b41, "seed {SEED}");
 }
 
 /// Lets some keys and fields expire at both groups.

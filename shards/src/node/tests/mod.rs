@@ -4,6 +4,7 @@ mod collections;
 mod digest;
 mod expiry;
 mod lanes;
+mod level_four;
 mod level_one;
 mod level_three;
 mod level_two;

@@ -1,0 +1,200 @@
+//! Level 4 replays as in release 0.4.0. The seeded logs are those of `level_three`.
+//!
+//! The scenes pin what is new: a full store judges a write by its effect, a Unix time outlasts an outage, and
+//! scripts have Valkey's names.
+
+use std::time::Duration;
+
+use oarlock_keyspace::ClientFlags;
+use oarlock_kvserver::sharding::Maintenance;
+use oarlock_kvserver::{Batch, KvMachine, Level, Op};
+
+use crate::groups::one_of_several;
+use crate::level_three::scene::{Scene, Sent, command, show};
+use crate::level_three::{events, families, mixed};
+
+#[test]
+fn each_family_of_commands_replays_as_released() {
+    let digests = families::FAMILIES.map(|family| {
+        format!("{} {:08x}", family.name, families::replay_at(Level::FOUR, family.name))
+    });
+    let released = [
+        "strings d7c4f284",
+        "bits 42a7e263",
+        "keys 98efad8e",
+        "databases 2971bde7",
+        "lists 254f227f",
+        "hashes ce34263b",
+        "field expiry 112fce98",
+        "sets 768750cb",
+        "sorted sets 8338353d",
+        "geo c1599bc4",
+        "streams 6d6b1870",
+        "consumer groups 4e46f39b",
+        "hyperloglog 1f8948f3",
+        "sort f98392bb",
+        "dump and restore 826c0c89",
+        "scripts 9e625be2",
+        "functions 067d5b8f",
+        "settings b19b6e86",
+        "users efec58fa",
+        "publish 2d7a526e",
+    ];
+    assert_eq!(digests, released);
+}
+
+#[test]
+fn all_kinds_of_entries_of_one_group_replay_as_released() {
+    assert_eq!(mixed::replay(Level::FOUR, KvMachine::default, 13).digest(), 0xa740_4fb8, "seed 13");
+}
+
+#[test]
+fn all_kinds_of_entries_of_one_of_several_groups_replay_as_released() {
+    assert_eq!(mixed::replay(Level::FOUR, one_of_several, 14).digest(), 0xf0fb_593d, "seed 14");
+}
+
+#[test]
+fn messages_and_wake_ups_replay_as_released() {
+    assert_eq!(events::replay(Level::FOUR), 0x6d87_9661);
+}
+
+/// Sends the commands that `;` separates as one client's transaction, and shows the last answer.
+fn send(scene: &mut Scene, is_consumer: bool, transaction: &str) -> String {
+    let mut flags = ClientFlags::default();
+    flags.hears_of_takes = true;
+    flags.is_consumer = is_consumer;
+
+    let mut ops: Vec<_> = transaction.split("; ").map(command).collect();
+    let last = ops.len() - 1;
+    let mut batch = Batch::default();
+    batch.takes_turn = true;
+    batch.push_client(ops.len(), std::slice::from_ref(&(0..ops.len())), flags);
+    ops.push(Op::Batch(batch));
+    show(&scene.send(Sent::Alone, ops)[last])
+}
+
+fn is_refusal(shown: &str) -> bool {
+    ["OutOfMemory", "DisksAreFull", "-OOM", "-MISCONF"].iter().any(|error| shown.contains(error))
+}
+
+/// Repeats `transaction` until it is refused, which it must not be at first. `#n` is another number each time.
+fn fill(scene: &mut Scene, is_consumer: bool, transaction: &str) {
+    let mut texts = (0..400).map(|nth| transaction.replace("#n", &nth.to_string()));
+    let taken = texts.position(|text| is_refusal(&send(scene, is_consumer, &text)));
+    assert!(taken > Some(0), "{transaction} was taken {taken:?} times");
+}
+
+/// A store with a limit of 2 MB, which a producer has reached.
+fn full_store(are_disks_full: bool) -> Scene {
+    let mut scene = Scene::at(Level::FOUR);
+    scene.check("SET note abc", "+OK");
+    scene.check("ZADD window 1 a 2 b", ":2");
+    if are_disks_full {
+        scene.maintenance(&Maintenance::DiskLimit(Some(2_000_000)));
+    } else {
+        scene.check("CONFIG SET maxmemory 2000000", "+OK");
+    }
+    fill(&mut scene, false, "RPUSH queue <20000>");
+    scene
+}
+
+fn replay_writes_to_full_store(are_disks_full: bool) -> u32 {
+    let mut scene = full_store(are_disks_full);
+    for (is_taken, transaction) in [
+        (false, "SET new 1"),
+        (false, "APPEND note d"),
+        (false, "DEL note; SET other <20000>"),
+        (false, "EVAL `redis.call('del', 'note') redis.pcall('set', 'a', ARGV[1])` 0 <20000>"),
+        (false, "SET arq:result:1 1"),
+        (true, "SET note xyz"),
+        (true, "SET note <20000> NX"),
+        (true, "ZADD window 3 a"),
+        (true, "DEL note; SET n 1"),
+        (true, "SET celery-task-meta-1 {}"),
+        (true, "HSET rq:job:1 status started"),
+        (true, "LMOVE queue active LEFT LEFT"),
+        (true, "CONFIG SET reserve-keys arq:result:*"),
+        (true, "SET arq:result:1 1"),
+        (false, "SET celery-task-meta-2 {}"),
+    ] {
+        let shown = send(&mut scene, false, transaction);
+        assert_eq!(!is_refusal(&shown), is_taken, "{transaction:.80} gave {shown}");
+    }
+    assert!(send(&mut scene, false, "ZREM window a").starts_with("Taken"));
+    scene.digest()
+}
+
+#[test]
+fn writes_above_maxmemory_replay_as_released() {
+    assert_eq!(replay_writes_to_full_store(false), 0x981f_a662);
+}
+
+#[test]
+fn writes_above_the_disk_limit_replay_as_released() {
+    assert_eq!(replay_writes_to_full_store(true), 0x97d2_d9b4);
+}
+
+fn replay_ends_of_reserve(are_disks_full: bool) -> u32 {
+    let mut scene = full_store(are_disks_full);
+    fill(&mut scene, false, "SET celery-task-meta-#n <3000>");
+    scene.check("EVAL `return redis.call('del', unpack(redis.call('keys', 'celery*')))` 0", ":");
+    fill(&mut scene, true, "RPUSH queue <3000>");
+    fill(
+        &mut scene,
+        false,
+        "EVAL `redis.call('lpop', 'queue') redis.call('rpush', 'done', ARGV[1])` 0 <21000>",
+    );
+
+    scene.check("FLUSHALL", "+OK");
+    for leap in [
+        "SETRANGE leap 2700000 x",
+        "EVAL `for i = 1, 135 do redis.call('set', i, ARGV[1]) end` 0 <20000>",
+    ] {
+        let shown = send(&mut scene, false, leap);
+        assert!(is_refusal(&shown), "{leap:.80} gave {shown}");
+    }
+    scene.digest()
+}
+
+#[test]
+fn the_ends_of_the_reserve_above_maxmemory_replay_as_released() {
+    assert_eq!(replay_ends_of_reserve(false), 0x5b15_7dc1);
+}
+
+#[test]
+fn the_ends_of_the_reserve_above_the_disk_limit_replay_as_released() {
+    assert_eq!(replay_ends_of_reserve(true), 0x4242_3a59);
+}
+
+#[test]
+fn unix_times_across_an_outage_replay_as_released() {
+    let mut scene = Scene::at(Level::FOUR);
+    scene.check("SET relative 1 EX 30", "+OK");
+    scene.check("SET absolute 1 EXAT 2000000030", "+OK");
+    scene.check("SET later 1 PXAT 2000000900000", "+OK");
+    scene.check("HSETEX hash EXAT 2000000030 FIELDS 1 absolute 1", ":1");
+    scene.check("HSETEX hash EX 30 FIELDS 1 relative 1", ":1");
+
+    // A new leader's clock goes on where the last one has ended, whatever the wall clock says.
+    scene.clients.outage(Duration::from_secs(60));
+    scene.tick();
+    scene.store.restart();
+    scene.check("EXISTS relative", ":1");
+    scene.check("EXISTS absolute", ":0");
+    scene.check("PEXPIRETIME later", ":2000000900000");
+    scene.check("HKEYS hash", "*1\r\n$8\r\nrelative");
+    assert_eq!(scene.digest(), 0x47ef_7d56);
+}
+
+#[test]
+fn scripts_with_the_names_of_valkey_replay_as_released() {
+    let mut scene = Scene::at(Level::FOUR);
+    scene.check(
+        "EVAL `return {server.call('incr', 'n'), server.SERVER_NAME, server.VALKEY_VERSION}` 0",
+        "*3",
+    );
+    let library = "#!lua name=shop\nserver.register_function('one', function() return server.call('get', 'n') end)";
+    scene.check(&format!("FUNCTION LOAD `{library}`"), "shop");
+    scene.check("FCALL one 0", "1");
+    assert_eq!(scene.digest(), 0x5f23_aa8a);
+}

@@ -1,0 +1,26 @@
+//! An archive that goes on at level 4 restores to the state that release 0.4.0 makes of it. Its files have the format that
+//! `level_three` pins.
+
+use oarlock_kvserver::{Level, Request};
+use oarlock_raft::{Digest, StateMachine as _};
+
+use super::Until;
+use super::level_three::{Log, digest_of, restore, write_archive};
+
+#[test]
+fn an_archive_restores_to_the_released_state() {
+    let mut log = Log::seeded();
+    log.append(&Request::raise_level(Level::FOUR));
+    log.serve_clients(150);
+    log.keep_up();
+    log.serve_clients(50);
+
+    let dir = tempfile::tempdir().unwrap();
+    write_archive(dir.path(), &log);
+    let mut machine = restore(dir.path(), Until::End);
+    assert_eq!(machine.level(), Level::FOUR);
+
+    let digest = Digest::of(machine.view().unwrap()).unwrap();
+    let state = format!("{:016x} {digest}", digest_of(&machine.to_bytes()));
+    assert_eq!(state, "443aefb649e4cae5 8c9f0746fea68f61593379405187fc60");
+}

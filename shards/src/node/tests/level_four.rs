@@ -1,0 +1,38 @@
+//! At level 4, two groups write and answer what release 0.4.0 wrote and answered.
+
+use super::level_three::{execute, raise, replay};
+use super::seeded::{PAGE_BYTES, Run, command};
+use super::*;
+
+#[test]
+fn the_entries_answers_and_snapshots_of_two_groups_are_as_released() {
+    assert_eq!(replay(Level::FOUR), 0x7133_f188_eca5_a545);
+}
+
+#[test]
+fn the_share_of_a_group_whose_slots_move_is_as_released() {
+    let mut run = Run::new(4, "INCR @count");
+    raise(&mut run, Level::FOUR);
+    run.configure("CONFIG SET maxmemory 100000");
+    execute(&mut run, FIRST, command(&format!("SETRANGE {TAG}long 70000 x")));
+
+    // The first group keeps the room of all slots until the move is settled.
+    let placement = run.change(1, GroupChange::Add(1));
+    let changes = run.replica(FIRST).machine.settings().changes();
+    run.configure("CONFIG SET maxmemory 100001");
+    run.finish(Migration::all(&placement, PAGE_BYTES));
+    run.call(FIRST, &ShardCommand::Settle(2));
+    assert_eq!(
+        run.replica(FIRST).machine.settings().changes(),
+        changes + 2,
+        "the motion has ended"
+    );
+
+    run.configure("CONFIG SET maxmemory 100002");
+    let answer = execute(&mut run, SECOND, command(&format!("SET {TAG}more 1")));
+    assert_eq!(answer, Answer::Error(OpError::OutOfMemory));
+    for group in [FIRST, SECOND] {
+        run.restart(group);
+    }
+    assert_eq!(run.digest.0, 0xd549_cdcd_2fe0_47e3);
+}
