@@ -25,6 +25,7 @@ use crate::service::client::LocalClient;
 use crate::service::handler::KvService;
 use crate::service::level::keeper::{LevelKeeper, LevelSource};
 use crate::service::level::report::LevelReport;
+use crate::service::logged::is_of_client;
 use crate::service::node::Node;
 use crate::service::step::SharedStep;
 use crate::service::timekeeper::Timekeeper;
@@ -227,7 +228,7 @@ impl KvServer {
         };
         let replicated = Replicated::open_in(me, cluster, persister, machine, replicated_options)?;
         replicated.raft().watch_apply_lag();
-        replicated.let_reads_await_commands_of(WRITE_OVERDUE_AFTER);
+        replicated.let_reads_await(is_of_client, WRITE_OVERDUE_AFTER);
         replicated.verify_every(extras.verify_every);
 
         let raft = replicated.raft().clone();

@@ -7,8 +7,11 @@ use oarlock_sessions::table::ClientId;
 use serde_bytes::Bytes;
 
 use super::maintenance::Maintenance;
-use super::messages::AnyLength;
+use super::messages::{AnyLength, Request};
 use super::request::{Action, ServiceRequest};
+
+/// No tick and no raise of the level is longer.
+const OWN_REQUEST_BYTES_MAX: usize = 128;
 
 /// A request or a tick, as its entry has it.
 #[derive(Debug)]
@@ -60,5 +63,50 @@ impl RequestReader {
         }
         self.pieces.extend_from_slice(bytes);
         is_last.then_some(&self.pieces)
+    }
+}
+
+/// Whether the `command` of an entry is a client's request, or a piece of one. The leader writes the others of its own accord.
+pub(crate) fn is_of_client(command: &[u8]) -> bool {
+    if Maintenance::is_in(command) {
+        let maintenance = codec::decode_as::<Maintenance, Maintenance<&Bytes>>(command);
+        return matches!(maintenance, Ok(Maintenance::Piece { .. }));
+    }
+    command.len() > OWN_REQUEST_BYTES_MAX
+        || codec::decode_as::<AnyLength, Request<&Bytes>>(command).is_ok_and(|it| it.seq != 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use oarlock_keyspace::{Level, Op};
+
+    use super::*;
+    use crate::{NodeClock, Now};
+
+    #[test]
+    fn only_requests_and_their_pieces_are_of_clients() {
+        let late = Duration::from_secs(4_000_000_000);
+        let stamp = NodeClock::default().stamp(u64::MAX, Now { monotonic: late, wall: late });
+        let write = |len| {
+            let ops = vec![Op::GetDel { key: vec![b'k'; len].into() }];
+            Request { client: ClientId { born: 0, nonce: 1 }, seq: 1, acked_below: 1, ops }
+        };
+        let requests: [(Request, _); 4] = [
+            (write(1), true),
+            (write(1000), true),
+            (Request::tick(stamp), false),
+            (Request::raise_level(Level::HIGHEST), false),
+        ];
+        for (request, expected) in requests {
+            assert_eq!(is_of_client(&codec::encode(&request).unwrap()), expected, "{request:?}");
+        }
+
+        let piece = Maintenance::Piece { upload: 1, nth: 0, is_last: true, bytes: "x".into() };
+        let entries: [(Maintenance, _); 2] = [(piece, true), (Maintenance::Stall(stamp), false)];
+        for (entry, expected) in entries {
+            assert_eq!(is_of_client(&codec::encode(&entry).unwrap()), expected, "{entry:?}");
+        }
     }
 }

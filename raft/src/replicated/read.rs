@@ -136,11 +136,12 @@ impl<M: StateMachine> Replicated<M> {
     }
 
     /// Lets reads wait for the commands that this peer, as a leader, has not committed within `age`, unless the disks
-    /// are full. A read then shows whether a command that has timed out takes effect.
+    /// are full. A read then shows whether a command that has timed out takes effect. `is_awaited` chooses among the
+    /// encoded commands, and runs under the peer's lock.
     #[doc(hidden)]
-    pub fn let_reads_await_commands_of(&self, age: Duration) {
+    pub fn let_reads_await(&self, is_awaited: fn(&[u8]) -> bool, age: Duration) {
         // A stopped peer serves no read.
-        _ = self.raft.shared().step(|rules, _| rules.let_reads_await_entries_of(age));
+        _ = self.raft.shared().step(|rules, _| rules.let_reads_await(is_awaited, age));
     }
 
     /// Registers a read with the number that `begin` returns. If this peer cannot serve the read,

@@ -30,7 +30,8 @@ impl Rules {
         while !self.is_overloaded()
             && let Some(command) = commands.next()
         {
-            self.append(EntryKind::Command, command);
+            let entry = self.append(EntryKind::Command, command);
+            self.uncommitted.note(entry.id.index, &entry.data, now);
         }
 
         let count = self.log.last().index + 1 - first.index;
@@ -126,7 +127,6 @@ impl Rules {
     /// While more commands are expected, the threads wake on their own deadlines. With a `linger`
     /// time, the senders are woken only when the log writer takes the entries.
     fn appended_as_leader(&mut self, entries: Index, now: Instant) {
-        self.uncommitted.note(self.log.last().index, now);
         let must_wake = self.group_commit.arrived(entries, now);
         self.wake.log_writer |= must_wake;
         self.wake.entries_to_send |= must_wake && self.options.linger.is_zero();

@@ -17,6 +17,7 @@
 
 use std::time::{Duration, Instant};
 
+use super::state::uncommitted::OverdueRule;
 use super::{ReadNumber, Role, Rules};
 use crate::error::SubmitError;
 use crate::mistake;
@@ -71,9 +72,10 @@ impl Rules {
         Some(number)
     }
 
-    /// Lets later reads wait for the entries that this peer, as a leader, has not committed within `age`.
-    pub(crate) fn let_reads_await_entries_of(&mut self, age: Duration) {
-        self.uncommitted.overdue_after = Some(age);
+    /// Lets later reads wait for the commands that this peer, as a leader, has not committed within `age`, and that
+    /// `is_awaited` chooses.
+    pub(crate) fn let_reads_await(&mut self, is_awaited: fn(&[u8]) -> bool, age: Duration) {
+        self.uncommitted.rule = Some(OverdueRule { is_awaited, age });
     }
 
     /// Removes the reads that a state at `applied` may serve, and returns the number of the last one.

@@ -4,7 +4,7 @@ use super::*;
 use crate::message::{AppendEntriesReply, AppendOutcome};
 use crate::rules::elected::{answer, leader_of, send, write};
 use crate::rules::{ApplyWork, Due};
-use crate::types::{EntryKind, PeerId};
+use crate::types::PeerId;
 
 const OTHER: PeerId = PeerId(1);
 
@@ -53,13 +53,15 @@ fn a_new_leader_serves_no_read_before_it_has_committed_an_entry_of_its_term() {
     assert_eq!(served(&mut rules, now), Some(read));
 }
 
-/// A leader with an entry that `OTHER` does not take, and a time at which that entry is overdue.
-fn leader_with_overdue_entry() -> (Rules, Instant) {
+const AWAITED: u8 = 7;
+
+/// A leader with a `command` that `OTHER` does not take, and a time at which that entry would be overdue.
+fn leader_with_old_entry(command: u8) -> (Rules, Instant) {
     let age = Duration::from_millis(20);
     let (mut rules, now) = leader_of(3);
-    rules.let_reads_await_entries_of(age);
+    rules.let_reads_await(|command| command == [AWAITED], age);
     commit(&mut rules, now);
-    rules.append_as_leader(EntryKind::Command, vec![7].into(), now);
+    rules.start(&mut [vec![command].into()].into_iter(), now).expect("it leads");
     write(&mut rules, now);
 
     let early = rules.begin_read(now + age / 2).expect("it leads");
@@ -77,7 +79,7 @@ fn confirm_without_entries(rules: &mut Rules, has_room: bool, now: Instant) {
 
 #[test]
 fn a_read_waits_for_an_entry_that_is_overdue() {
-    let (mut rules, now) = leader_with_overdue_entry();
+    let (mut rules, now) = leader_with_old_entry(AWAITED);
     assert!(rules.begin_confirmation(rules.commit_index, now).is_none());
     let read = rules.begin_read(now).expect("it leads");
     confirm_without_entries(&mut rules, true, now);
@@ -92,8 +94,16 @@ fn a_read_waits_for_an_entry_that_is_overdue() {
 }
 
 #[test]
+fn no_read_waits_for_a_command_that_is_not_awaited() {
+    let (mut rules, now) = leader_with_old_entry(AWAITED + 1);
+    let read = rules.begin_read(now).expect("it leads");
+    confirm_without_entries(&mut rules, true, now);
+    assert_eq!(served(&mut rules, now), Some(read));
+}
+
+#[test]
 fn no_read_waits_for_an_overdue_entry_while_the_disks_are_full() {
-    let (mut rules, now) = leader_with_overdue_entry();
+    let (mut rules, now) = leader_with_old_entry(AWAITED);
     let read = rules.begin_read(now).expect("it leads");
     rules.progress_of(PeerId(2)).room = Some(false);
     confirm_without_entries(&mut rules, true, now);

@@ -1,22 +1,30 @@
-//! When a leader has appended the entries that are not committed yet.
+//! When a leader has appended the commands that are not committed yet, and that reads may have to wait for.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use crate::types::Index;
 
+/// Which commands are *overdue* after how long without a commit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OverdueRule {
+    pub(crate) is_awaited: fn(&[u8]) -> bool,
+    pub(crate) age: Duration,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Uncommitted {
-    /// An entry is *overdue* once it has been uncommitted for this long. With `None`, no entry ever is.
-    pub(crate) overdue_after: Option<Duration>,
-    /// The last entry of each append, and when it is overdue. Both ascend.
+    /// With `None`, no entry is ever overdue.
+    pub(crate) rule: Option<OverdueRule>,
+    /// The index of each awaited command, and when it is overdue. Both ascend.
     appends: VecDeque<(Index, Instant)>,
 }
 
 impl Uncommitted {
-    /// Notes that the entries up to `last` are appended `now`.
-    pub(crate) fn note(&mut self, last: Index, now: Instant) {
-        self.appends.extend(self.overdue_after.map(|age| (last, now + age)));
+    /// Notes that `command` is appended `now`, at `index`.
+    pub(crate) fn note(&mut self, index: Index, command: &[u8], now: Instant) {
+        let rule = self.rule.filter(|rule| (rule.is_awaited)(command));
+        self.appends.extend(rule.map(|rule| (index, now + rule.age)));
     }
 
     pub(crate) fn forget_through(&mut self, index: Index) {
