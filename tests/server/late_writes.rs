@@ -1,5 +1,7 @@
 //! A write that its client has given up does not land after that client's later writes.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
@@ -38,8 +40,34 @@ fn a_node_that_wakes_from_a_pause_executes_only_the_writes_of_clients_that_still
     nodes.signal(paused, Signal::CONT);
 
     assert_eq!(staying.recv_response().unwrap(), redis::Value::Int(1));
-    nodes.log(paused).wait_for("has left while this node was paused");
+    nodes.log(paused).wait_for("has left during a pause");
     assert_eq!(value_of(&nodes, paused, "order"), "shipped");
+}
+
+#[test]
+fn a_long_pipeline_behind_a_blocked_pop_is_executed_only_if_its_client_still_waits() {
+    const COMMANDS: usize = 100_000;
+    let nodes = Nodes::start();
+    let leader = nodes.leader();
+    let pipeline =
+        |key| "BLPOP jobs 0\r\n".to_owned() + &format!("INCR {key}\r\n").repeat(COMMANDS);
+    let [mut leaving, staying] =
+        [(); 2].map(|()| TcpStream::connect(nodes.client_addr(leader)).unwrap());
+
+    // The kernel keeps most of the bytes at the client, with the end behind them.
+    leaving.set_write_timeout(Some(Duration::from_secs(1))).unwrap();
+    _ = leaving.write_all(pipeline("left").as_bytes());
+    drop(leaving);
+    thread::scope(|scope| {
+        scope.spawn(|| (&staying).write_all(pipeline("stayed").as_bytes()).unwrap());
+        thread::sleep(OUTAGE);
+        nodes.redis(leader).rpush::<_, _, ()>("jobs", &["first", "second"]).unwrap();
+
+        let last_reply = format!(":{COMMANDS}");
+        assert!(BufReader::new(&staying).lines().any(|line| line.unwrap() == last_reply));
+    });
+    assert_eq!(nodes.redis(leader).get("left"), Ok(None::<u64>));
+    assert_eq!(nodes.redis(leader).llen("jobs"), Ok(1));
 }
 
 #[test]

@@ -537,6 +537,11 @@ impl RequestOutcome {
             [Answer::Error(OpError::NotRouted), Answer::Integer(index)] => {
                 Self::NotRouted { index: index.unsigned_abs() }
             }
+            [Answer::Error(OpError::NotRouted), Answer::Nil, ref postponing @ ..]
+                if !postponing.is_empty() =>
+            {
+                Self::Paused(postponing.to_vec().into())
+            }
             _ => Self::Answered(answers),
         }
     }
@@ -557,6 +562,9 @@ impl From<RequestOutcome> for Answers {
         let integer = |number: u64| Answer::Integer(number.cast_signed());
         let pair = match outcome {
             RequestOutcome::Answered(answers) => return answers,
+            RequestOutcome::Paused(postponing) => {
+                return [&[NOT_ROUTED, Answer::Nil], &*postponing].concat().into();
+            }
             RequestOutcome::ReadIndex(id) => [integer(id.index), integer(id.term)],
             RequestOutcome::NotRouted { index } => [NOT_ROUTED, integer(index)],
             RequestOutcome::LevelIsHigher(level) => {

@@ -35,6 +35,9 @@ pub(super) const REQUESTS_MAX: usize = 16 << 10;
 /// The time from a failed attempt to the next one, unless a new leader appears sooner.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(30);
 
+/// After this time in a `CLIENT PAUSE`, a gateway's request goes back to its clients, since some may have left.
+const PAUSED_MAX: Duration = Duration::from_millis(500);
+
 /// A request is late after this fraction of its time-out. The questions to the leader are as far apart.
 const LATE_DIVISOR: u32 = 8;
 
@@ -164,14 +167,20 @@ impl PendingRequest {
         let no_other_may_execute = have_all_ended && !self.may_be_executed;
 
         match reply {
-            Some(KvReply::Answers(answers)) => AfterReply::End(Ok(
-                match RequestOutcome::of_answers_to(&self.request.action, answers) {
+            Some(KvReply::Answers(answers)) => {
+                let may_go_back = || no_other_may_execute && self.added_at.elapsed() >= PAUSED_MAX;
+                let outcome = match RequestOutcome::of_answers_to(&self.request.action, answers) {
                     RequestOutcome::NotRouted { .. } => {
                         RequestOutcome::HandedBack(Arc::clone(&self.request))
                     }
+                    RequestOutcome::Paused(answers) if may_go_back() => {
+                        RequestOutcome::Answered(answers)
+                    }
+                    RequestOutcome::Paused(_) => return AfterReply::Retry(RETRY_PAUSE),
                     outcome => outcome,
-                },
-            )),
+                };
+                AfterReply::End(Ok(outcome))
+            }
 
             // The session was evicted, and the request was never executed. So it can start again
             // with a request id of a new session.

@@ -82,6 +82,9 @@ pub enum RequestOutcome {
     },
     /// Nothing was executed: the store has this level, and the request was cut down for a lower one.
     LevelIsHigher(Level),
+    /// This attempt of a gateway's request was not executed, because of `CLIENT PAUSE`. These answers would postpone all
+    /// its operations.
+    Paused(Answers),
     /// How this node's client reports [`NotRouted`](Self::NotRouted). It returns the request, so that a
     /// router need not copy every request while there is only one group.
     HandedBack(Arc<ServiceRequest>),

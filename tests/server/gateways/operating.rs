@@ -94,6 +94,36 @@ fn a_node_counts_monitors_pauses_and_kills_the_clients_of_a_gateway() {
 }
 
 #[test]
+fn a_pause_drops_the_writes_of_clients_that_leave_or_are_killed() {
+    for has_groups in [false, true] {
+        let nodes = Nodes::start();
+        if has_groups {
+            run_at(&nodes, 1, "group add");
+        }
+        let gateway = Gateway::to(&nodes, "");
+        let [mut admin, mut leaving, mut killed, mut staying] = [(); 4].map(|()| gateway.redis());
+        let id: u64 = query(&mut killed, "CLIENT ID").unwrap();
+
+        execute(&mut admin, "CLIENT PAUSE 600000 WRITE");
+        leaving.send_packed_command(b"INCR {a}left\r\nINCR {b}left\r\n").unwrap();
+        killed.send_packed_command(b"INCR killed\r\n").unwrap();
+        staying.send_packed_command(b"INCR {a}stayed\r\nINCR {b}stayed\r\n").unwrap();
+        drop(leaving);
+        // That is longer than a request's time-out.
+        std::thread::sleep(std::time::Duration::from_secs(3));
+        assert_eq!(query(&mut admin, &format!("CLIENT KILL ID {id}")), Ok(1));
+        execute(&mut admin, "CLIENT UNPAUSE");
+
+        for _ in 0..2 {
+            assert_eq!(staying.recv_response(), Ok(redis::Value::Int(1)), "groups: {has_groups}");
+        }
+        for key in ["{a}left", "{b}left", "killed"] {
+            assert_eq!(admin.get(key), Ok(None::<u64>), "{key}, groups: {has_groups}");
+        }
+    }
+}
+
+#[test]
 fn a_gateway_that_stops_settles_the_jobs_that_it_has_handed_out() {
     let nodes = Nodes::start();
     let mut gateway = Gateway::to(&nodes, "");

@@ -217,10 +217,10 @@ impl Driver {
             self.port.has_workers.store(true, Ordering::Relaxed);
         }
 
-        // A client that has closed its side has probably left, so its command must not take a turn
-        // from the connected clients.
-        let has_left_busy_store = socket.input.has_ended && took >= BUSY_STORE_DELAY;
-        if has_left_busy_store && retry.as_ref().is_some_and(|it| it.sharing == Sharing::Turn) {
+        if retry
+            .as_ref()
+            .is_some_and(|it| took >= BUSY_STORE_DELAY && self.is_given_up(socket, it, answers))
+        {
             retry = socket.answer(Err(&ExecuteError::Busy), took, self.now);
         }
         if let Some(retry) = retry {
@@ -238,6 +238,14 @@ impl Driver {
             return Ok(Disposition::Keep);
         }
         self.make_progress(token, socket)
+    }
+
+    /// Whether `retry` is dropped, which a slow store has postponed with these `answers`. A client that has closed its side
+    /// has probably left. So it takes no turn from the others, and its writes do not outlast a `CLIENT PAUSE` at a gateway.
+    fn is_given_up(&self, socket: &ClientSocket, retry: &StoreRequest, answers: &[Answer]) -> bool {
+        let is_paused = self.port.front.is_gateway && answers.iter().all(Answer::is_postponed);
+        (retry.sharing == Sharing::Turn && socket.input.has_ended)
+            || (is_paused && socket.has_client_left())
     }
 
     /// Lets a conversation advance that may have been sleeping.
@@ -354,6 +362,7 @@ impl Driver {
         let mut further_slices = 0;
         socket.resumes_at = None;
         socket.drop_commands_if_killed();
+        self.note_sleep_with_full_socket(socket);
         self.tend_drain(socket)?;
         if socket.is_evicted() {
             return self.serve_evicted(socket);

@@ -39,6 +39,26 @@ fn busy_or_full_leader_ends_a_request_only_if_no_other_attempt_may_execute() {
 }
 
 #[test]
+fn a_paused_request_is_postponed_after_a_while_and_only_if_no_other_attempt_may_execute() {
+    let postponing = || vec![crate::Answer::Error(crate::OpError::Deferred)].into();
+    let paused = || Some(KvReply::Answers(RequestOutcome::Paused(postponing()).into()));
+    let old = |attempts| {
+        let mut request = sent(attempts);
+        request.added_at -= PAUSED_MAX;
+        request
+    };
+    assert_eq!(
+        old(1).on_reply(1, paused()),
+        AfterReply::End(Ok(RequestOutcome::Answered(postponing())))
+    );
+    assert_eq!(old(2).on_reply(2, paused()), AfterReply::Retry(RETRY_PAUSE));
+
+    let mut young = sent(1);
+    young.added_at += Duration::from_secs(600);
+    assert_eq!(young.on_reply(1, paused()), AfterReply::Retry(RETRY_PAUSE));
+}
+
+#[test]
 fn no_second_attempt_goes_to_a_leader_that_has_not_replied() {
     let ids = Arc::new(RequestIds::default());
     let not_leader = || Some(KvReply::NotLeader { leader: None });

@@ -7,8 +7,12 @@ use std::sync::Arc;
 
 use oarlock_keyspace::{ClientFlags, Level};
 use oarlock_kvserver::resp::gateway::{Checked, GatewayUser};
-use oarlock_kvserver::sharding::{Action, Counted, Scope, ServiceRequest, scope_of};
-use oarlock_kvserver::{Answer, Answers, ClientId, Op, OpError, REQUEST_BYTES_MAX, SizeLimits};
+use oarlock_kvserver::sharding::{
+    Action, Counted, RequestOutcome, Scope, ServiceRequest, scope_of,
+};
+use oarlock_kvserver::{
+    Answer, Answers, ClientId, KvReply, Op, OpError, REQUEST_BYTES_MAX, SizeLimits,
+};
 use oarlock_rpc::codec;
 
 use crate::config::{FIRST, GroupId};
@@ -23,6 +27,8 @@ pub(super) struct Forbidden;
 pub(super) struct Admitted {
     pub(super) checked: Checked,
     form: AnswerForm,
+    /// The number of operations, if they are of a batch, whose sender knows what to do with postponed ones.
+    batched_ops: Option<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,7 +53,9 @@ pub(super) fn admit(
         batch.clear_flags();
     }
     let sent = request.callers.take();
-    let check = |mut ops: Vec<&mut Op>| {
+    let mut op_count = 0;
+    let mut check = |mut ops: Vec<&mut Op>| {
+        op_count = ops.len();
         let are_of_clients = ops.iter().all(|op| is_of_client(op));
         are_of_clients.then(|| user.check(&mut ops, sent.as_ref())).ok_or(Forbidden)
     };
@@ -78,7 +86,8 @@ pub(super) fn admit(
         _ => return Err(Forbidden),
     };
     request.callers = Some(checked.callers.clone()).filter(|callers| !callers.is_empty());
-    Ok(Admitted { checked, form })
+    let batched_ops = request.batch.as_ref().and(Some(op_count)).filter(|count| *count > 0);
+    Ok(Admitted { checked, form, batched_ops })
 }
 
 fn has_few_ops(command: &[u8], limits: SizeLimits) -> bool {
@@ -115,6 +124,21 @@ fn is_of_client(op: &Op) -> bool {
 }
 
 impl Admitted {
+    /// The reply during a `CLIENT PAUSE`. The gateway sends the request again, without the clients that have left if it can.
+    pub(super) fn paused_reply(&self) -> KvReply {
+        let deferred = |count| Answers::from(vec![Answer::Error(OpError::Deferred); count]);
+        let postponing = self.batched_ops.map(deferred).and_then(|answers| match self.form {
+            AnswerForm::Plain => Some(answers),
+            AnswerForm::OfShard => {
+                let output = codec::encode(&ShardOutput::Answers(answers)).ok()?;
+                Some(vec![Answer::Bytes(output.into())].into())
+            }
+            AnswerForm::OfBroadcast => None,
+        });
+        postponing
+            .map_or(KvReply::Superseded, |it| KvReply::Answers(RequestOutcome::Paused(it).into()))
+    }
+
     /// Calls `done` with the `answers` as the gateway gets them. If they have
     /// changed the settings, the node's `clients` first bring those to the other groups.
     pub(super) fn finish(

@@ -131,7 +131,10 @@ impl GatewayService {
         let Ok(admitted) = requests::admit(&mut request, group, &user, limits, level) else {
             return answer(reply, &KvReply::Answers(vec![Answer::Nil].into()));
         };
-        if admitted.checked.is_paused || !self.can_check(group, &admitted) {
+        if admitted.checked.is_paused {
+            return answer(reply, &admitted.paused_reply());
+        }
+        if !self.can_check(group, &admitted) {
             return answer(reply, &KvReply::Superseded);
         }
 

@@ -1,4 +1,5 @@
-//! Keeps the writes of clients that have left during a pause of this process from being executed.
+//! Keeps the writes of clients that have left during a pause of this process from being executed. A long
+//! sleep of one connection, in a blocking command or a `CLIENT PAUSE`, is such a pause too if its socket is not read.
 //!
 //! A client has left if it has closed its side. But the end of a full socket's input waits at the client, behind the
 //! bytes that did not fit. So such a connection is *drained*: its first write waits while the node reads on.
@@ -12,6 +13,7 @@ use super::Driver;
 use crate::pauses::BACKLOG_READ_WITHIN;
 use crate::resp::connection::permit::Permit;
 use crate::resp::connection::{ClientSocket, Drain};
+use crate::resp::conversation::Conversation;
 use crate::resp::pipeline::StoreRequest;
 
 /// Commands that are read this soon after a pause of the process may have arrived during the pause.
@@ -54,6 +56,14 @@ impl Driver {
         let unread = socket.unread_in_socket();
         socket.input.was_full_after_pause = unread >= WINDOW_BYTES_MIN;
         if unread > 0 { check_client_waits(socket) } else { Ok(()) }
+    }
+
+    /// Notes if the connection sleeps, and has left its socket full for as long as a pause lasts.
+    pub(super) fn note_sleep_with_full_socket(&self, socket: &mut ClientSocket) {
+        socket.input.was_full_after_pause |= !socket.registered.interest.read
+            && socket.conversation().is_some_and(Conversation::sleeps_until_client_leaves)
+            && socket.input.silent_since.is_some_and(|at| at + PAUSE_AFTERMATH <= self.now)
+            && socket.unread_in_socket() >= WINDOW_BYTES_MIN;
     }
 
     /// Fails if the client of a write has left, and its bytes may have arrived before the end of a pause. It may have
@@ -112,7 +122,7 @@ impl Driver {
         }
         check_client_waits(socket)?;
         if socket.input.has_ended {
-            return Err(io::Error::other("its client may have left while this node was paused"));
+            return Err(io::Error::other("its client may have left during a pause"));
         }
         Ok(())
     }
@@ -121,7 +131,7 @@ impl Driver {
 fn check_client_waits(socket: &ClientSocket) -> io::Result<()> {
     if socket.has_client_left() {
         return Err(io::Error::other(
-            "the client has left while this node was paused, so its commands are dropped",
+            "the client has left during a pause, so its commands are dropped",
         ));
     }
     Ok(())
