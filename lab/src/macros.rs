@@ -79,6 +79,8 @@ macro_rules! shard_tests {
             stale_clerk_4b,
             refused_append_4b,
             stalled_mover_4b,
+            repeated_entry_4b,
+            repeat_after_restart_4b,
         }
     };
 }

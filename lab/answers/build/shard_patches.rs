@@ -84,6 +84,23 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         r#"$ !(made("AppliesOldConfig") && next.num < self.config.num) &&"#,
     ),
     ("shardkv/store.rs", "if num == self.config.num", r#"$ || made("ObeysOldDelete")"#),
+    ("shardkv/store.rs", "_ if is_repeat", r#"$ && !made("GroupDetectsRepeatsInHandler")"#),
+    (
+        "shardkv/store.rs",
+        "    /// Whether no shard is on its way",
+        "pub(super) fn has_done(&self, request: &Request) -> bool { self.shards[shard_of(&request.key)].content.last_writes.get(&request.clerk) >= Some(&request.number) }\n$",
+    ),
+    (
+        "shardkv/server.rs",
+        "request: Request) -> Result<Reply, Refusal> {",
+        r#"$ if made("GroupDetectsRepeatsInHandler") && !matches!(request.operation, super::messages::Operation::Get) && self.replica.peek(|store| store.has_done(&request)) { return Ok(Reply::Done(String::new())); }"#,
+    ),
+    ("shardkv/store.rs", "    content: Content,", r#"#[serde(serialize_with = "save_content")] $"#),
+    (
+        "shardkv/store.rs",
+        "impl Store {",
+        r#"fn save_content<S: serde::Serializer>(content: &Content, to: S) -> Result<S::Ok, S::Error> { let mut content = content.clone(); if made("GroupSnapshotWithoutSessions") { content.last_writes.clear(); } content.serialize(to) } $"#,
+    ),
     // The groups of lab 5, and their clerk.
     ("shardgrp/store.rs", "Step::Delete =>", r#"Step::Delete if made("KeepsFrozenShard") => {} $"#),
     ("shardgrp/store.rs", "    status: Status,", r#"#[serde(serialize_with = "save_status")] $"#),

@@ -36,7 +36,7 @@ oarlock_lab::suite! { run_kv_scene, kv_scenes in scenes:
 }
 oarlock_lab::suite! { run_scene_4, shard_scenes in scenes:
     uncommitted_shard_4b, idle_new_leader_4b, deposed_leader_4a, deposed_leader_4b, stale_clerk_4b,
-    refused_append_4b, stalled_mover_4b,
+    refused_append_4b, stalled_mover_4b, repeated_entry_4b, repeat_after_restart_4b,
 }
 oarlock_lab::suite! { run_scene_5, stored_shard_scenes in scenes:
     uncommitted_shard_5a, deposed_leader_5a, stale_clerk_5a,

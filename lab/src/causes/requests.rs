@@ -169,7 +169,7 @@ fn replaced_entry(events: &[Event], call: &Call<'_>) -> Option<Cause> {
 
     let what = format!(
         "S{server} answers a request of clerk {}, though {index}@{} has replaced its entry \
-         {index}@{term}: answer when the request itself is applied, and not when its index is",
+         {index}@{term}: report success only when the request itself is applied",
         clerk - FIRST_CLERK,
         term_at(position)?
     );

@@ -169,7 +169,8 @@ pub fn repeat_after_install_3b(theatre: KvTheatre) {
     make_leader(&simulated, &cluster, lagging);
     let what = format!(
         "a repeated append took effect again after S{lagging} had got its leader's snapshot, and \
-         not before: `ApplyMsg::Snapshot` must also replace the record of the applied requests"
+         not before: a snapshot must hold which requests were applied, and `ApplyMsg::Snapshot` \
+         must also replace that record"
     );
     repeat(&simulated, &append, &mut other, &what);
     drop(other);

@@ -260,6 +260,10 @@ pub fn check_appends(value: &str, clients: &[(usize, usize)]) {
         rest = &rest[end..];
     }
     for &(client, count) in clients {
-        assert_eq!(next[client], count, "appends of client {client} in the value");
+        let found = next[client];
+        assert!(
+            found == count,
+            "the value has {found} appends of client {client}, and {count} were answered"
+        );
     }
 }

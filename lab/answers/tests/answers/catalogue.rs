@@ -157,7 +157,7 @@ mistakes! {
     }
     KvTheatre::of::<Server, Clerk> => {
         SnapshotWithoutSessions: kv_scenes::repeat_after_restart_3b, "took effect again";
-        InstallKeepsSessions: kv_scenes::repeat_after_install_3b, "must also replace the record";
+        InstallKeepsSessions: kv_scenes::repeat_after_install_3b, "must also replace that record";
         DetectsRepeatsInHandler: kv_scenes::repeated_entry_3a, "where you apply them";
         WaitsByIndex: kv_scenes::replaced_entry_3a, "has replaced its entry";
         WaitsTooLate: kv_scenes::stalls_at_random_3a, "a hang";
@@ -171,6 +171,8 @@ mistakes! {
         NotesRefusedWrites: shard_scenes::refused_append_4b, "only if it has taken effect";
         AppliesOldConfig: shard_scenes::stalled_mover_4b, "a configuration is the next one";
         ObeysOldDelete: shard_scenes::stalled_mover_4b, "belongs to the present configuration";
+        GroupDetectsRepeatsInHandler: shard_scenes::repeated_entry_4b, "detected when it is applied";
+        GroupSnapshotWithoutSessions: shard_scenes::repeat_after_restart_4b, "must also hold";
     }
     theatre_5 => {
         AcknowledgesStepAtStart: shard_scenes::uncommitted_shard_5a, "only after it has applied it";

@@ -29,7 +29,13 @@ pub fn stalled_mover_4b(theatre: ShardTheatre<Shards>) {
     let data = &mut Data::put(lab, SHARDS, VALUE_BYTES);
 
     join_with_late_query(&simulated, lab, A);
-    overtake_mover(&simulated, lab, data, A, "a configuration is the next one");
+    overtake_mover(
+        &simulated,
+        lab,
+        data,
+        A,
+        "a configuration is the next one, and no shard still moves,",
+    );
 
     // One of the two groups calls the other for a move, or both do.
     for (group, other) in [(A, B), (B, A)] {
