@@ -17,6 +17,10 @@ use crate::level::sizes;
 /// The new content of chunks, by their numbers; `None` for a chunk that was freed.
 pub(super) type Changes = BTreeMap<u64, Option<Vec<u8>>>;
 
+/// The content of a chunk in the keyspace, if a search has looked it up.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Found<'a>(Option<&'a [u8]>);
+
 /// The chunks of one collection. All trees of the collection share them.
 pub(crate) struct Chunks<'a> {
     data: &'a Database<'a>,
@@ -56,21 +60,40 @@ impl<'a> Chunks<'a> {
     }
 
     pub(super) fn get(&self, chunk: u64) -> &[u8] {
-        match self.changes.get(&chunk) {
-            Some(content) => content.as_deref().expect("no node points to a freed chunk"),
-            None => self.stored(&self.key_of(chunk)),
+        self.find(chunk).0
+    }
+
+    /// The content of a chunk, and what a later [`take_found`](Self::take_found) needs of this lookup.
+    pub(super) fn find(&self, chunk: u64) -> (&[u8], Found<'a>) {
+        if let Some(content) = self.changes.get(&chunk) {
+            return (
+                content.as_deref().expect("no node points to a freed chunk"),
+                Found::default(),
+            );
         }
+        let stored = self.stored(&self.key_of(chunk), Found::default());
+        (stored, Found(Some(stored)))
     }
 
     /// The content of a chunk, for a caller that [puts](Self::put) or [frees](Self::free) it next.
     /// A copy has room for exactly `added_bytes` more, so that it is stored without a second allocation.
     pub(super) fn take(&mut self, chunk: u64, added_bytes: usize) -> Vec<u8> {
+        self.take_found(chunk, Found::default(), added_bytes)
+    }
+
+    /// Like [`take`](Self::take), and at the same price, for a chunk that was `found` before.
+    pub(super) fn take_found(
+        &mut self,
+        chunk: u64,
+        found: Found<'a>,
+        added_bytes: usize,
+    ) -> Vec<u8> {
         if let Some(content) = self.changes.get_mut(&chunk) {
             return content.take().expect("no node points to a freed chunk");
         }
 
         let key = self.key_of(chunk);
-        let stored = self.stored(&key);
+        let stored = self.stored(&key, found);
         let is_kept = !self.data.is_rewritten(&key);
         self.budget().count(Work::CopyChunk { len: stored.len(), is_kept });
 
@@ -123,10 +146,10 @@ impl<'a> Chunks<'a> {
         CollectionId::at(&self.key, self.header.number).key_of(chunk)
     }
 
-    fn stored(&self, key: &Key) -> &'a [u8] {
+    fn stored(&self, key: &Key, found: Found<'a>) -> &'a [u8] {
         self.budget().count(Work::FindChunk);
-        let value = self.data.keyspace().tree.get(key);
-        let node = value.unwrap_or_else(|| panic!("{:?} lacks its chunk {key:?}", self.key)).bytes;
+        let node = found.0.or_else(|| Some(self.data.keyspace().tree.get(key)?.bytes));
+        let node = node.unwrap_or_else(|| panic!("{:?} lacks its chunk {key:?}", self.key));
 
         let amount = || Amount { elements: Elements::of(node).count(), bytes: node.len() };
         self.budget().earn_once(key.position(), amount);

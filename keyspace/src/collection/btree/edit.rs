@@ -10,15 +10,15 @@
 use std::ops::Range;
 
 use super::search::{Path, Place};
-use crate::collection::chunks::Chunks;
+use crate::collection::chunks::{Chunks, Found};
 use crate::collection::node::{
     self, Child, Element, Elements, LEAF_BYTES_MAX, Located, element_at,
 };
 use crate::level::prices::Work;
 
 /// A change to neighbouring elements of one leaf, or a *cut* of neighbouring leaves from one branch.
-pub(super) struct Edit<'e> {
-    path: Path,
+pub(super) struct Edit<'e, 'c> {
+    path: Path<'c>,
     /// The height of the node at the end of the path: 1 for a cut, and otherwise 0.
     height: usize,
     /// The bytes of the leaf that are replaced, and how many elements they hold.
@@ -31,8 +31,8 @@ pub(super) struct Edit<'e> {
     only_chunk: Option<u64>,
 }
 
-impl<'e> Edit<'e> {
-    pub(super) fn inserting(place: Place<'_>, element: Element<'e>) -> Self {
+impl<'e, 'c> Edit<'e, 'c> {
+    pub(super) fn inserting(place: Place<'_, 'c>, element: Element<'e>) -> Self {
         let bytes_max = node::bytes_max(place.leaf, 0);
         let overflows = place.leaf.len() + element.node_bytes() > bytes_max;
         Self {
@@ -46,7 +46,7 @@ impl<'e> Edit<'e> {
         }
     }
 
-    pub(super) fn replacing(place: Place<'_>, element: Element<'e>) -> Self {
+    pub(super) fn replacing(place: Place<'_, 'c>, element: Element<'e>) -> Self {
         let Place { leaf, chunk, .. } = place;
         let removing = Self::removing(place, 1);
 
@@ -57,7 +57,7 @@ impl<'e> Edit<'e> {
     }
 
     /// Removes `count` elements from `place` on, or as many as its leaf has.
-    pub(super) fn removing(place: Place<'_>, count: usize) -> Self {
+    pub(super) fn removing(place: Place<'_, 'c>, count: usize) -> Self {
         let elements = Elements::at(place.leaf, place.offset).take(count);
         let (last, located) = elements.enumerate().last().expect("the place has an element");
         Self {
@@ -73,8 +73,8 @@ impl<'e> Edit<'e> {
 
     /// Cuts off the leaves from `place` on that hold up to `count` elements, as far as their branch has them.
     /// Also returns their chunks. Returns `None` unless a leaf begins at `place` and goes as a whole.
-    pub(super) fn cutting(place: &Place<'_>, count: usize) -> Option<(Self, Vec<u64>)> {
-        let (&offset, path) = place.path.split_last().filter(|_| place.offset == 0)?;
+    pub(super) fn cutting(place: &Place<'_, 'c>, count: usize) -> Option<(Self, Vec<u64>)> {
+        let (&(offset, _), path) = place.path.split_last().filter(|_| place.offset == 0)?;
         let mut cut = Self {
             path: path.into(),
             height: 1,
@@ -109,11 +109,11 @@ impl<'e> Edit<'e> {
     }
 
     /// Applies the change to the tree with this root, and returns the tree's new height.
-    pub(super) fn apply(&self, chunks: &mut Chunks<'_>, root: &mut Vec<u8>) -> usize {
+    pub(super) fn apply(&self, chunks: &mut Chunks<'c>, root: &mut Vec<u8>) -> usize {
         let removed = if self.height == 0 { self.removed } else { 0 };
         chunks.budget().count(Work::EditTree { height: self.path.len(), removed });
-        if let Some(chunk) = self.only_chunk {
-            let mut leaf = chunks.take(chunk, self.added_bytes());
+        if let Some((chunk, &(_, found))) = self.only_chunk.zip(self.path.last()) {
+            let mut leaf = chunks.take_found(chunk, found, self.added_bytes());
             self.apply_below(chunks, &mut leaf, &[]);
             chunks.put(chunk, leaf);
             return self.path.len();
@@ -127,8 +127,13 @@ impl<'e> Edit<'e> {
         height
     }
 
-    fn apply_below(&self, chunks: &mut Chunks<'_>, node: &mut Vec<u8>, path: &[usize]) {
-        let Some((&offset, path_below)) = path.split_first() else {
+    fn apply_below(
+        &self,
+        chunks: &mut Chunks<'c>,
+        node: &mut Vec<u8>,
+        path: &[(usize, Found<'c>)],
+    ) {
+        let Some((&(offset, found), path_below)) = path.split_first() else {
             match self.inserted {
                 Some(element) => element.replace(node, self.span.clone()),
                 None => node::splice(node, self.span.clone(), &[]),
@@ -150,8 +155,8 @@ impl<'e> Edit<'e> {
             return node::splice(node, span, &[]);
         }
 
-        let mut content =
-            chunks.take(child.chunk, if height == 0 { self.added_bytes() } else { 0 });
+        let added_bytes = if height == 0 { self.added_bytes() } else { 0 };
+        let mut content = chunks.take_found(child.chunk, found, added_bytes);
         self.apply_below(chunks, &mut content, path_below);
         let bytes_max = node::bytes_max(&content, height);
         if content.len() > bytes_max && (height > 0 || child.len > 1) {

@@ -77,7 +77,7 @@ impl<'a> BTree<'a> {
         Root { node: &self.root, height: self.height, len: self.len }
     }
 
-    fn apply(&mut self, chunks: &mut Chunks<'_>, edit: &Edit<'_>) {
+    fn apply<'c>(&mut self, chunks: &mut Chunks<'c>, edit: &Edit<'_, 'c>) {
         self.height = edit.apply(chunks, self.root.to_mut());
         self.len = edit.len_after(self.len);
     }

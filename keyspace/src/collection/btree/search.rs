@@ -5,13 +5,13 @@ use std::cmp::Ordering;
 use smallvec::SmallVec;
 
 use crate::bytes::warm;
-use crate::collection::chunks::Chunks;
+use crate::collection::chunks::{Chunks, Found};
 use crate::collection::node::{Elements, Located, SEPARATOR_BYTES_MAX, element_at, head_of};
 use crate::level::prices::Work;
 use crate::operation::OpError;
 
-/// For each branch from the root down, the offset of the child that leads to a leaf.
-pub(super) type Path = SmallVec<[usize; 6]>;
+/// For each branch from the root down, the offset of the child that leads to a leaf, and that child's chunk.
+pub(super) type Path<'c> = SmallVec<[(usize, Found<'c>); 4]>;
 
 /// What a search looks for.
 #[derive(Clone, Copy)]
@@ -32,8 +32,8 @@ pub(super) struct Root<'s> {
 }
 
 /// The result of a search.
-pub(super) struct Place<'s> {
-    pub(super) path: Path,
+pub(super) struct Place<'s, 'c> {
+    pub(super) path: Path<'c>,
     pub(super) leaf: &'s [u8],
     /// The branch above the leaf; empty if the leaf is the root.
     pub(super) branch: &'s [u8],
@@ -51,11 +51,11 @@ pub(super) struct Place<'s> {
 }
 
 impl<'s> Root<'s> {
-    pub(super) fn find(
+    pub(super) fn find<'c>(
         self,
-        chunks: &'s Chunks<'_>,
+        chunks: &'s Chunks<'c>,
         target: Target<'_>,
-    ) -> Result<Place<'s>, OpError> {
+    ) -> Result<Place<'s, 'c>, OpError> {
         chunks.budget().check_spent()?;
 
         let mut path = Path::new();
@@ -68,11 +68,13 @@ impl<'s> Root<'s> {
                 Target::Rank(wanted) => subtree.child_with_rank(chunks, wanted - rank),
                 Target::Key(key) => subtree.child_with_key(chunks, key),
             };
-            path.push(located.span.start);
-            chunk = Some(located.child().chunk);
+            let child = located.child();
+            let (node, found) = chunks.find(child.chunk);
+            path.push((located.span.start, found));
+            chunk = Some(child.chunk);
             rank += passed;
             branch = subtree.node;
-            subtree = subtree.below(chunks, &located);
+            subtree = Self { node, height: subtree.height - 1, len: child.len };
         }
 
         let (rank_in_leaf, next) = match target {

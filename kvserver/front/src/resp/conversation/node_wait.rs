@@ -11,13 +11,6 @@ pub(super) struct NodeWait {
     pub(super) deadline: Instant,
 }
 
-impl NodeWait {
-    /// Whether a client's time-out may end first.
-    pub(super) fn is_long(self) -> bool {
-        matches!(self.awaited, Awaited::Departure | Awaited::Unpause)
-    }
-}
-
 #[derive(Clone, Copy)]
 pub(super) enum Awaited {
     /// The replies to the client's survey.

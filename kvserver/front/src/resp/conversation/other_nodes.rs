@@ -106,7 +106,10 @@ impl Conversation {
 
     /// Ends the wait for the other nodes, if it is over.
     pub(super) fn continue_node_wait(&mut self, now: Instant, out: &mut Vec<u8>) {
-        self.state.is_closing |= self.node_wait.is_some_and(NodeWait::is_long) && !self.may_sleep;
+        let is_long_wait = self
+            .node_wait
+            .is_some_and(|it| matches!(it.awaited, Awaited::Departure | Awaited::Unpause));
+        self.state.is_closing |= is_long_wait && !self.may_sleep;
 
         let is_over = |NodeWait { awaited, deadline }| match awaited {
             _ if deadline <= now || self.subscribing.held_message_bytes() > HELD_BYTES_MAX => true,

@@ -9,7 +9,6 @@ use oarlock_keyspace::reply::Writer;
 use super::Conversation;
 use super::blocked::{Blocked, Outcome, Step};
 use super::in_flight::Sent;
-use super::node_wait::NodeWait;
 use crate::resp::pipeline::StoreRequest;
 use crate::resp::server_state::clients::Blocking;
 
@@ -19,11 +18,6 @@ impl Conversation {
         self.blocked.is_some()
             || self.node_wait.is_some()
             || self.subscribing.catch_up_deadline().is_some()
-    }
-
-    /// Whether the conversation is in a wait that drops its commands if the client closes its side.
-    pub(in crate::resp) fn sleeps_until_client_leaves(&self) -> bool {
-        self.blocked.is_some() || self.node_wait.is_some_and(NodeWait::is_long)
     }
 
     /// When the conversation must advance, even if it is not woken.
