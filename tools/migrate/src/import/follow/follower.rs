@@ -486,17 +486,18 @@ impl<'a> Follower<'a> {
     /// Whether a Sentinel has named the source as the master since the end was asked for, if it has any.
     fn is_still_master(&self, rounds: &mut Rounds<'_>, is_ending: bool) -> anyhow::Result<bool> {
         let sentinels = self.sides.sentinels.lock();
-        let is_trusted = sentinels.rule_out_earlier_failover(Instant::now());
+        let is_trusted = sentinels.is_earlier_failover_ruled_out(Instant::now());
         let Some(heard_at) = sentinels.heard_at.filter(|_| is_ending) else {
             return Ok(is_trusted);
         };
         let since = *rounds.ending_since.get_or_insert_with(Instant::now);
+        let is_confirmed = is_trusted && heard_at >= since;
         ensure!(
-            heard_at >= since || since.elapsed() < sentinels::SILENCE_MAX,
+            is_confirmed || since.max(heard_at).elapsed() < sentinels::SILENCE_MAX,
             "the source's Sentinels have fallen silent, and may have chosen another master. Ask them; if they have not, \
              the same command goes on"
         );
-        Ok(is_trusted && heard_at >= since)
+        Ok(is_confirmed)
     }
 
     /// Lets the checker compare the written keys. The user is told once a switch would be quick.

@@ -84,9 +84,12 @@ impl Sentinels {
     }
 
     /// Whether a failover from before the import began would have shown by `now`.
-    pub(super) fn rule_out_earlier_failover(&self, now: Instant) -> bool {
-        self.reached.is_some_and(|(_, at)| now >= at + HELLO_INTERVAL_MAX)
-            && self.doubted_at.is_none_or(|at| now >= at + DEMOTION_TIME_MAX)
+    pub(super) fn is_earlier_failover_ruled_out(&self, now: Instant) -> bool {
+        match self.doubted_at {
+            // Sentinels that have lost the server cannot demote it.
+            Some(at) => self.heard_at >= Some(at + DEMOTION_TIME_MAX),
+            None => self.reached.is_some_and(|(_, at)| now >= at + HELLO_INTERVAL_MAX),
+        }
     }
 
     /// Notes that the server at `addr` is followed from now on. The end still waits for a view.
@@ -118,12 +121,13 @@ mod tests {
             let mut sentinels = Sentinels::default();
             let began = Instant::now();
             sentinels.note_connection("[::ffff:10.0.0.1]:6379".parse().unwrap());
-            assert!(!sentinels.rule_out_earlier_failover(began));
+            assert!(!sentinels.is_earlier_failover_ruled_out(began));
 
             assert_eq!(hear(&mut sentinels, view), None);
-            let after = |time| sentinels.rule_out_earlier_failover(Instant::now() + time);
-            assert_eq!(after(HELLO_INTERVAL_MAX), is_trusted, "{view}");
-            assert!(after(DEMOTION_TIME_MAX), "{view}");
+            let later = Instant::now() + DEMOTION_TIME_MAX;
+            assert_eq!(sentinels.is_earlier_failover_ruled_out(later), is_trusted, "{view}");
+            sentinels.heard_at = Some(later);
+            assert!(sentinels.is_earlier_failover_ruled_out(later), "{view}");
         }
     }
 
