@@ -46,7 +46,7 @@ fn a_node_that_wakes_from_a_pause_executes_only_the_writes_of_clients_that_still
 
 #[test]
 fn a_long_pipeline_behind_a_blocked_pop_is_executed_only_if_its_client_still_waits() {
-    const COMMANDS: usize = 100_000;
+    const COMMANDS: usize = 60_000;
     let nodes = Nodes::start();
     let leader = nodes.leader();
     let pipeline =

@@ -104,22 +104,36 @@ fn a_pause_drops_the_writes_of_clients_that_leave_or_are_killed() {
         let [mut admin, mut leaving, mut killed, mut staying] = [(); 4].map(|()| gateway.redis());
         let id: u64 = query(&mut killed, "CLIENT ID").unwrap();
 
+        // The worker's next command confirms its job, in the request that is paused.
+        execute(&mut admin, "CONFIG SET confirm-pops next-command");
+        execute(&mut admin, "RPUSH {a}jobs mail");
+        execute(&mut staying, "BLPOP {a}jobs 0");
+
         execute(&mut admin, "CLIENT PAUSE 600000 WRITE");
-        leaving.send_packed_command(b"INCR {a}left\r\nINCR {b}left\r\n").unwrap();
+        leaving.send_packed_command(b"SET {a}left 1\r\nINCR {b}left\r\n").unwrap();
         killed.send_packed_command(b"INCR killed\r\n").unwrap();
-        staying.send_packed_command(b"INCR {a}stayed\r\nINCR {b}stayed\r\n").unwrap();
+        staying
+            .send_packed_command(b"SET {a}plain 1\r\nINCR {a}stayed\r\nINCR {b}stayed\r\n")
+            .unwrap();
         drop(leaving);
         // That is longer than a request's time-out.
         std::thread::sleep(std::time::Duration::from_secs(3));
         assert_eq!(query(&mut admin, &format!("CLIENT KILL ID {id}")), Ok(1));
         execute(&mut admin, "CLIENT UNPAUSE");
 
+        assert_eq!(staying.recv_response(), Ok(redis::Value::Okay));
         for _ in 0..2 {
             assert_eq!(staying.recv_response(), Ok(redis::Value::Int(1)), "groups: {has_groups}");
         }
         for key in ["{a}left", "{b}left", "killed"] {
             assert_eq!(admin.get(key), Ok(None::<u64>), "{key}, groups: {has_groups}");
         }
+        let mut at_node = nodes.redis(nodes.leader());
+        wait_for("the end of the delivery", || {
+            (crate::processes::info_number(&mut at_node, "pending_deliveries") == Some(0))
+                .then_some(())
+        });
+        assert_eq!(admin.llen("{a}jobs"), Ok(0), "groups: {has_groups}");
     }
 }
 

@@ -176,7 +176,7 @@ pub(super) struct InputState {
     pub(super) will_end: bool,
     /// Whether the write that is arriving has had to wait in the socket for the eviction of keys.
     pub(super) is_write_late: bool,
-    /// Whether the socket was full when the process woke from a pause, and no write has been sent since.
+    /// Whether the socket was full after a pause of the process or a long blocking command, and no write has been sent since.
     pub(super) was_full_after_pause: bool,
     /// Set while such a socket is drained.
     pub(super) drain: Option<Drain>,

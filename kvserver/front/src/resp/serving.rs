@@ -240,12 +240,16 @@ impl Driver {
         self.make_progress(token, socket)
     }
 
-    /// Whether `retry` is dropped, which a slow store has postponed with these `answers`. A client that has closed its side
-    /// has probably left. So it takes no turn from the others, and its writes do not outlast a `CLIENT PAUSE` at a gateway.
+    /// Whether `retry` is dropped because its client has closed its side, and so has probably left.
     fn is_given_up(&self, socket: &ClientSocket, retry: &StoreRequest, answers: &[Answer]) -> bool {
-        let is_paused = self.port.front.is_gateway && answers.iter().all(Answer::is_postponed);
-        (retry.sharing == Sharing::Turn && socket.input.has_ended)
-            || (is_paused && socket.has_client_left())
+        // It must not take a turn from the connected clients.
+        if retry.sharing == Sharing::Turn && socket.input.has_ended {
+            return true;
+        }
+        // A gateway's requests come back whole during `CLIENT PAUSE`, which may last for minutes.
+        self.port.front.is_gateway
+            && answers.iter().all(Answer::is_postponed)
+            && socket.has_client_left()
     }
 
     /// Lets a conversation advance that may have been sleeping.
@@ -362,7 +366,7 @@ impl Driver {
         let mut further_slices = 0;
         socket.resumes_at = None;
         socket.drop_commands_if_killed();
-        self.note_sleep_with_full_socket(socket);
+        self.note_block_with_full_socket(socket);
         self.tend_drain(socket)?;
         if socket.is_evicted() {
             return self.serve_evicted(socket);

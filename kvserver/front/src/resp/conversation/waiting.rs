@@ -20,6 +20,11 @@ impl Conversation {
             || self.subscribing.catch_up_deadline().is_some()
     }
 
+    /// Whether a command waits for data.
+    pub(in crate::resp) fn is_blocked(&self) -> bool {
+        self.blocked.is_some()
+    }
+
     /// When the conversation must advance, even if it is not woken.
     pub(in crate::resp) fn wakes_at(&self) -> Option<Instant> {
         let time_out = || self.blocked.as_ref().filter(|_| !self.is_waiting())?.wakes_at();

@@ -109,7 +109,8 @@ impl Deliveries {
         result: Result<&[Answer], &ExecuteError>,
         now: Instant,
     ) {
-        self.settlements.on_result(token, result.is_ok(), now);
+        let is_executed = result.is_ok_and(|answers| !answers.iter().any(Answer::is_postponed));
+        self.settlements.on_result(token, is_executed, now);
         self.settlements.add(receipts_in(result.unwrap_or_default()), HandBack, now);
     }
 

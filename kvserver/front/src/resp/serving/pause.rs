@@ -1,5 +1,5 @@
 //! Keeps the writes of clients that have left during a pause of this process from being executed. A long
-//! sleep of one connection, in a blocking command or a `CLIENT PAUSE`, is such a pause too if its socket is not read.
+//! wait of a blocking command is such a pause too, for a connection whose socket is not read meanwhile.
 //!
 //! A client has left if it has closed its side. But the end of a full socket's input waits at the client, behind the
 //! bytes that did not fit. So such a connection is *drained*: its first write waits while the node reads on.
@@ -58,10 +58,10 @@ impl Driver {
         if unread > 0 { check_client_waits(socket) } else { Ok(()) }
     }
 
-    /// Notes if the connection sleeps, and has left its socket full for as long as a pause lasts.
-    pub(super) fn note_sleep_with_full_socket(&self, socket: &mut ClientSocket) {
+    /// Notes if a blocking command has kept the socket full for as long as a pause lasts.
+    pub(super) fn note_block_with_full_socket(&self, socket: &mut ClientSocket) {
         socket.input.was_full_after_pause |= !socket.registered.interest.read
-            && socket.conversation().is_some_and(Conversation::sleeps_until_client_leaves)
+            && socket.conversation().is_some_and(Conversation::is_blocked)
             && socket.input.silent_since.is_some_and(|at| at + PAUSE_AFTERMATH <= self.now)
             && socket.unread_in_socket() >= WINDOW_BYTES_MIN;
     }
