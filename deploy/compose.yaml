@@ -48,15 +48,16 @@ services:
   a:
     <<: *node
     command: serve --peer-addr=127.0.0.1:7101 --sentinel-addr=127.0.0.1:26379 --http-addr=0.0.0.0:7201
-    volumes: ["a:/var/lib/oarlock"]
+    # In the short form, Compose takes `a:` for a drive of Windows.
+    volumes: [{type: volume, source: a, target: /var/lib/oarlock}]
   b:
     <<: *node
     command: serve --peer-addr=127.0.0.1:7102 --sentinel-addr=127.0.0.1:26380 --http-addr=0.0.0.0:7202
-    volumes: ["b:/var/lib/oarlock"]
+    volumes: [{type: volume, source: b, target: /var/lib/oarlock}]
   c:
     <<: *node
     command: serve --peer-addr=127.0.0.1:7103 --sentinel-addr=127.0.0.1:26381 --http-addr=0.0.0.0:7203
-    volumes: ["c:/var/lib/oarlock"]
+    volumes: [{type: volume, source: c, target: /var/lib/oarlock}]
   # redis://:oarlock@127.0.0.1:7000. A published port is not on the container's loopback, and so needs a password.
   gateway:
     <<: *image
