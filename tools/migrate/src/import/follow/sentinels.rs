@@ -61,7 +61,12 @@ impl Sentinels {
     /// Takes a command of the stream. Returns the view in it, if that has a new master.
     pub(super) fn hear(&mut self, words: &[Bytes]) -> Option<View> {
         let view = View::of(words)?;
-        self.heard_at = Some(Instant::now());
+        let now = Instant::now();
+        let was_silent =
+            self.heard_at.replace(now).is_some_and(|at| now > at + 2 * HELLO_INTERVAL_MAX);
+        // The time in which the Sentinels have not reached the server does not count.
+        self.doubted_at = self.doubted_at.map(|at| if was_silent { now } else { at });
+
         let is_reached = |(addr, _): (SocketAddr, _)| {
             format!("{}:{}", addr.ip().to_canonical(), addr.port()) == view.master
         };
