@@ -70,6 +70,20 @@ fn note_place(me: u64, schedule: &Schedule, notes: &mut Notes) {
         Gauge { name: "restorable_until_timestamp_seconds", help: "The last such moment; 0 if there is none", value: until as f64 },
     ]);
 
+    let mut places = notes.restorable.iter().flat_map(|it| &it.places);
+    if let Some(bucket) = places.find(|it| it.node.is_none()).filter(|_| schedule.bucket.is_none())
+    {
+        let sentence = format!(
+            "Node {me} keeps its backups in a directory, and other nodes in {}. While those are down, the bucket gets no writes.",
+            bucket.place
+        );
+        let cure = "Give all nodes the same --backup-dir, also in the folder of `oarlock init`.";
+        notes.findings.push(Finding {
+            node: Some(me),
+            ..Finding::new(Kind::BackupPlaceFails, sentence, cure)
+        });
+    }
+
     if let Some(error) = schedule.place_error() {
         let sentence = format!("The place for backups fails at node {me}: {error}.");
         let cure = match schedule.bucket {

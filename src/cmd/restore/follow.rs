@@ -18,8 +18,11 @@ use crate::cmd::backup::observer::OnTerminal;
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time between two looks at the backups, while the log stands still; and while it breaks off.
-const BACKUPS_INTERVAL: Duration = Duration::from_secs(600);
+const BACKUPS_INTERVAL: Duration = Duration::from_secs(120);
 const BLOCKED_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A log without news for this long stands still. Its cluster is idle, or another has replaced it.
+const STILL_AFTER: Duration = Duration::from_secs(30);
 
 /// The archive of an idle cluster is not older than this.
 const IDLE_MAX: Duration = Duration::from_secs(330);
@@ -69,7 +72,7 @@ pub(super) fn follow(
             _ => {}
         }
 
-        let is_still = lag_of(&progress).is_none_or(|lag| lag > IDLE_MAX);
+        let is_still = lag_of(&progress).is_none_or(|lag| lag > STILL_AFTER);
         let waited = backups_seen_at.elapsed();
         let is_due = (obstacle.is_some() && waited >= BLOCKED_INTERVAL)
             || (is_still && waited >= BACKUPS_INTERVAL);

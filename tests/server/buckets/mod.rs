@@ -425,6 +425,35 @@ fn a_tool_with_a_wrong_clock_reads_the_bucket_and_every_tool_takes_its_address()
 
 #[test]
 #[ignore = "needs garage"]
+fn the_restorable_time_goes_on_after_a_group_is_removed() {
+    let site = Site::start(Kind::Garage, "--backup-every 365d");
+    let writer = Writer::start(&site.nodes.client_addr(1));
+    site.operate(1, "group add");
+    site.operate(1, "group remove 2");
+
+    // The removed group's replicas linger for a while.
+    let later = SystemTime::now() + Duration::from_secs(20);
+    let later = later.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
+    wait_for("a later restorable time", || {
+        (site.health(1)["backups"]["until"].as_u64()? >= later).then_some(())
+    });
+    writer.end();
+}
+
+#[test]
+#[ignore = "needs garage"]
+fn a_node_without_the_bucket_of_the_others_is_a_finding() {
+    let mut site = Site::start(Kind::Garage, "--backup-every 365d");
+    let dir = tempfile::tempdir().unwrap();
+    site.nodes.terminate(3);
+    site.nodes.all_join();
+    let with_directory = ["env".to_owned(), format!("OARLOCK_BACKUP_DIR={}", dir.path().display())];
+    site.nodes.start_node_through(3, &with_directory);
+    site.wait_for_finding("backup_place_fails", "Node 3 keeps its backups in a directory");
+}
+
+#[test]
+#[ignore = "needs garage"]
 fn nodes_that_were_all_set_back_make_a_backup_of_their_new_history() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
     site.write_and_wait(1);

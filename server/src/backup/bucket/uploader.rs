@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use oarlock_bucket::Bucket;
 use oarlock_kvserver::sharding::{Action, RequestReader};
 use oarlock_shards::GroupId;
-use oarlock_shards::node::ShardedNode;
+use oarlock_shards::node::{FIRST, ShardedNode};
 use oarlock_storage::Entry;
 use oarlock_sync::threads::Thread;
 
@@ -122,9 +122,12 @@ impl Uploader {
         is_last: bool,
     ) -> Result<(), Error> {
         let has_several = self.node().is_some_and(|node| node.has_other_groups());
-        let idle_wait = if has_several { IDLE_WAIT_OF_SEVERAL } else { IDLE_WAIT };
+
         let wants_all = std::mem::take(&mut self.queue.runs.lock().wants_ticks_sent) || is_last;
         let due = backlogs.iter_mut().filter_map(|(&group, backlog)| {
+            // The last ticks of a group that was removed must not hold back the restorable time.
+            let is_alone = !has_several && group == FIRST.0;
+            let idle_wait = if is_alone { IDLE_WAIT } else { IDLE_WAIT_OF_SEVERAL };
             let leads = self.last_index_as_leader(group).is_some();
             let is_due =
                 backlog.is_due(leads, idle_wait) || (wants_all && !backlog.held.is_empty());
