@@ -217,10 +217,16 @@ impl Store for GatewayStore {
         let done = move |mut result| {
             keeper.waits.end_request(number);
             // The client of a group cannot know why it has no node to ask.
-            if let BatchResult::Whole(Err(ExecuteError::NoLeader { reason })) = &mut result
-                && let Some(outage) = keeper.nodes.outage()
-            {
-                *reason = outage.to_string();
+            let results = match &mut result {
+                BatchResult::Whole(result) => std::slice::from_mut(result),
+                BatchResult::ByClient(results) => results,
+            };
+            for result in results {
+                if let Err(ExecuteError::NoLeader { reason }) = result
+                    && let Some(outage) = keeper.nodes.outage()
+                {
+                    *reason = outage.to_string();
+                }
             }
             done(result);
         };
