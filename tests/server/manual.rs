@@ -127,7 +127,8 @@ fn the_examples_print_what_the_pages_show() {
         let printed = run(&script_for(&blocks), &page);
         for (block, printed) in blocks.iter().zip(printed.split(END_OF_BLOCK)) {
             block_count += 1;
-            let written = block.output.join("\n");
+            // A line of its own may also stand for no line.
+            let written = block.output.join("\n").replace("\n…\n", "\n…");
             if !fits(&written, printed.trim_end()) {
                 let commands = block.commands.join("\n");
                 writeln!(differences, "{}:\n{commands}\nprints:\n{printed}", page.display())
