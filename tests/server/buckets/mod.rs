@@ -355,7 +355,49 @@ fn a_log_without_its_newest_objects_gives_the_earlier_writes_and_fails_the_resto
 fn a_bucket_of_nodes_without_an_archive_needs_no_head() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d --no-archive");
     site.lose_all_machines();
+    site.server.set(Fault::Cut("GET", "/heads/"));
     assert_eq!(site.restore(&[]).unwrap().1, 0);
+}
+
+#[test]
+#[ignore = "needs garage"]
+fn a_lost_head_comes_back_with_the_next_object_and_not_with_a_backup() {
+    let mut site = Site::start(Kind::Garage, "--backup-every 2s --backup-keep 1000");
+    // Only an object beyond the first backup stays.
+    site.write_and_wait(1);
+    let newest = || site.server.names("/log/").pop();
+    let early = newest();
+    site.write_and_wait(1);
+    wait_for("a further object", || (newest() > early).then_some(()));
+
+    site.server.set(Fault::Cut("PUT", "/log/"));
+    wait_for("a write", || site.nodes.redis(1).set::<_, _, ()>("unsent", "v").ok());
+    site.wait_for_finding("archive_failed", "");
+
+    site.server.bucket().delete(&site.server.names("/heads/")).unwrap();
+    let backups = || site.server.names("/backups/").len();
+    let before = backups();
+    wait_for("two further backups", || (backups() >= before + 2).then_some(()));
+    let said = site.restore(&[]).unwrap_err();
+    assert!(said.contains("heads/group-1 is missing"), "{said}");
+
+    site.server.set(Fault::None);
+    wait_for("a new head", || site.server.names("/heads/").pop());
+    assert_eq!(site.restore(&[]).unwrap().1, 3);
+}
+
+#[test]
+#[ignore = "needs garage"]
+fn a_head_shows_the_loss_of_a_log_that_no_backup_promises() {
+    let mut site = Site::start(Kind::Garage, "--backup-every 365d");
+    let scheduled = site.server.names("/backups/");
+    let by_hand = site.tool(&["backup", ADDRESS, "--addr", &site.nodes.client_addr(1)]);
+    assert!(by_hand.status.success(), "{by_hand:?}");
+    site.lose_end_of_log();
+    site.server.bucket().delete(&[scheduled, site.server.names("/log/")].concat()).unwrap();
+
+    let said = site.restore(&[]).unwrap_err();
+    assert!(said.contains("is missing: the log had entries up to"), "{said}");
 }
 
 #[test]

@@ -35,6 +35,8 @@ pub(super) enum Fault {
     /// Each request takes this much longer.
     Slow(Duration),
     Down,
+    /// Each request with this method, and this text in its path, is cut off.
+    Cut(&'static str, &'static str),
     /// Each `PUT` gets this status, and an error with this code.
     Refusal(&'static str, &'static str),
 }
@@ -190,6 +192,7 @@ fn pass_requests(mut client: TcpStream, mut server: TcpStream, link: &Link) {
         let fault = *link.fault.lock();
         match fault {
             Fault::Down => break,
+            Fault::Cut(method, path) if is_request(bytes, method, path) => break,
             Fault::Slow(time) if begins_request => std::thread::sleep(time),
             Fault::Refusal(status, code) if bytes.starts_with(b"PUT /shop") => {
                 let body = format!(
@@ -212,4 +215,10 @@ fn pass_requests(mut client: TcpStream, mut server: TcpStream, link: &Link) {
     for socket in [client, server] {
         _ = socket.shutdown(Shutdown::Both);
     }
+}
+
+fn is_request(bytes: &[u8], method: &str, in_path: &str) -> bool {
+    let mut words = bytes.split(|byte| b" ?".contains(byte)).map(String::from_utf8_lossy);
+    words.next().is_some_and(|it| it == method)
+        && words.next().is_some_and(|it| it.contains(in_path))
 }

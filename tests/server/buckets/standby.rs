@@ -110,6 +110,34 @@ fn a_stand_by_fails_if_the_log_has_lost_its_newest_objects() {
 
 #[test]
 #[ignore = "needs garage"]
+fn a_stand_by_fails_if_a_group_that_is_newer_than_its_backup_has_lost_log_and_head() {
+    let mut site = Site::start(Kind::Garage, "--backup-every 365d");
+    site.write_and_wait(1);
+    let (_, early) = follow(&mut site);
+    site.operate(1, "group add");
+    let by_hand = site.tool(&["backup", ADDRESS, "--addr", &site.nodes.client_addr(1)]);
+    assert!(by_hand.status.success(), "{by_hand:?}");
+    site.write_and_wait(1);
+    (1..=3).for_each(|id| site.nodes.terminate(id));
+
+    // The early one has read the logs once it says that they go on.
+    site.server.set(Fault::Down);
+    early.log().wait_for("breaks off: cannot");
+    site.server.set(Fault::None);
+    wait_for("the end of the outage", || {
+        early.log().text().split_once("breaks off: cannot")?.1.find("the log goes on again")
+    });
+    let (_, late) = follow(&mut site);
+    site.server.bucket().delete(&site.server.names("/group-2")).unwrap();
+
+    for standby in [early, late] {
+        let (code, said) = end(standby);
+        assert!(code == Some(1) && said.contains("heads/group-2 is missing"), "{said}");
+    }
+}
+
+#[test]
+#[ignore = "needs garage"]
 fn a_stand_by_names_the_cluster_that_has_replaced_the_one_that_it_follows() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
     site.write_and_wait(1);

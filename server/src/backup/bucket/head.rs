@@ -96,12 +96,20 @@ impl Writer {
     }
 }
 
-/// Gives the log of `group` a head, unless it has one. That comes before its first object, and before a backup promises it.
+/// Gives a new log of `group` its head. That comes before its first object, and before a backup promises it.
+///
+/// A log that has lost its head may have lost its end too. It gets a head with its next object, which shows the gap.
 pub(super) fn create(cluster: &ClusterFolder, group: u64) -> Result<(), Error> {
     match cluster.heads().get(&name_of(group)) {
+        Err(oarlock_bucket::Error::Missing(_)) if goes_up_to(&cluster.log_of(group), 0)? => Ok(()),
         Err(oarlock_bucket::Error::Missing(_)) => write(cluster, group, EMPTY),
         found => Ok(found.map(drop)?),
     }
+}
+
+/// Whether `cluster` has the head of any log.
+pub(in crate::backup) fn is_any_in(cluster: &ClusterFolder) -> Result<bool, Error> {
+    Ok(!cluster.heads().objects()?.is_empty())
 }
 
 /// Records that the log of `group` has the object `newest`.
@@ -111,20 +119,21 @@ fn write(cluster: &ClusterFolder, group: u64, newest: &str) -> Result<(), Error>
 }
 
 /// Fails if the log of `group` has lost its end, and that was beyond the index `reached`; or if the head cannot tell.
-/// A log must have a head if it has objects, or if it `is_promised` by a backup.
+/// A log must have a head if it has objects, or if it `is_known` to have been begun.
 pub(in crate::backup) fn check(
     cluster: &ClusterFolder,
     group: u64,
     reached: u64,
-    is_promised: bool,
+    is_known: bool,
 ) -> Result<(), Error> {
     let log = cluster.log_of(group).with_patience(CHECK_PATIENCE);
     let heads = cluster.heads().with_patience(CHECK_PATIENCE);
     let name = name_of(group);
+
+    // A new log gets its head first, so the head is read last.
+    let is_required = is_known || goes_up_to(&log, 0)?;
     let packed = match heads.get(&name) {
-        Err(oarlock_bucket::Error::Missing(_)) if !is_promised && !goes_up_to(&log, 0)? => {
-            return Ok(());
-        }
+        Err(oarlock_bucket::Error::Missing(_)) if !is_required => return Ok(()),
         packed => packed?,
     };
     let content = unpack(&heads, &name, &packed)?;

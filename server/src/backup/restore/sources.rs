@@ -31,7 +31,7 @@ pub struct Sources {
     archives: BTreeSet<PathBuf>,
     /// The buckets that have a log, each with its groups.
     logs: Vec<(ClusterFolder, Vec<u64>)>,
-    /// The buckets whose log is wanted, also those that have none.
+    /// The buckets whose log is wanted, also those that have lost it whole.
     buckets: Vec<ClusterFolder>,
 }
 
@@ -209,8 +209,11 @@ impl Sources {
     ) -> Result<(), Error> {
         let check = |(group, index): (GroupId, u64)| {
             self.buckets.iter().try_for_each(|cluster| {
-                let is_promised = self.bases.iter().any(|base| base.promises_log(cluster, group));
-                head::check(cluster, group.0, index, is_promised)
+                let was_read = index > 0 && self.is_one_log_the_only_source_of(group);
+                let is_known = was_read
+                    || self.has_listed_log(cluster, group)
+                    || self.promises_log(cluster, group);
+                head::check(cluster, group.0, index, is_known)
             })
         };
         let errors = parallel::map(reached, check).into_iter().filter_map(Result::err);
@@ -218,9 +221,29 @@ impl Sources {
         if errors.is_empty() { Ok(()) } else { Err(Error::Failed(errors.join("; "))) }
     }
 
+    fn has_listed_log(&self, cluster: &ClusterFolder, group: GroupId) -> bool {
+        let address = |cluster: &ClusterFolder| cluster.log_of(group.0).to_string();
+        self.logs
+            .iter()
+            .any(|(it, groups)| groups.contains(&group.0) && address(it) == address(cluster))
+    }
+
+    fn promises_log(&self, cluster: &ClusterFolder, group: GroupId) -> bool {
+        self.bases.iter().any(|base| base.promises_log(cluster, group))
+    }
+
+    /// That holds for a group which is newer than the backups of the only bucket.
+    fn is_one_log_the_only_source_of(&self, group: GroupId) -> bool {
+        let mut backed_up = self.bases.iter().flat_map(Base::further_groups).chain([FIRST]);
+        self.buckets.len() == 1 && self.archives.is_empty() && backed_up.all(|it| it != group)
+    }
+
+    /// Call it after the backups of `cluster` are added.
     fn add_log(&mut self, cluster: ClusterFolder) -> Result<(), Error> {
         let groups = cluster.logged_groups()?;
-        self.buckets.push(cluster.clone());
+        if !groups.is_empty() || self.promises_log(&cluster, FIRST) || head::is_any_in(&cluster)? {
+            self.buckets.push(cluster.clone());
+        }
         if !groups.is_empty() {
             self.logs.push((cluster, groups));
         }
