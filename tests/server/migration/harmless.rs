@@ -182,17 +182,25 @@ fn a_failover_by_sentinel_ends_the_import_unless_it_has_the_name_of_the_master()
 
 #[test]
 #[ignore = "needs redis-server"]
-fn a_source_that_keeps_cutting_the_import_off_or_takes_no_replica_is_left_alone() {
+fn the_check_notices_each_missing_right_of_a_replica() {
     let nodes = Nodes::start();
     let (source, mut theirs) = Redis::load(nodes.path(), "none.rdb");
-    query::<()>(&mut theirs, "ACL SETUSER reader on >pass ~* +@all -psync -replconf");
-    let mut check = import_at(&nodes, 1, format!("redis://reader:pass@127.0.0.1:{}", source.port));
-    let (code, said) = outcome(check.arg("--check"));
-    assert!(
-        code == 0 && said.contains("--follow would not work: the source refuses PSYNC"),
-        "{said}"
-    );
+    for (rule, is_refused) in [("-psync", true), ("-replconf", true), ("-flushall", false)] {
+        query::<()>(&mut theirs, &format!("ACL SETUSER reader on >pass ~* +@all {rule}"));
+        let url = format!("redis://reader:pass@127.0.0.1:{}", source.port);
+        let (code, said) = outcome(import_at(&nodes, 1, url).arg("--check"));
+        let has_note = said.contains("--follow would not work: the source refuses PSYNC");
+        assert_eq!((code, has_note), (0, is_refused), "{rule}: {said}");
+    }
+    let stats = info(&mut theirs, "stats");
+    assert!(stats.contains("sync_full:3\r\n"), "each check makes one copy: {stats}");
+}
 
+#[test]
+#[ignore = "needs redis-server"]
+fn a_source_that_keeps_cutting_the_import_off_is_left_alone() {
+    let nodes = Nodes::start();
+    let (source, mut theirs) = Redis::load(nodes.path(), "none.rdb");
     let limits = ["repl-backlog-size", "16384", "client-output-buffer-limit", "replica 16384 0 0"];
     redis::cmd("CONFIG").arg("SET").arg(&limits).exec(&mut theirs).unwrap();
     let mut import = follow(&nodes, 1, source.port, "import.log");
@@ -202,8 +210,5 @@ fn a_source_that_keeps_cutting_the_import_off_or_takes_no_replica_is_left_alone(
     });
     assert_ends(&mut import, 1, "client-output-buffer-limit");
     let stats = info(&mut theirs, "stats");
-    assert!(
-        stats.contains("sync_full:4\r\n"),
-        "one for the check, and three for the import: {stats}"
-    );
+    assert!(stats.contains("sync_full:3\r\n"), "{stats}");
 }

@@ -40,10 +40,11 @@ pub(super) struct Deposed(pub(super) String);
 /// Fails if `server` has no `PSYNC` for this user. The commands that find that out begin no replication.
 pub(super) fn check_replication(server: &Server<'_>) -> anyhow::Result<()> {
     let (mut connection, _) = connect(server)?;
-    let replies = [connection.ask("PSYNC")?, connection.ask("REPLCONF")?];
+    // Redis counts the arguments, then checks the rights, and then refuses an offset that is no number.
+    let replies = [connection.ask("PSYNC ? none")?, connection.ask("REPLCONF")?];
     let mut errors = replies.iter().filter_map(Reply::error);
     errors
-        .find(|error| !error.contains("wrong number of arguments"))
+        .find(|error| !error.contains("not an integer"))
         .map_or(Ok(()), |error| Err(no_replication(error)))
 }
 
