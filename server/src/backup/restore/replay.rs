@@ -322,7 +322,8 @@ pub(super) fn warn_of_old_end(end: Option<Moment>, sources: &Sources, observer: 
         "If the cluster has taken writes since, only its nodes have them; give the directory of one"
     };
     observer.warn(&format!(
-        "this archive ends at {end}, and it is {now}. {cure} to `oarlock restore`, with --with DIR"
+        "cluster {}: this archive ends at {end}, and it is {now}. {cure} to `oarlock restore`, with --with DIR",
+        sources.cluster_id
     ));
 }
 
