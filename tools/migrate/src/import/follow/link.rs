@@ -37,15 +37,20 @@ pub(super) fn connect(server: &Server<'_>) -> Result<(Connection, Info), SourceL
 #[error("{0}")]
 pub(super) struct Deposed(pub(super) String);
 
-/// Fails if `server` has no `PSYNC` for this user. The commands that find that out begin no replication.
+/// Fails if `server` has no `PSYNC` for this user. Call it only after [`check_source`] has passed: before Redis 7.0, these
+/// commands would begin a replication.
 pub(super) fn check_replication(server: &Server<'_>) -> anyhow::Result<()> {
     let (mut connection, _) = connect(server)?;
     // Redis counts the arguments, then checks the rights, and then refuses an offset that is no number.
     let replies = [connection.ask("PSYNC ? none")?, connection.ask("REPLCONF")?];
     let mut errors = replies.iter().filter_map(Reply::error);
     errors
-        .find(|error| !error.contains("not an integer"))
+        .find(|error| !error.contains("not an integer") && !is_passing(error))
         .map_or(Ok(()), |error| Err(no_replication(error)))
+}
+
+fn is_passing(error: &str) -> bool {
+    ["NOMASTERLINK", "LOADING"].iter().any(|it| error.starts_with(it))
 }
 
 fn no_replication(error: &str) -> anyhow::Error {
@@ -124,8 +129,7 @@ impl Link {
             .is_ok_and(|it| it.as_ref().map_or(true, |line| line.starts_with("CONTINUE")));
         snapshots.set(snapshots.get() + u32::from(!is_refused_or_partial));
         let answer = answer.map_err(SourceLost::from)?.map_err(|error| {
-            let is_passing = ["NOMASTERLINK", "LOADING"].iter().any(|it| error.starts_with(it));
-            if is_passing { SourceLost(error).into() } else { no_replication(&error) }
+            if is_passing(&error) { SourceLost(error).into() } else { no_replication(&error) }
         })?;
 
         let (position, has_snapshot) = match (&answer.split(' ').collect::<Vec<_>>()[..], from) {
