@@ -32,8 +32,8 @@ use oarlock_keyspace::{
     execute_in_batch,
 };
 use oarlock_raft::{
-    Entry, EntryId, Frozen, RestoreError, Room, Snapshot, SnapshotMeta, Spill, StateMachine,
-    StateView, memory,
+    Entry, EntryId, EntryKind, Frozen, RestoreError, Room, Snapshot, SnapshotMeta, Spill,
+    StateMachine, StateView, memory,
 };
 use oarlock_rpc::codec::{self, CodecError};
 use oarlock_sessions::table::{Admission, Limits, Refused, SessionTable};
@@ -621,6 +621,11 @@ impl StateMachine for KvMachine {
     fn observe_applied_entries(&self, entries: &[Entry]) {
         if let Some((tap, group)) = &self.tap {
             tap.take(*group, entries);
+        }
+        if let Some(journal) = &self.audience.journal
+            && let Some(entry) = entries.iter().rfind(|it| it.tag != EntryKind::Command.tag())
+        {
+            journal.pass(entry.id.index);
         }
     }
 

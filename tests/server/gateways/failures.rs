@@ -97,6 +97,27 @@ fn new_groups_placed_groups_and_a_replaced_node_go_unnoticed() {
     });
 }
 
+/// The snapshots end at the entry of an election, which no command follows.
+#[test]
+fn a_subscriber_stays_while_the_nodes_of_an_idle_cluster_restart_from_snapshots() {
+    let mut nodes = Nodes::start();
+    let gateway = Gateway::to(&nodes, "");
+    let mut subscriber = gateway.redis();
+    execute(&mut subscriber, "SUBSCRIBE news");
+
+    for id in [nodes.leader(), 1, 2, 3] {
+        execute(&mut nodes.redis(id), "SAVE");
+        nodes.terminate(id);
+        nodes.start_node(id);
+        wait_until_well(&nodes, id, &[]);
+        execute(&mut gateway.redis(), "GET a");
+    }
+
+    execute(&mut gateway.redis(), "PUBLISH news first");
+    let words = Vec::<String>::from_redis_value(subscriber.recv_response().unwrap());
+    assert_eq!(words.unwrap(), ["message", "news", "first"]);
+}
+
 #[test]
 fn a_leader_or_a_follower_whose_links_are_cut_goes_unnoticed() {
     let (nodes, links) = Links::start();

@@ -243,6 +243,8 @@ struct State {
     /// `news` is complete for the entries after this one, up to `applied`.
     after: Index,
     applied: Index,
+    /// The last entry without a command. No question from before it is held.
+    passed: Index,
     news: VecDeque<(Instant, Arc<News>)>,
     bytes: usize,
     /// See [`exempt_bytes_of`].
@@ -308,6 +310,16 @@ impl Journal {
         self.answer(|question| question.is_answered_by(&news));
     }
 
+    /// Records that the member has applied an entry without a command, and takes all readers past it. Such an entry marks
+    /// an election or a change of members. Journals then begin anew behind snapshots, which may end at that very entry.
+    pub fn pass(&self, index: Index) {
+        let mut state = self.state.lock();
+        state.applied = state.applied.max(index);
+        state.passed = index;
+        drop(state);
+        self.answer(|question| question.after < index);
+    }
+
     /// Lets the member note the changed keys, for some seconds. Returns whether it has them for the
     /// entries `after` this one.
     pub fn ask_for_changes(&self, after: Option<Index>, now: Instant) -> bool {
@@ -359,7 +371,8 @@ impl Journal {
             Question { after, skips_to: after, skipped_bytes: 0, selection, since, reader };
 
         let begin = state.position_after(after);
-        if state.news.range(begin..).any(|(_, news)| question.is_answered_by(news)) {
+        let has_news = state.news.range(begin..).any(|(_, news)| question.is_answered_by(news));
+        if has_news || after < state.passed {
             let batch = state.batch_for(&question);
             drop(state);
             (question.reader)(batch);
@@ -494,6 +507,19 @@ mod tests {
 
         journal.expire(Instant::now() + HOLD);
         assert_eq!(span(&reader_ahead.try_recv().unwrap()), (5, vec![], 2));
+    }
+
+    #[test]
+    fn each_reader_is_taken_past_an_entry_without_a_command_at_once() {
+        let journal = Journal::default();
+        let early = follow(&journal, 0);
+        journal.pass(1);
+        assert_eq!(span(&early.try_recv().unwrap()), (0, vec![], 1));
+
+        journal.append(written(3, 0));
+        journal.pass(2);
+        assert_eq!(span(&follow(&journal, 1).try_recv().unwrap()), (1, vec![], 3));
+        assert!(follow(&journal, 2).try_recv().is_err());
     }
 
     #[test]
