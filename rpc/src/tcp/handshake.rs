@@ -99,6 +99,11 @@ pub(crate) enum Refusal {
         /// The dialer's node id, if it is a peer that has asked for this node's id.
         foreign_peer: Option<u64>,
     },
+    #[error(
+        "this is cluster {expected}, and the gateway has served cluster {found}, as after a restore; \
+         restart the gateway to serve this one"
+    )]
+    GatewayOfOtherCluster { expected: u64, found: u64 },
     #[error("the node here is empty, and has no number yet")]
     Empty,
     #[error("expected a dialer for node {expected}, found one for node {found}")]
@@ -125,7 +130,7 @@ impl Refusal {
         match self {
             Self::Magic(_) => 1,
             Self::Version { .. } => OTHER_VERSION,
-            Self::Cluster { .. } => OTHER_CLUSTER,
+            Self::Cluster { .. } | Self::GatewayOfOtherCluster { .. } => OTHER_CLUSTER,
             Self::Node { .. } => OTHER_NODE,
             Self::Role(_) => 5,
             Self::Malformed(_) => 6,
@@ -237,6 +242,8 @@ impl Hello {
             let foreign_peer = names_me.then_some(self.dialer.node_id);
             return Err(if is_empty {
                 Refusal::Empty
+            } else if self.is_gateway {
+                Refusal::GatewayOfOtherCluster { expected, found }
             } else {
                 Refusal::Cluster { expected, found, foreign_peer }
             });

@@ -60,6 +60,8 @@ fn a_peer_must_name_its_cluster_and_its_listener_and_a_client_need_not() {
     assert!(hello(Role::Peer, 7, 0).check(ME).is_err());
     assert_eq!(hello(Role::Client, 0, 0).check(ME), Ok(()));
     assert_eq!(hello(Role::Client, 8, 0).check(ME), other_cluster(None));
+    let gateway = Hello { is_gateway: true, ..hello(Role::Client, 8, 2) };
+    assert_eq!(gateway.check(ME), Err(Refusal::GatewayOfOtherCluster { expected: 7, found: 8 }));
     assert_eq!(hello(Role::Client, 0, 3).check(ME), other_node);
 }
 
