@@ -100,8 +100,8 @@ pub(crate) enum Refusal {
         foreign_peer: Option<u64>,
     },
     #[error(
-        "this is cluster {expected}, and the gateway has served cluster {found}, as after a restore; \
-         restart the gateway to serve this one"
+        "this is cluster {expected}, and the gateway has served cluster {found}; if this one was restored to \
+         replace that, restart the gateway, and otherwise see `oarlock health`"
     )]
     GatewayOfOtherCluster { expected: u64, found: u64 },
     #[error("the node here is empty, and has no number yet")]
