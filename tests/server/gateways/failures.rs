@@ -200,3 +200,31 @@ fn a_gateway_that_pauses_or_knows_one_node_goes_on() {
         nodes.kill(1);
     });
 }
+
+#[test]
+fn a_gateway_that_the_nodes_have_forgotten_counts_its_own_subscribers() {
+    let nodes = Nodes::start();
+    let gateways = [Gateway::to(&nodes, ""), Gateway::to(&nodes, "")];
+    let mut subscriber = gateways[0].redis();
+    execute(&mut subscriber, "SUBSCRIBE news");
+    let mut clients = gateways.each_ref().map(Gateway::redis);
+
+    for (gateway, client) in gateways.iter().zip(&mut clients) {
+        execute(client, "PUBSUB NUMPAT");
+        gateway.process.signal(Signal::STOP);
+    }
+    wait_for("the nodes have forgotten both", || {
+        let list: String = query(&mut nodes.redis(1), "CLIENT LIST").ok()?;
+        (!list.contains("oarlock-gateway")).then_some(())
+    });
+
+    // The second gateway has no subscriber to announce, and gets its answer all the same.
+    let expected = [("news".to_owned(), 1), ("other".to_owned(), 0)];
+    for ((gateway, mut client), expected) in gateways.iter().zip(clients).zip(expected) {
+        let question = format!("PUBSUB NUMSUB {}\r\n", expected.0);
+        client.send_packed_command(question.as_bytes()).unwrap();
+        gateway.process.signal(Signal::CONT);
+        let count = <(String, u64)>::from_redis_value(client.recv_response().unwrap());
+        assert_eq!(count.unwrap(), expected);
+    }
+}

@@ -36,6 +36,10 @@ impl HomeCalls {
         self.attempt(HomeCall { method, args, deadline: Instant::now() + self.timeout, done });
     }
 
+    pub(super) fn has_failed_calls(&self) -> bool {
+        self.failed.lock().as_ref().is_some_and(|it| !it.is_empty())
+    }
+
     /// Repeats the calls that have failed, or gives them up.
     pub(super) fn repeat(self: &Arc<Self>) {
         let now = Instant::now();

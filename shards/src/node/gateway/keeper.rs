@@ -293,7 +293,9 @@ impl Section for Keeper {
             self.clients.context().listeners().renew_interest();
         }
         self.ends.renew_questions();
-        if is_regular {
+        if is_regular && self.home.has_failed_calls() {
+            // The home may lack an announcement, and a gateway without subscribers renews none by itself.
+            self.front().iter().for_each(|front| front.probe_nodes());
             self.home.repeat();
         }
         self.front().iter().for_each(|front| front.announce_at_nodes(beat, ANNOUNCE));

@@ -27,8 +27,8 @@ use crate::status::NodeStatus;
 /// So many commands of one gateway may wait for its home's thread. The gateway sends further ones again.
 const COMMANDS_MAX: usize = 64;
 
-/// A command, with the login that executes it and the slot for its reply.
-type Errand = (HomeCommand, Login, ReplySlot);
+/// A command, with the login that executes it, the gateway that has sent it, and the slot for its reply.
+type Errand = (HomeCommand, Login, Weak<Presence>, ReplySlot);
 
 /// The node's side of one connection.
 pub struct GatewayLink {
@@ -117,6 +117,7 @@ impl GatewayLink {
             return;
         }
 
+        let presence = self.presence.lock().clone();
         let mut errands = self.errands.lock();
         if errands.is_none() {
             let (sender, receiver) = bounded(COMMANDS_MAX);
@@ -126,7 +127,7 @@ impl GatewayLink {
         }
         if let Some(errands) = &*errands {
             // Without a reply the gateway asks again.
-            _ = errands.try_send((command, user.login, reply));
+            _ = errands.try_send((command, user.login, presence, reply));
         }
     }
 
@@ -150,8 +151,14 @@ impl Drop for GatewayLink {
     }
 }
 
-/// Gives the command to a conversation of its own, so that it is checked and answered as any client's.
-fn run_errand(front: &Arc<FrontEnd>, (command, mut login, reply): Errand) {
+/// Gives the command to a conversation of its own, so that it is checked and answered as any client's. A node
+/// that lacks the gateway's subscribers would count wrongly, so it gives no reply until the gateway has announced them.
+fn run_errand(front: &Arc<FrontEnd>, (command, mut login, presence, reply): Errand) {
+    let knows_subscribers = || presence.upgrade().is_some_and(|it| it.has_announced_all());
+    if !knows_subscribers() {
+        return;
+    }
+
     login.confirm();
     let Some(mut connection) = front.connect_as(login, command.protocol) else { return };
     let mut input = Vec::new();
@@ -162,5 +169,5 @@ fn run_errand(front: &Arc<FrontEnd>, (command, mut login, reply): Errand) {
     let mut output = Vec::new();
     connection.feed(&input);
     while connection.advance(&mut output) == Flow::More {}
-    reply.complete(Some(output).filter(|it| !it.is_empty()));
+    reply.complete(Some(output).filter(|it| !it.is_empty() && knows_subscribers()));
 }

@@ -27,6 +27,12 @@ impl FrontEnd {
         }
     }
 
+    /// Makes an announcement to each node due, which shows whether that node has forgotten the earlier ones.
+    #[doc(hidden)]
+    pub fn probe_nodes(&self) {
+        self.subscriptions.announcer.probe_all();
+    }
+
     /// Lets the clients take up the store's new settings and rights.
     #[doc(hidden)]
     pub fn on_new_settings(&self) {

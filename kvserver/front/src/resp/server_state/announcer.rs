@@ -23,7 +23,7 @@ pub(in crate::resp) const PATIENCE: Duration = Duration::from_secs(1);
 pub(in crate::resp) const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The most subjects in one announcement.
-const SUBJECTS_MAX: usize = 1024;
+pub(super) const SUBJECTS_MAX: usize = 1024;
 
 /// Counts the changes of this node's subscriptions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::account::SharedBytes;
+use super::announcer::SUBJECTS_MAX;
 use super::clients::Client;
 use super::subscriptions::{Subscriptions, Topic, subscription_bytes};
 use super::tallies::{Announcement, LIFETIME, Subject};
@@ -82,6 +83,8 @@ struct State {
     heard_at: Instant,
     /// That of its last announcement.
     serial: Option<u64>,
+    /// Whether it has announced all its subscribers since its first announcement.
+    has_announced_all: bool,
     /// The number of changes of the users by which a subscription was left out. Newer users may allow it.
     refused_at: Option<u64>,
     counts: BTreeMap<(Topic, Bytes), u32>,
@@ -102,6 +105,7 @@ impl Gateways {
             profile: GatewayProfile::default(),
             heard_at: Instant::now(),
             serial: None,
+            has_announced_all: false,
             refused_at: None,
             counts: BTreeMap::new(),
             told_kills: Vec::new(),
@@ -137,6 +141,10 @@ impl Gateways {
 impl Presence {
     pub(in crate::resp) fn is_silent(&self, now: Instant) -> bool {
         self.state.lock().heard_at + LIFETIME <= now
+    }
+
+    pub(in crate::resp) fn has_announced_all(&self) -> bool {
+        self.state.lock().has_announced_all
     }
 
     /// Takes a beat of the gateway, which acts as `user`. Returns whether `CLIENT KILL` has named it since the last one.
@@ -188,6 +196,8 @@ impl Presence {
             return false;
         }
         state.serial = Some(serial);
+        state.has_announced_all =
+            !is_first && (state.has_announced_all || counts.len() < SUBJECTS_MAX);
 
         for (subject, count) in counts {
             let (topic, name) = match subject {
