@@ -152,10 +152,12 @@ impl Drop for GatewayLink {
 }
 
 /// Gives the command to a conversation of its own, so that it is checked and answered as any client's. A node
-/// that lacks the gateway's subscribers would count wrongly, so it gives no reply until the gateway has announced them.
+/// that lacks the gateway's subscribers would count wrongly, so `PUBSUB` gets no reply until they are announced.
 fn run_errand(front: &Arc<FrontEnd>, (command, mut login, presence, reply): Errand) {
-    let knows_subscribers = || presence.upgrade().is_some_and(|it| it.has_announced_all());
-    if !knows_subscribers() {
+    let counts_subscribers = command.words[0].eq_ignore_ascii_case(b"pubsub");
+    let may_answer =
+        || !counts_subscribers || presence.upgrade().is_some_and(|it| it.has_announced_all());
+    if !may_answer() {
         return;
     }
 
@@ -169,5 +171,5 @@ fn run_errand(front: &Arc<FrontEnd>, (command, mut login, presence, reply): Erra
     let mut output = Vec::new();
     connection.feed(&input);
     while connection.advance(&mut output) == Flow::More {}
-    reply.complete(Some(output).filter(|it| !it.is_empty() && knows_subscribers()));
+    reply.complete(Some(output).filter(|it| !it.is_empty() && may_answer()));
 }

@@ -196,6 +196,7 @@ impl Presence {
             return false;
         }
         state.serial = Some(serial);
+        // If the last announcement happens to be full, the next renewal shows that nothing follows.
         state.has_announced_all =
             !is_first && (state.has_announced_all || counts.len() < SUBJECTS_MAX);
 
