@@ -1,6 +1,6 @@
 //! Eviction, while groups are added and nodes are killed.
 
-use std::thread;
+use std::{mem, thread};
 
 use redis::Commands as _;
 
@@ -16,6 +16,7 @@ fn eviction_keeps_the_limit_and_the_keys_that_are_read_and_all_replicas_agree() 
     let redis = &mut nodes.redis(follower);
     let policy = format!("CONFIG SET maxmemory {MAXMEMORY} maxmemory-policy allkeys-lru");
     wait_for("the level has eviction", || query::<()>(redis, &policy).ok());
+    let mut term = nodes.leadership().term;
     let () = redis.set("hot", "stays").unwrap();
 
     let mut fill = |rounds: std::ops::Range<u32>| {
@@ -25,7 +26,12 @@ fn eviction_keeps_the_limit_and_the_keys_that_are_read_and_all_replicas_agree() 
                 writes.set(format!("cold:{round}:{nth}"), &[0_u8; 1000]);
             }
             writes.exec(redis).unwrap();
-            assert_eq!(redis.get("hot"), Ok("stays".to_owned()), "round {round}");
+            if query::<Option<String>>(redis, "GET hot").unwrap().is_none() {
+                // Only a new leader may evict it, since that knows nothing of the reads.
+                let term_of_write = mem::replace(&mut term, nodes.leadership().term);
+                assert!(term > term_of_write, "round {round} has evicted the key that is read");
+                let () = redis.set("hot", "stays").unwrap();
+            }
         }
         wait_for("the data is within its limit", || {
             info_number(redis, "used_memory").filter(|it| *it <= MAXMEMORY)
