@@ -26,8 +26,10 @@ fn eviction_keeps_the_limit_and_the_keys_that_are_read_and_all_replicas_agree() 
                 writes.set(format!("cold:{round}:{nth}"), &[0_u8; 1000]);
             }
             writes.exec(redis).unwrap();
-            if query::<Option<String>>(redis, "GET hot").unwrap().is_none() {
-                // Only a new leader may evict it, since that knows nothing of the reads.
+            if let Some(value) = query::<Option<String>>(redis, "GET hot").unwrap() {
+                assert_eq!(value, "stays");
+            } else {
+                // Its slot stays in group 1, and a new leader of that knows nothing of the reads.
                 let term_of_write = mem::replace(&mut term, nodes.leadership().term);
                 assert!(term > term_of_write, "round {round} has evicted the key that is read");
                 let () = redis.set("hot", "stays").unwrap();
