@@ -153,7 +153,8 @@ fn every_change_ends_and_nothing_is_lost_while_nodes_come_and_go() {
 
 #[test]
 fn every_promise_holds_at_whole_nodes_under_faults() {
-    let counters = run_clean_seeds(Subject::Nodes, 16);
+    let counters =
+        run_clean_seeds_until(Subject::Nodes, 16, &[Counter::Restores, Counter::FaultsHidden]);
     let events = [
         Counter::LinksCut,
         Counter::DisksFilled,
@@ -171,8 +172,6 @@ fn every_promise_holds_at_whole_nodes_under_faults() {
         Counter::LongReplies,
         Counter::LongScripts,
         Counter::KeysEvicted,
-        Counter::Restores,
-        Counter::FaultsHidden,
     ];
     assert_more_than(0, &counters, &events);
 }
