@@ -291,7 +291,8 @@ fn an_object_that_is_damaged_or_missing_is_named_and_fails_the_restore() {
     let dir = site.nodes.path().join("monday").display().to_string();
     let restore_by_hand = ["restore", "s3://shop/site é+1/monday", "--dir", &dir];
     for name in
-        [vec![with_writes], site.server.names("/heads/"), site.server.names("monday/")].concat()
+        [vec![with_writes], site.server.names("/heads/group-"), site.server.names("monday/")]
+            .concat()
     {
         let whole = bucket.get(&name).unwrap();
         let mut flipped = whole.clone();
@@ -304,6 +305,7 @@ fn an_object_that_is_damaged_or_missing_is_named_and_fails_the_restore() {
             let said = if name.starts_with("monday") {
                 let output = site.tool(&restore_by_hand);
                 assert_eq!(output.status.code(), Some(1), "{name}: {output:?}");
+                _ = std::fs::remove_dir_all(&dir);
                 said(&output)
             } else {
                 let up_to_end = site.restore(&["--until", "end"]).unwrap_err();
@@ -312,7 +314,6 @@ fn an_object_that_is_damaged_or_missing_is_named_and_fails_the_restore() {
             };
             let words = match content {
                 None if name.contains("/log/") => "group-1 lacks the entries",
-                None if name.contains("/backups/") => "there is no copy of group 1",
                 _ => &name,
             };
             assert!(said.contains(words), "{name}: {said}");
@@ -352,11 +353,57 @@ fn a_log_without_its_newest_objects_gives_the_earlier_writes_and_fails_the_resto
 
 #[test]
 #[ignore = "needs garage"]
-fn a_bucket_of_nodes_without_an_archive_needs_no_head() {
+fn a_bucket_of_nodes_without_an_archive_needs_no_head_of_a_log() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d --no-archive");
     site.lose_all_machines();
-    site.server.set(Fault::Cut("GET", "/heads/"));
+    site.server.set(Fault::Cut("GET", "/heads/group-"));
     assert_eq!(site.restore(&[]).unwrap().1, 0);
+}
+
+#[test]
+#[ignore = "needs garage"]
+fn each_tool_names_a_lost_newest_backup_and_takes_an_older_one_by_its_name() {
+    let mut site = Site::start(Kind::Garage, "--backup-every 365d --no-archive");
+    let older = format!("{ADDRESS}/{}", site.server.names("/backups/").remove(0));
+    wait_for("the end of the backup", || {
+        (1..=3).find(|id| site.nodes.log(*id).text().contains(&older))
+    });
+    let by_hand = site.tool(&["backup", ADDRESS, "--addr", &site.nodes.client_addr(1)]);
+    assert!(by_hand.status.success(), "{by_hand:?}");
+    site.lose_all_machines();
+    let lost = site.server.names("/backups/by-hand-");
+    site.server.bucket().delete(&lost).unwrap();
+
+    let dir = |name| site.nodes.path().join(name).display().to_string();
+    for words in [
+        &["restore", ADDRESS, "--dir", &dir("newest")][..],
+        &["backup", "list", ADDRESS],
+        &["log", "verify", ADDRESS],
+    ] {
+        let output = site.tool(words);
+        let is_named = said(&output).contains(&format!("{} is missing", lost[0]));
+        assert!(output.status.code() == Some(1) && is_named, "{words:?}: {output:?}");
+    }
+    let by_name = site.tool(&["restore", &older, "--dir", &dir("older")]);
+    assert!(by_name.status.success(), "{by_name:?}");
+}
+
+#[test]
+#[ignore = "needs garage"]
+fn a_damaged_object_of_the_log_that_has_a_twin_gives_all_writes_and_fails_the_restore() {
+    let mut site = Site::start(Kind::Garage, "--backup-every 365d");
+    site.write_and_wait(10);
+    site.lose_all_machines();
+
+    // Of two objects with the same entries, the one that was sent later is read first.
+    let newest = site.server.names("/log/").pop().unwrap();
+    let up_to_last = newest.rsplitn(5, '-').last().unwrap();
+    let twin = format!("{up_to_last}-1-{}-9-00000000", i64::MAX);
+    site.server.bucket().put(&twin, b"no entries").unwrap();
+
+    let said = site.restore(&[]).unwrap_err();
+    assert_eq!(restored_keys(&said), 10);
+    assert!(said.contains("the bucket needs a look") && said.contains(&twin), "{said}");
 }
 
 #[test]
@@ -382,7 +429,7 @@ fn a_lost_head_comes_back_with_the_next_object_and_not_with_a_backup() {
     assert!(said.contains("heads/group-1 is missing"), "{said}");
 
     site.server.set(Fault::None);
-    wait_for("a new head", || site.server.names("/heads/").pop());
+    wait_for("a new head", || site.server.names("/heads/group-").pop());
     assert_eq!(site.restore(&[]).unwrap().1, 3);
 }
 

@@ -37,6 +37,8 @@ pub(in crate::backup) struct Chain {
     last_data: Option<Payload>,
     /// Why a file that should go on from the last entry does not.
     defect: Option<String>,
+    /// The defect of the first object that could not be read, even if another had its entries.
+    pub(in crate::backup) bucket_damage: Option<String>,
 }
 
 impl Chain {
@@ -55,6 +57,7 @@ impl Chain {
             last,
             last_data,
             defect: None,
+            bucket_damage: None,
         }
     }
 
@@ -137,6 +140,7 @@ impl Chain {
                         if matches!(error, Error::Unavailable(_)) {
                             break;
                         }
+                        self.bucket_damage.get_or_insert(error.to_string());
                     }
                 }
             }

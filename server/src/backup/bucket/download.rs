@@ -9,6 +9,7 @@ use oarlock_shards::GroupId;
 use oarlock_storage::inspect::{Copy, History, Scratch};
 use oarlock_storage::{Identity, Snapshot, SnapshotBytes, Spill as _};
 
+use super::head::check_backups;
 use super::layout::{ClusterFolder, damaged, unpack};
 use super::manifest::{Chunk, GroupCopy, Manifest};
 use super::parallel;
@@ -137,14 +138,7 @@ pub fn fetch_backup(
     scratch: &Scratch,
     tell: &dyn Fn(&str),
 ) -> Result<PathBuf, Error> {
-    let mut backups = Vec::new();
-    for (cluster, only) in clusters_at(address)? {
-        backups.extend(StoredBackup::all_of(&cluster, only.as_deref())?);
-    }
-    let newest = backups.into_iter().max_by_key(|backup| backup.began);
-    let backup = newest
-        .ok_or_else(|| Error::Failed(format!("{address} has no backup; check the prefix")))?;
-
+    let backup = newest_at(address)?;
     let identity = Identity { cluster_id: backup.cluster.cluster_id, node_id: NO_NODE };
     for (&group, stored) in &backup.manifest.clone().map_err(Error::Failed)?.groups {
         let history = backup.read(stored, scratch, tell)?;
@@ -153,6 +147,27 @@ pub fn fetch_backup(
         copy.append(&history.entries)?;
     }
     Ok(backup.address)
+}
+
+/// The newest backup that `address` stands for, unless a newer one may be lost.
+fn newest_at(address: &Bucket) -> Result<StoredBackup, Error> {
+    let clusters = clusters_at(address)?;
+    let mut backups = Vec::new();
+    for (cluster, only) in &clusters {
+        backups.extend(StoredBackup::all_of(cluster, only.as_deref())?);
+    }
+    backups.sort_by_key(|backup| backup.began);
+
+    for (cluster, only) in &clusters {
+        let is_own = |backup: &StoredBackup| backup.cluster.cluster_id == cluster.cluster_id;
+        let is_superseded = backups.iter().any(is_own) && !backups.last().is_some_and(is_own);
+        if only.is_none() && !is_superseded {
+            check_backups(cluster).map_err(|why| {
+                Error::Failed(format!("{why}; name one backup, as `oarlock backup list` shows it"))
+            })?;
+        }
+    }
+    backups.pop().ok_or_else(|| Error::Failed(format!("{address} has no backup; check the prefix")))
 }
 
 /// The clusters that `address` stands for, with the name of a backup if it stands for that alone.

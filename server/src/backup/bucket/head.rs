@@ -1,8 +1,8 @@
-//! The head of a group's log: the name of the object that a node has sent last.
+//! The head of a group's log, or of the backups: the name of the object that was sent last.
 //!
-//! A later object shows that an earlier one is missing. But a log without its newest objects looks like that of a cluster
-//! which has ended earlier. The head tells the two apart, and its own loss shows because its name is fixed. It is written
-//! after the object that it names, so it may be behind the log, and is never ahead.
+//! A bucket without its newest objects looks like that of a cluster which has ended earlier. The head tells the two apart,
+//! and its own loss shows because its name is fixed. It is written after the object that it names, so it may be behind, and
+//! is never ahead.
 
 use std::collections::BTreeMap;
 use std::panic::resume_unwind;
@@ -11,12 +11,13 @@ use std::time::Duration;
 use oarlock_bucket::Bucket;
 use oarlock_sync::threads::Thread;
 
-use super::layout::{ClusterFolder, damaged, name_of, pack, unpack};
+use super::layout::{BACKUPS, ClusterFolder, damaged, name_of, pack, unpack};
 use super::log_objects::{LogObject, Pages};
 use super::parallel;
 use crate::backup::error::Error;
+use crate::backup::names::{time_in, time_of};
 
-/// The head of a log that has no object yet.
+/// A head that has no object to name yet.
 const EMPTY: &str = "empty";
 
 /// The data is restored before the heads are read, and its operator must not wait long for a bucket that fails then.
@@ -72,7 +73,7 @@ impl Writer {
             if is_late && goes_up_to(&cluster.log_of(group), newest.last + 1)? {
                 return Ok(());
             }
-            write(&cluster, group, &newest.name)
+            write(&cluster, &name_of(group), &newest.name)
         };
         let attempt = move |(group, newest)| {
             let result = write_newest(group, &newest);
@@ -102,48 +103,86 @@ impl Writer {
 pub(super) fn create(cluster: &ClusterFolder, group: u64) -> Result<(), Error> {
     match cluster.heads().get(&name_of(group)) {
         Err(oarlock_bucket::Error::Missing(_)) if goes_up_to(&cluster.log_of(group), 0)? => Ok(()),
-        Err(oarlock_bucket::Error::Missing(_)) => write(cluster, group, EMPTY),
+        Err(oarlock_bucket::Error::Missing(_)) => write(cluster, &name_of(group), EMPTY),
         found => Ok(found.map(drop)?),
     }
 }
 
 /// Whether `cluster` has the head of any log.
 pub(in crate::backup) fn is_any_in(cluster: &ClusterFolder) -> Result<bool, Error> {
-    Ok(!cluster.heads().objects()?.is_empty())
+    Ok(cluster.heads().objects()?.iter().any(|head| head.name != BACKUPS))
 }
 
-/// Records that the log of `group` has the object `newest`.
-fn write(cluster: &ClusterFolder, group: u64, newest: &str) -> Result<(), Error> {
-    cluster.heads().put(&name_of(group), &pack(newest.as_bytes()))?;
+/// Gives the backups their head, before the first manifest. A head that has outlived all manifests stays.
+pub(super) fn create_for_backups(cluster: &ClusterFolder) -> Result<(), Error> {
+    match cluster.heads().get(BACKUPS) {
+        Err(oarlock_bucket::Error::Missing(_)) => write(cluster, BACKUPS, EMPTY),
+        found => Ok(found.map(drop)?),
+    }
+}
+
+/// Records that the manifest `newest` is written.
+pub(super) fn record_backup(cluster: &ClusterFolder, newest: &str) -> Result<(), Error> {
+    write(cluster, BACKUPS, newest)
+}
+
+fn write(cluster: &ClusterFolder, head: &str, newest: &str) -> Result<(), Error> {
+    cluster.heads().put(head, &pack(newest.as_bytes()))?;
     Ok(())
+}
+
+/// What `parse` makes of the name in `head`, if it has one.
+///
+/// A head is written before its first object, so find out first whether it `is_required`.
+fn read<T>(
+    cluster: &ClusterFolder,
+    head: &str,
+    is_required: bool,
+    parse: impl FnOnce(String) -> Option<T>,
+) -> Result<Option<T>, Error> {
+    let heads = cluster.heads().with_patience(CHECK_PATIENCE);
+    let packed = match heads.get(head) {
+        Err(oarlock_bucket::Error::Missing(_)) if !is_required => return Ok(None),
+        packed => packed?,
+    };
+    let content = unpack(&heads, head, &packed)?;
+    if content == EMPTY.as_bytes() {
+        return Ok(None);
+    }
+    let newest = String::from_utf8(content).ok().and_then(parse);
+    newest.map(Some).ok_or_else(|| damaged(&heads, head, &"it names no object of its kind"))
+}
+
+/// Fails if `cluster` has lost its newest backup, or if the head cannot tell.
+pub(in crate::backup) fn check_backups(cluster: &ClusterFolder) -> Result<(), Error> {
+    let backups = cluster.backups().with_patience(CHECK_PATIENCE);
+    let is_required = backups.objects()?.iter().any(|it| time_in(&it.name).is_some());
+    let newest = read(cluster, BACKUPS, is_required, |name| time_in(&name).and(Some(name)))?;
+    let Some(newest) = newest else { return Ok(()) };
+
+    // The schedule removes a backup of its own once it has made later ones.
+    let replaces = |name: &str| time_of(&newest).is_some_and(|time| time_of(name) > Some(time));
+    if backups.objects()?.iter().any(|it| it.name == newest || replaces(&it.name)) {
+        return Ok(());
+    }
+    Err(Error::Failed(format!(
+        "{} is missing: it was the newest backup",
+        backups.address_of(&newest)
+    )))
 }
 
 /// Fails if the log of `group` has lost its end, and that was beyond the index `reached`; or if the head cannot tell.
 /// A log must have a head if it has objects, or if it `is_known` to have been begun.
-pub(in crate::backup) fn check(
+pub(in crate::backup) fn check_log(
     cluster: &ClusterFolder,
     group: u64,
     reached: u64,
     is_known: bool,
 ) -> Result<(), Error> {
     let log = cluster.log_of(group).with_patience(CHECK_PATIENCE);
-    let heads = cluster.heads().with_patience(CHECK_PATIENCE);
-    let name = name_of(group);
-
-    // A new log gets its head first, so the head is read last.
     let is_required = is_known || goes_up_to(&log, 0)?;
-    let packed = match heads.get(&name) {
-        Err(oarlock_bucket::Error::Missing(_)) if !is_required => return Ok(()),
-        packed => packed?,
-    };
-    let content = unpack(&heads, &name, &packed)?;
-    if content == EMPTY.as_bytes() {
-        return Ok(());
-    }
-    let newest = String::from_utf8(content)
-        .ok()
-        .and_then(|newest| LogObject::named(newest, 0))
-        .ok_or_else(|| damaged(&heads, &name, &"it names no object of a log"))?;
+    let newest = read(cluster, &name_of(group), is_required, |name| LogObject::named(name, 0))?;
+    let Some(newest) = newest else { return Ok(()) };
 
     // A running cluster sends further objects while its log is read.
     if newest.last <= reached || goes_up_to(&log, newest.last)? {

@@ -11,7 +11,9 @@ use crate::backup::error::Error;
 
 const CLUSTER_PREFIX: &str = "cluster-";
 const GROUP_PREFIX: &str = "group-";
-const BACKUPS: &str = "backups";
+
+/// The name of the manifests' folder, and of their head.
+pub(super) const BACKUPS: &str = "backups";
 
 /// The quickest level that does not lengthen data which is compressed already.
 const LEVEL: Compression = Compression::new(2);

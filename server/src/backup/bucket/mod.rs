@@ -1,10 +1,11 @@
 //! Backups and the archive in S3-compatible storage. Below the operator's prefix, each cluster has these objects:
 //!
 //! ```text
-//! cluster-ID/backups/scheduled-TIME          a backup's manifest, which is written last
+//! cluster-ID/backups/scheduled-TIME          a backup's manifest, which is written after its chunks
 //! cluster-ID/chunks/SHA256                   a piece of a snapshot or a log, which backups share
 //! cluster-ID/log/group-N/LAST-FIRST-…        consecutive entries of one group
 //! cluster-ID/heads/group-N                   the name of the newest of those objects
+//! cluster-ID/heads/backups                   the name of the newest manifest
 //! ```
 //!
 //! Each object is a gzip file, and is never renamed or appended to. Only a head is ever replaced by another content.
@@ -15,7 +16,7 @@
 //! | `manifest` | what a backup consists of |
 //! | `upload`, `download` | write and read one backup |
 //! | `log_objects` | the names of the log's objects, and their reader |
-//! | `head` | shows that a log has lost its newest objects |
+//! | `head` | shows that a log or the backups have lost their newest objects |
 //! | `uploader` | the thread that writes the log |
 //! | `inventory` | what the bucket can restore, and what it need not keep |
 //! | `parallel` | sends several requests at once |

@@ -49,9 +49,10 @@ pub(in crate::backup) fn back_up(
     has_archive: bool,
 ) -> Result<(String, Summary), Error> {
     source.report("looking at what the bucket has");
+    let previous = newest_backup(cluster)?;
     let upload = Upload {
         chunks: cluster.chunks(),
-        present: RefCell::new(chunks_to_reuse(cluster)?),
+        present: RefCell::new(chunks_to_reuse(cluster, previous.as_deref())?),
         groups: RefCell::default(),
         sent_bytes: Cell::new(0),
     };
@@ -69,8 +70,12 @@ pub(in crate::backup) fn back_up(
     if has_archive {
         manifest.groups.keys().try_for_each(|group| head::create(cluster, *group))?;
     }
+    if previous.is_none() {
+        head::create_for_backups(cluster)?;
+    }
     source.check_not_stopped()?;
     manifest.write(&cluster.backups(), name)?;
+    head::record_backup(cluster, name)?;
 
     let [sent, all] =
         [upload.sent_bytes.get(), manifest.bytes()].map(|bytes| bytes.div_ceil(1 << 10));
@@ -78,12 +83,18 @@ pub(in crate::backup) fn back_up(
     Ok((cluster.backups().address_of(name), summary))
 }
 
-/// The chunks of the newest backup that the bucket has unchanged.
-fn chunks_to_reuse(cluster: &ClusterFolder) -> Result<BTreeMap<String, Chunk>, Error> {
-    let backups = cluster.backups();
-    let newest =
-        backups.objects()?.into_iter().max_by_key(|it| time_in(&it.name).map(|(_, time)| time));
-    let Some(Ok(manifest)) = newest.map(|it| Manifest::read(&backups, &it.name)) else {
+fn newest_backup(cluster: &ClusterFolder) -> Result<Option<String>, Error> {
+    let objects = cluster.backups().objects()?;
+    let dated = objects.into_iter().filter_map(|it| Some((time_in(&it.name)?.1, it.name)));
+    Ok(dated.max().map(|(_, name)| name))
+}
+
+/// The chunks of the `previous` backup that the bucket has unchanged.
+fn chunks_to_reuse(
+    cluster: &ClusterFolder,
+    previous: Option<&str>,
+) -> Result<BTreeMap<String, Chunk>, Error> {
+    let Some(Ok(manifest)) = previous.map(|name| Manifest::read(&cluster.backups(), name)) else {
         return Ok(BTreeMap::new());
     };
     let tags = tags_in(&cluster.chunks())?;

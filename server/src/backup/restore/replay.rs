@@ -29,9 +29,9 @@ pub struct Restored {
     pub descriptions: Vec<String>,
     /// Whether a group ends where the log or the archive of a node does, which may have lagged.
     pub may_lack_writes: bool,
-    /// The defect of a backup in a bucket, for which an older backup and the log have stood in.
+    /// The defect of an object in a bucket, for which other objects have stood in.
     pub bucket_damage: Option<String>,
-    /// Why the log in a bucket may have had later writes.
+    /// Why a bucket may have had later writes.
     pub lost_end: Option<String>,
 }
 
@@ -99,6 +99,14 @@ pub(super) fn merged(
     Ok((snapshot, keys))
 }
 
+/// Puts the losses that the `heads` show before the `error` which they may explain.
+fn with_losses(error: Error, heads: Result<(), Error>) -> Error {
+    match heads {
+        Ok(()) => error,
+        Err(lost) => Error::Failed(format!("{lost}; {error}")),
+    }
+}
+
 pub(super) fn keys_of(state: &Replayed) -> u64 {
     state.keyspace().tree.totals().sum(0..DATABASES).records
 }
@@ -110,13 +118,14 @@ impl<'a> Groups<'a> {
         scratch: &Arc<Scratch>,
         observer: &dyn Observer,
     ) -> Result<Self, Error> {
+        let lacking = |group| with_losses(missing(group, until), sources.check_heads([]));
         let mut named = None;
         let goal = match until {
             Until::Latest | Until::End => Goal::End,
             Until::Time(moment) => Goal::Time(moment),
             Until::Entry(group, index) => {
                 let route = Route::choose(sources, group, Goal::Index(index), scratch, observer)?;
-                let route = named.insert(route.ok_or_else(|| missing(group, until))?);
+                let route = named.insert(route.ok_or_else(|| lacking(group))?);
                 if !route.scan.is_reached {
                     return Err(too_short(route));
                 }
@@ -137,7 +146,7 @@ impl<'a> Groups<'a> {
                 .transpose()
         };
 
-        let mut groups = vec![replay(FIRST)?.ok_or_else(|| missing(FIRST, until))?];
+        let mut groups = vec![replay(FIRST)?.ok_or_else(|| lacking(FIRST))?];
         let mut absent = None;
         for group in groups[0].state.open_groups() {
             match replay(group)? {
@@ -149,13 +158,10 @@ impl<'a> Groups<'a> {
         let mut groups = Self(groups);
         let are_all_served = (0..SLOTS).all(|slot| groups.0.iter().any(|it| it.state.serves(slot)));
         if let Some(group) = absent.filter(|_| !are_all_served) {
-            return Err(missing(group, until));
+            return Err(lacking(group));
         }
         if let Err(short) = groups.check_ends(sources, until, are_all_served) {
-            return Err(match groups.check_heads(sources) {
-                Ok(()) => short,
-                Err(lost) => Error::Failed(format!("{lost}; {short}")),
-            });
+            return Err(with_losses(short, groups.check_heads(sources)));
         }
         groups.undo_early_deletions(scratch, observer)?;
         if until == Until::Latest && sources.has_archive() {
@@ -205,7 +211,7 @@ impl<'a> Groups<'a> {
         Ok(())
     }
 
-    /// Fails if a bucket may have lost the end of a group's log.
+    /// Fails if a bucket may have lost its newest backup, or the end of a group's log.
     pub(super) fn check_heads(&self, sources: &Sources) -> Result<(), Error> {
         let at_their_ends = self.routes().filter(|route| !route.scan.is_reached);
         sources.check_heads(at_their_ends.map(|route| (route.group, route.scan.end.last.index)))

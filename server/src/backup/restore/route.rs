@@ -63,7 +63,7 @@ pub(super) struct Route<'a> {
     pub(super) obstacle: Option<String>,
     /// The archive's file in which the log ends with an unfinished write.
     pub(super) torn_file: Option<PathBuf>,
-    /// The defect of a backup in a bucket, for which this route stands in.
+    /// The defect of an object in a bucket that this route does without.
     pub(super) bucket_damage: Option<String>,
 }
 
@@ -91,7 +91,7 @@ impl<'a> Route<'a> {
             match Self::from_base(sources, base, group, goal, scratch, observer) {
                 Ok(Some(route)) if route.is_from_node() => of_nodes.push(route),
                 Ok(Some(route)) if route.scan.is_reached => {
-                    return Ok(Some(Self { bucket_damage, ..route }));
+                    return Ok(Some(route.despite(bucket_damage)));
                 }
                 Ok(route) => best = route.into_iter().chain(best).max_by_key(|it| it.scan.end.last),
                 Err(error @ Error::Unavailable(_)) => return Err(error),
@@ -111,8 +111,12 @@ impl<'a> Route<'a> {
         let best = of_node.into_iter().chain(best).max_by_key(rank);
         match (best.or_else(|| Self::from_start(sources, group, goal, observer)), damage) {
             (None, Some(damage)) => Err(damage),
-            (route, _) => Ok(route.map(|route| Self { bucket_damage, ..route })),
+            (route, _) => Ok(route.map(|route| route.despite(bucket_damage))),
         }
+    }
+
+    fn despite(self, bucket_damage: Option<String>) -> Self {
+        Self { bucket_damage: bucket_damage.or(self.bucket_damage), ..self }
     }
 
     pub(super) fn from_base(
@@ -159,6 +163,9 @@ impl<'a> Route<'a> {
         };
         let scan = scan(log.base(), log.entries(&mut chain).inspect(tell), goal)?;
         let obstacle = chain.obstacle().filter(|_| !scan.is_reached);
+        if let Some(damage) = chain.bucket_damage.as_ref().filter(|_| obstacle.is_none()) {
+            observer.warn(&format!("an object is passed over: {damage}"));
+        }
         let torn_file = if scan.is_reached { None } else { chain.torn_file() };
         let has_entries = scan.end.last.index > 0;
         has_entries.then_some(Self {
@@ -168,7 +175,7 @@ impl<'a> Route<'a> {
             scan,
             obstacle,
             torn_file,
-            bucket_damage: None,
+            bucket_damage: chain.bucket_damage,
         })
     }
 

@@ -33,6 +33,8 @@ pub struct Sources {
     logs: Vec<(ClusterFolder, Vec<u64>)>,
     /// The buckets whose log is wanted, also those that have lost it whole.
     buckets: Vec<ClusterFolder>,
+    /// The buckets of which all backups are wanted, and not a single one.
+    listed_buckets: Vec<ClusterFolder>,
 }
 
 impl Sources {
@@ -158,6 +160,7 @@ impl Sources {
         renewed.archives.clone_from(&self.archives);
         renewed.logs.clone_from(&self.logs);
         renewed.buckets.clone_from(&self.buckets);
+        renewed.listed_buckets.clone_from(&self.listed_buckets);
         Some(renewed)
     }
 
@@ -202,7 +205,7 @@ impl Sources {
         self.archives.iter().map(|it| bytes_in(it)).chain(in_buckets).reduce(|sum, more| sum + more)
     }
 
-    /// Fails if a bucket may have lost the end of a group's log, beyond the index that the group has `reached`.
+    /// Fails if a bucket may have lost its newest backup, or the end of a group's log beyond the index that it has `reached`.
     pub(super) fn check_heads(
         &self,
         reached: impl IntoIterator<Item = (GroupId, u64)>,
@@ -213,10 +216,11 @@ impl Sources {
                 let is_known = was_read
                     || self.has_listed_log(cluster, group)
                     || self.promises_log(cluster, group);
-                head::check(cluster, group.0, index, is_known)
+                head::check_log(cluster, group.0, index, is_known)
             })
         };
-        let errors = parallel::map(reached, check).into_iter().filter_map(Result::err);
+        let of_backups = self.listed_buckets.iter().map(head::check_backups);
+        let errors = of_backups.chain(parallel::map(reached, check)).filter_map(Result::err);
         let errors: Vec<_> = errors.map(|error| error.to_string()).collect();
         if errors.is_empty() { Ok(()) } else { Err(Error::Failed(errors.join("; "))) }
     }
@@ -274,6 +278,7 @@ fn add_bucket(clusters: &mut BTreeMap<u64, Sources>, address: &Bucket) -> Result
             .or_insert_with(|| Sources { cluster_id, ..Sources::default() });
         sources.bases.extend(backups.into_iter().map(Base::in_bucket));
         if only.is_none() {
+            sources.listed_buckets.push(cluster.clone());
             sources.add_log(cluster)?;
         }
     }

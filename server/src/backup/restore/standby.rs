@@ -200,7 +200,7 @@ impl Standby {
         complete_until.map(|it| it.plus_seconds(margin)).max(self.based_on)
     }
 
-    /// Fails if a bucket may have lost the end of a group's log before the stand-by has read it.
+    /// Fails if a bucket may have lost its newest backup, or the end of a group's log before the stand-by has read it.
     pub fn check_heads(&self) -> Result<(), Error> {
         self.sources.check_heads(self.groups.iter().map(|(id, it)| (*id, it.state.index())))
     }

@@ -78,9 +78,7 @@ fn survey_once(sources: &Sources, scratch: &Arc<Scratch>, observer: &dyn Observe
         }
     }
 
-    let may_have_log = sources.has_archive() || sources.has_bucket();
-    let defect = if may_have_log { defect_of_end(sources, scratch, observer) } else { None };
-
+    let defect = defect_of_end(sources, scratch, observer);
     let archive_bytes = sources.archive_bytes();
     Survey {
         backups: backups.into_iter().map(|(_, backup)| backup).collect(),
@@ -95,13 +93,16 @@ fn defect_of_end(
     scratch: &Arc<Scratch>,
     observer: &dyn Observer,
 ) -> Option<String> {
-    match Groups::replay(sources, Until::Latest, scratch, observer) {
-        Ok(groups) => groups
-            .check_heads(sources)
-            .err()
-            .map(|why| format!("the last writes may be missing: {why}")),
-        Err(why) => Some(format!("the last writes cannot be restored: {why}")),
-    }
+    let may_have_log = sources.has_archive() || sources.has_bucket();
+    let heads = if may_have_log {
+        match Groups::replay(sources, Until::Latest, scratch, observer) {
+            Ok(groups) => groups.check_heads(sources),
+            Err(why) => return Some(format!("the last writes cannot be restored: {why}")),
+        }
+    } else {
+        sources.check_heads([])
+    };
+    heads.err().map(|why| format!("the last writes may be missing: {why}"))
 }
 
 fn read(base: &Base, scratch: &Arc<Scratch>, observer: &dyn Observer) -> Backup {
