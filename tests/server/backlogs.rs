@@ -103,13 +103,16 @@ fn others_wait_for_a_long_command_and_their_locks_hold() {
         let () = holder.set(*id, "token").unwrap();
     }
 
+    let began = Instant::now();
     thread::scope(|scope| {
         // The script is repeated with more work until it has outlasted the locks.
         let worker = scope.spawn(move || {
             let mut rounds = 250_000;
             loop {
                 let () = redis.set_ex("abandoned", 1, 3).unwrap();
-                if work(&mut redis, rounds) >= Duration::from_secs(LOCK_SECONDS + 1) {
+                let took = work(&mut redis, rounds);
+                println!("a script of {took:.2?} has ended at {:.2?}", began.elapsed());
+                if took >= Duration::from_secs(LOCK_SECONDS + 1) {
                     break;
                 }
                 rounds *= 2;
@@ -122,11 +125,13 @@ fn others_wait_for_a_long_command_and_their_locks_hold() {
             scope.spawn(move || {
                 let mut renewal = redis::pipe();
                 renewal.expire(id, LOCK_SECONDS.cast_signed()).exists("done");
+                let mut sent_at = Duration::ZERO;
                 wait_for("the long command", || {
                     // As on a shared connection, the renewal may wait behind another write.
                     let () = holder.set("other", 1).unwrap();
+                    let previous = std::mem::replace(&mut sent_at, began.elapsed());
                     let (is_held, is_done): (bool, bool) = renewal.query(&mut holder).unwrap();
-                    assert!(is_held, "the lock at node {id} has expired");
+                    assert!(is_held, "the lock at node {id} has expired by {:.2?}; the last renewals were sent at {previous:.2?} and {sent_at:.2?}", began.elapsed());
                     is_done.then_some(())
                 });
             });
