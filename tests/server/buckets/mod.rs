@@ -528,7 +528,7 @@ fn a_backup_sends_only_what_has_changed_and_old_ones_go_with_their_chunks_and_th
 #[test]
 #[ignore = "needs garage"]
 fn an_idle_cluster_makes_no_requests_and_a_bucket_that_was_emptied_gets_a_backup() {
-    let mut site = Site::start(Kind::Garage, "--backup-every 365d");
+    let mut site = Site::start(Kind::Garage, "--backup-every 365d --verify-every 2s");
     site.write_and_wait(5);
     let backups = wait_for("the view", || {
         Some(site.health(2)["backups"].take()).filter(|it| it["from"].is_u64())

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use oarlock_bucket::Bucket;
 use oarlock_kvserver::sharding::{Action, RequestReader};
+use oarlock_raft::EntryKind;
 use oarlock_shards::GroupId;
 use oarlock_shards::node::{FIRST, ShardedNode};
 use oarlock_storage::Entry;
@@ -309,8 +310,13 @@ impl Backlog {
     }
 }
 
-/// Whether `entry` only advances the group's clock.
+/// Whether `entry` is one that an idle group appends again and again: it only advances the clock, or marks where the
+/// replicas compare their data.
 fn is_tick(entry: &Entry) -> bool {
+    if entry.tag == EntryKind::NoOp.tag() {
+        // An empty one begins a term, whose leader must soon see whether the bucket has another history.
+        return !entry.data.is_empty();
+    }
     entry.data.len() <= TICK_BYTES_MAX
         && RequestReader::default()
             .read(entry)
