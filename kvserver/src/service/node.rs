@@ -38,7 +38,7 @@ use crate::service::timekeeper::Timekeeper;
 use crate::service::turns::gate::Gate;
 use crate::service::turns::lane::{Lanes, Turn};
 use crate::service::uploads::Uploads;
-use crate::service::workload::{Workload, WorkloadWatch};
+use crate::service::workload::{STALL_ENTRY_INTERVAL, Workload, WorkloadWatch};
 
 /// A reply takes twice its length while it is decoded. So a process decodes one long reply at a time, however many
 /// leaders send it one. The reply's callback decodes it further, and so runs under this lock too.
@@ -146,7 +146,18 @@ impl Node {
     /// The body of the clock thread: see [`Timekeeper::run`].
     pub(crate) fn keep_time(&self, first_group: Option<&Raft>) {
         let resume = |(request, done): QueuedCall| self.submit(request, done);
-        self.timekeeper.run(self.me, &self.replicated, first_group, resume);
+        // Otherwise the time of a stall that an earlier leader has not noted would count against the locks.
+        let before_first_stamp = |stamp| {
+            if self.stalled_for() >= STALL_ENTRY_INTERVAL {
+                self.append_maintenance(&Maintenance::Stall(stamp), || ());
+            }
+        };
+        self.timekeeper.run(self.me, &self.replicated, first_group, resume, before_first_stamp);
+    }
+
+    /// For how long writes have waited behind one command or entry.
+    pub(super) fn stalled_for(&self) -> Duration {
+        self.workload.stalled_for().max(self.gate.closed_for())
     }
 
     /// Like [`execute_here`](Self::execute_here), for a request that need not wait for the level.

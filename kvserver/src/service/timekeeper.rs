@@ -264,16 +264,28 @@ impl Timekeeper {
     }
 
     /// The body of the clock thread of the peer `me`. A further group has the node's peer of the
-    /// `first_group`. `resume` executes a request that was delayed.
+    /// `first_group`. `resume` executes a request that was delayed. `before_first_stamp` runs once in each term
+    /// that this peer leads, before this thread appends anything.
     pub(crate) fn run(
         self: &Arc<Self>,
         me: PeerId,
         replicated: &Replicated<KvMachine>,
         first_group: Option<&Raft>,
         resume: impl Fn(QueuedCall),
+        before_first_stamp: impl Fn(Stamp),
     ) {
         Thread::checkpoint();
+        let mut stamped_in = 0;
         while let Some(task) = self.wait_for_task() {
+            let (term, leader) = replicated.leader();
+            if term > stamped_in
+                && leader == Some(me)
+                && let Some(stamp) = self.stamp(term)
+            {
+                stamped_in = term;
+                before_first_stamp(stamp);
+            }
+
             match task {
                 ClockTask::Poll { term } => self.poll(me, term, replicated.raft(), first_group),
                 ClockTask::Resume(delayed) => delayed.into_iter().for_each(&resume),

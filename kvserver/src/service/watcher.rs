@@ -3,6 +3,8 @@
 //!
 //! The thread also watches the peer's workload, and at a leader appends the entries of its maintenance.
 
+mod grace;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -10,24 +12,16 @@ use std::time::{Duration, Instant};
 use oarlock_front_end::mistake::NodeMistake;
 use oarlock_sync::threads::Thread;
 
+use self::grace::{GRACE, GRACE_MAX, Grace, Look};
 use crate::service::maintenance::Maintenance;
 use crate::service::node::Node;
 use crate::service::pending::{Leader, PendingRequests};
 use crate::service::relay::Relay;
 use crate::service::step::{Step, StepJudge};
+use crate::service::workload::STALL_ENTRY_INTERVAL;
 
 /// How often the thread looks at the peer.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-
-/// While its applier stands still, a leader notes that in the log once in this time.
-const STALL_ENTRY_INTERVAL: Duration = Duration::from_secs(2);
-
-/// Expiry pauses until the applier has worked freely for this long after a stall. Not all writes that have waited
-/// were at the leader: some were in a front end, or behind another command of their connection.
-const GRACE: Duration = Duration::from_millis(500);
-
-/// The pause ends this long after the last note of a stall, even if the applier stays slow.
-const GRACE_MAX: Duration = Duration::from_secs(5);
 
 /// The body of the thread. When the peer stops, it closes client and timekeeper. The first group has its `relay` here.
 pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, relay: Option<&Arc<Relay>>) {
@@ -36,8 +30,7 @@ pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, relay: Option<&A
         requests,
         last_leader: (0, None),
         step: StepJudge::new(requests.timeout),
-        stall_noted_at: None,
-        held_up_at: Instant::now(),
+        grace: Grace::new(Instant::now()),
         maintenance_in_flight: Arc::default(),
     };
     let mut seen = (0, None);
@@ -71,9 +64,7 @@ struct Watcher<'a> {
     requests: &'a PendingRequests,
     last_leader: Leader,
     step: StepJudge,
-    stall_noted_at: Option<Instant>,
-    /// When writes were last seen to wait.
-    held_up_at: Instant,
+    grace: Grace,
     /// Each entry but those of a stall holds a reference until it is applied.
     maintenance_in_flight: Arc<()>,
 }
@@ -91,11 +82,7 @@ impl Watcher<'_> {
         self.node.timekeeper.set_leader(leads.then_some(term));
         self.node.heartbeat.hurry();
         self.node.journal.is_of_leader.store(leads, Ordering::Relaxed);
-        // The writes that have waited at the earlier leader get their grace at this one.
-        if self.node.capacity.state.is_expiry_paused() {
-            self.held_up_at = Instant::now() + GRACE;
-            self.stall_noted_at = Some(Instant::now());
-        }
+        self.grace.on_new_leader(Instant::now());
         self.requests.retry_all();
         if let Some(on_new_leader) = self.node.on_new_leader.get() {
             on_new_leader();
@@ -104,18 +91,17 @@ impl Watcher<'_> {
 
     /// Looks at the workload, and at a leader appends the [`Maintenance`] that is due.
     fn keep_up(&mut self, now: Instant) {
-        let Node { me, replicated, workload, capacity, timekeeper, level_keeper, .. } =
-            &**self.node;
+        let Node { me, replicated, workload, capacity, level_keeper, .. } = &**self.node;
         let status = replicated.status();
         workload.observe(&status, now);
 
-        let stalled_for = workload.stalled_for().max(self.node.gate.closed_for());
-        if stalled_for >= LOOK_INTERVAL / 2 {
-            self.held_up_at = now;
-        }
-        let noted_for = self.stall_noted_at.map_or(Duration::MAX, |at| now - at);
-        let is_grace_over = now >= self.held_up_at + GRACE || noted_for >= GRACE_MAX;
+        let stalled_for = self.node.stalled_for();
         let is_paused = capacity.state.is_expiry_paused();
+        let is_held_up = stalled_for.max(workload.uncommitted_for()) >= LOOK_INTERVAL / 2;
+        self.grace.observe(Look { is_paused, is_held_up }, now);
+
+        let noted_for = self.grace.noted_for(now);
+        let is_grace_over = self.grace.is_over(now);
         if is_paused
             && noted_for < GRACE_MAX + GRACE
             && status.has_room
@@ -131,9 +117,9 @@ impl Watcher<'_> {
         }
 
         if stalled_for.min(noted_for) >= STALL_ENTRY_INTERVAL
-            && let Some(stamp) = timekeeper.stamp(status.term)
+            && let Some(stamp) = self.node.timekeeper.stamp(status.term)
         {
-            self.stall_noted_at = Some(now);
+            self.grace.note_stall(now);
             workload.has_noted_stall.store(true, Ordering::Relaxed);
             self.node.append_maintenance(&Maintenance::Stall(stamp), || ());
         }

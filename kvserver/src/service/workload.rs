@@ -18,6 +18,9 @@ use serde::{Deserialize, Serialize};
 /// The method that asks a member for its `Workload`.
 pub const KV_WORKLOAD: Method = Method::urgent("Kv.Workload");
 
+/// While its applier stands still, a leader notes that in the log once in this time.
+pub(super) const STALL_ENTRY_INTERVAL: Duration = Duration::from_secs(2);
+
 /// After a long command its answer is encoded, and the requests behind it are served.
 const WIND_DOWN: Duration = Duration::from_secs(1);
 
@@ -144,11 +147,16 @@ impl WorkloadWatch {
         spells.applying.duration().max(spells.command.duration())
     }
 
+    /// For how long entries have waited for a majority, while none was committed.
+    pub(super) fn uncommitted_for(&self) -> Duration {
+        self.spells.lock().committing.duration()
+    }
+
     /// The workload of this replica, which leads and has this `status`. If its state `has_pieces`, it may be
     /// decoding the long request of an earlier leader.
     pub(super) fn of_leader(&self, status: &Status, has_pieces: bool) -> Workload {
         // Followers take no more entries than their memory allows, while they execute the same command.
-        let is_stuck = self.spells.lock().committing.duration() >= STUCK_AFTER;
+        let is_stuck = self.uncommitted_for() >= STUCK_AFTER;
         let has_entries = status.last_applied < status.last_index;
         if self.long_work.is_own_within(WIND_DOWN) {
             Workload::Working

@@ -4,6 +4,7 @@
 use oarlock_keyspace::clock::Clock;
 
 use super::*;
+use crate::KvOptions;
 use crate::server::tests::{Cluster, steady};
 use crate::service::request::{Action, ServiceRequest};
 
@@ -33,6 +34,32 @@ fn leader_ticks_until_the_last_key_has_expired() {
     let replicated = leader.replicated();
     replicated.wait_for_leader(replicated.leader(), Instant::now() + Duration::from_millis(700));
     assert_eq!(leader.status().last_index, last, "an idle cluster appends nothing");
+}
+
+#[test]
+fn new_leader_notes_a_stall_before_its_first_tick_can_end_a_lock() {
+    let cluster = Cluster::new(3, KvOptions::default());
+    let deadline = Instant::now() + Duration::from_secs(30);
+    let lease = Duration::from_secs(4);
+    cluster.clerk("holder").put_expiring_until(b"lock", b"token", lease, deadline).unwrap();
+
+    let earlier_leader = cluster.leader();
+    let others = [1, 2].map(|step| (earlier_leader + step) % 3);
+    let nodes = others.map(|id| cluster.node(id));
+    (0..3).for_each(|id| cluster.connect(id, false));
+    for node in nodes {
+        node.gate.close();
+    }
+    std::thread::sleep(lease);
+    for id in others {
+        cluster.connect(id, true);
+    }
+
+    while !nodes[0].capacity.state.is_expiry_paused() {
+        assert!(Instant::now() < deadline, "no leader has noted the stall");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    assert_eq!(cluster.servers[others[0]].client().key_counts().expired, 0);
 }
 
 /// A leader of term 1 with two other nodes, at which a request waits for its stamp.

@@ -1,0 +1,118 @@
+//! When a pause of expiry may end: once the writes that have waited for a stall have had their time.
+
+use std::mem;
+use std::time::{Duration, Instant};
+
+/// Expiry pauses until writes have passed freely for this long. Not all writes that have waited were at the leader:
+/// some were in a front end, or behind another command of their connection.
+pub(super) const GRACE: Duration = Duration::from_millis(500);
+
+/// The pause ends this long after the last note of a stall, even if writes stay slow.
+pub(super) const GRACE_MAX: Duration = Duration::from_secs(5);
+
+/// What the watcher sees at one moment.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Look {
+    pub(super) is_paused: bool,
+    /// Whether writes wait, for the applier or for a majority.
+    pub(super) is_held_up: bool,
+}
+
+pub(super) struct Grace {
+    last_look: Look,
+    /// When this peer has last noted a stall, or has taken over such a note.
+    noted_at: Option<Instant>,
+    /// Writes may have waited until this time.
+    held_up_until: Instant,
+}
+
+impl Grace {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { last_look: Look::default(), noted_at: None, held_up_until: now }
+    }
+
+    pub(super) fn observe(&mut self, look: Look, now: Instant) {
+        let earlier = mem::replace(&mut self.last_look, look);
+        // The note may be that of an earlier leader.
+        let has_pause_begun = look.is_paused && !earlier.is_paused;
+        if has_pause_begun {
+            self.note_stall(now);
+        }
+        // A wait that the earlier look has seen may have ended just now.
+        if has_pause_begun || look.is_held_up || earlier.is_held_up {
+            self.held_up_until = self.held_up_until.max(now);
+        }
+    }
+
+    /// The writes that have waited at the earlier leader must find the new one, and get their grace there.
+    pub(super) fn on_new_leader(&mut self, now: Instant) {
+        self.held_up_until = now + GRACE;
+        if self.last_look.is_paused {
+            self.note_stall(now);
+        }
+    }
+
+    pub(super) fn note_stall(&mut self, now: Instant) {
+        self.noted_at = Some(now);
+    }
+
+    pub(super) fn noted_for(&self, now: Instant) -> Duration {
+        self.noted_at.map_or(Duration::MAX, |at| now - at)
+    }
+
+    pub(super) fn is_over(&self, now: Instant) -> bool {
+        now >= self.held_up_until + GRACE || self.noted_for(now) >= GRACE_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HELD_UP: Look = Look { is_paused: true, is_held_up: true };
+    const FREE: Look = Look { is_paused: true, is_held_up: false };
+
+    #[track_caller]
+    fn assert_ends_at(grace: &Grace, end: Instant) {
+        assert!(!grace.is_over(end.checked_sub(Duration::from_millis(1)).unwrap()));
+        assert!(grace.is_over(end));
+    }
+
+    #[test]
+    fn a_late_look_does_not_shorten_the_grace() {
+        let start = Instant::now();
+        let mut grace = Grace::new(start);
+        grace.observe(HELD_UP, start);
+        grace.observe(FREE, start + 2 * GRACE);
+        assert_ends_at(&grace, start + 3 * GRACE);
+    }
+
+    #[test]
+    fn a_pause_that_an_earlier_leader_has_appended_gets_its_grace_whenever_it_is_applied() {
+        let start = Instant::now();
+        for (applied_after, ends_after) in [(Duration::ZERO, 2 * GRACE), (20 * GRACE, 21 * GRACE)] {
+            let mut grace = Grace::new(start);
+            grace.on_new_leader(start);
+            grace.observe(FREE, start + applied_after);
+            assert_ends_at(&grace, start + ends_after);
+        }
+    }
+
+    #[test]
+    fn a_long_election_does_not_use_up_the_grace() {
+        let start = Instant::now();
+        let mut grace = Grace::new(start);
+        grace.observe(FREE, start);
+        grace.on_new_leader(start + GRACE_MAX);
+        assert_ends_at(&grace, start + GRACE_MAX + 2 * GRACE);
+    }
+
+    #[test]
+    fn writes_that_stay_slow_do_not_pause_expiry_for_ever() {
+        let start = Instant::now();
+        let mut grace = Grace::new(start);
+        grace.observe(HELD_UP, start);
+        grace.observe(HELD_UP, start + GRACE_MAX);
+        assert_ends_at(&grace, start + GRACE_MAX);
+    }
+}
