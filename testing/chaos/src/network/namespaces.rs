@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -86,7 +86,17 @@ impl Namespaces {
         at_switch(switch)?;
         let ends = (1..=count).map(|id| (made.command(id, "ip", &BATCH), made.link_setup(id)));
         run_all(ends.collect())?;
+        for id in made.ids() {
+            made.await_link(id).with_context(|| format!("the link of node {id}"))?;
+        }
         Ok(made)
+    }
+
+    /// The kernel tells a bridge of a port's carrier only after `ip` has ended, and the port drops frames until then.
+    /// A handshake of TCP outlasts that.
+    fn await_link(&self, id: usize) -> io::Result<()> {
+        let listener = self.within(id, || TcpListener::bind((node_address(id), 0)))?;
+        TcpStream::connect(listener.local_addr()?).map(drop)
     }
 
     fn ids(&self) -> std::ops::RangeInclusive<usize> {
