@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use redis::{Commands as _, Connection, Value};
 
+use crate::machine;
 use crate::processes::{Nodes, Start, info_number, run, run_err, run_ok, wait_for};
 
 fn nodes_of_2_gib() -> Nodes {
@@ -22,6 +23,7 @@ fn nodes_of_2_gib() -> Nodes {
 
 #[test]
 fn a_value_of_many_entries_passes_a_follower_a_move_a_restart_and_an_import() {
+    let _machine = machine::reserve();
     let mut nodes = nodes_of_2_gib();
     let value: Vec<u8> = (0..251).cycle().take(18 << 20).collect();
     let mut redis = nodes.redis(nodes.leader() % 3 + 1);
@@ -92,6 +94,7 @@ fn work(redis: &mut Connection, rounds: u32) -> Duration {
 fn others_wait_for_a_long_command_and_their_locks_hold() {
     const LOCK_SECONDS: u64 = 5;
 
+    let _machine = machine::reserve();
     let nodes = nodes_of_2_gib();
     let mut redis = nodes.redis(nodes.leader() % 3 + 1);
     redis.set_read_timeout(None).unwrap();
@@ -131,7 +134,7 @@ fn others_wait_for_a_long_command_and_their_locks_hold() {
                     let () = holder.set("other", 1).unwrap();
                     let previous = std::mem::replace(&mut sent_at, began.elapsed());
                     let (is_held, is_done): (bool, bool) = renewal.query(&mut holder).unwrap();
-                    assert!(is_held, "the lock at node {id} has expired by {:.2?}; the last renewals were sent at {previous:.2?} and {sent_at:.2?}", began.elapsed());
+                    assert!(is_held, "node {id}: renewed at {previous:.2?}, lost at {sent_at:.2?}");
                     is_done.then_some(())
                 });
             });

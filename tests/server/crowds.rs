@@ -7,6 +7,7 @@ use std::time::Duration;
 use redis::Commands as _;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::machine;
 use crate::processes::{Nodes, wait_for};
 
 const IDLE: usize = 5000;
@@ -44,6 +45,7 @@ fn ping(stream: &mut TcpStream) {
 #[test]
 fn thousands_of_idle_clients_do_not_disturb_busy_ones() {
     let count = idle_possible();
+    let _machine = machine::reserve();
     let nodes = Nodes::start();
     let node = nodes.leader();
     let () = nodes.redis(node).set("n", 0).unwrap();

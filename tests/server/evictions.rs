@@ -5,6 +5,7 @@ use std::{mem, thread};
 use redis::Commands as _;
 
 use crate::groups::{query, run_at};
+use crate::machine;
 use crate::processes::{Nodes, info_number, run, run_err, wait_for};
 
 const MAXMEMORY: u64 = 400_000;
@@ -118,6 +119,7 @@ fn peak_under_large_values(nodes: &Nodes, node: usize, tag: &str, share_bytes: u
 
 #[test]
 fn writers_of_large_values_wait_for_the_eviction_of_small_keys() {
+    let _machine = machine::reserve();
     let nodes = Nodes::start();
     let follower = nodes.leader() % 3 + 1;
     let policy = "CONFIG SET maxmemory 8m maxmemory-policy allkeys-lru";
@@ -129,6 +131,7 @@ fn writers_of_large_values_wait_for_the_eviction_of_small_keys() {
 
 #[test]
 fn writers_wait_for_eviction_at_a_node_without_a_replica() {
+    let _machine = machine::reserve();
     let mut nodes = Nodes::start();
     let policy = "CONFIG SET maxmemory 16m maxmemory-policy allkeys-lru";
     wait_for("the level has eviction", || query::<()>(&mut nodes.redis(1), policy).ok());

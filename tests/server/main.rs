@@ -1,6 +1,7 @@
 //! The program as its users run it: real processes, real Redis clients, real crashes.
 //!
 //! - `processes`: the program under test, and the usual cluster of three nodes (no tests).
+//! - `machine`: lets a test have the processors for its own cluster (no tests).
 //! - `links`: the usual cluster behind proxies, which cut or slow the link between two nodes.
 //! - `clients`: what Redis clients and the program's own commands see, at any node.
 //! - `scripts`: values, exit codes, pipes and signals, as shell scripts use them.
@@ -82,6 +83,7 @@ mod logs;
 mod long_commands;
 mod lost_directories;
 mod lost_threads;
+mod machine;
 mod manual;
 mod members;
 mod memory;

@@ -9,6 +9,8 @@ use std::process::{Command, ExitStatus, Output};
 use oarlock_processes::{Addrs, Cluster, Leader, Log, Program, Serve, Signal, member_status};
 pub(crate) use oarlock_processes::{PATIENCE, free_ports, wait_for};
 
+use crate::machine::{self, Share};
+
 /// How many nodes bootstrap the cluster.
 const INITIAL_NODES: usize = 3;
 
@@ -89,6 +91,7 @@ pub(crate) struct Nodes {
     joined: usize,
     /// The host on which the nodes listen, if it is not the host of their peer addresses.
     listen_host: Option<IpAddr>,
+    _share: Option<Share>,
 }
 
 impl Nodes {
@@ -126,10 +129,19 @@ impl Nodes {
         dir: tempfile::TempDir,
         start: Start,
     ) -> Self {
+        let share = machine::share();
         let cluster = Cluster::new(program(), dir.path());
         let initial_addrs = [(); INITIAL_NODES].map(|()| free_addrs(listen_host));
-        let mut nodes =
-            Self { cluster, dir, start, initial_addrs, do_all_join: false, joined: 1, listen_host };
+        let mut nodes = Self {
+            cluster,
+            dir,
+            start,
+            initial_addrs,
+            do_all_join: false,
+            joined: 1,
+            listen_host,
+            _share: share,
+        };
         (1..).zip(initial_addrs).for_each(|(id, addrs)| nodes.cluster.place(id, addrs));
         (1..=INITIAL_NODES).for_each(|id| nodes.start_node(id));
         nodes
