@@ -263,6 +263,7 @@ impl KvServer {
             capacity,
             group: extras.group_number,
             caught_up_in: 0.into(),
+            stamped_in: 0.into(),
             client_addrs: Mutex::new(options.client_addrs),
             objection_to_bootstrap: extras.objection_to_bootstrap,
         };

@@ -323,6 +323,7 @@ pub(crate) fn client_with_ends(
         on_new_leader: std::sync::OnceLock::new(),
         timekeeper: Arc::clone(&node.timekeeper),
         caught_up_in: 0.into(),
+        stamped_in: 0.into(),
         client_addrs: Mutex::default(),
         objection_to_bootstrap: None,
     });

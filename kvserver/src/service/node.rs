@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::convert::identity;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use oarlock_front_end::NodeStatus;
 use oarlock_front_end::heartbeat::Heartbeat;
@@ -70,6 +71,8 @@ pub(crate) struct Node {
     pub(crate) level_keeper: Arc<LevelKeeper>,
     /// The last term in which this peer [had caught up](Self::has_caught_up).
     pub(crate) caught_up_in: AtomicU64,
+    /// The latest term in which this peer has stamped a tick or a write.
+    pub(crate) stamped_in: AtomicU64,
     pub(crate) check_shard_command: CommandCheck,
     pub(crate) listeners: Arc<Listeners>,
     pub(crate) journal: Arc<Journal>,
@@ -146,13 +149,20 @@ impl Node {
     /// The body of the clock thread: see [`Timekeeper::run`].
     pub(crate) fn keep_time(&self, first_group: Option<&Raft>) {
         let resume = |(request, done): QueuedCall| self.submit(request, done);
-        // Otherwise the time of a stall that an earlier leader has not noted would count against the locks.
-        let before_first_stamp = |stamp| {
-            if self.stalled_for() >= STALL_ENTRY_INTERVAL {
-                self.append_maintenance(&Maintenance::Stall(stamp), || ());
-            }
-        };
-        self.timekeeper.run(self.me, &self.replicated, first_group, resume, before_first_stamp);
+        let before_tick = |stamp| self.note_inherited_stall(stamp);
+        self.timekeeper.run(self.me, &self.replicated, first_group, resume, before_tick);
+    }
+
+    /// Comes before a tick or a write with this `stamp` is appended. A term's first stamp would otherwise count the
+    /// time of a stall against the locks, if the earlier leader has not noted it.
+    fn note_inherited_stall(&self, stamp: Stamp) {
+        if self.stamped_in.load(Ordering::Acquire) >= stamp.term {
+            return;
+        }
+        if self.stalled_for() >= STALL_ENTRY_INTERVAL {
+            self.append_maintenance(&Maintenance::Stall(stamp), || ());
+        }
+        self.stamped_in.fetch_max(stamp.term, Ordering::Release);
     }
 
     /// For how long writes have waited behind one command or entry.
@@ -266,6 +276,9 @@ impl Node {
 
         if is_read {
             return self.read(&request, stamp, done);
+        }
+        if let Some(stamp) = stamp {
+            self.note_inherited_stall(stamp);
         }
 
         let has_predecessor = request.predecessor().is_some();

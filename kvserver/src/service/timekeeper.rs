@@ -264,28 +264,17 @@ impl Timekeeper {
     }
 
     /// The body of the clock thread of the peer `me`. A further group has the node's peer of the
-    /// `first_group`. `resume` executes a request that was delayed. `before_first_stamp` runs once in each term
-    /// that this peer leads, before this thread appends anything.
+    /// `first_group`. `resume` executes a request that was delayed.
     pub(crate) fn run(
         self: &Arc<Self>,
         me: PeerId,
         replicated: &Replicated<KvMachine>,
         first_group: Option<&Raft>,
         resume: impl Fn(QueuedCall),
-        before_first_stamp: impl Fn(Stamp),
+        before_tick: impl Fn(Stamp),
     ) {
         Thread::checkpoint();
-        let mut stamped_in = 0;
         while let Some(task) = self.wait_for_task() {
-            let (term, leader) = replicated.leader();
-            if term > stamped_in
-                && leader == Some(me)
-                && let Some(stamp) = self.stamp(term)
-            {
-                stamped_in = term;
-                before_first_stamp(stamp);
-            }
-
             match task {
                 ClockTask::Poll { term } => self.poll(me, term, replicated.raft(), first_group),
                 ClockTask::Resume(delayed) => delayed.into_iter().for_each(&resume),
@@ -295,6 +284,7 @@ impl Timekeeper {
                     }
                 }
                 ClockTask::Tick(stamp) if replicated.leader() == (stamp.term, Some(me)) => {
+                    before_tick(stamp);
                     self.submit_tick(replicated, &Request::tick(stamp));
                 }
                 // This node has stepped down. Ticks stay paused until `set_leader` is called.

@@ -42,6 +42,15 @@ fn new_leader_notes_a_stall_before_its_first_tick_can_end_a_lock() {
     let deadline = Instant::now() + Duration::from_secs(30);
     let lease = Duration::from_secs(4);
     cluster.clerk("holder").put_expiring_until(b"lock", b"token", lease, deadline).unwrap();
+    let wait_for = |what: &str, holds: &dyn Fn() -> bool| {
+        while !holds() {
+            assert!(Instant::now() < deadline, "{what} does not come");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    };
+    for server in &cluster.servers {
+        wait_for("the lock", &|| server.client().key_counts().keys[0] == 1);
+    }
 
     let earlier_leader = cluster.leader();
     let others = [1, 2].map(|step| (earlier_leader + step) % 3);
@@ -55,10 +64,7 @@ fn new_leader_notes_a_stall_before_its_first_tick_can_end_a_lock() {
         cluster.connect(id, true);
     }
 
-    while !nodes[0].capacity.state.is_expiry_paused() {
-        assert!(Instant::now() < deadline, "no leader has noted the stall");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    wait_for("the pause", &|| nodes[0].capacity.state.is_expiry_paused());
     assert_eq!(cluster.servers[others[0]].client().key_counts().expired, 0);
 }
 
