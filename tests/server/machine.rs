@@ -1,38 +1,47 @@
 //! Gives the machine to one cluster, for the tests that keep its processors busy. Beside eleven other clusters, their
 //! nodes would wait for a processor for longer than an election or a request may take.
 
-use std::cell::Cell;
+use std::thread::{self, ThreadId};
 
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Condvar, Mutex};
 
-static MACHINE: RwLock<()> = RwLock::new(());
+static USERS: Mutex<Users> = Mutex::new(Users { shares: 0, reserved_by: None });
 
-thread_local! {
-    static IS_RESERVED_HERE: Cell<bool> = const { Cell::new(false) };
+/// Predicate: there are no shares, and so no reservation.
+static FREED: Condvar = Condvar::new();
+
+struct Users {
+    shares: usize,
+    reserved_by: Option<ThreadId>,
 }
 
-/// While this lives, only its own thread starts [`Nodes`](crate::processes::Nodes).
-pub(crate) struct Reservation {
-    _guard: RwLockWriteGuard<'static, ()>,
+/// The right to run nodes, until it is dropped.
+pub(crate) struct Share(());
+
+/// Waits until no test has nodes, not even the caller's. Then only this thread gets shares, until it has none left.
+pub(crate) fn reserve() -> Share {
+    let mut users = USERS.lock();
+    FREED.wait_while(&mut users, |users| users.shares > 0);
+    *users = Users { shares: 1, reserved_by: Some(thread::current().id()) };
+    Share(())
 }
 
-/// Waits until no other test has nodes. The caller must have none yet.
-pub(crate) fn reserve() -> Reservation {
-    let guard = MACHINE.write();
-    IS_RESERVED_HERE.set(true);
-    Reservation { _guard: guard }
+/// This goes before the reservations that wait, because a test may have two clusters.
+pub(crate) fn share() -> Share {
+    let me = thread::current().id();
+    let mut users = USERS.lock();
+    FREED.wait_while(&mut users, |users| users.reserved_by.is_some_and(|owner| owner != me));
+    users.shares += 1;
+    Share(())
 }
 
-impl Drop for Reservation {
+impl Drop for Share {
     fn drop(&mut self) {
-        IS_RESERVED_HERE.set(false);
+        let mut users = USERS.lock();
+        users.shares -= 1;
+        if users.shares == 0 {
+            users.reserved_by = None;
+            FREED.notify_all();
+        }
     }
-}
-
-/// What each cluster holds, unless its test has a [`Reservation`].
-pub(crate) type Share = RwLockReadGuard<'static, ()>;
-
-/// A share goes before the reservations that wait, because a test may have two clusters.
-pub(crate) fn share() -> Option<Share> {
-    (!IS_RESERVED_HERE.get()).then(|| MACHINE.read_recursive())
 }

@@ -91,7 +91,7 @@ pub(crate) struct Nodes {
     joined: usize,
     /// The host on which the nodes listen, if it is not the host of their peer addresses.
     listen_host: Option<IpAddr>,
-    _share: Option<Share>,
+    _share: Share,
 }
 
 impl Nodes {
