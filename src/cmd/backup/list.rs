@@ -86,7 +86,7 @@ fn as_text(cluster_id: u64, Survey { backups, archive_bytes, spans, .. }: &Surve
         let line = match archive_bytes {
             None => "No archived log goes on from a backup here.",
             Some(_) if backups.is_empty() => {
-                "No backup is here. Two nodes make them: `oarlock health` shows which."
+                "No backup is here. `oarlock health` shows which nodes or buckets have any."
             }
             Some(_) => {
                 "No log with times goes on from a backup here. An entry that `oarlock log dump` shows may still be restored by its index."

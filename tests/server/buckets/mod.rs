@@ -390,6 +390,50 @@ fn each_tool_names_a_lost_newest_backup_and_takes_an_older_one_by_its_name() {
 
 #[test]
 #[ignore = "needs garage"]
+fn a_node_that_finds_the_head_of_the_backups_lost_gets_a_new_backup_made() {
+    let mut site = Site::start(Kind::Garage, "--backup-every 365d --no-archive");
+    wait_for("the end of the backup", || {
+        (1..=3).find(|id| site.nodes.log(*id).text().contains("made the backup"))
+    });
+    site.server.bucket().delete(&site.server.names("/heads/backups")).unwrap();
+
+    // A node that starts looks at the bucket.
+    site.nodes.terminate(3);
+    site.nodes.start_node(3);
+    wait_for("a new head", || site.server.names("/heads/backups").pop());
+    let verified = site.tool(&["log", "verify", ADDRESS]);
+    assert!(verified.status.success(), "{verified:?}");
+}
+
+#[test]
+#[ignore = "needs garage"]
+fn each_tool_says_what_to_do_with_a_copy_of_a_bucket_on_a_disk() {
+    let mut site = Site::start(Kind::Garage, "--backup-every 365d --no-archive");
+    site.lose_all_machines();
+    let path = |name: &str| site.nodes.path().join(name).display().to_string();
+    for name in site.server.names("") {
+        let file = site.nodes.path().join("copy").join(&name);
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, site.server.bucket().get(&name).unwrap()).unwrap();
+    }
+
+    for copy in [path("copy"), path(&format!("copy/{}", site.server.names("/backups/")[0]))] {
+        for words in [
+            &["restore", &copy, "--dir", &path("restored")][..],
+            &["backup", "list", &copy],
+            &["log", "verify", &copy],
+            &["log", "dump", &copy],
+            &["export", "--from", &copy, &path("all.rdb")],
+        ] {
+            let output = site.tool(words);
+            let has_advice = said(&output).contains("into any bucket");
+            assert!(output.status.code() == Some(1) && has_advice, "{words:?}: {output:?}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs garage"]
 fn a_damaged_object_of_the_log_that_has_a_twin_gives_all_writes_and_fails_the_restore() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
     site.write_and_wait(10);

@@ -163,7 +163,12 @@ fn newest_at(address: &Bucket) -> Result<StoredBackup, Error> {
         let is_superseded = backups.iter().any(is_own) && !backups.last().is_some_and(is_own);
         if only.is_none() && !is_superseded {
             check_backups(cluster).map_err(|why| {
-                Error::Failed(format!("{why}; name one backup, as `oarlock backup list` shows it"))
+                let advice = if backups.is_empty() {
+                    "no other backup is there"
+                } else {
+                    "name one backup, as `oarlock backup list` shows it"
+                };
+                Error::Failed(format!("{why}; {advice}"))
             })?;
         }
     }

@@ -171,6 +171,15 @@ pub(in crate::backup) fn check_backups(cluster: &ClusterFolder) -> Result<(), Er
     )))
 }
 
+/// Like [`check_backups`], but with a single request if the head names a manifest that `was_listed`.
+pub(super) fn check_listed_backups(
+    cluster: &ClusterFolder,
+    was_listed: impl FnOnce(&str) -> bool,
+) -> Result<(), Error> {
+    let newest = read(cluster, BACKUPS, false, Some)?;
+    if newest.as_deref().is_some_and(was_listed) { Ok(()) } else { check_backups(cluster) }
+}
+
 /// Fails if the log of `group` has lost its end, and that was beyond the index `reached`; or if the head cannot tell.
 /// A log must have a head if it has objects, or if it `is_known` to have been begun.
 pub(in crate::backup) fn check_log(

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use oarlock_bucket::Object;
 
+use super::head;
 use super::layout::ClusterFolder;
 use super::log_objects::Pages;
 use super::manifest::Manifest;
@@ -110,6 +111,18 @@ impl Inventory {
             stock.logged_since.extend(oldest.map(|(began, _)| (group, *began)));
         }
         Ok(stock)
+    }
+
+    /// After [`take_stock`](Self::take_stock): whether a restore would find the newest backup or its head lost.
+    pub(in crate::backup) fn has_lost_newest(&self) -> Result<bool, Error> {
+        let was_listed = |name: &str| self.outlines.iter().any(|it| it.object.name == name);
+        match head::check_listed_backups(&self.cluster, was_listed) {
+            Err(Error::Failed(loss)) => {
+                log::warn!("a new backup is needed: {loss}");
+                Ok(true)
+            }
+            checked => checked.map(|()| false),
+        }
     }
 
     fn read_manifests(&mut self) -> Result<(), Error> {

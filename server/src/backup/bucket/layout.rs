@@ -1,16 +1,20 @@
 //! The folders of one cluster in a bucket, and the compression of their objects.
 
 use std::io::{Read as _, Write as _};
+use std::path::Path;
 
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use oarlock_bucket::Bucket;
 
+use crate::backup::archive::names::paths_in;
 use crate::backup::error::Error;
 
 const CLUSTER_PREFIX: &str = "cluster-";
 const GROUP_PREFIX: &str = "group-";
+const CHUNKS: &str = "chunks";
+const HEADS: &str = "heads";
 
 /// The name of the manifests' folder, and of their head.
 pub(super) const BACKUPS: &str = "backups";
@@ -60,7 +64,7 @@ impl ClusterFolder {
     }
 
     pub(in crate::backup) fn chunks(&self) -> Bucket {
-        self.folder("chunks")
+        self.folder(CHUNKS)
     }
 
     pub(in crate::backup) fn log_of(&self, group: u64) -> Bucket {
@@ -68,7 +72,7 @@ impl ClusterFolder {
     }
 
     pub(super) fn heads(&self) -> Bucket {
-        self.folder("heads")
+        self.folder(HEADS)
     }
 
     /// The groups that have a log here.
@@ -76,6 +80,27 @@ impl ClusterFolder {
         let group_of = |name: &String| name.strip_prefix(GROUP_PREFIX)?.parse().ok();
         Ok(self.folder("log").folders()?.iter().filter_map(group_of).collect())
     }
+}
+
+/// Fails if `path` is a copy of a bucket's objects, or a part of one. It must not be taken for damaged backups.
+pub fn refuse_copy_of_bucket(path: &Path) -> Result<(), Error> {
+    let is_of_cluster = |dir: &Path| {
+        dir.file_name().is_some_and(|name| name.to_string_lossy().starts_with(CLUSTER_PREFIX))
+            && [BACKUPS, CHUNKS, HEADS].iter().all(|folder| dir.join(folder).is_dir())
+    };
+    let Ok(whole) = path.canonicalize() else { return Ok(()) };
+    let mut inner = paths_in(&whole).unwrap_or_default();
+    inner.retain(|it| it.is_dir());
+
+    let has_only_clusters = !inner.is_empty() && inner.iter().all(|it| is_of_cluster(it));
+    if has_only_clusters || whole.ancestors().any(is_of_cluster) {
+        return Err(Error::Failed(format!(
+            "{} has the objects of a bucket, which are read only there; copy the whole folder \
+             {CLUSTER_PREFIX}ID into any bucket, and name s3://BUCKET/PREFIX",
+            path.display()
+        )));
+    }
+    Ok(())
 }
 
 /// The name of a group's log, and of its head.

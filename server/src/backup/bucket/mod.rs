@@ -35,4 +35,5 @@ pub(super) mod uploader;
 
 pub use download::fetch_backup;
 pub use fuzzing::read_object;
+pub use layout::refuse_copy_of_bucket;
 pub use oarlock_bucket::Bucket;

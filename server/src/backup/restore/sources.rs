@@ -14,7 +14,7 @@ use super::until::{Moment, Until};
 use crate::backup::archive::chain::Folders;
 use crate::backup::archive::names::{self, archive_of, cluster_of, paths_in};
 use crate::backup::bucket::download::{StoredBackup, clusters_at};
-use crate::backup::bucket::layout::ClusterFolder;
+use crate::backup::bucket::layout::{ClusterFolder, refuse_copy_of_bucket};
 use crate::backup::bucket::{head, log_objects, parallel};
 use crate::backup::error::Error;
 use crate::backup::incomplete::{SUFFIX, bytes_in};
@@ -51,6 +51,7 @@ impl Sources {
                 add_bucket(&mut clusters, &Bucket::open(path, options)?)?;
                 continue;
             }
+            refuse_copy_of_bucket(path)?;
             path.read_dir()
                 .map_err(|reason| Error::io(format!("cannot read {}", path.display()), reason))?;
             let mut is_of_use = add(&mut clusters, path, true)?;

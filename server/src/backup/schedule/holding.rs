@@ -34,6 +34,8 @@ pub(crate) struct Holding {
     pub(super) logs: BTreeMap<u64, RangeInclusive<u64>>,
     /// The groups whose log in the bucket does not go on from the newest backup.
     pub(super) gaps: Vec<u64>,
+    /// Whether the bucket has lost its newest backup, or the head that names it.
+    pub(super) has_lost_newest: bool,
     /// For how long an entry has waited for this node's archive.
     pub(super) lag_seconds: u64,
 }

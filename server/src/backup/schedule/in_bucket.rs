@@ -1,5 +1,5 @@
 //! The schedule with a bucket. The node whose turn it is lists the bucket from time to time, and the others go by its report.
-//! If the listing shows no backup of this period, or a gap in the log since the newest, that node makes a backup at once.
+//! If the listing shows no backup of this period, the loss of the newest, or a gap in the log since, it makes a backup at once.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ const PAUSE_PER_PAGE: Duration = Duration::from_secs(10);
 /// A listing that has failed is repeated after this time. One that is older does not justify a backup.
 const LISTING_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// The least time between two backups for the log's sake, unless the periods are shorter.
+/// The least time between two backups that mend a loss, unless the periods are shorter.
 const EXTRA_BACKUP_PAUSE: Duration = Duration::from_secs(60);
 
 /// How long the requests of a backup are repeated. Its pinned states are released after a minute of silence.
@@ -96,11 +96,12 @@ impl InBucket {
         let own_fork = self.queue.as_ref().and_then(|queue| queue.runs.lock().forked_at);
         let forks =
             outlook.others.values().map(|it| it.archive.needs_backup_after).chain([own_fork]);
-        let is_cut_off = !holding.gaps.is_empty() || forks.max().flatten() >= newest;
+        let has_loss =
+            holding.has_lost_newest || !holding.gaps.is_empty() || forks.max().flatten() >= newest;
         let may_add = self
             .extra_backup_at
             .is_none_or(|at| at.elapsed() >= EXTRA_BACKUP_PAUSE.min(self.plan.every));
-        is_due(newest, outlook.now, self.plan.every.as_secs()) || (is_cut_off && may_add)
+        is_due(newest, outlook.now, self.plan.every.as_secs()) || (has_loss && may_add)
     }
 
     fn must_list(&self, outlook: &Outlook<'_>) -> bool {
@@ -129,6 +130,7 @@ impl InBucket {
         let began = Instant::now();
         let logged = if self.queue.is_some() { &outlook.groups[..] } else { &[] };
         let stock = self.inventory.take_stock(logged)?;
+        self.holding.has_lost_newest = self.inventory.has_lost_newest()?;
         if let Some(queue) = &self.queue {
             let mut runs = queue.runs.lock();
             let later =
@@ -251,6 +253,7 @@ impl Place for InBucket {
         // The other nodes must hear of the backup before the next listing has ended.
         self.holding.backups.push(outlook.now);
         self.holding.backup_count += 1;
+        self.holding.has_lost_newest = false;
         for group in std::mem::take(&mut self.holding.gaps) {
             self.holding.logs.insert(group, outlook.now..=GOES_ON);
         }

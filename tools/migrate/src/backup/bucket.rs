@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use oarlock_cli::exit::{Failure, WRONG_USAGE};
 use oarlock_cli::progress::{ProgressReporter, Stream, clock};
 use oarlock_server::BucketOptions;
-use oarlock_server::backup::bucket::{Bucket, fetch_backup};
+use oarlock_server::backup::bucket::{Bucket, fetch_backup, refuse_copy_of_bucket};
 
 use super::groups::scratch_beside;
 
@@ -64,6 +64,7 @@ impl BucketArgs {
 
     /// The bucket that `path` names, unless it is a directory.
     pub fn open(&self, path: &Path) -> anyhow::Result<Option<Bucket>> {
+        refuse_copy_of_bucket(path)?;
         let bucket = Bucket::is_address(path).then(|| Bucket::open(path, &self.options()));
         Ok(bucket.transpose().map_err(|error| Failure(WRONG_USAGE, error.to_string()))?)
     }
