@@ -114,15 +114,12 @@ impl Inventory {
     }
 
     /// After [`take_stock`](Self::take_stock): whether a restore would find the newest backup or its head lost.
-    pub(in crate::backup) fn has_lost_newest(&self) -> Result<bool, Error> {
+    /// A head that cannot be fetched must not hold up the backup that would replace it, so that is no error.
+    pub(in crate::backup) fn has_lost_newest(&self) -> bool {
         let was_listed = |name: &str| self.outlines.iter().any(|it| it.object.name == name);
-        match head::check_listed_backups(&self.cluster, was_listed) {
-            Err(Error::Failed(loss)) => {
-                log::warn!("a new backup is needed: {loss}");
-                Ok(true)
-            }
-            checked => checked.map(|()| false),
-        }
+        head::check_listed_backups(&self.cluster, was_listed)
+            .inspect_err(|error| log::warn!("the newest backup may be lost: {error}"))
+            .is_err_and(|error| !matches!(error, Error::Unavailable(_)))
     }
 
     fn read_manifests(&mut self) -> Result<(), Error> {

@@ -130,7 +130,7 @@ impl InBucket {
         let began = Instant::now();
         let logged = if self.queue.is_some() { &outlook.groups[..] } else { &[] };
         let stock = self.inventory.take_stock(logged)?;
-        self.holding.has_lost_newest = self.inventory.has_lost_newest()?;
+        self.holding.has_lost_newest = self.inventory.has_lost_newest();
         if let Some(queue) = &self.queue {
             let mut runs = queue.runs.lock();
             let later =
