@@ -6,6 +6,7 @@ use oarlock_keyspace::clock::Clock;
 use super::*;
 use crate::KvOptions;
 use crate::server::tests::{Cluster, steady};
+use crate::service::maintenance::Maintenance;
 use crate::service::request::{Action, ServiceRequest};
 
 #[test]
@@ -40,32 +41,30 @@ fn leader_ticks_until_the_last_key_has_expired() {
 fn new_leader_notes_a_stall_before_its_first_tick_can_end_a_lock() {
     let cluster = Cluster::new(3, KvOptions::default());
     let deadline = Instant::now() + Duration::from_secs(30);
-    let lease = Duration::from_secs(4);
-    cluster.clerk("holder").put_expiring_until(b"lock", b"token", lease, deadline).unwrap();
     let wait_for = |what: &str, holds: &dyn Fn() -> bool| {
         while !holds() {
             assert!(Instant::now() < deadline, "{what} does not come");
             std::thread::sleep(Duration::from_millis(10));
         }
     };
+    wait_for("the level", &|| (0..3).all(|id| cluster.node(id).level.get() >= Maintenance::LEVEL));
+
+    let lease = Duration::from_secs(4);
+    cluster.clerk("holder").put_expiring_until(b"lock", b"token", lease, deadline).unwrap();
     for server in &cluster.servers {
         wait_for("the lock", &|| server.client().key_counts().keys[0] == 1);
     }
 
-    let earlier_leader = cluster.leader();
-    let others = [1, 2].map(|step| (earlier_leader + step) % 3);
-    let nodes = others.map(|id| cluster.node(id));
-    (0..3).for_each(|id| cluster.connect(id, false));
-    for node in nodes {
-        node.gate.close();
+    // The leader steps down before the stall is long enough for a note.
+    for id in 0..3 {
+        cluster.connect(id, false);
+        cluster.node(id).gate.close();
     }
     std::thread::sleep(lease);
-    for id in others {
-        cluster.connect(id, true);
-    }
+    (0..3).for_each(|id| cluster.connect(id, true));
 
-    wait_for("the pause", &|| nodes[0].capacity.state.is_expiry_paused());
-    assert_eq!(cluster.servers[others[0]].client().key_counts().expired, 0);
+    wait_for("the pause", &|| cluster.node(0).capacity.state.is_expiry_paused());
+    assert_eq!(cluster.servers[0].client().key_counts().expired, 0);
 }
 
 /// A leader of term 1 with two other nodes, at which a request waits for its stamp.
