@@ -1,5 +1,5 @@
 //! The schedule with a bucket. The node whose turn it is lists the bucket from time to time, and the others go by its report.
-//! If the listing shows no backup of this period, the loss of the newest, or a gap in the log since, it makes a backup at once.
+//! That node backs up at once if this period has no backup, if the newest is lost, or if the log has a gap since the newest.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
