@@ -7,7 +7,7 @@ use std::process::Command;
 use crate::{RECORD, file, oarlock};
 
 /// The folders of the releases. Each list lacks what an earlier one has.
-const RELEASES: [&str; 4] = ["0.1.0", "0.1.0-second", "0.2.0", "0.3.0"];
+const RELEASES: [&str; 5] = ["0.1.0", "0.1.0-second", "0.2.0", "0.3.0", "0.4.0"];
 
 /// What `--help` lists of `subcommand` and of those below it: `member add`, `member add <ID=…>`,
 /// `member add --addr`, `member add --addr $OARLOCK_ADDR`, `member add --timeout = 60`.

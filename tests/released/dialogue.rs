@@ -2,10 +2,12 @@
 //! the program was released.
 
 use std::fs;
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use oarlock_processes::{Process, Program, free_addr, wait_for};
 use tempfile::TempDir;
 
 use crate::connection::Connection;
@@ -28,6 +30,8 @@ struct Session<'a> {
     release: &'a Path,
     /// The shell's working directory.
     dir: TempDir,
+    /// Additional environment variables of the shell.
+    variables: &'a [(&'a str, &'a str)],
 }
 
 impl Session<'_> {
@@ -82,6 +86,7 @@ impl Session<'_> {
             .current_dir(&self.dir)
             .env_clear()
             .envs(variables)
+            .envs(self.variables.iter().copied())
             .env("LC_ALL", "C")
             .env("PROGRAM", oarlock())
             .env("RELEASE", self.release)
@@ -106,6 +111,12 @@ pub(crate) fn hold(path: &Path, cluster: &Cluster, nth: u16) {
 /// Holds a dialogue with the node at `port`, or without a node. In a recording, fills in its gaps.
 #[track_caller]
 fn hold_at(path: &Path, port: Option<u16>) {
+    hold_with_variables(path, port, &[]);
+}
+
+/// Like [`hold_at`], with additional environment `variables` for the dialogue's shell commands.
+#[track_caller]
+pub(crate) fn hold_with_variables(path: &Path, port: Option<u16>, variables: &[(&str, &str)]) {
     let text =
         fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let mut session = Session {
@@ -114,6 +125,7 @@ fn hold_at(path: &Path, port: Option<u16>) {
         other_connection: None,
         release: path.parent().expect("a file is in a folder"),
         dir: tempfile::tempdir().expect("a temporary directory"),
+        variables,
     };
     let is_recording = std::env::var_os(RECORD).is_some();
 
@@ -172,6 +184,30 @@ fn a_new_cluster_answers_as_0_3_0_did() {
 }
 
 #[test]
+fn a_new_cluster_answers_as_0_4_0_did() {
+    hold_with_new_cluster("0.4.0/answers.txt");
+}
+
+#[test]
+fn a_gateway_replies_as_in_0_4_0() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let cluster = Cluster::start_nodes(&dir.path().join("cluster"), 1);
+    let node = format!("127.0.0.1:{}", cluster.first_port);
+    let addr = free_addr();
+
+    let mut command = Program::new(oarlock()).command();
+    command.args(["gateway", "--name", "web-1", "--join", &node]);
+    command.args(["--client-addr", &addr.to_string()]);
+    let mut gateway =
+        Process::start(&mut command, dir.path().join("gateway.log")).expect("the program starts");
+    wait_for("the gateway listens", || TcpStream::connect(addr).ok());
+
+    hold_with_variables(&file("0.4.0/gateway.txt"), Some(addr.port()), &[("CLUSTER", &node)]);
+    assert!(gateway.terminate().success(), "{}", gateway.log().text());
+    cluster.stop();
+}
+
+#[test]
 fn the_tools_print_and_exit_as_in_the_second_release() {
     hold_with_new_cluster("0.1.0-second/tools.txt");
 }
@@ -187,6 +223,11 @@ fn the_tools_print_and_exit_as_in_0_3_0() {
 }
 
 #[test]
+fn the_tools_print_and_exit_as_in_0_4_0() {
+    hold_with_new_cluster("0.4.0/tools.txt");
+}
+
+#[test]
 fn jobs_give_the_results_of_the_second_release() {
     hold_at(&file("0.1.0-second/jobs.txt"), None);
 }
@@ -199,4 +240,9 @@ fn jobs_give_the_results_of_0_2_0() {
 #[test]
 fn jobs_give_the_results_of_0_3_0() {
     hold_at(&file("0.3.0/jobs.txt"), None);
+}
+
+#[test]
+fn jobs_give_the_results_of_0_4_0() {
+    hold_at(&file("0.4.0/jobs.txt"), None);
 }
