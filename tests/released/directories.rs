@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use oarlock_processes::{Log, Process, Program, cluster_args, wait_for};
 
+use crate::bucket::BucketServer;
 use crate::program::{Cluster, Turn, three_ports};
 use crate::{dialogue, file};
 
 /// Unpacks the directories of a cluster into `dir`. `name` is such as `0.1.0/killed`.
-fn unpack(name: &str, dir: &Path) -> PathBuf {
+pub(crate) fn unpack(name: &str, dir: &Path) -> PathBuf {
     let packed = file(&format!("{name}.tar.gz"));
     let unpacked = Command::new("tar").arg("-xzf").arg(packed).arg("-C").arg(dir).status();
     assert!(unpacked.expect("tar starts").success());
@@ -115,6 +116,26 @@ fn a_move_between_placed_groups_that_0_3_0_began_comes_to_its_end() {
     check("0.3.0/moving", "0.3.0/moving.txt");
 }
 
+#[test]
+fn a_full_store_of_0_4_0_replays_each_limit_of_its_reserve_to_the_byte() {
+    check_nodes("0.4.0/reserve", "0.4.0/reserve.txt", 1);
+}
+
+#[test]
+fn absolute_expiry_times_of_0_4_0_pass_during_an_outage_and_times_to_live_do_not() {
+    check("0.4.0/absolute", "0.4.0/absolute.txt");
+}
+
+#[test]
+fn scripts_of_0_4_0_replay_with_their_names_errors_and_costs() {
+    check_nodes("0.4.0/scripts", "0.4.0/scripts.txt", 1);
+}
+
+#[test]
+fn a_slot_move_that_0_4_0_began_under_maxmemory_finishes_without_eviction() {
+    check("0.4.0/shares", "0.4.0/shares.txt");
+}
+
 /// Restores the archive of 0.3.0, and holds the dialogue `contents` with the new node. `moment` names the file
 /// that has the value of `--until`.
 fn check_restored(moment: Option<&str>, contents: &str) {
@@ -143,6 +164,45 @@ fn the_archive_of_0_3_0_is_restored_to_an_entry() {
 #[test]
 fn the_archive_of_0_3_0_is_restored_to_its_end() {
     check_restored(None, "0.3.0/archive-end.txt");
+}
+
+/// Like [`check_restored`], for the bucket of 0.4.0.
+fn check_restored_from_bucket(moment: Option<&str>, contents: &str) {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let unpacked = unpack("0.4.0/bucket", dir.path());
+    let server = BucketServer::start(&unpacked.join("objects"));
+    let until = moment.map(|name| fs::read_to_string(unpacked.join(name)).expect("the file"));
+
+    let mut args = vec!["s3://shop/site"];
+    args.extend(["--s3-endpoint", &server.endpoint, "--s3-keys-file", &server.keys_file]);
+    args.extend(until.iter().flat_map(|until| ["--until", until.trim()]));
+    let node = Cluster::restore(&dir.path().join("restored"), &args);
+    dialogue::hold(&file(contents), &node, 0);
+    node.stop();
+}
+
+#[test]
+fn the_bucket_of_0_4_0_is_restored_to_a_time() {
+    check_restored_from_bucket(Some("time"), "0.4.0/bucket-time.txt");
+}
+
+#[test]
+fn the_bucket_of_0_4_0_is_restored_to_an_entry() {
+    check_restored_from_bucket(Some("entry"), "0.4.0/bucket-entry.txt");
+}
+
+#[test]
+fn the_bucket_of_0_4_0_is_restored_to_its_end() {
+    check_restored_from_bucket(None, "0.4.0/bucket-end.txt");
+}
+
+#[test]
+fn the_tools_read_the_bucket_of_0_4_0() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let server = BucketServer::start(&unpack("0.4.0/bucket", dir.path()).join("objects"));
+    let variables =
+        [("OARLOCK_S3_ENDPOINT", &*server.endpoint), ("OARLOCK_S3_KEYS_FILE", &*server.keys_file)];
+    dialogue::hold_with_variables(&file("0.4.0/bucket-tools.txt"), None, &variables);
 }
 
 /// One of three directories is lost before the new version has ever run: a new node takes its place, and all is there.

@@ -2,6 +2,7 @@
 //! each release, held against the program and the library of this tree. `README.md` here tells how to add to it.
 
 mod api;
+mod bucket;
 mod command_line;
 mod connection;
 mod dialogue;
