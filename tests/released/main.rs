@@ -7,6 +7,7 @@ mod command_line;
 mod connection;
 mod dialogue;
 mod directories;
+mod library;
 mod program;
 mod steps;
 
