@@ -39,12 +39,12 @@ fn one_node_holds_the_level_of_all_groups_until_it_lets_go() {
     wait_for("INFO names the node", || info(&nodes, 2).contains(cure).then_some(()));
     let refusal = config_set(&nodes, 2).unwrap_err().to_string();
     assert!(refusal.contains(cure), "{refusal}");
-    assert_eq!(nodes.status(1).unwrap()["group_levels"], json!({"1": 1, "2": 1}));
+    assert_eq!(nodes.full_status(1).unwrap()["group_levels"], json!({"1": 1, "2": 1}));
 
     nodes.terminate(3);
     nodes.start_node_through(3, &[]);
     let risen = json!({"1": 4, "2": 4});
-    wait_for("both groups rise", || (nodes.status(1)?["group_levels"] == risen).then_some(()));
+    wait_for("both groups rise", || (nodes.full_status(1)?["group_levels"] == risen).then_some(()));
     wait_for("INFO has it", || info(&nodes, 1).contains("raft_level:4\r").then_some(()));
     assert_eq!(run_ok(&["get", "k", "--addr", &addr]), "v\n");
 }

@@ -298,7 +298,12 @@ impl Nodes {
         redis_at(self.client_addr(id))
     }
 
-    /// What node `id` says of the cluster, as `oarlock status --json` prints it.
+    /// The output of `oarlock status --json` at node `id`.
+    pub(crate) fn full_status(&self, id: usize) -> Option<serde_json::Value> {
+        self.cluster.full_status(id).ok()
+    }
+
+    /// The status of the first group, according to node `id`.
     pub(crate) fn status(&self, id: usize) -> Option<serde_json::Value> {
         self.cluster.status(id).ok()
     }

@@ -59,7 +59,7 @@ fn a_reader_that_has_gone_is_no_error() {
 #[test]
 fn a_number_that_json_readers_round_is_there_as_a_text() {
     let nodes = Nodes::start();
-    let status = wait_for("it answers", || nodes.status(1));
+    let status = wait_for("it answers", || nodes.full_status(1));
     assert_eq!(status["cluster_id_text"], status["cluster_id"].to_string());
 }
 
@@ -76,9 +76,7 @@ fn a_closed_terminal_stops_a_node_in_order_but_not_one_under_nohup() {
         let mut command =
             Serve::new(1, &node_dir, addrs).command(program().through(wrapper).command());
         let mut node = Process::start(&mut command, node_dir.with_extension("log")).unwrap();
-        wait_for("it serves", || {
-            run(&["status", "--addr", &client]).status.success().then_some(())
-        });
+        wait_for("it serves", || program().status(addrs.client).ok());
         node.signal(Signal::HUP);
         if is_under_nohup {
             run_ok(&["put", "k", "v", "--addr", &client]);

@@ -175,7 +175,7 @@ impl Cluster {
         Ok(failures)
     }
 
-    /// The output of `oarlock status --json` at a node; null if the node does not answer.
+    /// The status of the first group according to a node; null if the node does not answer.
     pub(crate) fn status(&self, id: usize) -> serde_json::Value {
         self.nodes.status(id).unwrap_or_default()
     }

@@ -196,7 +196,12 @@ impl Cluster {
         self.program.ask(self.client_addr(id), args)
     }
 
-    /// What node `id` says of the cluster, as `oarlock status --json` prints it.
+    /// The [output of `oarlock status --json`](Program::full_status) at node `id`.
+    pub fn full_status(&self, id: usize) -> anyhow::Result<Value> {
+        self.program.full_status(self.client_addr(id))
+    }
+
+    /// The [status of the first group](Program::status), according to node `id`.
     pub fn status(&self, id: usize) -> anyhow::Result<Value> {
         self.program.status(self.client_addr(id))
     }

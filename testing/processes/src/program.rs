@@ -7,6 +7,8 @@ use std::process::{Command, Output, Stdio};
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
+use crate::status::request_status;
+
 /// How to run one build of `oarlock`.
 #[derive(Clone, Debug)]
 pub struct Program {
@@ -62,8 +64,19 @@ impl Program {
         self.run_ok(&[args, &["--addr", &node.to_string()]].concat())
     }
 
-    /// What `node` says of the cluster, as `oarlock status --json` prints it.
-    pub fn status(&self, node: SocketAddr) -> anyhow::Result<Value> {
+    /// The output of `oarlock status --json` at `node`. This starts a process, so a polling loop should
+    /// use [`status`](Self::status) unless it needs groups, levels or gateways.
+    pub fn full_status(&self, node: SocketAddr) -> anyhow::Result<Value> {
         Ok(serde_json::from_str(&self.ask(node, &["status", "--json"])?)?)
+    }
+
+    /// The members of the first group and their Raft state, according to `node`, in the format of
+    /// `oarlock status --json`.
+    ///
+    /// This starts no process, unless the program was given TLS settings with
+    /// [`with_env`](Self::with_env): only the program itself interprets those.
+    pub fn status(&self, node: SocketAddr) -> anyhow::Result<Value> {
+        let uses_tls = self.variables.iter().any(|(name, _)| name.starts_with("OARLOCK_TLS"));
+        if uses_tls { self.full_status(node) } else { request_status(node) }
     }
 }

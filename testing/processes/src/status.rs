@@ -1,6 +1,105 @@
-//! Reads the output of `oarlock status --json`.
+//! Asks a node for the status of its cluster, and reads the reply.
+//!
+//! Tests poll the status while they wait for a leader. Starting `oarlock status` for each poll costs
+//! about 12 ms of processor time, so a few waiting tests would starve the nodes that they wait for.
+//! This module sends the tool's request from the test's own process. Every release answers that
+//! request, and it needs no password, unlike `INFO`.
+//!
+//! The types below repeat the encoding of `ClusterStatus` in `oarlock-server`. Importing that type
+//! would make every user of this crate compile the whole server. The encoding is released, so its
+//! fields and variants keep their order.
 
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc::tcp::{EndOptions, TcpEnd};
+use oarlock_rpc::{End as _, Method};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+const CLUSTER_STATUS: Method = Method::urgent("Node.Cluster");
+
+/// The timeout of `oarlock status`. The node itself waits up to two seconds for its peers.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Asks the node at the client address `node`, without TLS. The result has the fields `asked`,
+/// `cluster_id`, `members` and `retired` of `oarlock status --json`, without versions and levels.
+pub(crate) fn request_status(node: SocketAddr) -> anyhow::Result<Value> {
+    let mut options = EndOptions::client(node.to_string());
+    options.call_timeout = STATUS_TIMEOUT;
+    let end = TcpEnd::connect(options)?;
+
+    let reply = end.call(CLUSTER_STATUS, codec::encode(&())?).wait();
+    let reply = reply.with_context(|| format!("no status from {node}"))?;
+    Ok(serde_json::to_value(codec::decode::<ClusterStatus>(&reply)?)?)
+}
+
+#[derive(Serialize, Deserialize)]
+struct ClusterStatus {
+    asked: u64,
+    cluster_id: u64,
+    members: Vec<MemberReport>,
+    retired: Vec<u64>,
+}
+
+impl Wire for ClusterStatus {}
+
+#[derive(Serialize, Deserialize)]
+struct MemberReport {
+    id: u64,
+    role: MemberRole,
+    peer_addr: Option<String>,
+    client_addr: Option<String>,
+    status: Option<NodeStatus>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct NodeStatus {
+    id: u64,
+    role: NodeRole,
+    term: u64,
+    leader: Option<u64>,
+    commit_index: u64,
+    last_applied: u64,
+    last_index: u64,
+    first_index: u64,
+    raft_state_bytes: u64,
+    has_room: bool,
+    trouble: Option<String>,
+    write_takes: Duration,
+    keys: u64,
+    data_bytes: u64,
+    sessions: u64,
+    members: Vec<MemberStatus>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct MemberStatus {
+    id: u64,
+    role: MemberRole,
+    peer_addr: Option<String>,
+    client_addr: Option<String>,
+    match_index: Option<u64>,
+    last_contact: Option<Duration>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum MemberRole {
+    Voter,
+    Learner,
+    Joining,
+    Leaving,
+}
+
+#[derive(Serialize, Deserialize)]
+enum NodeRole {
+    Follower,
+    PreCandidate,
+    Candidate,
+    Leader,
+}
 
 /// A node that leads the first group, and its term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

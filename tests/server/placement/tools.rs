@@ -87,7 +87,7 @@ fn dir(nodes: &Nodes, id: usize) -> String {
 
 /// Asks the node `empty`, which has no replica. The `holders` have those of the groups 2 and 3.
 fn check_status_and_health(nodes: &Nodes, empty: usize, holders: [usize; 2]) {
-    let status = nodes.status(empty).unwrap();
+    let status = nodes.full_status(empty).unwrap();
     for (group, holder) in ["2", "3"].into_iter().zip(holders) {
         assert_eq!(status["groups"][group][0]["status"]["id"], holder, "{status}");
     }

@@ -172,7 +172,7 @@ impl Nodes {
     /// Checks that each node, old or new, reports `level` for all groups.
     pub(super) fn check_level(&self, level: u64) -> anyhow::Result<()> {
         for id in IDS {
-            let found = &self.cluster.status(id)?["group_levels"];
+            let found = &self.cluster.full_status(id)?["group_levels"];
             let is_right = (1..=self.groups).all(|group| found[group.to_string()] == level);
             ensure!(is_right, "node {id} reports the levels {found}, and not {level}");
         }
