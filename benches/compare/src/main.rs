@@ -1,5 +1,4 @@
-//! Compares Oarlock with other libraries in one run: its log (`logs`) with raft-engine and okaywal,
-//! and its replicated state machine (`library`) with raft-rs and openraft.
+//! Compares Oarlock's replicated state machine with raft-rs and openraft in one run.
 //!
 //! `cargo run --release --manifest-path benches/compare/Cargo.toml -- [PART …] [--write] [--test]`
 //!
@@ -7,21 +6,14 @@
 //! of `docs/reference/performance.md`. `--test` runs everything once, briefly. Files go to a
 //! temporary directory, or into `OARLOCK_BENCH_DIR`.
 
-mod baseline;
-mod contest;
 #[path = "../../document.rs"]
 mod document;
 mod library;
-mod log;
-mod okaywal_log;
-mod ours;
-mod raft_engine_log;
-mod table;
 
 use std::path::{Path, PathBuf};
 
 /// The parts. If the command line names none, all of them run.
-const PARTS: [&str; 5] = ["logs", "memory", "disk", "groups", "failover"];
+const PARTS: [&str; 4] = ["memory", "disk", "groups", "failover"];
 
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -37,7 +29,7 @@ fn main() {
 
     let all = args.iter().all(|arg| arg.starts_with("--"));
     for part in PARTS {
-        if !(all || is_wanted(part) || (part != "logs" && is_wanted("library"))) {
+        if !(all || is_wanted(part) || is_wanted("library")) {
             continue;
         }
         let tables = measure(part, is_test, &parent);
@@ -49,16 +41,11 @@ fn main() {
 
 /// Measures a part, and returns its tables.
 fn measure(part: &str, is_test: bool, parent: &Path) -> String {
-    let (plan, library_plan) = if is_test {
-        (contest::Plan::small(), library::Plan::small())
-    } else {
-        (contest::Plan::full(), library::Plan::full())
-    };
+    let plan = if is_test { library::Plan::small() } else { library::Plan::full() };
     match part {
-        "logs" => table::all(&plan, parent),
-        "memory" => library::memory(library_plan, parent),
-        "disk" => library::disk(library_plan, parent),
-        "groups" => library::groups(library_plan, parent),
-        _ => library::failover(library_plan),
+        "memory" => library::memory(plan, parent),
+        "disk" => library::disk(plan, parent),
+        "groups" => library::groups(plan, parent),
+        _ => library::failover(plan),
     }
 }

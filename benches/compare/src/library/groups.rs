@@ -7,10 +7,9 @@ use std::path::Path;
 use std::thread;
 
 use super::ours::Ours;
-use super::table::ratios;
+use super::table::{ratios, say};
 use super::turns::{Contender, Load, Plan};
 use crate::document::{grouped, machine, median};
-use crate::table::say;
 
 /// The numbers of groups that are compared with one group.
 const COUNTS: [usize; 2] = [2, 4];

@@ -10,7 +10,6 @@ use super::ours::Ours;
 use super::raft_rs::RaftRs;
 use super::turns::{self, Contender, Load, Plan};
 use crate::document::{grouped, machine, median};
-use crate::table::say;
 
 const LOADS: [(&str, Load); 5] = [
     ("1", Load::Callers(1)),
@@ -85,4 +84,11 @@ fn table(plan: Plan, parent: &Path, sides: &[(&str, Start)]) -> String {
 /// Divides each of `these` by the value of `others` from the same round.
 pub fn ratios(these: &[f64], others: &[f64]) -> Vec<f64> {
     these.iter().zip(others).map(|(this, other)| this / other).collect()
+}
+
+/// Prints a line, and appends it to `text`.
+pub fn say(text: &mut String, line: &str) {
+    println!("{line}");
+    text.push_str(line);
+    text.push('\n');
 }
