@@ -3,7 +3,7 @@
 //! `cargo bench --bench clusters -- [PART …] [--rounds N] [--write] [--test]`
 //!
 //! [`PARTS`] lists the parts; without a name all of them run, and `placement` stands for every
-//! `placement/…`. `stages` needs `--features stages`.
+//! `placement/…`.
 //! `--write` rewrites the tables of `docs/reference/performance.md`. `--test` runs everything once,
 //! briefly. Data goes below `target/`, or into `OARLOCK_BENCH_DIR`. `OARLOCK` names another program
 //! to measure.
@@ -12,8 +12,6 @@
 //! minute, so compared systems take turns of one second, and each figure is the median of 15 rounds.
 
 mod chart;
-#[path = "../storage/baseline.rs"]
-mod disk_baseline;
 #[path = "../document.rs"]
 mod document;
 mod harness;
@@ -22,7 +20,6 @@ mod plan;
 
 use std::path::PathBuf;
 
-use harness::null_server;
 use plan::Plan;
 
 /// The name of a part, and the function that measures it and returns its tables.
@@ -30,39 +27,22 @@ type Part = (&'static str, fn(&Plan) -> String);
 
 const PARTS: &[Part] = &[
     ("puts", parts::versus::puts_and_gets),
-    ("reads", parts::reads::at_leader_and_follower),
-    ("null-server", parts::versus_null::puts_and_gets),
-    ("pings", parts::shapes::pings_and_pipelines),
-    ("latency", parts::shapes::latency_at_half_the_peak),
-    ("shapes", parts::shapes::values_and_sizes),
     ("failover", parts::failover::pauses),
-    ("expiry", parts::expiry::waits),
-    ("scripts", parts::scripts::waits),
     ("redis", parts::queues::rates::beside_redis),
     ("instructions", parts::queues::instructions::beside_redis),
     ("bullmq", parts::queues::bullmq::beside_redis),
-    ("workers", parts::queues::delay::to_a_waiting_worker),
-    ("collections", parts::queues::sizes::small_and_large),
     ("groups", parts::groups::migration::tables),
     ("groups/puts", parts::groups::puts::four_against_one),
-    ("placement/shares", parts::groups::shares::six_against_three),
     ("placement/machines", parts::groups::machines::busiest_node),
-    ("placement/resize", parts::groups::resize::to_six_and_back),
     ("zones", parts::zones::three_zones),
-    ("distance", parts::distance::far_apart),
-    ("state", parts::state::tables),
-    #[cfg(feature = "stages")]
-    ("stages", parts::stages::tables),
 ];
 
 const DEFAULT_ROUNDS: usize = 15;
 
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    null_server::run_if_asked(&args);
 
     let has = |wanted: &str| args.iter().any(|arg| arg == wanted);
-    assert!(cfg!(feature = "stages") || !has("stages"), "`stages` needs --features stages");
     let is_test = has("--test");
     let rounds = args.iter().position(|arg| arg == "--rounds").map(|at| {
         let number = args.get(at + 1).and_then(|arg| arg.parse().ok());

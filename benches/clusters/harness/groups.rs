@@ -1,4 +1,4 @@
-//! Gives a cluster several groups, and asks where their leaders and replicas are.
+//! Gives a cluster several groups, and asks where their leaders are.
 
 use std::path::Path;
 use std::thread;
@@ -10,7 +10,7 @@ use oarlock_shards::node::{GROUPS_CALL, GroupChange, GroupsCall, GroupsReply, Re
 use oarlock_shards::{Error, SLOTS};
 
 use super::nodes::Nodes;
-use super::system::{System, oarlock_program};
+use super::system::System;
 
 /// How long slots may take to move, and leaders to spread.
 const SETTLED_WITHIN: Duration = Duration::from_secs(120);
@@ -89,36 +89,4 @@ impl Groups {
             thread::sleep(POLL_EVERY);
         }
     }
-}
-
-/// What one node holds of the groups that have slots.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Holdings {
-    pub(crate) replicas: usize,
-    pub(crate) leaders: usize,
-    /// The size of the keys and values.
-    pub(crate) data_bytes: u64,
-}
-
-/// The holdings of each node, according to `oarlock health`.
-pub(crate) fn holdings(nodes: &Nodes) -> Vec<Holdings> {
-    let health = oarlock_program()
-        .run(&["health", "--json", "--addr", &nodes.addr(0)])
-        .expect("the program starts");
-    let health: serde_json::Value =
-        serde_json::from_slice(&health.stdout).expect("`oarlock health` prints JSON");
-    let number = |value: &serde_json::Value| value.as_u64().expect("the field is a number");
-
-    let mut all = vec![Holdings::default(); nodes.addrs().count()];
-    let groups = health["groups"].as_array().expect("the groups are a list");
-    for group in groups.iter().filter(|group| number(&group["slots"]) > 0) {
-        for member in group["members"].as_array().expect("the members are a list") {
-            // The answer may still name a node that has just been removed.
-            let Some(node) = all.get_mut(number(&member["node"]) as usize - 1) else { continue };
-            node.replicas += 1;
-            node.leaders += usize::from(group["leader"] == member["node"]);
-            node.data_bytes += number(&group["data_bytes"]);
-        }
-    }
-    all
 }

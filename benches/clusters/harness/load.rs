@@ -7,7 +7,7 @@ use super::nodes::Nodes;
 use crate::document::median;
 use crate::plan::Plan;
 
-/// The result of one measurement. A `kind` of request is `set`, `get` or `ping`.
+/// The result of one measurement. A `kind` of request is `set` or `get`.
 #[derive(Clone, Debug)]
 pub(crate) struct Figures {
     json: serde_json::Value,
@@ -28,17 +28,12 @@ impl Figures {
     pub(crate) fn latency(&self, kind: &str, percentile: &str) -> f64 {
         self.number(kind, percentile)
     }
-
-    /// The longest time without an answer, in milliseconds.
-    pub(crate) fn pause(&self) -> f64 {
-        self.json["pause_ms"].as_f64().unwrap_or(f64::INFINITY)
-    }
 }
 
 /// Runs the load. Returns `None` if it failed or an answer was wrong.
 ///
 /// The nodes' processor time counts from the moment when the load has created its keys.
-pub(crate) fn run(nodes: &Nodes, flags: &[&str]) -> Option<Figures> {
+fn run(nodes: &Nodes, flags: &[&str]) -> Option<Figures> {
     let mut cpu_before = nodes.cpu();
     let mut command = nodes.bench_command(flags);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -59,7 +54,7 @@ pub(crate) fn run(nodes: &Nodes, flags: &[&str]) -> Option<Figures> {
     let json: serde_json::Value =
         serde_json::from_slice(&output.stdout).expect("`oarlock bench` prints JSON");
     let count = |kind: &str| json[kind]["count"].as_f64().unwrap_or(0.0);
-    let answered = count("set") + count("get") + count("ping");
+    let answered = count("set") + count("get");
     let server_us = cpu_used.as_secs_f64() * 1e6 / answered.max(1.0);
     Some(Figures { json, server_us })
 }

@@ -1,15 +1,9 @@
-//! The clusters, the load and the baselines that the parts measure with.
-
-pub(crate) mod bare_writer;
-#[cfg(feature = "stages")]
-pub(crate) mod baseline;
 pub(crate) mod callgrind;
 pub(crate) mod delay_proxy;
 pub(crate) mod gateway;
 pub(crate) mod groups;
 pub(crate) mod load;
 pub(crate) mod nodes;
-pub(crate) mod null_server;
 pub(crate) mod procfs;
 pub(crate) mod system;
 pub(crate) mod writers;

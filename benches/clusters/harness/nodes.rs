@@ -1,24 +1,19 @@
 //! Starts, stops and observes a cluster of processes on this machine.
 
 use std::fmt::Write as _;
-use std::fs::{DirEntry, Metadata};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use oarlock::storage::inspect::newest_snapshot_bytes;
-use oarlock_processes::{Addrs, Cluster, Polling, Process, Serve, Signal, free_ports, loopback};
+use oarlock_processes::{Addrs, Cluster, Polling, Serve, Signal, free_ports, loopback};
 
 use super::delay_proxy::{DelayProxy, FAR_HOST};
-use super::null_server;
-use super::procfs::{self, Resident};
+use super::procfs;
 use super::system::{System, oarlock_program, redis_program, zookeeper_program};
 
 /// How long a new cluster may take to answer.
 const READY_WITHIN: Duration = Duration::from_secs(60);
-/// The `--timeout` of `oarlock member`.
-const CHANGE_SECONDS_MAX: &str = "600";
 
 /// A running cluster. Dropping it kills the nodes and removes their directories.
 ///
@@ -26,16 +21,11 @@ const CHANGE_SECONDS_MAX: &str = "600";
 pub(crate) struct Nodes {
     pub(crate) system: System,
     cluster: Cluster,
-    /// How many nodes the cluster has now.
     size: usize,
     /// ZooKeeper holds its elections on separate ports.
     election_ports: Vec<u16>,
-    /// How many nodes have bootstrapped the cluster. The others have joined it.
-    founders: usize,
     /// Delays the traffic between nodes.
     proxy: Option<DelayProxy>,
-    /// Extra arguments for each node.
-    flags: Vec<String>,
     /// The command that runs each node's program, if any does.
     wrapper: Vec<String>,
     /// This is dropped last, when the nodes are dead and their logs have been shown.
@@ -48,20 +38,14 @@ impl Nodes {
         Self::start_apart(system, size, dir, Duration::ZERO)
     }
 
-    /// Starts three Oarlock nodes, each with the extra arguments `flags`.
-    pub(crate) fn start_with(flags: &[&str], dir: &Path) -> Self {
-        let flags = flags.iter().map(ToString::to_string).collect();
-        Self::start_as(System::Oarlock, 3, dir, Duration::ZERO, flags, Vec::new())
-    }
-
     /// Starts a cluster in which a message from one node to another takes `delay`.
     pub(crate) fn start_apart(system: System, size: usize, dir: &Path, delay: Duration) -> Self {
-        Self::start_as(system, size, dir, delay, Vec::new(), Vec::new())
+        Self::start_as(system, size, dir, delay, Vec::new())
     }
 
     /// Starts one node, whose program the command `wrapper` runs.
     pub(crate) fn start_through(system: System, wrapper: Vec<String>, dir: &Path) -> Self {
-        Self::start_as(system, 1, dir, Duration::ZERO, Vec::new(), wrapper)
+        Self::start_as(system, 1, dir, Duration::ZERO, wrapper)
     }
 
     fn start_as(
@@ -69,7 +53,6 @@ impl Nodes {
         size: usize,
         dir: &Path,
         delay: Duration,
-        flags: Vec<String>,
         wrapper: Vec<String>,
     ) -> Self {
         std::fs::create_dir_all(dir).expect("the data directory can be created");
@@ -83,17 +66,7 @@ impl Nodes {
         let proxy = proxy.transpose().expect("the delay proxy starts");
 
         let election_ports = free_ports(size);
-        let mut nodes = Self {
-            system,
-            cluster,
-            size,
-            election_ports,
-            founders: size,
-            proxy,
-            flags,
-            wrapper,
-            _dir: dir,
-        };
+        let mut nodes = Self { system, cluster, size, election_ports, proxy, wrapper, _dir: dir };
         (0..size).for_each(|node| nodes.start_node(node));
         nodes.wait_until_ready();
         nodes
@@ -106,12 +79,7 @@ impl Nodes {
             System::Etcd => self.etcd(node),
             System::ZooKeeper => self.zookeeper(node),
             System::Redis => self.redis(node),
-            System::NullServer => {
-                let client_port = self.client_port(0);
-                null_server::command(node, client_port, &self.peer_ports(), &self.dir_of(node))
-            }
         };
-        command.args(&self.flags);
         if let [program, words @ ..] = &self.wrapper[..] {
             let wrapped = std::mem::replace(&mut command, Command::new(program));
             command.args(words).arg(wrapped.get_program()).args(wrapped.get_args());
@@ -119,35 +87,9 @@ impl Nodes {
         self.cluster.start(node + 1, command).expect("the node starts");
     }
 
-    /// Starts a further Oarlock node, and waits until `oarlock member add` has made it a member.
-    pub(crate) fn add_member(&mut self) {
-        self.size += 1;
-        self.cluster.place(self.size, Addrs::free());
-        self.start_node(self.size - 1);
-
-        let member = self.cluster.member(self.size);
-        self.operate(&["member", "add", &member, "--timeout", CHANGE_SECONDS_MAX]);
-    }
-
-    /// Removes the last Oarlock node with `oarlock member remove`, and then stops it.
-    pub(crate) fn remove_member(&mut self) {
-        let id = self.size;
-        self.operate(&["member", "remove", &id.to_string(), "--timeout", CHANGE_SECONDS_MAX]);
-        self.end(id - 1, Signal::TERM);
-        self.size -= 1;
-    }
-
     /// Runs a subcommand of `oarlock` at the first node. It must succeed.
     pub(crate) fn operate(&self, args: &[&str]) {
         self.cluster.ask(1, args).expect("the subcommand succeeds");
-    }
-
-    /// Stops all Oarlock nodes and restarts them with the extra arguments `flags`.
-    pub(crate) fn start_again_with(&mut self, flags: &[&str]) {
-        self.flags = flags.iter().map(ToString::to_string).collect();
-        (0..self.size).for_each(|node| self.end(node, Signal::TERM));
-        (0..self.size).for_each(|node| self.start_node(node));
-        self.wait_until_ready();
     }
 
     fn dir_of(&self, node: usize) -> PathBuf {
@@ -172,16 +114,9 @@ impl Nodes {
         let addrs = Addrs { peer: self.announced_addr(node), ..self.cluster.addrs(node + 1) };
         let serve =
             Serve::new(node + 1, &self.dir_of(node), addrs).flag("--listen-host", "127.0.0.1");
-        let serve = serve.flag("--cluster-id", 7);
-        let serve = if node < self.founders {
-            serve.peers(self.founders, |id| self.announced_addr(id - 1))
-        } else {
-            serve.flag("--join", self.addr(0))
-        };
-        let mut command = serve.command(oarlock_program().command());
-        // Only a build with the feature `stages` reads this variable.
-        command.env("OARLOCK_STAGES", self.stages_of(node));
-        command
+        let serve =
+            serve.flag("--cluster-id", 7).peers(self.size, |id| self.announced_addr(id - 1));
+        serve.command(oarlock_program().command())
     }
 
     fn etcd(&self, node: usize) -> Command {
@@ -270,26 +205,15 @@ impl Nodes {
         assert!(polling.find(answers).is_some(), "{:?} does not answer", self.system);
     }
 
-    /// The file in which a node built with the feature `stages` records its timestamps.
-    pub(crate) fn stages_of(&self, node: usize) -> PathBuf {
-        self.dir_of(node).with_extension("stages")
-    }
-
-    /// The client addresses of all nodes. Of Redis and the null server, only the first node takes clients.
+    /// The client addresses of all nodes. Of Redis, only the first node takes clients.
     pub(crate) fn addrs(&self) -> impl Iterator<Item = String> + '_ {
-        let open =
-            if matches!(self.system, System::NullServer | System::Redis) { 1 } else { self.size };
+        let open = if self.system == System::Redis { 1 } else { self.size };
         (0..open).map(|node| self.addr(node))
     }
 
     /// The client address of a node.
     pub(crate) fn addr(&self, node: usize) -> String {
         self.cluster.client_addr(node + 1).to_string()
-    }
-
-    /// The processes of the nodes that run.
-    fn processes(&self) -> impl Iterator<Item = &Process> {
-        (1..=self.size).filter_map(|id| self.cluster.process(id))
     }
 
     /// The processor time that all nodes have used so far.
@@ -299,77 +223,13 @@ impl Nodes {
 
     /// The processor time that each running node has used so far.
     pub(crate) fn cpu_of_each(&self) -> Vec<Duration> {
-        self.processes().map(procfs::cpu_time).collect()
+        (1..=self.size).filter_map(|id| self.cluster.process(id)).map(procfs::cpu_time).collect()
     }
 
-    /// The resident memory of the largest node.
-    pub(crate) fn resident(&self) -> Resident {
-        let all = self.processes().map(procfs::resident);
-        all.max_by_key(|resident| resident.anonymous_bytes + resident.file_bytes)
-            .unwrap_or_default()
-    }
-
-    /// The bytes that all nodes have written to disk so far.
-    pub(crate) fn written_bytes(&self) -> u64 {
-        self.processes().map(procfs::written_bytes).sum()
-    }
-
-    /// Whether an Oarlock node is writing a snapshot, judged by its temporary file.
-    pub(crate) fn are_writing_snapshots(&self) -> bool {
-        let dirs = (0..self.size).flat_map(|node| self.replica_dirs(node));
-        let mut files = dirs.flat_map(|dir| snapshot_files(&dir));
-        files.any(|file| file.file_name().to_string_lossy().ends_with(".tmp"))
-    }
-
-    /// The size of the newest snapshots of an Oarlock node's replicas. The node must be idle.
-    pub(crate) fn snapshot_bytes(&self, node: usize) -> u64 {
-        self.replica_dirs(node)
-            .iter()
-            .map(|dir| newest_snapshot_bytes(dir).expect("a snapshot"))
-            .sum()
-    }
-
-    /// The size of all files of an Oarlock node.
-    pub(crate) fn directory_bytes(&self, node: usize) -> u64 {
-        let entries = self.replica_dirs(node).into_iter().flat_map(|dir| entries_of(&dir));
-        let files = entries.filter_map(|entry| entry.metadata().ok()).filter(Metadata::is_file);
-        files.map(|file| file.len()).sum()
-    }
-
-    /// A node's directory, which holds the first group, and the folders of the further groups.
-    fn replica_dirs(&self, node: usize) -> Vec<PathBuf> {
-        let dir = self.dir_of(node);
-        let folders = entries_of(&dir).into_iter().map(|entry| entry.path());
-        folders.filter(|path| path.is_dir()).chain([dir.clone()]).collect()
-    }
-
-    /// Waits until no node has written a snapshot for a second.
-    pub(crate) fn wait_until_idle(&self) {
-        const POLL_EVERY: Duration = Duration::from_millis(10);
-        const IDLE_POLLS: u32 = 100;
-        const POLLS_MAX: u32 = 30_000;
-
-        let mut idle_polls = 0;
-        for _ in 0..POLLS_MAX {
-            idle_polls = if self.are_writing_snapshots() { 0 } else { idle_polls + 1 };
-            if idle_polls == IDLE_POLLS {
-                return;
-            }
-            std::thread::sleep(POLL_EVERY);
-        }
-        panic!("the nodes keep writing snapshots although no client writes");
-    }
-
-    /// The index of the leader of an Oarlock cluster.
+    /// The index of the leader of an Oarlock cluster. Waits for an election if need be.
     pub(crate) fn leader(&self) -> usize {
-        self.leadership().0
-    }
-
-    /// The index and the term of the leader. Waits for an election if need be.
-    pub(crate) fn leadership(&self) -> (usize, u64) {
         let leader = Polling::within(READY_WITHIN).find(|| self.cluster.leader());
-        let leader = leader.expect("a node leads");
-        (leader.id - 1, leader.term)
+        leader.expect("a node leads").id - 1
     }
 
     /// Sends a signal to a node and waits until its process has exited.
@@ -383,14 +243,4 @@ fn replication_ports(system: System, cluster: &Cluster, size: usize) -> Vec<u16>
     let addr_of =
         |id| if system == System::Redis { cluster.client_addr(id) } else { cluster.addrs(id).peer };
     (1..=size).map(|id| addr_of(id).port()).collect()
-}
-
-fn snapshot_files(dir: &Path) -> Vec<DirEntry> {
-    let mut files = entries_of(dir);
-    files.retain(|file| file.file_name().to_string_lossy().starts_with("snapshot-"));
-    files
-}
-
-fn entries_of(dir: &Path) -> Vec<DirEntry> {
-    std::fs::read_dir(dir).into_iter().flatten().flatten().collect()
 }

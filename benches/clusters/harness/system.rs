@@ -15,8 +15,6 @@ pub(crate) enum System {
     /// A primary that syncs every write before it answers. Further nodes are its replicas, for which it
     /// does not wait.
     Redis,
-    /// Replicates and syncs without a consensus protocol: see [`super::null_server`].
-    NullServer,
 }
 
 impl System {
@@ -26,14 +24,13 @@ impl System {
             Self::Etcd => "etcd",
             Self::ZooKeeper => "ZooKeeper",
             Self::Redis => "Redis",
-            Self::NullServer => "null-server",
         }
     }
 
     /// The client protocol, as `oarlock bench --protocol` names it.
     pub(crate) fn protocol(self) -> &'static str {
         match self {
-            Self::Oarlock | Self::Redis | Self::NullServer => "redis",
+            Self::Oarlock | Self::Redis => "redis",
             Self::Etcd => "etcd",
             Self::ZooKeeper => "zookeeper",
         }
@@ -46,7 +43,6 @@ impl System {
             Self::Etcd => Command::new("etcd"),
             Self::ZooKeeper => zookeeper_program("org.apache.zookeeper.version.VersionInfoMain"),
             Self::Redis => redis_program(),
-            Self::NullServer => return None,
         };
         if self != Self::ZooKeeper {
             command.arg("--version");

@@ -13,11 +13,11 @@ use super::nodes::Nodes;
 use crate::plan::Plan;
 
 pub(crate) const CLIENTS: usize = 64;
-pub(crate) const VALUE_BYTES: usize = 256;
+const VALUE_BYTES: usize = 256;
 /// How many puts a client with pipelines has in flight.
 pub(crate) const DEPTH: u32 = 32;
-/// How many commands go into one pipeline that fills or reads a store.
-pub(crate) const PIPELINE: usize = 1000;
+/// How many commands go into one pipeline that fills a store.
+const PIPELINE: usize = 1000;
 
 pub(crate) fn connect(addr: &str) -> Connection {
     let client = redis::Client::open(format!("redis://{addr}/"));

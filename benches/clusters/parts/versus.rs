@@ -8,7 +8,7 @@ use crate::harness::nodes::Nodes;
 use crate::harness::system::System;
 use crate::plan::Plan;
 
-pub(super) const CLIENTS: [&str; 4] = ["1", "16", "64", "256"];
+const CLIENTS: [&str; 4] = ["1", "16", "64", "256"];
 
 /// The other stores. Each is measured only if it is installed.
 const OTHERS: [System; 2] = [System::Etcd, System::ZooKeeper];
@@ -59,7 +59,7 @@ pub(crate) fn puts_and_gets(plan: &Plan) -> String {
 }
 
 /// Loads the clusters in turn, once in each round. Returns the rounds of each cluster.
-pub(super) fn take_turns(plan: &Plan, clusters: &[Nodes], flags: &[&str]) -> Vec<Vec<Figures>> {
+fn take_turns(plan: &Plan, clusters: &[Nodes], flags: &[&str]) -> Vec<Vec<Figures>> {
     let mut by_cluster = vec![Vec::new(); clusters.len()];
     for _ in 0..plan.rounds {
         for (cluster, rounds) in clusters.iter().zip(&mut by_cluster) {

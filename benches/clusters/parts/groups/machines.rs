@@ -4,7 +4,6 @@ use std::fmt::Write as _;
 use std::thread;
 use std::time::Duration;
 
-use super::scale::REPLICAS;
 use crate::document::median;
 use crate::harness::gateway::Gateway;
 use crate::harness::groups;
@@ -13,6 +12,8 @@ use crate::harness::writers::{DEPTH, Routes, put};
 use crate::plan::Plan;
 
 const SIZES: [usize; 3] = [3, 6, 12];
+/// The replicas of each group.
+const REPLICAS: u8 = 3;
 const KEYS: usize = 100_000;
 
 /// Returns a row for each size. Three nodes have one group, and a larger cluster has one for each node.

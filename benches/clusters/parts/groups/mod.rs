@@ -3,6 +3,3 @@
 pub(crate) mod machines;
 pub(crate) mod migration;
 pub(crate) mod puts;
-pub(crate) mod resize;
-mod scale;
-pub(crate) mod shares;

@@ -1,12 +1,9 @@
-//! The commands that job queues are made of: their rates beside a Redis that syncs every write,
-//! the delay until a waiting worker has its job, and the cost of large collections.
+//! The commands that job queues are made of, compared with a Redis that syncs every write.
 
 pub(crate) mod bullmq;
-pub(crate) mod delay;
 pub(crate) mod instructions;
 pub(crate) mod rates;
 mod redis_benchmark;
-pub(crate) mod sizes;
 mod turns;
 
 use redis::Connection;

@@ -1,8 +1,7 @@
-//! Measures the rate of one command with `redis-benchmark`, in turns at two servers.
+//! Measures the rate of one command with `redis-benchmark`.
 
 use std::process::Command;
 
-use super::turns;
 use crate::harness::system::System;
 use crate::plan::Plan;
 
@@ -34,11 +33,6 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// 64 clients, each of which waits for its reply before it sends the next command.
-    pub(super) fn of_64_clients(command: &str, numbers: usize) -> Self {
-        Self { command: command.to_owned(), numbers, clients: 64, depth: 1, count: 50_000 }
-    }
-
     /// Runs one turn at `addr`, and returns the commands per second. Panics at an error reply.
     pub(super) fn rate_at(&self, addr: &str, plan: &Plan) -> f64 {
         let (host, port) = addr.split_once(':').expect("an address has a port");
@@ -60,9 +54,4 @@ impl Load {
         let rate = report.lines().last().and_then(|line| line.split("\",\"").nth(1)?.parse().ok());
         rate.unwrap_or_else(|| panic!("`redis-benchmark` printed no rate: {report}"))
     }
-}
-
-/// Runs two loads [in turns](turns::compare), each at its address.
-pub(super) fn compare(plan: &Plan, loads: [(&Load, &str); 2]) -> String {
-    turns::compare(plan, loads, |(load, addr)| load.rate_at(addr, plan))
 }
