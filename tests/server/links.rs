@@ -7,15 +7,14 @@
 //! Bytes that are held back arrive when the link is mended, as TCP's retransmissions would.
 
 use std::collections::HashMap;
-use std::io::{self, Read as _, Write as _};
-use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::io::{self, Read as _};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::Arc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use oarlock::rpc::Lane;
-use oarlock_processes::Leader;
-use parking_lot::{Condvar, Mutex};
+use oarlock_processes::{Leader, Link, Proxy, Route};
+use parking_lot::Mutex;
 
 use crate::processes::{Nodes, Start, wait_for};
 
@@ -31,8 +30,8 @@ const LANES: [Lane; 2] = [Lane::Urgent, Lane::Bulk];
 
 /// The proxies of a cluster. Dropping this value closes them.
 pub(crate) struct Links {
-    faults: Arc<Faults>,
-    proxies: Vec<SocketAddr>,
+    flows: Arc<Flows>,
+    proxies: Vec<Proxy>,
 }
 
 impl Links {
@@ -44,7 +43,7 @@ impl Links {
     /// Starts three new nodes behind proxies, with their directories in `dir`, and waits until each has the log.
     pub(crate) fn start_in(dir: tempfile::TempDir, start: Start) -> (Nodes, Self) {
         let nodes = Nodes::start_on(Some(NODE_HOST), dir, start);
-        let mut links = Self { faults: Arc::default(), proxies: Vec::new() };
+        let mut links = Self { flows: Arc::default(), proxies: Vec::new() };
         (1..=3).for_each(|id| links.add_proxy(&nodes, id));
         nodes.wait_for_bootstrap();
         (nodes, links)
@@ -53,11 +52,10 @@ impl Links {
     /// Puts a proxy before node `id`. A node that joins or moves needs one before it starts.
     pub(crate) fn add_proxy(&mut self, nodes: &Nodes, id: usize) {
         let address: SocketAddr = nodes.peer_addr(id).parse().expect("a numeric address");
-        let listener = TcpListener::bind(address).expect("the peer address is free");
         let target = SocketAddr::new(NODE_HOST, address.port());
-        let proxy = Proxy { id, target, faults: Arc::clone(&self.faults) };
-        thread::spawn(move || proxy.accept(&listener));
-        self.proxies.push(address);
+        let flows = Arc::clone(&self.flows);
+        let proxy = Proxy::start(address, target, move |dialer| flows.route(dialer, id));
+        self.proxies.push(proxy.expect("the peer address is free"));
     }
 
     /// Holds back all bytes between the two nodes.
@@ -75,148 +73,50 @@ impl Links {
 
     /// Like [`hold`](Self::hold), for the connections of one lane.
     pub(crate) fn hold_lane(&self, from: usize, to: usize, lane: Lane) {
-        self.faults.set(Flow { from, to, lane }, Some(Fault::Held));
+        self.flows.link(from, to, lane).cut();
     }
 
     /// Delays each read of up to 64 KiB that node `from` sends to node `to`.
     pub(crate) fn slow(&self, from: usize, to: usize, delay: Duration) {
         for lane in LANES {
-            self.faults.set(Flow { from, to, lane }, Some(Fault::Delayed(delay)));
+            self.flows.link(from, to, lane).slow(delay);
         }
     }
 
     /// Ends all faults between the two nodes.
     pub(crate) fn mend(&self, one: usize, other: usize) {
         for lane in LANES {
-            self.faults.set(Flow { from: one, to: other, lane }, None);
-            self.faults.set(Flow { from: other, to: one, lane }, None);
+            self.flows.link(one, other, lane).heal();
+            self.flows.link(other, one, lane).heal();
         }
     }
 }
 
 impl Drop for Links {
     fn drop(&mut self) {
-        self.faults.state.lock().is_closed = true;
-        self.faults.changed.notify_all();
-        for proxy in &self.proxies {
-            // The connection wakes the accepting thread, which then sees the shutdown.
-            drop(TcpStream::connect(proxy));
-        }
+        self.flows.0.lock().values().for_each(|link| link.close());
     }
 }
 
-/// The bytes that one node sends to another on the connections of one lane.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-struct Flow {
-    from: usize,
-    to: usize,
-    lane: Lane,
-}
-
-#[derive(Clone, Copy)]
-enum Fault {
-    Held,
-    Delayed(Duration),
-}
-
-/// What the test tells all proxies.
+/// The link for each sender, receiver and lane.
 #[derive(Default)]
-struct Faults {
-    state: Mutex<FaultsState>,
-    /// Notified when `state` changes.
-    changed: Condvar,
-}
+struct Flows(Mutex<HashMap<(usize, usize, Lane), Arc<Link>>>);
 
-#[derive(Default)]
-struct FaultsState {
-    by_flow: HashMap<Flow, Fault>,
-    is_closed: bool,
-}
-
-impl Faults {
-    fn set(&self, flow: Flow, fault: Option<Fault>) {
-        let mut state = self.state.lock();
-        match fault {
-            Some(fault) => state.by_flow.insert(flow, fault),
-            None => state.by_flow.remove(&flow),
-        };
-        self.changed.notify_all();
+impl Flows {
+    fn link(&self, from: usize, to: usize, lane: Lane) -> Arc<Link> {
+        Arc::clone(self.0.lock().entry((from, to, lane)).or_default())
     }
 
-    /// Waits until bytes of `flow` that have arrived just now may pass. Fails on shutdown.
-    fn wait_for_passage(&self, flow: Flow) -> io::Result<()> {
-        let arrived = Instant::now();
-        let mut state = self.state.lock();
-        while !state.is_closed {
-            match state.by_flow.get(&flow).copied() {
-                Some(Fault::Held) => self.changed.wait(&mut state),
-                Some(Fault::Delayed(delay)) if arrived.elapsed() < delay => {
-                    self.changed.wait_until(&mut state, arrived + delay);
-                }
-                Some(Fault::Delayed(_)) | None => return Ok(()),
-            }
-        }
-        Err(io::ErrorKind::ConnectionAborted.into())
-    }
-
-    /// Forwards the bytes of `flow` until either side ends, and then closes both.
-    fn forward(&self, flow: Flow, mut source: &TcpStream, mut sink: &TcpStream) {
-        let mut buffer = vec![0; 64 << 10];
-        loop {
-            // A reset ends the stream as a close does, and neither passes a cut link.
-            let len = source.read(&mut buffer).unwrap_or(0);
-            let sent = self.wait_for_passage(flow).and_then(|()| sink.write_all(&buffer[..len]));
-            if len == 0 || sent.is_err() {
-                break;
-            }
-        }
-        for stream in [source, sink] {
-            // This fails only for a connection that has ended already.
-            drop(stream.shutdown(Shutdown::Both));
-        }
-    }
-}
-
-/// The proxy before node `id`.
-#[derive(Clone)]
-struct Proxy {
-    id: usize,
-    target: SocketAddr,
-    faults: Arc<Faults>,
-}
-
-impl Proxy {
-    fn accept(&self, listener: &TcpListener) {
-        for dialer in listener.incoming() {
-            if self.faults.state.lock().is_closed {
-                return;
-            }
-            let proxy = self.clone();
-            // An error closes the connection, which is how the dialer learns that the node is down.
-            thread::spawn(move || dialer.and_then(|dialer| proxy.carry(dialer)));
-        }
-    }
-
-    fn carry(&self, mut dialer: TcpStream) -> io::Result<()> {
+    /// Reads the hello of a connection to node `to`, which names the dialer and the lane.
+    fn route(&self, mut dialer: &TcpStream, to: usize) -> io::Result<Route> {
         let mut hello = [0; HELLO_LEN];
         dialer.read_exact(&mut hello)?;
-        let dialer_id = hello[DIALER_AT..].first_chunk().expect("the hello holds the id");
-        let dialer_id = u64::from_le_bytes(*dialer_id) as usize;
-        let lane = LANES.get(usize::from(hello[LANE_AT])).ok_or(io::ErrorKind::InvalidData)?;
-        let requests = Flow { from: dialer_id, to: self.id, lane: *lane };
-        let replies = Flow { from: self.id, to: dialer_id, lane: *lane };
+        let from = hello[DIALER_AT..].first_chunk().expect("the hello holds the id");
+        let from = u64::from_le_bytes(*from) as usize;
+        let lane = *LANES.get(usize::from(hello[LANE_AT])).ok_or(io::ErrorKind::InvalidData)?;
 
-        self.faults.wait_for_passage(requests)?;
-        let mut node = TcpStream::connect(self.target)?;
-        dialer.set_nodelay(true)?;
-        node.set_nodelay(true)?;
-        node.write_all(&hello)?;
-
-        thread::scope(|scope| {
-            scope.spawn(|| self.faults.forward(replies, &node, &dialer));
-            self.faults.forward(requests, &dialer, &node);
-        });
-        Ok(())
+        let route = Route::over_links(self.link(from, to, lane), self.link(to, from, lane))?;
+        Ok(route.with_preamble(&hello))
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! It does not limit the bandwidth, lose data, delay the opening of a connection, or imitate TCP's
 //! slow start. One thread relays all connections, so that it adds little load to the machine.
+//!
+//! The fault proxy of `oarlock-processes` does not fit here. It stops reading while it delays, which
+//! limits the bandwidth, and its two threads for each connection would compete with the measured nodes.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read as _, Write as _};

@@ -7,6 +7,7 @@
 //! | run a tool, and read its answer | [`Program`], [`Leader`], [`member_status`] |
 //! | run one process | [`Process`], [`Log`] |
 //! | run numbered nodes | [`Cluster`] |
+//! | cut, slow down or filter TCP connections | [`Proxy`], [`Route`], [`Link`] |
 //! | wait | [`wait_for`], [`Polling`] |
 //!
 //! A process is killed when its value is dropped, and a test that fails prints the logs. A node also
@@ -18,6 +19,7 @@ mod log;
 mod ports;
 mod process;
 mod program;
+mod proxy;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -29,6 +31,7 @@ pub use log::Log;
 pub use ports::{Addrs, consecutive_ports, free_addr, free_ports, loopback};
 pub use process::Process;
 pub use program::Program;
+pub use proxy::{Link, Proxy, Route};
 pub use rustix::process::Signal;
 pub use status::{Leader, member_status};
 pub use wait::{PATIENCE, Polling, wait_for};

@@ -1,17 +1,20 @@
-//! The promises that tests rely on without looking: reserved ports, and no process left behind.
+//! The promises that tests rely on without looking: reserved ports, no process left behind, and
+//! faults that affect only their own direction.
 
-use std::io::ErrorKind;
-use std::net::TcpListener;
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 
 use crate::ports::reserve;
 use crate::{
-    Addrs, Cluster, PATIENCE, Polling, Process, Program, Signal, consecutive_ports, loopback,
+    Addrs, Cluster, Link, PATIENCE, Polling, Process, Program, Proxy, Route, Signal,
+    consecutive_ports, loopback,
 };
 
 fn shell(script: &str) -> Command {
@@ -79,4 +82,65 @@ fn a_node_that_exits_is_reported_and_its_log_has_all_its_lives() {
 fn a_retry_that_is_out_of_time_tells_the_last_error() {
     let error = Polling::within(Duration::ZERO).retry::<()>(|| Err(anyhow!("down"))).unwrap_err();
     assert_eq!(format!("{error:#}"), "not within 0ns: down");
+}
+
+/// Starts a proxy, and returns it with both ends of a connection through it.
+fn proxied_connection(
+    route: impl Fn() -> Route + Send + Sync + 'static,
+) -> (Proxy, TcpStream, TcpStream) {
+    let listener = TcpListener::bind(loopback(0)).unwrap();
+    let target = listener.local_addr().unwrap();
+    let proxy = Proxy::start(loopback(0), target, move |_| Ok(route())).unwrap();
+    let client = TcpStream::connect(proxy.addr()).unwrap();
+    let (server, _) = listener.accept().unwrap();
+    (proxy, client, server)
+}
+
+/// The next byte, or `None` at the end of the stream.
+fn next_byte(mut socket: &TcpStream, timeout: Duration) -> Result<Option<u8>, ErrorKind> {
+    let mut byte = [0];
+    socket.set_read_timeout(Some(timeout)).unwrap();
+    let len = socket.read(&mut byte).map_err(|error| error.kind())?;
+    Ok((len > 0).then_some(byte[0]))
+}
+
+#[test]
+fn a_cut_link_holds_back_the_end_of_the_stream_and_a_slow_link_delays_bytes() {
+    const DELAY: Duration = Duration::from_millis(50);
+
+    let [requests, replies] = [(); 2].map(|()| Arc::<Link>::default());
+    let links = (requests.clone(), replies.clone());
+    let (_proxy, client, mut server) =
+        proxied_connection(move || Route::over_links(links.0.clone(), links.1.clone()).unwrap());
+
+    requests.cut();
+    replies.slow(DELAY);
+    let sent = Instant::now();
+    server.write_all(b"!").unwrap();
+    assert_eq!(next_byte(&client, PATIENCE), Ok(Some(b'!')));
+    assert!(sent.elapsed() >= DELAY);
+
+    drop(client);
+    assert_eq!(next_byte(&server, DELAY), Err(ErrorKind::WouldBlock));
+    requests.heal();
+    assert_eq!(next_byte(&server, PATIENCE), Ok(None));
+}
+
+#[test]
+fn a_filter_or_a_reset_closes_both_ends_of_a_connection() {
+    let route = || Route::with_request_filter(|bytes, _| bytes != b"x").with_preamble(b"p");
+    for is_reset in [false, true] {
+        let (proxy, mut client, server) = proxied_connection(route);
+        client.write_all(b"a").unwrap();
+        assert_eq!(next_byte(&server, PATIENCE), Ok(Some(b'p')));
+        assert_eq!(next_byte(&server, PATIENCE), Ok(Some(b'a')));
+
+        if is_reset {
+            proxy.reset();
+        } else {
+            client.write_all(b"x").unwrap();
+        }
+        assert_eq!(next_byte(&server, PATIENCE), Ok(None));
+        assert_eq!(next_byte(&client, PATIENCE), Ok(None));
+    }
 }

@@ -1,15 +1,15 @@
 //! Two S3 servers on loopback, and a link to them that can be slow or broken.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::io::Write as _;
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use oarlock_processes::Process;
+use oarlock_processes::{Process, Proxy, Route, loopback};
 use oarlock_server::BucketOptions;
 use oarlock_server::backup::bucket::Bucket;
 use parking_lot::Mutex;
@@ -53,7 +53,7 @@ pub(super) struct Server {
     _process: Process,
     dir: tempfile::TempDir,
     port: u16,
-    link_port: u16,
+    proxy: Proxy,
     pub(super) link: Arc<Link>,
 }
 
@@ -66,8 +66,8 @@ impl Server {
             Kind::Garage => start_garage(dir.path(), port, other_port),
         };
         let link = Arc::<Link>::default();
-        let server =
-            Self { _process: process, dir, port, link_port: relay(port, link.clone()), link };
+        let proxy = start_proxy(port, link.clone());
+        let server = Self { _process: process, dir, port, proxy, link };
         server.set_key_id(KEY_ID);
         wait_for("the bucket", || server.bucket().folders().ok());
         server
@@ -92,7 +92,7 @@ impl Server {
     /// The flags with which the program reaches the server over the link.
     pub(super) fn flags(&self) -> Vec<String> {
         vec![
-            format!("--s3-endpoint=http://127.0.0.1:{}", self.link_port),
+            format!("--s3-endpoint=http://{}", self.proxy.addr()),
             format!("--s3-keys-file={}", self.keys_file().display()),
         ]
     }
@@ -158,63 +158,40 @@ fn start_garage(dir: &Path, port: u16, peer_port: u16) -> Process {
     process
 }
 
-/// Returns the port of a relay to `port`.
-fn relay(port: u16, link: Arc<Link>) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let own_port = listener.local_addr().unwrap().port();
-    std::thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            let Ok(server) = TcpStream::connect(("127.0.0.1", port)) else { continue };
-            for socket in [&client, &server] {
-                socket.set_nodelay(true).unwrap();
-            }
-            let [mut from, mut to] = [&server, &client].map(|socket| socket.try_clone().unwrap());
-            std::thread::spawn(move || {
-                _ = std::io::copy(&mut from, &mut to);
-                _ = to.shutdown(Shutdown::Write);
-            });
-            let link = link.clone();
-            std::thread::spawn(move || pass_requests(client, server, &link));
-        }
+fn start_proxy(port: u16, link: Arc<Link>) -> Proxy {
+    let proxy = Proxy::start(loopback(0), loopback(port), move |_| {
+        let link = link.clone();
+        Ok(Route::with_request_filter(move |bytes, client| apply_fault(&link, bytes, client)))
     });
-    own_port
+    proxy.unwrap()
 }
 
-fn pass_requests(mut client: TcpStream, mut server: TcpStream, link: &Link) {
-    let mut buffer = vec![0; 1 << 16];
-    while let Ok(len @ 1..) = client.read(&mut buffer) {
-        let bytes = &buffer[..len];
-        let begins_request =
-            [&b"GET /shop"[..], b"PUT /shop", b"POST /shop"].iter().any(|it| bytes.starts_with(it));
-        link.requests.fetch_add(begins_request.into(), Ordering::Relaxed);
-        link.sent_bytes.fetch_add(len as u64, Ordering::Relaxed);
+/// Counts the bytes from `client`, and applies the current fault. Returns whether to forward them.
+fn apply_fault(link: &Link, bytes: &[u8], mut client: &TcpStream) -> bool {
+    let begins_request =
+        [&b"GET /shop"[..], b"PUT /shop", b"POST /shop"].iter().any(|it| bytes.starts_with(it));
+    link.requests.fetch_add(begins_request.into(), Ordering::Relaxed);
+    link.sent_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
 
-        let fault = *link.fault.lock();
-        match fault {
-            Fault::Down => break,
-            Fault::Cut(method, path) if is_request(bytes, method, path) => break,
-            Fault::Slow(time) if begins_request => std::thread::sleep(time),
-            Fault::Refusal(status, code) if bytes.starts_with(b"PUT /shop") => {
-                let body = format!(
-                    "<Error><Code>{code}</Code><Message>not for {KEY_ID}</Message></Error>"
-                );
-                _ = write!(
-                    client,
-                    "HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
-                    body.len()
-                );
-                _ = std::io::copy(&mut client, &mut std::io::sink());
-                break;
-            }
-            _ => {}
+    let fault = *link.fault.lock();
+    match fault {
+        Fault::Down => return false,
+        Fault::Cut(method, path) if is_request(bytes, method, path) => return false,
+        Fault::Slow(time) if begins_request => std::thread::sleep(time),
+        Fault::Refusal(status, code) if bytes.starts_with(b"PUT /shop") => {
+            let body =
+                format!("<Error><Code>{code}</Code><Message>not for {KEY_ID}</Message></Error>");
+            _ = write!(
+                client,
+                "HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
+                body.len()
+            );
+            _ = std::io::copy(&mut client, &mut std::io::sink());
+            return false;
         }
-        if server.write_all(bytes).is_err() {
-            break;
-        }
+        _ => {}
     }
-    for socket in [client, server] {
-        _ = socket.shutdown(Shutdown::Both);
-    }
+    !bytes.is_empty()
 }
 
 fn is_request(bytes: &[u8], method: &str, in_path: &str) -> bool {
