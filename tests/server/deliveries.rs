@@ -139,7 +139,8 @@ fn work_through_restarts(stop: fn(&mut Nodes, usize)) -> Outcome {
 #[test]
 fn every_acknowledged_job_arrives_although_the_workers_node_is_killed() {
     let has_returned_jobs = |_| {
-        let Outcome { lost, repeated, returned } = work_through_restarts(Nodes::kill);
+        let Outcome { lost, repeated, returned } =
+            work_through_restarts(|nodes, id| nodes.kill(id));
         eprintln!("{repeated} jobs came twice after {RESTARTS} kills with {WORKERS} workers");
         assert_eq!(lost, [0; 0]);
         returned > 0

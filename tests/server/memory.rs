@@ -12,8 +12,7 @@ fn a_node_follows_its_limit_down_and_up() {
     const HEADROOM_BYTES: u64 = 200 << 20;
 
     // Without this flag the length of the log would cause snapshots, and hide the limit's effect.
-    let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::new(program(), dir.path());
+    let mut cluster = Cluster::in_temp_dir(program(), tempfile::tempdir().unwrap());
     cluster.place(1, Addrs::free());
     let serve = cluster.serve(1).flag("--snapshot-log-bytes", 1 << 30);
     cluster.start(1, serve.command(program().command())).unwrap();

@@ -3,10 +3,11 @@
 use std::ffi::OsStr;
 use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Output};
+use std::process::{Command, Output};
 
-use oarlock_processes::{Addrs, Cluster, Leader, Log, Program, Serve, Signal, member_status};
+use oarlock_processes::{Addrs, Cluster, Leader, Program, Serve, Signal, member_status};
 pub(crate) use oarlock_processes::{PATIENCE, free_ports, wait_for};
 
 use crate::machine::{self, Share};
@@ -78,10 +79,9 @@ pub(crate) struct Start {
 }
 
 /// The three initial nodes of a cluster, and the nodes that join it, each in its own process.
-/// Dropping this value kills them.
+/// Dropping this value kills them. It dereferences to its [`Cluster`].
 pub(crate) struct Nodes {
     cluster: Cluster,
-    dir: tempfile::TempDir,
     start: Start,
     /// The addresses of the initial nodes at bootstrap, which their `--peer` arguments name.
     initial_addrs: [Addrs; INITIAL_NODES],
@@ -92,6 +92,20 @@ pub(crate) struct Nodes {
     /// The host on which the nodes listen, if it is not the host of their peer addresses.
     listen_host: Option<IpAddr>,
     _share: Share,
+}
+
+impl Deref for Nodes {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.cluster
+    }
+}
+
+impl DerefMut for Nodes {
+    fn deref_mut(&mut self) -> &mut Cluster {
+        &mut self.cluster
+    }
 }
 
 impl Nodes {
@@ -130,11 +144,10 @@ impl Nodes {
         start: Start,
     ) -> Self {
         let share = machine::share();
-        let cluster = Cluster::new(program(), dir.path());
+        let cluster = Cluster::in_temp_dir(program(), dir);
         let initial_addrs = [(); INITIAL_NODES].map(|()| free_addrs(listen_host));
         let mut nodes = Self {
             cluster,
-            dir,
             start,
             initial_addrs,
             do_all_join: false,
@@ -211,16 +224,6 @@ impl Nodes {
         self.cluster.start(id, command).expect("the node starts");
     }
 
-    /// `kill -9`.
-    pub(crate) fn kill(&mut self, id: usize) {
-        self.cluster.kill(id);
-    }
-
-    /// Tells node `id` to stop, if it runs, and waits for its end.
-    pub(crate) fn stop(&mut self, id: usize) {
-        self.cluster.stop(id);
-    }
-
     /// Sends node `id` a SIGTERM, and waits until it has exited with 0.
     #[track_caller]
     pub(crate) fn terminate(&mut self, id: usize) {
@@ -232,12 +235,6 @@ impl Nodes {
         self.cluster.process(id).expect("the node is up").signal(signal);
     }
 
-    /// The exit status of node `id`, if it has exited by itself.
-    #[track_caller]
-    pub(crate) fn ended(&mut self, id: usize) -> Option<ExitStatus> {
-        self.cluster.ended(id)
-    }
-
     /// Waits until node `id` has exited by itself, and returns its log.
     #[track_caller]
     pub(crate) fn last_words(&mut self, id: usize) -> String {
@@ -247,16 +244,7 @@ impl Nodes {
 
     /// Where all the nodes' directories and logs are.
     pub(crate) fn path(&self) -> &Path {
-        self.dir.path()
-    }
-
-    pub(crate) fn dir_of(&self, id: usize) -> PathBuf {
-        self.cluster.dir_of(id)
-    }
-
-    /// The log of all lives of node `id`.
-    pub(crate) fn log(&self, id: usize) -> &Log {
-        self.cluster.log(id)
+        self.cluster.dir()
     }
 
     /// Where node `id` writes its log.
@@ -272,24 +260,14 @@ impl Nodes {
         self.cluster.addrs(id).peer.to_string()
     }
 
-    /// The id and addresses of node `id`, in the form that `oarlock member` takes.
-    pub(crate) fn member(&self, id: usize) -> String {
-        self.cluster.member(id)
-    }
-
     /// The memory of node `id` that is in use now, in KiB.
     pub(crate) fn resident_kib(&self, id: usize) -> u64 {
-        self.status_field(id, "VmRSS")
+        self.status_field(id, "VmRSS").expect("the node runs")
     }
 
     /// How many threads node `id` has.
     pub(crate) fn threads(&self, id: usize) -> u64 {
-        self.status_field(id, "Threads")
-    }
-
-    fn status_field(&self, id: usize, name: &str) -> u64 {
-        let number = self.cluster.process(id).and_then(|process| process.status_field(name));
-        number.expect("the node runs")
+        self.status_field(id, "Threads").expect("the node runs")
     }
 
     /// A Redis connection to node `id`, once it listens.
@@ -317,7 +295,7 @@ impl Nodes {
     /// The leader and its term, according to any running node.
     #[track_caller]
     pub(crate) fn leadership(&self) -> Leader {
-        wait_for("a leader", || self.cluster.leader())
+        self.cluster.wait_for_leader()
     }
 
     /// Waits for a leader of a later term than that of `earlier`, which shows that there was an

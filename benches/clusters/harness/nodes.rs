@@ -28,8 +28,6 @@ pub(crate) struct Nodes {
     proxy: Option<DelayProxy>,
     /// The command that runs each node's program, if any does.
     wrapper: Vec<String>,
-    /// This is dropped last, when the nodes are dead and their logs have been shown.
-    _dir: tempfile::TempDir,
 }
 
 impl Nodes {
@@ -57,7 +55,7 @@ impl Nodes {
     ) -> Self {
         std::fs::create_dir_all(dir).expect("the data directory can be created");
         let dir = tempfile::tempdir_in(dir).expect("the cluster's directory can be created");
-        let mut cluster = Cluster::new(oarlock_program(), dir.path());
+        let mut cluster = Cluster::in_temp_dir(oarlock_program(), dir);
         (1..=size).for_each(|id| cluster.place(id, Addrs::free()));
 
         let targets = replication_ports(system, &cluster, size);
@@ -66,7 +64,7 @@ impl Nodes {
         let proxy = proxy.transpose().expect("the delay proxy starts");
 
         let election_ports = free_ports(size);
-        let mut nodes = Self { system, cluster, size, election_ports, proxy, wrapper, _dir: dir };
+        let mut nodes = Self { system, cluster, size, election_ports, proxy, wrapper };
         (0..size).for_each(|node| nodes.start_node(node));
         nodes.wait_until_ready();
         nodes
@@ -228,8 +226,7 @@ impl Nodes {
 
     /// The index of the leader of an Oarlock cluster. Waits for an election if need be.
     pub(crate) fn leader(&self) -> usize {
-        let leader = Polling::within(READY_WITHIN).find(|| self.cluster.leader());
-        leader.expect("a node leads").id - 1
+        self.cluster.wait_for_leader().id - 1
     }
 
     /// Sends a signal to a node and waits until its process has exited.

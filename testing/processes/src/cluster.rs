@@ -9,13 +9,15 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
+use tempfile::TempDir;
 
 use crate::command_line::Serve;
 use crate::log::Log;
-use crate::ports::Addrs;
+use crate::ports::{Addrs, loopback};
 use crate::process::Process;
 use crate::program::Program;
 use crate::status::Leader;
+use crate::wait::wait_for;
 
 /// The nodes of a test. Dropping this value kills them.
 ///
@@ -28,6 +30,8 @@ pub struct Cluster {
     noun: &'static str,
     up: BTreeMap<usize, Process>,
     places: BTreeMap<usize, Place>,
+    /// This is dropped last, when the nodes are dead and their logs have been printed.
+    temp_dir: Option<TempDir>,
 }
 
 /// What a node keeps from one life to the next.
@@ -40,19 +44,42 @@ impl Cluster {
     /// A cluster without nodes, whose files will be in `dir`.
     pub fn new(program: Program, dir: &Path) -> Self {
         let dir = dir.to_owned();
-        Self { program, dir, noun: "node", up: BTreeMap::new(), places: BTreeMap::new() }
+        Self {
+            program,
+            dir,
+            noun: "node",
+            up: BTreeMap::new(),
+            places: BTreeMap::new(),
+            temp_dir: None,
+        }
     }
 
-    /// Like [`new`](Self::new), for nodes that choose their own ids. The numbers here are then those
-    /// of their machines.
-    pub fn of_machines(program: Program, dir: &Path) -> Self {
-        Self { noun: "machine", ..Self::new(program, dir) }
+    /// Like [`new`](Self::new), in a directory that is removed when the cluster is dropped.
+    pub fn in_temp_dir(program: Program, dir: TempDir) -> Self {
+        let mut cluster = Self::new(program, dir.path());
+        cluster.temp_dir = Some(dir);
+        cluster
+    }
+
+    /// Calls the nodes machines. This is for nodes that choose their own ids, so that the numbers here
+    /// are those of their machines. Call it before any node has addresses.
+    #[must_use]
+    pub fn numbered_by_machine(self) -> Self {
+        Self { noun: "machine", ..self }
     }
 
     /// Gives node `id` its addresses, or new ones for its next start.
     pub fn place(&mut self, id: usize, addrs: Addrs) {
         let log = Log::new(self.dir_of(id).with_extension("log"));
         self.places.insert(id, Place { addrs, log });
+    }
+
+    /// Gives nodes 1 to `count` consecutive client ports from `first_port`. Each peer port is
+    /// `peer_offset` higher than the node's client port.
+    pub fn place_on_ports(&mut self, count: u16, first_port: u16, peer_offset: u16) {
+        for (id, port) in (1..).zip(first_port..first_port + count) {
+            self.place(id, Addrs { client: loopback(port), peer: loopback(port + peer_offset) });
+        }
     }
 
     /// The nodes that have addresses.
@@ -113,6 +140,11 @@ impl Cluster {
     /// The process of node `id`, if the node is up.
     pub fn process(&self, id: usize) -> Option<&Process> {
         self.up.get(&id)
+    }
+
+    /// A [field of the kernel's status](Process::status_field) of node `id`, if the node is up.
+    pub fn status_field(&self, id: usize, name: &str) -> Option<u64> {
+        self.process(id)?.status_field(name)
     }
 
     /// Sends `signal` to node `id`, if it is up.
@@ -209,5 +241,11 @@ impl Cluster {
     /// The leader, according to the first node that is up and knows one.
     pub fn leader(&self) -> Option<Leader> {
         self.up.keys().find_map(|&id| Leader::of(&self.status(id).ok()?))
+    }
+
+    /// Waits until a node that is up knows a leader, and returns that leader.
+    #[track_caller]
+    pub fn wait_for_leader(&self) -> Leader {
+        wait_for("a leader", || self.leader())
     }
 }

@@ -33,5 +33,5 @@ pub use process::Process;
 pub use program::Program;
 pub use proxy::{Link, Proxy, Route};
 pub use rustix::process::Signal;
-pub use status::{Leader, member_status};
+pub use status::{Leader, all_are_voters_with_leader, member_status};
 pub use wait::{PATIENCE, Polling, wait_for};

@@ -124,6 +124,13 @@ pub fn member_status(status: &Value, id: usize) -> &Value {
     member.map_or(&Value::Null, |member| &member["status"])
 }
 
+/// Whether every member in `status` is a voter that has answered and knows a leader.
+pub fn all_are_voters_with_leader(status: &Value) -> bool {
+    let is_settled =
+        |member: &Value| member["role"] == "Voter" && member["status"]["leader"].is_u64();
+    members(status).iter().all(is_settled)
+}
+
 fn members(status: &Value) -> &[Value] {
     status["members"].as_array().map_or(&[], Vec::as_slice)
 }

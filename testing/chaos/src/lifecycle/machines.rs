@@ -8,8 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use oarlock_processes::{Addrs, Cluster, PATIENCE, Polling, Program};
-use serde_json::Value;
+use oarlock_processes::{Addrs, Cluster, PATIENCE, Polling, Program, all_are_voters_with_leader};
 
 use super::logins::OLD_PASSWORD;
 
@@ -42,7 +41,7 @@ impl Machines {
         fs::write(dir.join("password"), OLD_PASSWORD)?;
 
         let program = Program::new(binary);
-        let mut cluster = Cluster::of_machines(program.clone(), dir);
+        let mut cluster = Cluster::new(program.clone(), dir).numbered_by_machine();
         for machine in 0..MACHINES {
             let at = |port| SocketAddr::from((Ipv4Addr::new(127, 0, 1, 11 + machine as u8), port));
             cluster.place(machine, Addrs { client: at(port - CLIENT_PORT_OFFSET), peer: at(port) });
@@ -124,9 +123,7 @@ impl Machines {
         for machine in self.cluster.running() {
             let status = self.cluster.status(machine)?;
             let members = status["members"].as_array().context("a status has members")?;
-            let has_leader = |member: &Value| member["status"]["leader"].is_u64();
-            let is_well = |member: &Value| member["role"] == "Voter" && has_leader(member);
-            ensure!(members.iter().all(is_well), "machine {machine} reports {status}");
+            ensure!(all_are_voters_with_leader(&status), "machine {machine} reports {status}");
             views.insert(members.iter().filter_map(|it| it["id"].as_u64()).collect::<Vec<_>>());
             nodes.extend(status["asked"].as_u64());
             retired = status["retired"][0].as_u64().map(|node| (machine, node));

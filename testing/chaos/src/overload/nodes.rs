@@ -4,7 +4,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use oarlock_processes::{Addrs, Cluster, Program, loopback};
+use oarlock_processes::{Cluster, Program};
 use redis::{Connection, FromRedisValue, Pipeline, RedisResult};
 
 /// How long a client waits for an answer, and repeats a pipeline that fails.
@@ -44,12 +44,7 @@ impl Nodes {
         };
 
         let mut cluster = Cluster::new(program, setup.dir);
-        for (id, port) in (1..).zip(setup.port..setup.port + setup.count) {
-            cluster.place(
-                id,
-                Addrs { client: loopback(port), peer: loopback(port + PEER_PORT_OFFSET) },
-            );
-        }
+        cluster.place_on_ports(setup.count, setup.port, PEER_PORT_OFFSET);
         let mut nodes = Self { cluster, limited };
         nodes.restart()?;
         Ok(nodes)
@@ -94,7 +89,7 @@ impl Nodes {
 
     /// The most memory that `ulimit -d` counts for any node now, in MiB.
     pub(super) fn data_mib(&self) -> u64 {
-        let kib = |id| self.cluster.process(id)?.status_field("VmData");
+        let kib = |id| self.cluster.status_field(id, "VmData");
         self.cluster.running().into_iter().filter_map(kib).max().unwrap_or(0) >> 10
     }
 

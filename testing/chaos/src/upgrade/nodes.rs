@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use oarlock_processes::{Addrs, Cluster, Polling, Program, loopback, member_status};
+use oarlock_processes::{Cluster, Polling, Program, member_status};
 use oarlock_shards::node::group_dirs;
 use redis::Commands as _;
 
@@ -50,10 +50,8 @@ impl Nodes {
     /// The nodes' client ports begin at `port`, and their peer ports follow.
     pub(super) fn new(old: &Path, new: &Path, dir: &Path, port: u16) -> Self {
         let mut cluster = Cluster::new(Program::new(new), dir);
-        for (id, port) in IDS.into_iter().zip(port..) {
-            let peer = loopback(port + IDS.len() as u16);
-            cluster.place(id, Addrs { client: loopback(port), peer });
-        }
+        let count = IDS.len() as u16;
+        cluster.place_on_ports(count, port, count);
         Self { cluster, old: Program::new(old), old_level: 1, groups: 1 }
     }
 
