@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
+use oarlock_messaging::{Jobs, Messages, Outcome, Subscription};
 use parking_lot::Mutex;
 
 use super::connection::Connection;
-use super::jobs::{Job, Jobs, Queue, is_job, job_text};
-use super::messages::{Messages, Subscription};
+use super::jobs::{Job, Queue, is_job, job_text};
 use crate::clients::{AFTER_FAILURE, THINK_MS_MAX};
 use crate::record::CallResult;
 
@@ -31,12 +31,35 @@ const PING_INTERVAL: Duration = Duration::from_millis(50);
 /// What the clients of a round share.
 #[derive(Default)]
 pub(super) struct Shared {
-    pub(super) jobs: Mutex<Jobs>,
+    pub(super) jobs: Mutex<Jobs<Job>>,
     pub(super) messages: Mutex<Messages>,
+    pub(super) subscribers: Mutex<Vec<Subscriber>>,
     /// Errors that a correct cluster never returns.
     pub(super) unexpected: Mutex<BTreeSet<String>>,
     pub(super) stops_producers: AtomicBool,
     pub(super) stops_consumers: AtomicBool,
+}
+
+/// What one connection received between its `SUBSCRIBE` and its end.
+pub(super) struct Subscriber {
+    pub(super) subscription: Subscription,
+    /// When the last `PING` was sent that got its reply.
+    pub(super) pinged_at: Duration,
+    pub(super) received: Vec<usize>,
+}
+
+/// The time, as the checker takes it.
+fn now() -> Duration {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    START.elapsed()
+}
+
+fn outcome_of<R, T>(result: &CallResult<R>, if_acknowledged: T) -> Outcome<T> {
+    match result {
+        CallResult::Answered(_) => Outcome::Acknowledged(if_acknowledged),
+        CallResult::Refused => Outcome::Refused,
+        CallResult::Unknown | CallResult::Unexpected(_) => Outcome::Unknown,
+    }
 }
 
 pub(super) struct Client {
@@ -51,8 +74,7 @@ impl Client {
         let mut number = 0;
         while !self.shared.stops_producers.load(Ordering::Relaxed) {
             let result = if self.rng.u32(..100) < PUBLISH_PERCENT {
-                number += 1;
-                self.publish(format!("{producer}-{number}"))
+                self.publish()
             } else {
                 let queue = Queue::ALL[self.rng.usize(..Queue::ALL.len())];
                 let first = number;
@@ -65,11 +87,11 @@ impl Client {
         }
     }
 
-    fn publish(&mut self, text: String) -> CallResult<Vec<String>> {
-        let sent = Instant::now();
-        let result = self.connection.call(&format!("PUBLISH news {text}"));
-        let ended = Instant::now();
-        self.shared.messages.lock().note_publish(text, (sent, ended), &result);
+    fn publish(&mut self) -> CallResult<Vec<String>> {
+        let number = self.shared.messages.lock().record_sent(now());
+        let result = self.connection.call(&format!("PUBLISH news {number}"));
+        let outcome = outcome_of(&result, now());
+        self.shared.messages.lock().record_outcome(number, outcome);
         result
     }
 
@@ -96,7 +118,8 @@ impl Client {
         let result = self.connection.call(&words.join(" "));
         let mut jobs = self.shared.jobs.lock();
         for number in numbers {
-            jobs.note_push((queue, job_text(producer, number)), &result);
+            let job = Job { queue, text: job_text(producer, number) };
+            jobs.record_push(job, outcome_of(&result, ()));
         }
         result
     }
@@ -123,10 +146,10 @@ impl Client {
                 _ => return self.note_unexpected(format!("{take} replies {reply:?}")),
             };
 
-            let job = (queue, text.clone());
-            self.shared.jobs.lock().note_received(job.clone());
+            let job = Job { queue, text: text.clone() };
+            self.shared.jobs.lock().record_received(job.clone());
             match finish.and_then(|line| self.call(&line)) {
-                Some(count) if count == ["1"] => self.shared.jobs.lock().note_done(job),
+                Some(count) if count == ["1"] => self.shared.jobs.lock().record_done(job),
                 Some(count) => {
                     self.note_unexpected(format!("{queue:?} held a job {count:?} times"));
                 }
@@ -144,7 +167,7 @@ impl Client {
             (Queue::Stream, "XREADGROUP GROUP workers all STREAMS stream 0"),
         ] {
             let texts = self.call(line)?.into_iter().filter(|word| is_job(word));
-            held.extend(texts.map(|text| (queue, text)));
+            held.extend(texts.map(|text| Job { queue, text }));
         }
         Some(held)
     }
@@ -152,33 +175,34 @@ impl Client {
     /// Subscribes, and subscribes again whenever the connection ends.
     pub(super) fn listen(&mut self) {
         while !self.shared.stops_consumers.load(Ordering::Relaxed) {
-            let sent = Instant::now();
+            let mut subscription = Subscription::new(now());
             if self.call("SUBSCRIBE news").is_none() {
                 continue;
             }
-            let answered = Instant::now();
-            let mut subscription =
-                Subscription { sent, answered, pinged: answered, received: Vec::new() };
+            subscription.confirmed_at = now();
+            let pinged_at = subscription.confirmed_at;
+            let mut subscriber = Subscriber { subscription, pinged_at, received: Vec::new() };
 
-            while self.read_until_pong(&mut subscription).is_some()
+            while self.read_until_pong(&mut subscriber).is_some()
                 && !self.shared.stops_consumers.load(Ordering::Relaxed)
                 && self.rng.u32(..CALLS_PER_CONNECTION) > 0
             {
                 thread::sleep(PING_INTERVAL);
             }
             self.connection.close();
-            self.shared.messages.lock().subscriptions.push(subscription);
+            self.shared.subscribers.lock().push(subscriber);
         }
     }
 
     /// Sends a `PING`, and notes the messages before its reply. `None` if the connection ends.
-    fn read_until_pong(&mut self, subscription: &mut Subscription) -> Option<()> {
-        let sent = Instant::now();
+    fn read_until_pong(&mut self, subscriber: &mut Subscriber) -> Option<()> {
+        let sent = now();
         let mut reply = self.call("PING")?;
         while let [kind, _, text] = &reply[..]
             && kind == "message"
+            && let Ok(number) = text.parse()
         {
-            subscription.received.push(text.clone());
+            subscriber.received.push(number);
             let result = self.connection.receive();
             reply = self.answer_of(result)?;
         }
@@ -187,7 +211,7 @@ impl Client {
             self.note_unexpected(format!("a subscriber got {reply:?}"));
             return None;
         }
-        subscription.pinged = sent;
+        subscriber.pinged_at = sent;
         Some(())
     }
 

@@ -6,7 +6,6 @@
 mod clients;
 mod connection;
 mod jobs;
-mod messages;
 
 use std::fmt;
 use std::mem;
@@ -19,10 +18,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use fastrand::Rng;
+use oarlock_messaging::MessageOrder;
 
-use self::clients::{CREATE_GROUP, Client, Shared};
+use self::clients::{CREATE_GROUP, Client, Shared, Subscriber};
 use self::connection::Connection;
-use self::jobs::{JobCounts, Queue};
+use self::jobs::{Job, JobCounts, Queue};
 use crate::clients::join;
 use crate::record::CallResult;
 
@@ -128,11 +128,23 @@ impl Queues {
         join(mem::take(&mut self.consumers), failures);
 
         let jobs = self.shared.jobs.lock();
+        failures.extend(jobs.violations(Job::is_delivered_once));
+        let jobs = JobCounts {
+            acknowledged: jobs.acknowledged_count(),
+            repeated: jobs.repeated().count(),
+        };
+
         let messages = self.shared.messages.lock();
-        failures.extend(jobs.failures());
-        failures.extend(messages.check(!do_slots_move).err());
+        let subscribers = mem::take(&mut *self.shared.subscribers.lock());
+        let messages_received = subscribers.iter().map(|it| it.received.len()).sum();
+        let mut order = (!do_slots_move).then(MessageOrder::default);
+        let check = |Subscriber { subscription, pinged_at, received }| {
+            messages.check_connection(subscription, &received, pinged_at, order.as_mut())
+        };
+        failures.extend(subscribers.into_iter().try_for_each(check).err());
+
         failures.extend(self.shared.unexpected.lock().iter().cloned());
-        QueueCounts { jobs: jobs.counts(), messages_received: messages.received_count() }
+        QueueCounts { jobs, messages_received }
     }
 
     /// A job whose reply was lost returns to its queue only after 10 s. Returns whether the store
@@ -148,7 +160,7 @@ impl Queues {
             has_answer = true;
 
             let mut jobs = self.shared.jobs.lock();
-            jobs.note_held(held, &done);
+            jobs.record_held(held, &done);
             if jobs.missing().next().is_none() {
                 break;
             }

@@ -1,11 +1,12 @@
 //! A job queue for each node, with one worker that waits at that node, and a producer that pushes at any.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
 use oarlock_cli::resp::{Command, Reply};
 use oarlock_kernel::{Host, elapsed};
+use oarlock_messaging::Outcome as PushOutcome;
 use parking_lot::Mutex;
 
 use crate::engine::counters::Counter;
@@ -34,11 +35,8 @@ struct Queue {
 
 #[derive(Default)]
 struct Jobs {
-    /// How many were sent. They are numbered from 1.
-    sent: u64,
-    /// The jobs that were acknowledged and have not arrived.
-    owed: BTreeMap<u64, Push>,
-    arrived: BTreeSet<u64>,
+    /// The jobs are numbered from 1.
+    history: oarlock_messaging::Jobs<u64, Push>,
     /// When the worker has died with each of these jobs unread.
     dropped_at: BTreeMap<u64, Duration>,
     /// Every job that was sent before this time may be in a delivery.
@@ -78,12 +76,13 @@ impl Queue {
     fn produce(&self) {
         let mut clients = Clients::new(self.world);
         for job in (1..).take_while(|_| self.world.has_faults()) {
-            self.jobs.lock().sent = job;
+            self.jobs.lock().history.record_push(job, PushOutcome::Unknown);
             let sent_at = elapsed();
             if clients.any().ask(&format!("LPUSH {} {job}", self.key)).is_done() {
                 let mut jobs = self.jobs.lock();
-                if !jobs.arrived.contains(&job) {
-                    jobs.owed.insert(job, Push { sent_at, answered_at: elapsed() });
+                if jobs.history.times_received(&job) == 0 {
+                    let push = Push { sent_at, answered_at: elapsed() };
+                    jobs.history.record_push(job, PushOutcome::Acknowledged(push));
                 }
             }
             self.world.pause(millis(20)..millis(900));
@@ -101,16 +100,17 @@ impl Queue {
         for (job, at) in std::mem::take(&mut jobs.dropped_at) {
             let faults = self.world.faults_during(at.saturating_sub(HOLD)..at + HOLD);
             if faults.into_iter().any(|fault| fault.ends(self.node)) {
-                jobs.owed.remove(&job);
+                jobs.history.allow_loss(&job);
             }
         }
         drop(jobs);
 
         let deadline = elapsed() + RETURN_MAX;
-        while !self.jobs.lock().owed.is_empty() && elapsed() < deadline {
+        while self.jobs.lock().history.missing().next().is_some() && elapsed() < deadline {
             self.pop(&mut client);
         }
-        let lost = std::mem::take(&mut self.jobs.lock().owed);
+        let lost: BTreeMap<u64, Push> =
+            self.jobs.lock().history.missing().map(|(job, push)| (*job, *push)).collect();
         self.world.require(Invariant::NoJobIsLost, lost.is_empty(), || {
             format!("the worker at {} has never got {lost:?} of {}", name_of(self.node), self.key)
         });
@@ -157,15 +157,16 @@ impl Queue {
     fn arrive(&self, reply: &Reply, began: Duration) {
         let job = reply.items().get(1).and_then(|job| text_of(job).parse().ok());
         let mut jobs = self.jobs.lock();
-        let was_sent = job.is_some_and(|job| job <= jobs.sent);
+        let was_sent = job.is_some_and(|job| jobs.history.was_pushed(&job));
         self.world
             .require(Invariant::NoJobIsLost, was_sent, || format!("{reply:?} was never pushed"));
 
         let job = job.expect("it was just checked");
-        if let Some(push) = jobs.owed.remove(&job).filter(|push| jobs.was_in_queue(push)) {
+        if let Some(push) = jobs.history.record_received(job).filter(|push| jobs.was_in_queue(push))
+        {
             self.check_wake_up(began.max(push.answered_at));
         }
-        self.world.count(if jobs.arrived.insert(job) {
+        self.world.count(if jobs.history.times_received(&job) == 1 {
             Counter::WaitersServed
         } else {
             Counter::JobsRepeated
@@ -202,7 +203,7 @@ impl Queue {
 
         let jobs = self.jobs.lock();
         let is_in_queue = |push: &Push| jobs.was_in_queue(push) && push.answered_at < pushed_before;
-        let waiting = jobs.owed.iter().find(|(_, push)| is_in_queue(push));
+        let waiting = jobs.history.missing().find(|(_, push)| is_in_queue(push));
         self.world.require(Invariant::PopsTimeOutOnlyWithoutJobs, waiting.is_none(), || {
             format!(
                 "BRPOP {} of {began:?} at {} says nil beside {waiting:?}",

@@ -1,10 +1,10 @@
 //! Publishes numbered messages at any node, and subscribes at every node.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::Duration;
 
 use oarlock_kernel::{Host, elapsed};
+use oarlock_messaging::{MessageOrder, Outcome, Subscription};
 use parking_lot::Mutex;
 
 use super::subscriber::{Heard, listen, ping, subscribe};
@@ -27,26 +27,16 @@ const PONG_MAX: Duration = secs(40);
 
 struct Messages {
     world: &'static World,
-    /// All that were sent, by their numbers.
-    sent: Mutex<Vec<Message>>,
+    sent: Mutex<oarlock_messaging::Messages>,
     /// The numbers of the messages on [`NEWS`], as each connection has got them.
     orders: Mutex<Vec<Vec<usize>>>,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Message {
-    sent_at: Duration,
-    answered_at: Option<Duration>,
-    is_refused: bool,
-}
-
-/// What one connection has got.
-struct Subscription {
+/// What one connection has received.
+struct Subscriber {
     node: Host,
-    /// When its first command was sent, and when its last one was confirmed.
-    asked_at: Duration,
-    since: Duration,
-    numbers: BTreeSet<usize>,
+    /// It lasts from the first of the connection's commands, and is confirmed with the last one.
+    subscription: Subscription,
     news: Vec<usize>,
 }
 
@@ -70,11 +60,7 @@ impl Messages {
     fn publish(&self) {
         let mut clients = Clients::new(self.world);
         while self.world.has_faults() {
-            let number = {
-                let mut sent = self.sent.lock();
-                sent.push(Message { sent_at: elapsed(), answered_at: None, is_refused: false });
-                sent.len() - 1
-            };
+            let number = self.sent.lock().record_sent(elapsed());
             let outcome = clients.any().ask(&match self.world.below(3) {
                 0 => format!("PUBLISH {NEWS} {number}"),
                 _ => format!("SPUBLISH {} {number}", self.world.pick(&TAGS)),
@@ -84,8 +70,11 @@ impl Messages {
                 note(format_args!("message {number}: {outcome:?}"));
             }
             let mut sent = self.sent.lock();
-            sent[number].answered_at = outcome.is_done().then(elapsed);
-            sent[number].is_refused = !outcome.may_be_done();
+            if outcome.is_done() {
+                sent.record_outcome(number, Outcome::Acknowledged(elapsed()));
+            } else if !outcome.may_be_done() {
+                sent.record_outcome(number, Outcome::Refused);
+            }
             drop(sent);
             self.world.pause(millis(1)..millis(150));
         }
@@ -94,8 +83,8 @@ impl Messages {
     fn subscribe_again_and_again(&self, node: Host, is_brief: bool) {
         let subscribe_once = || {
             let mut client = Client::new(self.world, node);
-            if let Some(subscription) = self.subscribe(&mut client) {
-                self.follow(&mut client, subscription, is_brief);
+            if let Some(subscriber) = self.subscribe(&mut client) {
+                self.follow(&mut client, subscriber, is_brief);
             }
         };
         thread::scope(|scope| {
@@ -111,28 +100,25 @@ impl Messages {
         });
     }
 
-    fn subscribe(&self, client: &mut Client) -> Option<Subscription> {
-        let mut subscription = Subscription {
-            node: client.node,
-            asked_at: elapsed(),
-            since: Duration::MAX,
-            numbers: BTreeSet::new(),
-            news: Vec::new(),
-        };
+    fn subscribe(&self, client: &mut Client) -> Option<Subscriber> {
+        let subscription = Subscription::new(elapsed());
+        let mut subscriber = Subscriber { node: client.node, subscription, news: Vec::new() };
         for (command, channels) in [("SSUBSCRIBE", &TAGS[..]), ("SUBSCRIBE", &[NEWS])] {
             for heard in subscribe(client, command, channels)? {
                 if let Heard::Message { channel, text } = heard {
-                    self.take(&mut subscription, &channel, &text);
+                    self.take(&mut subscriber, &channel, &text);
                 }
             }
         }
-        Some(Subscription { since: elapsed(), ..subscription })
+        subscriber.subscription.confirmed_at = elapsed();
+        Some(subscriber)
     }
 
     /// Listens until the connection ends, or until a last `PING` is answered. That is sent in the healed cluster,
     /// or at once if the subscription `is_brief`.
-    fn follow(&self, client: &mut Client, mut subscription: Subscription, is_brief: bool) {
-        let Subscription { node, since, .. } = subscription;
+    fn follow(&self, client: &mut Client, mut subscriber: Subscriber, is_brief: bool) {
+        let node = subscriber.node;
+        let since = subscriber.subscription.confirmed_at;
         // A subscriber that never pings gives its node no reason to catch up.
         let pings = self.world.permille(300);
         let mut pinged_at = None;
@@ -140,9 +126,9 @@ impl Messages {
 
         loop {
             match listen(client, millis(500)) {
-                Heard::Message { channel, text } => self.take(&mut subscription, &channel, &text),
+                Heard::Message { channel, text } => self.take(&mut subscriber, &channel, &text),
                 Heard::Pong => {
-                    self.check_gaps(&subscription, pinged_at.take().expect("a PING was sent"));
+                    self.check_gaps(&subscriber, pinged_at.take().expect("a PING was sent"));
                     if is_last_ping {
                         break;
                     }
@@ -159,7 +145,7 @@ impl Messages {
             let due = now.saturating_sub(DELAY_MAX);
             let may_wait = is_gateway(node) && !must_hide(self.world, node, due..now);
             if !self.world.is_delayed(node, since..now) && !may_wait {
-                self.check_gaps(&subscription, due);
+                self.check_gaps(&subscriber, due);
             }
             if let Some(at) = pinged_at.filter(|&at| now > at + PONG_MAX) {
                 let has_vanished =
@@ -179,60 +165,33 @@ impl Messages {
                 is_last_ping = is_over;
             }
         }
-        self.orders.lock().push(subscription.news);
+        self.orders.lock().push(subscriber.news);
     }
 
-    fn take(&self, subscription: &mut Subscription, channel: &str, text: &str) {
+    fn take(&self, subscriber: &mut Subscriber, channel: &str, text: &str) {
         let number: usize = text.parse().expect("only numbers are published");
-        let message = self.sent.lock()[number];
-        let is_new = subscription.numbers.insert(number);
-        self.world.require(
-            Invariant::SubscribersSeeOneOrder,
-            is_new && !message.is_refused,
-            || {
-                let how = if is_new { "although it was refused" } else { "twice" };
-                format!(
-                    "{} has sent {number} on {channel} {how}: {message:?}",
-                    name_of(subscription.node)
-                )
-            },
-        );
-        let is_old = message.answered_at.is_some_and(|at| at < subscription.asked_at);
-        self.world.require(Invariant::SubscribersSeeOneOrder, !is_old, || {
-            let Subscription { node, asked_at, .. } = subscription;
-            format!(
-                "a subscriber of {asked_at:?} at {} has got {number}: {message:?}",
-                name_of(*node)
-            )
+        let result = self.sent.lock().check_received(&mut subscriber.subscription, number);
+        self.world.require(Invariant::SubscribersSeeOneOrder, result.is_ok(), || {
+            format!("on {channel} at {}: {}", name_of(subscriber.node), result.unwrap_err())
         });
-        subscription.news.extend((channel == NEWS).then_some(number));
+        subscriber.news.extend((channel == NEWS).then_some(number));
         self.world.count(Counter::MessagesHeard);
     }
 
-    /// The subscription must have each of its messages that was answered before `time`.
-    fn check_gaps(&self, subscription: &Subscription, time: Duration) {
-        let sent = self.sent.lock();
-        let is_due = |message: &Message| {
-            message.sent_at > subscription.since && message.answered_at.is_some_and(|at| at < time)
-        };
-        let mut due = sent.iter().enumerate().filter(|(_, message)| is_due(message));
-        let missed = due.find(|(number, _)| !subscription.numbers.contains(number));
-        self.world.require(Invariant::SubscribersMissNothing, missed.is_none(), || {
-            let Subscription { node, since, .. } = subscription;
-            format!("the subscriber at {} since {since:?} lacks {missed:?}", name_of(*node))
+    /// The subscriber must have each of its messages that was acknowledged before `time`.
+    fn check_gaps(&self, subscriber: &Subscriber, time: Duration) {
+        let result = self.sent.lock().check_no_gap(&subscriber.subscription, time);
+        self.world.require(Invariant::SubscribersMissNothing, result.is_ok(), || {
+            format!("at {}: {}", name_of(subscriber.node), result.unwrap_err())
         });
     }
 
-    /// No message may be followed by two different ones, since each connection has a part of one sequence.
     fn check_orders(&self) {
-        let mut successors = BTreeMap::new();
-        for order in self.orders.lock().iter() {
-            for pair in order.windows(2) {
-                let known = *successors.entry(pair[0]).or_insert(pair[1]);
-                self.world.require(Invariant::SubscribersSeeOneOrder, known == pair[1], || {
-                    format!("{} is followed by {known}, and elsewhere by {}", pair[0], pair[1])
-                });
-            }
+        let mut order = MessageOrder::default();
+        for numbers in self.orders.lock().iter() {
+            let result = order.check(numbers);
+            self.world
+                .require(Invariant::SubscribersSeeOneOrder, result.is_ok(), || result.unwrap_err());
         }
     }
 }
