@@ -1,3 +1,5 @@
+//! The clusters, the load and the baselines that the parts measure with.
+
 pub(crate) mod callgrind;
 pub(crate) mod delay_proxy;
 pub(crate) mod gateway;

@@ -37,7 +37,7 @@ pub(crate) use repair::repair_on;
 pub use salvage::Salvage as Remains;
 pub use salvage::{Repaired, Salvage};
 pub use scratch::Scratch;
-pub use snapshot::{SnapshotReport, inspect_snapshot, newest_snapshot_bytes, snapshot_bytes_in};
+pub use snapshot::{SnapshotReport, inspect_snapshot, snapshot_bytes_in};
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub use verify::verify_simulated;

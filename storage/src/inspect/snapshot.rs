@@ -41,17 +41,6 @@ pub fn inspect_snapshot(path: &Path) -> Result<SnapshotReport, StorageError> {
     check_file(&files, &name.unwrap_or_default())
 }
 
-/// The size of the newest snapshot in `dir`: of its file, and of the files that it builds on.
-#[doc(hidden)]
-pub fn newest_snapshot_bytes(dir: &Path) -> Result<u64, StorageError> {
-    let files = Files::new(Arc::new(RealFs), dir);
-    let names = files.list()?;
-    let newest = names.iter().filter_map(|name| snapshot::id_of(name)).max_by_key(|id| id.index);
-    let parts = newest.map(|id| snapshot::files_of(&files, id)).transpose()?.flatten();
-    let len = |part| files.open(&snapshot::name(part), crate::fs::OpenMode::Read)?.len();
-    parts.into_iter().flatten().map(len).sum()
-}
-
 /// The length of all files of snapshots in `dir`, also of those that are being written.
 #[doc(hidden)]
 pub fn snapshot_bytes_in(dir: &Path) -> u64 {

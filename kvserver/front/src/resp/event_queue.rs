@@ -106,7 +106,7 @@ pub(super) struct AnsweredBatch {
     pub(super) submitted_at: Instant,
     /// The room that was set aside for the answers, in bytes.
     pub(super) charge: Charge,
-    /// Identifies the write for the benchmark that times a write's stages.
+    /// Identifies the write in the timings that the feature `stages` records.
     pub(super) write: stages::Answering,
     /// In the order of their operations in the request.
     pub(super) parts: Vec<BatchPart>,

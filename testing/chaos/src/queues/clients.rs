@@ -48,7 +48,7 @@ pub(super) struct Subscriber {
     pub(super) received: Vec<usize>,
 }
 
-/// The time, as the checker takes it.
+/// The current time, in the form that the checker expects.
 fn now() -> Duration {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     START.elapsed()
