@@ -85,6 +85,11 @@ pub fn set_latency(latency: Range<Duration>) {
     call().kernel().network.latency = latency;
 }
 
+/// Sets how many bytes a socket accepts for sending before its peer reads them. This applies to new sockets.
+pub fn set_send_buffer_bytes(bytes: usize) {
+    call().kernel().network.send_buffer_bytes = bytes;
+}
+
 impl Host {
     /// The host of the current thread, or `None` if the thread is not simulated.
     pub fn current() -> Option<Self> {

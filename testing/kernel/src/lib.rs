@@ -55,6 +55,9 @@ mod tcp;
 mod tests;
 mod turn;
 
-pub use control::{cut, elapsed, fingerprint, mend, run, set_latency, switches, true_wall_time};
+pub use control::{
+    cut, elapsed, fingerprint, mend, run, set_latency, set_send_buffer_bytes, switches,
+    true_wall_time,
+};
 pub use disk::Disk;
 pub use host::Host;

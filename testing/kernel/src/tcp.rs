@@ -19,7 +19,7 @@ use crate::scheduler::{ObjectId, Scheduler, Timer};
 /// The value of `errno` after a call that failed.
 pub(crate) type Errno = c_int;
 
-/// The capacity of each socket's buffer for sending, and of that for receiving.
+/// The capacity of each socket's buffer for receiving, and by default also of that for sending.
 const BUFFER_BYTES: usize = 128 << 10;
 const FIRST_RETRANSMISSION: Duration = Duration::from_millis(200);
 /// A connection without `TCP_USER_TIMEOUT` breaks when nothing was acknowledged for this long.
@@ -88,6 +88,7 @@ pub(crate) struct Socket {
     pub(crate) local: Option<SocketAddrV4>,
     pub(crate) error: Option<Errno>,
     host: Host,
+    send_buffer_bytes: usize,
     peer: Option<SocketAddrV4>,
     state: State,
     sending: Sending,
@@ -133,7 +134,7 @@ impl Socket {
             State::Listening(pending) => flag(!pending.is_empty(), libc::EPOLLIN),
             State::Connecting => 0,
             State::Connected(_) => {
-                let has_room = self.sending.bytes.len() < BUFFER_BYTES;
+                let has_room = self.sending.bytes.len() < self.send_buffer_bytes;
                 flag(!self.received.is_empty(), libc::EPOLLIN)
                     | flag(self.is_at_end, ended)
                     | flag(has_room || self.sending.is_shut, libc::EPOLLOUT)
@@ -146,6 +147,8 @@ impl Socket {
 
 pub(crate) struct Network {
     pub(crate) latency: Range<Duration>,
+    /// The capacity for sending that new sockets get.
+    pub(crate) send_buffer_bytes: usize,
     /// The sockets whose readiness may have changed, until the kernel has woken their waiters.
     pub(crate) changed: Vec<ObjectId>,
     /// Each pair has its lower host first.
@@ -159,6 +162,7 @@ impl Default for Network {
     fn default() -> Self {
         Self {
             latency: Duration::from_micros(50)..Duration::from_micros(400),
+            send_buffer_bytes: BUFFER_BYTES,
             changed: Vec::new(),
             cut_links: BTreeSet::new(),
             sockets: BTreeMap::new(),
@@ -189,7 +193,8 @@ impl Network {
 
     pub(crate) fn open(&mut self, id: ObjectId, host: Host, is_datagram: bool) {
         let state = if is_datagram { State::Datagram } else { State::New };
-        self.sockets.insert(id, Socket { host, state, ..Socket::default() });
+        let send_buffer_bytes = self.send_buffer_bytes;
+        self.sockets.insert(id, Socket { host, send_buffer_bytes, state, ..Socket::default() });
     }
 
     pub(crate) fn bind(&mut self, id: ObjectId, mut address: SocketAddrV4) -> Result<(), Errno> {
@@ -259,7 +264,7 @@ impl Network {
             return Err(EPIPE);
         }
 
-        let count = bytes.len().min(BUFFER_BYTES - socket.sending.bytes.len());
+        let count = bytes.len().min(socket.send_buffer_bytes - socket.sending.bytes.len());
         if count == 0 && !bytes.is_empty() {
             return Err(EAGAIN);
         }
@@ -430,7 +435,15 @@ impl Network {
 
         let remote = scheduler.new_number();
         let state = State::Connected(id);
-        let socket = Socket { host, local: peer, peer: local, state, ..Socket::default() };
+        let send_buffer_bytes = self.send_buffer_bytes;
+        let socket = Socket {
+            host,
+            local: peer,
+            peer: local,
+            state,
+            send_buffer_bytes,
+            ..Socket::default()
+        };
         self.sockets.insert(remote, socket);
         self.socket(id).state = State::Connected(remote);
         if let State::Listening(pending) = &mut self.socket(listener).state {

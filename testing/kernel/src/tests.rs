@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
-use rustix::event::{EventfdFlags, Timespec, eventfd};
+use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use socket2::SockRef;
 
 use crate::{Host, cut, elapsed, fingerprint, mend, run};
@@ -330,5 +330,21 @@ fn a_disk_has_the_room_and_the_speed_that_it_was_given() {
 
         File::create(path("slow")).unwrap().sync_all().unwrap();
         assert_eq!(elapsed().as_secs(), 10);
+    });
+}
+
+/// `rustix` implements `poll` with `ppoll`. The real function would report a simulated socket as invalid, which a
+/// caller takes for ready.
+#[test]
+fn poll_reports_a_hang_up_only_after_the_peer_has_closed() {
+    own_process!();
+    on_both(|one, other| {
+        let has_hung_up = |seconds| {
+            let timeout = Timespec { tv_sec: seconds, tv_nsec: 0 };
+            poll(&mut [PollFd::new(&other, PollFlags::RDHUP)], Some(&timeout)).unwrap() == 1
+        };
+        assert!(!has_hung_up(0));
+        one.shutdown(Shutdown::Write).unwrap();
+        assert!(has_hung_up(60));
     });
 }

@@ -1,4 +1,4 @@
-//! `epoll`, `eventfd` and `poll`.
+//! `epoll`, `eventfd`, `poll` and `ppoll`.
 
 use std::collections::BTreeMap;
 use std::ffi::c_int;
@@ -7,8 +7,10 @@ use std::time::Duration;
 use libc::{epoll_event, pollfd};
 
 use super::replace;
+use super::time::duration_at;
 use crate::descriptors::{Watch, is_simulated};
 use crate::scheduler::Signal;
+use crate::tcp::Errno;
 use crate::turn::Call;
 
 pub(super) fn open_eventfd(call: &Call) -> c_int {
@@ -20,6 +22,29 @@ pub(super) fn open_eventfd(call: &Call) -> c_int {
 /// A negative number stands for no time-out.
 fn deadline_in_millis(call: &Call, millis: c_int) -> Option<Duration> {
     call.deadline_in(u64::try_from(millis).ok().map(Duration::from_millis))
+}
+
+unsafe fn poll_socket(
+    call: &Call,
+    entries: *mut pollfd,
+    count: libc::nfds_t,
+    deadline: Option<Duration>,
+) -> Result<c_int, Errno> {
+    assert_eq!(count, 1, "`poll` is simulated for one socket only");
+    // SAFETY: the caller has `count` entries there.
+    let entry = unsafe { &mut *entries };
+    let socket = call.kernel().socket_id(entry.fd)?;
+
+    // The flags of `poll` have the values of those of `epoll`.
+    loop {
+        let kernel = call.kernel();
+        let flags = kernel.descriptors.ready_flags(socket, entry.events.into(), &kernel.network);
+        drop(kernel);
+        entry.revents = flags as i16;
+        if flags != 0 || !call.wait(Signal::Object(socket), deadline) {
+            return Ok((flags != 0).into());
+        }
+    }
 }
 
 replace! {
@@ -86,22 +111,15 @@ replace! {
     }
 
     fn poll(entries: *mut pollfd, count: libc::nfds_t, millis: c_int) -> c_int,
-    |call, _| {
-        assert_eq!(count, 1, "`poll` is simulated for one socket only");
-        // SAFETY: see the parent module.
-        let entry = unsafe { &mut *entries };
-        let socket = call.kernel().socket_id(entry.fd)?;
-        let deadline = deadline_in_millis(call, millis);
+    // SAFETY: see the parent module.
+    |call, _| unsafe { poll_socket(call, entries, count, deadline_in_millis(call, millis)) }
 
-        // The flags of `poll` have the values of those of `epoll`.
-        loop {
-            let kernel = call.kernel();
-            let flags = kernel.descriptors.ready_flags(socket, entry.events.into(), &kernel.network);
-            drop(kernel);
-            entry.revents = flags as i16;
-            if flags != 0 || !call.wait(Signal::Object(socket), deadline) {
-                return Ok((flags != 0).into());
-            }
-        }
-    }
+    fn ppoll(
+        entries: *mut pollfd,
+        count: libc::nfds_t,
+        timeout: *const libc::timespec,
+        signals: *const libc::sigset_t
+    ) -> c_int,
+    // SAFETY: see the parent module.
+    |call, _| unsafe { poll_socket(call, entries, count, call.deadline_in(duration_at(timeout))) }
 }
