@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use oarlock_rpc::Completion;
+use oarlock_rpc_core::Completion;
 
 use crate::fate::Fate;
 use crate::message::{CallId, NewCall, Request};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Receiver;
-use oarlock_rpc::ReplySlot;
+use oarlock_rpc_core::ReplySlot;
 
 use crate::calls::{Action, Calls};
 use crate::message::{CallId, Message, Request};

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_rpc::{Completion, End, Method};
+use oarlock_rpc_core::{Completion, End, Method};
 
 use crate::message::Message;
 use crate::state::Shared;

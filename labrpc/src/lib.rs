@@ -5,8 +5,8 @@
 //!
 //! - A **client end** ([`ClientEnd`]) makes calls. It has a name, is connected *once* to the name of
 //!   a server, and is **disabled** at first. Disabling an end cuts one direction between two peers.
-//! - A **server** is a [`Service`](oarlock_rpc::Service) under a name; a
-//!   [`Router`](oarlock_rpc::Router) puts several services behind one name. A restarted peer takes
+//! - A **server** is a [`Service`](oarlock_rpc_core::Service) under a name; a
+//!   [`Router`](oarlock_rpc_core::Router) puts several services behind one name. A restarted peer takes
 //!   over the name, and from then on the old server's replies are lost.
 //!
 //! # Faults
@@ -33,7 +33,7 @@
 //! 1. The client end draws the call's fate, and sends the request into the network's channel.
 //! 2. The delivery thread holds the request for its delay, and then gives it to the server's handler.
 //!    A handler gets a worker thread, which it may block for any time. Only the handlers of a
-//!    [prompt](oarlock_rpc::Service::is_prompt) service run on the delivery thread itself.
+//!    [prompt](oarlock_rpc_core::Service::is_prompt) service run on the delivery thread itself.
 //! 3. The handler, or any thread later, fills the reply slot. That sends the reply into the channel.
 //! 4. The delivery thread holds the reply for its delay, and then runs the caller's completion, which
 //!    must not block. Handlers and completions must not rely on any order.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_rpc::{Completion, Method};
+use oarlock_rpc_core::{Completion, Method};
 
 use crate::fate::Fate;
 use crate::topology::{EndId, Server};

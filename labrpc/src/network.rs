@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread;
 
 use crossbeam_channel::unbounded;
-use oarlock_rpc::Service;
+use oarlock_rpc_core::Service;
 use oarlock_sync::threads::Thread;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -93,7 +93,7 @@ impl Network {
     /// Adds a server, which replaces any earlier server of that name.
     ///
     /// The same service added again counts as a restarted server, whose request count begins at 0.
-    /// A [`Router`](oarlock_rpc::Router) puts several services behind one name.
+    /// A [`Router`](oarlock_rpc_core::Router) puts several services behind one name.
     pub fn add_server(&self, name: impl fmt::Display, service: Arc<dyn Service>) {
         self.change_topology(|topology| topology.add_server(name.to_string(), service));
     }

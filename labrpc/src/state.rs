@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crossbeam_channel::Sender;
-use oarlock_rpc::{Completion, Method};
+use oarlock_rpc_core::{Completion, Method};
 use oarlock_sync::random::SplitMix64;
 use parking_lot::Mutex;
 

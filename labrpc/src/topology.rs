@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use oarlock_rpc::Service;
+use oarlock_rpc_core::Service;
 
 /// Identifies a client end within its network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

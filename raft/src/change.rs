@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oarlock_rpc::codec::Wire;
+use oarlock_rpc_core::codec::Wire;
 use serde::{Deserialize, Serialize};
 
 use crate::configuration::{ADDRESS_BYTES_MAX, Configuration, MEMBERS_MAX};

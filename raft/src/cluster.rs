@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use oarlock_rpc::End;
+use oarlock_rpc_core::End;
 
 use crate::configuration::Configuration;
 use crate::types::PeerId;

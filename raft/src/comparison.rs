@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oarlock_rpc::codec::Wire;
+use oarlock_rpc_core::codec::Wire;
 use serde::{Deserialize, Serialize};
 
 use crate::configuration::Configuration;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use oarlock_rpc::codec::{self, CodecError, Wire};
+use oarlock_rpc_core::codec::{self, CodecError, Wire};
 use oarlock_storage::{Entry, EntryId, SnapshotMeta, StorageId};
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 
 use std::any::Any;
 
-use oarlock_rpc::codec::CodecError;
+use oarlock_rpc_core::codec::CodecError;
 use oarlock_storage::EntryId;
 
 use crate::types::PeerId;

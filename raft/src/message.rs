@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use oarlock_rpc::Method;
-use oarlock_rpc::codec::{CodecError, Wire};
+use oarlock_rpc_core::Method;
+use oarlock_rpc_core::codec::{CodecError, Wire};
 use serde::{Deserialize, Serialize};
 
 use crate::configuration::Configuration;
@@ -203,7 +203,7 @@ pub(crate) struct InstallSnapshotReply {
 impl Wire for RequestVoteArgs {}
 impl Wire for RequestVoteReply {}
 impl Wire for AppendEntriesArgs {
-    const MAX_BYTES: usize = oarlock_rpc::codec::MAX_BYTES;
+    const MAX_BYTES: usize = oarlock_rpc_core::codec::MAX_BYTES;
 
     fn len_hint(&self) -> usize {
         /// An upper estimate for the fixed fields of one entry, and for those of the message.
@@ -218,7 +218,7 @@ impl Wire for TimeoutNowArgs {}
 impl Wire for TimeoutNowReply {}
 impl Wire for AppliedReply {}
 impl Wire for InstallSnapshotArgs {
-    const MAX_BYTES: usize = oarlock_rpc::codec::MAX_BYTES;
+    const MAX_BYTES: usize = oarlock_rpc_core::codec::MAX_BYTES;
 }
 
 impl Wire for InstallSnapshotReply {}

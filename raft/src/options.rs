@@ -77,7 +77,7 @@ pub struct Options {
     /// Default: 512 KiB.
     pub snapshot_chunk_bytes: usize,
     /// The largest command, in bytes. The command type's own limit applies as well:
-    /// [`Wire::MAX_BYTES`](oarlock_rpc::codec::Wire::MAX_BYTES), which is 1 MiB unless the type
+    /// [`Wire::MAX_BYTES`](oarlock_rpc_core::codec::Wire::MAX_BYTES), which is 1 MiB unless the type
     /// raises it.
     /// Default: 8 MiB.
     pub command_bytes_max: usize,

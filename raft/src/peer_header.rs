@@ -6,7 +6,7 @@
 //!
 //! On the wire the header comes after the message, as its last [`PeerHeader::BYTES`] bytes.
 
-use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc_core::codec::{self, Wire};
 use oarlock_storage::StorageId;
 use serde::{Deserialize, Serialize};
 

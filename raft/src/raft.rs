@@ -17,8 +17,8 @@ use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
-use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{End, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc_core::codec::{self, Wire};
+use oarlock_rpc_core::{End, ReplySlot, Service, UnknownMethod};
 use oarlock_storage::{Payload, Persister, Recovered, SnapshotStage};
 use oarlock_sync::threads::ThreadSupervisor;
 

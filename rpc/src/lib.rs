@@ -14,20 +14,14 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
-mod call;
-mod denial;
-#[cfg(all(test, feature = "interleavings"))]
-mod interleavings;
-mod promise;
-mod reception;
-mod router;
 pub mod tcp;
 
-pub use call::{Call, Completion, End, Lane, Method, ReplySlot, Service, UnknownMethod};
-pub use denial::Denial;
 #[doc(inline)]
 pub use oarlock_codec as codec;
-pub use promise::{Awaited, Promise, promise};
+#[doc(inline)]
+pub use oarlock_rpc_core::{
+    Awaited, Call, Completion, Denial, End, Lane, Method, Promise, ReplySlot, Router, Service,
+    UnknownMethod, promise,
+};
 #[doc(hidden)]
-pub use reception::{Reception, ReceptionWatcher};
-pub use router::Router;
+pub use oarlock_rpc_core::{Reception, ReceptionWatcher};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use oarlock_rpc::{Call, Method, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc_core::{Call, Method, ReplySlot, Service, UnknownMethod};
 
 use super::*;
 use crate::fate::Faults;

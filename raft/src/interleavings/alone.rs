@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use oarlock_rpc::promise;
+use oarlock_rpc_core::promise;
 use oarlock_sync::model::explore;
 use oarlock_sync::thread;
 

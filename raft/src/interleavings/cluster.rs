@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use oarlock_rpc::{Completion, End, Method, Service};
+use oarlock_rpc_core::{Completion, End, Method, Service};
 use oarlock_sync::model::{self, explore};
 use oarlock_sync::thread;
 
@@ -92,7 +92,7 @@ pub(super) fn callers() {
 /// The same without hand-offs: the callers write the log, and read the state themselves.
 fn callers_without_hand_offs() {
     callers_of(Pair::start(|platter| Disk::slow(platter).instant()), |leader| {
-        let (promise, seen) = oarlock_rpc::promise();
+        let (promise, seen) = oarlock_rpc_core::promise();
         leader.read_shortly_with(|list| Some(list.items()), List::items, |it| promise.keep(it));
         seen.wait().expect("every read is answered")
     });

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use oarlock_rpc::codec::Wire;
-use oarlock_rpc::{Awaited, Completion, End, Method, codec, promise};
+use oarlock_rpc_core::codec::Wire;
+use oarlock_rpc_core::{Awaited, Completion, End, Method, codec, promise};
 use oarlock_sync::model::{deadlines_come_early, explore};
 use oarlock_sync::thread;
 

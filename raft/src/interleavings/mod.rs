@@ -18,7 +18,7 @@ mod snapshots;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use oarlock_rpc::codec::Wire;
+use oarlock_rpc_core::codec::Wire;
 use oarlock_sync::model;
 use serde::{Deserialize, Serialize};
 

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use oarlock_rpc::{Promise, promise};
+use oarlock_rpc_core::{Promise, promise};
 use oarlock_sync::model::{self, explore};
 use oarlock_sync::thread;
 

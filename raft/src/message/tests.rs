@@ -2,7 +2,7 @@
 
 mod fuzz;
 
-use oarlock_rpc::codec::assert_encoded;
+use oarlock_rpc_core::codec::assert_encoded;
 use oarlock_storage::StorageId;
 
 use super::*;

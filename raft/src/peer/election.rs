@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_rpc::{Completion, codec};
+use oarlock_rpc_core::{Completion, codec};
 
 use super::replication::call;
 use crate::error::Stopped;

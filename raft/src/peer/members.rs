@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use oarlock_rpc::End;
+use oarlock_rpc_core::End;
 
 use super::change_log::ChangeLog;
 use crate::cluster::Connect;

@@ -42,8 +42,8 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use oarlock_rpc::ReplySlot;
-use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc_core::ReplySlot;
+use oarlock_rpc_core::codec::{self, Wire};
 use oarlock_sync::stages::{self, Stage};
 use oarlock_sync::threads::{LossHandler, LostThread, Panic, Thread, ThreadSupervisor};
 use oarlock_sync::{Condvar, Mutex, MutexGuard};

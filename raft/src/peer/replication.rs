@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{Completion, End, Method};
+use oarlock_rpc_core::codec::{self, Wire};
+use oarlock_rpc_core::{Completion, End, Method};
 use oarlock_sync::MutexGuard;
 
 use super::senders::Outbound;

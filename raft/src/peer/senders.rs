@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_rpc::End;
+use oarlock_rpc_core::End;
 
 use crate::cluster::Peers;
 use crate::rules::{Due, Outgoing, Rules};

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use oarlock_rpc::codec;
+use oarlock_rpc_core::codec;
 use oarlock_storage::{SnapshotStage, SnapshotWriter, StagedSnapshot};
 
 use crate::error::{self, SnapshotError};

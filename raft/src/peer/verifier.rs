@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use oarlock_rpc::Completion;
-use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc_core::Completion;
+use oarlock_rpc_core::codec::{self, Wire};
 use oarlock_storage::Scrubber;
 
 use super::jobs::TakenView;

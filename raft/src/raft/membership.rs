@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use oarlock_rpc::End;
+use oarlock_rpc_core::End;
 
 use crate::change::{Change, ChangeError, ChangeState};
 use crate::cluster::Peers;

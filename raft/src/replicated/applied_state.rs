@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use oarlock_rpc::codec::{self, CodecError};
+use oarlock_rpc_core::codec::{self, CodecError};
 use oarlock_storage::Recovered;
 use oarlock_sync::stages;
 

@@ -28,7 +28,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Sender, unbounded};
-use oarlock_rpc::Service;
+use oarlock_rpc_core::Service;
 use oarlock_storage::Persister;
 use oarlock_sync::Mutex;
 use oarlock_sync::deadline_in;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use oarlock_rpc::{Awaited, promise};
+use oarlock_rpc_core::{Awaited, promise};
 
 use super::{Replicated, deadline_in};
 use crate::error::ReadError;

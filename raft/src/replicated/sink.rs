@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_channel::Receiver;
-use oarlock_rpc::codec;
+use oarlock_rpc_core::codec;
 use oarlock_sync::large_work;
 
 use crate::comparison::{Outcome, Round};

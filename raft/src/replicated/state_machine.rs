@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::ops::Range;
 use std::sync::Arc;
 
-use oarlock_rpc::codec::{self, CodecError, Wire};
+use oarlock_rpc_core::codec::{self, CodecError, Wire};
 use oarlock_storage::{PartMerge, Payload, Spill};
 
 use crate::digest::StateView;

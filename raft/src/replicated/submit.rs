@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_rpc::codec::{self, CodecError};
-use oarlock_rpc::promise;
+use oarlock_rpc_core::codec::{self, CodecError};
+use oarlock_rpc_core::promise;
 use oarlock_storage::Payload;
 use oarlock_sync::stages;
 

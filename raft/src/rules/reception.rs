@@ -14,7 +14,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use oarlock_rpc::Reception;
+use oarlock_rpc_core::Reception;
 
 use super::{HealthIssue, Rules};
 use crate::types::PeerId;

@@ -13,7 +13,7 @@
 
 use std::time::{Duration, Instant};
 
-use oarlock_rpc::codec;
+use oarlock_rpc_core::codec;
 
 use super::state::verification::Collection;
 use super::{Due, Role, Rules};

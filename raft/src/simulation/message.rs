@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc_core::codec::{self, Wire};
 
 use super::Sent;
 use crate::message::{

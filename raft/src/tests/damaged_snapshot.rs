@@ -21,7 +21,7 @@ fn reason<'a, M: StateMachine>(peers: impl Fn() -> Vec<&'a Replicated<M>>) -> St
             return stopped.to_string();
         }
         assert!(Instant::now() < deadline, "no peer has stopped within 10 s");
-        std::thread::yield_now();
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 
@@ -99,7 +99,9 @@ fn a_peer_whose_state_is_damaged_stops_instead_of_writing_it_down() {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while writer.raft().stopped().is_none() && Instant::now() < deadline {
-                drop(writer.submit(&Add(1)));
+                if writer.submit(&Add(1)).is_err() {
+                    std::thread::sleep(Duration::from_millis(1));
+                }
             }
         });
         let why = reason(|| vec![&peer]);

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use oarlock_rpc::{Completion, codec};
+use oarlock_rpc_core::{Completion, codec};
 use oarlock_storage::{Entry, MemoryRoom, Persister};
 
 use crate::message::{APPEND_ENTRIES, AppendEntriesArgs, AppendEntriesReply, AppendOutcome};
@@ -20,7 +20,7 @@ fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !is_so() {
         assert!(Instant::now() < deadline, "{what}: not within {PATIENCE:?}");
-        std::thread::yield_now();
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 

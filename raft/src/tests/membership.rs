@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use oarlock_rpc::{Completion, End, Method};
+use oarlock_rpc_core::{Completion, End, Method};
 use oarlock_storage::MemoryPersister;
 use parking_lot::Mutex;
 
@@ -36,7 +36,7 @@ fn change(cluster: &Cluster, change: &Change) -> Configuration {
             Err(error) => panic!("{change:?}: {error}"),
         }
         assert!(Instant::now() < deadline, "{change:?} takes longer than {PATIENCE:?}");
-        std::thread::yield_now();
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 
@@ -71,6 +71,9 @@ fn a_cluster_of_three_grows_to_five_and_shrinks_to_three_others_under_load() {
                 while !over.load(Ordering::SeqCst) {
                     let counted = add_at_anybody(&cluster).is_some();
                     answered.fetch_add(u64::from(counted), Ordering::SeqCst);
+                    if !counted {
+                        std::thread::sleep(Duration::from_millis(1));
+                    }
                 }
             });
         }
@@ -81,7 +84,7 @@ fn a_cluster_of_three_grows_to_five_and_shrinks_to_three_others_under_load() {
             let deadline = Instant::now() + PATIENCE;
             while answered.load(Ordering::SeqCst) < before + 20 {
                 assert!(Instant::now() < deadline, "no more than {before} are answered");
-                std::thread::yield_now();
+                std::thread::sleep(Duration::from_millis(1));
             }
         };
         some_more_are_answered();
@@ -173,7 +176,7 @@ fn a_change_that_would_leave_no_majority_is_refused() {
     // The leader counts the dead peer as reachable until it has been silent for a while.
     while cluster.peers[&leader].status().peers.iter().all(|p| p.last_contact.as_millis() < 600) {
         assert!(Instant::now() < deadline, "the dead peer is silent");
-        std::thread::yield_now();
+        std::thread::sleep(Duration::from_millis(1));
     }
 
     let error = cluster.peers[&leader].change_membership(&without, PATIENCE);

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
 
-use oarlock_rpc::codec::CodecError;
+use oarlock_rpc_core::codec::CodecError;
 use oarlock_storage::{DiskOptions, DiskPersister, Payload};
 use oarlock_sync::large_work;
 

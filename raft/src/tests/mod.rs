@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use oarlock_rpc::codec::Wire;
-use oarlock_rpc::{Completion, End, Method, Service};
+use oarlock_rpc_core::codec::Wire;
+use oarlock_rpc_core::{Completion, End, Method, Service};
 use oarlock_storage::{MemoryPersister, Persister};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
@@ -190,7 +190,7 @@ impl Cluster {
                 }
             }
             assert!(Instant::now() < deadline, "no leader in 10 s");
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_millis(1));
         }
     }
 
@@ -205,7 +205,7 @@ impl Cluster {
                 return peer.status().id;
             }
             assert!(Instant::now() < deadline, "no leader within 10 s");
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_millis(1));
         }
     }
 
@@ -215,7 +215,7 @@ impl Cluster {
         let commit = self.peers.values().map(|p| p.status().commit_index).max().expect("peers");
         while self.peers.values().any(|peer| peer.status().last_applied < commit) {
             assert!(Instant::now() < deadline, "peers have not caught up after 10 s");
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_millis(1));
         }
     }
 }
@@ -255,7 +255,7 @@ fn a_member_that_cannot_be_reached_at_first_is_tried_again() {
     let deadline = Instant::now() + Duration::from_secs(10);
     while peers.iter().all(|peer| peer.submit(&Add(1)).is_err()) {
         assert!(Instant::now() < deadline, "no leader within 10 s");
-        std::thread::yield_now();
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 
@@ -325,7 +325,7 @@ fn a_peer_that_slept_through_the_log_gets_a_snapshot() {
     let deadline = Instant::now() + Duration::from_secs(10);
     while cluster.disks[&sleeper].raft_state_bytes() >= before + 4000 {
         assert!(Instant::now() < deadline, "its log stays long: {status:?}");
-        std::thread::yield_now();
+        std::thread::sleep(Duration::from_millis(1));
     }
     assert_eq!(cluster.add(0), 501);
 }
@@ -381,7 +381,7 @@ fn a_killed_peer_fails_its_waiting_callers() {
     let waiter = std::thread::spawn(move || peer.submit(&Add(1)));
     while cluster.peers[&leader].status().last_index == cluster.peers[&leader].status().commit_index
     {
-        std::thread::yield_now();
+        std::thread::sleep(Duration::from_millis(1));
     }
 
     cluster.kill(leader);

@@ -3,7 +3,7 @@
 
 use std::fmt::Debug;
 
-use oarlock_rpc::codec;
+use oarlock_rpc_core::codec;
 use oarlock_storage::Entry;
 use proptest::prelude::*;
 

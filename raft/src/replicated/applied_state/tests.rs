@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
-use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc_core::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
 
 use super::*;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, unbounded};
-use oarlock_rpc::codec::Wire;
+use oarlock_rpc_core::codec::Wire;
 use oarlock_storage::MemoryPersister;
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 //! The latest configuration in the log is in force, committed or not. If its entry is truncated,
 //! the previous configuration is in force again (section 6).
 
-use oarlock_rpc::codec::CodecError;
+use oarlock_rpc_core::codec::CodecError;
 
 use crate::configuration::Configuration;
 use crate::mistake;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use oarlock_rpc::Reception;
+use oarlock_rpc_core::Reception;
 use oarlock_storage::StorageId;
 
 use crate::peer_header::{LastAcknowledged, VoterSet};

@@ -98,7 +98,7 @@ impl State {
         let is_connected = matches!(self.phase, Phase::Connected(_));
         let mut next = None;
         for (&id, call) in self.calls.range_mut(self.overdue_through.map_or(0, |id| id + 1)..) {
-            if call.deadline > now || !call.done.is_patient || !is_connected {
+            if call.deadline > now || !call.done.is_patient() || !is_connected {
                 next = Some((call.deadline, id));
                 break;
             }

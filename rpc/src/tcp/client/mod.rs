@@ -86,7 +86,7 @@ impl TcpEnd {
 
     fn start_as(&self, kind: CallKind, method: Method, args: &[u8], done: Completion) {
         let len = args.len();
-        if len > MAX_BYTES && !done.is_patient {
+        if len > MAX_BYTES && !done.is_patient() {
             log::error!(target: "NETW", "a call of {method} has {len} bytes, more than the {MAX_BYTES} allowed");
             return done.complete(None);
         }

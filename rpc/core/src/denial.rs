@@ -25,14 +25,16 @@ impl Denial {
     }
 
     /// The denial of a call by the server at `address`.
-    pub(crate) fn of_call(address: &str, why: &str) -> Self {
+    #[doc(hidden)]
+    pub fn of_call(address: &str, why: &str) -> Self {
         // The text comes from the remote, and goes to a terminal or a log.
         let why = why.replace(char::is_control, " ");
         Self::new(format!("{address}: {why}"))
     }
 
     /// The denial of the connection to `address`.
-    pub(crate) fn of_connection(address: &str, why: &str) -> Self {
+    #[doc(hidden)]
+    pub fn of_connection(address: &str, why: &str) -> Self {
         Self { is_of_connection: true, ..Self::of_call(address, why) }
     }
 }

@@ -106,7 +106,7 @@ pub trait End: Send + Sync + 'static {
 /// It runs exactly once. If the completion is dropped unused, the callback gets `None`.
 pub struct Completion {
     callback: Option<Callback>,
-    pub(crate) is_patient: bool,
+    is_patient: bool,
 }
 
 type Callback = Box<dyn FnOnce(Verdict) + Send>;
@@ -140,6 +140,12 @@ impl Completion {
     pub fn patient(mut self) -> Self {
         self.is_patient = true;
         self
+    }
+
+    /// Whether the call was made [patient](Self::patient).
+    #[doc(hidden)]
+    pub fn is_patient(&self) -> bool {
+        self.is_patient
     }
 
     /// Delivers the reply.
