@@ -86,7 +86,7 @@ mod tests {
         release
     }
 
-    #[test]
+    #[virtual_time::test]
     fn blocked_jobs_do_not_delay_other_jobs() {
         let mut workers = Workers::new(SOON);
         let release = start_blocked(&mut workers, 64);
@@ -95,7 +95,7 @@ mod tests {
         assert!(workers.join().is_none());
     }
 
-    #[test]
+    #[virtual_time::test]
     fn an_idle_worker_is_used_again() {
         let mut workers = Workers::new(SOON);
         let (ran, runs) = bounded(1);
@@ -109,7 +109,7 @@ mod tests {
         assert!(workers.join().is_none());
     }
 
-    #[test]
+    #[virtual_time::test]
     fn idle_workers_end_and_the_pool_goes_on() {
         let mut workers = Workers::new(Duration::from_millis(20));
         drop(start_blocked(&mut workers, 10));
@@ -126,7 +126,7 @@ mod tests {
         assert!(workers.join().is_none());
     }
 
-    #[test]
+    #[virtual_time::test]
     fn join_waits_for_running_jobs_and_not_for_the_idle_time() {
         let mut workers = Workers::new(SOON);
         let (finished, has_finished) = bounded(1);

@@ -13,7 +13,7 @@ use oarlock::{
 
 use super::{Account, Change as Command, Cluster, LONG};
 
-#[test]
+#[virtual_time::test]
 fn any_node_changes_who_the_members_are() {
     let mut cluster = Cluster::<Account>::start();
     let (leader, others) = cluster.settled();
@@ -46,7 +46,7 @@ fn any_node_changes_who_the_members_are() {
     assert_eq!(cluster.nodes[&fourth].submit(&Command::Put(1)), Ok(Ok(1)));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_hears_when_it_begins_and_ceases_to_lead() {
     let cluster = Cluster::<Account>::start();
     let (leader, others) = cluster.settled();
@@ -66,7 +66,7 @@ fn a_node_hears_when_it_begins_and_ceases_to_lead() {
     });
 }
 
-#[test]
+#[virtual_time::test]
 fn a_snapshot_is_taken_when_it_is_asked_for() {
     let mut cluster = Cluster::<Account>::start();
     for round in 0..2 {
@@ -89,7 +89,7 @@ fn a_snapshot_is_taken_when_it_is_asked_for() {
     assert!(matches!(node.take_snapshot(LONG), Err(TakeSnapshotError::Stopped(_))));
 }
 
-#[test]
+#[virtual_time::test]
 fn what_a_program_holds_can_be_shown() {
     fn is_shown<T: Debug>() {}
     let _: [fn(); 5] = [
@@ -110,7 +110,7 @@ fn what_a_program_holds_can_be_shown() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn extreme_options_do_no_harm() {
     let dir = tempfile::tempdir().unwrap();
     let members = BTreeMap::from([(PeerId(1), "127.0.0.1:0".to_owned())]);

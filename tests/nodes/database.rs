@@ -68,7 +68,7 @@ fn a_killed_ledger_applies_no_deposit_twice() {
     assert_eq!(balance(&start(dir.path(), "log", "empty-db").unwrap()), kept);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_database_that_is_ahead_of_another_log_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     for (log, database, deposits) in [("short-log", "other-db", 1), ("log", "db", 10)] {
@@ -84,7 +84,7 @@ fn a_database_that_is_ahead_of_another_log_is_refused() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn the_ledger_passes_the_tester() {
     Tester::on_disk(
         |dir| Ledger::open(&dir.join("db")).unwrap(),

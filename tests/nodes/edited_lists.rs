@@ -63,7 +63,7 @@ fn assert_refused(new: &[Node<Account>]) {
     assert_no_bootstrap(new);
 }
 
-#[test]
+#[virtual_time::test]
 fn refused_nodes_bootstrap_no_cluster_even_after_a_restart_and_can_then_join() {
     let edited = Edited::new();
     let old = edited.start(OLD);
@@ -89,7 +89,7 @@ fn refused_nodes_bootstrap_no_cluster_even_after_a_restart_and_can_then_join() {
     assert_eq!((old.status().trouble, joined.status().trouble), (None, None));
 }
 
-#[test]
+#[virtual_time::test]
 fn new_nodes_with_a_secret_bootstrap_no_cluster_beside_a_node_without() {
     let edited = Edited::new();
     let _old = edited.start(OLD);
@@ -99,7 +99,7 @@ fn new_nodes_with_a_secret_bootstrap_no_cluster_beside_a_node_without() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn a_cluster_with_a_secret_reports_a_listed_node_without_that_it_has_never_met() {
     let edited = Edited::new();
     let secret = Some("7".repeat(64).parse().unwrap());
@@ -110,7 +110,7 @@ fn a_cluster_with_a_secret_reports_a_listed_node_without_that_it_has_never_met()
     wait_for_trouble(&new[0], Some(HealthIssue::OtherCluster { nodes: vec![OLD] }));
 }
 
-#[test]
+#[virtual_time::test]
 fn new_nodes_wait_for_a_node_that_still_reads_its_directory() {
     let edited = Edited::new();
     let (cluster, persister, listener) = Site::prepare(&edited.site(OLD)).unwrap().split();
@@ -124,7 +124,7 @@ fn new_nodes_wait_for_a_node_that_still_reads_its_directory() {
     assert_refused(&new);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_cluster_that_began_while_the_old_node_was_down_is_reported_on_both_sides() {
     let edited = Edited::new();
     let new = NEW.map(|id| edited.start(id));

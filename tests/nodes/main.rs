@@ -108,7 +108,7 @@ impl<M: StateMachine<Output: Wire> + Default> Cluster<M> {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn every_node_takes_commands_and_reads_see_them_at_every_other() {
     let cluster = Cluster::<Account>::start();
     let mut held = 0;
@@ -130,7 +130,7 @@ fn every_node_takes_commands_and_reads_see_them_at_every_other() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn the_lowest_level_is_that_of_the_oldest_member_and_one_while_a_member_is_down() {
     let mut cluster = Cluster::<Account>::start();
     let (leader, followers) = cluster.settled();
@@ -145,7 +145,7 @@ fn the_lowest_level_is_that_of_the_oldest_member_and_one_while_a_member_is_down(
     assert_eq!(cluster.nodes[&followers[0]].lowest_level(), Ok(1));
 }
 
-#[test]
+#[virtual_time::test]
 fn errors_are_the_same_at_every_node() {
     let cluster = Cluster::<Account>::start();
     for node in cluster.nodes.values() {
@@ -157,7 +157,7 @@ fn errors_are_the_same_at_every_node() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn commands_and_reads_wait_for_the_next_leader() {
     let mut cluster = Cluster::<Account>::start();
     let mut held = 0;
@@ -185,7 +185,7 @@ fn commands_and_reads_wait_for_the_next_leader() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn commands_go_on_while_leadership_is_passed_on() {
     let cluster = Cluster::<Account>::start();
     cluster.leader();
@@ -213,7 +213,7 @@ fn commands_go_on_while_leadership_is_passed_on() {
     assert_eq!(cluster.nodes[&PeerId(2)].read(|account| account.0), Ok(put));
 }
 
-#[test]
+#[virtual_time::test]
 fn without_a_majority_a_command_has_no_effect_and_says_so() {
     let mut cluster = Cluster::<Account>::start();
     assert_eq!(cluster.nodes[&PeerId(1)].submit(&Change::Put(1)), Ok(Ok(1)));
@@ -235,7 +235,7 @@ fn without_a_majority_a_command_has_no_effect_and_says_so() {
     assert!(matches!(last.read(|account| account.0), Err(ReadError::Stopped(_))));
 }
 
-#[test]
+#[virtual_time::test]
 fn each_command_is_executed_once_though_leaders_go() {
     let mut cluster = Cluster::<Once<Account>>::start();
     let asked = cluster.nodes.remove(&PeerId(1)).expect("it was started");

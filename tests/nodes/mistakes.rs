@@ -134,7 +134,7 @@ fn texts_of(node: &Node<Texts>) -> Vec<usize> {
     node.read(|machine| machine.texts.iter().map(String::len).collect()).unwrap()
 }
 
-#[test]
+#[virtual_time::test]
 fn bytes_that_no_state_machine_wrote_do_not_get_into_its_log() {
     let dir = tempfile::tempdir().unwrap();
     for round in 1..=2 {
@@ -149,7 +149,7 @@ fn bytes_that_no_state_machine_wrote_do_not_get_into_its_log() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_command_that_could_not_be_read_again_is_refused_at_every_node() {
     let cluster = Cluster::<Texts>::start();
     let any = |text: &str| Edit::Any(serde_json::from_str(text).unwrap());
@@ -173,7 +173,7 @@ fn a_command_that_could_not_be_read_again_is_refused_at_every_node() {
     assert_eq!(node.read(|machine| machine.texts.len()), Ok(2));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_state_may_be_larger_than_any_message() {
     // One size exceeds the message limit of the state's type, and the other that of any message.
     for len in [3 << 20, 65 << 20] {
@@ -188,7 +188,7 @@ fn a_state_may_be_larger_than_any_message() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_state_that_could_not_be_restored_does_not_replace_the_log() {
     fn check<M: StateMachine<Command = Edit, Output = String> + Default>(texts: fn(&M) -> &Texts) {
         let dir = tempfile::tempdir().unwrap();
@@ -214,7 +214,7 @@ fn a_state_that_could_not_be_restored_does_not_replace_the_log() {
     check::<Frozenly>(|machine| &machine.0);
 }
 
-#[test]
+#[virtual_time::test]
 fn an_answer_that_is_larger_than_a_message_comes_to_every_node() {
     let cluster = Cluster::<Texts>::start();
     cluster.nodes[&PeerId(1)].submit(&Edit::Fill(5 << 20)).unwrap();
@@ -228,7 +228,7 @@ fn an_answer_that_is_larger_than_a_message_comes_to_every_node() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_log_that_began_without_once_goes_on_without_and_the_reverse() {
     for has_snapshot in [false, true] {
         let dir = tempfile::tempdir().unwrap();
@@ -256,7 +256,7 @@ fn a_log_that_began_without_once_goes_on_without_and_the_reverse() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_whose_state_machine_panicked_can_be_dropped_and_says_why_it_stopped() {
     let dir = tempfile::tempdir().unwrap();
     let node = alone(dir.path(), Texts::default()).unwrap();
@@ -270,7 +270,7 @@ fn a_node_whose_state_machine_panicked_can_be_dropped_and_says_why_it_stopped() 
     drop(node);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_that_loses_a_thread_of_its_network_stops_alone_and_names_the_thread() {
     let cluster = Cluster::<Texts>::start();
     let (leader, others) = cluster.settled();
@@ -292,7 +292,7 @@ fn a_node_that_loses_a_thread_of_its_network_stops_alone_and_names_the_thread() 
     assert!(others.iter().all(|id| cluster.nodes[id].raft().stopped().is_none()));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_leader_that_removes_itself_hears_that_it_is_done() {
     for _ in 0..5 {
         let cluster = Cluster::<Texts>::start();

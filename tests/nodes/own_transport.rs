@@ -79,7 +79,7 @@ fn soon() -> Instant {
     Instant::now() + Duration::from_millis(100)
 }
 
-#[test]
+#[virtual_time::test]
 fn a_learner_forwards_commands_and_reads_with_callbacks_too() {
     let Nodes { all, loss, .. } = &start::<Account>();
     let submit = |id| {
@@ -101,7 +101,7 @@ fn a_learner_forwards_commands_and_reads_with_callbacks_too() {
     assert_eq!((submit(LEARNER), read(LEARNER)), (Err(SubmitError::Unknown { id: None }), Ok(4)));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_learner_votes_only_once_a_change_adds_it() {
     let Nodes { all, .. } = &start::<Account>();
     let asked = &all[&LEARNER];
@@ -124,7 +124,7 @@ fn a_learner_votes_only_once_a_change_adds_it() {
     assert_eq!(removed.unwrap().to_string(), "{1,3}");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_stale_read_needs_no_majority() {
     let Nodes { all, .. } = &start::<Account>();
     let learner = &all[&LEARNER];
@@ -137,7 +137,7 @@ fn a_stale_read_needs_no_majority() {
     assert!(matches!(all[&VOTER].read_stale(|_| ()), Err(ReadError::Stopped(_))));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_command_in_doubt_is_repeated_later_at_any_node_and_takes_effect_once() {
     // More commands than a node may have in flight.
     const LATER: u64 = 1100;

@@ -27,7 +27,7 @@ fn start(site: &SiteOptions) -> Node<Account> {
     Node::start(site, Account::default(), options).unwrap()
 }
 
-#[test]
+#[virtual_time::test]
 fn a_backup_at_a_follower_has_each_answered_command_and_can_be_restored_twice() {
     let cluster = Cluster::<Account>::start();
     let (leader, followers) = cluster.settled();
@@ -54,7 +54,7 @@ fn a_backup_at_a_follower_has_each_answered_command_and_can_be_restored_twice() 
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_survivor_becomes_a_cluster_that_grows_again() {
     let mut cluster = Cluster::<Account>::start();
     let (survivor, lost) = cluster.settled();
@@ -81,7 +81,7 @@ fn a_survivor_becomes_a_cluster_that_grows_again() {
     assert_eq!(second.submit(&Change::Put(1)), Ok(Ok(6)));
 }
 
-#[test]
+#[virtual_time::test]
 fn no_directory_is_overwritten_and_no_damaged_backup_is_restored() {
     let dir = tempfile::tempdir().unwrap();
     let [own, backup, restored] = ["own", "backup", "restored"].map(|it| dir.path().join(it));
@@ -110,7 +110,7 @@ fn no_directory_is_overwritten_and_no_damaged_backup_is_restored() {
     assert!(!restored.exists());
 }
 
-#[test]
+#[virtual_time::test]
 fn a_backup_without_its_end_and_a_diverged_directory_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let [own, backup, restored] = ["own", "backup", "restored"].map(|it| dir.path().join(it));

@@ -54,7 +54,7 @@ fn wait_for_verdict(node: &Node<Machine>, id: PeerId, verdict: Verdict) {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_leader_that_diverges_is_found_in_the_background_and_serves_no_more_also_after_a_restart() {
     let mut cluster = Cluster::<Machine>::start();
     let (odd, others) = cluster.settled();
@@ -80,7 +80,7 @@ fn a_leader_that_diverges_is_found_in_the_background_and_serves_no_more_also_aft
     node.submit_once(Change::Put(1)).expect("its commands go to the leader");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_machine_without_a_view_takes_no_part() {
     let cluster = Cluster::<Account>::start();
     let (leader, _) = cluster.settled();

@@ -27,7 +27,7 @@ fn wait_while(
     })
 }
 
-#[test]
+#[virtual_time::test]
 fn a_command_at_any_node_ends_a_wait_at_any_other() {
     let cluster = Cluster::<Account>::start();
     let mut balance = 0;
@@ -40,7 +40,7 @@ fn a_command_at_any_node_ends_a_wait_at_any_other() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn the_first_look_sees_every_answered_command() {
     let cluster = Cluster::<Account>::start();
     let (_, followers) = cluster.settled();
@@ -52,7 +52,7 @@ fn the_first_look_sees_every_answered_command() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn an_idle_wait_looks_once_and_ends_at_its_deadline() {
     let cluster = Cluster::<Account>::start();
     let (_, followers) = cluster.settled();
@@ -73,7 +73,7 @@ fn an_idle_wait_looks_once_and_ends_at_its_deadline() {
     assert!(looks <= 1 + entries, "{looks} looks at {entries} entries");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_wait_outlasts_its_leader_and_ends_when_its_node_stops() {
     let cluster = Cluster::<Account>::start();
     let (leader, followers) = cluster.settled();

@@ -90,7 +90,7 @@ impl Worker {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn clerks_and_local_clients_read_replies_of_every_shape() {
     let cluster = Cluster::new(1, KvOptions::default());
     let mut clerk = cluster.clerk("a");
@@ -127,7 +127,7 @@ fn clerks_and_local_clients_read_replies_of_every_shape() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn every_type_of_reply_is_parsed_and_a_cut_reply_is_an_error() {
     let items = vec![
         Reply::Boolean(true),
@@ -152,7 +152,7 @@ fn every_type_of_reply_is_parsed_and_a_cut_reply_is_an_error() {
     assert!(parse(b"*9999999999999\r\n").is_err());
 }
 
-#[test]
+#[virtual_time::test]
 fn a_conversion_that_would_lose_something_names_both_sides() {
     let message = Value::Integer(-1).to::<u64>().unwrap_err().to_string();
     assert_eq!(message, "expected u64, but the reply has the integer -1");
@@ -162,7 +162,7 @@ fn a_conversion_that_would_lose_something_names_both_sides() {
     assert!(Value::Array(vec![Value::Null; 3]).to::<(Value, Value)>().is_err());
 }
 
-#[test]
+#[virtual_time::test]
 fn wrong_commands_get_errors_that_say_what_is_wrong() {
     let cluster = Cluster::new(1, KvOptions::default());
     let mut clerk = cluster.clerk("a");
@@ -183,7 +183,7 @@ fn wrong_commands_get_errors_that_say_what_is_wrong() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_store_at_level_one_names_the_level_and_is_sent_nothing_new() {
     let me = PeerId(1);
     let alone = oarlock_raft::Cluster::of(me, [].into());
@@ -208,7 +208,7 @@ fn a_store_at_level_one_names_the_level_and_is_sent_nothing_new() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_wait_in_vain_costs_three_reads_and_no_entry() {
     let cluster = Cluster::new(1, steady());
     let client = cluster.servers[0].client();
@@ -228,7 +228,7 @@ fn a_wait_in_vain_costs_three_reads_and_no_entry() {
     assert_eq!(cluster.servers[0].replicated().status().last_index, last_index);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_clerk_that_its_node_never_wakes_takes_the_job_at_its_time_out() {
     let cluster = Cluster::new(1, steady());
     let client = cluster.servers[0].client();
@@ -251,7 +251,7 @@ fn a_clerk_that_its_node_never_wakes_takes_the_job_at_its_time_out() {
     assert_eq!(popped, Some(Ok(Some(b"a".into()))));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_push_wakes_only_the_clerk_that_has_waited_longest() {
     let cluster = Cluster::new(1, steady());
     let client = cluster.servers[0].client();
@@ -270,7 +270,7 @@ fn a_push_wakes_only_the_clerk_that_has_waited_longest() {
     assert_eq!(client.key_counts().pending_deliveries, 0);
 }
 
-#[test]
+#[virtual_time::test]
 fn the_turn_of_a_clerk_that_has_gone_passes_to_the_next() {
     let cluster = Cluster::new(1, steady());
     let mut gone = Worker::new(&cluster, "gone", &[0]);
@@ -285,7 +285,7 @@ fn the_turn_of_a_clerk_that_has_gone_passes_to_the_next() {
     assert!(gone.join().unwrap().is_err());
 }
 
-#[test]
+#[virtual_time::test]
 fn waits_go_on_when_the_leader_is_killed_or_cut_off() {
     for is_killed in [true, false] {
         let cluster = Cluster::new(3, KvOptions { request_timeout: LONG, ..KvOptions::default() });
@@ -313,7 +313,7 @@ fn waits_go_on_when_the_leader_is_killed_or_cut_off() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_pop_whose_reply_is_lost_takes_one_element_and_loses_none() {
     let cluster = Cluster::new(1, steady());
     let client = cluster.servers[0].client();

@@ -178,7 +178,7 @@ impl Scene {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_right_that_was_taken_away_is_gone_at_a_node_that_does_not_know_it() {
     let mut scene = Scene::new();
     let mut cases = vec![
@@ -211,7 +211,7 @@ fn a_right_that_was_taken_away_is_gone_at_a_node_that_does_not_know_it() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_that_is_out_of_step_grants_no_right_by_wrong_users_of_the_present_version() {
     let [mut scene, mut diverged] = [(); 2].map(|()| Scene::new());
     scene.admin.ask("ACL SETUSER app -set");
@@ -225,7 +225,7 @@ fn a_node_that_is_out_of_step_grants_no_right_by_wrong_users_of_the_present_vers
     assert_eq!(node.connect().ask("AUTH app a; SET k v"), RIGHT_IS_GONE);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_denial_leaves_the_other_commands_of_the_request_alone() {
     let mut scene = Scene::new();
     let (_node, mut app) = scene.frozen_client("AUTH app a");
@@ -239,7 +239,7 @@ fn a_denial_leaves_the_other_commands_of_the_request_alone() {
     assert_eq!(app.ask("SET k v"), "-NOPERM User app has no permissions to run the 'set' command");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_deleted_user_gets_nothing_at_such_a_node_even_if_its_name_is_used_again() {
     let mut scene = Scene::new();
     let (_node, mut app) = scene.frozen_client("AUTH app a");
@@ -250,7 +250,7 @@ fn a_deleted_user_gets_nothing_at_such_a_node_even_if_its_name_is_used_again() {
     assert_eq!(scene.admin.ask("EXISTS k"), ":0");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_deleted_user_that_has_logged_in_during_an_election_does_not_go_on_as_the_default_user() {
     let mut scene = Scene::new();
     let store = scene.frozen_store();
@@ -264,7 +264,7 @@ fn a_deleted_user_that_has_logged_in_during_an_election_does_not_go_on_as_the_de
     assert_eq!(scene.admin.ask("EXISTS n"), ":0");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_login_that_has_lapsed_does_not_become_the_default_user_when_that_loses_its_password() {
     let mut scene = Scene::new();
     scene.admin.ask("ACL SETUSER default >secret");
@@ -282,7 +282,7 @@ fn a_login_that_has_lapsed_does_not_become_the_default_user_when_that_loses_its_
     assert_eq!(scene.admin.ask("EXISTS n"), ":0");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_user_that_is_deleted_between_two_commands_of_one_time_slice_is_disconnected() {
     let mut scene = Scene::new();
     for command in ["PING", "RESET"] {
@@ -300,7 +300,7 @@ fn a_user_that_is_deleted_between_two_commands_of_one_time_slice_is_disconnected
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn such_a_node_admits_no_new_connection_by_a_removed_password_or_a_default_user_that_is_off() {
     let mut scene = Scene::new();
     let (node, mut old) = scene.frozen_client("SET k v");
@@ -318,7 +318,7 @@ fn such_a_node_admits_no_new_connection_by_a_removed_password_or_a_default_user_
     assert_eq!(other_node.connect().ask("AUTH app b; GET k"), "v");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_command_that_waits_behind_a_pipeline_is_judged_by_the_users_that_arrive_meanwhile() {
     let mut scene = Scene::new();
     for command in ["BLPOP q 0", "CONFIG GET maxmemory"] {
@@ -338,7 +338,7 @@ fn a_command_that_waits_behind_a_pipeline_is_judged_by_the_users_that_arrive_mea
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn an_answer_of_the_store_does_not_confirm_a_password_that_no_read_has_checked() {
     let mut scene = Scene::new();
     let store = scene.frozen_store();
@@ -355,7 +355,7 @@ fn an_answer_of_the_store_does_not_confirm_a_password_that_no_read_has_checked()
     assert_eq!(app.ask("ACL WHOAMI"), "", "the connection is closed");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_subscription_reads_the_users_again_if_that_has_failed_for_the_command_before() {
     let scene = Scene::new();
     let store = scene.frozen_store();
@@ -367,7 +367,7 @@ fn a_subscription_reads_the_users_again_if_that_has_failed_for_the_command_befor
     assert_eq!(app.reply(), "subscribe news :1");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_clerk_and_a_tool_lose_their_rights_at_such_a_node_too() {
     let mut scene = Scene::new();
     let node = scene.frozen_node();
@@ -396,7 +396,7 @@ fn a_clerk_and_a_tool_lose_their_rights_at_such_a_node_too() {
     assert_eq!(read_as(&visitor()), Err(NotAllowed::WrongPassword));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_that_gets_no_entries_serves_its_waiters_from_the_leader_and_sends_others_away() {
     const JOBS: usize = 30;
     const FIND_MASTER: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
@@ -438,7 +438,7 @@ fn a_node_that_gets_no_entries_serves_its_waiters_from_the_leader_and_sends_othe
     observer.wait_for(FIND_MASTER, |reply| reply.starts_with("127.0.0.1"));
 }
 
-#[test]
+#[virtual_time::test]
 fn monitor_and_sync_are_judged_by_the_users_of_the_leader() {
     let mut scene = Scene::new();
     for command in ["MONITOR", "SYNC"] {
@@ -456,7 +456,7 @@ fn monitor_and_sync_are_judged_by_the_users_of_the_leader() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_that_is_cut_off_disconnects_its_monitors() {
     let scene = Scene::new();
     let follower = scene.cluster.a_follower();
@@ -468,7 +468,7 @@ fn a_node_that_is_cut_off_disconnects_its_monitors() {
     assert_eq!(monitor.reply(), "");
 }
 
-#[test]
+#[virtual_time::test]
 #[cfg(feature = "scripts")]
 fn only_the_leader_shows_the_calls_of_a_script_and_each_once() {
     let mut scene = Scene::new();
@@ -496,7 +496,7 @@ fn only_the_leader_shows_the_calls_of_a_script_and_each_once() {
     assert!(at_follower.reply().ends_with(r#""ECHO" "end""#));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_whose_applier_lags_invalidates_the_keys_of_its_trackers() {
     let mut scene = Scene::new();
     let follower = scene.cluster.a_follower();
@@ -513,7 +513,7 @@ fn a_node_whose_applier_lags_invalidates_the_keys_of_its_trackers() {
     assert_eq!(told.unwrap(), "invalidate k");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_that_gets_no_entries_reads_the_changes_and_messages_at_another_replica() {
     let mut scene = Scene::new();
     let follower = scene.cluster.a_follower();
@@ -534,7 +534,7 @@ fn a_node_that_gets_no_entries_reads_the_changes_and_messages_at_another_replica
 }
 
 #[cfg(feature = "scripts")]
-#[test]
+#[virtual_time::test]
 fn a_follower_tracks_the_reads_of_scripts_and_knows_whose_write_it_applies() {
     const EXTEND: &str = r#"EVAL "redis.call('set', 'k', 1) return redis.call('get', 'k')" 0"#;
 
@@ -563,7 +563,7 @@ fn a_follower_tracks_the_reads_of_scripts_and_knows_whose_write_it_applies() {
     assert_eq!(tracker.reply(), "invalidate read");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_port_disconnects_its_clients_when_its_node_loses_a_thread() {
     let cluster = Cluster::new(1, steady());
     let server = &cluster.servers[0];

@@ -204,7 +204,7 @@ fn check_appends(value: &str, client: usize, count: usize) {
     assert_eq!(mine, expected);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_clerk_puts_appends_and_gets() {
     let cluster = Cluster::new(3, KvOptions::lab(None));
     let mut clerk = cluster.clerk("a");
@@ -223,7 +223,7 @@ fn a_clerk_puts_appends_and_gets() {
     assert_eq!(answers[0], Answer::Integer(346));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_follower_forwards_for_its_own_client_and_for_a_clerk() {
     let cluster = Cluster::new(3, KvOptions::default());
     let follower = cluster.a_follower();
@@ -235,7 +235,7 @@ fn a_follower_forwards_for_its_own_client_and_for_a_clerk() {
     assert_eq!(clerk.get("k"), "abc");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_request_made_before_there_is_a_leader_waits_for_one() {
     let cluster = Cluster::start(3, KvOptions::default());
     std::thread::scope(|scope| {
@@ -334,7 +334,7 @@ pub(crate) fn client_with_ends(
 
 /// The leader is cut off only after the request has been sent to it. Otherwise the first attempt
 /// would already go to the next leader.
-#[test]
+#[virtual_time::test]
 fn a_request_that_a_vanished_leader_never_answers_goes_to_the_next_one() {
     let cluster = Cluster::new(3, KvOptions::default());
     // The other nodes can elect another leader only after the bootstrap entry is committed.
@@ -355,7 +355,7 @@ fn a_request_that_a_vanished_leader_never_answers_goes_to_the_next_one() {
     });
 }
 
-#[test]
+#[virtual_time::test]
 fn session_lost_during_a_request_makes_its_result_unknown() {
     let limits = Limits { sessions: 1, ..Limits::default() };
     let cluster = Cluster::new(3, KvOptions { limits, ..steady() });
@@ -379,7 +379,7 @@ fn session_lost_during_a_request_makes_its_result_unknown() {
     assert_eq!(client.execute(append("k", "y")).unwrap()[0], Answer::Integer(2));
 }
 
-#[test]
+#[virtual_time::test]
 fn follower_that_does_not_forward_executes_nothing() {
     let cluster = Cluster::new(3, KvOptions::lab(None));
     let mut clerk = cluster.clerk_of("only", [cluster.a_follower()]);
@@ -387,7 +387,7 @@ fn follower_that_does_not_forward_executes_nothing() {
     assert_eq!(clerk.put_until(b"k", b"v", deadline), Err(ClerkError::NotExecuted));
 }
 
-#[test]
+#[virtual_time::test]
 fn appends_continue_through_a_leader_change_and_none_is_repeated() {
     let cluster = Cluster::new(3, KvOptions::default());
     let leader = cluster.leader();
@@ -410,7 +410,7 @@ fn appends_continue_through_a_leader_change_and_none_is_repeated() {
     check_appends(&value, 0, 200);
 }
 
-#[test]
+#[virtual_time::test]
 fn without_a_majority_the_error_says_whether_a_write_may_take_effect() {
     let options = KvOptions { request_timeout: Duration::from_millis(900), ..KvOptions::default() };
     let cluster = Cluster::new(3, options);
@@ -437,7 +437,7 @@ fn without_a_majority_the_error_says_whether_a_write_may_take_effect() {
     assert!(value == "a" || value == "ab", "{value}");
 }
 
-#[test]
+#[virtual_time::test]
 fn on_an_unreliable_network_every_append_takes_effect_once() {
     let cluster = Cluster::new(3, KvOptions::default());
     cluster.leader();
@@ -463,7 +463,7 @@ fn on_an_unreliable_network_every_append_takes_effect_once() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn evicted_session_is_renewed_and_no_append_is_lost_or_repeated() {
     let limits = Limits { sessions: 1, ..Limits::default() };
     let cluster = Cluster::new(3, KvOptions { limits, ..KvOptions::default() });
@@ -479,7 +479,7 @@ fn evicted_session_is_renewed_and_no_append_is_lost_or_repeated() {
     (0..3).for_each(|id| check_appends(&value, id, 10));
 }
 
-#[test]
+#[virtual_time::test]
 fn killed_nodes_answer_pending_requests_and_restart_with_their_state() {
     let options = KvOptions { snapshot_log_bytes: Some(1000), ..KvOptions::default() };
     let mut cluster = Cluster::new(3, options);
@@ -503,7 +503,7 @@ fn killed_nodes_answer_pending_requests_and_restart_with_their_state() {
     check_appends(&value, 0, 60);
 }
 
-#[test]
+#[virtual_time::test]
 fn leader_reports_its_state_and_its_members() {
     let cluster = Cluster::new(3, steady());
     let leader = cluster.leader();

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{bounded, unbounded};
 use oarlock_labrpc::Network;
-use oarlock_rpc::{Completion, End, Method, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc_core::{Completion, End, Method, ReplySlot, Service, UnknownMethod};
 
 use crate::fixture::*;
 
@@ -34,7 +34,7 @@ fn panic_message(f: impl FnOnce()) -> String {
 }
 
 /// Calls in flight fail, and so do later ones, at once; everything else has no effect.
-#[test]
+#[virtual_time::test]
 fn a_torn_down_network_fails_all_calls_at_once() {
     let (release, released) = bounded::<()>(0);
     let (tx, slots) = unbounded();
@@ -76,7 +76,7 @@ fn a_torn_down_network_fails_all_calls_at_once() {
 }
 
 /// The last handle's drop is a shutdown; ends keep neither the network nor its servers alive.
-#[test]
+#[virtual_time::test]
 fn the_last_handle_ends_the_network_and_frees_the_servers() {
     let (fixture, junk) = Fixture::with_junk();
     let end = fixture.client("end");
@@ -92,13 +92,13 @@ fn the_last_handle_ends_the_network_and_frees_the_servers() {
 
 /// No thread is left after a shutdown, however busy the network was.
 #[cfg(target_os = "linux")]
-#[test]
+#[virtual_time::test]
 fn all_threads_are_joined() {
     let (fixture, _) = Fixture::with_junk();
     fixture.network.set_reliable(false);
     let end = fixture.client("end");
     let calls: Vec<_> = (0..200).map(|i| end.call(NUMBER_TO_TEXT, bytes(&Number(i)))).collect();
-    let replies = calls.into_iter().take(100).filter_map(oarlock_rpc::Call::wait).count();
+    let replies = calls.into_iter().take(100).filter_map(oarlock_rpc_core::Call::wait).count();
     assert!(replies > 50);
     let threads = network_threads();
     assert!(threads.len() > 1 && threads.contains(&"labrpc-delivery\n".to_owned()), "{threads:?}");
@@ -111,7 +111,7 @@ fn all_threads_are_joined() {
 }
 
 /// A completion may drop the last handle: the network ends without joining its own thread.
-#[test]
+#[virtual_time::test]
 fn a_completion_may_end_its_own_network() {
     for reachable in [true, false] {
         let (fixture, _) = Fixture::with_junk();
@@ -135,7 +135,7 @@ fn a_completion_may_end_its_own_network() {
 
 /// A server is dropped when it is deleted or replaced, without the network's lock: its drop may use
 /// the network.
-#[test]
+#[virtual_time::test]
 fn a_server_may_use_the_network_while_it_is_dropped() {
     struct Caller(Network, Arc<AtomicBool>);
     impl Service for Caller {
@@ -162,7 +162,7 @@ fn a_server_may_use_the_network_while_it_is_dropped() {
 }
 
 /// A panic in a handler fails its call, and the shutdown panics with it.
-#[test]
+#[virtual_time::test]
 fn a_handlers_panic_comes_up_in_the_shutdown() {
     let fixture = Fixture::with_handler(|args, reply| {
         assert!(!args.is_empty(), "no arguments for the handler");
@@ -176,7 +176,7 @@ fn a_handlers_panic_comes_up_in_the_shutdown() {
 }
 
 /// A panic in a completion that time runs stops the network: nothing waits for ever.
-#[test]
+#[virtual_time::test]
 fn a_completions_panic_stops_the_network_and_comes_up_in_the_shutdown() {
     let fixture = Fixture::with_handler(|_, reply| drop(reply));
     let end = fixture.network.make_end("end");
@@ -192,7 +192,7 @@ fn a_completions_panic_stops_the_network_and_comes_up_in_the_shutdown() {
 }
 
 /// A second end of the same name, a second connection, and an unknown end panic loudly.
-#[test]
+#[virtual_time::test]
 fn misuse_of_names_panics() {
     let (fixture, _) = Fixture::with_junk();
     let network = &fixture.network;
@@ -212,7 +212,7 @@ fn an_unknown_method_ends_the_process() {
     const CHILD: &str = "LABRPC_UNKNOWN_METHOD";
     if let Ok(method) = std::env::var(CHILD) {
         let (fixture, junk) = Fixture::with_junk();
-        let router = oarlock_rpc::Router::new().with("Junk", junk);
+        let router = oarlock_rpc_core::Router::new().with("Junk", junk);
         fixture.network.add_server("server", Arc::new(router));
         let method = Method::urgent(method.leak());
         let outcome = fixture.client("end").call(method, Vec::new()).wait();

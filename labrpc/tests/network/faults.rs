@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use oarlock_labrpc::NoSuchServer;
-use oarlock_rpc::{Completion, End, Method, ReplySlot, Router, Service, UnknownMethod};
+use oarlock_rpc_core::{Completion, End, Method, ReplySlot, Router, Service, UnknownMethod};
 
 use crate::fixture::*;
 
@@ -34,7 +34,7 @@ fn with_gate() -> (Fixture, Receiver<()>, Sender<()>) {
 
 /// Unreliable and alive: 81 % succeed, 10 % are not executed, 9 % are executed and reported failed;
 /// whatever happens happens within 26 ms.
-#[test]
+#[virtual_time::test]
 fn an_unreliable_network_loses_a_fifth_and_is_quick_about_it() {
     const CALLS: u64 = 2000;
     let (fixture, junk) = Fixture::with_junk();
@@ -62,7 +62,7 @@ fn an_unreliable_network_loses_a_fifth_and_is_quick_about_it() {
 
 /// While a handler blocks its caller waits, and fails within about 100 ms of the cut; the handler
 /// goes on.
-#[test]
+#[virtual_time::test]
 fn a_caller_waits_for_a_blocked_handler_until_it_is_cut_off() {
     let cuts: [fn(&Fixture); 4] = [
         |f| f.network.enable("end", false),
@@ -84,7 +84,7 @@ fn a_caller_waits_for_a_blocked_handler_until_it_is_cut_off() {
 }
 
 /// An end that is disabled and enabled between two checks of a call does not hurt that call.
-#[test]
+#[virtual_time::test]
 fn a_short_cut_is_not_seen() {
     let (fixture, runs, go) = with_gate();
     let end = fixture.client("end");
@@ -100,7 +100,7 @@ fn a_short_cut_is_not_seen() {
 
 /// Requests already on their way execute although their sender is disconnected and their server
 /// deleted; only the replies are lost.
-#[test]
+#[virtual_time::test]
 fn requests_on_their_way_execute_after_the_cut() {
     // On a stalled machine all requests may arrive before the cut: try again then.
     let late = (0..10).map(|_| executed_after_the_cut()).find(|late| *late > 0);
@@ -115,7 +115,7 @@ fn executed_after_the_cut() -> u64 {
     fixture.network.enable("end", false);
     fixture.network.delete_server("server");
     let at_the_cut = junk.handled.load(Ordering::SeqCst);
-    let replies = calls.into_iter().filter_map(oarlock_rpc::Call::wait).count() as u64;
+    let replies = calls.into_iter().filter_map(oarlock_rpc_core::Call::wait).count() as u64;
     assert!(replies <= at_the_cut, "{replies} replies, {at_the_cut} executed at the cut");
     // Handlers start within 26 ms, but a call whose handler is late may fail before it.
     drop(fixture);
@@ -124,7 +124,7 @@ fn executed_after_the_cut() -> u64 {
 
 /// A long-reordered reply is delivered though its server was deleted while it was held; held
 /// replies are overtaken by later ones.
-#[test]
+#[virtual_time::test]
 fn a_held_reply_is_delivered_after_its_server_is_deleted() {
     let (fixture, junk) = Fixture::with_junk();
     fixture.network.set_long_reordering(true);
@@ -153,7 +153,7 @@ fn a_held_reply_is_delivered_after_its_server_is_deleted() {
 }
 
 /// A handler that blocks delays neither other calls of the same end nor timers.
-#[test]
+#[virtual_time::test]
 fn a_blocked_handler_delays_nobody() {
     let (fixture, runs, go) = with_gate();
     let end = fixture.client("end");
@@ -180,7 +180,7 @@ fn a_blocked_handler_delays_nobody() {
 
 /// A slot may be filled after the handler has returned, by any thread, in any order, and under a
 /// lock that the completion takes: it runs on a thread of the network.
-#[test]
+#[virtual_time::test]
 fn a_reply_slot_may_be_filled_later_by_any_thread() {
     let (fixture, slots) = with_slots();
     let end = fixture.client("end");
@@ -217,7 +217,7 @@ fn a_reply_slot_may_be_filled_later_by_any_thread() {
 
 /// A restarted server starts at a count of 0; asking for a deleted one is an error. Every call
 /// counts in the total, and so do its arguments.
-#[test]
+#[virtual_time::test]
 fn counters_follow_the_server_object() {
     let (fixture, _) = Fixture::with_junk();
     let end = fixture.client("end");
@@ -240,7 +240,7 @@ fn counters_follow_the_server_object() {
 }
 
 /// Two services behind one name share its fate and its count.
-#[test]
+#[virtual_time::test]
 fn a_router_is_one_server() {
     struct Named(&'static str, AtomicU64);
     impl Service for Named {
@@ -263,7 +263,7 @@ fn a_router_is_one_server() {
 }
 
 /// What a caller sends is the server's own: it gets the memory that the caller filled.
-#[test]
+#[virtual_time::test]
 fn arguments_are_given_to_the_server() {
     struct Keeps(Sender<Vec<u8>>);
     impl Service for Keeps {
@@ -293,7 +293,7 @@ fn arguments_are_given_to_the_server() {
 }
 
 /// A deleted end's name may be used for another end; the deleted one stays dead.
-#[test]
+#[virtual_time::test]
 fn a_deleted_end_stays_dead_though_its_name_lives_again() {
     let (fixture, junk) = Fixture::with_junk();
     let old = fixture.client("end");

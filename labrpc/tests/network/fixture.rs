@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use oarlock_labrpc::{ClientEnd, Network};
-use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{Call, End, Method, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc_core::codec::{self, Wire};
+use oarlock_rpc_core::{Call, End, Method, ReplySlot, Service, UnknownMethod};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 

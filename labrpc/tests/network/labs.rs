@@ -6,12 +6,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::bounded;
-use oarlock_rpc::End;
+use oarlock_rpc_core::End;
 
 use crate::fixture::*;
 
 /// `TestBasic`: two handlers give correct replies.
-#[test]
+#[virtual_time::test]
 fn basic() {
     let (fixture, _) = Fixture::with_junk();
     let end = fixture.client("end1-99");
@@ -20,7 +20,7 @@ fn basic() {
 }
 
 /// `TestTypes`: arguments and replies by value and behind a pointer both work.
-#[test]
+#[virtual_time::test]
 fn types() {
     let (fixture, _) = Fixture::with_junk();
     let end = fixture.client("end1-99");
@@ -29,7 +29,7 @@ fn types() {
 }
 
 /// `TestDisconnect`: a never-enabled end yields no reply; enabled, it works.
-#[test]
+#[virtual_time::test]
 fn disconnect() {
     let (fixture, junk) = Fixture::with_junk();
     let end = fixture.network.make_end("end1-99");
@@ -41,7 +41,7 @@ fn disconnect() {
 }
 
 /// `TestCounts`: the server's count is exactly the number of calls.
-#[test]
+#[virtual_time::test]
 fn counts() {
     let (fixture, _) = Fixture::with_junk();
     let end = fixture.client(99);
@@ -53,7 +53,7 @@ fn counts() {
 }
 
 /// `TestBytes`: the bytes of arguments, then of replies, are counted.
-#[test]
+#[virtual_time::test]
 fn byte_counts() {
     let (fixture, _) = Fixture::with_junk();
     let end = fixture.client("end1-99");
@@ -71,7 +71,7 @@ fn byte_counts() {
 }
 
 /// `TestConcurrentMany`: 20 ends with 10 calls each, in parallel.
-#[test]
+#[virtual_time::test]
 fn concurrent_many() {
     let (fixture, _) = Fixture::with_junk();
     thread::scope(|scope| {
@@ -90,7 +90,7 @@ fn concurrent_many() {
 }
 
 /// `TestUnreliable`: some of 300 calls come through, and some do not.
-#[test]
+#[virtual_time::test]
 fn unreliable() {
     let (fixture, _) = Fixture::with_junk();
     fixture.network.set_reliable(false);
@@ -107,7 +107,7 @@ fn unreliable() {
 }
 
 /// `TestConcurrentOne`: 20 parallel calls on one end are all delivered.
-#[test]
+#[virtual_time::test]
 fn concurrent_one() {
     let (fixture, _) = Fixture::with_junk();
     let end = fixture.client("end1-99");
@@ -125,7 +125,7 @@ fn concurrent_one() {
 
 /// `TestRegression1`: calls that wait for a disabled end delay no call made once it is enabled, and
 /// never reach the server.
-#[test]
+#[virtual_time::test]
 fn waiting_calls_do_not_delay_others() {
     let (fixture, junk) = Fixture::with_junk();
     let end = fixture.network.make_end("end1-99");
@@ -147,7 +147,7 @@ fn waiting_calls_do_not_delay_others() {
 
 /// `TestKilled`: a call whose handler blocks (20 s in the original; here until released) is pending
 /// after 1.1 s, and fails within 100 ms of its server's deletion.
-#[test]
+#[virtual_time::test]
 fn killed() {
     let (release, released) = bounded::<()>(0);
     let fixture = Fixture::with_handler(move |_, reply| {
@@ -166,7 +166,7 @@ fn killed() {
 }
 
 /// `TestBenchmark`: 100,000 calls, one after the other; prints what one takes.
-#[test]
+#[virtual_time::test]
 fn benchmark() {
     const CALLS: u32 = 100_000;
     let (fixture, _) = Fixture::with_junk();
@@ -181,7 +181,7 @@ fn benchmark() {
 }
 
 /// `TestLongDelayRace`: long delays may be turned on and off while calls to a deleted server wait.
-#[test]
+#[virtual_time::test]
 fn long_delay_race() {
     let (fixture, junk) = Fixture::with_junk();
     let end = fixture.client("end1-99");
@@ -193,7 +193,8 @@ fn long_delay_race() {
             while !stop.load(Ordering::Relaxed) {
                 on = !on;
                 fixture.network.set_long_delays(on);
-                thread::sleep(Duration::from_micros(100));
+                // The calls come every millisecond. A period that divides it would show all of them the same setting.
+                thread::sleep(Duration::from_micros(110));
             }
         });
         let mut calls = Vec::new();

@@ -105,14 +105,14 @@ fn wait_until(what: &str, is_true: impl Fn() -> bool) {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_transfer_passes_over_the_voter_that_is_far_behind() {
     let peers = with_the_third_far_behind();
     assert_eq!(peers[0].transfer_leadership(PATIENCE), Ok(PeerId(1)));
     assert_eq!(peers[1].submit(&Add(1)), Ok(601));
 }
 
-#[test]
+#[virtual_time::test]
 fn the_leader_learns_which_voter_keeps_up() {
     let peers = with_the_third_far_behind();
     // An answer counts for two seconds, so the first may date from before the lag.
@@ -120,7 +120,7 @@ fn the_leader_learns_which_voter_keeps_up() {
     wait_until("only S1 keeps up", || keep_up() == [true, false]);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_peer_that_wins_an_election_far_behind_passes_the_leadership_on() {
     let peers = with_the_third_far_behind();
     peers[0].kill();
@@ -128,7 +128,7 @@ fn a_peer_that_wins_an_election_far_behind_passes_the_leadership_on() {
     assert_eq!(peers[1].submit(&Add(1)), Ok(601));
 }
 
-#[test]
+#[virtual_time::test]
 fn the_leader_stays_while_all_peers_are_about_equally_slow() {
     let peers = led_by_the_first([50, 40, 40]);
     let state = peers[0].raft().get_state();

@@ -25,7 +25,7 @@ fn reason<'a, M: StateMachine>(peers: impl Fn() -> Vec<&'a Replicated<M>>) -> St
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_leader_does_not_send_a_damaged_snapshot() {
     let mut cluster = Cluster::new(3, Some(2000));
     cluster.add(1);
@@ -86,7 +86,7 @@ impl StateMachine for Spoilt {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_peer_whose_state_is_damaged_stops_instead_of_writing_it_down() {
     let options = ReplicatedOptions { snapshot_log_bytes: Some(2000), ..Default::default() };
     let cluster = crate::Cluster::of(PeerId(1), Peers::new());

@@ -133,7 +133,7 @@ fn followers(cluster: &Cluster, leader: PeerId) -> Vec<PeerId> {
     cluster.peers.keys().copied().filter(|&id| id != leader).collect()
 }
 
-#[test]
+#[virtual_time::test]
 fn an_answer_waits_for_the_disks_of_a_majority() {
     let cluster = Cluster::new(3, None);
     cluster.add(1);
@@ -159,7 +159,7 @@ fn an_answer_waits_for_the_disks_of_a_majority() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_leader_with_a_slow_follower_disk_goes_on_leading() {
     let cluster = Cluster::new(3, None);
     cluster.add(1);
@@ -182,7 +182,7 @@ fn a_leader_with_a_slow_follower_disk_goes_on_leading() {
     assert_eq!(rx.recv_timeout(Duration::from_secs(10)).expect("an answer"), Ok(2));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_leader_whose_disk_stalls_steps_down() {
     let cluster = Cluster::new(3, None);
     cluster.add(1);
@@ -202,7 +202,7 @@ fn a_leader_whose_disk_stalls_steps_down() {
     assert_eq!(cluster.add(1), 4);
 }
 
-#[test]
+#[virtual_time::test]
 fn the_first_disk_error_stops_the_peer_and_fails_waiting_callers() {
     let cluster = Cluster::new(3, None);
     cluster.add(1);

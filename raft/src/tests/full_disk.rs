@@ -58,7 +58,7 @@ fn refused(cluster: &Cluster) -> u64 {
 
 /// Neither follower can store a write, although the dead one never reported a full disk. The leader
 /// must also be able to begin its next term.
-#[test]
+#[virtual_time::test]
 fn with_one_peer_gone_and_another_full_writes_are_refused_and_reads_go_on() {
     let mut cluster = Cluster::new(3, None);
     cluster.add(1);
@@ -81,7 +81,7 @@ fn with_one_peer_gone_and_another_full_writes_are_refused_and_reads_go_on() {
     assert_eq!(read(&cluster), 1);
 }
 
-#[test]
+#[virtual_time::test]
 fn when_all_disks_are_full_writes_are_refused_and_reads_go_on() {
     let mut cluster = Cluster::new(3, None);
     let mut expected = cluster.add(1);
@@ -102,7 +102,7 @@ fn when_all_disks_are_full_writes_are_refused_and_reads_go_on() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_leader_without_room_steps_down_for_a_peer_with_room() {
     let cluster = Cluster::new(3, None);
     let mut expected = cluster.add(1);
@@ -133,7 +133,7 @@ fn a_leader_without_room_steps_down_for_a_peer_with_room() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_follower_without_room_gets_nothing_more_and_catches_up_later() {
     let cluster = Cluster::new(3, None);
     cluster.add(1);
@@ -167,7 +167,7 @@ fn a_follower_without_room_gets_nothing_more_and_catches_up_later() {
 }
 
 /// The reply waits for the write that finds the disk full, so it must say what that write found.
-#[test]
+#[virtual_time::test]
 fn the_reply_to_the_entries_that_fill_a_disk_says_that_it_is_full() {
     let mut cluster = Cluster::new(3, None);
     cluster.add(1);
@@ -204,7 +204,7 @@ fn the_reply_to_the_entries_that_fill_a_disk_says_that_it_is_full() {
     assert!(!append(Vec::new()).has_room);
 }
 
-#[test]
+#[virtual_time::test]
 fn entries_that_wait_for_room_are_not_acknowledged() {
     let cluster = Cluster::new(3, None);
     cluster.add(1);
@@ -224,7 +224,7 @@ fn entries_that_wait_for_room_are_not_acknowledged() {
     assert_eq!(cluster.add(1), 3);
 }
 
-#[test]
+#[virtual_time::test]
 fn votes_are_cast_while_entries_wait() {
     let mut cluster = Cluster::new(3, None);
     cluster.add(1);
@@ -254,7 +254,7 @@ fn votes_are_cast_while_entries_wait() {
     assert_eq!(cluster.add(1), 3);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_full_disk_is_emptied_by_a_snapshot() {
     // The limit on the log's size is too high to cause a snapshot.
     let cluster = Cluster::new(3, Some(1 << 30));

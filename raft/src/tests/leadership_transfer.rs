@@ -21,7 +21,7 @@ fn led_by_the_first() -> Cluster {
     cluster
 }
 
-#[test]
+#[virtual_time::test]
 fn the_successor_leads_without_an_election_timeout() {
     let cluster = led_by_the_first();
     for n in 1..=20 {
@@ -34,7 +34,7 @@ fn the_successor_leads_without_an_election_timeout() {
     assert_eq!(cluster.peers[&leader].submit(&Add(1)), Ok(21), "nothing is lost, nothing doubled");
 }
 
-#[test]
+#[virtual_time::test]
 fn the_successor_is_the_voter_with_the_whole_log() {
     let cluster = led_by_the_first();
     let _deaf = cluster.deafen(PeerId(2));
@@ -45,7 +45,7 @@ fn the_successor_is_the_voter_with_the_whole_log() {
     assert_eq!(leader, Ok(PeerId(3)), "S2 is behind");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_leader_goes_on_leading_if_the_transfer_times_out() {
     let cluster = led_by_the_first();
     let first = &cluster.peers[&PeerId(1)];
@@ -61,7 +61,7 @@ fn a_leader_goes_on_leading_if_the_transfer_times_out() {
     assert_eq!(first.submit(&Add(1)), Ok(2));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_transfer_goes_on_if_the_successor_loses_its_election() {
     let cluster = led_by_the_first();
     let first = &cluster.peers[&PeerId(1)];
@@ -83,7 +83,7 @@ fn a_transfer_goes_on_if_the_successor_loses_its_election() {
     });
 }
 
-#[test]
+#[virtual_time::test]
 fn a_transfer_ends_early_if_the_successor_loses_every_election() {
     let cluster = led_by_the_first();
     let first = &cluster.peers[&PeerId(1)];
@@ -98,7 +98,7 @@ fn a_transfer_ends_early_if_the_successor_loses_every_election() {
     assert_eq!(cluster.add(1), 2);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_follower_cannot_transfer_leadership() {
     let cluster = led_by_the_first();
     assert_eq!(cluster.peers[&PeerId(1)].submit(&Add(1)), Ok(1));

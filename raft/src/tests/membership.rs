@@ -52,7 +52,7 @@ fn add_at_anybody(cluster: &Cluster) -> Option<u64> {
     cluster.peers.values().find_map(|peer| peer.submit(&Add(1)).ok())
 }
 
-#[test]
+#[virtual_time::test]
 fn a_cluster_of_three_grows_to_five_and_shrinks_to_three_others_under_load() {
     let mut cluster = Cluster::new(3, Some(4000));
     for _ in 0..200 {
@@ -113,7 +113,7 @@ fn a_cluster_of_three_grows_to_five_and_shrinks_to_three_others_under_load() {
     assert_eq!(cluster.add(1), counted + 1, "two of the three new ones are a majority");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_peer_that_was_removed_stops_and_says_why() {
     let mut cluster = Cluster::new(3, None);
     cluster.add(1);
@@ -133,7 +133,7 @@ fn a_peer_that_was_removed_stops_and_says_why() {
     assert_eq!(error, Err(ChangeError::Retired { id: gone }));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_leader_that_removes_itself_leads_until_that_is_committed() {
     let mut cluster = Cluster::new(3, None);
     cluster.add(1);
@@ -145,7 +145,7 @@ fn a_leader_that_removes_itself_leads_until_that_is_committed() {
     assert_ne!(cluster.leader(), leader);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_new_member_that_never_answers_is_dropped_again() {
     let cluster = Cluster::new(3, None);
     cluster.add(1);
@@ -163,7 +163,7 @@ fn a_new_member_that_never_answers_is_dropped_again() {
     assert_eq!(cluster.add(1), 2);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_change_that_would_leave_no_majority_is_refused() {
     let mut cluster = Cluster::new(3, None);
     cluster.add(1);
@@ -190,7 +190,7 @@ fn a_change_that_would_leave_no_majority_is_refused() {
     assert_eq!(cluster.add(1), 2);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_replaced_member_needs_no_more_than_its_successor_and_the_others() {
     let mut cluster = Cluster::new(3, None);
     cluster.add(1);
@@ -231,7 +231,7 @@ impl Connect for HeldDialer {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_member_has_a_connection_throughout_a_change_of_its_address() {
     let [me, other] = [1, 2].map(PeerId);
     let (dialled, dials) = mpsc::channel();

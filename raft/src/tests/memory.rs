@@ -118,7 +118,7 @@ fn open<M: StateMachine>(dir: &Path, machine: M, unsaved_mib: u64) -> Replicated
     peer
 }
 
-#[test]
+#[virtual_time::test]
 fn a_log_that_makes_more_state_than_memory_holds_is_replayed_with_snapshots() {
     let dir = tempfile::tempdir().unwrap();
     let peer = open(dir.path(), Hoarder::default(), 1000);
@@ -157,7 +157,7 @@ impl StateMachine for Shrinker {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn two_snapshots_follow_the_deletion_of_data_that_only_the_log_has() {
     let dir = tempfile::tempdir().unwrap();
     let peer = open(dir.path(), Shrinker(0), 1000);
@@ -169,7 +169,7 @@ fn two_snapshots_follow_the_deletion_of_data_that_only_the_log_has() {
     assert_eq!(is_in_snapshot, [false, true, true, false]);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_long_rewrite_yields_to_writers() {
     let dir = tempfile::tempdir().unwrap();
     let peer = open(dir.path(), Hoarder { rewrites: true, ..Hoarder::default() }, 10);
@@ -179,7 +179,7 @@ fn a_long_rewrite_yields_to_writers() {
     assert_eq!(peer.read(|machine| (machine.rewrites, machine.saved >= 10)), Ok((false, true)));
 }
 
-#[test]
+#[virtual_time::test]
 fn entries_are_spilled_while_a_snapshot_is_slow() {
     let dir = tempfile::tempdir().unwrap();
     let machine = Hoarder::default();
@@ -195,7 +195,7 @@ fn entries_are_spilled_while_a_snapshot_is_slow() {
     drop(closed);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_large_command_waits_until_that_of_another_peer_is_in_a_snapshot() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let machine = || Hoarder { large_command_mib: Some(20), ..Hoarder::default() };

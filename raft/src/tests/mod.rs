@@ -237,7 +237,7 @@ impl Connect for Later {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_member_that_cannot_be_reached_at_first_is_tried_again() {
     let wires = Wires::default();
     let peers = [1, 2].map(PeerId).map(|id| {
@@ -259,14 +259,14 @@ fn a_member_that_cannot_be_reached_at_first_is_tried_again() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn one_peer_alone_is_a_cluster() {
     let cluster = Cluster::new(1, None);
     assert_eq!((1..=100).map(|_| cluster.add(1)).max(), Some(100));
     assert_eq!(cluster.peers[&PeerId(1)].read(|counter| counter.0), Ok(100));
 }
 
-#[test]
+#[virtual_time::test]
 fn commands_from_many_threads_are_each_applied_once_everywhere() {
     let cluster = Cluster::new(3, None);
     cluster.add(0);
@@ -279,7 +279,7 @@ fn commands_from_many_threads_are_each_applied_once_everywhere() {
     assert_eq!(cluster.add(0), 800);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_new_leader_has_everything_that_was_answered() {
     let mut cluster = Cluster::new(3, None);
     for round in 1..=5 {
@@ -291,7 +291,7 @@ fn a_new_leader_has_everything_that_was_answered() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn all_peers_killed_at_once_come_back_with_everything_that_was_answered() {
     let mut cluster = Cluster::new(3, Some(2000));
     for round in 1..=3 {
@@ -307,7 +307,7 @@ fn all_peers_killed_at_once_come_back_with_everything_that_was_answered() {
     assert_eq!(cluster.add(0), 300);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_peer_that_slept_through_the_log_gets_a_snapshot() {
     let mut cluster = Cluster::new(3, Some(2000));
     cluster.add(1);
@@ -330,7 +330,7 @@ fn a_peer_that_slept_through_the_log_gets_a_snapshot() {
     assert_eq!(cluster.add(0), 501);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_leader_that_is_cut_off_serves_no_reads_and_its_commands_have_no_effect() {
     let cluster = Cluster::new(3, None);
     cluster.add(7);
@@ -367,7 +367,7 @@ fn a_leader_that_is_cut_off_serves_no_reads_and_its_commands_have_no_effect() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_killed_peer_fails_its_waiting_callers() {
     let mut cluster = Cluster::new(3, None);
     cluster.add(1);
@@ -389,7 +389,7 @@ fn a_killed_peer_fails_its_waiting_callers() {
     assert!(matches!(answer, Err(SubmitError::Stopped { id: Some(_), .. })), "{answer:?}");
 }
 
-#[test]
+#[virtual_time::test]
 fn commands_submitted_together_are_appended_together_and_answered_in_order() {
     let cluster = Cluster::new(3, None);
     cluster.add(0);

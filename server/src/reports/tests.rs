@@ -158,7 +158,7 @@ impl Pair {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn one_call_brings_all_sections() {
     let mut pair = Pair::new(Version::WithSections, true);
     pair.assert_round_tells_all();
@@ -166,7 +166,7 @@ fn one_call_brings_all_sections() {
     assert_eq!(pair.methods(), ["Node.Report"]);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_without_sections_is_asked_for_each_until_it_is_upgraded() {
     let mut pair = Pair::new(Version::WithoutSections, true);
     pair.assert_round_tells_all();
@@ -179,7 +179,7 @@ fn a_node_without_sections_is_asked_for_each_until_it_is_upgraded() {
     assert_eq!(pair.methods(), ["Node.Report"]);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_that_is_downgraded_is_heard_in_the_same_round() {
     let mut pair = Pair::new(Version::WithSections, true);
     pair.assert_round_tells_all();
@@ -188,7 +188,7 @@ fn a_node_that_is_downgraded_is_heard_in_the_same_round() {
     assert_eq!(pair.methods(), ["Node.Report", "Tls.Address", "Backups.Standing"]);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_without_a_report_is_asked_for_its_status_and_for_no_unused_section() {
     let mut pair = Pair::new(Version::WithoutReport, false);
     assert!(pair.round().standings.is_empty());
@@ -196,7 +196,7 @@ fn a_node_without_a_report_is_asked_for_its_status_and_for_no_unused_section() {
     assert_eq!(pair.report().members[&FIRST].status, status());
 }
 
-#[test]
+#[virtual_time::test]
 fn a_late_answer_counts_for_all_but_the_schedule() {
     for version in [Version::WithSections, Version::WithoutSections] {
         let mut pair = Pair::new(version, true);
@@ -216,7 +216,7 @@ fn a_late_answer_counts_for_all_but_the_schedule() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_round_that_is_under_way_does_not_serve_a_later_announcement() {
     let rounds = Rounds::default();
     let under_way = rounds.begin();
@@ -233,7 +233,7 @@ fn a_round_that_is_under_way_does_not_serve_a_later_announcement() {
     });
 }
 
-#[test]
+#[virtual_time::test]
 fn no_thread_waits_for_a_round_of_a_node_that_has_stopped() {
     let rounds = Rounds::default();
     let deadline = Instant::now() + PATIENCE;
@@ -245,7 +245,7 @@ fn no_thread_waits_for_a_round_of_a_node_that_has_stopped() {
     });
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_answers_the_methods_of_a_version_without_sections() {
     let dir = tempfile::tempdir().unwrap();
     let members = FixedMembers::new(1, "127.0.0.1:0", "127.0.0.1:0");

@@ -85,7 +85,7 @@ fn end(network: &Network, from: &str, to: &str) -> Arc<dyn End> {
     end
 }
 
-#[test]
+#[virtual_time::test]
 fn workers_get_each_job_once_while_their_list_moves_and_its_leader_is_killed() {
     assert!(key_slot(JOBS.as_bytes()) >= 8192);
     let nodes = Nodes::start();
@@ -139,7 +139,7 @@ fn wait_until(what: &str, holds: impl Fn() -> bool) {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_needs_room_only_for_the_data_of_its_own_replicas() {
     const VALUE_BYTES: u64 = 10_000;
 

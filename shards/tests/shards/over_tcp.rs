@@ -115,7 +115,7 @@ fn number_from_env(name: &str, default: usize) -> usize {
 }
 
 /// To measure a larger move, set `OARLOCK_SHARDS_MIB` and `OARLOCK_SHARDS_CLIENTS`.
-#[test]
+#[virtual_time::test]
 fn a_third_of_the_slots_moves_while_clients_write_and_survives_a_restart() {
     let tags = TAGS_PER_MIB * number_from_env("OARLOCK_SHARDS_MIB", 2);
     let clients = number_from_env("OARLOCK_SHARDS_CLIENTS", 8);
@@ -166,7 +166,7 @@ fn a_third_of_the_slots_moves_while_clients_write_and_survives_a_restart() {
     assert_eq!(start_groups().each_ref().map(size_of_group), sizes);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_group_refuses_invalid_requests() {
     let dir = tempfile::tempdir().unwrap();
     let group = start_group(dir.path(), 1, Group::standalone);
@@ -189,7 +189,7 @@ fn a_group_refuses_invalid_requests() {
     increment_to(&mut clerk, "k", 2);
 }
 
-#[test]
+#[virtual_time::test]
 fn the_keys_of_a_standalone_group_move_although_the_migrator_dies() {
     let dir = tempfile::tempdir().unwrap();
     let groups =
@@ -226,7 +226,7 @@ fn the_keys_of_a_standalone_group_move_although_the_migrator_dies() {
     assert_eq!(standalone_clerk.get(b"k", soon), Err(Error::NotExecuted));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_standalone_group_stays_standalone_when_it_is_restarted_as_an_ordinary_group() {
     let dir = tempfile::tempdir().unwrap();
 
@@ -238,7 +238,7 @@ fn a_standalone_group_stays_standalone_when_it_is_restarted_as_an_ordinary_group
     increment_to(&mut Clerk::standalone(group.ends()), "k", 2);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_change_that_is_stuck_on_wrong_addresses_continues_once_they_are_corrected() {
     let dir = tempfile::tempdir().unwrap();
     let groups =

@@ -87,7 +87,7 @@ fn last_index(fs: &SimFs) -> u64 {
     Model::of(&open_with(fs, &with_spares()).unwrap().load()).last().index
 }
 
-#[test]
+#[virtual_time::test]
 fn a_full_disk_is_noticed_while_much_still_fits() {
     for segments in 0..4 {
         let (fs, mut persister) = small_disk(segments);
@@ -99,7 +99,7 @@ fn a_full_disk_is_noticed_while_much_still_fits() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn terms_and_votes_fit_when_entries_do_not() {
     for len in [5_000, 20_000] {
         let (fs, mut persister) = small_disk(2);
@@ -119,7 +119,7 @@ fn terms_and_votes_fit_when_entries_do_not() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn the_log_goes_on_by_itself_once_there_is_space() {
     let (fs, mut persister) = small_disk(2);
     let mut last = 0;
@@ -134,7 +134,7 @@ fn the_log_goes_on_by_itself_once_there_is_space() {
     assert_eq!(last_index(&fs.after_power_cut(|| false)), last);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_directory_on_a_full_disk_can_be_opened_again() {
     for segments in 2..6 {
         let (fs, mut persister) = small_disk(segments);
@@ -148,7 +148,7 @@ fn a_directory_on_a_full_disk_can_be_opened_again() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_snapshot_finds_room_on_a_full_disk_and_gives_space_back() {
     let (fs, mut persister) = small_disk(5);
     let mut last = 0;
@@ -168,7 +168,7 @@ fn a_snapshot_finds_room_on_a_full_disk_and_gives_space_back() {
     assert_eq!(&*found.snapshot.expect("the last one").bytes(), vec![9; SEGMENT / 2]);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_mark_fits_when_entries_do_not() {
     let (fs, mut persister) = small_disk(4);
     let last = exhaust(&mut persister, 0, 5000);
@@ -180,7 +180,7 @@ fn a_mark_fits_when_entries_do_not() {
     assert_eq!(last_index(&fs.after_power_cut(|| false)), last + 1);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_snapshot_that_does_not_fit_leaves_nothing_and_can_be_written_on_later() {
     let (fs, mut persister) = small_disk(2);
     let last = fill(&mut persister, 0, 1000);
@@ -214,7 +214,7 @@ fn a_snapshot_that_does_not_fit_leaves_nothing_and_can_be_written_on_later() {
     assert!(*found.snapshot.unwrap().bytes() == content, "with its checksums");
 }
 
-#[test]
+#[virtual_time::test]
 fn workloads_on_a_disk_that_fills_up_again_and_again_come_out_right() {
     let mut shortages = 0;
     for seed in 0..60 {
@@ -252,7 +252,7 @@ fn workloads_on_a_disk_that_fills_up_again_and_again_come_out_right() {
     assert!(shortages > 100, "{shortages} shortages");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_snapshot_gets_its_name_though_a_name_takes_room() {
     let fs = SimFs::new();
     let mut persister = open_with(&fs, &options()).unwrap();
@@ -267,7 +267,7 @@ fn a_snapshot_gets_its_name_though_a_name_takes_room() {
     assert_eq!(&*found.snapshot.unwrap().bytes(), b"state");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_that_was_killed_starts_on_a_full_disk_that_gives_no_room_back_at_once() {
     let (fs, mut persister) = small_disk(3);
     let last = fill(&mut persister, 0, 1000);
@@ -278,7 +278,7 @@ fn a_node_that_was_killed_starts_on_a_full_disk_that_gives_no_room_back_at_once(
     assert_eq!(Model::of(&found).last().index, last);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_file_is_removed_at_once_where_a_longer_name_has_no_room() {
     let fs = SimFs::new();
     let files = Files::new(Arc::new(fs.clone()), Path::new(DIR));

@@ -52,7 +52,7 @@ fn names(dir: &Path) -> Vec<String> {
     items.map(|item| item.unwrap().file_name().into_string().unwrap()).collect()
 }
 
-#[test]
+#[virtual_time::test]
 fn the_remover_is_done_when_it_is_dropped_and_survives_a_missing_file() {
     let dir = tempfile::tempdir().unwrap();
     let mut remover = Remover::new(Arc::new(Files::new(Arc::new(RealFs), dir.path())));
@@ -64,7 +64,7 @@ fn the_remover_is_done_when_it_is_dropped_and_survives_a_missing_file() {
     assert_eq!(names(dir.path()), [""; 0]);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_closed_directory_has_two_snapshots_and_the_log_after_the_first() {
     let dir = tempfile::tempdir().unwrap();
     for _ in 0..4 {
@@ -78,7 +78,7 @@ fn a_closed_directory_has_two_snapshots_and_the_log_after_the_first() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_snapshot_stays_readable_when_its_file_is_removed() {
     let dir = tempfile::tempdir().unwrap();
     let mut rounds = Rounds::of(DiskPersister::open(dir.path(), with_threads()).unwrap());
@@ -89,7 +89,7 @@ fn a_snapshot_stays_readable_when_its_file_is_removed() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_snapshot_of_far_more_than_the_state_is_not_kept_beside_the_next() {
     let disk = SimFs::new();
     let mut rounds = Rounds::of(open(&disk).unwrap());
@@ -104,7 +104,7 @@ fn a_snapshot_of_far_more_than_the_state_is_not_kept_beside_the_next() {
     assert_eq!(*found.snapshot.unwrap().bytes(), [3; 10]);
 }
 
-#[test]
+#[virtual_time::test]
 fn while_there_is_no_room_old_files_are_removed_at_once() {
     let disk = SimFs::new();
     let mut rounds = Rounds::of(open_with(&disk, &with_threads()).unwrap());
@@ -128,7 +128,7 @@ fn while_there_is_no_room_old_files_are_removed_at_once() {
     wait_until("there is room again", || rounds.persister.has_room());
 }
 
-#[test]
+#[virtual_time::test]
 fn a_crash_with_threads_at_work_leaves_the_old_state_or_the_new() {
     let mut random = fastrand::Rng::with_seed(11);
     for seed in 0..400 {

@@ -12,7 +12,7 @@ use crate::disk::files::Files;
 use crate::disk::segment_pool::{SPARES_MAX, SegmentPool};
 use crate::fs::simulation::{Fault, SimFs};
 
-#[test]
+#[virtual_time::test]
 fn workloads_come_out_the_same_with_spares() {
     for seed in 0..40 {
         let fs = SimFs::new();
@@ -38,7 +38,7 @@ fn files(fs: &SimFs) -> Arc<Files> {
     Arc::new(Files::new(Arc::new(fs.clone()), Path::new(DIR)))
 }
 
-#[test]
+#[virtual_time::test]
 fn a_spare_without_space_comes_when_there_is_some() {
     // The file's creation, its write and its sync fail in turn.
     for operation in 0..3 {
@@ -57,7 +57,7 @@ fn a_spare_without_space_comes_when_there_is_some() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_spare_that_fails_otherwise_can_be_asked_for_again() {
     for operation in 0..3 {
         let fs = SimFs::new();
@@ -72,7 +72,7 @@ fn a_spare_that_fails_otherwise_can_be_asked_for_again() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn another_failure_ends_the_shortage_of_space() {
     let fs = SimFs::new();
     let mut spares = SegmentPool::new(files(&fs), 8192);
@@ -87,7 +87,7 @@ fn another_failure_ends_the_shortage_of_space() {
     assert!(spares.take().is_some());
 }
 
-#[test]
+#[virtual_time::test]
 fn a_loan_from_a_closed_pool_takes_nothing_from_the_next_owner() {
     let fs = SimFs::new();
     let mut spares = SegmentPool::new(files(&fs), 8192);
@@ -106,7 +106,7 @@ fn a_loan_from_a_closed_pool_takes_nothing_from_the_next_owner() {
     assert_eq!(fs.contents(), before);
 }
 
-#[test]
+#[virtual_time::test]
 fn lent_space_is_free_until_the_loan_ends() {
     let fs = SimFs::new();
     let mut spares = SegmentPool::new(files(&fs), 8192);
@@ -125,7 +125,7 @@ fn lent_space_is_free_until_the_loan_ends() {
     assert!(spares.take().is_some());
 }
 
-#[test]
+#[virtual_time::test]
 fn the_space_of_a_spare_in_the_making_is_lent_too() {
     let fs = SimFs::new();
     let mut spares = SegmentPool::new(files(&fs), 8 << 20);
@@ -141,7 +141,7 @@ fn the_space_of_a_spare_in_the_making_is_lent_too() {
     assert_eq!(spares.take().unwrap().file.len().unwrap(), 8 << 20);
 }
 
-#[test]
+#[virtual_time::test]
 fn as_many_are_made_as_were_asked_for() {
     let fs = SimFs::new();
     let mut spares = SegmentPool::new(files(&fs), 3 << 20);
@@ -155,7 +155,7 @@ fn as_many_are_made_as_were_asked_for() {
     assert_eq!(fs.contents().len(), SPARES_MAX);
 }
 
-#[test]
+#[virtual_time::test]
 fn dropping_a_pool_ends_its_thread() {
     let files = files(&SimFs::new());
     for rounds in 0..200 {

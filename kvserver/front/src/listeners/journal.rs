@@ -493,7 +493,7 @@ mod tests {
         (batch.after, batch.news.iter().map(|news| news.index).collect(), batch.through)
     }
 
-    #[test]
+    #[virtual_time::test]
     fn a_question_is_held_until_there_is_news_for_it_or_its_time_is_over() {
         let journal = Journal::default();
         let level_reader = follow(&journal, 0);
@@ -509,7 +509,7 @@ mod tests {
         assert_eq!(span(&reader_ahead.try_recv().unwrap()), (5, vec![], 2));
     }
 
-    #[test]
+    #[virtual_time::test]
     fn each_reader_is_taken_past_an_entry_without_a_command_at_once() {
         let journal = Journal::default();
         let early = follow(&journal, 0);
@@ -522,7 +522,7 @@ mod tests {
         assert!(follow(&journal, 2).try_recv().is_err());
     }
 
-    #[test]
+    #[virtual_time::test]
     fn the_question_of_a_gateway_waits_for_its_own_keys_and_misses_nothing_by_that() {
         let keeper = crate::listeners::interest::InterestKeeper::default();
         keeper.start(|| {});
@@ -553,7 +553,7 @@ mod tests {
         Arc::new(Selection { reader: 1, interest: Interest::default(), wants_changes: false })
     }
 
-    #[test]
+    #[virtual_time::test]
     fn the_cursor_of_a_gateway_follows_the_news_of_others_before_they_are_forgotten() {
         let journal = Journal::default();
         let (sender, held) = channel();
@@ -566,7 +566,7 @@ mod tests {
         assert_eq!(span(&held.try_recv().unwrap()), (0, vec![], 1));
     }
 
-    #[test]
+    #[virtual_time::test]
     fn a_gateway_learns_that_changes_were_left_out() {
         let journal = Journal::default();
         journal.append(News { changes: Some(vec![Change::Everything]), ..written(1, 0) });
@@ -575,7 +575,7 @@ mod tests {
         assert_eq!([batch.changes_after, selected.changes_after], [0, 1]);
     }
 
-    #[test]
+    #[virtual_time::test]
     fn old_news_outlasts_an_outage() {
         let journal = Journal::default();
         journal.append(written(1, 1));
@@ -588,7 +588,7 @@ mod tests {
         assert_eq!(span(&journal.read(Some(0))), (1, vec![], 1));
     }
 
-    #[test]
+    #[virtual_time::test]
     fn a_reader_learns_that_news_was_forgotten_or_skipped() {
         let journal = Journal::default();
         journal.append(written(3, 1));
@@ -602,7 +602,7 @@ mod tests {
         assert_eq!(span(&reader.try_recv().unwrap()), (9, vec![], 9));
     }
 
-    #[test]
+    #[virtual_time::test]
     fn one_message_that_is_longer_than_the_journal_makes_no_gap() {
         let payload = vec![0; BYTES_MAX + 1].into();
         let long: Arc<[_]> = [Message::new("c".into(), payload)].into();
@@ -614,7 +614,7 @@ mod tests {
         }
     }
 
-    #[test]
+    #[virtual_time::test]
     fn a_batch_names_the_changes_of_the_settings_only_from_level_three_on() {
         type NewsOfLevelTwo = (Index, Vec<Vec<Message>>, Vec<u64>, bool);
 
@@ -632,7 +632,7 @@ mod tests {
         }
     }
 
-    #[test]
+    #[virtual_time::test]
     fn changes_are_noted_on_demand_and_a_reader_learns_which_entries_lack_them() {
         let journal = Journal::default();
         let now = Instant::now();
@@ -649,7 +649,7 @@ mod tests {
         assert!(!journal.wants_changes());
     }
 
-    #[test]
+    #[virtual_time::test]
     fn much_news_comes_in_several_batches_and_takes_bounded_memory() {
         let journal = Journal::default();
         (1..=40).for_each(|index| journal.append(written(index, BATCH_BYTES / 8)));

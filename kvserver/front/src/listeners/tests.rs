@@ -8,7 +8,7 @@ use oarlock_rpc::codec;
 use super::journal::{Journal, NewsBatch};
 use super::*;
 
-#[test]
+#[virtual_time::test]
 fn a_feed_closes_when_its_last_user_leaves() {
     let listeners = Listeners::default();
     let [first, last] = [(); 2].map(|()| listeners.feeds.open(0, |_| {}));
@@ -19,7 +19,7 @@ fn a_feed_closes_when_its_last_user_leaves() {
     assert!(!listeners.is_in_use());
 }
 
-#[test]
+#[virtual_time::test]
 fn a_journal_keeps_news_for_a_minute() {
     let journal = Journal::default();
     let before = Instant::now();
@@ -31,7 +31,7 @@ fn a_journal_keeps_news_for_a_minute() {
     assert_eq!(journal.read(Some(0)).after, 1);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_batch_with_changes_is_encoded_while_its_member_restores_a_snapshot() {
     let journal = Journal::default();
     let changes = vec![Change::Written("k".into(), None)];

@@ -71,7 +71,7 @@ fn files_after_many_snapshots(level: Level) -> Vec<String> {
     names.filter(|name| name.starts_with("snapshot-")).collect()
 }
 
-#[test]
+#[virtual_time::test]
 fn parts_are_merged_in_the_background_from_level_three_on() {
     for level in [Level::TWO, Level::THREE] {
         let files = files_after_many_snapshots(level);
@@ -112,7 +112,7 @@ fn delete_first(count: u8, machine: &mut KvMachine) {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn a_large_state_is_rewritten_at_once_only_after_half_of_it_is_deleted() {
     let (mut machine, _, snapshot) = large_state(45);
 
@@ -124,7 +124,7 @@ fn a_large_state_is_rewritten_at_once_only_after_half_of_it_is_deleted() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn after_a_rewrite_has_yielded_a_merge_drops_the_deleted_records() {
     let (mut machine, mut persister, snapshot) = large_state(60);
     delete_first(42, &mut machine);

@@ -107,7 +107,7 @@ fn short_deadline() -> Instant {
     Instant::now() + Duration::from_millis(10)
 }
 
-#[test]
+#[virtual_time::test]
 fn call_whose_reply_is_lost_is_retried_and_executed_once() {
     let server = Server::new(&[Fault::LoseReply, Fault::LoseReply]);
     let mut clerk = server.clerk();
@@ -116,7 +116,7 @@ fn call_whose_reply_is_lost_is_retried_and_executed_once() {
     assert_eq!(clerk.get("k"), "abc");
 }
 
-#[test]
+#[virtual_time::test]
 fn error_at_the_deadline_says_whether_the_call_may_have_taken_effect() {
     let mut clerk = Server::new(&[Fault::NotLeader; 9]).clerk();
     assert_eq!(clerk.put_until(b"k", b"v", short_deadline()), Err(ClerkError::NotExecuted));
@@ -133,7 +133,7 @@ fn error_at_the_deadline_says_whether_the_call_may_have_taken_effect() {
     assert_eq!(clerk.get_until(b"k", short_deadline()), Err(ClerkError::NotExecuted));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_session_lost_between_calls_is_renewed() {
     let server = Server::new(&[]);
     let mut clerk = server.clerk();
@@ -143,7 +143,7 @@ fn a_session_lost_between_calls_is_renewed() {
     assert_eq!(clerk.append_until(b"k", b"c", long_deadline()), Ok(3));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_session_found_lost_after_an_attempt_that_was_not_executed_is_renewed() {
     let server = Server::new(&[]);
     let mut clerk = server.clerk_with_session(&[]);
@@ -152,7 +152,7 @@ fn a_session_found_lost_after_an_attempt_that_was_not_executed_is_renewed() {
     assert_eq!(clerk.append_until(b"k", b"a", long_deadline()), Ok(1));
 }
 
-#[test]
+#[virtual_time::test]
 fn session_lost_during_a_call_makes_its_result_unknown() {
     let server = Server::new(&[]);
     let mut clerk = server.clerk_with_session(&[Fault::LoseReplyAndSession]);
@@ -163,7 +163,7 @@ fn session_lost_during_a_call_makes_its_result_unknown() {
     assert_eq!(clerk.append_until(b"k", b"b", long_deadline()), Ok(2));
 }
 
-#[test]
+#[virtual_time::test]
 fn new_clerk_writes_after_evictions_though_its_first_server_is_down() {
     let server = Server::new(&[]);
     server.clerk().put("k", "a");
@@ -172,7 +172,7 @@ fn new_clerk_writes_after_evictions_though_its_first_server_is_down() {
     assert_eq!(server.clerk().append_until(b"k", b"b", long_deadline()), Ok(2));
 }
 
-#[test]
+#[virtual_time::test]
 fn failed_operation_is_not_retried() {
     let mut clerk = Server::new(&[]).clerk();
     clerk.put("k", "text");
@@ -188,7 +188,7 @@ fn failed_operation_is_not_retried() {
     assert_eq!(clerk.put_until(b"k", &large, long_deadline()), Err(ClerkError::TooLarge));
 }
 
-#[test]
+#[virtual_time::test]
 fn lock_has_one_holder_and_each_holder_gets_a_greater_fencing_number() {
     let minute = Duration::from_secs(60);
     let server = Server::new(&[]);
@@ -210,7 +210,7 @@ fn lock_has_one_holder_and_each_holder_gets_a_greater_fencing_number() {
     assert_eq!(other.unlock(second, long_deadline()), Ok(true));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_reply_that_takes_longer_than_one_try_is_read_in_the_end() {
     struct Slow(Arc<Server>);
 

@@ -48,7 +48,7 @@ fn sorted_lengths(found: Vec<Result<Answers, ExecuteError>>) -> Vec<i64> {
     lengths
 }
 
-#[test]
+#[virtual_time::test]
 fn requests_beyond_the_window_of_request_ids_are_each_executed_once() {
     let cluster = Cluster::new(3, KvOptions::default());
     let count = usize::try_from(WINDOW).unwrap() + 200;
@@ -61,7 +61,7 @@ fn requests_beyond_the_window_of_request_ids_are_each_executed_once() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn requests_wait_for_the_first_leader() {
     let cluster = Cluster::start(3, KvOptions::default());
     let begun: Vec<Results> =
@@ -70,7 +70,7 @@ fn requests_wait_for_the_first_leader() {
     assert_eq!(sorted_lengths(found), (1..=30).collect::<Vec<i64>>());
 }
 
-#[test]
+#[virtual_time::test]
 fn requests_that_found_no_leader_are_sent_when_the_same_leader_returns() {
     let cluster = Cluster::new(3, KvOptions::default());
     let follower = cluster.a_follower();
@@ -92,7 +92,7 @@ fn requests_that_found_no_leader_are_sent_when_the_same_leader_returns() {
     assert_eq!(replicated.leader(), before, "the same leader in the same term");
 }
 
-#[test]
+#[virtual_time::test]
 fn error_at_the_deadline_says_whether_a_request_may_take_effect() {
     let options = KvOptions { request_timeout: Duration::from_millis(700), ..steady() };
     let cluster = Cluster::new(3, options);
@@ -115,7 +115,7 @@ fn error_at_the_deadline_says_whether_a_request_may_take_effect() {
     assert!(took >= Duration::from_millis(700), "given up after {took:?}");
 }
 
-#[test]
+#[virtual_time::test]
 fn requests_beyond_the_limit_are_rejected_at_once() {
     let cluster = Cluster::new(3, steady());
     let leader = cluster.leader();
@@ -137,7 +137,7 @@ fn requests_beyond_the_limit_are_rejected_at_once() {
     assert_eq!(sent.len() + unsent.len(), REQUESTS_MAX);
 }
 
-#[test]
+#[virtual_time::test]
 fn request_whose_reply_is_lost_is_retried_and_executed_once() {
     let cluster = Cluster::new(3, KvOptions::default());
     let client = disturbed_client(&cluster, |_, leader, args, done| {
@@ -149,7 +149,7 @@ fn request_whose_reply_is_lost_is_retried_and_executed_once() {
     assert_eq!(text(&client.execute(get("k")).unwrap()[0]), "xxx");
 }
 
-#[test]
+#[virtual_time::test]
 fn killing_a_node_fails_its_pending_requests() {
     let cluster = Cluster::new(3, steady());
     let leader = cluster.leader();
@@ -165,7 +165,7 @@ fn killing_a_node_fails_its_pending_requests() {
     assert_eq!(collect_results(&begin_appends(&client, 1), 1), [Err(ExecuteError::Stopped)]);
 }
 
-#[test]
+#[virtual_time::test]
 fn client_may_be_dropped_in_its_own_callback() {
     let cluster = Cluster::new(3, steady());
     let client = Arc::new(disturbed_client(&cluster, |_, _, _, done| std::mem::forget(done)));
@@ -180,7 +180,7 @@ fn client_may_be_dropped_in_its_own_callback() {
     assert!(result.unwrap_err().may_have_taken_effect(), "the reply was lost for good");
 }
 
-#[test]
+#[virtual_time::test]
 #[expect(deprecated, reason = "the deprecated queue must keep working")]
 fn requests_on_a_line_are_executed_in_order_though_a_message_is_lost() {
     let cluster = Cluster::new(3, KvOptions::default());
@@ -200,7 +200,7 @@ fn requests_on_a_line_are_executed_in_order_though_a_message_is_lost() {
     assert!(value.split_terminator(';').eq((0..20).map(|n| n.to_string())), "{value}");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_follower_that_hears_its_leader_calls_it_busy_when_replies_are_lost() {
     let cluster = Cluster::new(3, steady());
     let client = disturbed_client(&cluster, |_, _, _, done| drop(done));

@@ -89,7 +89,7 @@ impl Scene {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_message_waits_until_the_node_has_the_users_that_its_group_had() {
     let scene = Scene::new(LONG);
     scene.publish("before").unwrap();
@@ -104,7 +104,7 @@ fn a_message_waits_until_the_node_has_the_users_that_its_group_had() {
     assert_eq!(scene.next(), "after");
 }
 
-#[test]
+#[virtual_time::test]
 fn subscribers_are_cut_off_if_their_node_does_not_get_those_users() {
     let scene = Scene::new(KvOptions::default().request_timeout);
     execute(&scene.second, "ACL SETUSER app off");
@@ -120,7 +120,7 @@ fn subscribers_are_cut_off_if_their_node_does_not_get_those_users() {
     assert_eq!(std::iter::repeat_with(|| scene.next()).find(|it| it != "gap").unwrap(), "later");
 }
 
-#[test]
+#[virtual_time::test]
 fn each_of_two_drains_ends_after_the_last_messages_and_none_comes_later() {
     let scene = Scene::new(LONG);
     scene.publish("first").unwrap();
@@ -135,7 +135,7 @@ fn each_of_two_drains_ends_after_the_last_messages_and_none_comes_later() {
     assert!(scene.heard.try_recv().is_err());
 }
 
-#[test]
+#[virtual_time::test]
 fn subscribers_are_cut_off_if_the_client_is_closed_before_its_drain_has_ended() {
     let scene = Scene::new(LONG);
     scene.publish("first").unwrap();
@@ -144,7 +144,7 @@ fn subscribers_are_cut_off_if_the_client_is_closed_before_its_drain_has_ended() 
     assert_eq!([scene.next(), scene.next()], ["first", "gap"]);
 }
 
-#[test]
+#[virtual_time::test]
 fn subscribers_wait_for_a_silent_group_as_long_as_its_journals_reach_back() {
     let scene = Scene::new(KvOptions::default().request_timeout);
     let first = scene.node.servers[0].client();
@@ -159,7 +159,7 @@ fn subscribers_wait_for_a_silent_group_as_long_as_its_journals_reach_back() {
     assert_eq!(gaps, [60, 120].map(Duration::from_secs));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_pause_of_the_node_is_no_silence_of_a_group() {
     let scene = Scene::new(KvOptions::default().request_timeout);
     let first = scene.node.servers[0].client();

@@ -35,7 +35,7 @@ fn voters(count: u64) -> Configuration {
     Configuration::of_voters((1..=count).map(PeerId))
 }
 
-#[test]
+#[virtual_time::test]
 fn a_store_in_use_knows_its_own_hold_before_the_first_round() {
     let machine = crate::KvMachine::default();
     machine.gauges().sessions.store(1, std::sync::atomic::Ordering::Relaxed);
@@ -46,7 +46,7 @@ fn a_store_in_use_knows_its_own_hold_before_the_first_round() {
     assert_eq!(check(None), Ok(()));
 }
 
-#[test]
+#[virtual_time::test]
 fn the_level_rises_to_the_lowest_offer_and_no_answer_counts_as_one() {
     let decide = |offers: &[u32], current| {
         round_with(offers).decide(Some(TERM), &voters(3), current, Duration::ZERO)
@@ -59,7 +59,7 @@ fn the_level_rises_to_the_lowest_offer_and_no_answer_counts_as_one() {
     assert_eq!(decide(&[2, 2, 2], Level::TWO), None);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_round_that_is_old_or_of_another_term_decides_nothing() {
     let decide = |leads_in, now| round_with(&[2]).decide(leads_in, &voters(1), Level::ONE, now);
     assert_eq!(decide(Some(TERM), LevelRound::AGE_MAX), Some(Level::TWO));
@@ -68,7 +68,7 @@ fn a_round_that_is_old_or_of_another_term_decides_nothing() {
     assert_eq!(decide(None, Duration::ZERO), None);
 }
 
-#[test]
+#[virtual_time::test]
 fn an_excuse_does_not_overrule_an_answer() {
     let mut round = round_with(&[2, 1]);
     round.excuse(PeerId(2));
@@ -76,7 +76,7 @@ fn an_excuse_does_not_overrule_an_answer() {
 }
 
 /// Nodes of later releases must be able to read a report.
-#[test]
+#[virtual_time::test]
 fn a_report_is_encoded_as_it_always_was() {
     let mut report = LevelReport::of_first_release();
     report.hold = Some(Level::TWO);
@@ -199,7 +199,7 @@ fn wait_for(what: &str, is_reached: impl Fn() -> bool) {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn the_first_request_to_a_new_store_is_executed_at_the_highest_level() {
     use Build::{Down, New};
     for builds in [&[New][..], &[New, New, New], &[New, New, Down]] {
@@ -207,7 +207,7 @@ fn the_first_request_to_a_new_store_is_executed_at_the_highest_level() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn the_level_rises_only_when_no_member_is_old_holding_or_down() {
     let mut nodes = Nodes::start(&[Build::New, Build::New, Build::Old]);
     assert_eq!(nodes.level_of_a_write(), Level::ONE);
@@ -226,7 +226,7 @@ fn the_level_rises_only_when_no_member_is_old_holding_or_down() {
     assert_eq!(nodes.node(3).client().check_level(Level::HIGHEST), Ok(()));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_fresh_check_does_not_blame_a_member_that_has_started_since_the_last_round() {
     let mut nodes = Nodes::start(&[Build::Holding, Build::New, Build::New]);
     assert_eq!(nodes.level_of_a_write(), Level::ONE);
@@ -238,7 +238,7 @@ fn a_fresh_check_does_not_blame_a_member_that_has_started_since_the_last_round()
     assert!(refusal.contains("node 1 holds level 1") && !refusal.contains("node 3"), "{refusal}");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_learner_that_does_not_answer_holds_the_level() {
     let mut nodes = Nodes::start(&[Build::Holding]);
     assert_eq!(nodes.level_of_a_write(), Level::ONE);
@@ -251,7 +251,7 @@ fn a_learner_that_does_not_answer_holds_the_level() {
     assert_eq!(nodes.level_of_a_write(), Level::ONE);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_client_cannot_raise_the_level() {
     let nodes = Nodes::start(&[Build::Holding]);
     let mut clerk = Clerk::new(vec![nodes.end_to(1)]);

@@ -20,7 +20,7 @@ fn steady_cluster() -> Cluster {
     cluster
 }
 
-#[test]
+#[virtual_time::test]
 fn a_clerk_that_asks_a_follower_gets_the_leaders_answer() {
     let cluster = steady_cluster();
     let end = cluster.end("clerk", cluster.a_follower());
@@ -35,7 +35,7 @@ fn a_clerk_that_asks_a_follower_gets_the_leaders_answer() {
 }
 
 /// Only servers of earlier releases send this reply, and only for reads.
-#[test]
+#[virtual_time::test]
 fn write_answered_with_read_there_is_sent_again() {
     let cluster = steady_cluster();
     let client = disturbed_client(&cluster, |_, _, _, done| {
@@ -44,7 +44,7 @@ fn write_answered_with_read_there_is_sent_again() {
     assert_eq!(client.execute(append("k", "w")).unwrap()[0], Answer::Integer(2));
 }
 
-#[test]
+#[virtual_time::test]
 fn read_at_any_node_sees_each_write_that_any_node_has_answered() {
     let cluster = steady_cluster();
     let clients: Vec<_> = cluster.servers.iter().map(KvServer::client).collect();
@@ -89,7 +89,7 @@ fn of_deleted_user(ops: Vec<Op>) -> ServiceRequest {
     ServiceRequest::new(Action::Execute(ops), None).on_behalf_of(Some(Callers::of(1, deleted)))
 }
 
-#[test]
+#[virtual_time::test]
 fn a_leader_that_has_yet_to_apply_a_raise_leaves_the_callers_in_a_write() {
     let (cluster, release) = cluster_before_its_raise();
     let (sender, outcome) = mpsc::channel();
@@ -101,7 +101,7 @@ fn a_leader_that_has_yet_to_apply_a_raise_leaves_the_callers_in_a_write() {
     assert_eq!(outcome.recv_timeout(LONG).unwrap().unwrap(), denied);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_leader_that_has_yet_to_apply_a_raise_serves_no_call_that_was_cut_down() {
     let (cluster, release) = cluster_before_its_raise();
     let call = of_deleted_user(get("k")).encode_forwarded(Level::TWO).unwrap();
@@ -114,7 +114,7 @@ fn a_leader_that_has_yet_to_apply_a_raise_serves_no_call_that_was_cut_down() {
     assert_eq!(reply.higher_level(), Some(Level::THREE), "{reply:?}");
 }
 
-#[test]
+#[virtual_time::test]
 fn an_ordinary_request_overtakes_requests_that_wait_for_a_turn() {
     let cluster = steady_cluster();
     let leader = &cluster.servers[cluster.leader()];
@@ -144,7 +144,7 @@ fn long_ops() -> Vec<Op> {
     vec![Op::Keys { pattern: vec![b'x'; 1000].into() }; 110]
 }
 
-#[test]
+#[virtual_time::test]
 fn long_requests_without_a_batch_take_turns_and_take_effect_once() {
     let cluster = steady_cluster();
     let leader = &cluster.servers[cluster.leader()];
@@ -168,7 +168,7 @@ fn long_requests_without_a_batch_take_turns_and_take_effect_once() {
     assert_eq!(text(&read[0]), "vpab");
 }
 
-#[test]
+#[virtual_time::test]
 fn scripts_take_turns_at_a_level_that_has_no_trials() {
     let words = vec!["EVAL".into(), "return 1".into(), "0".into()];
     let script = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };

@@ -22,7 +22,7 @@ fn send(request: &mut PendingRequest, attempt: u32) {
     assert!(matches!(sent, Attempt::Send(_, number) if number == attempt));
 }
 
-#[test]
+#[virtual_time::test]
 fn busy_or_full_leader_ends_a_request_only_if_no_other_attempt_may_execute() {
     for rejection in [KvReply::Busy, KvReply::NoSpace] {
         let rejection = || Some(rejection.clone());
@@ -38,7 +38,7 @@ fn busy_or_full_leader_ends_a_request_only_if_no_other_attempt_may_execute() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_paused_request_is_postponed_after_a_while_and_only_if_no_other_attempt_may_execute() {
     let postponing = || vec![crate::Answer::Error(crate::OpError::Deferred)].into();
     let paused = || Some(KvReply::Answers(RequestOutcome::Paused(postponing()).into()));
@@ -58,7 +58,7 @@ fn a_paused_request_is_postponed_after_a_while_and_only_if_no_other_attempt_may_
     assert_eq!(young.on_reply(1, paused()), AfterReply::Retry(RETRY_PAUSE));
 }
 
-#[test]
+#[virtual_time::test]
 fn no_second_attempt_goes_to_a_leader_that_has_not_replied() {
     let ids = Arc::new(RequestIds::default());
     let not_leader = || Some(KvReply::NotLeader { leader: None });
@@ -70,7 +70,7 @@ fn no_second_attempt_goes_to_a_leader_that_has_not_replied() {
     assert!(matches!(request.begin_attempt(last, &ids, &Pauses::default()), Attempt::Send(_, 3)));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_write_is_not_sent_after_a_pause_of_its_node() {
     let pauses = Pauses::default();
     let ids = Arc::new(RequestIds::default());
@@ -83,7 +83,7 @@ fn a_write_is_not_sent_after_a_pause_of_its_node() {
     assert!(matches!(read.begin_attempt((2, LEADER), &ids, &pauses), Attempt::Send(..)));
 }
 
-#[test]
+#[virtual_time::test]
 fn forgotten_request_waits_for_its_other_attempts() {
     let mut request = sent(2);
     let forgotten = || Some(KvReply::Refused(Refused::Forgotten));
@@ -92,7 +92,7 @@ fn forgotten_request_waits_for_its_other_attempts() {
     assert_eq!(request.on_reply(1, forgotten()), AfterReply::End(Err(unknown)));
 }
 
-#[test]
+#[virtual_time::test]
 fn request_gets_a_new_session_only_if_no_attempt_may_have_executed() {
     let no_session = || Some(KvReply::Refused(Refused::NoSession { renew_at: 7 }));
     let mut request = sent(2);

@@ -6,7 +6,7 @@ use oarlock_rpc::promise;
 use super::*;
 use crate::server::tests::{Cluster, steady};
 
-#[test]
+#[virtual_time::test]
 fn a_node_that_has_applied_no_entry_learns_the_level_from_the_leader_before_it_pops() {
     let cluster = Cluster::new(3, steady());
     let follower = cluster.servers[cluster.a_follower()].client();

@@ -9,7 +9,7 @@ use crate::server::tests::{Cluster, steady};
 use crate::service::maintenance::Maintenance;
 use crate::service::request::{Action, ServiceRequest};
 
-#[test]
+#[virtual_time::test]
 fn leader_ticks_until_the_last_key_has_expired() {
     let cluster = Cluster::new(3, steady());
     let mut clerk = cluster.clerk("clerk");
@@ -37,7 +37,7 @@ fn leader_ticks_until_the_last_key_has_expired() {
     assert_eq!(leader.status().last_index, last, "an idle cluster appends nothing");
 }
 
-#[test]
+#[virtual_time::test]
 fn new_leader_notes_a_stall_before_its_first_tick_can_end_a_lock() {
     let cluster = Cluster::new(3, KvOptions::default());
     let deadline = Instant::now() + Duration::from_secs(30);
@@ -100,7 +100,7 @@ fn poll_until_done(state: &mut State, answering: u64) -> (ClockTask, u32) {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn new_leader_stamps_nothing_before_it_knows_which_clocks_count() {
     let mut state = waiting_leader(true, Clock::default());
     state.review_wait(at(Duration::ZERO));
@@ -113,7 +113,7 @@ fn new_leader_stamps_nothing_before_it_knows_which_clocks_count() {
     assert!(!state.may_stamp(at(Duration::ZERO)), "that poll began in the earlier term");
 }
 
-#[test]
+#[virtual_time::test]
 fn leader_that_hears_no_clock_waits_briefly_if_the_state_has_a_unix_time() {
     let mut state = waiting_leader(false, Clock { term: 1, ..Clock::default() });
     let (task, polls) = poll_until_done(&mut state, 0);
@@ -121,13 +121,13 @@ fn leader_that_hears_no_clock_waits_briefly_if_the_state_has_a_unix_time() {
     assert_eq!(polls, DOUBTING_POLLS_MAX + 1);
 }
 
-#[test]
+#[virtual_time::test]
 fn new_group_that_hears_no_clock_refuses_its_requests() {
     let mut state = waiting_leader(false, Clock::default());
     assert!(matches!(poll_until_done(&mut state, 0).0, ClockTask::Refuse(_)));
 }
 
-#[test]
+#[virtual_time::test]
 fn first_group_whose_ends_carry_no_question_goes_by_its_own_clock_in_the_end() {
     let mut state = waiting_leader(true, Clock::default());
     let (task, polls) = poll_until_done(&mut state, 0);

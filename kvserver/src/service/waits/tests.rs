@@ -13,7 +13,7 @@ fn call(places: &mut Places, step: Step) -> Receiver<WaitReply> {
     reply
 }
 
-#[test]
+#[virtual_time::test]
 fn the_call_of_a_sleeping_clerk_is_held_for_the_whole_hold() {
     let mut places = Places {
         listeners: Arc::default(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::*;
 
-#[test]
+#[virtual_time::test]
 fn acked_below_is_the_lowest_open_number() {
     let ids = Arc::new(RequestIds::default());
     let first = ids.open().unwrap();
@@ -20,7 +20,7 @@ fn acked_below_is_the_lowest_open_number() {
     assert_eq!((fourth.seq, fourth.acked_below()), (4, 4));
 }
 
-#[test]
+#[virtual_time::test]
 fn session_is_born_at_the_index_of_the_first_request() {
     let ids = Arc::new(RequestIds::default());
     ids.begin(|| 7);
@@ -30,7 +30,7 @@ fn session_is_born_at_the_index_of_the_first_request() {
     assert_eq!(ids.open().unwrap().client, number.client);
 }
 
-#[test]
+#[virtual_time::test]
 fn full_window_gives_no_id_until_the_lowest_is_closed() {
     let ids = Arc::new(RequestIds::default());
     let mut open: Vec<_> = (0..WINDOW).map(|_| ids.open().unwrap()).collect();
@@ -47,7 +47,7 @@ fn full_window_gives_no_id_until_the_lowest_is_closed() {
     });
 }
 
-#[test]
+#[virtual_time::test]
 fn new_session_counts_from_one_and_ignores_ids_of_the_old_session() {
     let ids = Arc::new(RequestIds::default());
     let [first, second, third] = [(); 3].map(|()| ids.open().unwrap());

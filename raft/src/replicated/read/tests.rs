@@ -11,7 +11,7 @@ use crate::{EntryId, Options, PeerId, Peers, ReadError, Replicated, ReplicatedOp
 
 const LONG: Duration = Duration::from_secs(10);
 
-#[test]
+#[virtual_time::test]
 fn a_panic_in_a_read_goes_to_its_caller() {
     let disk = Box::new(MemoryPersister::new());
     let options = ReplicatedOptions::default();
@@ -35,7 +35,7 @@ fn steady_cluster() -> (Cluster, PeerId) {
     (cluster, leader)
 }
 
-#[test]
+#[virtual_time::test]
 fn a_follower_reads_what_the_leader_answered_before() {
     let (cluster, leader) = steady_cluster();
     let (_, follower) = cluster.peers.iter().find(|(id, _)| **id != leader).unwrap();
@@ -65,7 +65,7 @@ fn a_follower_reads_what_the_leader_answered_before() {
     assert_eq!(refused, Err(ReadError::NotLeader { leader: Some(leader) }));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_short_read_runs_on_its_own_thread_and_is_never_answered_by_a_leader_that_is_cut_off() {
     let (cluster, leader) = steady_cluster();
     let caller = std::thread::current().id();

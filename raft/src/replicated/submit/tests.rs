@@ -58,7 +58,7 @@ impl StateMachine for Texts {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn commands_around_one_that_is_too_large_keep_their_places() {
     let me = PeerId(1);
     let cluster = crate::Cluster {
@@ -93,7 +93,7 @@ fn commands_around_one_that_is_too_large_keep_their_places() {
     assert!([0, 1].iter().all(|nth| next(&answers).0 == *nth), "nothing is left of these");
 }
 
-#[test]
+#[virtual_time::test]
 fn as_many_commands_are_taken_as_there_is_room_for() {
     let options = |_| Options { unapplied_bytes_max: 200, ..Options::default() };
     let cluster = Cluster::with_options(1, None, options);
@@ -141,7 +141,7 @@ impl StateMachine for Delicate {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn every_caller_is_answered_though_the_state_machine_panics() {
     for lens in [&[1, 9, 1, 1][..], &[9]] {
         let disk = Box::new(MemoryPersister::new());
@@ -163,7 +163,7 @@ fn every_caller_is_answered_though_the_state_machine_panics() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn other_callbacks_are_called_though_one_panics() {
     let disk = Box::new(MemoryPersister::new());
     let options = ReplicatedOptions::default();

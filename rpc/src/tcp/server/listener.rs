@@ -199,7 +199,7 @@ mod tests {
         }
     }
 
-    #[test]
+    #[virtual_time::test]
     fn an_error_of_one_connection_delays_no_other() {
         const FAILURES: u32 = 200;
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

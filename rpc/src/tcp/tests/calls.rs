@@ -3,7 +3,7 @@
 use super::*;
 use crate::Call;
 
-#[test]
+#[virtual_time::test]
 fn a_call_comes_back_with_its_reply() {
     let fixture = Fixture::new();
     let end = fixture.end();
@@ -14,7 +14,7 @@ fn a_call_comes_back_with_its_reply() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn the_largest_message_passes_and_a_larger_one_fails_at_once() {
     let fixture = Fixture::new();
     let end = fixture.end();
@@ -25,7 +25,7 @@ fn the_largest_message_passes_and_a_larger_one_fails_at_once() {
     assert_eq!(end.call(BULK_ECHO, vec![6]).wait(), Some(vec![6]), "the connection lives");
 }
 
-#[test]
+#[virtual_time::test]
 fn calls_of_too_long_a_name_or_an_unknown_method_fail_at_once() {
     let fixture = Fixture::new();
     let end = fixture.end();
@@ -40,7 +40,7 @@ fn calls_of_too_long_a_name_or_an_unknown_method_fail_at_once() {
 
 /// Four threads start ten thousand calls on one connection, and the server holds them until the
 /// last has arrived. Each call gets its own reply.
-#[test]
+#[virtual_time::test]
 fn ten_thousand_calls_share_a_connection() {
     const CALLS: u64 = 10_000;
     let fixture = Fixture::new();
@@ -66,7 +66,7 @@ fn ten_thousand_calls_share_a_connection() {
     });
 }
 
-#[test]
+#[virtual_time::test]
 fn replies_may_come_later_from_another_thread_and_in_another_order() {
     let fixture = Fixture::new();
     let end = fixture.end();
@@ -90,7 +90,7 @@ fn replies_may_come_later_from_another_thread_and_in_another_order() {
     assert_eq!(first.wait(), Some(vec![9]));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_slot_that_is_dropped_means_that_nothing_comes_back() {
     let fixture = Fixture::new();
     let end = fixture.end();
@@ -102,7 +102,7 @@ fn a_slot_that_is_dropped_means_that_nothing_comes_back() {
 }
 
 /// A completion on the reader's thread starts the next call on the same end, a thousand deep.
-#[test]
+#[virtual_time::test]
 fn a_completion_may_start_the_next_call() {
     fn next(end: &Arc<TcpEnd>, left: u32, done: Completion) {
         if left == 0 {
@@ -124,7 +124,7 @@ fn a_completion_may_start_the_next_call() {
 }
 
 /// A handler calls a second server, and replies when that server has replied.
-#[test]
+#[virtual_time::test]
 fn a_handler_may_start_calls_of_its_own() {
     struct Forward(TcpEnd);
     impl Service for Forward {
@@ -147,7 +147,7 @@ fn a_handler_may_start_calls_of_its_own() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_client_needs_no_identity() {
     let fixture = Fixture::new();
     let end = patient(EndOptions::client(fixture.addr().to_string()));
@@ -157,7 +157,7 @@ fn a_client_needs_no_identity() {
 }
 
 /// Another listener peeks at the first byte, and passes the connection to the server.
-#[test]
+#[virtual_time::test]
 fn a_stream_that_was_accepted_elsewhere_is_served() {
     let service: Arc<dyn Service> = Arc::new(TestService::default());
     let server = TcpServer::unbound(ServerOptions::new(node(fresh_id())).serve_clients(service));

@@ -15,7 +15,7 @@ pub(super) fn shake_hands(listener: &TcpListener) -> TcpStream {
     stream
 }
 
-#[test]
+#[virtual_time::test]
 fn calls_fail_at_once_where_nothing_listens() {
     // Bound and dropped: nothing listens there.
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
@@ -60,7 +60,7 @@ fn slowly_dialled() -> (TcpListener, TcpEnd) {
     (listener, patient(options))
 }
 
-#[test]
+#[virtual_time::test]
 fn an_inquiry_between_two_dials_waits_for_the_next_one() {
     let (listener, end) = slowly_dialled();
     let plain = end.call(ECHO, Vec::new());
@@ -73,7 +73,7 @@ fn an_inquiry_between_two_dials_waits_for_the_next_one() {
     assert_eq!(inquiry.wait(), Some(b"up".to_vec()));
 }
 
-#[test]
+#[virtual_time::test]
 fn an_inquiry_outlasts_a_dial_that_began_before_it() {
     let (listener, end) = slowly_dialled();
     let early_dial = listener.accept().unwrap();
@@ -86,7 +86,7 @@ fn an_inquiry_outlasts_a_dial_that_began_before_it() {
     assert_eq!(inquiry.wait(), Some(b"up".to_vec()));
 }
 
-#[test]
+#[virtual_time::test]
 fn an_inquiry_on_a_connection_that_breaks_is_sent_again_on_the_next_one() {
     let (listener, end) = slowly_dialled();
     let mut old = shake_hands(&listener);
@@ -98,7 +98,7 @@ fn an_inquiry_on_a_connection_that_breaks_is_sent_again_on_the_next_one() {
     assert_eq!(inquiry.wait(), Some(b"up".to_vec()));
 }
 
-#[test]
+#[virtual_time::test]
 fn an_inquiry_fails_with_the_first_dial_that_began_after_it() {
     let (listener, end) = slowly_dialled();
     let early_dial = listener.accept().unwrap();
@@ -112,7 +112,7 @@ fn an_inquiry_fails_with_the_first_dial_that_began_after_it() {
 
 /// A peer that returns after a long time must be dialled at once, because it learns of no leader
 /// until then.
-#[test]
+#[virtual_time::test]
 fn a_peer_that_stays_away_is_dialled_often() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let fixture = Fixture::new();
@@ -128,7 +128,7 @@ fn a_peer_that_stays_away_is_dialled_often() {
     assert!(started.elapsed() < Duration::from_secs(8), "{:?}", started.elapsed());
 }
 
-#[test]
+#[virtual_time::test]
 fn a_call_whose_time_is_up_gets_nothing_and_its_late_reply_is_ignored() {
     let fixture = Fixture::new();
     let mut options = fixture.peer_options();
@@ -149,7 +149,7 @@ fn a_call_whose_time_is_up_gets_nothing_and_its_late_reply_is_ignored() {
     assert_eq!(*outcomes.0.lock(), [None]);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_patient_call_outlasts_the_time_out_of_later_calls() {
     let fixture = Fixture::new();
     let mut options = fixture.peer_options();
@@ -169,7 +169,7 @@ fn a_patient_call_outlasts_the_time_out_of_later_calls() {
 }
 
 /// A call also times out during a dial. Here the remote accepts the connection and sends nothing.
-#[test]
+#[virtual_time::test]
 fn a_call_that_waits_for_a_dial_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut options = EndOptions::client(listener.local_addr().unwrap().to_string());
@@ -184,7 +184,7 @@ fn a_call_that_waits_for_a_dial_times_out() {
     assert!(started.elapsed() < PATIENCE);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_break_ends_all_calls_in_flight_and_the_end_connects_again() {
     let mut fixture = Fixture::new();
     let end = fixture.end();
@@ -225,7 +225,7 @@ fn a_break_ends_all_calls_in_flight_and_the_end_connects_again() {
 
 /// The remote completes the handshake and never reads again. `start` does not block, memory stays
 /// bounded, and calls that do not fit in the queue fail at once.
-#[test]
+#[virtual_time::test]
 fn a_remote_that_does_not_read_does_not_block_its_callers() {
     const LEN: usize = 1 << 20;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -251,7 +251,7 @@ fn a_remote_that_does_not_read_does_not_block_its_callers() {
 
 /// A client keeps sending requests and reads no replies. The server stops reading from that client
 /// and serves the others. The client gets every reply once it reads.
-#[test]
+#[virtual_time::test]
 fn a_client_that_does_not_read_its_replies_is_made_to_wait() {
     const LEN: usize = 256 << 10;
     const CALLS: u64 = 400;
@@ -288,7 +288,7 @@ fn a_client_that_does_not_read_its_replies_is_made_to_wait() {
 
 /// The server drops late replies that exceed its limit of unsent bytes. When the caller reads
 /// again, it learns that these calls got no reply.
-#[test]
+#[virtual_time::test]
 fn replies_past_the_limit_are_dropped_and_the_caller_is_told() {
     const LEN: usize = 8 << 20;
     let fixture = Fixture::with(|mut options| {
@@ -326,7 +326,7 @@ fn replies_past_the_limit_are_dropped_and_the_caller_is_told() {
 }
 
 /// Invalid bytes from the server break the connection, and end the calls on it.
-#[test]
+#[virtual_time::test]
 fn garbage_from_the_server_ends_the_calls() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let end = patient(EndOptions::client(listener.local_addr().unwrap().to_string()));
@@ -339,7 +339,7 @@ fn garbage_from_the_server_ends_the_calls() {
 }
 
 /// A handler that panics closes its own connection, and no other.
-#[test]
+#[virtual_time::test]
 fn a_handler_that_panics_closes_its_connection_alone() {
     struct Panics(TestService);
     impl Service for Panics {
@@ -359,7 +359,7 @@ fn a_handler_that_panics_closes_its_connection_alone() {
     eventually("it connects again", || end.call(ECHO, vec![3]).wait() == Some(vec![3]));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_service_hears_of_nodes_that_hang_up_and_not_of_clients() {
     let fixture = Fixture::new();
     let dialer = node(fresh_id());

@@ -43,7 +43,7 @@ fn check_still_serves(fixture: &Fixture) {
 /// Makes a bad hello out of the words of a good one.
 type BadHello = fn([u64; 3]) -> Vec<u8>;
 
-#[test]
+#[virtual_time::test]
 fn another_version_another_cluster_and_another_node_are_refused_with_a_reason() {
     keep_log();
     let me = |fixture: &Fixture| [CLUSTER, 1, fixture.me.node_id];
@@ -70,7 +70,7 @@ fn another_version_another_cluster_and_another_node_are_refused_with_a_reason() 
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn garbage_is_refused_without_an_answer() {
     keep_log();
     let long = vec![0xFFu8; 100_000];
@@ -86,7 +86,7 @@ fn garbage_is_refused_without_an_answer() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_hello_that_claims_a_long_body_is_refused_at_once() {
     let fixture = Fixture::new();
     let mut bytes = hello([1, 1], [CLUSTER, 1, fixture.me.node_id], 0);
@@ -95,7 +95,7 @@ fn a_hello_that_claims_a_long_body_is_refused_at_once() {
     assert_eq!(answer[4], 6);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_role_that_is_not_served_is_refused() {
     let fixture = Fixture::with(|mut options| {
         options.peer_service = None;
@@ -109,7 +109,7 @@ fn a_role_that_is_not_served_is_refused() {
 }
 
 /// The calls of a refused dialer fail. It logs the reason once, not at every retry.
-#[test]
+#[virtual_time::test]
 fn a_dialer_that_is_refused_logs_the_reason_once() {
     keep_log();
     let fixture = Fixture::new();
@@ -133,7 +133,7 @@ fn a_dialer_that_is_refused_logs_the_reason_once() {
     assert_eq!(refused_again().1, 1);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_dialer_that_finds_no_listener_of_ours_fails_its_calls() {
     keep_log();
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -146,7 +146,7 @@ fn a_dialer_that_finds_no_listener_of_ours_fails_its_calls() {
     wait_for_log(log::Level::Warn, &address, "expected the magic");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_handshake_that_stops_half_way_is_cut_off() {
     keep_log();
     let fixture = Fixture::with(|mut options| {
@@ -164,7 +164,7 @@ fn a_handshake_that_stops_half_way_is_cut_off() {
 }
 
 /// Many silent connections neither keep others out nor take more threads.
-#[test]
+#[virtual_time::test]
 fn connections_without_a_hello_are_closed_to_make_room() {
     let fixture = Fixture::with(|mut options| {
         options.handshake_timeout = 10 * PATIENCE;
@@ -178,7 +178,7 @@ fn connections_without_a_hello_are_closed_to_make_room() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn there_is_a_limit_to_connections() {
     let fixture = Fixture::with(|mut options| {
         options.connections_max = 1;
@@ -193,7 +193,7 @@ fn there_is_a_limit_to_connections() {
 }
 
 /// After a good handshake, sends frames with an invalid length, checksum, kind or direction.
-#[test]
+#[virtual_time::test]
 fn a_frame_that_makes_no_sense_closes_the_connection() {
     keep_log();
     let with_crc = |body: &[u8]| {

@@ -22,7 +22,7 @@ impl Service for SlowReader {
 }
 
 /// Heartbeats get through while 64 MiB wait for a handler that is stuck on the first message.
-#[test]
+#[virtual_time::test]
 fn heartbeats_pass_while_a_large_transfer_is_stuck() {
     let service = Arc::new(SlowReader(AtomicBool::new(false)));
     let fixture = Fixture::with(|options| options.serve_peers(service.clone()));
@@ -48,7 +48,7 @@ fn heartbeats_pass_while_a_large_transfer_is_stuck() {
 }
 
 #[cfg(target_os = "linux")]
-#[test]
+#[virtual_time::test]
 fn the_bulk_lane_is_dialled_when_it_is_first_used() {
     let fixture = Fixture::new();
     let end = fixture.end();

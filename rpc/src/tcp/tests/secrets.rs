@@ -21,7 +21,7 @@ fn end_with(fixture: &Fixture, secret: impl Into<Option<Secret>>) -> TcpEnd {
     patient(options)
 }
 
-#[test]
+#[virtual_time::test]
 fn calls_of_all_lengths_pass_if_both_sides_have_the_same_secret() {
     let fixture = server_with(secret('a'));
     let end = end_with(&fixture, secret('a'));
@@ -34,7 +34,7 @@ fn calls_of_all_lengths_pass_if_both_sides_have_the_same_secret() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_dialer_without_the_secret_is_refused_and_both_logs_say_why() {
     keep_log();
     let cases = [
@@ -67,7 +67,7 @@ fn a_dialer_without_the_secret_is_refused_and_both_logs_say_why() {
 }
 
 /// Only a dialer with the secret is told what is wrong with its hello.
-#[test]
+#[virtual_time::test]
 fn another_cluster_is_refused_with_a_reason_under_encryption() {
     keep_log();
     let fixture = server_with(secret('a'));
@@ -121,7 +121,7 @@ fn end_by(listener: &TcpListener, fixture: &Fixture) -> TcpEnd {
     patient(options)
 }
 
-#[test]
+#[virtual_time::test]
 fn recorded_bytes_are_encrypted_and_repeating_them_is_refused() {
     let fixture = server_with(secret('a'));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -154,7 +154,7 @@ fn recorded_bytes_are_encrypted_and_repeating_them_is_refused() {
     assert_eq!(fixture.service.hung_up.lock().len(), 1, "no other node has hung up since");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_message_that_is_changed_on_its_way_reaches_no_service() {
     const WHERE: usize = 300;
     keep_log();
@@ -183,7 +183,7 @@ fn a_message_that_is_changed_on_its_way_reaches_no_service() {
 
 /// A dialer that is about to prove its secret, over a slow network, is not pushed out by
 /// connections that send nothing.
-#[test]
+#[virtual_time::test]
 fn connections_without_a_hello_do_not_push_out_one_with_the_secret() {
     const SILENT: usize = 20;
     let fixture = Fixture::with(|mut options| {
@@ -215,7 +215,7 @@ fn connections_without_a_hello_do_not_push_out_one_with_the_secret() {
 }
 
 /// Sends a dialer's first message with each byte changed in turn, and cut off at each length.
-#[test]
+#[virtual_time::test]
 fn a_senseless_hello_harms_no_other_connection() {
     let fixture = server_with(secret('a'));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -111,7 +111,7 @@ fn relay(mut from: &TcpStream, mut to: &TcpStream, valve: &Mutex<()>) {
     _ = to.shutdown(Shutdown::Both);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_call_that_a_proxy_held_is_lost_and_later_calls_use_the_same_connection() {
     let watchful = Watchful::new();
     let valve = Mutex::new(());
@@ -141,7 +141,7 @@ fn a_call_that_a_proxy_held_is_lost_and_later_calls_use_the_same_connection() {
     });
 }
 
-#[test]
+#[virtual_time::test]
 fn calls_that_were_buffered_when_the_reader_stalled_are_lost() {
     let watchful = Watchful::new();
     let mut peer = watchful.raw_peer();
@@ -152,7 +152,7 @@ fn calls_that_were_buffered_when_the_reader_stalled_are_lost() {
     assert!(!watchful.has_handled("Test.Held"));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_silence_before_the_first_ping_counts() {
     let watchful = Watchful::new();
     let mut peer = watchful.raw_peer();
@@ -162,7 +162,7 @@ fn a_silence_before_the_first_ping_counts() {
     expect(&mut peer, &[challenge(1), frame::no_reply(1)]);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_peer_that_never_pings_may_be_silent() {
     let watchful = Watchful::new();
     let mut peer = watchful.raw_peer();
@@ -172,7 +172,7 @@ fn a_peer_that_never_pings_may_be_silent() {
     expect(&mut peer, &[reply(1)]);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_frame_that_arrives_slowly_is_handled() {
     let watchful = Watchful::new();
     let mut peer = watchful.raw_peer();
@@ -187,7 +187,7 @@ fn a_frame_that_arrives_slowly_is_handled() {
 }
 
 /// The listener answers as an earlier release does.
-#[test]
+#[virtual_time::test]
 fn an_idle_peer_keeps_pinging_a_listener_that_lacks_the_method() {
     let watchful = Watchful::new();
     let _end = watchful.end();
@@ -198,7 +198,7 @@ fn an_idle_peer_keeps_pinging_a_listener_that_lacks_the_method() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_call_that_waited_for_its_dial_for_a_whole_silence_is_not_sent() {
     let watchful = Watchful::new();
     let end = watchful.end();
@@ -211,7 +211,7 @@ fn a_call_that_waited_for_its_dial_for_a_whole_silence_is_not_sent() {
     assert!(!watchful.has_handled("Test.Held"));
 }
 
-#[test]
+#[virtual_time::test]
 fn only_the_echo_of_the_last_challenge_ends_the_suspicion() {
     let start = Instant::now();
     let watch = SilenceWatch::new(SILENCE_MAX, start);

@@ -3,7 +3,7 @@
 use super::*;
 use crate::Call;
 
-#[test]
+#[virtual_time::test]
 fn dropping_an_end_ends_its_calls() {
     let fixture = Fixture::new();
     let end = fixture.end();
@@ -22,7 +22,7 @@ fn dropping_an_end_ends_its_calls() {
 
 /// A completion drops the last reference to its own end. The drop joins every thread except the one
 /// that runs the completion.
-#[test]
+#[virtual_time::test]
 fn the_last_owner_may_be_a_completion() {
     let fixture = Fixture::new();
     let end = Arc::new(fixture.end());
@@ -39,7 +39,7 @@ fn the_last_owner_may_be_a_completion() {
 }
 
 /// A timed-out completion drops the last reference to its end, on the timer thread.
-#[test]
+#[virtual_time::test]
 fn the_last_owner_may_be_a_completion_whose_time_is_up() {
     let fixture = Fixture::new();
     let mut options = fixture.peer_options();
@@ -58,7 +58,7 @@ fn the_last_owner_may_be_a_completion_whose_time_is_up() {
 }
 
 /// A handler shuts its own server down, which joins every thread except the handler's.
-#[test]
+#[virtual_time::test]
 fn a_handler_may_shut_its_server_down() {
     struct Suicidal(Mutex<Option<TcpServer>>);
     impl Service for Suicidal {
@@ -79,7 +79,7 @@ fn a_handler_may_shut_its_server_down() {
     assert!(service.0.lock().is_none());
 }
 
-#[test]
+#[virtual_time::test]
 fn an_idle_server_shuts_down_promptly_and_its_port_is_free() {
     let started = Instant::now();
     let mut address: SocketAddr = "127.0.0.1:0".parse().unwrap();
@@ -98,7 +98,7 @@ fn an_idle_server_shuts_down_promptly_and_its_port_is_free() {
     assert!(started.elapsed() < PATIENCE);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_server_that_is_stopped_closes_the_streams_it_is_given() {
     use std::io::Read;
     let fixture = Fixture::new();
@@ -112,7 +112,7 @@ fn a_server_that_is_stopped_closes_the_streams_it_is_given() {
 
 /// Connections open and close with calls in flight. Afterwards no thread of either side remains.
 #[cfg(target_os = "linux")]
-#[test]
+#[virtual_time::test]
 fn no_thread_is_left_behind() {
     let dialer = node(fresh_id());
     let fixture = Fixture::new();
@@ -182,7 +182,7 @@ fn a_drop_interrupts_a_dial() {
 }
 
 /// The look-up of this name never ends: see `names.rs`.
-#[test]
+#[virtual_time::test]
 fn a_drop_does_not_wait_for_a_name_server_that_is_down() {
     let end = TcpEnd::connect(EndOptions::client("name-server-is-down:1")).unwrap();
     let outcomes = Outcomes::default();

@@ -88,7 +88,7 @@ fn reply_of(service: &dyn Service, call: &KvCall) -> Answers {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_request_that_the_first_group_hands_back_is_routed_and_takes_effect_once() {
     let test = TestRouter::new();
     let mut batch = Batch::default();
@@ -149,7 +149,7 @@ fn clients_without_replica(single: &SingleNode) -> Arc<GroupClients> {
     clients
 }
 
-#[test]
+#[virtual_time::test]
 fn a_router_without_any_replica_reaches_all_groups() {
     let test = TestRouter::with(clients_without_replica);
     let ops = vec![increment(OF_FIRST), increment(OF_SECOND), increment(OF_SECOND), Op::DbSize];
@@ -159,7 +159,7 @@ fn a_router_without_any_replica_reaches_all_groups() {
     assert_eq!([FIRST, SECOND].map(|group| test.keys_in(group)), [1, 1]);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_clerks_call_that_the_first_group_rejects_takes_effect_once_however_often_it_is_sent() {
     let test = TestRouter::new();
     let first = test.single.node.first().service();
@@ -177,7 +177,7 @@ fn a_clerks_call_that_the_first_group_rejects_takes_effect_once_however_often_it
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_script_is_brought_to_another_group_in_a_round_of_its_own_and_only_once() {
     const SCRIPT: &str = "return 1";
     const HASH: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
@@ -197,14 +197,14 @@ fn a_script_is_brought_to_another_group_in_a_round_of_its_own_and_only_once() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn the_slots_of_each_group_are_listed_with_its_leader() {
     let test = TestRouter::new();
     let halves = vec![(0..8192, PeerId(1)), (8192..16384, PeerId(1))];
     assert_eq!(test.single.node.store().slot_leaders(), Some(halves));
 }
 
-#[test]
+#[virtual_time::test]
 fn the_counts_of_keys_and_the_peak_of_memory_are_sums_over_the_groups() {
     let test = TestRouter::new();
     for key in [OF_FIRST, OF_SECOND] {
@@ -218,7 +218,7 @@ fn the_counts_of_keys_and_the_peak_of_memory_are_sums_over_the_groups() {
     assert_eq!(counts.data_bytes_peak, peak_of(FIRST) + peak_of(SECOND));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_level_above_the_one_that_the_node_holds_is_refused() {
     let single = SingleNode::holding(Some(Level::TWO));
     let router = single.node.store();

@@ -8,7 +8,7 @@ use oarlock_kvserver::Op;
 use super::nodes::{Nodes, PATIENCE, SECOND};
 use crate::node::messages::ShardCommand;
 
-#[test]
+#[virtual_time::test]
 fn only_a_read_whose_answer_may_be_long_takes_the_bulk_connection() {
     let mut nodes = Nodes::with_second_group(1);
     let holder = nodes.holders().pop_first().unwrap();

@@ -18,7 +18,7 @@ fn ask<T: Wire>(node: &Node, method: Method, args: &[u8]) -> T {
     codec::decode(&call.wait().unwrap()).unwrap()
 }
 
-#[test]
+#[virtual_time::test]
 fn a_new_group_is_refused_for_a_node_that_is_down_and_not_for_a_link_that_pauses() {
     let mut nodes = Nodes::start();
     let args = codec::encode(&GroupsCall(Some((1, GroupChange::Add(1))))).unwrap();
@@ -33,7 +33,7 @@ fn a_new_group_is_refused_for_a_node_that_is_down_and_not_for_a_link_that_pauses
     assert_eq!(report.unwrap().groups.len(), 2);
 }
 
-#[test]
+#[virtual_time::test]
 fn an_overview_does_not_advise_removing_a_node_that_has_started_since_the_last_survey() {
     let mut nodes = Nodes::start();
     nodes.want_second_group(3);
@@ -52,7 +52,7 @@ fn an_overview_does_not_advise_removing_a_node_that_has_started_since_the_last_s
     wait_for_advice(&mut nodes, "group 2 waits for a report of node 3");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_removal_waits_for_the_first_survey_and_is_refused_only_after_it() {
     let mut nodes = Nodes::start();
     nodes.want_second_group(3);

@@ -82,17 +82,17 @@ fn stays_connected(story: impl FnOnce(&mut Node)) -> bool {
     subscriber.is_answered("PING", "pong")
 }
 
-#[test]
+#[virtual_time::test]
 fn a_group_that_never_opened_disconnects_no_subscriber() {
     assert!(stays_connected(Node::survey));
 }
 
-#[test]
+#[virtual_time::test]
 fn subscribers_are_told_of_a_group_that_came_and_went_between_two_surveys() {
     assert!(!stays_connected(|node| open(node, 0)));
 }
 
-#[test]
+#[virtual_time::test]
 fn subscribers_are_told_of_a_group_that_opened_and_went_between_two_surveys() {
     for first_generation in [0, 1] {
         assert!(!stays_connected(|node| {
@@ -102,7 +102,7 @@ fn subscribers_are_told_of_a_group_that_opened_and_went_between_two_surveys() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn no_subscription_begins_with_the_client_of_an_earlier_founding() {
     let mut nodes = Nodes::with_second_group(1);
     let node = nodes.node(1);
@@ -112,7 +112,7 @@ fn no_subscription_begins_with_the_client_of_an_earlier_founding() {
     assert!(matches!(result, Err(ExecuteError::NoLeader { .. })), "{result:?}");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_group_that_left_before_a_subscription_does_not_end_it() {
     let mut nodes = Nodes::start();
     nodes.want_second_group(1);

@@ -17,7 +17,7 @@ fn stop_only_replica(nodes: &mut Nodes) -> u64 {
     holder
 }
 
-#[test]
+#[virtual_time::test]
 fn replicas_are_created_on_the_wanted_nodes_only_and_all_vote_before_the_group_opens() {
     let mut nodes = Nodes::with_second_group(2);
     let holders: BTreeSet<PeerId> = nodes.holders().into_iter().map(PeerId).collect();
@@ -32,7 +32,7 @@ fn replicas_are_created_on_the_wanted_nodes_only_and_all_vote_before_the_group_o
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_drained_node_deletes_its_replica_only_after_another_one_votes() {
     let mut nodes = Nodes::with_second_group(1);
     let old = nodes.holders().pop_first().unwrap();
@@ -48,7 +48,7 @@ fn a_drained_node_deletes_its_replica_only_after_another_one_votes() {
     assert!(nodes.node(old).failures.is_empty(), "a removal is no failure");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_that_cannot_create_a_replica_goes_on_and_reports_that_it_is_unfit() {
     let mut nodes = Nodes::start();
     fs::write(nodes.node(2).dir_of(SECOND), "").unwrap();
@@ -61,7 +61,7 @@ fn a_node_that_cannot_create_a_replica_goes_on_and_reports_that_it_is_unfit() {
     assert!(node.hears(2) && !node.groups.look(|input| input.is_fit(PeerId(2))));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_stored_replica_starts_again_with_its_log() {
     let mut nodes = Nodes::with_second_group(1);
     let holder = stop_only_replica(&mut nodes);
@@ -71,7 +71,7 @@ fn a_stored_replica_starts_again_with_its_log() {
     assert!(node.failures.is_empty());
 }
 
-#[test]
+#[virtual_time::test]
 fn a_damaged_replica_stops_the_node_for_good_and_names_the_cure() {
     let mut nodes = Nodes::with_second_group(1);
     let holder = stop_only_replica(&mut nodes);
@@ -86,7 +86,7 @@ fn a_damaged_replica_stops_the_node_for_good_and_names_the_cure() {
     assert!(node.alarm.is_lasting.load(Ordering::SeqCst));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_replica_that_stops_by_itself_stops_the_node() {
     let mut nodes = Nodes::with_second_group(1);
     let holder = nodes.holders().pop_first().unwrap();

@@ -9,7 +9,7 @@ use super::nodes::{Nodes, PATIENCE, Questions, SECOND};
 use crate::controller::cluster::ClusterController;
 use crate::node::messages::{ShardCommand, ShardOutput};
 
-#[test]
+#[virtual_time::test]
 fn the_observed_placement_follows_a_node_that_stops_answering_and_comes_back() {
     let mut nodes = Nodes::start();
     for (questions, is_heard) in
@@ -22,7 +22,7 @@ fn the_observed_placement_follows_a_node_that_stops_answering_and_comes_back() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_behind_a_link_that_pauses_between_two_dials_is_heard() {
     let mut nodes = Nodes::start();
     *nodes.node(3).wire.questions.lock() = Questions::FindLinkPaused;
@@ -30,7 +30,7 @@ fn a_node_behind_a_link_that_pauses_between_two_dials_is_heard() {
     assert!(nodes.node(1).hears(3));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_that_hangs_has_one_question_at_a_time_and_delays_no_other() {
     let mut nodes = Nodes::start();
     let wire = Arc::clone(&nodes.node(2).wire);
@@ -47,7 +47,7 @@ fn a_node_that_hangs_has_one_question_at_a_time_and_delays_no_other() {
     assert!(node.hears(2));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_without_a_replica_reaches_the_leader_and_notices_when_that_is_silent() {
     let mut nodes = Nodes::with_second_group(1);
     let holder = nodes.holders().pop_first().unwrap();
@@ -71,7 +71,7 @@ fn a_node_without_a_replica_reaches_the_leader_and_notices_when_that_is_silent()
     assert!(node.groups.view.get().leaderless.contains(&SECOND));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_group_has_a_client_only_while_it_is_in_the_cluster() {
     let mut nodes = Nodes::start();
     nodes.want_second_group(1);

@@ -117,7 +117,7 @@ fn writes(count: usize) -> StoreRequest {
     request(put(), count, Sharing::Writes)
 }
 
-#[test]
+#[virtual_time::test]
 fn first_command_goes_at_once_and_later_ones_together() {
     let mut fixture = Fixture::new();
     fixture.push(1, writes(1));
@@ -152,7 +152,7 @@ fn three_answered(forecast: Forecast) -> Fixture {
     fixture
 }
 
-#[test]
+#[virtual_time::test]
 fn first_command_waits_for_the_clients_that_were_answered_with_it() {
     let mut fixture = three_answered(EXPECTED);
     for token in 1..=3 {
@@ -164,7 +164,7 @@ fn first_command_waits_for_the_clients_that_were_answered_with_it() {
     assert_eq!(fixture.store.requests(), [3], "all expected clients have arrived");
 }
 
-#[test]
+#[virtual_time::test]
 fn enough_commands_go_at_once_and_the_other_clients_are_still_expected() {
     for (clients, commands_each) in [(ENOUGH_CLIENTS, 1), (2, ENOUGH_COMMANDS / 2)] {
         let mut fixture = Fixture::new();
@@ -181,7 +181,7 @@ fn enough_commands_go_at_once_and_the_other_clients_are_still_expected() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn commands_wait_a_millisecond_at_most_for_other_clients() {
     let mut fixture = three_answered(EXPECTED);
     fixture.push(1, writes(1));
@@ -198,7 +198,7 @@ fn commands_wait_a_millisecond_at_most_for_other_clients() {
     assert_eq!(fixture.batches.deadline(), Some(first_came + GATHER_MAX));
 }
 
-#[test]
+#[virtual_time::test]
 fn no_command_waits_for_clients_that_pause_between_commands() {
     let mut fixture = three_answered(UNEXPECTED);
     fixture.push(1, writes(1));
@@ -206,7 +206,7 @@ fn no_command_waits_for_clients_that_pause_between_commands() {
     assert_eq!(fixture.store.requests(), [1]);
 }
 
-#[test]
+#[virtual_time::test]
 fn single_client_never_waits() {
     let mut fixture = Fixture::new();
     for _ in 0..3 {
@@ -224,7 +224,7 @@ fn single_client_never_waits() {
     assert_eq!(fixture.store.unanswered.lock().len(), 1);
 }
 
-#[test]
+#[virtual_time::test]
 fn commands_are_held_back_ten_milliseconds_at_most() {
     let mut fixture = Fixture::new();
     for token in 0..5 {
@@ -240,7 +240,7 @@ fn commands_are_held_back_ten_milliseconds_at_most() {
     assert_eq!(fixture.batches.deadline(), None);
 }
 
-#[test]
+#[virtual_time::test]
 fn requests_are_bounded_in_operations_bytes_and_answers() {
     let mut fixture = Fixture::new();
     let alone = request(Op::DbSize, 2, Sharing::None);
@@ -275,7 +275,7 @@ fn requests_are_bounded_in_operations_bytes_and_answers() {
     assert_eq!(fixture.store.requests(), [2, 1], "answers");
 }
 
-#[test]
+#[virtual_time::test]
 fn failed_or_dropped_request_fails_for_all_its_clients() {
     let mut fixture = Fixture::new();
     fixture.push(1, writes(1));
@@ -290,7 +290,7 @@ fn failed_or_dropped_request_fails_for_all_its_clients() {
     assert_eq!(fixture.answered(), [(3, Err(ExecuteError::Stopped))]);
 }
 
-#[test]
+#[virtual_time::test]
 fn waiting_commands_are_bounded_in_bytes() {
     let mut fixture = Fixture::new();
     let large = || StoreRequest { bytes: BYTES_MAX, ..writes(1) };
@@ -323,7 +323,7 @@ fn send_commands(
     (0..count).map(send_one).collect()
 }
 
-#[test]
+#[virtual_time::test]
 fn client_in_a_closed_loop_is_expected_until_it_is_late_twice() {
     let mut detector = ClosedLoopDetector::default();
     assert!(!detector.on_command(Instant::now()).next_is_expected, "a new client is not expected");
@@ -339,7 +339,7 @@ fn client_in_a_closed_loop_is_expected_until_it_is_late_twice() {
     assert_eq!(send_commands(&mut detector, 2, late, late), [false, true]);
 }
 
-#[test]
+#[virtual_time::test]
 fn reads_wait_for_room_for_their_answers_and_fail_when_the_request_before_them_times_out() {
     let mut fixture = Fixture::new();
     fixture.batches.set_room(30 << 20);
@@ -365,7 +365,7 @@ fn reads_wait_for_room_for_their_answers_and_fail_when_the_request_before_them_t
     assert_eq!(fixture.answered(), [(5, Err(ExecuteError::Busy))]);
 }
 
-#[test]
+#[virtual_time::test]
 fn new_commands_do_not_wait_behind_postponed_ones() {
     let mut fixture = Fixture::new();
     fixture.batches.set_room(0);
@@ -377,7 +377,7 @@ fn new_commands_do_not_wait_behind_postponed_ones() {
     assert_eq!(fixture.store.requests(), [1, 1000]);
 }
 
-#[test]
+#[virtual_time::test]
 fn each_group_has_requests_of_its_own_and_waits_for_no_other() {
     let for_group = |group| request(Op::Del { keys: vec!["k".into(); group] }, 1, Sharing::Writes);
     let mut fixture = Fixture { forecast: UNEXPECTED, ..Fixture::new() };

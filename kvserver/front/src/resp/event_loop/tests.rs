@@ -9,7 +9,7 @@ use thread_priority::thread_schedule_policy;
 
 use super::scheduling::{set_policy, use_batch_scheduling, with_default_scheduling};
 
-#[test]
+#[virtual_time::test]
 fn threads_started_by_an_event_loop_do_not_inherit_batch_scheduling() {
     let scheduling = || (thread_schedule_policy().unwrap(), getpriority_process(None).unwrap());
     let event_loop = thread::spawn(move || {
@@ -26,7 +26,7 @@ fn threads_started_by_an_event_loop_do_not_inherit_batch_scheduling() {
     event_loop.join().unwrap();
 }
 
-#[test]
+#[virtual_time::test]
 fn threads_started_by_an_event_loop_inherit_a_policy_that_the_user_chose() {
     let policy = || thread_schedule_policy().unwrap();
     let event_loop = thread::spawn(move || {

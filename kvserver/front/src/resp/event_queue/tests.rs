@@ -17,7 +17,7 @@ fn in_ms(ms: u64) -> Instant {
     Instant::now() + Duration::from_millis(ms)
 }
 
-#[test]
+#[virtual_time::test]
 fn ready_socket_is_reported_by_every_wait_until_it_is_removed() {
     let poller = Poller::new().unwrap();
     let (mut near, mut far) = pair();
@@ -39,7 +39,7 @@ fn ready_socket_is_reported_by_every_wait_until_it_is_removed() {
     assert_eq!(poller.wait(Some(in_ms(1))).unwrap().len(), 0);
 }
 
-#[test]
+#[virtual_time::test]
 fn wake_ends_the_current_wait_or_the_next() {
     let poller = Poller::new().unwrap();
     let began = Instant::now();

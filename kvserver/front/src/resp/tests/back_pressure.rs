@@ -52,26 +52,26 @@ fn check_waiting_writers(write: &str, replies: &str) {
     port.wait_for_info("blocked_clients", |count| count == 0);
 }
 
-#[test]
+#[virtual_time::test]
 fn large_values_that_wait_for_the_eviction_of_keys_all_succeed_and_let_others_pass() {
     check_waiting_writers(&set('w', MIB), "+OK\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn commands_of_many_values_that_wait_for_the_eviction_of_keys_all_succeed() {
     for (count, len) in [(20, 50_000), (5, 200_000)] {
         check_waiting_writers(&mset(count, len), "+OK\r\n");
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn long_transactions_that_wait_for_the_eviction_of_keys_all_succeed() {
     let write = format!("MULTI\r\n{}EXEC\r\n", set('w', 50_000).repeat(20));
     let replies = format!("+OK\r\n{}*20\r\n{}", "+QUEUED\r\n".repeat(20), "+OK\r\n".repeat(20));
     check_waiting_writers(&write, &replies);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_write_that_its_client_has_abandoned_in_the_socket_does_not_land_later() {
     let port = port_with_eviction_behind(1);
     let mut parked = connect(&port);
@@ -100,7 +100,7 @@ fn a_write_that_its_client_has_abandoned_in_the_socket_does_not_land_later() {
     exchange(&mut parked, "EXISTS a\r\n", ":0\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_killed_client_does_not_stay_in_line_with_its_write() {
     let port = port_with_eviction_behind(1);
     let mut parked = connect(&port);
@@ -114,7 +114,7 @@ fn a_killed_client_does_not_stay_in_line_with_its_write() {
     assert_eq!(read_all(client), "");
 }
 
-#[test]
+#[virtual_time::test]
 fn an_open_transaction_reserves_nothing_while_the_eviction_of_keys_keeps_up() {
     let port = port_with_eviction_behind(1);
     port.store.state.lock().is_eviction_behind = false;

@@ -66,7 +66,7 @@ impl Stepped {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn an_invalidation_does_not_overtake_the_reply_to_its_read() {
     let mut tracker = Stepped::new("");
     let answers = tracker.send("GET k;").unwrap();
@@ -79,7 +79,7 @@ fn an_invalidation_does_not_overtake_the_reply_to_its_read() {
     assert_eq!(tracker.run(""), "", "a key is invalidated once");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_read_behind_a_request_in_flight_is_tracked_from_its_own_request_on() {
     let mut tracker = Stepped::new("OPTIN");
     let answers = tracker.send("CLIENT CACHING YES;GET a;CLIENT CACHING YES;GET k;").unwrap();
@@ -91,7 +91,7 @@ fn a_read_behind_a_request_in_flight_is_tracked_from_its_own_request_on() {
     assert_eq!(tracker.run(""), OF_KEY);
 }
 
-#[test]
+#[virtual_time::test]
 fn the_cached_reads_of_rueidis_share_one_request() {
     let mut tracker = Stepped::new("OPTIN");
     tracker.other.requests();
@@ -105,7 +105,7 @@ fn the_cached_reads_of_rueidis_share_one_request() {
     assert_eq!(tracker.run(""), OF_KEY);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_writer_at_a_node_that_lags_gets_its_reply_together_with_an_invalidation() {
     let mut tracker = Stepped::new("");
     tracker.run("GET k;");
@@ -117,7 +117,7 @@ fn a_writer_at_a_node_that_lags_gets_its_reply_together_with_an_invalidation() {
     assert_eq!(tracker.run(""), format!("+OK\r\n{OF_KEY}"));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_write_of_a_key_that_another_connection_caches_is_answered_after_its_invalidation() {
     let port = Port::at_highest_level(1);
     let [mut tracker, mut writer] = [&port; 2].map(Client::of);
@@ -134,7 +134,7 @@ fn a_write_of_a_key_that_another_connection_caches_is_answered_after_its_invalid
     assert_eq!([writer.reply(), tracker.reply()], ["+OK", "invalidate k"]);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_client_that_may_have_missed_changes_gets_its_keys_unless_it_tracks_prefixes() {
     for (options, expected) in [("", OF_KEY), ("BCAST", OF_ALL)] {
         let mut tracker = Stepped::new(options);
@@ -144,7 +144,7 @@ fn a_client_that_may_have_missed_changes_gets_its_keys_unless_it_tracks_prefixes
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn expiry_typed_writes_flushes_and_snapshots_invalidate() {
     let check = |expected: &str, change: fn(&mut TestClient)| {
         let mut tracker = Stepped::new("");
@@ -166,7 +166,7 @@ fn expiry_typed_writes_flushes_and_snapshots_invalidate() {
     });
 }
 
-#[test]
+#[virtual_time::test]
 fn a_full_table_invalidates_the_keys_that_it_forgets() {
     let mut tracker = Stepped::new("");
     tracker.other.send_lines("CONFIG SET tracking-table-max-keys 2");
@@ -178,7 +178,7 @@ fn a_full_table_invalidates_the_keys_that_it_forgets() {
     assert!(!tracker.other.store.listeners().unwrap().is_in_use());
 }
 
-#[test]
+#[virtual_time::test]
 fn tracking_that_begins_inside_a_transaction_drops_its_reads() {
     let mut tracker = Stepped::new("");
     assert!(
@@ -186,7 +186,7 @@ fn tracking_that_begins_inside_a_transaction_drops_its_reads() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn a_subscriber_gets_the_keys_of_each_prefix_until_it_leaves() {
     let port = Port::at_highest_level(2);
     let [mut target, mut narrow, mut wide, mut writer] = [&port; 4].map(Client::of);
@@ -211,7 +211,7 @@ fn a_subscriber_gets_the_keys_of_each_prefix_until_it_leaves() {
 }
 
 #[cfg(feature = "scripts")]
-#[test]
+#[virtual_time::test]
 fn a_tracked_read_only_function_cannot_write_and_passes_a_pause_of_writes() {
     const LOAD: &str = r##"FUNCTION LOAD "#!lua name=lib\nredis.register_function('set', function() return redis.call('set', 'k', 1) end)""##;
 
@@ -225,14 +225,14 @@ fn a_tracked_read_only_function_cannot_write_and_passes_a_pause_of_writes() {
     assert_eq!(tracker.other.send_lines("EXISTS k"), ":0\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn the_prefixes_of_a_client_have_a_limit_on_their_bytes() {
     let mut tracker = Stepped::new(&format!("BCAST PREFIX {}", "a".repeat(40_000)));
     let reply = tracker.run(&format!("CLIENT TRACKING ON BCAST PREFIX {};", "b".repeat(40_000)));
     assert!(reply.starts_with("-ERR a client may have"), "{reply}");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_table_far_above_its_limit_is_dropped_at_once_and_named_afterwards() {
     let mut tracker = Stepped::new("");
     let keys: Vec<_> = (0..5000).map(|nth| nth.to_string()).collect();
@@ -247,11 +247,12 @@ fn a_table_far_above_its_limit_is_dropped_at_once_and_named_afterwards() {
     let deadline = Instant::now() + line_client::PATIENCE;
     while !pushes.contains(">2\r\n$10\r\ninvalidate\r\n*5000\r\n") {
         assert!(Instant::now() < deadline, "the keys are not named");
+        std::thread::sleep(Duration::from_millis(1));
         pushes += &tracker.run("");
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_waiting_tracker_that_does_not_read_is_told_to_drop_all() {
     let port = Port::at_highest_level(1);
     let [mut tracker, mut writer] = [&port; 2].map(Client::of);
@@ -270,13 +271,13 @@ fn a_waiting_tracker_that_does_not_read_is_told_to_drop_all() {
     assert_eq!(first_short.unwrap(), "invalidate _");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_request_is_small_enough_to_be_passed_by_value() {
     let bytes = size_of::<Next>();
     assert!(bytes <= 200, "it has {bytes} bytes");
 }
 
-#[test]
+#[virtual_time::test]
 fn while_eviction_is_behind_only_large_or_many_writes_wait() {
     let [mut large, mut many] = [(); 2].map(|()| {
         let mut client = Stepped::new("OPTIN");
@@ -292,7 +293,7 @@ fn while_eviction_is_behind_only_large_or_many_writes_wait() {
     assert_eq!(large.run(""), "+OK\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_write_that_is_checked_twice_counts_once_while_eviction_is_behind() {
     let mut client = Stepped::new("OPTIN");
     client.other.send_lines("CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru");

@@ -60,6 +60,7 @@ fn len_when_settled(port: &Port) -> usize {
         state.passed = (state.passed + Duration::from_millis(1)).min(Duration::from_secs(1));
         drop(state);
         redis::cmd("DEL").arg("tick").exec(&mut client).unwrap();
+        std::thread::sleep(Duration::from_millis(1));
     }
     redis::cmd("LLEN").arg("q").query(&mut client).unwrap()
 }
@@ -86,7 +87,7 @@ fn pop_without_reading(port: &Port) -> TcpStream {
     worker
 }
 
-#[test]
+#[virtual_time::test]
 fn a_worker_in_a_loop_needs_about_one_entry_for_each_job() {
     let port = port_with(&["job"; 100]);
     let before = port.store.state.lock().index;
@@ -102,7 +103,7 @@ fn a_worker_in_a_loop_needs_about_one_entry_for_each_job() {
     assert_eq!(len_when_settled(&port), 0);
 }
 
-#[test]
+#[virtual_time::test]
 fn the_job_of_a_worker_that_has_left_before_the_reply_returns() {
     for linger in [None, Some(Duration::ZERO)] {
         let port = port_with(&["job"]);
@@ -117,14 +118,14 @@ fn the_job_of_a_worker_that_has_left_before_the_reply_returns() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_reply_that_is_written_but_has_not_arrived_is_not_confirmed() {
     let port = port_with(&[&"j".repeat(LONG_BYTES)]);
     drop(pop_without_reading(&port));
     assert_eq!(len_when_settled(&port), 1);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_reply_that_arrives_after_the_node_has_closed_its_side_is_confirmed() {
     let port = port_with(&[&"j".repeat(LONG_BYTES)]);
     let mut worker = pop_without_reading(&port);
@@ -159,7 +160,7 @@ fn fill_deliveries(port: &Port) -> Receipt {
     delivered.receipt
 }
 
-#[test]
+#[virtual_time::test]
 fn a_pop_without_room_for_its_delivery_sleeps_until_there_is_room_and_small_pops_pass() {
     let port = port_with(&["small"]);
     let receipt = fill_deliveries(&port);
@@ -177,7 +178,7 @@ fn a_pop_without_room_for_its_delivery_sleeps_until_there_is_room_and_small_pops
     expect_replies(&mut worker, "*2\r\n$5\r\nlarge\r\n$4194304\r\nj");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_pop_without_room_for_its_delivery_never_times_out_with_nil() {
     const REFUSAL: &str = "-TRYAGAIN too many popped elements";
 
@@ -208,7 +209,7 @@ fn a_pop_without_room_for_its_delivery_never_times_out_with_nil() {
     expect_replies(&mut older, "*2\r\n$4\r\njobs\r\n$4194304\r\nj");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_port_that_shuts_down_confirms_first_even_if_it_must_try_again() {
     let port = port_with(&["job"]);
     let (mut worker, release) = pop_with_held_answer(&port);
@@ -222,7 +223,7 @@ fn a_port_that_shuts_down_confirms_first_even_if_it_must_try_again() {
     assert_eq!(pending(&port.store.state.lock()), 0);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_port_that_shuts_down_lets_a_worker_note_its_job_on_another_connection() {
     let port = port_with(&["job"]);
     let mut second = port.connect();
@@ -238,7 +239,7 @@ fn a_port_that_shuts_down_lets_a_worker_note_its_job_on_another_connection() {
     });
 }
 
-#[test]
+#[virtual_time::test]
 fn a_port_that_shuts_down_keeps_the_other_connections_of_a_worker_for_a_whole_hold() {
     let port = port_with(&["job"]);
     let mut second = port.connect();
@@ -253,7 +254,7 @@ fn a_port_that_shuts_down_keeps_the_other_connections_of_a_worker_for_a_whole_ho
     });
 }
 
-#[test]
+#[virtual_time::test]
 fn a_delivery_that_has_arrived_is_confirmed_only_after_its_hold() {
     let port = port_with(&["job"]);
     let mut worker = port.connect();
@@ -273,7 +274,7 @@ fn answers_with_delivery(port: &Port) -> Vec<Answer> {
     port.store.execute(vec![pop, Op::Batch(batch)]).unwrap().to_vec()
 }
 
-#[test]
+#[virtual_time::test]
 fn a_connection_stalls_after_five_seconds_in_which_nothing_was_acknowledged() {
     let answers = answers_with_delivery(&port_with(&["job"]));
     let start = Instant::now();
@@ -296,7 +297,7 @@ fn a_connection_stalls_after_five_seconds_in_which_nothing_was_acknowledged() {
     assert_eq!(look(&mut unconfirmed, 19, 100), (0, true));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_reset_with_the_reply_unread_hands_the_job_back() {
     for awaits_command in [false, true] {
         let port =
@@ -316,7 +317,7 @@ fn a_reset_with_the_reply_unread_hands_the_job_back() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_job_does_not_go_round_for_ever_if_its_workers_always_close_by_a_reset() {
     for level in [Level::TWO, Level::THREE] {
         let port = port_at(level, &["job"]);
@@ -330,7 +331,7 @@ fn a_job_does_not_go_round_for_ever_if_its_workers_always_close_by_a_reset() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_job_does_not_go_round_for_ever_if_its_workers_reset_before_a_delayed_acknowledgement() {
     for len in [3, 1000, 60_000] {
         let job = "j".repeat(len);
@@ -357,7 +358,7 @@ fn worker_that_resets(port: &Port) -> TcpStream {
     worker
 }
 
-#[test]
+#[virtual_time::test]
 fn a_reset_confirms_no_job_merely_because_an_equal_one_has_returned() {
     let port = port_at(Level::THREE, &["job", "job"]);
     // On a machine that stalls for the whole hold, the node may rightly have confirmed.
@@ -377,7 +378,7 @@ fn a_reset_confirms_no_job_merely_because_an_equal_one_has_returned() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_job_returns_at_a_reset_although_an_equal_one_has_returned_and_was_done() {
     let port = port_with(&["job", "job"]);
     for (is_reset, left) in [(true, 2), (false, 1), (true, 1)] {
@@ -390,7 +391,7 @@ fn a_job_returns_at_a_reset_although_an_equal_one_has_returned_and_was_done() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_reset_after_a_further_command_hands_nothing_back() {
     for port in [port_with(&["job"]), port_awaiting_commands(&["job"], 0)] {
         let mut worker = port.connect();
@@ -402,7 +403,7 @@ fn a_reset_after_a_further_command_hands_nothing_back() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn an_orderly_close_confirms_unless_a_command_is_awaited() {
     for (port, returned) in [(port_with(&["job"]), 0), (port_awaiting_commands(&["job"], 0), 1)] {
         // A command that was sent before the reply proves nothing.
@@ -413,7 +414,7 @@ fn an_orderly_close_confirms_unless_a_command_is_awaited() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_delivery_is_prolonged_until_its_worker_sends_a_command() {
     let port = port_awaiting_commands(&["job"], 0);
     let mut worker = port.connect();
@@ -437,7 +438,7 @@ fn a_delivery_is_prolonged_until_its_worker_sends_a_command() {
     exchange(&mut other, "LLEN q\r\n", ":0\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_job_returns_if_no_command_follows_within_the_timeout() {
     let port = port_awaiting_commands(&["job"], 1);
     let mut proxy = port.connect();
@@ -447,7 +448,7 @@ fn a_job_returns_if_no_command_follows_within_the_timeout() {
     assert!(asked.elapsed() >= Duration::from_secs(1));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_that_lacks_the_settings_confirms_as_the_store_says() {
     for timeout in [0, 1] {
         let port = port_awaiting_commands(&["job"], timeout);
@@ -459,7 +460,7 @@ fn a_node_that_lacks_the_settings_confirms_as_the_store_says() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn only_input_that_follows_the_reply_is_the_awaited_command() {
     let now = Instant::now();
     let mut unconfirmed = Unconfirmed::default();
@@ -475,7 +476,7 @@ fn only_input_that_follows_the_reply_is_the_awaited_command() {
     assert_eq!(confirms(70, 100), 1);
 }
 
-#[test]
+#[virtual_time::test]
 fn an_encrypted_reply_has_arrived_once_its_whole_record_is_acknowledged() {
     let answers = answers_with_delivery(&port_with(&["job"]));
     let now = Instant::now();
@@ -495,7 +496,7 @@ fn an_encrypted_reply_has_arrived_once_its_whole_record_is_acknowledged() {
     assert_eq!(arrived, [0, 1, 0, 1]);
 }
 
-#[test]
+#[virtual_time::test]
 fn the_end_of_a_hold_confirms_nothing_after_a_reset_that_the_event_loop_has_not_seen() {
     let answers = answers_with_delivery(&port_with(&["job"]));
     let now = Instant::now();
@@ -514,7 +515,7 @@ fn the_end_of_a_hold_confirms_nothing_after_a_reset_that_the_event_loop_has_not_
     assert!(!stays_open && socket.unconfirmed.is_reset() && socket.unconfirmed.is_held());
 }
 
-#[test]
+#[virtual_time::test]
 fn each_delivery_has_its_own_hold_which_no_earlier_input_ends() {
     let answers = answers_with_delivery(&port_with(&["job"]));
     let start = Instant::now();
@@ -531,7 +532,7 @@ fn each_delivery_has_its_own_hold_which_no_earlier_input_ends() {
     assert_eq!(unconfirmed.take_arrived(200, start + HOLD_MAX).count(), 1);
 }
 
-#[test]
+#[virtual_time::test]
 fn quit_confirms_a_job_although_a_reset_follows() {
     for port in [port_with(&["job"]), port_awaiting_commands(&["job"], 0)] {
         let mut worker = port.connect();
@@ -546,7 +547,7 @@ fn quit_confirms_a_job_although_a_reset_follows() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_long_pipeline_of_pops_is_confirmed_as_it_is_read() {
     let answers = answers_with_delivery(&port_with(&["job"]));
     let now = Instant::now();

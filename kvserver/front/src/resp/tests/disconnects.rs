@@ -46,7 +46,7 @@ impl Port {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn shutdown_answers_received_commands_and_joins_all_threads() {
     let shutdown_grace = Duration::from_secs(60);
     let port = Port::open(RespOptions { shutdown_grace, ..RespOptions::default() }, None);
@@ -68,7 +68,7 @@ fn shutdown_answers_received_commands_and_joins_all_threads() {
     port.listener.shutdown();
 }
 
-#[test]
+#[virtual_time::test]
 fn unauthenticated_clients_give_way_to_authenticated_ones() {
     let password = Some("secret".to_owned());
     let port = Port::open(RespOptions { clients_max: 2, password, ..RespOptions::default() }, None);
@@ -93,7 +93,7 @@ fn unauthenticated_clients_give_way_to_authenticated_ones() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn each_drop_is_counted_under_its_reason() {
     let port = Port::open(RespOptions { clients_max: 3, ..RespOptions::default() }, None);
     let mut clients = [(); 3].map(|()| port.connect());
@@ -117,7 +117,7 @@ fn each_drop_is_counted_under_its_reason() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_client_can_disconnect_another() {
     let port = Port::open(RespOptions::default(), None);
     let mut first = port.connect();
@@ -128,7 +128,7 @@ fn a_client_can_disconnect_another() {
     exchange(&mut second, "CLIENT KILL ID 1\r\n", ":0\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn killed_client_gets_its_pending_answers() {
     let port = Port::open(RespOptions::default(), None);
     let mut first = port.connect();
@@ -145,7 +145,7 @@ fn killed_client_gets_its_pending_answers() {
     assert_eq!(read_all(first), "+OK\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_kill_is_answered_after_the_request_in_flight_and_drops_the_later_commands() {
     let pair = Pair::start();
     for (nth, killers_port) in pair.ports.iter().enumerate() {
@@ -172,7 +172,7 @@ fn a_kill_is_answered_after_the_request_in_flight_and_drops_the_later_commands()
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn after_a_pause_of_the_node_only_clients_that_still_wait_may_write() {
     let padding = "x".repeat(50_000);
     let socketful = format!("INCR n\r\nSET pad {padding}");
@@ -215,7 +215,7 @@ fn after_a_pause_of_the_node_only_clients_that_still_wait_may_write() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn after_a_pause_the_end_of_a_pipeline_that_did_not_fit_tells_whether_its_client_has_left() {
     const COMMANDS: usize = 40_000;
     for has_left in [true, false] {
@@ -244,7 +244,7 @@ fn after_a_pause_the_end_of_a_pipeline_that_did_not_fit_tells_whether_its_client
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn after_a_pause_a_write_that_is_not_all_of_a_full_socket_waits_for_the_rest() {
     let value = "x".repeat(50_000);
     let behind_reads = "EXISTS n\r\n".repeat(5000) + "INCR n\r\nINCR n\r\n";
@@ -274,7 +274,7 @@ fn after_a_pause_a_write_that_is_not_all_of_a_full_socket_waits_for_the_rest() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn killed_client_that_keeps_sending_is_disconnected() {
     let port = Port::open(RespOptions::default(), None);
     let mut busy = port.connect();
@@ -288,7 +288,7 @@ fn killed_client_that_keeps_sending_is_disconnected() {
     });
 }
 
-#[test]
+#[virtual_time::test]
 fn shutdown_answers_every_executed_command_while_clients_keep_sending() {
     let shutdown_grace = Duration::from_secs(60);
     let port = Port::open(RespOptions { shutdown_grace, ..RespOptions::default() }, None);
@@ -303,7 +303,7 @@ fn shutdown_answers_every_executed_command_while_clients_keep_sending() {
     });
 }
 
-#[test]
+#[virtual_time::test]
 fn silent_connections_give_way_to_authenticated_clients() {
     let password = Some("secret".to_owned());
     let port = Port::open(RespOptions { clients_max: 2, password, ..RespOptions::default() }, None);
@@ -316,7 +316,7 @@ fn silent_connections_give_way_to_authenticated_clients() {
     drop(silent);
 }
 
-#[test]
+#[virtual_time::test]
 fn error_does_not_spread_to_a_command_that_is_sent_after_its_reply() {
     let port = Port::open(RespOptions::default(), None);
     let mut stream = port.connect();
@@ -328,7 +328,7 @@ fn error_does_not_spread_to_a_command_that_is_sent_after_its_reply() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_client_that_has_left_a_busy_store_takes_no_turn() {
     let port = Port::open(RespOptions::default(), None);
     let postpone_slowly = || {

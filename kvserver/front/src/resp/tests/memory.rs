@@ -52,7 +52,7 @@ fn send_long_pipeline(port: &Port) -> TcpStream {
     stream
 }
 
-#[test]
+#[virtual_time::test]
 fn long_pipeline_is_served_within_the_clients_memory() {
     let port = port_with(128 * MIB);
     let replies = first_words(&send_long_pipeline(&port), 300);
@@ -61,7 +61,7 @@ fn long_pipeline_is_served_within_the_clients_memory() {
     port.wait_for_info("mem_clients_normal", |bytes| bytes < 64 << 10);
 }
 
-#[test]
+#[virtual_time::test]
 fn pipeline_goes_on_when_its_last_reply_has_nearly_filled_the_socket() {
     const PIECE: usize = 64 << 10;
     let port = port_with(128 * MIB);
@@ -88,7 +88,7 @@ fn pipeline_goes_on_when_its_last_reply_has_nearly_filled_the_socket() {
     assert_eq!(first_words(&stream, 13), ["+OK"; 13]);
 }
 
-#[test]
+#[virtual_time::test]
 fn longer_pipeline_gets_one_error_for_each_command_that_did_not_run() {
     let port = port_with(32 * MIB);
     let replies = first_words(&send_long_pipeline(&port), usize::MAX);
@@ -102,7 +102,7 @@ fn longer_pipeline_gets_one_error_for_each_command_that_did_not_run() {
     port.wait_for_info("dropped_clients_memory", |count| count == 1);
 }
 
-#[test]
+#[virtual_time::test]
 fn bulk_load_with_short_replies_may_exceed_the_clients_memory() {
     let port = port_with(32 * MIB);
     let mut stream = connect(&port);
@@ -113,7 +113,7 @@ fn bulk_load_with_short_replies_may_exceed_the_clients_memory() {
     assert!(replies.chunks(2).all(|pair| pair == ["$100000", "+OK"]), "{replies:?}");
 }
 
-#[test]
+#[virtual_time::test]
 fn largest_client_is_evicted_and_the_others_go_on() {
     let port = port_with(32 * MIB);
     let mut quick = connect(&port);
@@ -134,7 +134,7 @@ fn largest_client_is_evicted_and_the_others_go_on() {
     exchange(&mut quick, "PING\r\n", "+PONG\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn evicted_transaction_executes_nothing() {
     let port = port_with(2 * MIB);
     let mut stream = connect(&port);
@@ -144,7 +144,7 @@ fn evicted_transaction_executes_nothing() {
     exchange(&mut port.connect(), "INCR n\r\n", ":1\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn many_clients_with_large_values_take_turns_and_none_is_evicted() {
     let port = port_with(24 * MIB);
     let (command, reply) = (set('k', MIB), bulk(MIB));
@@ -163,7 +163,7 @@ fn many_clients_with_large_values_take_turns_and_none_is_evicted() {
     port.wait_for_info("dropped_clients", |count| count == 0);
 }
 
-#[test]
+#[virtual_time::test]
 fn idle_connections_keep_no_large_buffers() {
     let port = port_with(64 * MIB);
     let mut clients = [(); 20].map(|()| connect(&port));

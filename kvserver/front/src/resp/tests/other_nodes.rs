@@ -90,7 +90,7 @@ fn has_no_reply(client: &TcpStream) -> bool {
     peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }
 
-#[test]
+#[virtual_time::test]
 fn subscribers_count_at_every_node_from_their_reply_on() {
     let Pair { ports: [first, second], .. } = &Pair::start();
     let mut by_name = second.subscriber("subscribe", "news");
@@ -122,7 +122,7 @@ fn subscribers_count_at_every_node_from_their_reply_on() {
     exchange(client, "PUBSUB NUMSUB news\r\n", &array("news :1"));
 }
 
-#[test]
+#[virtual_time::test]
 fn the_reply_to_subscribe_waits_for_the_other_nodes_and_keeps_its_place() {
     let Pair { ports: [first, _], routes, .. } = &Pair::start();
     let paused_at = Instant::now();
@@ -140,7 +140,7 @@ fn the_reply_to_subscribe_waits_for_the_other_nodes_and_keeps_its_place() {
     assert!(rest.contains(&array("message a hello")) && rest.contains(&array("pong x")), "{rest}");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_waiter_is_shown_as_blocked_once_the_other_nodes_know_its_key_or_are_late() {
     let Pair { ports: [first, _], routes, .. } = &Pair::start();
     let paused_at = Instant::now();
@@ -151,7 +151,7 @@ fn a_waiter_is_shown_as_blocked_once_the_other_nodes_know_its_key_or_are_late() 
     assert!(paused_at.elapsed() >= BARRIER_MAX);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_that_hangs_or_is_down_is_left_out() {
     let Pair { ports: [first, second], routes, .. } = &Pair::start();
     let _remote = second.subscriber("subscribe", "remote");
@@ -165,7 +165,7 @@ fn a_node_that_hangs_or_is_down_is_left_out() {
     exchange(&mut first.connect(), "PUBSUB CHANNELS\r\n", &array("own"));
 }
 
-#[test]
+#[virtual_time::test]
 fn the_counts_of_all_nodes_add_up_for_a_cluster_client_that_asks_each() {
     let Pair { ports: [first, second], .. } = &Pair::start();
     let mut subscriber = second.connect();
@@ -180,7 +180,7 @@ fn the_counts_of_all_nodes_add_up_for_a_cluster_client_that_asks_each() {
     exchange(asker, "PUBSUB NUMSUB b\r\n", &array("b :0"));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_client_of_another_node_is_listed_unblocked_and_killed() {
     let Pair { ports: [first, second], .. } = &Pair::start();
     let id = FIRST_AT_SECOND;
@@ -198,7 +198,7 @@ fn a_client_of_another_node_is_listed_unblocked_and_killed() {
     assert_eq!(read_all(worker), "");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_transaction_kills_a_client_of_another_node_only_if_it_is_executed() {
     let Pair { ports: [first, second], .. } = &Pair::start();
     let mut victim = second.connect();
@@ -224,7 +224,7 @@ fn announce_all(announcer: &Announcer, tallies: &Tallies, now: Instant) {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn tallies_are_right_again_one_renewal_after_any_loss_or_restart() {
     const CHANNELS: usize = 3000;
     for seed in 0..10 {
@@ -259,7 +259,7 @@ fn tallies_are_right_again_one_renewal_after_any_loss_or_restart() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_tally_stays_within_its_memory_and_ends_when_its_node_is_silent() {
     let now = Instant::now();
     let tallies = Tallies::default();
@@ -272,7 +272,7 @@ fn a_tally_stays_within_its_memory_and_ends_when_its_node_is_silent() {
     assert_eq!(tallies.subscribers(0), 0);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_tally_that_has_left_something_out_asks_for_all_again_only_once_it_has_room() {
     for (bytes_max, asks_again) in [(1000, true), (20, false)] {
         let tallies = Tallies::default();
@@ -285,7 +285,7 @@ fn a_tally_that_has_left_something_out_asks_for_all_again_only_once_it_has_room(
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_subscriber_is_withdrawn_when_its_program_comes_to_ask_several_masters() {
     let announcer = Announcer::default();
     let tallies = Tallies::default();
@@ -298,7 +298,7 @@ fn a_subscriber_is_withdrawn_when_its_program_comes_to_ask_several_masters() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_pause_and_its_end_fail_unless_every_node_confirms_them() {
     let Pair { ports: [first, _], routes, .. } = &Pair::start();
     let mut admin = line_client::Client::of(first);

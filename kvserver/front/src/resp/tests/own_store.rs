@@ -42,7 +42,7 @@ fn replies_of(store: Arc<dyn Store>, lines: &str) -> String {
     String::from_utf8(out).unwrap()
 }
 
-#[test]
+#[virtual_time::test]
 fn a_guard_against_deletes_stops_del_alone_in_a_pipeline_and_in_a_transaction() {
     let store: Arc<dyn Store> = Arc::new(OwnStore { forbids_deletes: true, ..OwnStore::default() });
     let replies = |lines| replies_of(Arc::clone(&store), lines).replace("\r\n", " ");
@@ -57,7 +57,7 @@ fn a_guard_against_deletes_stops_del_alone_in_a_pipeline_and_in_a_transaction() 
     assert_eq!(store.command(["DEL", "k"]).unwrap_err().code(), Some("ERR"));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_guard_against_deletes_stops_del_on_a_socket() {
     let store = Arc::new(OwnStore { forbids_deletes: true, ..OwnStore::default() });
     let front = FrontEnd::new(store, RespOptions::default());
@@ -72,7 +72,7 @@ fn a_guard_against_deletes_stops_del_on_a_socket() {
     assert_eq!(replies, "+OK\r\n-ERR no deletes\r\n$1\r\nv\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn commands_on_strings_arrive_as_typed_operations_and_get_the_replies_of_commands() {
     let lines = "SET k v NX; SET k w NX; SET k w XX GET; SET k x IFEQ w; SET k y IFNE x GET; \
                  SETNX k v; SETNX j v; GETSET j w; GETSET none v; APPEND j x; STRLEN j; TTL j; \
@@ -92,7 +92,7 @@ fn commands_on_strings_arrive_as_typed_operations_and_get_the_replies_of_command
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn other_commands_and_other_databases_and_malformed_commands_arrive_as_words() {
     let lines = "EXPIRE k 1; TYPE k; INCRBY k x; DECRBY k -9223372036854775808; SET k v NX XX; \
                  SETEX k 0 v; MSET a 1 b; DELEX k IFEQ; SELECT 1; DEL k";
@@ -104,7 +104,7 @@ fn other_commands_and_other_databases_and_malformed_commands_arrive_as_words() {
     assert!(seen.len() == 9 && seen.iter().all(|op| op.words().is_some()), "{seen:?}");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_store_that_takes_batches_gets_the_words_of_commands() {
     struct BatchStore(OwnStore);
 

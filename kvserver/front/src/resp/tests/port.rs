@@ -47,7 +47,7 @@ impl Port {
         let started = Instant::now();
         while !condition(&self.store.state.lock()) {
             assert!(started.elapsed() < Duration::from_secs(5), "the store got no such request");
-            thread::yield_now();
+            thread::sleep(Duration::from_millis(1));
         }
     }
 
@@ -56,7 +56,7 @@ impl Port {
         let started = Instant::now();
         while self.listener.bytes_in() < bytes {
             assert!(started.elapsed() < Duration::from_secs(5), "the command never came");
-            thread::yield_now();
+            thread::sleep(Duration::from_millis(1));
         }
     }
 
@@ -72,6 +72,7 @@ impl Port {
                 return;
             }
             assert!(started.elapsed() < Duration::from_secs(10), "{name} stays at {value}");
+            thread::sleep(Duration::from_millis(1));
         }
     }
 

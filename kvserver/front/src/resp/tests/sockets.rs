@@ -12,7 +12,7 @@ use redis::Commands;
 use super::port::{Port, exchange, expect_replies, read_all};
 use super::*;
 
-#[test]
+#[virtual_time::test]
 fn only_the_event_loop_sends_requests_to_the_store() {
     let port = Port::with_one_event_loop();
     port.store.state.lock().delay = Some(Duration::from_millis(20));
@@ -25,7 +25,7 @@ fn only_the_event_loop_sends_requests_to_the_store() {
     assert_eq!(port.store.state.lock().callers, ["resp-0"; 3]);
 }
 
-#[test]
+#[virtual_time::test]
 fn commands_that_arrive_while_a_request_is_in_flight_go_with_the_next_one() {
     let port = Port::with_one_event_loop();
     let release = Arc::new(Barrier::new(2));
@@ -45,7 +45,7 @@ fn commands_that_arrive_while_a_request_is_in_flight_go_with_the_next_one() {
     assert_eq!(port.store.state.lock().requests, [1, 5]);
 }
 
-#[test]
+#[virtual_time::test]
 fn redis_crate_works_with_both_protocol_versions() {
     let port = Port::open(RespOptions::default(), None);
     for parameters in ["", "?protocol=resp3"] {
@@ -76,7 +76,7 @@ fn redis_crate_works_with_both_protocol_versions() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn concurrent_increments_are_all_counted() {
     let port = Port::open(RespOptions { threads: 3, ..RespOptions::default() }, None);
     thread::scope(|scope| {
@@ -93,7 +93,7 @@ fn concurrent_increments_are_all_counted() {
     assert_eq!(n, 400);
 }
 
-#[test]
+#[virtual_time::test]
 fn client_beyond_the_limit_gets_an_error() {
     let port = Port::open(RespOptions { clients_max: 1, ..RespOptions::default() }, None);
     let mut first = port.connect();
@@ -116,7 +116,7 @@ fn client_beyond_the_limit_gets_an_error() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn another_protocol_shares_the_port() {
     let handed = Arc::new(Mutex::new(Vec::new()));
     let serve = Arc::clone(&handed);
@@ -140,7 +140,7 @@ fn another_protocol_shares_the_port() {
     exchange(&mut client, "PING\r\n", "+PONG\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn client_that_reads_nothing_is_disconnected_and_delays_no_other() {
     let options = RespOptions {
         write_timeout: Duration::from_millis(200),
@@ -166,11 +166,12 @@ fn client_that_reads_nothing_is_disconnected_and_delays_no_other() {
             break;
         }
         assert!(Instant::now() < deadline, "the slow one is never disconnected");
-        thread::yield_now();
+        thread::sleep(Duration::from_millis(1));
     }
     drop(slow);
 }
 
+/// This test needs real time, because a client yields when its commands have computed for long enough.
 #[test]
 fn client_with_replies_turned_off_still_yields_to_others() {
     const COMMANDS: usize = 300;
@@ -204,7 +205,7 @@ fn client_with_replies_turned_off_still_yields_to_others() {
     exchange(&mut busy, "PING\r\n", "+OK\r\n+PONG\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn commands_of_many_clients_share_few_requests() {
     let port = Port::with_one_event_loop();
     let mut streams: Vec<TcpStream> = (0..60).map(|_| port.connect()).collect();
@@ -240,7 +241,7 @@ fn commands_of_many_clients_share_few_requests() {
     assert!(requests.len() < 30, "{requests:?}");
 }
 
-#[test]
+#[virtual_time::test]
 fn reads_whose_answers_do_not_fit_one_batch_are_sent_again() {
     const CLIENTS: usize = 20;
     let port = Port::with_one_event_loop();
@@ -271,7 +272,7 @@ fn reads_whose_answers_do_not_fit_one_batch_are_sent_again() {
     assert!(largest > Some(2 * ANSWER_BYTES_MAX / len), "none was too large: {:?}", state.requests);
 }
 
-#[test]
+#[virtual_time::test]
 fn remaining_reads_wait_until_the_client_takes_its_replies() {
     let port = Port::with_one_event_loop();
     let mut slow = port.connect();
@@ -299,7 +300,7 @@ fn remaining_reads_wait_until_the_client_takes_its_replies() {
     assert!(large(&port.store.state.lock()) > 1);
 }
 
-#[test]
+#[virtual_time::test]
 fn transaction_that_reads_is_a_request_of_its_own() {
     let port = Port::with_one_event_loop();
     let mut streams: Vec<TcpStream> = (0..10).map(|_| port.connect()).collect();
@@ -314,7 +315,7 @@ fn transaction_that_reads_is_a_request_of_its_own() {
     assert_eq!(port.store.state.lock().requests, [3; 10]);
 }
 
-#[test]
+#[virtual_time::test]
 fn slow_requests_hold_up_no_others() {
     let port = Port::with_one_event_loop();
     port.store.state.lock().delay = Some(Duration::from_secs(5));
@@ -325,7 +326,7 @@ fn slow_requests_hold_up_no_others() {
         let deadline = Instant::now() + Duration::from_secs(5);
         while port.store.state.lock().requests.len() == before {
             assert!(Instant::now() < deadline, "the command is held back for too long");
-            thread::yield_now();
+            thread::sleep(Duration::from_millis(1));
         }
     }
 
@@ -336,7 +337,7 @@ fn slow_requests_hold_up_no_others() {
     assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
 }
 
-#[test]
+#[virtual_time::test]
 fn a_client_that_sends_faster_than_it_is_served_is_held_back() {
     let port = Port::open(RespOptions::default(), None);
     port.store.state.lock().delay = Some(Duration::from_secs(2));
@@ -352,7 +353,7 @@ fn a_client_that_sends_faster_than_it_is_served_is_held_back() {
     expect_replies(&mut eager, "$-1\r\n+OK\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn client_may_send_all_commands_before_it_reads_a_reply() {
     let port = Port::open(RespOptions::default(), None);
     let mut stream = port.connect();
@@ -369,7 +370,7 @@ fn client_may_send_all_commands_before_it_reads_a_reply() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_half_closed_connection_gets_its_answers() {
     let port = Port::open(RespOptions::default(), None);
     let mut stream = port.connect();
@@ -378,7 +379,7 @@ fn a_half_closed_connection_gets_its_answers() {
     assert_eq!(read_all(stream), "+OK\r\n$1\r\nv\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_command_that_is_too_large_fails_alone_and_the_pipeline_goes_on() {
     let port = Port::open(RespOptions::default(), None);
     let mut stream = port.connect();
@@ -400,7 +401,7 @@ fn a_command_that_is_too_large_fails_alone_and_the_pipeline_goes_on() {
     expect_replies(&mut stream, &format!("{aborted}$1\r\n3\r\n"));
 }
 
-#[test]
+#[virtual_time::test]
 fn protocol_error_closes_the_connection_even_if_the_client_keeps_sending() {
     let port = Port::open(RespOptions::default(), None);
     let mut stream = port.connect();

@@ -68,7 +68,7 @@ fn writes(count: usize) -> Vec<u8> {
     format!("APPEND k {}\r\n", "x".repeat(1 << 10)).repeat(count).into_bytes()
 }
 
-#[test]
+#[virtual_time::test]
 fn a_long_pipeline_stays_in_its_socket_while_memory_is_scarce() {
     let options = RespOptions { clients_bytes_max: 1 << 20, ..RespOptions::default() };
     let front = TestClient::with(options).front;
@@ -92,7 +92,7 @@ fn a_long_pipeline_stays_in_its_socket_while_memory_is_scarce() {
     assert_eq!(send_pipeline(2), (Permit::Awaited(Purpose::Pipeline), len));
 }
 
-#[test]
+#[virtual_time::test]
 fn an_error_that_clients_retry_rejects_the_commands_in_the_backlog_too() {
     let front = TestClient::new().front;
     let (_client, mut socket) = connect(&front);
@@ -111,7 +111,7 @@ fn an_error_that_clients_retry_rejects_the_commands_in_the_backlog_too() {
     assert!(matches!(next, Next::NeedsInput), "no further command goes to the store");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_pop_makes_no_further_attempt_if_its_user_loses_the_right_during_one() {
     for change in ["ACL DELUSER eve", "ACL SETUSER eve resetkeys"] {
         let mut admin = TestClient::at_highest_level();
@@ -130,7 +130,7 @@ fn a_pop_makes_no_further_attempt_if_its_user_loses_the_right_during_one() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_subscription_gets_no_error_but_waits_or_leaves_a_node_without_a_leader() {
     for has_no_leader in [false, true] {
         let TestClient { front, store, .. } = TestClient::at_highest_level();
@@ -155,7 +155,7 @@ fn a_subscription_gets_no_error_but_waits_or_leaves_a_node_without_a_leader() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_consumer_waits_on_if_the_write_of_its_idle_time_is_refused() {
     let mut admin = TestClient::at_highest_level();
     admin.check_dialogue("XGROUP CREATE s g 0 MKSTREAM; XGROUP CREATECONSUMER s g c => +OK :1");

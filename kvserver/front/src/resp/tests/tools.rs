@@ -11,7 +11,7 @@ use super::*;
 use crate::listeners::taps::Taps;
 use crate::resp::commands::table::COMMANDS;
 
-#[test]
+#[virtual_time::test]
 fn a_monitor_sees_the_commands_of_all_nodes_and_no_password() {
     let pair = Pair::start();
     let mut monitor = Client::of(&pair.ports[0]);
@@ -31,7 +31,7 @@ fn a_monitor_sees_the_commands_of_all_nodes_and_no_password() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_monitor_sees_the_commands_of_a_transaction_only_if_that_is_executed() {
     let port = port::Port::at_highest_level(1);
     let [mut client, mut monitor] = [&port; 2].map(Client::of);
@@ -50,7 +50,7 @@ fn a_monitor_sees_the_commands_of_a_transaction_only_if_that_is_executed() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_monitor_sees_a_transaction_that_is_longer_than_its_queue() {
     const WRITES: usize = 160;
     let port = port::Port::at_highest_level(1);
@@ -70,7 +70,7 @@ fn a_monitor_sees_a_transaction_that_is_longer_than_its_queue() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_pop_that_waits_times_out_during_a_pause_of_writes() {
     let port = port::Port::at_highest_level(1);
     let [mut worker, mut admin] = [&port; 2].map(Client::of);
@@ -80,7 +80,7 @@ fn a_pop_that_waits_times_out_during_a_pause_of_writes() {
     assert_eq!(worker.reply(), "*-1");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_monitor_that_loses_its_right_is_disconnected() {
     let port = port::Port::at_highest_level(1);
     let [mut admin, mut monitor] = [&port; 2].map(Client::of);
@@ -90,7 +90,7 @@ fn a_monitor_that_loses_its_right_is_disconnected() {
     assert_eq!(monitor.reply(), "");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_tap_reports_lost_lines_and_closes_when_it_is_not_read() {
     let taps = Taps::default();
     let now = Instant::now();
@@ -102,7 +102,7 @@ fn a_tap_reports_lost_lines_and_closes_when_it_is_not_read() {
     assert!(!taps.are_open());
 }
 
-#[test]
+#[virtual_time::test]
 fn a_pause_holds_the_writes_of_another_node_until_it_is_ended() {
     let pair = Pair::start();
     let mut admin = Client::of(&pair.ports[0]);
@@ -117,7 +117,7 @@ fn a_pause_holds_the_writes_of_another_node_until_it_is_ended() {
     assert_eq!(admin.ask("CLIENT PAUSE 1; PING"), "+PONG");
 }
 
-#[test]
+#[virtual_time::test]
 fn latencies_are_counted_by_powers_of_two_and_spikes_by_the_threshold() {
     let mut client = TestClient::at_highest_level();
     for micros in [4, 5, 8, 9000] {
@@ -135,7 +135,7 @@ fn latencies_are_counted_by_powers_of_two_and_spikes_by_the_threshold() {
     client.check_dialogue("LATENCY RESET other; LATENCY RESET; LATENCY LATEST => :0 :1 *0");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_save_that_fails_says_so_and_keeps_the_order_of_replies() {
     struct FullDisk;
 
@@ -156,7 +156,7 @@ fn a_save_that_fails_says_so_and_keeps_the_order_of_replies() {
     assert!(client.send_lines("SYNC").starts_with("-ERR the nodes replicate by Raft"));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_client_that_loses_its_right_during_an_export_gets_no_file() {
     struct Slow(Arc<Barrier>);
 
@@ -190,7 +190,7 @@ fn a_client_that_loses_its_right_during_an_export_gets_no_file() {
     assert_eq!(port::read_all(client.0.into_inner()).len(), 0);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_monitor_that_does_not_read_is_disconnected() {
     let port = port::Port::at_highest_level(1);
     let [mut monitor, mut client] = [&port; 2].map(Client::of);
@@ -207,7 +207,7 @@ fn a_monitor_that_does_not_read_is_disconnected() {
 }
 
 #[cfg(feature = "scripts")]
-#[test]
+#[virtual_time::test]
 fn a_pause_of_writes_holds_a_script_unless_its_first_line_forbids_writes() {
     let port = port::Port::at_highest_level(1);
     let mut client = Client::of(&port);
@@ -218,7 +218,7 @@ fn a_pause_of_writes_holds_a_script_unless_its_first_line_forbids_writes() {
     port.wait_for_info("blocked_clients", |count| count == 1);
 }
 
-#[test]
+#[virtual_time::test]
 fn the_slow_log_keeps_the_spelling_of_the_client() {
     let mut client = TestClient::at_highest_level();
     client.send_lines("CONFIG SET slowlog-log-slower-than 0");
@@ -226,7 +226,7 @@ fn the_slow_log_keeps_the_spelling_of_the_client() {
     assert!(replies.contains("SlowLog\r\n$5\r\nRESET"), "{replies}");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_denied_request_for_maintenance_notifications_is_not_logged() {
     let mut client = TestClient::at_highest_level();
     client.send_lines("ACL SETUSER ann on >a +acl\nAUTH ann a");
@@ -234,7 +234,7 @@ fn a_denied_request_for_maintenance_notifications_is_not_logged() {
     assert_eq!(client.send_lines("ACL LOG"), "*0\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_tells_its_versions_has_nothing_to_purge_and_follows_no_server() {
     let mut client = TestClient::at_highest_level();
     assert!(client.send_lines("LOLWUT VERSION 5 6").contains("Redis ver. 7.4.0\n"));

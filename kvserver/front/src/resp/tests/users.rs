@@ -32,7 +32,7 @@ impl TestClient {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_user_has_its_rights_also_in_transactions() {
     let mut admin = admin();
     admin.check_dialogue("ACL SETUSER app on >a ~app:* +@all -@dangerous; SET secret 1 => +OK +OK");
@@ -60,7 +60,7 @@ fn a_user_has_its_rights_also_in_transactions() {
 }
 
 #[cfg(feature = "scripts")]
-#[test]
+#[virtual_time::test]
 fn a_script_is_restricted_also_if_its_user_loses_a_right_before_exec() {
     let mut admin = admin();
     let mut app = admin.beside();
@@ -80,7 +80,7 @@ fn a_script_is_restricted_also_if_its_user_loses_a_right_before_exec() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn a_password_is_changed_without_an_error() {
     let mut admin =
         admin_with(RespOptions { password: Some("file".into()), ..RespOptions::default() });
@@ -97,7 +97,7 @@ fn a_password_is_changed_without_an_error() {
     assert_eq!(admin.beside().send_lines("GET k\nAUTH file"), format!("{NOAUTH}+OK\r\n"));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_deleted_user_loses_its_connections_even_if_its_name_is_used_again() {
     let mut admin = admin();
     let mut app = admin.beside();
@@ -107,7 +107,7 @@ fn a_deleted_user_loses_its_connections_even_if_its_name_is_used_again() {
     assert_eq!(app.send(b"SET k v\r\n"), (String::new(), Flow::Close));
 }
 
-#[test]
+#[virtual_time::test]
 fn subscribers_and_waiters_get_nothing_that_they_have_lost_the_right_to() {
     let port = Port::at_highest_level(2);
     let mut admin = port.connect();
@@ -130,7 +130,7 @@ fn subscribers_and_waiters_get_nothing_that_they_have_lost_the_right_to() {
     exchange(&mut admin, "LLEN jobs\r\n", ":1\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_that_has_not_applied_the_users_lets_no_one_in() {
     let mut admin = admin();
     admin.check_dialogue(
@@ -158,7 +158,7 @@ fn a_node_that_has_not_applied_the_users_lets_no_one_in() {
     assert_eq!(client.send_lines("PING\nGET k"), format!("+PONG\r\n{NOAUTH}"));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_follower_that_lags_knows_a_new_password_and_a_new_right_at_once() {
     let mut admin = admin();
     let lagging = FrontEnd::new(Arc::clone(&admin.store) as _, RespOptions::default());

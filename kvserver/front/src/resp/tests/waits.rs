@@ -25,7 +25,7 @@ fn popped(key: &str, element: &str) -> String {
     format!("*2\r\n${}\r\n{key}\r\n${}\r\n{element}\r\n", key.len(), element.len())
 }
 
-#[test]
+#[virtual_time::test]
 fn waiters_are_served_in_order_with_one_write_each() {
     let port = Port::at_highest_level(1);
     let mut waiters: Vec<_> = (1..=20).map(|nth| port.waiter(nth, "BLPOP q 0")).collect();
@@ -44,7 +44,7 @@ fn waiters_are_served_in_order_with_one_write_each() {
     assert_eq!(port.entries(), 4, "the two pops share an entry");
 }
 
-#[test]
+#[virtual_time::test]
 fn earlier_replies_are_sent_before_the_wait_and_later_commands_follow_it() {
     let port = Port::at_highest_level(1);
     let mut client = port.waiter(1, "INCR n\r\nBZPOPMIN z 0\r\nINCR n");
@@ -58,7 +58,7 @@ fn earlier_replies_are_sent_before_the_wait_and_later_commands_follow_it() {
     expect_replies(&mut client, "*3\r\n$1\r\nz\r\n$1\r\nm\r\n$1\r\n5\r\n:2\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_wait_ends_with_its_time_out_or_an_error_and_never_begins_in_a_transaction() {
     let port = Port::at_highest_level(1);
     let mut client = port.connect();
@@ -71,7 +71,7 @@ fn a_wait_ends_with_its_time_out_or_an_error_and_never_begins_in_a_transaction()
     exchange(&mut client, "SET s v\r\nBLPOP a s 0\r\n", "+OK\r\n-WRONGTYPE");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_pop_does_not_time_out_beside_an_element_that_no_older_waiter_was_woken_for() {
     let port = Port::at_highest_level(1);
     let _older = port.waiter(1, "BLPOP q 0");
@@ -86,7 +86,7 @@ fn a_pop_does_not_time_out_beside_an_element_that_no_older_waiter_was_woken_for(
     exchange(&mut client, "BLPOP q 0.05\r\n", &popped("q", "a"));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_pop_that_was_not_woken_looks_once_more_at_its_time_out() {
     for (write, expected) in [("RPUSH q a", popped("q", "a")), ("APPEND q a", "*-1\r\n".to_owned())]
     {
@@ -119,7 +119,7 @@ fn a_pop_that_was_not_woken_looks_once_more_at_its_time_out() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_waiter_that_takes_nothing_passes_its_turn_on() {
     let port = Port::at_highest_level(2);
     let mut first = port.waiter(1, "BRPOPLPUSH q text 0");
@@ -130,7 +130,7 @@ fn a_waiter_that_takes_nothing_passes_its_turn_on() {
     expect_replies(&mut second, &popped("q", "a"));
 }
 
-#[test]
+#[virtual_time::test]
 fn the_end_of_the_input_ends_a_wait_even_behind_unread_commands() {
     let port = Port::at_highest_level(1);
     for later_commands in [0, 24_000] {
@@ -142,7 +142,7 @@ fn the_end_of_the_input_ends_a_wait_even_behind_unread_commands() {
     exchange(&mut port.connect(), "RPUSH q a\r\nLLEN q\r\n", ":1\r\n:1\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn an_operator_sees_and_unblocks_a_waiter() {
     let port = Port::at_highest_level(2);
     let mut operator = port.redis("");
@@ -161,7 +161,7 @@ fn an_operator_sees_and_unblocks_a_waiter() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_waiter_finds_what_came_with_a_snapshot() {
     let other = Port::at_highest_level(1);
     exchange(&mut other.connect(), "RPUSH q a\r\n", ":1\r\n");
@@ -177,7 +177,7 @@ fn a_waiter_finds_what_came_with_a_snapshot() {
     expect_replies(&mut client, &popped("q", "a"));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_conversation_without_a_socket_waits_too() {
     let mut producer = TestClient::new();
     producer.store.state.lock().machine.raise_level(Level::HIGHEST);
@@ -194,7 +194,7 @@ fn a_conversation_without_a_socket_waits_too() {
     assert_eq!(worker.join().unwrap(), popped("q", "a"));
 }
 
-#[test]
+#[virtual_time::test]
 fn each_consumer_that_takes_an_entry_wakes_the_next_and_a_reader_of_later_ids_sleeps() {
     let port = Port::at_highest_level(1);
     let mut producer = port.connect();

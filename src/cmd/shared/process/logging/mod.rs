@@ -210,7 +210,7 @@ impl Queue {
 mod tests {
     use super::*;
 
-    #[test]
+    #[virtual_time::test]
     fn threads_that_log_do_not_wait_for_a_reader_and_lost_lines_are_counted() {
         let (sender, receiver) = bounded(EVENTS_MAX);
         let mut queue = Queue { sender, lost: 0, allowance: WAIT_ALLOWANCE };
