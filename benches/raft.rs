@@ -15,11 +15,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, Throughput};
-use oarlock::raft::{ApplyMsg, Raft};
-use oarlock::rpc::{End, Method, ReplySlot, Router, Service, UnknownMethod};
-use oarlock::storage::{DiskOptions, DiskPersister, MemoryPersister, Persister};
-use oarlock::{EntryId, PeerId, Replicated, ReplicatedOptions, RestoreError, StateMachine, Wire};
 use oarlock_labrpc::Network;
+use oarlock_raft::{
+    ApplyMsg, EntryId, PeerId, Raft, Replicated, ReplicatedOptions, RestoreError, StateMachine,
+};
+use oarlock_rpc_core::codec::Wire;
+use oarlock_rpc_core::{End, Method, ReplySlot, Router, Service, UnknownMethod};
+use oarlock_storage::{DiskOptions, DiskPersister, MemoryPersister, Persister};
 
 /// The size of a small value in a key-value store.
 const COMMAND_BYTES: usize = 256;
@@ -208,8 +210,14 @@ fn times_of_start(count: usize, medium: Medium) -> Vec<Duration> {
         network.add_server(me, raft.service());
         (raft, applied)
     });
-    let leads = || peers.iter().find(|(raft, _)| raft.get_state().1);
-    let (leader, applied) = oarlock_processes::wait_for("a leader", leads);
+    let deadline = Instant::now() + Duration::from_secs(60);
+    let (leader, applied) = loop {
+        if let Some(leader) = peers.iter().find(|(raft, _)| raft.get_state().1) {
+            break leader;
+        }
+        assert!(Instant::now() < deadline, "no leader was elected");
+        std::thread::sleep(Duration::from_millis(20));
+    };
 
     times_of(count, || {
         let started = leader.start(vec![7; COMMAND_BYTES]);

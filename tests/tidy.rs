@@ -1,7 +1,6 @@
 //! House rules that no compiler checks: each file has its purpose on top; one place for the
 //! codec, one for `unsafe`; nothing left to be done later.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -109,6 +108,21 @@ fn few_files_are_unsafe() {
     });
 }
 
+/// `cargo test` skips a target with `test = false`, so such a target would otherwise run nowhere.
+#[test]
+fn the_system_tests_include_every_target_that_cargo_test_skips() {
+    let aliases = include_str!("../.cargo/config.toml");
+    let manifests =
+        concat!(include_str!("../Cargo.toml"), include_str!("../testing/simulation/Cargo.toml"));
+    let sections = manifests.split("[[test]]\nname = ").skip(1);
+    let names: Vec<_> = sections.filter_map(|section| section.lines().next()).collect();
+
+    assert!(!names.is_empty());
+    for name in names {
+        assert!(aliases.contains(&format!("\"--test\", {name}")), "add {name} to `system-tests`");
+    }
+}
+
 #[test]
 fn clippy_checks_how_each_product_crate_starts_threads() {
     let not_the_product = ["lab/src", "lab/answers", "lab/skeleton", "testing", "tests", "benches"];
@@ -118,20 +132,4 @@ fn clippy_checks_how_each_product_crate_starts_threads() {
             && !not_the_product.iter().any(|folder| path.starts_with(folder))
             && !text.contains("warn(clippy::disallowed_methods)")
     });
-}
-
-/// The crates that have an exception in `profile`, each with the rest of its line.
-fn exceptions_in(profile: &str) -> BTreeMap<&'static str, &'static str> {
-    let header = format!("[profile.{profile}.package]");
-    let lines = include_str!("../Cargo.toml").lines().skip_while(|line| *line != header).skip(1);
-    let lines = lines.take_while(|line| !line.starts_with('['));
-    lines.filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once('.')).collect()
-}
-
-#[test]
-fn the_profile_dist_optimises_every_crate_that_release_does_not() {
-    let optimised: BTreeMap<_, _> =
-        exceptions_in("release").into_keys().map(|name| (name, "opt-level = 3")).collect();
-    assert!(!optimised.is_empty());
-    assert_eq!(exceptions_in("dist"), optimised);
 }

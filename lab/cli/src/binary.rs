@@ -11,15 +11,37 @@ use super::student::files::current_crate;
 
 /// The test target of the suites. The library of a student's crate has the same name.
 const TARGET: &str = "labs";
+/// In a checkout of Oarlock, [`TARGET`] forwards the tests of the services to this test target.
+const SERVICES_TARGET: &str = "service_labs";
+/// Selects both targets, and does not fail in a checkout that has only the first.
+const TARGETS_OF_A_CHECKOUT: &str = "*labs";
+/// Names the executable of [`SERVICES_TARGET`]. Without it, each run would ask cargo for that executable, and would
+/// rebuild it if the sources changed in the meantime.
+const SERVICES_VARIABLE: &str = "OARLOCK_SERVICE_LABS";
 /// The feature that puts known mistakes into Raft.
 const MISTAKES: &str = "mistakes";
 
-/// Builds the suites in the current directory, and returns the path of the test binary. With
-/// `mistakes`, the binary contains planted bugs that an environment variable switches on.
+/// The test binary, and the environment variables that its runs need.
+pub(crate) struct Suites {
+    pub(crate) binary: PathBuf,
+    pub(crate) variables: Vec<(&'static str, String)>,
+}
+
+/// Returns the suites in `binary`, or [builds](build) them if no binary is given.
+pub(crate) fn given_or_built(binary: Option<&Path>, mistakes: bool) -> anyhow::Result<Suites> {
+    match binary {
+        Some(binary) => Ok(Suites { binary: binary.to_owned(), variables: Vec::new() }),
+        None => build(mistakes),
+    }
+}
+
+/// Builds the suites in the current directory. With `mistakes`, the binary contains planted bugs
+/// that an environment variable switches on.
 ///
 /// Cargo's messages go to standard error.
-pub(crate) fn build(mistakes: bool) -> anyhow::Result<PathBuf> {
-    let mut command = cargo_test();
+pub(crate) fn build(mistakes: bool) -> anyhow::Result<Suites> {
+    let mut command =
+        cargo_test(if current_crate().is_some() { TARGET } else { TARGETS_OF_A_CHECKOUT });
     command.arg("--message-format=json-render-diagnostics");
     if mistakes {
         command.args(["--features", MISTAKES]);
@@ -38,7 +60,11 @@ pub(crate) fn build(mistakes: bool) -> anyhow::Result<PathBuf> {
     }
 
     let messages = String::from_utf8_lossy(&output.stdout);
-    executable(&messages).context("cargo built the suites and named no binary")
+    let binary =
+        executable(&messages, TARGET).context("cargo built the suites and named no binary")?;
+    let services = executable(&messages, SERVICES_TARGET);
+    let variable = services.map(|path| (SERVICES_VARIABLE, path.display().to_string()));
+    Ok(Suites { binary, variables: variable.into_iter().collect() })
 }
 
 /// The result of building a student's crate.
@@ -55,7 +81,7 @@ pub(crate) enum Built {
 ///
 /// If the build fails for a reason other than the student's code, such as a missing network.
 pub(crate) fn build_apart(folder: &Path) -> anyhow::Result<Built> {
-    let output = cargo_test()
+    let output = cargo_test(TARGET)
         .args(["--message-format=json", "--target-dir", "target"])
         .current_dir(folder)
         .env("CARGO_BUILD_BUILD_DIR", "target")
@@ -65,7 +91,9 @@ pub(crate) fn build_apart(folder: &Path) -> anyhow::Result<Built> {
         .context("cargo does not start; install Rust, and put cargo on the PATH")?;
     let messages = String::from_utf8_lossy(&output.stdout);
     if output.status.success() {
-        return executable(&messages).map(Built::Binary).context("cargo named no test binary");
+        return executable(&messages, TARGET)
+            .map(Built::Binary)
+            .context("cargo named no test binary");
     }
 
     let errors = errors_in(&messages, |target| target == TARGET);
@@ -74,10 +102,19 @@ pub(crate) fn build_apart(folder: &Path) -> anyhow::Result<Built> {
     Ok(Built::Refused(errors))
 }
 
-fn cargo_test() -> Command {
+fn cargo_test(targets: &str) -> Command {
     // Cargo sets `CARGO` for the programs that it starts.
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.args(["test", "--test", TARGET, "--no-run"]);
+    command.args(["test", "--test", targets, "--no-run"]);
+
+    // `cargo run` describes its package in these variables. The build script of `ring` watches them, so passing them
+    // on would rebuild it, and every crate above it.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
     command
 }
 
@@ -92,13 +129,13 @@ fn errors_in(messages: &str, is_wanted: impl Fn(&str) -> bool) -> String {
         .collect()
 }
 
-/// Finds the test target's executable in cargo's output, which has one JSON object on each line.
-fn executable(messages: &str) -> Option<PathBuf> {
+/// Finds a test target's executable in cargo's output, which has one JSON object on each line.
+fn executable(messages: &str, target: &str) -> Option<PathBuf> {
     messages
         .lines()
         .filter_map(|line| serde_json::from_str::<Value>(line).ok())
         .filter(|message| message["reason"] == "compiler-artifact")
-        .filter(|artifact| artifact["target"]["name"] == TARGET)
+        .filter(|artifact| artifact["target"]["name"] == target)
         .filter(|artifact| artifact["target"]["kind"][0] == "test")
         .find_map(|artifact| artifact["executable"].as_str().map(PathBuf::from))
 }
@@ -138,8 +175,8 @@ no JSON
 {"reason":"compiler-artifact","target":{"kind":["test"],"name":"labs"},"executable":"/t/labs-1"}
 {"reason":"build-finished","success":true}
 "#;
-        assert_eq!(executable(messages), Some(PathBuf::from("/t/labs-1")));
-        assert_eq!(executable(""), None);
+        assert_eq!(executable(messages, TARGET), Some(PathBuf::from("/t/labs-1")));
+        assert_eq!(executable("", TARGET), None);
     }
 
     #[test]

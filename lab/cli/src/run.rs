@@ -214,18 +214,16 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     args.check(is_student)?;
     let points = args.points.as_deref().map(Points::read).transpose()?.unwrap_or_default();
 
-    let binary = match &args.binary {
-        Some(binary) => binary.clone(),
-        None => binary::build(args.mistake.is_some())?,
-    };
-    let all = binary::tests(&binary)?;
+    let suites = binary::given_or_built(args.binary.as_deref(), args.mistake.is_some())?;
+    let all = binary::tests(&suites.binary)?;
     points.check(&all)?;
     let tests = choose(&all, &args.patterns)?;
     args.check_raft_is_used(&tests)?;
 
     let jobs = jobs_or_cores(args.jobs)?;
     let rounds = args.seeds.map_or(args.times, |seeds| seeds.count).get();
-    let settings = args.settings(binary, is_student);
+    let mut settings = args.settings(suites.binary, is_student);
+    settings.variables.extend(suites.variables);
     let cases = args.cases(&tests, is_student);
     let total = rounds.saturating_mul(cases.len() as u32);
     let Runs { tally, ended, elapsed } = run_cases(&settings, cases, rounds, jobs, &stop_requests)?;

@@ -1,5 +1,6 @@
 //! A slice of each simulation: some seeds, all invariants, and the same run each time.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use oarlock_simulation::{
@@ -55,6 +56,12 @@ fn run_clean_seeds_until(subject: Subject, default_count: u64, rare: &[Counter])
     }
     println!("{}", campaign.counters);
     campaign.counters
+}
+
+/// The program `oarlock-sim`, which cargo puts next to the folder of the test executables.
+fn simulator() -> PathBuf {
+    let test = std::env::current_exe().unwrap();
+    test.parent().unwrap().with_file_name("oarlock-sim")
 }
 
 /// A simulation in which the rare events never happen would prove nothing.
@@ -192,7 +199,7 @@ fn a_seed_is_the_same_run_in_every_process() {
             let second = run_seed(seed, RunOptions::new(subject)).unwrap();
             assert_eq!(first, second, "{subject:?}, seed {seed}");
 
-            let replay = Command::new(env!("CARGO_BIN_EXE_oarlock-sim"))
+            let replay = Command::new(simulator())
                 .args(["replay", &seed.to_string()])
                 .args(flags)
                 .output()

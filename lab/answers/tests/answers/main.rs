@@ -31,7 +31,7 @@ oarlock_lab::stored_shard_tests!(
 );
 oarlock_lab::rsm_tests!(rsm::Replica<_>, rsmkv::Server, rsmkv::Clerk);
 
-// The other checks of lab 1 wait for minutes. `OARLOCK_MAPREDUCE=toy` runs them in the root package.
+// The other checks of lab 1 wait for minutes. `OARLOCK_MAPREDUCE=toy` runs them in `tests/labs`.
 oarlock_lab::suite! { run_mapreduce_test, mapreduce_1 in suites: indexer_1, crash_in_output_1, }
 
 fn run_mapreduce_test(test: Test<Programs>) {

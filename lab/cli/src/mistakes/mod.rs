@@ -88,11 +88,8 @@ impl Findings {
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let stop_requests = stop_requests()?;
     let planted = chosen(&args.names)?;
-    let binary = match &args.binary {
-        Some(binary) => binary.clone(),
-        None => binary::build(true)?,
-    };
-    let cases = cases(&planted, args.persister, &binary::tests(&binary)?)?;
+    let suites = binary::given_or_built(args.binary.as_deref(), true)?;
+    let cases = cases(&planted, args.persister, &binary::tests(&suites.binary)?)?;
     let jobs = match args.jobs {
         Some(jobs) => jobs,
         None => thread::available_parallelism()?,
@@ -101,7 +98,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let logs = std::env::temp_dir().join(format!("oarlock-mistakes-{}", std::process::id()));
     fs::create_dir_all(&logs).with_context(|| format!("{} cannot be made", logs.display()))?;
     let limit = Duration::from_secs(args.limit.get().into());
-    let settings = RunSettings::new(binary, logs.clone(), limit);
+    let mut settings = RunSettings::new(suites.binary, logs.clone(), limit);
+    settings.variables = suites.variables;
     let schedule = Schedule::new(cases.iter().map(expected).collect(), args.times.get());
 
     let total = args.times.get().saturating_mul(cases.len() as u32);

@@ -59,7 +59,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     } else {
         let advice = "run this in a crate that `oarlock lab new` wrote, or add --answer";
         files::current_crate().context(advice)?;
-        (binary::build(false)?, args.logs.clone())
+        (binary::build(false)?.binary, args.logs.clone())
     };
 
     let patterns = if args.lectures { &LECTURES.map(str::to_owned)[..] } else { &args.patterns };

@@ -1,4 +1,5 @@
-//! One standalone group of `oarlock-shards` as the subject of labs 2, 4B and 4C of 2025.
+//! The key-value labs of 2025, in which a put names the version that it expects: one server and a lock (lab 2), and
+//! the same service on Raft (4B, and 4C with snapshots). The service is one standalone group of `oarlock-shards`.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,14 +10,26 @@ use oarlock_lab::harness::{
 };
 use oarlock_shards::{Clerk, Error, Group, GroupId, Lock};
 
-use super::bench::{Bench, PATIENCE, wait_for};
 use super::group_member::GroupMember;
+use oarlock_lab::run::Test;
+use oarlock_lab_harness::{Bench, PATIENCE, run_test, wait_for};
 
 /// The log is kept short, because one test measures the heap.
 const SNAPSHOT_LOG_BYTES: u64 = 100_000;
 
+oarlock_lab::versioned_suite!(run_on_one_server);
+oarlock_lab::kvraft_suites!(run_on_group, 4);
+
+fn run_on_one_server(test: Test<Versioned>) {
+    run_test(test, versioned);
+}
+
+fn run_on_group(test: Test<VersionedGroup>) {
+    run_test(test, versioned_group);
+}
+
 /// Oarlock's server, clerks and locks, on a new [`Bench`].
-pub(crate) fn versioned() -> Versioned {
+fn versioned() -> Versioned {
     let bench = Bench::new();
     let deadline = Instant::now() + PATIENCE;
     let for_clerks = Arc::clone(&bench);
@@ -38,7 +51,7 @@ pub(crate) fn versioned() -> Versioned {
 }
 
 /// Oarlock's replicated servers and their clerks, on a new [`Bench`].
-pub(crate) fn versioned_group() -> VersionedGroup {
+fn versioned_group() -> VersionedGroup {
     let bench = Bench::new();
     let deadline = Instant::now() + PATIENCE;
     let for_clerks = Arc::clone(&bench);

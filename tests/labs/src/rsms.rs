@@ -8,11 +8,11 @@ use oarlock_lab::harness::{Op, Origin, Peer, RsmPeer, Rsms};
 use oarlock_raft::{
     EntryId, Options, PeerId, Replicated, ReplicatedOptions, RestoreError, StateMachine,
 };
-use oarlock_rpc::codec::Wire;
-use oarlock_rpc::{Router, Service};
+use oarlock_rpc_core::codec::Wire;
+use oarlock_rpc_core::{Router, Service};
 use serde::{Deserialize, Serialize};
 
-use super::bench::{Bench, Boot};
+use oarlock_lab_harness::{Bench, Boot};
 
 /// How long one `submit` waits. This exceeds every time limit of the tests, so that no test passes
 /// because a call timed out.

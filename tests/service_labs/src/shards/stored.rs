@@ -16,8 +16,8 @@ use super::service::{
     OarlockServers, Root, ShardService, first_config, joining, lab_config, leaving,
 };
 use super::tap::{Party, end_to};
-use crate::harness::client_ends::ClientEnds;
-use crate::harness::versioned::OarlockClerk;
+use crate::client_ends::ClientEnds;
+use crate::versioned::OarlockClerk;
 
 /// The store's number in the network.
 const STORE: usize = 0;

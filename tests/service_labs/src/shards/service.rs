@@ -14,9 +14,9 @@ use oarlock_shards::{Change, Config, Connect, Controller, ControllerServer, Grou
 use parking_lot::Mutex;
 
 use super::tap::{Party, Tap};
-use crate::harness::bench::{Bench, Boot, PATIENCE, wait_for};
-use crate::harness::client_ends::ClientEnds;
-use crate::harness::group_member::{GroupMember, members, options};
+use crate::client_ends::ClientEnds;
+use crate::group_member::{GroupMember, members, options};
+use oarlock_lab_harness::{Bench, Boot, PATIENCE, wait_for};
 
 /// What the servers and the clients of one test share.
 pub(crate) struct ShardService {

@@ -9,7 +9,7 @@ use oarlock_rpc::{Completion, End, Method};
 use oarlock_shards::{Connect, GroupId};
 use parking_lot::Mutex;
 
-use crate::harness::client_ends::ClientEnds;
+use crate::client_ends::ClientEnds;
 
 /// A sender of requests, with its number in the network.
 #[derive(Clone, Copy)]

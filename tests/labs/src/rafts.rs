@@ -6,11 +6,11 @@ use std::thread::{self, JoinHandle};
 use crossbeam_channel::{Receiver, bounded};
 use oarlock_lab::harness::{Applier, Origin, Peer, RaftPeer, Rafts, Start};
 use oarlock_raft::{ApplyMsg, Options, PeerId, Raft, Snapshot, Term};
-use oarlock_rpc::{End, Router, Service};
+use oarlock_rpc_core::{End, Router, Service};
 use parking_lot::Mutex;
 
-use super::bench::{Bench, Boot};
 use super::traced_end::TracedEnd;
+use oarlock_lab_harness::{Bench, Boot};
 
 /// One incarnation, and the thread that reads its apply channel.
 struct OarlockRaft {

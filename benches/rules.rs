@@ -2,7 +2,7 @@
 //! logs in memory and messages passed by function calls. A second group measures the codec on the
 //! longest of these messages.
 //!
-//! `cargo bench -p oarlock-simulation --bench rules`
+//! `cargo bench --bench rules`
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use oarlock_raft::simulation::{Output, Peer, PeerOptions, Request};
 use oarlock_raft::{Configuration, EntryId, Options, PeerId, RestoreError, StateMachine};
-use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc_core::codec::{self, Wire};
 use oarlock_storage::MemoryPersister;
 
 /// The size of a small write to a key-value store.

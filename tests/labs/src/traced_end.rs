@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_rpc::{Completion, End, Method};
+use oarlock_rpc_core::{Completion, End, Method};
 
 /// An end from one server to another, with a line in the trace for each beginning and end of a call.
 pub(super) struct TracedEnd {

@@ -8,7 +8,7 @@ use oarlock_lab::harness::{KvClerk, KvPeer, Origin, Peer, Stores};
 use oarlock_raft::{PeerId, Term};
 use oarlock_rpc::Service;
 
-use super::bench::{Bench, Boot, PATIENCE};
+use oarlock_lab_harness::{Bench, Boot, PATIENCE};
 
 /// Oarlock's servers and clerks, on a new [`Bench`].
 pub(crate) fn stores() -> Stores {

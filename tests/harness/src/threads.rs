@@ -11,6 +11,11 @@ const PREFIXES: [&str; 4] = ["raft-", "labrpc-", "oarlock-", "apply-"];
 const PATIENCE: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(5);
 
+/// Call this at the end of a simulation. A thread that was told to stop but is not joined exits only if it gets to run.
+pub(crate) fn let_detached_threads_exit() {
+    thread::sleep(PATIENCE);
+}
+
 /// Panics if a thread of a killed peer or of a closed network is still there.
 ///
 /// Reads Linux's `/proc`; elsewhere it sees nothing.

@@ -1,5 +1,4 @@
-//! The platform on which the suites test Oarlock: `oarlock-labrpc`, the real persisters, and real
-//! time.
+//! The platform on which the suites test Oarlock: `oarlock-labrpc` and the real persisters.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,24 +8,23 @@ use std::time::{Duration, Instant};
 
 use oarlock_lab::harness::{Describe, EndId, Origin, Platform};
 use oarlock_labrpc::Network;
-use oarlock_rpc::{End, Service};
+use oarlock_rpc_core::{End, Service};
 use oarlock_storage::{Persister, Snapshot};
 use parking_lot::Mutex;
 
 use super::durable::Durable;
-use super::own_process::is_own_process;
 use super::watchdog::Watchdog;
-use super::{cpu, seed, threads, trace};
+use super::{cpu, seed, trace};
 
 /// The labs' clerks retry for ever. Ours give up shortly before the watchdog aborts the test, so
 /// that the failure message names the call that got no answer.
-pub(super) const PATIENCE: Duration = Duration::from_secs(100);
+pub const PATIENCE: Duration = Duration::from_secs(100);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Polls until `poll` returns a value. `what` names that value in the failure message.
 #[track_caller]
-pub(super) fn wait_for<T>(what: &str, deadline: Instant, mut poll: impl FnMut() -> Option<T>) -> T {
+pub fn wait_for<T>(what: &str, deadline: Instant, mut poll: impl FnMut() -> Option<T>) -> T {
     loop {
         if let Some(found) = poll() {
             return found;
@@ -37,21 +35,22 @@ pub(super) fn wait_for<T>(what: &str, deadline: Instant, mut poll: impl FnMut() 
 }
 
 /// What a new peer starts from.
-pub(super) struct Boot {
+pub struct Boot {
     /// The ends to all servers of its cluster, its own included.
-    pub(super) ends: Vec<Arc<dyn End>>,
+    pub ends: Vec<Arc<dyn End>>,
     /// The state that the server's previous peer persisted.
-    pub(super) persister: Box<dyn Persister>,
+    pub persister: Box<dyn Persister>,
     /// The snapshot in `persister`.
-    pub(super) snapshot: Option<Snapshot>,
+    pub snapshot: Option<Snapshot>,
     /// The seed of the peer's random choices.
-    pub(super) seed: u64,
+    pub seed: u64,
 }
 
 /// The platform of one test. No other test runs in the same process.
-pub(crate) struct Bench {
+pub struct Bench {
     seed: u64,
-    pub(super) network: Network,
+    /// The simulated network between all servers and clients.
+    pub network: Network,
     /// All ends by their ids, which are also their names in the network.
     ends: Mutex<Vec<Arc<dyn End>>>,
     durables: Mutex<BTreeMap<usize, Durable>>,
@@ -60,8 +59,9 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    pub(super) fn new() -> Arc<Self> {
-        assert!(is_own_process(), "a lab test begins with own_process!()");
+    /// Starts the trace and the network. Call it within [`run_test`](crate::run_test) or
+    /// [`run_scene`](crate::run_scene).
+    pub fn new() -> Arc<Self> {
         trace::begin();
         let seed = seed::of_this_test();
         Arc::new(Self {
@@ -73,13 +73,14 @@ impl Bench {
         })
     }
 
-    pub(super) fn ends(&self, ids: &[EndId]) -> Vec<Arc<dyn End>> {
+    /// The ends that have these ids.
+    pub fn ends(&self, ids: &[EndId]) -> Vec<Arc<dyn End>> {
         let ends = self.ends.lock();
         ids.iter().map(|id| Arc::clone(&ends[id.0])).collect()
     }
 
     /// Has `make` start a peer from the persisted state, and puts its service on the network.
-    pub(super) fn boot<P>(
+    pub fn boot<P>(
         &self,
         origin: &Origin<'_>,
         make: impl FnOnce(Boot) -> (P, Arc<dyn Service>),
@@ -149,7 +150,8 @@ impl Platform for Bench {
     }
 
     fn picture_folder(&self) -> PathBuf {
-        env!("CARGO_TARGET_TMPDIR").into()
+        // Cargo names its own temporary directory only to test targets, and this crate is a library.
+        virtual_time::process::this_executable().with_file_name("")
     }
 
     fn begin(&self, title: &str, peers: usize, describe: Describe) {
@@ -158,15 +160,11 @@ impl Platform for Bench {
 
     fn note_failure(&self) {
         eprintln!("The last events of the failed test:\n{}", trace::recent());
-        eprintln!("Repeat its random choices with {}={}", seed::VARIABLE, self.seed);
+        eprintln!("Repeat its random choices with {}={}", virtual_time::SEED_VARIABLE, self.seed);
     }
 
-    /// Also checks that no thread outlives the servers.
-    fn end(&self, has_passed: bool) {
+    fn end(&self, _has_passed: bool) {
         self.network.shutdown();
-        if has_passed {
-            threads::check_none_left();
-        }
     }
 
     fn cpu_time(&self) -> Option<Duration> {

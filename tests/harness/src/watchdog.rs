@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 
-use super::{seed, trace};
+use super::trace;
 
 /// The labs' limit for one test, from the construction of its cluster.
 const TEST_MAX: Duration = Duration::from_secs(120);
@@ -71,7 +71,7 @@ fn abort(
         lines.push(format!("S{peer}: {answer}"));
     }
     // Repeat the seed: the line that the test printed at its start may be lost with the process.
-    let variable = seed::VARIABLE;
+    let variable = virtual_time::SEED_VARIABLE;
     lines.push(format!("{name}: aborted by the watchdog after {TEST_MAX:?} ({variable}={seed})\n"));
     // Bypass the output capture of libtest, whose buffer would be lost with the process.
     drop(io::stderr().write_all(lines.join("\n").as_bytes()));

@@ -9,7 +9,7 @@ use oarlock_raft::{Cluster, PeerId, ReplicatedOptions, StateMachine as _};
 use oarlock_rpc::{End, Service};
 use oarlock_shards::{Group, GroupServer};
 
-use super::bench::{Bench, Boot, PATIENCE};
+use oarlock_lab_harness::{Bench, Boot, PATIENCE};
 
 pub(crate) struct GroupMember(GroupServer);
 

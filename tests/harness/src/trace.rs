@@ -8,8 +8,8 @@
 //!
 //! Time since the test began in units of 0.1 ms, topic, peer, term, event. The environment variable
 //! `OARLOCK_TRACE` chooses the topics that are printed as they happen: `VOTE,LEAD`, or `all`. All
-//! topics are remembered for a while, and shown when a test fails: threads never run the same way
-//! twice, so the failing run is the one to have the trace of.
+//! topics are remembered for a while, and shown when a test fails, because a run in real time
+//! cannot be repeated.
 
 use std::collections::VecDeque;
 use std::fmt::Write;
