@@ -14,7 +14,7 @@ const END_OF_BLOCK: &str = "--- end of a block ---\n";
 
 const PRELUDE: &str = "
 ip link set lo up || exit 1
-PATH=$PWD/target/release:$PATH
+PATH=$PWD/target/debug:$PATH
 redis-cli() { command redis-cli --no-raw \"$@\"; }
 # Progress depends on the machine, so of a command that succeeds only the remarks on the page count.
 show() { if (($1)); then echo exit $1; cat remarks; else grep --fixed-strings --line-regexp --file page remarks; fi; cat out; }
@@ -76,8 +76,8 @@ fn script_for(blocks: &[Block]) -> String {
 
 fn run(script: &str, page: &Path) -> String {
     let dir = tempfile::tempdir().unwrap();
-    fs::create_dir_all(dir.path().join("target/release")).unwrap();
-    symlink(env!("CARGO_BIN_EXE_oarlock"), dir.path().join("target/release/oarlock")).unwrap();
+    fs::create_dir_all(dir.path().join("target/debug")).unwrap();
+    symlink(env!("CARGO_BIN_EXE_oarlock"), dir.path().join("target/debug/oarlock")).unwrap();
     symlink(page, dir.path().join("page")).unwrap();
     symlink(root().join("LICENSE-APACHE"), dir.path().join("LICENSE-APACHE")).unwrap();
 
